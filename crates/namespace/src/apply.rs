@@ -11,9 +11,9 @@ use super::command::{
 use super::rows::{Batch, Rows, RowsError, read};
 use super::session::Admission;
 use super::{
-    audit, backup, charging, collect, compose, content, delete, directory, encryption, feed, leaves,
-    manifest, merge, moves, path, permissions, put, refused, rename, session, shares, spaces, staging,
-    stored_backup, sweep, tenants, uploads,
+    audit, backup, charging, compose, content, delete, directory, encryption, feed, gc, leaves, manifest,
+    merge, path, pending_renames, permissions, put, refused, rename, session, shared_namespaces, shares,
+    staging, stored_backup, sweep, tenants, uploads,
 };
 use crate::limits::{LOG_TIME_JUMP_MAX, LOG_TIME_LEAD_MAX};
 use crate::schema::keys;
@@ -49,10 +49,10 @@ impl From<path::PathError> for Refusal {
 }
 
 /// The result of an operation.
-pub type Applied<T> = Result<T, Refusal>;
+pub type OpResult<T> = Result<T, Refusal>;
 
 /// Returns a refusal with the error `code`.
-pub(super) fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> Applied<T> {
+pub(super) fn refuse<T>(code: ErrorCode, message: impl Into<String>) -> OpResult<T> {
     Err(Refusal::Failure(Failure::new(code, message)))
 }
 
@@ -67,8 +67,8 @@ pub(super) struct Context<'c, 'b> {
     /// version.
     pub version: u8,
     /// The caller's token and request id, for commands that are audited.
-    pub asked_by: Option<(TokenHash, Option<u64>)>,
-    /// Whether the command may reference other tenants' copies. See [`super::across`].
+    pub audited_caller: Option<(TokenHash, Option<u64>)>,
+    /// Whether the command may reference other tenants' copies. See [`super::cross_tenant`].
     pub across_tenants: bool,
     /// The counters as updated so far. Cached because one command may update them several times.
     counters: Option<Counters>,
@@ -83,17 +83,17 @@ impl Context<'_, '_> {
         Ok(self.batch.get(key)?.is_some())
     }
 
-    /// Returns the log time at which a lifetime of `life` ends. Log time runs fast while it catches up with
+    /// Returns the log time at which a lifetime of `lifetime` ends. Log time runs fast while it catches up with
     /// the wall clock, so the lifetime starts at the wall-clock time. That start is capped, so that a briefly
     /// wrong clock cannot extend a lifetime by years.
-    pub fn lives_until(&self, life: Duration) -> u64 {
+    pub fn expiry_after(&self, lifetime: Duration) -> u64 {
         let lead = self.log_ms.saturating_add(LOG_TIME_LEAD_MAX.as_millis() as u64);
-        self.wall_ms.clamp(self.log_ms, lead).saturating_add(life.as_millis() as u64)
+        self.wall_ms.clamp(self.log_ms, lead).saturating_add(lifetime.as_millis() as u64)
     }
 
     /// The timestamp shown to users: the proposer's clock, but never before the log time or far ahead of it.
-    pub fn moment(&self) -> u64 {
-        self.lives_until(Duration::ZERO)
+    pub fn timestamp_ms(&self) -> u64 {
+        self.expiry_after(Duration::ZERO)
     }
 
     pub fn counters(&self) -> Result<Counters, RowsError> {
@@ -104,7 +104,7 @@ impl Context<'_, '_> {
     }
 
     /// Updates the counters. They are written when the command finishes.
-    pub fn count(&mut self, change: impl FnOnce(&mut Counters)) -> Result<(), RowsError> {
+    pub fn update_counters(&mut self, change: impl FnOnce(&mut Counters)) -> Result<(), RowsError> {
         let mut counters = self.counters()?;
         change(&mut counters);
         self.counters = Some(counters);
@@ -112,10 +112,14 @@ impl Context<'_, '_> {
     }
 
     /// Advances a tenant's meter and updates its usage.
-    pub fn account(&mut self, tenant: TenantId, change: impl FnOnce(&mut UsageRow)) -> Result<(), RowsError> {
+    pub fn update_usage(
+        &mut self,
+        tenant: TenantId,
+        change: impl FnOnce(&mut UsageRow),
+    ) -> Result<(), RowsError> {
         let key = keys::usage(tenant);
         let mut usage: UsageRow = self.read(&key)?.unwrap_or_default();
-        charging::run(self, tenant, &mut usage)?;
+        charging::advance_meter(self, tenant, &mut usage)?;
         change(&mut usage);
         self.batch.put(key, &usage);
         Ok(())
@@ -124,35 +128,35 @@ impl Context<'_, '_> {
 
 /// Returns the log time of `rows`, or 0 before the first command.
 pub fn log_time(rows: &dyn Rows) -> Result<u64, RowsError> {
-    Ok(of_log(rows)?.ms)
+    Ok(log_row(rows)?.ms)
 }
 
-fn of_log(rows: &dyn Rows) -> Result<LogTimeRow, RowsError> {
+fn log_row(rows: &dyn Rows) -> Result<LogTimeRow, RowsError> {
     Ok(read(rows, &keys::log_time())?.unwrap_or(LogTimeRow { ms: 0, version: 1 }))
 }
 
 /// Returns the active state-machine version.
 ///
 /// # Errors
-/// Fails if that version is newer than `known`, or cannot be read.
-pub fn version_in_use(rows: &dyn Rows, known: u8) -> Result<u8, RowsError> {
-    Ok(of_known_log(rows, known)?.version)
+/// Fails if that version is newer than `supported`, or cannot be read.
+pub fn active_version(rows: &dyn Rows, supported: u8) -> Result<u8, RowsError> {
+    Ok(supported_log_row(rows, supported)?.version)
 }
 
-fn of_known_log(rows: &dyn Rows, known: u8) -> Result<LogTimeRow, RowsError> {
-    match of_log(rows)? {
-        row if row.version > known => Err(RowsError::Newer { in_use: row.version, known }),
+fn supported_log_row(rows: &dyn Rows, supported: u8) -> Result<LogTimeRow, RowsError> {
+    match log_row(rows)? {
+        row if row.version > supported => Err(RowsError::Newer { active: row.version, supported }),
         row => Ok(row),
     }
 }
 
 /// Applies `proposal` to `batch`. A refused command leaves the batch unchanged, except for recording the
-/// copies that it supplied: see [`not_taken`].
+/// copies that it supplied: see [`collect_unused_copies`].
 ///
 /// # Errors
 /// Fails only if rows cannot be read. The command is then neither applied nor refused.
 pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsError> {
-    let LogTimeRow { ms: mut log_ms, version } = of_known_log(batch, batch.known())?;
+    let LogTimeRow { ms: mut log_ms, version } = supported_log_row(batch, batch.max_version())?;
     if log_ms == 0 {
         // The very first command sets the log time, so that no expiry is computed from 1970.
         log_ms = proposal.wall_ms;
@@ -160,37 +164,50 @@ pub fn apply(batch: &mut Batch<'_>, proposal: &Proposal) -> Result<Reply, RowsEr
     }
     let wall_ms = proposal.wall_ms;
     batch.set_clock(wall_ms);
-    let mut context =
-        Context { batch, wall_ms, log_ms, version, asked_by: None, across_tenants: false, counters: None };
-    let reply = operate(&mut context, &proposal.op);
-    context.batch.look_through(None);
+    let mut context = Context {
+        batch,
+        wall_ms,
+        log_ms,
+        version,
+        audited_caller: None,
+        across_tenants: false,
+        counters: None,
+    };
+    let reply = dispatch(&mut context, &proposal.op);
+    context.batch.set_overlay(None);
     match &reply {
         Ok(_) => {
             if let Some(counters) = context.counters {
                 context.batch.put(keys::counters(), &counters);
             }
-            context.batch.keep();
+            context.batch.commit();
         }
-        Err(_) => context.batch.take_back(),
+        Err(_) => context.batch.rollback(),
     }
     reply
 }
 
-fn operate(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> {
+fn dispatch(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> {
     match op {
-        Op::Client(command) => answer(context, command, None).map(Reply::Client),
-        Op::ClientIn { tree, command } => answer(context, command, Some(*tree)).map(Reply::Client),
-        Op::OpenSessions { sessions } => settle(context, |c| session::open(c, sessions)).map(Reply::Sessions),
-        Op::Bootstrap(wanted) => settle(context, |c| bootstrap(c, wanted)).map(Reply::Bootstrapped),
+        Op::Client(command) => run_client_command(context, command, None).map(Reply::Client),
+        Op::ClientIn { tree, command } => {
+            run_client_command(context, command, Some(*tree)).map(Reply::Client)
+        }
+        Op::OpenSessions { sessions } => {
+            run_or_rollback(context, |c| session::open(c, sessions)).map(Reply::Sessions)
+        }
+        Op::Bootstrap(request) => {
+            run_or_rollback(context, |c| bootstrap(c, request)).map(Reply::Bootstrapped)
+        }
         Op::Tick => Ok(tick(context)),
         Op::Drain => sweep::drain(context),
         Op::Expire => sweep::expire(context),
-        Op::Condemn { grace_ms, max } => collect::condemn(context, *grace_ms, *max),
-        Op::Forget { copies } => collect::forget(context, copies),
-        Op::Merge(wanted) => merge::merge(context, wanted),
+        Op::MarkGarbage { grace_ms, max } => gc::mark_garbage(context, *grace_ms, *max),
+        Op::RemoveCopies { copies } => gc::remove_copies(context, copies),
+        Op::Merge(request) => merge::merge(context, request),
         Op::ClearTenants => tenants::clear(context),
-        Op::Carry { tenant, entries } => moves::carry(context, *tenant, *entries),
-        Op::ForgetChanges { kept_ms, max } => feed::forget(context, *kept_ms, *max),
+        Op::MoveEntries { tenant, entries } => pending_renames::move_entries(context, *tenant, *entries),
+        Op::ExpireChanges { kept_ms, max } => feed::expire(context, *kept_ms, *max),
         Op::BeginBackup { id, keep_ms } => backup::begin(context, *id, *keep_ms),
         Op::ReleaseBackup { id } => backup::release(context, *id),
         Op::Unpin { max } => backup::unpin(context, *max),
@@ -198,51 +215,55 @@ fn operate(context: &mut Context<'_, '_>, op: &Op) -> Result<Reply, RowsError> {
         Op::Pack { packed } => staging::pack(context, packed),
         Op::Load { rows } => {
             for (key, value) in rows {
-                context.batch.carry(key.clone(), key.clone(), value.clone());
+                context.batch.move_row(key.clone(), key.clone(), value.clone());
             }
-            Ok(Reply::Swept { done: rows.len() as u64, more: false })
+            Ok(Reply::Progress { done: rows.len() as u64, more: false })
         }
-        Op::AgreeOn { version } => agree_on(context, *version),
-        Op::Audited(Audited { by, request, op }) => {
-            context.asked_by = Some((*by, *request));
-            operate(context, op)
+        Op::ActivateVersion { version } => activate_version(context, *version),
+        Op::Audited(Audited { token, request, op }) => {
+            context.audited_caller = Some((*token, *request));
+            dispatch(context, op)
         }
-        Op::NoteDenials { denied, kept_max } => audit::note_denials(context, denied, *kept_max),
+        Op::RecordLegacyDenials { denied, kept_max } => {
+            audit::record_legacy_denials(context, denied, *kept_max)
+        }
         Op::RecordDenials { denials, kept_max } => audit::record_denials(context, denials, *kept_max),
-        Op::ForgetAudit { kept_ms, max } => audit::forget(context, *kept_ms, *max),
-        Op::NoteRead(read) => audit::note_read(context, read),
-        Op::NoteReads { tree, reads } => audit::note_reads(context, *tree, reads),
-        Op::Meter(wanted) => charging::work(context, wanted),
-        Op::KeepKeys(done) => encryption::keep(context, done),
-        Op::Fold { tenant, manifest } => leaves::fold(context, *tenant, *manifest),
+        Op::ExpireAudit { kept_ms, max } => audit::expire(context, *kept_ms, *max),
+        Op::RecordRead(read) => audit::record_read(context, read),
+        Op::RecordReads { tree, reads } => audit::record_reads(context, *tree, reads),
+        Op::Meter(request) => charging::apply(context, request),
+        Op::KeyMaintenance(result) => encryption::apply_key_maintenance(context, result),
+        Op::DedupLeaf { tenant, manifest } => leaves::dedup_leaf(context, *tenant, *manifest),
         Op::AcrossTenants(op) => {
             context.across_tenants = true;
-            operate(context, op)
+            dispatch(context, op)
         }
     }
 }
 
 /// Runs an operation and rolls back its writes if it is refused.
-fn settle<T>(
+fn run_or_rollback<T>(
     context: &mut Context<'_, '_>,
-    operation: impl FnOnce(&mut Context<'_, '_>) -> Applied<T>,
+    operation: impl FnOnce(&mut Context<'_, '_>) -> OpResult<T>,
 ) -> Result<Result<T, Failure>, RowsError> {
-    let done = operation(context);
-    let lost = context.batch.take_misplaced();
-    match done {
-        Ok(_) if lost.is_some() => {
-            tracing::error!(key = ?lost, "a command wrote a row where nobody would find it, and was taken back");
+    let result = operation(context);
+    let lost_key = context.batch.take_misplaced();
+    match result {
+        Ok(_) if lost_key.is_some() => {
+            let key = lost_key.unwrap_or_default();
+            tracing::error!(key = %key.escape_ascii(), "command rolled back: it wrote a row under the old name of a pending rename");
             context.counters = None;
-            context.batch.take_back();
+            context.batch.rollback();
             Ok(Err(Failure::new(
                 ErrorCode::Internal,
-                "the metadata would have lost an entry: see the filer's log",
+                "internal error: the command was rolled back because it would have lost an entry; see \
+                 the filer's log",
             )))
         }
-        Ok(done) => Ok(Ok(done)),
+        Ok(result) => Ok(Ok(result)),
         Err(Refusal::Failure(failure)) => {
             context.counters = None;
-            context.batch.take_back();
+            context.batch.rollback();
             Ok(Err(failure))
         }
         Err(Refusal::Rows(error)) => Err(error),
@@ -250,24 +271,25 @@ fn settle<T>(
 }
 
 /// Applies or refuses a client command.
-fn answer(
+fn run_client_command(
     context: &mut Context<'_, '_>,
     command: &ClientCommand,
     tree: Option<TenantId>,
 ) -> Result<Result<Answer, Failure>, RowsError> {
-    let answer = settle(context, |c| client(c, command, tree))?;
+    let answer = run_or_rollback(context, |c| apply_client_command(c, command, tree))?;
     // For an old sequence number, it is unknown whether the command was applied earlier.
     if let Err(refused) = &answer
         && refused.code != ErrorCode::SequencePassed
     {
-        let is_fault = refused.code.remedy() == Remedy::FixRequest;
+        let is_client_error = refused.code.remedy() == Remedy::FixRequest;
         // After a transient error the client resends the same command, which may then succeed. After a source
         // file has changed, it builds a new command instead.
-        let is_final = (is_fault || refused.code == ErrorCode::SourceChanged) && command.sequence > 0;
-        let bytes = not_taken(context, command, is_final.then_some(Answer::Refused(refused.code)))?;
+        let is_final = (is_client_error || refused.code == ErrorCode::SourceChanged) && command.sequence > 0;
+        let bytes =
+            collect_unused_copies(context, command, is_final.then_some(Answer::Refused(refused.code)))?;
         // `is_link` is not the client's fault: the gateway retries at the link's target.
-        if is_fault && refused.code != ErrorCode::IsLink {
-            refused::note(context, &command.token, bytes)?;
+        if is_client_error && refused.code != ErrorCode::IsLink {
+            refused::count_refused(context, &command.token, bytes)?;
         }
     }
     Ok(answer)
@@ -278,7 +300,7 @@ fn answer(
 ///
 /// `answer` is the final reply, which is stored for any retry. With `None`, a retry may still succeed while
 /// the session lives, so the copies are kept until the session ends.
-fn not_taken(
+fn collect_unused_copies(
     context: &mut Context<'_, '_>,
     command: &ClientCommand,
     answer: Option<Answer>,
@@ -297,66 +319,72 @@ fn not_taken(
     }
     let until_ms = match answer {
         Some(answer) => {
-            session::keep_answer(context, command, &mut session, &answer)?;
+            session::store_answer(context, command, &mut session, &answer)?;
             context.log_ms
         }
         None => session.expires_ms,
     };
     let mut bytes = 0;
     for chunk in chunks {
-        bytes += content::spare(context, chunk, until_ms)?;
+        bytes += content::queue_unused(context, chunk, until_ms)?;
     }
     Ok(bytes)
 }
 
-fn client(context: &mut Context<'_, '_>, command: &ClientCommand, tree: Option<TenantId>) -> Applied<Answer> {
-    let visitor = permissions::visit(context.batch, Caller { token: command.token, tree })?;
-    let who = visitor.who;
-    let lens = moves::Lens::of(context.batch, who.tenant)?;
-    context.batch.look_through(lens);
-    let mut admitted = match session::admit(context, command, &who)? {
+fn apply_client_command(
+    context: &mut Context<'_, '_>,
+    command: &ClientCommand,
+    tree: Option<TenantId>,
+) -> OpResult<Answer> {
+    let requester = permissions::identify(context.batch, Caller { token: command.token, tree })?;
+    let auth = requester.auth;
+    let overlay = pending_renames::RenameOverlay::load(context.batch, auth.tenant)?;
+    context.batch.set_overlay(overlay);
+    let mut admitted = match session::admit(context, command, &auth)? {
         Admission::Answered(answer) => return Ok(answer),
-        Admission::Asked(answer) => {
-            let bytes = not_taken(context, command, Some(answer))?;
-            refused::note(context, &command.token, bytes)?;
+        Admission::Idempotent(answer) => {
+            let bytes = collect_unused_copies(context, command, Some(answer))?;
+            refused::count_refused(context, &command.token, bytes)?;
             return Ok(answer);
         }
         Admission::New(admitted) => admitted,
     };
     // Use the wall clock if log time lags, so that an expired grant does not become valid again after
     // downtime.
-    visitor.may_act(context.batch, &command.action, context.wall_ms.max(context.log_ms))?;
+    requester.authorize_action(context.batch, &command.action, context.wall_ms.max(context.log_ms))?;
     if command.action.changes_tree() {
-        may_write(&who)?;
+        require_write(&auth)?;
     }
-    if let Some(path) = spaces::destination(&command.action) {
-        spaces::check_not_reserved(context.batch, &visitor, path)?;
+    if let Some(path) = shared_namespaces::destination(&command.action) {
+        shared_namespaces::check_not_reserved(context.batch, &requester, path)?;
     }
-    let answer = visitor.told(act(context, command, &who))?;
+    let answer = requester.redact(apply_action(context, command, &auth))?;
     if let Some(tree) = tree {
-        audit::note_change(context, tree, (command, &answer))?;
+        audit::record_write(context, tree, (command, &answer))?;
     }
-    session::record(context, command, &who, &mut admitted, answer)?;
+    session::record(context, command, &auth, &mut admitted, answer)?;
     Ok(answer)
 }
 
-fn act(context: &mut Context<'_, '_>, command: &ClientCommand, who: &TokenRow) -> Applied<Answer> {
+fn apply_action(context: &mut Context<'_, '_>, command: &ClientCommand, auth: &TokenRow) -> OpResult<Answer> {
     match &command.action {
-        Action::PutFile(wanted) => put::put_file(context, who, wanted, &wanted.content),
-        Action::PutStaged(wanted) => staging::put_staged(context, who, wanted),
-        Action::AddReferences(wanted) => manifest::add_references(context, who, wanted),
-        Action::AbandonManifest { manifest } => manifest::abandon(context, who, *manifest),
-        Action::MakeDirectory(wanted) => directory::make_directory(context, who, wanted),
-        Action::Delete(wanted) => delete::delete(context, who, wanted, None),
-        Action::DeleteRest(begun, wanted) => delete::delete(context, who, wanted, Some(*begun)),
-        Action::ReportDamaged { hash, copy } => content::report_damaged(context, who, hash, *copy),
-        Action::Rename(wanted) => rename::rename(context, who, wanted),
-        Action::Permit(wanted) => permissions::permit(context, who, wanted),
-        Action::Sharing(wanted) => shares::change(context, (command.token, who), wanted),
-        Action::Upload(wanted) => uploads::change(context, who, wanted),
-        Action::Compose(wanted) => compose::compose(context, (command.token, who), wanted),
-        Action::Discard(wanted) => refused::discard(context, (&command.token, who), wanted),
-        Action::Administer(wanted) => tenants::administer(context, (&command.token, who), wanted),
+        Action::PutFile(request) => put::put_file(context, auth, request, &request.content),
+        Action::PutStaged(request) => staging::put_staged(context, auth, request),
+        Action::AddReferences(request) => manifest::add_references(context, auth, request),
+        Action::AbandonManifest { manifest } => manifest::abandon(context, auth, *manifest),
+        Action::MakeDirectory(request) => directory::make_directory(context, auth, request),
+        Action::Delete(request) => delete::delete(context, auth, request, None),
+        Action::ContinueDelete(directory_id, request) => {
+            delete::delete(context, auth, request, Some(*directory_id))
+        }
+        Action::ReportDamaged { hash, copy } => content::report_damaged(context, auth, hash, *copy),
+        Action::Rename(request) => rename::rename(context, auth, request),
+        Action::SetPermission(request) => permissions::permit(context, auth, request),
+        Action::Sharing(request) => shares::change(context, (command.token, auth), request),
+        Action::Upload(request) => uploads::change(context, auth, request),
+        Action::Compose(request) => compose::compose(context, (command.token, auth), request),
+        Action::Discard(request) => refused::discard(context, (&command.token, auth), request),
+        Action::Administer(request) => tenants::administer(context, (&command.token, auth), request),
     }
 }
 
@@ -364,29 +392,33 @@ fn act(context: &mut Context<'_, '_>, command: &ClientCommand, who: &TokenRow) -
 ///
 /// # Errors
 /// `unauthenticated` if the token is unknown or has expired; `forbidden` if its tenant is suspended.
-pub fn authenticate(rows: &dyn Rows, token: &super::command::TokenHash) -> Applied<TokenRow> {
-    let Some(who) = read::<TokenRow>(rows, &keys::token(token))? else {
-        return refuse(ErrorCode::Unauthenticated, "the bearer token is not known here");
+pub fn authenticate(rows: &dyn Rows, token: &super::command::TokenHash) -> OpResult<TokenRow> {
+    let Some(auth) = read::<TokenRow>(rows, &keys::token(token))? else {
+        return refuse(
+            ErrorCode::Unauthenticated,
+            "the bearer token is invalid; it is unknown or was revoked",
+        );
     };
-    if let Some(end) = who.ends_ms
+    if let Some(end) = auth.ends_ms
         && end <= log_time(rows)?.max(rows.clock_ms())
     {
-        let text = "the key has expired, or has had another secret for long enough: ask for a new one";
+        let text = "the key has expired, or this secret was replaced by a rotation; ask for a new one";
         return refuse(ErrorCode::Unauthenticated, text);
     }
-    if who.is_suspended {
-        let text =
-            "the tenant is suspended: its keys open nothing until the cluster's administrator resumes it";
+    if auth.is_suspended {
+        let text = "the tenant is suspended; its keys are disabled until a cluster administrator resumes it";
         return refuse(ErrorCode::Forbidden, text);
     }
-    Ok(who)
+    Ok(auth)
 }
 
 /// Fails with `forbidden` unless the principal has write access.
-pub(super) fn may_write(who: &TokenRow) -> Applied<()> {
-    match who.access {
+pub(super) fn require_write(auth: &TokenRow) -> OpResult<()> {
+    match auth.access {
         Access::Write => Ok(()),
-        Access::Read => refuse(ErrorCode::Forbidden, format!("principal {} may only read", who.principal)),
+        Access::Read => {
+            refuse(ErrorCode::Forbidden, format!("principal {} has read-only access", auth.principal))
+        }
     }
 }
 
@@ -400,16 +432,16 @@ fn tick(context: &mut Context<'_, '_>) -> Reply {
 
 /// Raises the state-machine version. It is never lowered, because rows of the newer version may already
 /// exist.
-fn agree_on(context: &mut Context<'_, '_>, version: u8) -> Result<Reply, RowsError> {
-    let known = context.batch.known();
-    if version > known {
-        return Err(RowsError::Newer { in_use: version, known });
+fn activate_version(context: &mut Context<'_, '_>, version: u8) -> Result<Reply, RowsError> {
+    let supported = context.batch.max_version();
+    if version > supported {
+        return Err(RowsError::Newer { active: version, supported });
     }
-    let is_news = version > context.version;
-    if is_news {
+    let is_raised = version > context.version;
+    if is_raised {
         context.batch.put(keys::log_time(), &LogTimeRow { ms: context.log_ms, version });
     }
-    Ok(Reply::Swept { done: is_news.into(), more: false })
+    Ok(Reply::Progress { done: is_raised.into(), more: false })
 }
 
 /// Log time never decreases, and follows a clock jump only in bounded steps. A briefly wrong clock must not
@@ -418,32 +450,32 @@ fn advance(log_ms: u64, wall_ms: u64) -> u64 {
     wall_ms.clamp(log_ms, log_ms.saturating_add(LOG_TIME_JUMP_MAX.as_millis() as u64))
 }
 
-fn bootstrap(context: &mut Context<'_, '_>, wanted: &Bootstrap) -> Applied<Bootstrapped> {
-    let name = wanted.tenant_name.as_str();
+fn bootstrap(context: &mut Context<'_, '_>, request: &Bootstrap) -> OpResult<Bootstrapped> {
+    let name = request.tenant_name.as_str();
     if name.is_empty() || name.len() > hay_common::limits::SEGMENT_BYTES_MAX || name.contains(['/', '\0']) {
-        return refuse(ErrorCode::InvalidArgument, format!("{name:?} can't be a tenant's name"));
+        return refuse(ErrorCode::InvalidArgument, format!("invalid tenant name {name:?}"));
     }
-    let known = context.read::<TenantNameRow>(&keys::tenant_name(name))?;
-    let tenant = known.map_or(wanted.tenant, |row| row.tenant);
-    if known.is_none() {
-        tenants::make(context, name, tenant, wanted.root);
+    let name_row = context.read::<TenantNameRow>(&keys::tenant_name(name))?;
+    let tenant = name_row.map_or(request.tenant, |row| row.tenant);
+    if name_row.is_none() {
+        tenants::insert_tenant(context, name, tenant, request.root);
     }
-    let key = keys::token(&wanted.token);
-    let there = context.read::<TokenRow>(&key)?;
-    let is_new = there.is_none();
-    let row = match there {
+    let key = keys::token(&request.token);
+    let existing = context.read::<TokenRow>(&key)?;
+    let is_new = existing.is_none();
+    let row = match existing {
         Some(row) if row.tenant == tenant => row,
         Some(_) => return refuse(ErrorCode::InvalidArgument, "the token belongs to another tenant"),
         None => {
-            let (principal, access) = (wanted.principal, Access::Write);
+            let (principal, access) = (request.principal, Access::Write);
             let row = TokenRow { administrator: true, ..TokenRow::new(principal, tenant, access) };
             context.batch.put(key, &row);
             row
         }
     };
-    tenants::name_first_key(context, wanted.token, &row)?;
+    tenants::ensure_bootstrap_key(context, request.token, &row)?;
     if is_new {
-        audit::record(context, audit::new_administrator(&row))?;
+        audit::record(context, audit::administrator_event(&row))?;
     }
-    Ok(Bootstrapped { tenant, principal: row.principal, created: known.is_none() })
+    Ok(Bootstrapped { tenant, principal: row.principal, created: name_row.is_none() })
 }

@@ -17,7 +17,7 @@ use crate::schema::values::{BackupRow, RestoredRow, Row};
 
 /// A retained backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Kept {
+pub struct RetainedBackup {
     pub id: BackupId,
     /// The backup's start and expiry times.
     pub row: BackupRow,
@@ -26,21 +26,21 @@ pub struct Kept {
 }
 
 /// Lists the retained backups.
-pub fn backups(rows: &dyn Rows) -> Result<Vec<Kept>, RowsError> {
+pub fn backups(rows: &dyn Rows) -> Result<Vec<RetainedBackup>, RowsError> {
     let source = read::<RestoredRow>(rows, &keys::restored())?.map(|row| row.backup);
-    let mut kept = Vec::new();
+    let mut retained = Vec::new();
     rows.walk(&keys::all(Family::Backup), Order::Forward, &mut |key, value| {
         let id = keys::backup_in(key)
-            .ok_or_else(|| RowsError::Contradiction("the key of a backup is cut short".to_owned()))?;
-        kept.push(Kept { id, row: BackupRow::decode(value)?, is_source: source == Some(id) });
-        Ok(Walk::On)
+            .ok_or_else(|| RowsError::Contradiction("truncated key in the Backup family".to_owned()))?;
+        retained.push(RetainedBackup { id, row: BackupRow::decode(value)?, is_source: source == Some(id) });
+        Ok(Walk::Continue)
     })?;
-    Ok(kept)
+    Ok(retained)
 }
 
 /// Returns the start time of the oldest retained backup.
 fn oldest_ms(rows: &dyn Rows) -> Result<Option<u64>, RowsError> {
-    Ok(backups(rows)?.iter().map(|kept| kept.row.since_ms).min())
+    Ok(backups(rows)?.iter().map(|retained| retained.row.since_ms).min())
 }
 
 /// Registers a backup, which pins the current contents. Replies `done: 0` if the limit on backups is reached.
@@ -48,50 +48,54 @@ fn oldest_ms(rows: &dyn Rows) -> Result<Option<u64>, RowsError> {
 /// For a known backup, extends the expiry to `keep_ms` from now but never shortens it, because a retry may
 /// export the rows again.
 pub(super) fn begin(context: &mut Context<'_, '_>, id: BackupId, keep_ms: u64) -> Result<Reply, RowsError> {
-    let expires_ms = context.lives_until(std::time::Duration::from_millis(keep_ms));
-    if let Some(known) = context.read::<BackupRow>(&keys::backup(id))? {
-        if known.expires_ms.is_some_and(|before| before < expires_ms) {
-            context.batch.put(keys::backup(id), &BackupRow { expires_ms: Some(expires_ms), ..known });
+    let expires_ms = context.expiry_after(std::time::Duration::from_millis(keep_ms));
+    if let Some(existing) = context.read::<BackupRow>(&keys::backup(id))? {
+        if existing.expires_ms.is_some_and(|before| before < expires_ms) {
+            context.batch.put(keys::backup(id), &BackupRow { expires_ms: Some(expires_ms), ..existing });
         }
-        return Ok(Reply::Swept { done: 1, more: false });
+        return Ok(Reply::Progress { done: 1, more: false });
     }
     if backups(context.batch)?.len() >= BACKUPS_MAX {
-        return Ok(Reply::Swept { done: 0, more: false });
+        return Ok(Reply::Progress { done: 0, more: false });
     }
-    let row =
-        BackupRow { since_ms: context.log_ms, taken_ms: context.moment(), expires_ms: Some(expires_ms) };
+    let row = BackupRow {
+        since_ms: context.log_ms,
+        taken_ms: context.timestamp_ms(),
+        expires_ms: Some(expires_ms),
+    };
     context.batch.put(keys::backup(id), &row);
-    let told = audit::of_backup(context, Action::BeginBackup, id)?;
-    audit::record(context, told)?;
-    Ok(Reply::Swept { done: 1, more: false })
+    let event = audit::backup_event(context, Action::BeginBackup, id)?;
+    audit::record(context, event)?;
+    Ok(Reply::Progress { done: 1, more: false })
 }
 
 /// Releases a backup. Does nothing if the backup is unknown.
 pub(super) fn release(context: &mut Context<'_, '_>, id: BackupId) -> Result<Reply, RowsError> {
-    let there = context.exists(&keys::backup(id))?;
-    if there {
+    let exists = context.exists(&keys::backup(id))?;
+    if exists {
         context.batch.remove(keys::backup(id));
-        let told = audit::of_backup(context, Action::ReleaseBackup, id)?;
-        audit::record(context, told)?;
+        let event = audit::backup_event(context, Action::ReleaseBackup, id)?;
+        audit::record(context, event)?;
     }
-    Ok(Reply::Swept { done: there.into(), more: false })
+    Ok(Reply::Progress { done: exists.into(), more: false })
 }
 
 /// Removes expired backups.
 pub(super) fn expire(context: &mut Context<'_, '_>) -> Result<(), RowsError> {
-    let is_over = |kept: &Kept| kept.row.expires_ms.is_some_and(|ms| ms <= context.log_ms);
-    let over: Vec<Kept> = backups(context.batch)?.into_iter().filter(is_over).collect();
-    over.into_iter().for_each(|kept| context.batch.remove(keys::backup(kept.id)));
+    let is_expired =
+        |retained: &RetainedBackup| retained.row.expires_ms.is_some_and(|ms| ms <= context.log_ms);
+    let expired: Vec<RetainedBackup> = backups(context.batch)?.into_iter().filter(is_expired).collect();
+    expired.into_iter().for_each(|retained| context.batch.remove(keys::backup(retained.id)));
     Ok(())
 }
 
 /// Whether a copy marked for deletion now must be pinned.
-pub(super) fn pins(rows: &dyn Rows) -> Result<bool, RowsError> {
+pub(super) fn must_pin(rows: &dyn Rows) -> Result<bool, RowsError> {
     Ok(first(rows, &keys::all(Family::Backup), Order::Forward)?.is_some())
 }
 
 /// Returns the key range of the pinned copies that no backup needs any more.
-fn let_go(rows: &dyn Rows) -> Result<std::ops::Range<Key>, RowsError> {
+fn unpinnable_range(rows: &dyn Rows) -> Result<std::ops::Range<Key>, RowsError> {
     Ok(match oldest_ms(rows)? {
         None => keys::all(Family::Pinned),
         // A backup may reference a copy that was marked in the same millisecond as the backup began.
@@ -100,23 +104,23 @@ fn let_go(rows: &dyn Rows) -> Result<std::ops::Range<Key>, RowsError> {
 }
 
 /// Whether any copy can be unpinned.
-pub fn is_any_let_go(rows: &dyn Rows) -> Result<bool, RowsError> {
-    Ok(first(rows, &let_go(rows)?, Order::Forward)?.is_some())
+pub fn has_unpinnable(rows: &dyn Rows) -> Result<bool, RowsError> {
+    Ok(first(rows, &unpinnable_range(rows)?, Order::Forward)?.is_some())
 }
 
 /// Unpins up to `max` copies that no backup needs any more, so that they can be deleted.
 pub(super) fn unpin(context: &mut Context<'_, '_>, max: u32) -> Result<Reply, RowsError> {
-    let (range, max) = (let_go(context.batch)?, max as usize);
-    let mut free: Vec<(Key, Vec<u8>)> = Vec::new();
+    let (range, max) = (unpinnable_range(context.batch)?, max as usize);
+    let mut unpinned: Vec<(Key, Vec<u8>)> = Vec::new();
     context.batch.walk(&range, Order::Forward, &mut |key, value| {
-        free.push((key.to_vec(), value.to_vec()));
-        Ok(if free.len() < max { Walk::On } else { Walk::Stop })
+        unpinned.push((key.to_vec(), value.to_vec()));
+        Ok(if unpinned.len() < max { Walk::Continue } else { Walk::Stop })
     })?;
-    let done = free.len();
-    for (key, value) in free {
-        let condemned = keys::unpinned(&key)
-            .ok_or_else(|| RowsError::Contradiction("the key of a pinned copy is cut short".to_owned()))?;
-        context.batch.carry(key, condemned, value);
+    let done = unpinned.len();
+    for (key, value) in unpinned {
+        let marked = keys::unpinned(&key)
+            .ok_or_else(|| RowsError::Contradiction("truncated key in the Pinned family".to_owned()))?;
+        context.batch.move_row(key, marked, value);
     }
-    Ok(Reply::Swept { done: done as u64, more: done == max })
+    Ok(Reply::Progress { done: done as u64, more: done == max })
 }

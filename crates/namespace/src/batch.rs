@@ -4,64 +4,64 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::moves::Lens;
+use super::pending_renames::RenameOverlay;
 use super::rows::{Order, Position, Rows, RowsError, Visit, Walk, is_before};
+use crate::schema::hot_rows::HotRow;
 use crate::schema::keys::Key;
-use crate::schema::often::Often;
 use crate::schema::values::{Row, STATE_VERSION};
 
 /// Maximum number of hot rows cached in decoded form. The cache is searched linearly, and commands from one
 /// gateway for one tenant need eight.
-const OFTEN_MAX: usize = 16;
+const HOT_ROWS_MAX: usize = 16;
 
 /// Pending changes over unchanging base rows, until [`Batch::into_changes`] returns them for one atomic
 /// write. A command's writes can be rolled back before the next command starts.
 pub struct Batch<'b> {
     base: &'b dyn Rows,
-    /// An empty value is a placeholder for a row whose new value is in `often`, the hot-row cache.
+    /// An empty value is a placeholder for a row whose new value is in `hot_rows`, the hot-row cache.
     changes: BTreeMap<Key, Option<Vec<u8>>>,
-    often: RefCell<Vec<(Key, Kept)>>,
-    touched: Touched,
+    hot_rows: RefCell<Vec<(Key, Slot)>>,
+    changed_keys: ChangedKeys,
     undo: Vec<Undo>,
     /// The pending-rename overlay, which translates all keys that are read and written.
-    lens: Option<Lens>,
+    overlay: Option<RenameOverlay>,
     /// See [`Batch::take_misplaced`].
     misplaced: Option<Key>,
-    known: u8,
+    max_version: u8,
     clock_ms: u64,
 }
 
 /// An undo record: the state before one change.
 enum Undo {
     Change(Key, Option<Option<Vec<u8>>>),
-    Often(usize, Kept),
+    HotRow(usize, Slot),
 }
 
 /// A slot in the cache of decoded hot rows.
 #[derive(Debug, Clone, Default)]
-enum Kept {
+enum Slot {
     /// Not cached. The current value is in `changes` or the base rows.
     #[default]
-    Nothing,
+    Empty,
     /// Read and unchanged.
-    Read(Often),
+    Read(HotRow),
     /// Changed by a command in this batch.
-    Changed(Often),
+    Changed(HotRow),
 }
 
-impl Kept {
-    fn row(&self) -> Option<&Often> {
+impl Slot {
+    fn row(&self) -> Option<&HotRow> {
         match self {
-            Self::Nothing => None,
+            Self::Empty => None,
             Self::Read(row) | Self::Changed(row) => Some(row),
         }
     }
 }
 
 /// A Bloom filter over the changed keys. Most lookups are for keys that the batch has not changed.
-struct Touched([u64; 64]);
+struct ChangedKeys([u64; 64]);
 
-impl Touched {
+impl ChangedKeys {
     /// Returns the word index and bit mask for a key. Hashes the key's end, where keys usually differ.
     fn bit(key: &[u8]) -> (usize, u64) {
         let end = key.last_chunk::<8>().map_or(0, |end| u64::from_le_bytes(*end));
@@ -78,7 +78,7 @@ impl Touched {
     }
 
     /// Whether the key may have been changed.
-    fn may_hold(&self, key: &[u8]) -> bool {
+    fn may_contain(&self, key: &[u8]) -> bool {
         let (word, bit) = Self::bit(key);
         self.0.get(word).is_none_or(|word| word & bit != 0)
     }
@@ -90,12 +90,12 @@ impl<'b> Batch<'b> {
         Self {
             base,
             changes: BTreeMap::new(),
-            often: RefCell::default(),
-            touched: Touched([0; 64]),
+            hot_rows: RefCell::default(),
+            changed_keys: ChangedKeys([0; 64]),
             undo: Vec::new(),
-            lens: None,
+            overlay: None,
             misplaced: None,
-            known: STATE_VERSION,
+            max_version: STATE_VERSION,
             clock_ms: 0,
         }
     }
@@ -106,18 +106,18 @@ impl<'b> Batch<'b> {
     }
 
     /// Sets the highest supported state-machine version. The default is that of this build.
-    pub fn knowing(self, known: u8) -> Self {
-        Self { known, ..self }
+    pub fn with_max_version(self, max_version: u8) -> Self {
+        Self { max_version, ..self }
     }
 
     /// The highest supported state-machine version.
-    pub fn known(&self) -> u8 {
-        self.known
+    pub fn max_version(&self) -> u8 {
+        self.max_version
     }
 
     /// Sets the pending-rename overlay through which later reads and writes go.
-    pub fn look_through(&mut self, lens: Option<Lens>) {
-        self.lens = lens;
+    pub fn set_overlay(&mut self, overlay: Option<RenameOverlay>) {
+        self.overlay = overlay;
     }
 
     /// Takes the key of a write that was discarded because the pending-rename overlay has no location for it.
@@ -126,15 +126,15 @@ impl<'b> Batch<'b> {
     }
 
     pub fn put<R: Row>(&mut self, key: Key, row: &R) {
-        let Some(often) = row.to_often() else { return self.change(key, Some(row.encode())) };
-        match self.place_of(&key) {
+        let Some(hot) = row.to_hot() else { return self.change(key, Some(row.encode())) };
+        match self.slot_for(&key) {
             // The pending-rename overlay never relocates hot rows.
-            Some(place) => {
-                if !self.keep_as(place, Kept::Changed(often)) {
+            Some(slot) => {
+                if !self.replace_slot(slot, Slot::Changed(hot)) {
                     self.set(key, Some(Vec::new()));
                 }
             }
-            None => self.change(key, Some(often.encode())),
+            None => self.change(key, Some(hot.encode())),
         }
     }
 
@@ -148,13 +148,13 @@ impl<'b> Batch<'b> {
     }
 
     /// Moves a row to another key.
-    pub fn carry(&mut self, from: Key, to: Key, value: Vec<u8>) {
+    pub fn move_row(&mut self, from: Key, to: Key, value: Vec<u8>) {
         self.change(from, None);
         self.change(to, Some(value));
     }
 
     fn change(&mut self, key: Key, value: Option<Vec<u8>>) {
-        let key = match self.lens.as_ref().map(|lens| lens.stands_at(&key)) {
+        let key = match self.overlay.as_ref().map(|overlay| overlay.stored_key(&key)) {
             None => key,
             Some(Some(key)) => key,
             Some(None) => {
@@ -164,51 +164,51 @@ impl<'b> Batch<'b> {
                 return;
             }
         };
-        if let Some(place) = self.often.get_mut().iter().position(|(known, _)| *known == key) {
-            self.keep_as(place, Kept::Nothing);
+        if let Some(slot) = self.hot_rows.get_mut().iter().position(|(cached, _)| *cached == key) {
+            self.replace_slot(slot, Slot::Empty);
         }
         self.set(key, value);
     }
 
     fn set(&mut self, key: Key, value: Option<Vec<u8>>) {
-        self.touched.add(&key);
+        self.changed_keys.add(&key);
         let before = self.changes.insert(key.clone(), value);
         self.undo.push(Undo::Change(key, before));
     }
 
     /// Finds or allocates the key's slot in the hot-row cache. Returns `None` if the cache is full.
-    fn place_of(&mut self, key: &Key) -> Option<usize> {
-        let often = self.often.get_mut();
-        let known = often.iter().position(|(known, _)| known == key);
-        known.or_else(|| {
-            let place = often.len();
-            (place < OFTEN_MAX).then(|| often.push((key.clone(), Kept::Nothing)))?;
-            Some(place)
+    fn slot_for(&mut self, key: &Key) -> Option<usize> {
+        let hot = self.hot_rows.get_mut();
+        let found = hot.iter().position(|(cached, _)| cached == key);
+        found.or_else(|| {
+            let slot = hot.len();
+            (slot < HOT_ROWS_MAX).then(|| hot.push((key.clone(), Slot::Empty)))?;
+            Some(slot)
         })
     }
 
     /// Replaces a cache slot. Returns whether the row had already been changed.
-    fn keep_as(&mut self, place: usize, row: Kept) -> bool {
-        let Some((_, there)) = self.often.get_mut().get_mut(place) else { return false };
-        let before = std::mem::replace(there, row);
-        let was_changed = matches!(before, Kept::Changed(_));
-        self.undo.push(Undo::Often(place, before));
+    fn replace_slot(&mut self, slot: usize, row: Slot) -> bool {
+        let Some((_, existing)) = self.hot_rows.get_mut().get_mut(slot) else { return false };
+        let before = std::mem::replace(existing, row);
+        let was_changed = matches!(before, Slot::Changed(_));
+        self.undo.push(Undo::HotRow(slot, before));
         was_changed
     }
 
-    /// Accepts the changes made since the last call of this method or [`Batch::take_back`].
-    pub fn keep(&mut self) {
+    /// Accepts the changes made since the last call of this method or [`Batch::rollback`].
+    pub fn commit(&mut self) {
         self.undo.clear();
     }
 
-    /// Rolls back the changes made since the last call of this method or [`Batch::keep`].
-    pub fn take_back(&mut self) {
+    /// Rolls back the changes made since the last call of this method or [`Batch::commit`].
+    pub fn rollback(&mut self) {
         while let Some(undo) = self.undo.pop() {
             match undo {
                 Undo::Change(key, Some(before)) => drop(self.changes.insert(key, before)),
                 Undo::Change(key, None) => drop(self.changes.remove(&key)),
-                Undo::Often(place, before) => {
-                    if let Some((_, row)) = self.often.get_mut().get_mut(place) {
+                Undo::HotRow(slot, before) => {
+                    if let Some((_, row)) = self.hot_rows.get_mut().get_mut(slot) {
                         *row = before;
                     }
                 }
@@ -218,8 +218,8 @@ impl<'b> Batch<'b> {
 
     /// Returns all changes: rows to set, and keys to remove (with `None`).
     pub fn into_changes(mut self) -> BTreeMap<Key, Option<Vec<u8>>> {
-        for (key, row) in self.often.into_inner() {
-            if let Kept::Changed(row) = row {
+        for (key, row) in self.hot_rows.into_inner() {
+            if let Slot::Changed(row) = row {
                 self.changes.insert(key, Some(row.encode()));
             }
         }
@@ -228,50 +228,50 @@ impl<'b> Batch<'b> {
 
     /// Returns the encoded row for a value in `changes`, resolving a placeholder.
     fn value(&self, key: &[u8], change: &[u8]) -> Vec<u8> {
-        let often = if change.is_empty() { self.often(key) } else { None };
-        often.map_or_else(|| change.to_vec(), |row| row.encode())
+        let hot = if change.is_empty() { self.hot_row(key) } else { None };
+        hot.map_or_else(|| change.to_vec(), |row| row.encode())
     }
 }
 
 impl Rows for Batch<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
-        match self.lens.as_ref().map(|lens| lens.stands_at(key)) {
-            None => Standing(self).get(key),
-            Some(Some(key)) => Standing(self).get(&key),
+        match self.overlay.as_ref().map(|overlay| overlay.stored_key(key)) {
+            None => StoredView(self).get(key),
+            Some(Some(key)) => StoredView(self).get(&key),
             Some(None) => Ok(None),
         }
     }
 
     fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
-        match &self.lens {
-            None => Standing(self).walk(range, order, visit),
-            Some(lens) => lens.walk(&Standing(self), range, order, visit),
+        match &self.overlay {
+            None => StoredView(self).walk(range, order, visit),
+            Some(overlay) => overlay.walk(&StoredView(self), range, order, visit),
         }
     }
 
-    fn look_ahead(&self, mut keys: Vec<Key>) -> Result<(), RowsError> {
-        if let Some(lens) = &self.lens {
-            keys = keys.iter().filter_map(|key| lens.stands_at(key)).collect();
+    fn prefetch(&self, mut keys: Vec<Key>) -> Result<(), RowsError> {
+        if let Some(overlay) = &self.overlay {
+            keys = keys.iter().filter_map(|key| overlay.stored_key(key)).collect();
         }
         keys.retain(|key| !self.changes.contains_key(key));
-        self.base.look_ahead(keys)
+        self.base.prefetch(keys)
     }
 
-    fn often(&self, key: &[u8]) -> Option<Often> {
-        let often = self.often.borrow();
-        often.iter().find(|(known, _)| known == key).and_then(|(_, row)| row.row().cloned())
+    fn hot_row(&self, key: &[u8]) -> Option<HotRow> {
+        let hot = self.hot_rows.borrow();
+        hot.iter().find(|(cached, _)| cached == key).and_then(|(_, row)| row.row().cloned())
     }
 
-    fn note(&self, key: &[u8], row: Often) {
+    fn cache_hot_row(&self, key: &[u8], row: HotRow) {
         // Do not cache a pending change as read, because it may be rolled back.
-        if self.touched.may_hold(key) && self.changes.contains_key(key) {
+        if self.changed_keys.may_contain(key) && self.changes.contains_key(key) {
             return;
         }
-        let mut often = self.often.borrow_mut();
-        if let Some((_, there)) = often.iter_mut().find(|(known, _)| known == key) {
-            *there = Kept::Read(row);
-        } else if often.len() < OFTEN_MAX {
-            often.push((key.to_vec(), Kept::Read(row)));
+        let mut hot = self.hot_rows.borrow_mut();
+        if let Some((_, existing)) = hot.iter_mut().find(|(cached, _)| cached == key) {
+            *existing = Slot::Read(row);
+        } else if hot.len() < HOT_ROWS_MAX {
+            hot.push((key.to_vec(), Slot::Read(row)));
         }
     }
 
@@ -281,26 +281,26 @@ impl Rows for Batch<'_> {
 }
 
 /// A view of a batch by stored keys, without the pending-rename overlay.
-struct Standing<'s, 'b>(&'s Batch<'b>);
+struct StoredView<'s, 'b>(&'s Batch<'b>);
 
-impl Standing<'_, '_> {
-    fn show(
+impl StoredView<'_, '_> {
+    fn visit_change(
         &self,
         (key, change): (&[u8], &Option<Vec<u8>>),
         visit: &mut Visit<'_>,
     ) -> Result<Walk, RowsError> {
         match change {
-            None => Ok(Walk::On),
+            None => Ok(Walk::Continue),
             Some(value) if value.is_empty() => visit(key, &self.0.value(key, value)),
             Some(value) => visit(key, value),
         }
     }
 }
 
-impl Rows for Standing<'_, '_> {
+impl Rows for StoredView<'_, '_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
-        let Batch { base, changes, touched, .. } = self.0;
-        let change = if touched.may_hold(key) { changes.get(key) } else { None };
+        let Batch { base, changes, changed_keys, .. } = self.0;
+        let change = if changed_keys.may_contain(key) { changes.get(key) } else { None };
         match change {
             Some(change) => Ok(change.as_ref().map(|value| self.0.value(key, value))),
             None => base.get(key),
@@ -308,14 +308,14 @@ impl Rows for Standing<'_, '_> {
     }
 
     fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
-        let mut at = Position::of(range, order);
+        let mut at = Position::new(range, order);
         let mut stopped = false;
         self.0.base.walk(range, order, &mut |key, value| {
             // Visit the changes that precede this row, then the row itself or its replacement.
             loop {
                 match at.next_in(&self.0.changes) {
                     Some((changed, change)) if is_before(changed, key, order) => {
-                        let step = self.show((changed, change), visit)?;
+                        let step = self.visit_change((changed, change), visit)?;
                         if !at.step(changed, step.clone()) {
                             stopped = true;
                             return Ok(Walk::Stop);
@@ -326,9 +326,11 @@ impl Rows for Standing<'_, '_> {
                             return Ok(Walk::Seek(to));
                         }
                     }
-                    there => {
-                        let step = match there {
-                            Some((changed, change)) if changed == key => self.show((key, change), visit)?,
+                    existing => {
+                        let step = match existing {
+                            Some((changed, change)) if changed == key => {
+                                self.visit_change((key, change), visit)?
+                            }
                             _ => visit(key, value)?,
                         };
                         stopped = !at.step(key, step.clone());
@@ -339,7 +341,7 @@ impl Rows for Standing<'_, '_> {
         })?;
         while !stopped {
             let Some((changed, change)) = at.next_in(&self.0.changes) else { break };
-            let step = self.show((changed, change), visit)?;
+            let step = self.visit_change((changed, change), visit)?;
             stopped = !at.step(changed, step);
         }
         Ok(())
@@ -358,16 +360,16 @@ mod tests {
 
     /// Applies random puts, removals, moves and rollbacks to more rows than the hot-row cache holds.
     #[test]
-    fn whatever_is_kept_decoded_is_as_it_would_be_otherwise() {
+    fn hot_row_cache_matches_uncached_batch() {
         let random = SeededRandom::shared(5);
         let below = |max: u64| random.u64() % max;
         let all = keys::all(keys::Family::Feed);
         for _ in 0..300 {
             let key = || keys::feed(TenantId::from_random(u128::from(below(24))));
-            let row = || FeedRow { last: below(1 << 40), gone: below(3) };
+            let row = || FeedRow { last: below(1 << 40), expired: below(3) };
             let base: MemoryRows = (0..12).map(|_| (key(), row().encode())).collect();
             let mut batch = Batch::over(&base);
-            let (mut kept, mut now) = (base.clone(), base.clone());
+            let (mut committed, mut now) = (base.clone(), base.clone());
             for _ in 0..100 {
                 let (key, row) = (key(), row());
                 match below(10) {
@@ -380,30 +382,30 @@ mod tests {
                         now.remove(&key);
                     }
                     5 => {
-                        batch.carry(key.clone(), key.clone(), row.encode());
+                        batch.move_row(key.clone(), key.clone(), row.encode());
                         now.insert(key, row.encode());
                     }
                     6 => {
-                        batch.keep();
-                        kept = now.clone();
+                        batch.commit();
+                        committed = now.clone();
                     }
                     7 => {
-                        batch.take_back();
-                        now = kept.clone();
+                        batch.rollback();
+                        now = committed.clone();
                     }
                     _ => {
-                        let there = now.get(&key).map(|row| FeedRow::decode(row).unwrap());
-                        assert_eq!(read::<FeedRow>(&batch, &key).unwrap(), there);
+                        let existing = now.get(&key).map(|row| FeedRow::decode(row).unwrap());
+                        assert_eq!(read::<FeedRow>(&batch, &key).unwrap(), existing);
                     }
                 }
                 let key = keys::feed(TenantId::from_random(u128::from(below(24))));
                 assert_eq!(batch.get(&key).unwrap().as_ref(), now.get(&key));
                 let mut shown = MemoryRows::new();
-                let mut show = |key: &[u8], value: &[u8]| {
+                let mut visit_change = |key: &[u8], value: &[u8]| {
                     shown.insert(key.to_vec(), value.to_vec());
-                    Ok(Walk::On)
+                    Ok(Walk::Continue)
                 };
-                batch.walk(&all, Order::Forward, &mut show).unwrap();
+                batch.walk(&all, Order::Forward, &mut visit_change).unwrap();
                 assert_eq!(shown, now);
             }
             let mut written = base.clone();

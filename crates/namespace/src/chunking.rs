@@ -4,79 +4,69 @@
 use hay_common::chunking::Chunking;
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
-use hay_common::limits::CUT_BYTES_MIN;
-use serde::{Deserialize, Serialize};
+use hay_common::limits::CDC_CHUNK_BYTES_MIN;
 
-use super::apply::{Applied, Context, refuse};
+use super::apply::{Context, OpResult, refuse};
 use super::command::Caller;
-use super::people::acts_for_tenant;
-use super::permissions::enter;
+use super::permissions::authorize_full;
+use super::policy;
+use super::principals::require_tenant_access;
 use super::rows::{Rows, RowsError, read};
-use super::said;
-use crate::limits::CUT_DIRECTORIES_MAX;
+use crate::limits::CHUNKING_POLICIES_MAX;
 use crate::schema::chunking::{ChunkingRow, chunking};
 use crate::schema::keys;
-use crate::schema::said::{Said, nearest};
+use crate::schema::policy::{DirectoryPolicy, nearest};
 use crate::schema::values::{Answer, TokenRow};
+
+pub use hay_metadata::policies::SetChunking;
 
 /// First state-machine version with chunking policies.
 pub const SINCE: u8 = 4;
 
-/// Sets the chunking policy for new files in a directory.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetChunking {
-    /// The tenant or shared namespace that contains the directory.
-    pub tenant: TenantId,
-    /// Empty for the root; otherwise ends in a slash.
-    pub path: String,
-    /// `None` inherits the parent directory's policy.
-    pub chunking: Option<Chunking>,
-}
-
 /// Returns the chunking policy for a new file at `path`. `size` is its length in bytes, if known. Most files
 /// are too small to be split, and need no lookup.
-pub(super) fn wanted(
+pub(super) fn policy_for(
     rows: &dyn Rows,
     tenant: TenantId,
     path: &str,
     size: Option<u64>,
 ) -> Result<Chunking, RowsError> {
-    if size.is_some_and(|size| size <= CUT_BYTES_MIN as u64) {
+    if size.is_some_and(|size| size <= CDC_CHUNK_BYTES_MIN as u64) {
         return Ok(Chunking::Fixed);
     }
     let row: Option<ChunkingRow> = read(rows, &chunking(tenant))?;
-    Ok(row.and_then(|row| nearest(&row.directories, path).map(|said| said.how)).unwrap_or_default())
+    Ok(row.and_then(|row| nearest(&row.directories, path).map(|policy| policy.value)).unwrap_or_default())
 }
 
 /// The policy that applies to a path, and all policies of its tree.
-pub type ChunkingAtPath = (Option<Said<Chunking>>, Vec<Said<Chunking>>);
+pub type ChunkingAtPath = (Option<DirectoryPolicy<Chunking>>, Vec<DirectoryPolicy<Chunking>>);
 
 /// Returns the chunking policy that applies to a path.
 ///
 /// # Errors
 /// `unauthenticated`; `forbidden` for users who do not manage their tenant; `not_found` for other tenants.
-pub fn at_path(rows: &dyn Rows, caller: Caller, path: &str) -> Applied<ChunkingAtPath> {
-    let who = enter(rows, caller)?;
-    acts_for_tenant(&who)?;
-    let ChunkingRow { directories } = read(rows, &chunking(who.tenant))?.unwrap_or_default();
+pub fn at_path(rows: &dyn Rows, caller: Caller, path: &str) -> OpResult<ChunkingAtPath> {
+    let auth = authorize_full(rows, caller)?;
+    require_tenant_access(&auth)?;
+    let ChunkingRow { directories } = read(rows, &chunking(auth.tenant))?.unwrap_or_default();
     Ok((nearest(&directories, path).cloned(), directories))
 }
 
 /// Sets a directory's chunking policy. Existing files are not changed.
-pub(super) fn set(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &SetChunking) -> Applied<Answer> {
-    let tenant = wanted.tenant;
+pub(super) fn set(context: &mut Context<'_, '_>, auth: &TokenRow, request: &SetChunking) -> OpResult<Answer> {
+    let tenant = request.tenant;
     if !context.exists(&keys::tenant(tenant))? {
-        return refuse(ErrorCode::NotFound, format!("there is no tenant {tenant}"));
+        return refuse(ErrorCode::NotFound, format!("tenant {tenant} not found"));
     }
-    let path = said::directory(context, who, (tenant, &wanted.path))?;
+    let path = policy::check_directory(context, auth, (tenant, &request.path))?;
     let mut row: ChunkingRow = context.read(&chunking(tenant))?.unwrap_or_default();
-    let moment = context.moment();
-    said::say(&mut row.directories, (path, wanted.chunking), moment, CUT_DIRECTORIES_MAX)?;
-    keep(context, tenant, &row);
+    let now_ms = context.timestamp_ms();
+    policy::set(&mut row.directories, (path, request.chunking), now_ms, CHUNKING_POLICIES_MAX)?;
+    store_row(context, tenant, &row);
     Ok(Answer::Done)
 }
 
-fn keep(context: &mut Context<'_, '_>, tenant: TenantId, row: &ChunkingRow) {
+fn store_row(context: &mut Context<'_, '_>, tenant: TenantId, row: &ChunkingRow) {
     match row.directories.is_empty() {
         true => context.batch.remove(chunking(tenant)),
         false => context.batch.put(chunking(tenant), row),
@@ -84,35 +74,35 @@ fn keep(context: &mut Context<'_, '_>, tenant: TenantId, row: &ChunkingRow) {
 }
 
 /// Moves the policies of a renamed directory to its new path.
-pub(super) fn renamed(
+pub(super) fn on_rename(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     (from, to): (&str, &str),
 ) -> Result<(), RowsError> {
     if from.ends_with('/')
         && let Some(mut row) = context.read::<ChunkingRow>(&chunking(tenant))?
-        && said::renamed(&mut row.directories, (from, to))
+        && policy::on_rename(&mut row.directories, (from, to))
     {
-        keep(context, tenant, &row);
+        store_row(context, tenant, &row);
     }
     Ok(())
 }
 
 /// Removes the policies of deleted directories.
-pub(super) fn removed(
+pub(super) fn on_delete(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    gone: &[Vec<u8>],
+    deleted: &[Vec<u8>],
 ) -> Result<(), RowsError> {
     if let Some(mut row) = context.read::<ChunkingRow>(&chunking(tenant))?
-        && said::removed(&mut row.directories, gone)
+        && policy::on_delete(&mut row.directories, deleted)
     {
-        keep(context, tenant, &row);
+        store_row(context, tenant, &row);
     }
     Ok(())
 }
 
 /// Removes all policies of a deleted tenant.
-pub(super) fn end(context: &mut Context<'_, '_>, tenant: TenantId) {
+pub(super) fn on_tenant_deleted(context: &mut Context<'_, '_>, tenant: TenantId) {
     context.batch.remove(chunking(tenant));
 }

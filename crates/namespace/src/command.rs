@@ -3,54 +3,30 @@
 //! A command carries the time and all ids that it needs, so applying it is deterministic. The encoding is a
 //! version byte followed by postcard, so enum variants may only be appended.
 
-use std::fmt;
-
 use bytes::Bytes;
 use hay_common::audit::Denied;
 use hay_common::error::Failure;
-use hay_common::ids::{BackupId, ContentHash, CopyId, EntryId, ManifestId, PrincipalId, SessionId, TenantId};
-use hay_common::model::{Chunk, Copy};
+use hay_common::ids::{BackupId, EntryId, ManifestId, PrincipalId, SessionId, TenantId};
+use hay_common::model::Copy;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::ahead::client;
-use super::audit::{Denial, GuestRead, ReadBy};
+use super::audit::{AuditedRead, CrossTenantRead, Denial};
 use super::charging::Metering;
-pub use super::collect::CondemnedCopy;
-use super::compose::Compose;
-use super::encryption::KeepKeys;
+use super::encryption::KeyMaintenance;
+pub use super::gc::MarkedCopy;
 pub use super::merge::Merge;
-use super::permissions::{Permit, PermitChange};
-use super::refused::Discard;
-use super::shares::{Sharing, SharingChange};
-use super::staging::{Packed, PutStaged};
+use super::prefetch::client_command;
+use super::staging::Packed;
 pub use super::tenants::{Administer, Change};
-use super::uploads::{Arrived, CompleteCut, TakeChunks, Uploading};
+use super::uploads::UploadOp;
 use crate::schema::values::{Answer, DecodeRowError, Row};
 
-/// SHA-256 of a bearer token.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct TokenHash(pub [u8; 32]);
-
-impl fmt::Debug for TokenHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TokenHash(…)")
-    }
-}
-
-/// The caller of a request and the tree that it addresses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Caller {
-    pub token: TokenHash,
-    /// The tree to use instead of that of the token's own tenant. Requires a grant or an administrator.
-    pub tree: Option<TenantId>,
-}
-
-impl From<&TokenHash> for Caller {
-    fn from(token: &TokenHash) -> Self {
-        Self { token: *token, tree: None }
-    }
-}
+pub use hay_metadata::action::Action;
+pub use hay_metadata::caller::{Caller, Idempotency, TokenHash};
+pub use hay_metadata::files::{
+    AddReferences, ChunkRef, Condition, Delete, MakeDirectory, NewContent, PutFile, Rename,
+};
 
 /// A command with the time at which it was proposed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,14 +55,14 @@ pub enum Op {
     /// Creates a tenant and its administrator, unless they exist.
     Bootstrap(Bootstrap),
     /// Marks copies for deletion that have been unreferenced for the grace period.
-    Condemn {
+    MarkGarbage {
         /// The grace period, in ms of log time.
         grace_ms: u64,
         /// Maximum number of delete queue rows to process.
         max: u32,
     },
     /// Removes the rows of marked copies whose needles have been deleted from all servers.
-    Forget { copies: Vec<CondemnedCopy> },
+    RemoveCopies { copies: Vec<MarkedCopy> },
     /// Moves tenants' references from one copy of a content to another.
     Merge(Merge),
     /// Like [`Op::Client`], but in another tenant's tree.
@@ -94,13 +70,13 @@ pub enum Op {
     /// Removes a batch of the data of deleted tenants.
     ClearTenants,
     /// Moves a batch of the rows of a pending directory rename to the new path.
-    Carry {
+    MoveEntries {
         tenant: TenantId,
         /// Maximum number of entries to move.
         entries: u32,
     },
     /// Removes expired change-feed records.
-    ForgetChanges {
+    ExpireChanges {
         /// The retention period, in ms of log time.
         kept_ms: u64,
         /// Maximum number of records to remove.
@@ -126,7 +102,7 @@ pub enum Op {
         rows: Vec<(Vec<u8>, Vec<u8>)>,
     },
     /// Raises the state-machine version, starting with the next command. All filers must support the version.
-    AgreeOn {
+    ActivateVersion {
         /// See [`crate::schema::values::STATE_VERSION`].
         version: u8,
     },
@@ -143,36 +119,36 @@ pub enum Op {
     /// An audited operation with its caller.
     Audited(Audited),
     /// Records denied requests in the audit log, before [`super::audit::OWNER_DENIALS_SINCE`].
-    NoteDenials {
+    RecordLegacyDenials {
         /// Denial counts by caller, action and outcome.
         denied: Vec<Denied<TokenHash>>,
         /// Maximum number of records in each chain of denials.
         kept_max: u32,
     },
     /// Removes expired audit records.
-    ForgetAudit {
+    ExpireAudit {
         /// The retention period, in ms of log time.
         kept_ms: u64,
         /// Maximum number of records to remove.
         max: u32,
     },
     /// Audits a cross-tenant read by the caller of the enclosing `Audited`. See
-    /// [`super::audit::GUESTS_SINCE`].
-    NoteRead(GuestRead),
+    /// [`super::audit::CROSS_TENANT_SINCE`].
+    RecordRead(CrossTenantRead),
     /// Audits a batch of cross-tenant reads. See [`super::audit::READS_SINCE`].
-    NoteReads {
+    RecordReads {
         /// The tenant that owns the files.
         tree: TenantId,
-        reads: Vec<ReadBy>,
+        reads: Vec<AuditedRead>,
     },
-    /// An operation that may reference other tenants' copies. See [`super::across`].
+    /// An operation that may reference other tenants' copies. See [`super::cross_tenant`].
     AcrossTenants(Box<Op>),
     /// Meters usage and computes charges. See [`super::charging::SINCE`].
     Meter(Metering),
     /// Stores the results of a gateway's work on encryption keys. See [`super::encryption::SINCE`].
-    KeepKeys(KeepKeys),
+    KeyMaintenance(KeyMaintenance),
     /// Converts one leaf of a large file's manifest to a shared leaf. See [`super::leaves::SINCE`].
-    Fold { tenant: TenantId, manifest: ManifestId },
+    DedupLeaf { tenant: TenantId, manifest: ManifestId },
     /// Records denied requests in the audit log. See [`super::audit::OWNER_DENIALS_SINCE`].
     RecordDenials {
         denials: Vec<Denial>,
@@ -183,10 +159,10 @@ pub enum Op {
 
 impl Op {
     /// Returns the operation without its `Audited` and `AcrossTenants` wrappers.
-    pub fn bare(&self) -> &Self {
+    pub fn inner(&self) -> &Self {
         match self {
-            Self::Audited(audited) => audited.op.bare(),
-            Self::AcrossTenants(op) => op.bare(),
+            Self::Audited(audited) => audited.op.inner(),
+            Self::AcrossTenants(op) => op.inner(),
             op => op,
         }
     }
@@ -196,7 +172,7 @@ impl Op {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audited {
     /// The caller's token.
-    pub by: TokenHash,
+    pub token: TokenHash,
     /// The request id.
     pub request: Option<u64>,
     pub op: Box<Op>,
@@ -211,164 +187,6 @@ pub struct ClientCommand {
     /// Starts at 1. Each number takes effect at most once in its session.
     pub sequence: u64,
     pub action: Action,
-}
-
-/// The changes that a principal can request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Action {
-    /// Creates or replaces a file.
-    PutFile(PutFile),
-    /// Adds chunks to an unpublished manifest.
-    AddReferences(AddReferences),
-    /// Discards an unpublished manifest.
-    AbandonManifest { manifest: ManifestId },
-    /// Creates a directory and its missing parents.
-    MakeDirectory(MakeDirectory),
-    /// Removes a file or a directory.
-    Delete(Delete),
-    /// Reports that a copy which the tenant uses is damaged or missing.
-    ReportDamaged { hash: ContentHash, copy: CopyId },
-    /// Administers tenants, keys and users.
-    Administer(Administer),
-    /// Renames a file or a directory.
-    Rename(Rename),
-    /// Like [`Action::PutFile`], with the bytes included in the command.
-    PutStaged(PutStaged),
-    /// Grants or revokes a permission. See [`crate::schema::values::PERMISSIONS_SINCE`].
-    Permit(Permit),
-    /// Creates, revokes or imports a share.
-    Sharing(Sharing),
-    /// A step of a resumable upload. See [`super::uploads::SINCE`].
-    Upload(Uploading),
-    /// Builds a file from existing files. See [`super::compose::SINCE`].
-    Compose(Compose),
-    /// Discards the chunks stored for a failed upload. See [`super::refused::SINCE`].
-    Discard(Discard),
-    /// Continues an [`Action::Delete`], if the path still names this directory. See [`super::delete::SINCE`].
-    DeleteRest(EntryId, Delete),
-}
-
-/// The preconditions `If-Match` and `If-None-Match`. The default has none.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Condition {
-    /// The entry's ETag must be one of these.
-    pub if_match: Vec<ContentHash>,
-    /// The entry must exist.
-    pub if_match_any: bool,
-    /// The entry's ETag must not be one of these.
-    pub if_none_match: Vec<ContentHash>,
-    /// The entry must not exist.
-    pub if_none_match_any: bool,
-}
-
-/// Identifies a request that the client wants applied only once.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Idempotency {
-    /// The client's `Idempotency-Key`.
-    pub key: String,
-    /// SHA-256 of the request's identifying fields.
-    pub fingerprint: [u8; 32],
-}
-
-impl Idempotency {
-    /// Placeholder for a fingerprint that is not known yet.
-    pub const OPEN: [u8; 32] = [0; 32];
-}
-
-/// A chunk that a command references.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChunkRef {
-    pub chunk: Chunk,
-    /// The copy that was appended for the chunk. Without one, the tenant must already own the content.
-    pub new_copy: Option<Copy>,
-}
-
-/// The content of a new file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NewContent {
-    /// An empty file.
-    Empty,
-    /// One chunk.
-    Chunk(ChunkRef),
-    /// The chunks of a complete manifest.
-    Manifest {
-        id: ManifestId,
-        /// The root of the manifest's hash tree.
-        root: ContentHash,
-        chunk_count: u32,
-        /// Size in bytes.
-        size: u64,
-    },
-}
-
-/// Creates or replaces a file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PutFile {
-    pub path: String,
-    pub condition: Condition,
-    /// The media type.
-    pub content_type: Option<String>,
-    /// Names are lower-case, sorted and unique.
-    pub user_metadata: Vec<(String, String)>,
-    /// The id of the entry, if it is new.
-    pub entry_id: EntryId,
-    /// Random. Missing parents get this value plus 0, 1, … as their ids, from the innermost outwards.
-    pub directory_seed: u128,
-    pub content: NewContent,
-    pub idempotency: Option<Idempotency>,
-}
-
-/// Adds chunks to an unpublished manifest, creating it if necessary.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AddReferences {
-    pub manifest: ManifestId,
-    /// The number of the first chunk.
-    pub first_number: u32,
-    /// The byte offset of the first chunk in the file.
-    pub first_offset: u64,
-    /// In file order.
-    pub chunks: Vec<ChunkRef>,
-}
-
-/// Creates a directory and its missing parents.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MakeDirectory {
-    pub path: String,
-    /// The id of the directory, if it is new.
-    pub entry_id: EntryId,
-    /// As in [`PutFile::directory_seed`].
-    pub directory_seed: u128,
-    /// Succeed if the directory already exists.
-    pub exist_ok: bool,
-    pub idempotency: Option<Idempotency>,
-}
-
-/// Removes a file or a directory.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Delete {
-    pub path: String,
-    pub condition: Condition,
-    /// Also remove everything below a directory.
-    pub recursive: bool,
-    pub idempotency: Option<Idempotency>,
-}
-
-/// Renames a file, or a directory with everything below it. The entries keep their ids.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rename {
-    pub from: String,
-    /// The new path. For a directory it ends in a slash, like `from`.
-    pub to: String,
-    /// Whether an existing file or empty directory at `to` may be replaced.
-    pub replace: bool,
-    /// The precondition on `from`.
-    pub condition: Condition,
-    /// As in [`PutFile::directory_seed`].
-    pub directory_seed: u128,
-    /// Maximum number of entries that the command itself moves. A larger directory is moved in the
-    /// background.
-    pub at_once: u32,
-    pub idempotency: Option<Idempotency>,
 }
 
 /// Creates a tenant and its administrator. Existing ones are left unchanged.
@@ -398,9 +216,9 @@ pub enum Reply {
         /// How far log time still lags the proposer's clock, in ms. Nonzero if the step was capped.
         behind_ms: u64,
     },
-    /// Reply to [`Op::Drain`], [`Op::Expire`], [`Op::Condemn`], [`Op::Forget`], [`Op::Merge`] and other
+    /// Reply to [`Op::Drain`], [`Op::Expire`], [`Op::MarkGarbage`], [`Op::RemoveCopies`], [`Op::Merge`] and other
     /// background operations.
-    Swept {
+    Progress {
         /// Number of items processed: references dropped, rows removed, copies advanced to their next state,
         /// or tenants moved to another copy.
         done: u64,
@@ -434,7 +252,7 @@ impl Row for Proposal {
     const NAME: &'static str = "log command";
 
     fn content_bytes(&self) -> usize {
-        match client(self).map(|command| &command.action) {
+        match client_command(self).map(|command| &command.action) {
             Some(Action::PutStaged(put)) => put.data.length() as usize,
             _ => 0,
         }
@@ -446,8 +264,8 @@ impl Row for Reply {
 }
 
 /// Encodes a value for the log.
-pub fn encode<T: Row + DeserializeOwned>(what: &T) -> Bytes {
-    Bytes::from(what.encode())
+pub fn encode<T: Row + DeserializeOwned>(value: &T) -> Bytes {
+    Bytes::from(value.encode())
 }
 
 /// Decodes what [`encode`] wrote.
@@ -458,95 +276,31 @@ pub fn decode<T: Row>(bytes: &[u8]) -> Result<T, DecodeRowError> {
     T::decode(bytes)
 }
 
-impl Action {
-    /// Whether the action may increase the space used.
-    pub fn grows(&self) -> bool {
-        match self {
-            Self::PutFile(_)
-            | Self::PutStaged(_)
-            | Self::AddReferences(_)
-            | Self::MakeDirectory(_)
-            | Self::Compose(_)
-            | Self::Rename(_) => true,
-            // Revocation must work even on a full disk.
-            Self::Sharing(wanted) => !matches!(wanted.change, SharingChange::Revoke(_)),
-            Self::AbandonManifest { .. }
-            | Self::Delete(_)
-            | Self::DeleteRest(..)
-            | Self::ReportDamaged { .. }
-            | Self::Discard(_) => false,
-            Self::Upload(wanted) => !matches!(wanted, Uploading::Abort { .. }),
-            Self::Permit(permit) => matches!(permit.change, PermitChange::Grant { .. }),
-            Self::Administer(wanted) => wanted.change.grows(),
-        }
+/// Whether `answer` is a possible reply to `action`.
+pub fn is_valid_answer(action: &Action, answer: &Answer) -> bool {
+    if let Action::Administer(request) = action {
+        return crate::tenants::is_valid_answer(&request.change, answer);
     }
-
-    /// Whether the action changes the tenant's tree. A damage report does not, so read-only callers may send
-    /// one.
-    pub fn changes_tree(&self) -> bool {
-        !matches!(self, Self::ReportDamaged { .. } | Self::Administer(_))
-    }
-
-    /// The chunks that the action stores or references.
-    pub fn chunks(&self) -> &[ChunkRef] {
-        match self {
-            Self::PutFile(PutFile { content: NewContent::Chunk(chunk), .. })
-            | Self::Compose(Compose { file: PutFile { content: NewContent::Chunk(chunk), .. }, .. }) => {
-                std::slice::from_ref(chunk)
-            }
-            Self::Upload(Uploading::CompleteCut(CompleteCut {
-                content: NewContent::Chunk(chunk), ..
-            })) => std::slice::from_ref(chunk),
-            Self::AddReferences(wanted) => &wanted.chunks,
-            Self::Upload(Uploading::Take(TakeChunks { chunks: Arrived::Here(chunks), .. })) => chunks,
-            Self::Discard(wanted) => &wanted.chunks,
-            _ => &[],
-        }
-    }
-
-    /// The action's idempotency key, if any.
-    pub fn idempotency(&self) -> Option<&Idempotency> {
-        match self {
-            Self::PutFile(put) | Self::PutStaged(PutStaged { file: put, .. }) => put.idempotency.as_ref(),
-            Self::Compose(compose) => compose.file.idempotency.as_ref(),
-            Self::MakeDirectory(make) => make.idempotency.as_ref(),
-            Self::Delete(delete) | Self::DeleteRest(_, delete) => delete.idempotency.as_ref(),
-            Self::Administer(wanted) => wanted.idempotency.as_ref(),
-            Self::Rename(rename) => rename.idempotency.as_ref(),
-            Self::Permit(permit) => permit.idempotency.as_ref(),
-            Self::Sharing(wanted) => wanted.idempotency.as_ref(),
-            Self::Upload(Uploading::Begin(begin)) => begin.file.idempotency.as_ref(),
-            Self::Upload(_) => None,
-            Self::AddReferences(_)
-            | Self::AbandonManifest { .. }
-            | Self::ReportDamaged { .. }
-            | Self::Discard(_) => None,
-        }
-    }
-
-    /// Whether `answer` is a possible reply to this action.
-    pub fn could_answer(&self, answer: &Answer) -> bool {
-        if let Self::Administer(wanted) = self {
-            return wanted.change.could_answer(answer);
-        }
-        matches!(
-            (self, answer),
-            (Self::PutFile(_) | Self::PutStaged(_) | Self::Compose(_), Answer::Put { .. })
-                | (Self::AddReferences(_), Answer::Added)
-                | (Self::AbandonManifest { .. } | Self::Discard(_), Answer::Abandoned)
-                | (Self::MakeDirectory(_), Answer::Directory { .. })
-                | (Self::Delete(_) | Self::DeleteRest(..), Answer::Deleted { .. } | Answer::DeletedSome(..))
-                | (Self::Rename(_), Answer::Renamed { .. })
-                | (Self::Sharing(_), Answer::Sharing(_))
-                | (Self::ReportDamaged { .. }, Answer::Reported)
-                | (Self::Permit(_), Answer::Done)
-                | (Self::Upload(Uploading::Begin(_) | Uploading::SetSize { .. }), Answer::Upload { .. })
-                | (Self::Upload(Uploading::Take(_)), Answer::Added)
-                | (
-                    Self::Upload(Uploading::Complete(_) | Uploading::CompleteCut(_) | Uploading::Join(_)),
-                    Answer::Put { .. }
-                )
-                | (Self::Upload(Uploading::Abort { .. }), Answer::Abandoned)
-        )
-    }
+    matches!(
+        (action, answer),
+        (Action::PutFile(_) | Action::PutStaged(_) | Action::Compose(_), Answer::Put { .. })
+            | (Action::AddReferences(_), Answer::Added)
+            | (Action::AbandonManifest { .. } | Action::Discard(_), Answer::Abandoned)
+            | (Action::MakeDirectory(_), Answer::Directory { .. })
+            | (
+                Action::Delete(_) | Action::ContinueDelete(..),
+                Answer::Deleted { .. } | Answer::PartlyDeleted(..)
+            )
+            | (Action::Rename(_), Answer::Renamed { .. })
+            | (Action::Sharing(_), Answer::Sharing(_))
+            | (Action::ReportDamaged { .. }, Answer::Reported)
+            | (Action::SetPermission(_), Answer::Done)
+            | (Action::Upload(UploadOp::Begin(_) | UploadOp::SetSize { .. }), Answer::Upload { .. })
+            | (Action::Upload(UploadOp::AddChunks(_)), Answer::Added)
+            | (
+                Action::Upload(UploadOp::Complete(_) | UploadOp::CompleteRechunked(_) | UploadOp::Join(_)),
+                Answer::Put { .. }
+            )
+            | (Action::Upload(UploadOp::Abort { .. }), Answer::Abandoned)
+    )
 }

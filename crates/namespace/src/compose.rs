@@ -7,129 +7,109 @@
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
-use hay_common::ids::{ContentHash, EntryId, ManifestId, ShareId, TenantId};
+use hay_common::ids::{ManifestId, ShareId, TenantId};
 use hay_common::limits::COMPOSED_PARTS_MAX;
-use serde::{Deserialize, Serialize};
 
-use super::apply::{Applied, Context, refuse};
-use super::command::{Caller, NewContent, PutFile, TokenHash};
+use super::apply::{Context, OpResult, refuse};
+use super::command::{Caller, NewContent, TokenHash};
 use super::directory::entry_at;
-use super::moves::Tree;
-use super::permissions::{Need, visit};
+use super::pending_renames::TreeView;
+use super::permissions::{RequiredAccess, identify};
 use super::rows::Rows;
-use super::shares::may_be_read;
+use super::shares::check_import_readable;
 use super::{encryption, put, quota};
 use crate::schema::keys;
 use crate::schema::values::{Answer, EntryRow, ManifestRow, ManifestState, TokenRow};
 
+pub use hay_metadata::files::{Compose, SourceFile};
+
 /// First state-machine version that can build files from existing files.
 pub const SINCE: u8 = 4;
-
-/// Creates or replaces a file that was built from existing files.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Compose {
-    /// The new file. Its content may be the same manifest as a source's.
-    pub file: PutFile,
-    /// The source files. Empty if the file consists only of new bytes.
-    pub of: Vec<Original>,
-}
-
-/// A source file, as the gateway read it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Original {
-    /// As in [`Caller::tree`].
-    pub tree: Option<TenantId>,
-    pub path: String,
-    /// The entry that was at `path`.
-    pub entry: EntryId,
-    /// The entry's content hash.
-    pub hash: ContentHash,
-    /// The modification time, in ms since the Unix epoch. The same content may have been stored again with
-    /// another media type or user metadata, which the new file inherits.
-    pub modified_ms: u64,
-}
 
 /// Verifies the sources and commits the new file.
 pub(super) fn compose(
     context: &mut Context<'_, '_>,
-    (token, who): (TokenHash, &TokenRow),
-    wanted: &Compose,
-) -> Applied<Answer> {
-    if wanted.of.len() > COMPOSED_PARTS_MAX {
-        let text = format!("a file is made of at most {COMPOSED_PARTS_MAX} others at once");
+    (token, auth): (TokenHash, &TokenRow),
+    request: &Compose,
+) -> OpResult<Answer> {
+    if request.sources.len() > COMPOSED_PARTS_MAX {
+        let text =
+            format!("a file can be composed from at most {COMPOSED_PARTS_MAX} source files per request");
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let mut came_by = None;
-    for original in &wanted.of {
-        match (came_by, look_at(context, (token, who.tenant), original)?) {
+    let mut source_share = None;
+    for source in &request.sources {
+        match (source_share, check_source(context, (token, auth.tenant), source)?) {
             (Some(one), Some(other)) if one != other => {
-                let text = "these files came by several shares, each of which can be withdrawn by itself: make a file of those of one";
+                let text = "the source files were imported from different revocable shares; use files from only \
+                     one share";
                 return refuse(ErrorCode::Forbidden, text);
             }
-            (known, found) => came_by = known.or(found),
+            (previous, found) => source_share = previous.or(found),
         }
     }
-    let before = quota::usage(context.batch, who.tenant)?;
-    if let NewContent::Manifest { id, .. } = wanted.file.content {
-        prepare_list(context, who.tenant, (id, &wanted.file.path), came_by)?;
+    let before = quota::usage(context.batch, auth.tenant)?;
+    if let NewContent::Manifest { id, .. } = request.file.content {
+        prepare_manifest(context, auth.tenant, (id, &request.file.path), source_share)?;
     }
-    put::put_given(context, who, (&wanted.file, &wanted.file.content), (&before, came_by))
+    put::put_with_share(context, auth, (&request.file, &request.file.content), (&before, source_share))
 }
 
 /// Checks that a source is unchanged and that the caller may read it. Returns the revocable share that it
 /// came from, if any. `target` is the tree of the new file.
-fn look_at(
+fn check_source(
     context: &Context<'_, '_>,
     (token, target): (TokenHash, TenantId),
-    original: &Original,
-) -> Applied<Option<ShareId>> {
-    let visitor = visit(context.batch, Caller { token, tree: original.tree })?;
-    let tenant = visitor.who.tenant;
+    source: &SourceFile,
+) -> OpResult<Option<ShareId>> {
+    let requester = identify(context.batch, Caller { token, tree: source.tree })?;
+    let tenant = requester.auth.tenant;
     // The batch already applies the pending-rename overlay of the target's tree.
-    let elsewhere = if tenant == target { None } else { Some(Tree::of(context.batch, tenant)?) };
-    let rows: &dyn Rows = match &elsewhere {
+    let other_tree = if tenant == target { None } else { Some(TreeView::new(context.batch, tenant)?) };
+    let rows: &dyn Rows = match &other_tree {
         Some(tree) => tree,
         None => context.batch,
     };
-    visitor.may(rows, Need::Read(&original.path), context.wall_ms.max(context.log_ms))?;
-    let there = entry_at(rows, tenant, &original.path)?.filter(|there| there.id == original.entry);
-    let is_same = |there: &EntryRow| {
-        there.content.hash() == Some(original.hash) && there.modified_ms == original.modified_ms
+    requester.authorize(rows, RequiredAccess::Read(&source.path), context.wall_ms.max(context.log_ms))?;
+    let entry = entry_at(rows, tenant, &source.path)?.filter(|entry| entry.id == source.entry);
+    let is_same = |entry: &EntryRow| {
+        entry.content.hash() == Some(source.hash) && entry.modified_ms == source.modified_ms
     };
-    let Some(there) = there.filter(is_same) else {
-        let text = format!("{:?} was changed while another file was being made of it", original.path);
+    let Some(entry) = entry.filter(is_same) else {
+        let text = format!("source file {:?} changed during the copy; try again", source.path);
         return refuse(ErrorCode::SourceChanged, text);
     };
-    let came_by = there.came_by();
-    may_be_read(rows, came_by, visitor.is_stranger())?;
-    if came_by.is_some() && tenant != target {
+    let source_share = entry.source_share();
+    check_import_readable(rows, source_share, requester.is_foreign())?;
+    if source_share.is_some() && tenant != target {
         let text = format!(
-            "{:?} came from another tenant, which alone can give it on: no copy of it leaves this tree",
-            original.path
+            "{:?} was imported from a revocable share and cannot be copied out of this tree",
+            source.path
         );
         return refuse(ErrorCode::Forbidden, text);
     }
-    Ok(came_by)
+    Ok(source_share)
 }
 
 /// Tags a new manifest with the share that it came from. A manifest that another file uses is already tagged,
 /// but it does not record whether its chunks are encrypted, so it is refused where encryption is required.
-fn prepare_list(
+fn prepare_manifest(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     (id, path): (ManifestId, &str),
-    came_by: Option<ShareId>,
-) -> Applied<()> {
+    source_share: Option<ShareId>,
+) -> OpResult<()> {
     let key = keys::manifest(tenant, id);
     let Some(row) = context.read::<ManifestRow>(&key)? else { return Ok(()) };
     if matches!(row.state, ManifestState::Unpublished { .. }) {
-        if came_by.is_some() {
-            context.batch.put(key, &ManifestRow { came_by, ..row });
+        if source_share.is_some() {
+            context.batch.put(key, &ManifestRow { source_share, ..row });
         }
         return Ok(());
     }
-    if encryption::wanted(context.batch, tenant, Some(path))? > Encryption::None {
-        let text = "contents there are encrypted, and nobody knows whether those of this file are";
+    if encryption::required_mode(context.batch, tenant, Some(path))? > Encryption::None {
+        let text = "the target directory requires encryption, and the source's chunks are not known to \
+             be encrypted";
         return refuse(ErrorCode::CopyGone, text);
     }
     Ok(())

@@ -3,16 +3,16 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
 
-use super::apply::{Applied, Context, refuse};
+use super::apply::{Context, OpResult, refuse};
 use super::command::Delete;
-use super::directory::{check_condition, entry_at, no_directory_in_the_way, no_file_in_the_way};
-use super::feed::tell;
-use super::links::none_above;
+use super::directory::{check_condition, check_no_directory_conflict, check_no_file_conflict, entry_at};
+use super::feed::append_changes;
+use super::links::check_no_link;
 use super::path::EntryPath;
-use super::permissions::forget_entry;
+use super::permissions::queue_grant_removal;
 use super::put::drop_content;
 use super::rows::{Order, Rows, RowsError, Walk};
-use super::{chunking, encryption, spaces};
+use super::{chunking, encryption, shared_namespaces};
 use crate::limits::DELETE_BATCH_MAX;
 use crate::schema::keys::{self, Key};
 use crate::schema::values::{Answer, Content, EntryRow, Row, TokenRow, TreeChange};
@@ -22,65 +22,67 @@ use crate::schema::values::{Answer, Content, EntryRow, Row, TokenRow, TreeChange
 pub const SINCE: u8 = 5;
 
 /// Removes a file, an empty directory, or the next batch of entries of a recursive delete, last key first.
-/// `begun` is the directory that an earlier command partly deleted.
+/// `expected_directory` is the directory that an earlier command partly deleted.
 pub(super) fn delete(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    wanted: &Delete,
-    begun: Option<EntryId>,
-) -> Applied<Answer> {
-    let tenant = who.tenant;
-    let path = EntryPath::parse(&wanted.path)?;
+    auth: &TokenRow,
+    request: &Delete,
+    expected_directory: Option<EntryId>,
+) -> OpResult<Answer> {
+    let tenant = auth.tenant;
+    let path = EntryPath::parse(&request.path)?;
     if path.is_root() {
-        return refuse(ErrorCode::InvalidPath, "the root of a tree can't be removed");
+        return refuse(ErrorCode::InvalidPath, "the root directory cannot be deleted");
     }
-    let there = entry_at(context.batch, tenant, path.as_str())?;
-    if begun.is_some_and(|begun| there.as_ref().is_none_or(|there| there.id != begun)) {
+    let existing = entry_at(context.batch, tenant, path.as_str())?;
+    if expected_directory.is_some_and(|expected_directory| {
+        existing.as_ref().is_none_or(|existing| existing.id != expected_directory)
+    }) {
         // The directory was renamed, or another client removed the rest. Do not delete whatever has its path
         // now.
         return Ok(Answer::Deleted { removed: 0, more: false });
     }
-    if there.is_none() {
+    if existing.is_none() {
         if path.is_directory() {
-            no_file_in_the_way(context.batch, tenant, path.as_str())?;
+            check_no_file_conflict(context.batch, tenant, path.as_str())?;
         } else {
-            no_directory_in_the_way(context.batch, tenant, path.as_str())?;
+            check_no_directory_conflict(context.batch, tenant, path.as_str())?;
         }
     }
-    check_condition(&wanted.condition, path.as_str(), there.as_ref())?;
-    let Some(there) = there else {
-        none_above(context.batch, tenant, path)?;
-        return refuse(ErrorCode::NotFound, format!("nothing is at {:?}", wanted.path));
+    check_condition(&request.condition, path.as_str(), existing.as_ref())?;
+    let Some(existing) = existing else {
+        check_no_link(context.batch, tenant, path)?;
+        return refuse(ErrorCode::NotFound, format!("{:?} not found", request.path));
     };
-    spaces::stays(context.batch, tenant, path, &there)?;
-    let id = there.id;
+    shared_namespaces::check_removable(context.batch, tenant, path, &existing)?;
+    let id = existing.id;
     let range = keys::under(keys::entry(tenant, path.as_str().as_bytes()));
-    let doomed = match (path.is_directory(), wanted.recursive) {
-        (false, _) => vec![(range.start, there)],
+    let victims = match (path.is_directory(), request.recursive) {
+        (false, _) => vec![(range.start, existing)],
         // Delete in reverse order, so that a directory goes after everything below it and every remaining
         // entry always has its parents.
         (true, true) => last_entries(context.batch, &range, DELETE_BATCH_MAX)?,
         (true, false) => last_entries(context.batch, &range, 2)?,
     };
-    if path.is_directory() && !wanted.recursive && doomed.len() > 1 {
-        return refuse(ErrorCode::DirectoryNotEmpty, format!("directory {:?} is not empty", wanted.path));
+    if path.is_directory() && !request.recursive && victims.len() > 1 {
+        return refuse(ErrorCode::DirectoryNotEmpty, format!("directory {:?} is not empty", request.path));
     }
-    let more = !doomed.iter().any(|(key, _)| keys::entry_path(key) == path.as_str().as_bytes());
-    let removed = u32::try_from(doomed.len()).unwrap_or(u32::MAX);
+    let more = !victims.iter().any(|(key, _)| keys::entry_path(key) == path.as_str().as_bytes());
+    let removed = u32::try_from(victims.len()).unwrap_or(u32::MAX);
     if more {
         // The client may never continue, which leaves the rest in place. Each removed entry therefore gets
         // its own feed record.
-        let gone = |(key, entry): &(Key, EntryRow)| {
+        let removal = |(key, entry): &(Key, EntryRow)| {
             let path = String::from_utf8_lossy(keys::entry_path(key)).into_owned();
             TreeChange::Removed { id: entry.id, path }
         };
-        tell(context, tenant, doomed.iter().map(gone))?;
+        append_changes(context, tenant, victims.iter().map(removal))?;
     } else {
-        tell(context, tenant, [TreeChange::Removed { id, path: wanted.path.clone() }])?;
+        append_changes(context, tenant, [TreeChange::Removed { id, path: request.path.clone() }])?;
     }
-    remove_all(context, tenant, doomed)?;
+    remove_all(context, tenant, victims)?;
     Ok(match more {
-        true if context.version >= SINCE => Answer::DeletedSome(id, removed),
+        true if context.version >= SINCE => Answer::PartlyDeleted(id, removed),
         _ => Answer::Deleted { removed, more },
     })
 }
@@ -93,7 +95,7 @@ pub(super) fn last_entries(
     let mut found = Vec::new();
     rows.walk(range, Order::Reverse, &mut |key, value| {
         found.push((key.to_vec(), EntryRow::decode(value)?));
-        Ok(if found.len() == max { Walk::Stop } else { Walk::On })
+        Ok(if found.len() == max { Walk::Stop } else { Walk::Continue })
     })?;
     Ok(found)
 }
@@ -101,15 +103,15 @@ pub(super) fn last_entries(
 pub(super) fn remove_all(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    doomed: Vec<(Key, EntryRow)>,
+    victims: Vec<(Key, EntryRow)>,
 ) -> Result<(), RowsError> {
     let (mut files, mut directories, mut bytes) = (0u64, 0u64, 0u64);
-    let mut gone = Vec::new();
-    for (key, entry) in doomed {
+    let mut deleted_directories = Vec::new();
+    for (key, entry) in victims {
         match entry.content {
             Content::Directory => {
                 directories += 1;
-                gone.push(keys::entry_path(&key).to_vec());
+                deleted_directories.push(keys::entry_path(&key).to_vec());
             }
             Content::Empty
             | Content::Chunk(_)
@@ -119,14 +121,14 @@ pub(super) fn remove_all(
         }
         bytes += entry.content.size();
         context.batch.remove(key);
-        forget_entry(context, tenant, &entry);
+        queue_grant_removal(context, tenant, &entry);
         drop_content(context, tenant, &entry.content)?;
     }
-    if !gone.is_empty() {
-        encryption::removed(context, tenant, &gone)?;
-        chunking::removed(context, tenant, &gone)?;
+    if !deleted_directories.is_empty() {
+        encryption::on_delete(context, tenant, &deleted_directories)?;
+        chunking::on_delete(context, tenant, &deleted_directories)?;
     }
-    context.account(tenant, |u| {
+    context.update_usage(tenant, |u| {
         u.files = u.files.saturating_sub(files);
         u.directories = u.directories.saturating_sub(directories);
         u.logical_bytes = u.logical_bytes.saturating_sub(bytes);

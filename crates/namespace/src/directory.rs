@@ -4,12 +4,12 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, TenantId};
 
-use super::apply::{Applied, Context, refuse};
+use super::apply::{Context, OpResult, refuse};
 use super::command::{Condition, MakeDirectory};
-use super::feed::tell;
-use super::moves::name_is_free;
+use super::feed::append_changes;
 use super::path::EntryPath;
-use super::rename::note_path;
+use super::pending_renames::check_name_available;
+use super::rename::track_path_size;
 use super::rows::{Rows, RowsError, read};
 use super::{links, quota};
 use crate::schema::keys;
@@ -28,14 +28,14 @@ pub(super) fn missing_parents<'p>(
     rows: &dyn Rows,
     tenant: TenantId,
     path: EntryPath<'p>,
-) -> Applied<Vec<&'p str>> {
+) -> OpResult<Vec<&'p str>> {
     let mut missing = Vec::new();
     for parent in path.parents() {
         if rows.get(&keys::entry(tenant, parent.as_bytes()))?.is_some() {
             // All ancestors of an existing entry exist.
             break;
         }
-        no_file_in_the_way(rows, tenant, parent)?;
+        check_no_file_conflict(rows, tenant, parent)?;
         missing.push(parent);
     }
     Ok(missing)
@@ -43,19 +43,19 @@ pub(super) fn missing_parents<'p>(
 
 /// # Errors
 /// `not_directory` if a file has the path of `directory` without its slash; `is_link` if a link does.
-pub(super) fn no_file_in_the_way(rows: &dyn Rows, tenant: TenantId, directory: &str) -> Applied<()> {
+pub(super) fn check_no_file_conflict(rows: &dyn Rows, tenant: TenantId, directory: &str) -> OpResult<()> {
     let file = directory.trim_end_matches('/');
-    let there = if file.is_empty() { None } else { entry_at(rows, tenant, file)? };
-    match there {
+    let existing = if file.is_empty() { None } else { entry_at(rows, tenant, file)? };
+    match existing {
         None => Ok(()),
-        Some(row) if row.is_link() => links::in_the_way(file),
+        Some(row) if row.is_link() => links::is_link_error(file),
         Some(_) => refuse(ErrorCode::NotDirectory, format!("{file:?} is a file, not a directory")),
     }
 }
 
 /// # Errors
 /// `is_directory` if a directory has the path of `file` plus a slash.
-pub(super) fn no_directory_in_the_way(rows: &dyn Rows, tenant: TenantId, file: &str) -> Applied<()> {
+pub(super) fn check_no_directory_conflict(rows: &dyn Rows, tenant: TenantId, file: &str) -> OpResult<()> {
     let mut directory = keys::entry(tenant, file.as_bytes());
     directory.push(b'/');
     if rows.get(&directory)?.is_some() {
@@ -69,12 +69,12 @@ pub(super) fn no_directory_in_the_way(rows: &dyn Rows, tenant: TenantId, file: &
 ///
 /// # Errors
 /// `already_exists` if a file or directory has the name; `invalid_path`.
-pub(super) fn free_name<'p>(rows: &dyn Rows, tenant: TenantId, target: &'p str) -> Applied<&'p str> {
+pub(super) fn check_unused_name<'p>(rows: &dyn Rows, tenant: TenantId, target: &'p str) -> OpResult<&'p str> {
     let file = target.strip_suffix('/').unwrap_or(target);
     EntryPath::file(file)?;
     for path in [file, &format!("{file}/")] {
         if entry_at(rows, tenant, path)?.is_some() {
-            return refuse(ErrorCode::AlreadyExists, format!("{path:?} is there already: take another name"));
+            return refuse(ErrorCode::AlreadyExists, format!("{path:?} already exists; choose another name"));
         }
     }
     Ok(file)
@@ -87,36 +87,37 @@ pub(super) fn make_parents(
     missing: &[&str],
     seed: u128,
 ) -> Result<(), RowsError> {
-    let mut made = Vec::with_capacity(missing.len());
+    let mut created = Vec::with_capacity(missing.len());
     for (nth, parent) in missing.iter().enumerate() {
         let id = EntryId::from_random(seed.wrapping_add(nth as u128));
         let row = EntryRow::directory(id, context.wall_ms);
         context.batch.put(keys::entry(tenant, parent.as_bytes()), &row);
-        made.push(TreeChange::Made { id, path: (*parent).to_owned() });
+        created.push(TreeChange::DirectoryCreated { id, path: (*parent).to_owned() });
     }
     if !missing.is_empty() {
-        context.account(tenant, |u| u.directories += missing.len() as u64)?;
+        context.update_usage(tenant, |u| u.directories += missing.len() as u64)?;
     }
     // Write the feed records from the outermost inwards, so that each parent precedes its child.
-    tell(context, tenant, made.into_iter().rev())
+    append_changes(context, tenant, created.into_iter().rev())
 }
 
 /// # Errors
-/// `precondition_failed` if the condition does not hold for the entry `there`.
-pub(super) fn check_condition(condition: &Condition, path: &str, there: Option<&EntryRow>) -> Applied<()> {
-    let hash = there.and_then(|entry| entry.content.hash());
+/// `precondition_failed` if the condition does not hold for the entry `existing`.
+pub(super) fn check_condition(
+    condition: &Condition,
+    path: &str,
+    existing: Option<&EntryRow>,
+) -> OpResult<()> {
+    let hash = existing.and_then(|entry| entry.content.hash());
     let has_one_of = |hashes: &[_]| hash.is_some_and(|hash| hashes.contains(&hash));
     let must_match = condition.if_match_any || !condition.if_match.is_empty();
-    let matches = there.is_some() && (condition.if_match_any || has_one_of(&condition.if_match));
+    let matches = existing.is_some() && (condition.if_match_any || has_one_of(&condition.if_match));
     if must_match && !matches {
-        let what = if there.is_none() { "is not there" } else { "has another ETag" };
-        return refuse(ErrorCode::PreconditionFailed, format!("If-Match does not hold: {path:?} {what}"));
+        let reason = if existing.is_none() { "does not exist" } else { "has a different ETag" };
+        return refuse(ErrorCode::PreconditionFailed, format!("If-Match failed: {path:?} {reason}"));
     }
-    if condition.if_none_match_any && there.is_some() || has_one_of(&condition.if_none_match) {
-        return refuse(
-            ErrorCode::PreconditionFailed,
-            format!("If-None-Match does not hold: {path:?} is there"),
-        );
+    if condition.if_none_match_any && existing.is_some() || has_one_of(&condition.if_none_match) {
+        return refuse(ErrorCode::PreconditionFailed, format!("If-None-Match failed: {path:?} exists"));
     }
     Ok(())
 }
@@ -124,27 +125,31 @@ pub(super) fn check_condition(condition: &Condition, path: &str, there: Option<&
 /// Creates a directory and its missing parents.
 pub(super) fn make_directory(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    wanted: &MakeDirectory,
-) -> Applied<Answer> {
-    let tenant = who.tenant;
-    let path = EntryPath::directory(&wanted.path)?;
-    if let Some(there) = entry_at(context.batch, tenant, path.as_str())? {
-        if !wanted.exist_ok {
-            return refuse(ErrorCode::IsDirectory, format!("directory {:?} exists already", wanted.path));
+    auth: &TokenRow,
+    request: &MakeDirectory,
+) -> OpResult<Answer> {
+    let tenant = auth.tenant;
+    let path = EntryPath::directory(&request.path)?;
+    if let Some(existing) = entry_at(context.batch, tenant, path.as_str())? {
+        if !request.exist_ok {
+            return refuse(ErrorCode::IsDirectory, format!("directory {:?} already exists", request.path));
         }
-        return Ok(Answer::Directory { id: there.id, created: false, modified_ms: there.modified_ms });
+        return Ok(Answer::Directory { id: existing.id, created: false, modified_ms: existing.modified_ms });
     }
-    name_is_free(context.batch, tenant, path.as_str())?;
-    no_file_in_the_way(context.batch, tenant, path.as_str())?;
+    check_name_available(context.batch, tenant, path.as_str())?;
+    check_no_file_conflict(context.batch, tenant, path.as_str())?;
     let before = quota::usage(context.batch, tenant)?;
     let missing = missing_parents(context.batch, tenant, path)?;
-    make_parents(context, tenant, &missing, wanted.directory_seed)?;
-    let row = EntryRow::directory(wanted.entry_id, context.wall_ms);
+    make_parents(context, tenant, &missing, request.directory_seed)?;
+    let row = EntryRow::directory(request.entry_id, context.wall_ms);
     context.batch.put(keys::entry(tenant, path.as_str().as_bytes()), &row);
-    context.account(tenant, |u| u.directories += 1)?;
-    quota::settle(context, tenant, &before)?;
-    note_path(context, tenant, path.as_str())?;
-    tell(context, tenant, [TreeChange::Made { id: row.id, path: wanted.path.clone() }])?;
+    context.update_usage(tenant, |u| u.directories += 1)?;
+    quota::enforce(context, tenant, &before)?;
+    track_path_size(context, tenant, path.as_str())?;
+    append_changes(
+        context,
+        tenant,
+        [TreeChange::DirectoryCreated { id: row.id, path: request.path.clone() }],
+    )?;
     Ok(Answer::Directory { id: row.id, created: true, modified_ms: row.modified_ms })
 }

@@ -34,7 +34,7 @@ pub const LOG_TIME_LEAD_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 pub const MERGE_COPIES_MAX: usize = 16;
 
 /// Bytes of refused or interrupted uploads count against a tenant for between one and two times this period.
-pub const REFUSED_COUNTED: Duration = GC_GRACE;
+pub const REFUSED_BYTES_WINDOW: Duration = GC_GRACE;
 /// A tenant's files plus its refused bytes may reach twice its quota, or the quota plus this many bytes.
 pub const REFUSED_BYTES_MIN: u64 = 256 * MIB as u64;
 
@@ -46,13 +46,13 @@ pub const EXPIRE_BATCH_MAX: usize = 1_024;
 pub const LIST_PAGE_BYTES_MAX: usize = 2 * MIB;
 /// Bytes of entries that one rename command moves, not counting the last entry. One write may apply many such
 /// commands.
-pub const RENAME_AT_ONCE_BYTES: usize = 512 * KIB;
+pub const RENAME_BATCH_BYTES_MAX: usize = 512 * KIB;
 /// Paths checked when a directory rename might make a path too long. All other commands wait for the check.
 pub const RENAME_CHECKED_MAX: usize = 10_000;
 /// Pending renames of large directories per tenant.
-pub const RENAMES_UNDER_WAY_MAX: usize = 16;
+pub const PENDING_RENAMES_MAX: usize = 16;
 /// Previous secrets of one key that are still valid.
-pub const KEY_SECRETS_BEFORE_MAX: usize = 4;
+pub const KEY_PREVIOUS_SECRETS_MAX: usize = 4;
 /// Identities of one user. They are listed without paging.
 pub const IDENTITIES_PER_USER_MAX: usize = 8;
 /// Identities of all users of one tenant. The commit that suspends or deletes the tenant changes all of them.
@@ -60,7 +60,7 @@ pub const IDENTITIES_PER_TENANT_MAX: usize = 5_000;
 /// Groups of one tenant. A user may be in all of them, and each request looks up the user's groups.
 pub const GROUPS_PER_TENANT_MAX: usize = 1_000;
 /// Days that one command closes on a tenant's meter. Older days are skipped. Log time never jumps that far.
-pub const USAGE_DAYS_ENDED_MAX: u64 = 400;
+pub const USAGE_DAYS_CLOSED_MAX: u64 = 400;
 /// Days in one usage report.
 pub const USAGE_REPORT_DAYS_MAX: u64 = 1_100;
 /// Tenants in the report on one content.
@@ -81,15 +81,15 @@ pub const IMPORTER_SCAN_ROWS_MAX: usize = 100_000;
 /// Tenants that one share names.
 pub const SHARE_TENANTS_MAX: usize = 64;
 /// Members and invitees of one shared namespace. One command removes the namespace from all their trees.
-pub const SPACE_MEMBERS_MAX: usize = 100;
+pub const NAMESPACE_MEMBERS_MAX: usize = 100;
 /// Shared namespaces that one tenant belongs to. The same limit applies separately to its invitations.
-pub const SPACES_PER_TENANT_MAX: usize = 1_000;
+pub const NAMESPACES_PER_TENANT_MAX: usize = 1_000;
 /// Unanswered invitations from one tenant to another, so that one tenant cannot exhaust another's limit.
-pub const SPACE_INVITATIONS_FROM_ONE_MAX: usize = 20;
+pub const INVITATIONS_PER_INVITER_MAX: usize = 20;
 /// Consecutive wrong passwords after which a share accepts no more imports.
 pub const SHARE_WRONG_PASSWORDS_MAX: u32 = 10;
 /// Files, directories and chunks that an import adds in its first commit.
-pub const IMPORT_AT_ONCE_MAX: u32 = 1_000;
+pub const IMPORT_BATCH_MAX: u32 = 1_000;
 /// Multi-commit imports that are remembered per tenant.
 pub const IMPORTS_KEPT_MAX: usize = 16;
 
@@ -98,7 +98,7 @@ pub const IMPORTS_KEPT_MAX: usize = 16;
 /// Change records scanned for one page, whether or not they match the filter.
 pub const CHANGES_SCANNED_MAX: usize = 10_000;
 /// Change records removed by one expiry command.
-pub const CHANGES_FORGOTTEN_MAX: usize = 4_096;
+pub const RETENTION_BATCH_MAX: usize = 4_096;
 
 // ---- audit log ----
 
@@ -107,7 +107,7 @@ pub const AUDIT_PERMISSIONS_KEPT_MAX: u32 = 100_000;
 /// Records kept per tenant in the shares stream. Each import is also recorded in the owner's log.
 pub const AUDIT_SHARES_KEPT_MAX: u32 = 100_000;
 /// Records kept per tenant for cross-tenant reads, and separately for cross-tenant writes.
-pub const AUDIT_GUESTS_KEPT_MAX: u32 = 100_000;
+pub const AUDIT_CROSS_TENANT_KEPT_MAX: u32 = 100_000;
 /// Groups of pending denials for callers' logs, and again for owners' logs. Further groups omit the caller.
 pub const AUDIT_DENIAL_GROUPS_MAX: usize = 128;
 /// Groups of pending denials for one caller, beyond which they omit the tree, and for one owner, beyond which
@@ -144,13 +144,13 @@ pub const GRANTS_LISTED_MAX: usize = 1_000;
 // ---- resumable uploads ----
 
 /// An upload's expiry is rewritten only if that extends it by this much.
-pub const UPLOAD_RENEWED_AFTER: Duration = Duration::from_secs(3600);
+pub const UPLOAD_RENEWAL_MIN: Duration = Duration::from_secs(3600);
 /// How long the result of a finished upload is kept for retries.
-pub const UPLOAD_ANSWER_KEPT: Duration = Duration::from_secs(24 * 3600);
+pub const UPLOAD_RESULT_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// Uploads in progress per principal and tree.
 pub const UPLOADS_PER_PRINCIPAL_MAX: usize = 1_000;
 /// Bytes of protocol metadata that are stored with an upload and returned to the client.
-pub const UPLOAD_NOTE_BYTES_MAX: usize = 8 * KIB;
+pub const UPLOAD_METADATA_BYTES_MAX: usize = 8 * KIB;
 /// Uploads concatenated into one file.
 pub const UPLOAD_PARTS_MAX: usize = 256;
 /// Manifest rows of the concatenated uploads, each with up to `REFS_PER_ROW_MAX` chunks. One command moves
@@ -162,14 +162,14 @@ pub const UPLOAD_PAGE_CHUNKS: usize = 32 * 1_024;
 // ---- content-defined chunking ----
 
 /// Chunking policies per tree.
-pub const CUT_DIRECTORIES_MAX: usize = 64;
+pub const CHUNKING_POLICIES_MAX: usize = 64;
 
 // ---- encryption ----
 
 /// Encryption policies per tree. Every put searches them.
-pub const ENCRYPTED_DIRECTORIES_MAX: usize = 64;
+pub const ENCRYPTION_POLICIES_MAX: usize = 64;
 /// Keys given to a gateway in one batch of key maintenance.
-pub const KEYS_AT_ONCE: usize = 256;
+pub const KEY_MAINTENANCE_BATCH_MAX: usize = 256;
 
 // ---- tenants without a quota ----
 

@@ -7,7 +7,7 @@ use hay_common::ids::{ContentHash, ManifestId, ShareId, TenantId};
 use hay_common::limits::{FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
 use hay_common::model::Chunk;
 
-use super::apply::{Applied, Context, refuse};
+use super::apply::{Context, OpResult, refuse};
 use super::command::AddReferences;
 pub(super) use super::leaves::row_before;
 use super::rows::{Order, RowsError, first, read};
@@ -18,14 +18,14 @@ use crate::schema::keys;
 use crate::schema::values::{Answer, ManifestRow, ManifestState, Mark, RefsRow, Row, TokenRow};
 
 /// The encryption mode of an empty manifest: the strictest, which each added chunk can only lower.
-pub(super) const MOST_SECRET: Encryption = Encryption::Tenant;
+pub(super) const STRICTEST_ENCRYPTION: Encryption = Encryption::Tenant;
 
 /// The origin of chunks that are imported from another tenant.
-pub(super) struct Given {
+pub(super) struct ImportOrigin {
     /// The owning tenant.
-    pub by: TenantId,
+    pub owner: TenantId,
     /// The share, if it is revocable.
-    pub came_by: Option<ShareId>,
+    pub source_share: Option<ShareId>,
     /// The type of the share.
     pub share: ShareType,
 }
@@ -34,10 +34,10 @@ pub(super) struct Given {
 /// manifest with the expected number of chunks and bytes is complete.
 pub(super) fn add_references(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    wanted: &AddReferences,
-) -> Applied<Answer> {
-    add(context, who.tenant, wanted, None)?;
+    auth: &TokenRow,
+    request: &AddReferences,
+) -> OpResult<Answer> {
+    add(context, auth.tenant, request, None)?;
     Ok(Answer::Added)
 }
 
@@ -45,65 +45,71 @@ pub(super) fn add_references(
 pub(super) fn add(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    wanted: &AddReferences,
-    given: Option<&Given>,
-) -> Applied<()> {
-    let id = wanted.manifest;
-    let count = wanted.chunks.len();
+    request: &AddReferences,
+    origin: Option<&ImportOrigin>,
+) -> OpResult<()> {
+    let id = request.manifest;
+    let count = request.chunks.len();
     if count == 0 || count > REFS_PER_ROW_MAX {
         return refuse(
             ErrorCode::InvalidArgument,
-            format!("between 1 and {REFS_PER_ROW_MAX} references are added at once, not {count}"),
+            format!("a batch must have between 1 and {REFS_PER_ROW_MAX} references, got {count}"),
         );
     }
-    let end = wanted.first_number.checked_add(count as u32).filter(|end| *end <= FILE_CHUNKS_MAX);
+    let end = request.first_number.checked_add(count as u32).filter(|end| *end <= FILE_CHUNKS_MAX);
     let Some(end) = end else {
-        return refuse(ErrorCode::TooLarge, format!("a file has at most {FILE_CHUNKS_MAX} chunks"));
+        return refuse(ErrorCode::TooLarge, format!("a file can have at most {FILE_CHUNKS_MAX} chunks"));
     };
     let before = quota::usage(context.batch, tenant)?;
-    let (had_chunks, had_bytes, mut kept) = match context.read::<ManifestRow>(&keys::manifest(tenant, id))? {
-        None => {
-            context.count(|c| c.manifests_unpublished += 1)?;
-            (0, 0, MOST_SECRET)
-        }
-        Some(ManifestRow {
-            state: ManifestState::Unpublished { expires_ms, chunks, bytes }, kept, ..
-        }) => {
-            context.batch.remove(keys::manifest_expiry(expires_ms, tenant, id));
-            (chunks, bytes, kept)
-        }
-        Some(ManifestRow { state: ManifestState::Published { .. }, .. }) => {
-            return refuse(ErrorCode::InvalidArgument, format!("manifest {id} is published: it can't grow"));
-        }
-        Some(ManifestRow { state: ManifestState::Draining, .. }) => {
-            return refuse(ErrorCode::CopyGone, format!("manifest {id} was given up: begin a new one"));
-        }
-    };
-    let chunks: Vec<Chunk> = wanted.chunks.iter().map(|c| c.chunk).collect();
-    let row = RefsRow { offset: wanted.first_offset, chunks };
-    let (chunks, bytes) = if place_refs(context, tenant, wanted, end, &row)? {
-        for chunk in &wanted.chunks {
-            kept = match given {
-                None => kept.min(content::hold(context, tenant, chunk)?),
-                Some(given) => {
-                    let source = Source { revocable: given.came_by, by: given.share };
-                    content::adopt(context, (given.by, tenant), (&chunk.chunk, source))?;
+    let (chunks_before, bytes_before, mut min_encryption) =
+        match context.read::<ManifestRow>(&keys::manifest(tenant, id))? {
+            None => {
+                context.update_counters(|c| c.manifests_unpublished += 1)?;
+                (0, 0, STRICTEST_ENCRYPTION)
+            }
+            Some(ManifestRow {
+                state: ManifestState::Unpublished { expires_ms, chunks, bytes },
+                min_encryption,
+                ..
+            }) => {
+                context.batch.remove(keys::manifest_expiry(expires_ms, tenant, id));
+                (chunks, bytes, min_encryption)
+            }
+            Some(ManifestRow { state: ManifestState::Published { .. }, .. }) => {
+                return refuse(
+                    ErrorCode::InvalidArgument,
+                    format!("manifest {id} is already published and cannot be extended"),
+                );
+            }
+            Some(ManifestRow { state: ManifestState::Draining, .. }) => {
+                return refuse(ErrorCode::CopyGone, format!("manifest {id} was abandoned; start a new one"));
+            }
+        };
+    let chunks: Vec<Chunk> = request.chunks.iter().map(|c| c.chunk).collect();
+    let row = RefsRow { offset: request.first_offset, chunks };
+    let (chunks, bytes) = if check_batch_fits(context, tenant, request, end, &row)? {
+        for chunk in &request.chunks {
+            min_encryption = match origin {
+                None => min_encryption.min(content::add_reference(context, tenant, chunk)?),
+                Some(origin) => {
+                    let source = Source { revocable: origin.source_share, share_type: origin.share };
+                    content::add_imported_reference(context, (origin.owner, tenant), (&chunk.chunk, source))?;
                     Encryption::None
                 }
             };
         }
         let added = row.end_offset() - row.offset;
-        context.batch.put(keys::refs(tenant, id, wanted.first_number), &row);
-        context.account(tenant, |u| u.uploading_bytes += added)?;
-        quota::settle(context, tenant, &before)?;
-        (had_chunks + count as u32, had_bytes + added)
+        context.batch.put(keys::refs(tenant, id, request.first_number), &row);
+        context.update_usage(tenant, |u| u.uploading_bytes += added)?;
+        quota::enforce(context, tenant, &before)?;
+        (chunks_before + count as u32, bytes_before + added)
     } else {
-        (had_chunks, had_bytes)
+        (chunks_before, bytes_before)
     };
-    let expires_ms = context.lives_until(MANIFEST_TTL);
+    let expires_ms = context.expiry_after(MANIFEST_TTL);
     let state = ManifestState::Unpublished { expires_ms, chunks, bytes };
-    let came_by = given.and_then(|given| given.came_by);
-    context.batch.put(keys::manifest(tenant, id), &ManifestRow { state, came_by, kept });
+    let source_share = origin.and_then(|origin| origin.source_share);
+    context.batch.put(keys::manifest(tenant, id), &ManifestRow { state, source_share, min_encryption });
     context.batch.put(keys::manifest_expiry(expires_ms, tenant, id), &Mark);
     Ok(())
 }
@@ -112,46 +118,49 @@ pub(super) fn add(
 ///
 /// # Errors
 /// `invalid_argument` if the batch conflicts with the stored rows.
-fn place_refs(
+fn check_batch_fits(
     context: &Context<'_, '_>,
     tenant: TenantId,
-    wanted: &AddReferences,
+    request: &AddReferences,
     end: u32,
     row: &RefsRow,
-) -> Applied<bool> {
-    let misfit = |why: &str| {
+) -> OpResult<bool> {
+    let conflict = |reason: &str| {
         refuse(
             ErrorCode::InvalidArgument,
-            format!("references from chunk {} of manifest {} {why}", wanted.first_number, wanted.manifest),
+            format!(
+                "references from chunk {} of manifest {} {reason}",
+                request.first_number, request.manifest
+            ),
         )
     };
-    let id = wanted.manifest;
+    let id = request.manifest;
     if row.offset.checked_add(row.chunks.iter().map(|c| u64::from(c.size)).sum()).is_none() {
-        return misfit("begin beyond the end of any file");
+        return conflict("exceed the maximum file offset");
     }
-    if let Some((first_number, before)) = row_before(context.batch, tenant, id, wanted.first_number)? {
-        if first_number == wanted.first_number {
-            return if before == *row { Ok(false) } else { misfit("differ from those that are there") };
+    if let Some((first_number, before)) = row_before(context.batch, tenant, id, request.first_number)? {
+        if first_number == request.first_number {
+            return if before == *row { Ok(false) } else { conflict("differ from the stored batch") };
         }
         let before_end = first_number.saturating_add(before.chunks.len() as u32);
-        if before_end > wanted.first_number {
-            return misfit("overlap those before them");
+        if before_end > request.first_number {
+            return conflict("overlap the previous batch");
         }
-        if before_end == wanted.first_number && before.end_offset() != row.offset {
-            return misfit("do not begin where those before them end");
+        if before_end == request.first_number && before.end_offset() != row.offset {
+            return conflict("do not start where the previous batch ends");
         }
-    } else if wanted.first_number == 0 && row.offset != 0 {
-        return misfit("do not begin at 0");
+    } else if request.first_number == 0 && row.offset != 0 {
+        return conflict("do not start at offset 0");
     }
     let all = keys::all_refs(tenant, id);
-    let after = keys::refs(tenant, id, wanted.first_number)..all.end;
+    let after = keys::refs(tenant, id, request.first_number)..all.end;
     if let Some((key, value)) = first(context.batch, &after, Order::Forward)? {
         let next = refs_number(&key)?;
         if next < end {
-            return misfit("overlap those after them");
+            return conflict("overlap the next batch");
         }
         if next == end && RefsRow::decode(&value).map_err(RowsError::from)?.offset != row.end_offset() {
-            return misfit("do not end where those after them begin");
+            return conflict("do not end where the next batch starts");
         }
     }
     Ok(true)
@@ -159,27 +168,28 @@ fn place_refs(
 
 /// Returns the first chunk number from the key of a `RefsRow`.
 pub(super) fn refs_number(key: &[u8]) -> Result<u32, RowsError> {
-    keys::refs_first(key).ok_or_else(|| RowsError::cut_short(keys::Family::Refs))
+    keys::refs_first(key).ok_or_else(|| RowsError::truncated_key(keys::Family::Refs))
 }
 
 /// Adds an entry's reference to the manifest. The first reference publishes it, provided that all chunks are
-/// encrypted at least in mode `least`.
+/// encrypted at least in mode `required`.
 pub(super) fn publish(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     id: ManifestId,
-    wanted: (ContentHash, u32, u64),
-    least: Encryption,
-) -> Applied<()> {
-    let (root, chunk_count, size) = wanted;
+    request: (ContentHash, u32, u64),
+    required: Encryption,
+) -> OpResult<()> {
+    let (root, chunk_count, size) = request;
     let key = keys::manifest(tenant, id);
     let row = context.read::<ManifestRow>(&key)?;
-    let (came_by, kept) = row.map_or((None, Encryption::None), |row| (row.came_by, row.kept));
+    let (source_share, min_encryption) =
+        row.map_or((None, Encryption::None), |row| (row.source_share, row.min_encryption));
     let entries = match row.map(|row| row.state) {
         None | Some(ManifestState::Draining) => {
             return refuse(
                 ErrorCode::CopyGone,
-                format!("manifest {id} is not there, or was given up: begin a new one"),
+                format!("manifest {id} does not exist or was abandoned; start a new one"),
             );
         }
         Some(ManifestState::Unpublished { expires_ms, chunks, bytes }) => {
@@ -194,30 +204,30 @@ pub(super) fn publish(
                     ),
                 );
             }
-            if kept < least {
-                return encryption::changed_meanwhile();
+            if min_encryption < required {
+                return encryption::policy_changed();
             }
             context.batch.remove(keys::manifest_expiry(expires_ms, tenant, id));
-            context.account(tenant, |u| u.uploading_bytes = u.uploading_bytes.saturating_sub(bytes))?;
-            context.count(|c| {
+            context.update_usage(tenant, |u| u.uploading_bytes = u.uploading_bytes.saturating_sub(bytes))?;
+            context.update_counters(|c| {
                 c.manifests_unpublished = c.manifests_unpublished.saturating_sub(1);
                 c.manifests_published += 1;
             })?;
-            leaves::note(context, tenant, id, chunk_count);
+            leaves::enqueue(context, tenant, id, chunk_count);
             0
         }
         Some(ManifestState::Published { entries, root: r, chunk_count: c, size: s }) => {
-            if (r, c, s) != wanted {
+            if (r, c, s) != request {
                 return refuse(
                     ErrorCode::InvalidArgument,
-                    format!("manifest {id} was published as another file"),
+                    format!("manifest {id} is already published with different content"),
                 );
             }
             entries
         }
     };
     let state = ManifestState::Published { entries: entries + 1, root, chunk_count, size };
-    context.batch.put(key, &ManifestRow { came_by, ..ManifestRow::new(state) });
+    context.batch.put(key, &ManifestRow { source_share, ..ManifestRow::new(state) });
     Ok(())
 }
 
@@ -230,34 +240,35 @@ pub(super) fn release(
 ) -> Result<(), RowsError> {
     let key = keys::manifest(tenant, id);
     let row = context.read::<ManifestRow>(&key)?;
-    let came_by = row.and_then(|row| row.came_by);
+    let source_share = row.and_then(|row| row.source_share);
     match row.map(|row| row.state) {
         Some(ManifestState::Published { entries, root, chunk_count, size }) if entries > 1 => {
             let state = ManifestState::Published { entries: entries - 1, root, chunk_count, size };
-            context.batch.put(key, &ManifestRow { came_by, ..ManifestRow::new(state) });
+            context.batch.put(key, &ManifestRow { source_share, ..ManifestRow::new(state) });
             Ok(())
         }
         Some(ManifestState::Published { chunk_count, .. }) => {
-            leaves::forget(context, tenant, id, chunk_count);
-            context.count(|c| c.manifests_published = c.manifests_published.saturating_sub(1))?;
+            leaves::dequeue(context, tenant, id, chunk_count);
+            context.update_counters(|c| c.manifests_published = c.manifests_published.saturating_sub(1))?;
             queue_drain(context, tenant, id)
         }
         Some(ManifestState::Unpublished { .. } | ManifestState::Draining) | None => {
-            tracing::error!(%tenant, manifest = %id, "an entry goes away whose manifest was not published");
+            tracing::error!(%tenant, manifest = %id, "deleted entry references an unpublished manifest");
             Ok(())
         }
     }
 }
 
 /// Abandons an unpublished manifest. Succeeds if the manifest does not exist.
-pub(super) fn abandon(context: &mut Context<'_, '_>, who: &TokenRow, id: ManifestId) -> Applied<Answer> {
-    let row: Option<ManifestRow> = read(context.batch, &keys::manifest(who.tenant, id))?;
+pub(super) fn abandon(context: &mut Context<'_, '_>, auth: &TokenRow, id: ManifestId) -> OpResult<Answer> {
+    let row: Option<ManifestRow> = read(context.batch, &keys::manifest(auth.tenant, id))?;
     match row.map(|row| row.state) {
-        Some(ManifestState::Published { .. }) => {
-            refuse(ErrorCode::InvalidArgument, format!("manifest {id} is published: delete the file"))
-        }
+        Some(ManifestState::Published { .. }) => refuse(
+            ErrorCode::InvalidArgument,
+            format!("manifest {id} is already published; delete the file instead"),
+        ),
         Some(ManifestState::Unpublished { expires_ms, .. }) => {
-            give_up(context, who.tenant, id, expires_ms)?;
+            discard_unpublished(context, auth.tenant, id, expires_ms)?;
             Ok(Answer::Abandoned)
         }
         Some(ManifestState::Draining) | None => Ok(Answer::Abandoned),
@@ -265,7 +276,7 @@ pub(super) fn abandon(context: &mut Context<'_, '_>, who: &TokenRow, id: Manifes
 }
 
 /// Queues an unpublished manifest for draining.
-pub(super) fn give_up(
+pub(super) fn discard_unpublished(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     id: ManifestId,
@@ -274,14 +285,14 @@ pub(super) fn give_up(
     context.batch.remove(keys::manifest_expiry(expires_ms, tenant, id));
     let row: Option<ManifestRow> = context.read(&keys::manifest(tenant, id))?;
     if let Some(ManifestState::Unpublished { bytes, .. }) = row.map(|row| row.state) {
-        context.account(tenant, |u| u.uploading_bytes = u.uploading_bytes.saturating_sub(bytes))?;
+        context.update_usage(tenant, |u| u.uploading_bytes = u.uploading_bytes.saturating_sub(bytes))?;
     }
-    context.count(|c| c.manifests_unpublished = c.manifests_unpublished.saturating_sub(1))?;
+    context.update_counters(|c| c.manifests_unpublished = c.manifests_unpublished.saturating_sub(1))?;
     queue_drain(context, tenant, id)
 }
 
 fn queue_drain(context: &mut Context<'_, '_>, tenant: TenantId, id: ManifestId) -> Result<(), RowsError> {
     context.batch.put(keys::manifest(tenant, id), &ManifestRow::new(ManifestState::Draining));
     context.batch.put(keys::drain_queue(context.log_ms, tenant, id), &Mark);
-    context.count(|c| c.manifests_draining += 1)
+    context.update_counters(|c| c.manifests_draining += 1)
 }

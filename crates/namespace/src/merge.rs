@@ -9,13 +9,13 @@ use hay_common::model::{Chunk, Copy, CopyState, Location};
 use serde::{Deserialize, Serialize};
 
 use super::apply::Context;
-use super::collect::is_held;
 use super::command::Reply;
-use super::content::let_go;
-use super::rows::{Order, Rows, RowsError, Walk, first, keys_of, read};
+use super::content::release_copy;
+use super::gc::is_held;
+use super::rows::{Order, Rows, RowsError, Walk, collect_keys, first, read};
 use crate::limits::MERGE_COPIES_MAX;
 use crate::schema::keys::{self, Family, Key};
-use crate::schema::values::{CopyRow, Mark, OwnRow, Row};
+use crate::schema::values::{ContentRefRow, CopyRow, Mark, Row};
 
 /// Replaces one copy of a content with another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,18 +39,18 @@ pub struct Duplicates {
 
 /// The result of one scan for duplicates.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Looked {
+pub struct DuplicateScan {
     /// The first content with several referenced copies.
     pub found: Option<Duplicates>,
     /// The cursor for the next scan, or `None` at the end.
     pub next: Option<Key>,
     /// Number of copies scanned.
-    pub seen: usize,
+    pub scanned: usize,
 }
 
 impl Duplicates {
     /// The key at which to rescan after merging, if the content may have more copies than were returned.
-    pub fn again(&self) -> Option<Key> {
+    pub fn rescan_from(&self) -> Option<Key> {
         // The first copy took a slot even if it was unreferenced.
         (self.copies.len() + 1 >= MERGE_COPIES_MAX).then(|| keys::copies(&self.chunk.hash).start)
     }
@@ -58,96 +58,101 @@ impl Duplicates {
 
 /// Scans about `max` copies, starting at `from` or at the first, for a content with several referenced
 /// copies.
-pub fn duplicates(rows: &dyn Rows, from: Option<Key>, max: usize) -> Result<Looked, RowsError> {
+pub fn duplicates(rows: &dyn Rows, from: Option<Key>, max: usize) -> Result<DuplicateScan, RowsError> {
     let all = keys::all(Family::Copy);
     let mut group: Option<(ContentHash, Vec<Copy>)> = None;
-    let mut looked = Looked { found: None, next: None, seen: 0 };
+    let mut scan = DuplicateScan { found: None, next: None, scanned: 0 };
     rows.walk(&(from.unwrap_or(all.start)..all.end), Order::Forward, &mut |key, value| {
-        let (hash, _) = keys::copy_in(key).ok_or_else(|| RowsError::cut_short(Family::Copy))?;
-        if group.as_ref().is_none_or(|(of, _)| *of != hash) {
-            looked.found = group.take().map(|group| held(rows, group)).transpose()?.flatten();
-            if looked.found.is_some() || looked.seen >= max {
-                looked.next = Some(keys::copies(&hash).start);
+        let (hash, _) = keys::copy_in(key).ok_or_else(|| RowsError::truncated_key(Family::Copy))?;
+        if group.as_ref().is_none_or(|(group_hash, _)| *group_hash != hash) {
+            scan.found = group.take().map(|group| referenced_copies(rows, group)).transpose()?.flatten();
+            if scan.found.is_some() || scan.scanned >= max {
+                scan.next = Some(keys::copies(&hash).start);
                 return Ok(Walk::Stop);
             }
         }
-        looked.seen += 1;
+        scan.scanned += 1;
         let (_, copies) = group.get_or_insert_with(|| (hash, Vec::new()));
         let row = CopyRow::decode(value)?;
         // Unreferenced copies must not use up the slots. Most contents have one copy, so the first is not
         // checked.
-        let has_place = may_merge(&row) && copies.len() < MERGE_COPIES_MAX;
-        if has_place && (copies.is_empty() || is_held(rows, row.copy.id)?) {
+        let has_slot = may_merge(&row) && copies.len() < MERGE_COPIES_MAX;
+        if has_slot && (copies.is_empty() || is_held(rows, row.copy.id)?) {
             copies.push(row.copy);
         }
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     })?;
-    if looked.next.is_none() {
-        looked.found = group.map(|group| held(rows, group)).transpose()?.flatten();
+    if scan.next.is_none() {
+        scan.found = group.map(|group| referenced_copies(rows, group)).transpose()?.flatten();
     }
-    Ok(looked)
+    Ok(scan)
 }
 
 /// Whether a copy may replace another or be replaced. A copy with its own key is private to its tenant.
 fn may_merge(row: &CopyRow) -> bool {
     row.key.is_none()
-        && row.copy.state != CopyState::Condemned
+        && row.copy.state != CopyState::PendingDeletion
         && matches!(row.copy.location, Location::Volume { .. })
 }
 
 /// Returns the referenced copies of a content, if there are at least two.
-fn held(rows: &dyn Rows, (hash, copies): (ContentHash, Vec<Copy>)) -> Result<Option<Duplicates>, RowsError> {
+fn referenced_copies(
+    rows: &dyn Rows,
+    (hash, copies): (ContentHash, Vec<Copy>),
+) -> Result<Option<Duplicates>, RowsError> {
     if copies.len() < 2 {
         return Ok(None);
     }
-    let (mut held, mut size) = (Vec::new(), 0);
+    let (mut referenced, mut size) = (Vec::new(), 0);
     for copy in copies {
         let Some((key, _)) = first(rows, &keys::holders(copy.id), Order::Forward)? else { continue };
-        let tenant = keys::holding_tenant(&key).ok_or_else(|| RowsError::cut_short(Family::Holder))?;
-        if let Some(own) = read::<OwnRow>(rows, &keys::own(tenant, &hash))? {
+        let tenant = keys::holder_tenant(&key).ok_or_else(|| RowsError::truncated_key(Family::Holder))?;
+        if let Some(own) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, &hash))? {
             size = own.size;
-            held.push(copy);
+            referenced.push(copy);
         }
     }
-    Ok((held.len() > 1).then_some(Duplicates { chunk: Chunk { hash, size }, copies: held }))
+    Ok((referenced.len() > 1).then_some(Duplicates { chunk: Chunk { hash, size }, copies: referenced }))
 }
 
 /// Moves up to `max` tenants from the loser to the winner. Does nothing unless the winner is live and
 /// referenced, which ensures that it is not about to be collected.
 pub(super) fn merge(context: &mut Context<'_, '_>, merge: &Merge) -> Result<Reply, RowsError> {
     let Merge { hash, winner, loser, max } = merge;
-    let nothing = Reply::Swept { done: 0, more: false };
+    let no_change = Reply::Progress { done: 0, more: false };
     let read_copy = |context: &Context<'_, '_>, id: CopyId| context.read::<CopyRow>(&keys::copy(hash, id));
-    let stays =
+    let survivor =
         read_copy(context, *winner)?.filter(|row| may_merge(row) && row.copy.state == CopyState::Live);
     let is_held = is_held(context.batch, *winner)?;
     // Encrypted copies are interchangeable only if they have the same secret and needle key.
-    let is_same = |row: &CopyRow| stays.is_some_and(|stays| stays.copy.codec.seal() == row.copy.codec.seal());
+    let is_same =
+        |row: &CopyRow| survivor.is_some_and(|survivor| survivor.copy.codec.seal() == row.copy.codec.seal());
     if winner == loser
         || !is_held
         || !read_copy(context, *loser)?.is_some_and(|row| may_merge(&row) && is_same(&row))
     {
-        return Ok(nothing);
+        return Ok(no_change);
     }
     let max = *max as usize;
-    let mut holders = keys_of(context.batch, &keys::holders(*loser), Order::Forward, max.saturating_add(1))?;
+    let mut holders =
+        collect_keys(context.batch, &keys::holders(*loser), Order::Forward, max.saturating_add(1))?;
     let more = holders.len() > max;
     holders.truncate(max);
     let mut done = 0;
     for key in holders {
         let tenant: TenantId =
-            keys::holding_tenant(&key).ok_or_else(|| RowsError::cut_short(Family::Holder))?;
-        let own_key = keys::own(tenant, hash);
-        let Some(mut own) = context.read::<OwnRow>(&own_key)?.filter(|own| own.copy == *loser) else {
+            keys::holder_tenant(&key).ok_or_else(|| RowsError::truncated_key(Family::Holder))?;
+        let own_key = keys::content_ref(tenant, hash);
+        let Some(mut own) = context.read::<ContentRefRow>(&own_key)?.filter(|own| own.copy == *loser) else {
             // An error here would stop every filer at this command, and merging is optional.
-            tracing::error!(%tenant, copy = %loser, "a tenant holds a copy without using it: the copy stays");
+            tracing::error!(%tenant, copy = %loser, "merge skipped a tenant that holds the copy without using it");
             continue;
         };
         own.copy = *winner;
         context.batch.put(own_key, &own);
         context.batch.put(keys::holder(*winner, tenant), &Mark);
-        let_go(context, tenant, hash, *loser)?;
+        release_copy(context, tenant, hash, *loser)?;
         done += 1;
     }
-    Ok(Reply::Swept { done, more })
+    Ok(Reply::Progress { done, more })
 }

@@ -4,36 +4,36 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX, SEGMENT_BYTES_MAX};
 
 /// The prefix that names a tree explicitly in a request path. No entry's path may begin with it.
-pub const RESERVED_FRONT: &str = "tenant:";
+pub const RESERVED_PREFIX: &str = "tenant:";
 
 /// Why a string is not a valid path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
-    #[error("a path must be UTF-8")]
+    #[error("path is not valid UTF-8")]
     NotUtf8,
-    #[error("a path has at most {PATH_BYTES_MAX} bytes, this one {0}")]
+    #[error("path is {0} bytes long; the limit is {PATH_BYTES_MAX}")]
     TooLong(usize),
     /// Too many segments.
-    #[error("a path has at most {PATH_DEPTH_MAX} segments, this one {0}")]
+    #[error("path has {0} segments; the limit is {PATH_DEPTH_MAX}")]
     TooDeep(usize),
-    #[error("a segment of a path has at most {SEGMENT_BYTES_MAX} bytes, one of this path {0}")]
+    #[error("path segment is {0} bytes long; the limit is {SEGMENT_BYTES_MAX}")]
     SegmentTooLong(usize),
     /// Two consecutive slashes, or a leading slash.
-    #[error("a path has no empty segments and no slash in front: {0:?}")]
+    #[error("path {0:?} has an empty segment or a leading slash")]
     EmptySegment(String),
     /// A segment is `.` or `..`.
-    #[error("a path has no segments . or ..: {0:?}")]
+    #[error("path {0:?} contains a `.` or `..` segment")]
     DotSegment(String),
-    #[error("a path has no NUL")]
+    #[error("path contains a NUL byte")]
     Nul,
-    /// The path begins with `RESERVED_FRONT`.
-    #[error("no path inside a tree begins with {RESERVED_FRONT:?}: {0:?}")]
+    /// The path begins with `RESERVED_PREFIX`.
+    #[error("path {0:?} starts with the reserved prefix {RESERVED_PREFIX:?}")]
     Reserved(String),
     /// A directory path where a file path was expected.
-    #[error("a file's path does not end in a slash, and is not empty: {0:?}")]
+    #[error("file path {0:?} must not be empty or end in a slash")]
     NotAFile(String),
     /// A file path where a directory path was expected.
-    #[error("a directory's path ends in a slash: {0:?}")]
+    #[error("directory path {0:?} must end in a slash")]
     NotADirectory(String),
 }
 
@@ -62,7 +62,7 @@ impl<'a> EntryPath<'a> {
                 Err(PathError::EmptySegment(text.to_owned()))
             };
         }
-        if text.starts_with(RESERVED_FRONT) {
+        if text.starts_with(RESERVED_PREFIX) {
             return Err(PathError::Reserved(text.to_owned()));
         }
         let mut depth = 0;
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_a_path_and_what_is_not() {
+    fn path_validation() {
         let long_segment = "x".repeat(SEGMENT_BYTES_MAX + 1);
         let deep = vec!["d"; PATH_DEPTH_MAX + 1].join("/");
         let long = vec!["abcdefgh"; 120].join("/");
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn parents_from_the_innermost_outwards() {
+    fn parents_are_innermost_first() {
         let parents = |text| EntryPath::parse(text).unwrap().parents().collect::<Vec<_>>();
         assert_eq!(parents("a/b/c"), ["a/b/", "a/"]);
         assert_eq!(parents("a/b/"), ["a/"]);

@@ -7,13 +7,15 @@ use hay_common::limits::{
     CONTENT_TYPE_BYTES_MAX, FILE_BYTES_MAX, USER_METADATA_BYTES_MAX, USER_METADATA_PAIRS_MAX,
 };
 
-use super::apply::{Applied, Context, refuse};
+use super::apply::{Context, OpResult, refuse};
 use super::command::{NewContent, PutFile};
-use super::directory::{check_condition, entry_at, make_parents, missing_parents, no_directory_in_the_way};
-use super::feed::tell;
-use super::moves::name_is_free;
+use super::directory::{
+    check_condition, check_no_directory_conflict, entry_at, make_parents, missing_parents,
+};
+use super::feed::append_changes;
 use super::path::EntryPath;
-use super::rename::note_path;
+use super::pending_renames::check_name_available;
+use super::rename::track_path_size;
 use super::rows::{Rows, RowsError};
 use super::{content, encryption, links, manifest, quota};
 use crate::schema::keys;
@@ -22,51 +24,56 @@ use crate::schema::values::{
 };
 
 /// The state of a put's target path.
-pub(super) struct Place<'p> {
+pub(super) struct TargetState<'p> {
     /// The existing entry, if any.
-    pub there: Option<EntryRow>,
+    pub existing: Option<EntryRow>,
     /// The missing parent directories, from the innermost outwards.
     pub missing: Vec<&'p str>,
 }
 
 /// Checks everything about a put except its content: path, attributes, name conflicts and preconditions.
-pub(super) fn place<'p>(rows: &dyn Rows, tenant: TenantId, wanted: &'p PutFile) -> Applied<Place<'p>> {
-    let path = EntryPath::file(&wanted.path)?;
-    check_attributes(wanted)?;
-    let there = entry_at(rows, tenant, path.as_str())?;
-    let missing = match &there {
+pub(super) fn check_target<'p>(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    request: &'p PutFile,
+) -> OpResult<TargetState<'p>> {
+    let path = EntryPath::file(&request.path)?;
+    check_attributes(request)?;
+    let existing = entry_at(rows, tenant, path.as_str())?;
+    let missing = match &existing {
         // The preconditions and the write itself apply to the link's target.
-        Some(row) if row.is_link() => return links::in_the_way(path.as_str()),
+        Some(row) if row.is_link() => return links::is_link_error(path.as_str()),
         // An existing file has all its parents, and no directory has its name.
         Some(_) => Vec::new(),
         None => {
-            name_is_free(rows, tenant, path.as_str())?;
+            check_name_available(rows, tenant, path.as_str())?;
             let missing = missing_parents(rows, tenant, path)?;
             // If a parent is missing, no directory can have the file's name.
             if missing.is_empty() {
-                no_directory_in_the_way(rows, tenant, path.as_str())?;
+                check_no_directory_conflict(rows, tenant, path.as_str())?;
             }
             missing
         }
     };
-    check_condition(&wanted.condition, path.as_str(), there.as_ref())?;
-    Ok(Place { there, missing })
+    check_condition(&request.condition, path.as_str(), existing.as_ref())?;
+    Ok(TargetState { existing, missing })
 }
 
-fn check_attributes(wanted: &PutFile) -> Applied<()> {
-    if wanted.content_type.as_ref().is_some_and(|t| t.len() > CONTENT_TYPE_BYTES_MAX) {
+fn check_attributes(request: &PutFile) -> OpResult<()> {
+    if request.content_type.as_ref().is_some_and(|t| t.len() > CONTENT_TYPE_BYTES_MAX) {
         return refuse(
             ErrorCode::TooLarge,
-            format!("a content type has at most {CONTENT_TYPE_BYTES_MAX} bytes"),
+            format!("the content type must be at most {CONTENT_TYPE_BYTES_MAX} bytes"),
         );
     }
-    let pairs = &wanted.user_metadata;
+    let pairs = &request.user_metadata;
     let bytes: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
     if pairs.len() > USER_METADATA_PAIRS_MAX || bytes > USER_METADATA_BYTES_MAX {
         return refuse(
             ErrorCode::TooLarge,
             format!(
-                "user metadata has at most {USER_METADATA_PAIRS_MAX} pairs and {USER_METADATA_BYTES_MAX} bytes"
+                "user metadata is limited to {USER_METADATA_PAIRS_MAX} pairs and \
+                 {USER_METADATA_BYTES_MAX} bytes"
             ),
         );
     }
@@ -76,7 +83,7 @@ fn check_attributes(wanted: &PutFile) -> Applied<()> {
     if !ordered || !lower {
         return refuse(
             ErrorCode::InvalidArgument,
-            "names of user metadata are lower-case, sorted and unique",
+            "user metadata names must be non-empty, lower-case, sorted and unique",
         );
     }
     Ok(())
@@ -85,61 +92,61 @@ fn check_attributes(wanted: &PutFile) -> Applied<()> {
 /// Applies a put of `content`. Adds the new references, then writes the entry, then drops the old references.
 pub(super) fn put_file(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    wanted: &PutFile,
+    auth: &TokenRow,
+    request: &PutFile,
     content: &NewContent,
-) -> Applied<Answer> {
-    let before = quota::usage(context.batch, who.tenant)?;
-    put_since(context, who, (wanted, content), &before)
+) -> OpResult<Answer> {
+    let before = quota::usage(context.batch, auth.tenant)?;
+    put_with_baseline(context, auth, (request, content), &before)
 }
 
 /// Like `put_file`, for a command that has already released some usage. `before` is the usage at the
 /// command's start.
-pub(super) fn put_since(
+pub(super) fn put_with_baseline(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    wanted: (&PutFile, &NewContent),
+    auth: &TokenRow,
+    request: (&PutFile, &NewContent),
     before: &UsageRow,
-) -> Applied<Answer> {
-    put_given(context, who, wanted, (before, None))
+) -> OpResult<Answer> {
+    put_with_share(context, auth, request, (before, None))
 }
 
-/// Like `put_since`, for a content that may come from the revocable share `came_by`.
-pub(super) fn put_given(
+/// Like `put_with_baseline`, for a content that may come from the revocable share `source_share`.
+pub(super) fn put_with_share(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    (wanted, content): (&PutFile, &NewContent),
-    (before, came_by): (&UsageRow, Option<ShareId>),
-) -> Applied<Answer> {
-    let tenant = who.tenant;
-    let place = place(context.batch, tenant, wanted)?;
-    let kept = encryption::wanted(context.batch, tenant, Some(&wanted.path))?;
-    let content = take_content(context, tenant, (content, kept))?;
+    auth: &TokenRow,
+    (request, content): (&PutFile, &NewContent),
+    (before, source_share): (&UsageRow, Option<ShareId>),
+) -> OpResult<Answer> {
+    let tenant = auth.tenant;
+    let target = check_target(context.batch, tenant, request)?;
+    let min_encryption = encryption::required_mode(context.batch, tenant, Some(&request.path))?;
+    let content = reference_content(context, tenant, (content, min_encryption))?;
     let mut attributes = Vec::new();
-    attributes.extend(wanted.content_type.clone().map(Attribute::ContentType));
-    if !wanted.user_metadata.is_empty() {
-        attributes.push(Attribute::UserMetadata(wanted.user_metadata.clone()));
+    attributes.extend(request.content_type.clone().map(Attribute::ContentType));
+    if !request.user_metadata.is_empty() {
+        attributes.push(Attribute::UserMetadata(request.user_metadata.clone()));
     }
-    if place.there.as_ref().is_some_and(EntryRow::is_granted) {
+    if target.existing.as_ref().is_some_and(EntryRow::is_granted) {
         attributes.push(Attribute::Granted);
     }
-    attributes.extend(came_by.map(Attribute::Imported));
-    stand(context, tenant, (wanted, place), (content, attributes), before)
+    attributes.extend(source_share.map(Attribute::Imported));
+    write_entry(context, tenant, (request, target), (content, attributes), before)
 }
 
 /// Writes a file's entry. Its references must already exist, and `before` is the tenant's usage without them.
-pub(super) fn stand(
+pub(super) fn write_entry(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    (wanted, Place { there, missing }): (&PutFile, Place<'_>),
+    (request, TargetState { existing, missing }): (&PutFile, TargetState<'_>),
     (content, attributes): (Content, Vec<Attribute>),
     before: &UsageRow,
-) -> Applied<Answer> {
-    let old_size = there.as_ref().map_or(0, |row| row.content.size());
-    let logical_bytes = quota::bytes_with(context, tenant, (old_size, content.size()))?;
-    make_parents(context, tenant, &missing, wanted.directory_seed)?;
+) -> OpResult<Answer> {
+    let old_size = existing.as_ref().map_or(0, |row| row.content.size());
+    let logical_bytes = quota::total_bytes_after(context, tenant, (old_size, content.size()))?;
+    make_parents(context, tenant, &missing, request.directory_seed)?;
     // A replaced file keeps its id, because grants refer to it.
-    let id = there.as_ref().map_or(wanted.entry_id, |row| row.id);
+    let id = existing.as_ref().map_or(request.entry_id, |row| row.id);
     let row = EntryRow {
         id,
         version: None,
@@ -148,45 +155,48 @@ pub(super) fn stand(
         modified_ms: context.wall_ms,
         attributes,
     };
-    context.batch.put(keys::entry(tenant, wanted.path.as_bytes()), &row);
-    context.account(tenant, |u| {
+    context.batch.put(keys::entry(tenant, request.path.as_bytes()), &row);
+    context.update_usage(tenant, |u| {
         u.logical_bytes = logical_bytes;
-        u.files += u64::from(there.is_none());
+        u.files += u64::from(existing.is_none());
     })?;
-    quota::settle(context, tenant, before)?;
-    if there.is_none() {
-        note_path(context, tenant, &wanted.path)?;
+    quota::enforce(context, tenant, before)?;
+    if existing.is_none() {
+        track_path_size(context, tenant, &request.path)?;
     }
-    if let Some(old) = &there {
+    if let Some(old) = &existing {
         drop_content(context, tenant, &old.content)?;
     }
-    let created = there.is_none();
-    let path = wanted.path.clone();
+    let created = existing.is_none();
+    let path = request.path.clone();
     let change = match FileSummary::of(&content) {
         Some(file) => TreeChange::Put { id, path, created, file },
         None if row.is_mount() => TreeChange::Mounted { id, path },
         None => TreeChange::Linked { id, path },
     };
-    tell(context, tenant, [change])?;
+    append_changes(context, tenant, [change])?;
     Ok(Answer::Put { id, created, content, modified_ms: row.modified_ms })
 }
 
-fn take_content(
+fn reference_content(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    (wanted, kept): (&NewContent, Encryption),
-) -> Applied<Content> {
-    match *wanted {
+    (request, min_encryption): (&NewContent, Encryption),
+) -> OpResult<Content> {
+    match *request {
         NewContent::Empty => Ok(Content::Empty),
         NewContent::Chunk(chunk) => {
-            content::hold_so(context, tenant, &chunk, kept)?;
+            content::add_reference_with_mode(context, tenant, &chunk, min_encryption)?;
             Ok(Content::Chunk(chunk.chunk))
         }
         NewContent::Manifest { id, root, chunk_count, size } => {
             if size > FILE_BYTES_MAX {
-                return refuse(ErrorCode::TooLarge, format!("a file has at most {FILE_BYTES_MAX} bytes"));
+                return refuse(
+                    ErrorCode::TooLarge,
+                    format!("a file can have at most {FILE_BYTES_MAX} bytes"),
+                );
             }
-            manifest::publish(context, tenant, id, (root, chunk_count, size), kept)?;
+            manifest::publish(context, tenant, id, (root, chunk_count, size), min_encryption)?;
             Ok(Content::Manifest { id, root, chunk_count, size })
         }
     }

@@ -11,33 +11,35 @@ use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, PATH_BYTES_MAX, REFS_
 use hay_common::model::{Chunk, EntryInfo, LocatedChunk};
 use hay_permissions::Relation;
 
-use super::apply::{Applied, Refusal, authenticate, log_time, may_write, refuse};
-use super::collect::{Garbage, garbage};
+use super::apply::{OpResult, Refusal, authenticate, log_time, refuse, require_write};
 use super::command::{Caller, Idempotency, NewContent, PutFile, TokenHash};
-use super::directory::{entry_at, no_directory_in_the_way, no_file_in_the_way};
+use super::directory::{check_no_directory_conflict, check_no_file_conflict, entry_at};
+use super::entry_cache::EntryCache;
+use super::gc::{Garbage, garbage};
 use super::manifest::row_before;
-use super::moves::Tree;
 use super::path::EntryPath;
-use super::permissions::{Need, Visitor, visit};
-use super::refused::may_send;
+use super::pending_renames::TreeView;
+use super::permissions::{Requester, RequiredAccess, identify};
+use super::refused::check_refused_limit;
 use super::rows::{Order, Rows, RowsError, Walk, read};
-use super::seen::Seen;
-use super::session::{Asked, asked_before, is_answered, put_before};
-use super::shares::{is_withdrawn, may_be_read};
-use super::staging::{staged_data, staged_sums};
-use super::{chunking, content, encryption, leaves, links, put, quota, spaces, uploads};
+use super::session::{IdempotencyState, is_answered, lookup_idempotency, previous_put_answer};
+use super::shares::{check_import_readable, is_share_revoked};
+use super::staging::{staged_data, staging_totals};
+use super::{chunking, content, encryption, leaves, links, put, quota, shared_namespaces, uploads};
 use crate::limits::{LIST_PAGE_BYTES_MAX, TENANTS_REPORTED_MAX};
 use crate::schema::keys::{self, Family};
 use crate::schema::leaves::is_leaf;
-use crate::schema::people;
+use crate::schema::principals;
 use crate::schema::values::{
-    Answer, Content, CopyRow, Counters, EntryRow, ManifestRow, ManifestState, OwnRow, PrincipalRow, Row,
-    StagingRow, TenantRow, TokenRow, UsageRow,
+    Answer, Content, ContentRefRow, CopyRow, Counters, EntryRow, ManifestRow, ManifestState, PrincipalRow,
+    Row, StagingRow, TenantRow, TokenRow, UsageRow,
 };
+
+pub use hay_metadata::lookup::{ChunkRange, ListQuery};
 
 /// The identity behind a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WhoIs {
+pub struct TokenInfo {
     pub principal: TokenRow,
     /// The name of its tenant.
     pub tenant_name: String,
@@ -49,132 +51,131 @@ pub struct WhoIs {
 ///
 /// # Errors
 /// `unauthenticated`.
-pub fn whoami(rows: &dyn Rows, token: &TokenHash) -> Applied<WhoIs> {
+pub fn whoami(rows: &dyn Rows, token: &TokenHash) -> OpResult<TokenInfo> {
     let principal = authenticate(rows, token)?;
     let user: Option<PrincipalRow> = match principal.user {
-        Some(_) => read(rows, &people::principal(principal.tenant, principal.principal))?,
+        Some(_) => read(rows, &principals::principal(principal.tenant, principal.principal))?,
         None => None,
     };
     match read::<TenantRow>(rows, &keys::tenant(principal.tenant))? {
-        Some(row) => Ok(WhoIs { principal, tenant_name: row.name, user: user.map(|row| row.name) }),
-        None => Err(RowsError::Contradiction(format!("tenant {} is not there", principal.tenant)).into()),
+        Some(row) => Ok(TokenInfo { principal, tenant_name: row.name, user: user.map(|row| row.name) }),
+        None => {
+            Err(RowsError::Contradiction(format!("token refers to missing tenant {}", principal.tenant))
+                .into())
+        }
     }
 }
 
 /// The result of checking a put before its bytes are uploaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Checked {
+pub struct PutCheck {
     /// The tenant whose tree is written.
     pub tenant: TenantId,
     /// The stored reply, if the same request was already applied.
-    pub answered: Option<Answer>,
+    pub stored_answer: Option<Answer>,
     /// The put needs no upload, because the file is empty or the tenant already has the content.
-    pub needs_no_bytes: bool,
+    pub needs_no_upload: bool,
     /// The mode and secret with which to encrypt uploaded bytes.
     pub seal: Option<SealWith>,
     /// The chunking policy. Looked up only if the content is not yet known.
     pub chunking: Chunking,
     /// A request with this `Idempotency-Key` was already answered. It is not yet known whether it was this
     /// one.
-    pub was_asked: bool,
+    pub is_key_used: bool,
 }
 
-impl Checked {
-    fn answered(tenant: TenantId, answer: Answer) -> Self {
-        let (chunking, was_asked) = (Chunking::default(), true);
-        Self { tenant, answered: Some(answer), needs_no_bytes: false, seal: None, chunking, was_asked }
+impl PutCheck {
+    fn stored_answer(tenant: TenantId, answer: Answer) -> Self {
+        let (chunking, is_key_used) = (Chunking::default(), true);
+        Self {
+            tenant,
+            stored_answer: Some(answer),
+            needs_no_upload: false,
+            seal: None,
+            chunking,
+            is_key_used,
+        }
     }
 }
 
 /// The advance information about a put's content.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Coming<'k> {
+pub struct ContentHint<'k> {
     /// The complete content, if the gateway has already read it.
     pub known: Option<&'k NewContent>,
     /// The declared length in bytes.
     pub size: Option<u64>,
 }
 
-impl<'k> From<Option<&'k NewContent>> for Coming<'k> {
+impl<'k> From<Option<&'k NewContent>> for ContentHint<'k> {
     fn from(known: Option<&'k NewContent>) -> Self {
         Self { known, size: None }
     }
 }
 
 /// Checks the known parts of a put: token, permission, path, preconditions, quota and `Idempotency-Key`.
-/// `numbered` is the session and sequence number of its commit, so that a retry gets the stored reply.
+/// `sequence_id` is the session and sequence number of its commit, so that a retry gets the stored reply.
 ///
 /// # Errors
 /// Any error with which the commit would currently fail.
 pub fn check_put<'k>(
     rows: &dyn Rows,
     caller: impl Into<Caller>,
-    wanted: &PutFile,
-    coming: impl Into<Coming<'k>>,
-    numbered: Option<(SessionId, u64)>,
-) -> Applied<Checked> {
-    let visitor = visit(rows, caller)?;
-    let who = visitor.who;
-    let tenant = who.tenant;
+    request: &PutFile,
+    hint: impl Into<ContentHint<'k>>,
+    sequence_id: Option<(SessionId, u64)>,
+) -> OpResult<PutCheck> {
+    let requester = identify(rows, caller)?;
+    let auth = requester.auth;
+    let tenant = auth.tenant;
     // Check this first, as when applying a command. The put's own effect could make its retry look forbidden.
-    if let Some((session, sequence)) = numbered
-        && let Some(answer) = put_before(rows, session, sequence)?
+    if let Some((session, sequence)) = sequence_id
+        && let Some(answer) = previous_put_answer(rows, session, sequence)?
     {
-        return Ok(Checked::answered(tenant, answer));
+        return Ok(PutCheck::stored_answer(tenant, answer));
     }
-    let mut was_asked = false;
-    if let Some(wanted) = &wanted.idempotency {
+    let mut is_key_used = false;
+    if let Some(request) = &request.idempotency {
         let log_ms = log_time(rows)?;
-        if wanted.fingerprint == Idempotency::OPEN {
-            was_asked = is_answered(rows, &who, &wanted.key, log_ms)?;
-        } else if let Asked::Answered(answer) = asked_before(rows, &who, wanted, log_ms)? {
-            return Ok(Checked::answered(tenant, answer));
+        if request.fingerprint == Idempotency::UNKNOWN_FINGERPRINT {
+            is_key_used = is_answered(rows, &auth, &request.key, log_ms)?;
+        } else if let IdempotencyState::Answered(answer) = lookup_idempotency(rows, &auth, request, log_ms)? {
+            return Ok(PutCheck::stored_answer(tenant, answer));
         }
     }
-    visitor.may_now(rows, Need::Write(&wanted.path))?;
-    may_write(&who)?;
-    let tree = Tree::of(rows, tenant)?;
-    spaces::check_not_reserved(&tree, &visitor, &wanted.path)?;
-    let place = visitor.told(put::place(&tree, tenant, wanted))?;
-    let Coming { known, size } = coming.into();
+    requester.authorize_now(rows, RequiredAccess::Write(&request.path))?;
+    require_write(&auth)?;
+    let tree = TreeView::new(rows, tenant)?;
+    shared_namespaces::check_not_reserved(&tree, &requester, &request.path)?;
+    let target = requester.redact(put::check_target(&tree, tenant, request))?;
+    let ContentHint { known, size } = hint.into();
     let size = match known {
-        Some(NewContent::Chunk(wanted)) => Some(u64::from(wanted.chunk.size)),
+        Some(NewContent::Chunk(request)) => Some(u64::from(request.chunk.size)),
         Some(NewContent::Empty) => Some(0),
         Some(NewContent::Manifest { .. }) | None => size,
     };
     let chunking = match known {
-        None => chunking::wanted(rows, tenant, &wanted.path, size)?,
+        None => chunking::policy_for(rows, tenant, &request.path, size)?,
         // A known content is a single chunk.
         Some(_) => Chunking::default(),
     };
-    let standing = (place.there.as_ref(), place.missing.len());
+    let target_state = (target.existing.as_ref(), target.missing.len());
     // A retry needs no more quota if its first attempt was applied.
-    if !was_asked {
-        let after = visitor.told(quota::admit(rows, tenant, standing, (size, chunking)))?;
+    if !is_key_used {
+        let after = requester.redact(quota::admit(rows, tenant, target_state, (size, chunking)))?;
         if size != Some(0) {
-            may_send(rows, &visitor, after)?;
+            check_refused_limit(rows, &requester, after)?;
         }
     }
     let chunk = match known {
-        Some(NewContent::Chunk(wanted)) => Some((&wanted.chunk.hash, wanted.chunk.size)),
+        Some(NewContent::Chunk(request)) => Some((&request.chunk.hash, request.chunk.size)),
         _ => None,
     };
-    let (is_there, seal) = encryption::query::coming(rows, tenant, Some(&wanted.path), chunk)?;
+    let (exists, seal) = encryption::query::prepare_write(rows, tenant, Some(&request.path), chunk)?;
     // Restricted callers must not learn which contents the tenant has.
-    let is_told = is_there && visitor.guest_of.is_none();
-    let needs_no_bytes = is_told || matches!(known, Some(NewContent::Empty));
-    Ok(Checked { tenant, answered: None, needs_no_bytes, seal, chunking, was_asked })
-}
-
-/// Selects the chunks of a file to return.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct WantedChunks {
-    /// Start at the chunk that contains this byte.
-    pub offset: u64,
-    /// If set, overrides `offset`: start this many bytes before the end of the file.
-    pub suffix: Option<u64>,
-    /// Maximum number of chunks.
-    pub count: u32,
+    let is_reported = exists && requester.restricted_home.is_none();
+    let needs_no_upload = is_reported || matches!(known, Some(NewContent::Empty));
+    Ok(PutCheck { tenant, stored_answer: None, needs_no_upload, seal, chunking, is_key_used })
 }
 
 /// Returns an entry with some of its chunks. A range past the end of the file gives no chunks and no error. A
@@ -187,63 +188,64 @@ pub fn resolve(
     rows: &dyn Rows,
     caller: impl Into<Caller>,
     path: &str,
-    wanted: WantedChunks,
-) -> Applied<(EntryInfo, Vec<LocatedChunk>)> {
+    request: ChunkRange,
+) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
     let caller = caller.into();
-    let visitor = visit(rows, caller)?;
-    let seen = Seen::of(rows);
-    let rows: &dyn Rows = if visitor.is_known_to_see(rows, path) {
+    let requester = identify(rows, caller)?;
+    let cache = EntryCache::new(rows);
+    let rows: &dyn Rows = if requester.has_cached_access(rows, path) {
         rows
     } else {
-        visitor.may_now(&seen, Need::Read(path))?;
-        &seen
+        requester.authorize_now(&cache, RequiredAccess::Read(path))?;
+        &cache
     };
-    let (tenant, path) = (visitor.who.tenant, EntryPath::parse(path)?);
-    let tree = Tree::of(rows, tenant)?;
+    let (tenant, path) = (requester.auth.tenant, EntryPath::parse(path)?);
+    let tree = TreeView::new(rows, tenant)?;
     if let Some(entry) = entry_at(&tree, tenant, path.as_str())?.filter(|entry| !entry.is_link()) {
-        return with_chunks(&tree, &visitor, (path, entry), wanted);
+        return with_chunks(&tree, &requester, (path, entry), request);
     }
-    let Some(place) = links::follow(rows, caller, &visitor, path)? else {
-        return absent(&tree, tenant, path);
+    let Some(target) = links::follow(rows, caller, &requester, path)? else {
+        return not_found(&tree, tenant, path);
     };
-    let there = Tree::of(rows, place.tenant())?;
-    let (entry, chunks) = with_chunks(&there, &place.visitor, (path, place.entry(&there)?), wanted)?;
-    Ok((EntryInfo { link: Some(Box::new(place.target(rows)?)), ..entry }, chunks))
+    let target_tree = TreeView::new(rows, target.tenant())?;
+    let (entry, chunks) =
+        with_chunks(&target_tree, &target.requester, (path, target.entry(&target_tree)?), request)?;
+    Ok((EntryInfo { link: Some(Box::new(target.target(rows)?)), ..entry }, chunks))
 }
 
 fn with_chunks(
     rows: &dyn Rows,
-    visitor: &Visitor,
+    requester: &Requester,
     (path, entry): (EntryPath<'_>, EntryRow),
-    wanted: WantedChunks,
-) -> Applied<(EntryInfo, Vec<LocatedChunk>)> {
-    may_be_read(rows, entry.came_by(), visitor.is_stranger())?;
-    let tenant = visitor.who.tenant;
+    request: ChunkRange,
+) -> OpResult<(EntryInfo, Vec<LocatedChunk>)> {
+    check_import_readable(rows, entry.source_share(), requester.is_foreign())?;
+    let tenant = requester.auth.tenant;
     let size = entry.content.size();
-    let offset = match wanted.suffix {
+    let offset = match request.suffix {
         Some(suffix) => size.saturating_sub(suffix),
-        None => wanted.offset,
+        None => request.offset,
     };
     let chunks = match entry.content {
-        _ if wanted.count == 0 || offset >= size => Vec::new(),
+        _ if request.count == 0 || offset >= size => Vec::new(),
         Content::Directory | Content::Empty | Content::Link | Content::Mount => Vec::new(),
         Content::Chunk(chunk) => vec![located(rows, tenant, 0, 0, chunk)?],
         Content::Manifest { id, chunk_count, .. } => {
             let number = chunk_at(rows, tenant, (id, chunk_count, size), offset)?;
-            chunks_from(rows, tenant, id, number, wanted.count)?
+            chunks_from(rows, tenant, id, number, request.count)?
         }
     };
     Ok((entry.into_info(path.as_str().to_owned()), chunks))
 }
 
 /// Returns the error that explains why a path has no entry.
-pub(super) fn absent<T>(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>) -> Applied<T> {
+pub(super) fn not_found<T>(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>) -> OpResult<T> {
     if path.is_directory() {
-        no_file_in_the_way(rows, tenant, path.as_str())?;
+        check_no_file_conflict(rows, tenant, path.as_str())?;
     } else {
-        no_directory_in_the_way(rows, tenant, path.as_str())?;
+        check_no_directory_conflict(rows, tenant, path.as_str())?;
     }
-    refuse(ErrorCode::NotFound, format!("nothing is at {:?}", path.as_str()))
+    refuse(ErrorCode::NotFound, format!("{:?} not found", path.as_str()))
 }
 
 fn located(
@@ -252,8 +254,8 @@ fn located(
     number: u32,
     offset: u64,
     chunk: Chunk,
-) -> Applied<LocatedChunk> {
-    let own: Option<OwnRow> = read(rows, &keys::own(tenant, &chunk.hash))?;
+) -> OpResult<LocatedChunk> {
+    let own: Option<ContentRefRow> = read(rows, &keys::content_ref(tenant, &chunk.hash))?;
     let copy: Option<CopyRow> = match own {
         Some(own) => read(rows, &keys::copy(&chunk.hash, own.copy))?,
         None => None,
@@ -265,7 +267,7 @@ fn located(
             Ok(LocatedChunk { number, offset, chunk, copy: row.copy, staged, lock })
         }
         None => {
-            Err(RowsError::Contradiction(format!("content {} is counted on, but has no copy", chunk.hash))
+            Err(RowsError::Contradiction(format!("content {} is referenced but has no copy", chunk.hash))
                 .into())
         }
     }
@@ -279,14 +281,14 @@ fn chunk_at(
     offset: u64,
 ) -> Result<u32, RowsError> {
     let (id, chunk_count, size) = manifest;
-    let broken = || RowsError::Contradiction(format!("manifest {id} does not cover byte {offset}"));
+    let inconsistent = || RowsError::Contradiction(format!("manifest {id} does not cover byte {offset}"));
     let (mut low, mut high) = (0u32, chunk_count);
     // Chunks usually have equal sizes, so the first guess is usually right.
     let share = u128::from(offset) * u128::from(chunk_count) / u128::from(size.max(1));
     let mut guess = u32::try_from(share).unwrap_or(u32::MAX);
     while low < high {
         let probe = guess.clamp(low, high - 1);
-        let (first, row) = row_before(rows, tenant, id, probe)?.ok_or_else(broken)?;
+        let (first, row) = row_before(rows, tenant, id, probe)?.ok_or_else(inconsistent)?;
         if offset < row.offset {
             high = first;
         } else if offset >= row.end_offset() {
@@ -299,11 +301,11 @@ fn chunk_at(
                     return Ok(first + nth as u32);
                 }
             }
-            return Err(broken());
+            return Err(inconsistent());
         }
         guess = low + (high.saturating_sub(low)) / 2;
     }
-    Err(broken())
+    Err(inconsistent())
 }
 
 /// Returns up to `count` chunks, starting at chunk `number`.
@@ -313,10 +315,10 @@ fn chunks_from(
     id: ManifestId,
     number: u32,
     count: u32,
-) -> Applied<Vec<LocatedChunk>> {
+) -> OpResult<Vec<LocatedChunk>> {
     let count = (count as usize).min(REFS_PER_ROW_MAX);
-    let wanted = leaves::chunks_from(rows, tenant, id, number, count)?;
-    wanted.into_iter().map(|(this, offset, chunk)| located(rows, tenant, this, offset, chunk)).collect()
+    let request = leaves::chunks_from(rows, tenant, id, number, count)?;
+    request.into_iter().map(|(this, offset, chunk)| located(rows, tenant, this, offset, chunk)).collect()
 }
 
 /// Returns chunks of a manifest in the addressed tree, fewer than `count` at the end of the file.
@@ -330,30 +332,30 @@ pub fn read_manifest(
     id: ManifestId,
     first_number: u32,
     count: u32,
-) -> Applied<Vec<LocatedChunk>> {
-    let visitor = visit(rows, caller)?;
-    let tenant = visitor.who.tenant;
+) -> OpResult<Vec<LocatedChunk>> {
+    let requester = identify(rows, caller)?;
+    let tenant = requester.auth.tenant;
     // A shared leaf does not record which files use it, so access to it cannot be checked.
     let row = if is_leaf(id) { None } else { read::<ManifestRow>(rows, &keys::manifest(tenant, id))? };
-    let is_there = row.as_ref().is_some_and(|row| matches!(row.state, ManifestState::Published { .. }));
-    let may = visitor.may_now(rows, Need::Part(Relation::VIEWER));
+    let exists = row.as_ref().is_some_and(|row| matches!(row.state, ManifestState::Published { .. }));
+    let access = requester.authorize_now(rows, RequiredAccess::Transfer(Relation::VIEWER));
     // A deleted file's grants are removed with it, which must not be reported as a revocation.
-    if is_there {
-        may.map_err(shut_out)?
+    if exists {
+        access.map_err(as_forbidden)?
     } else {
-        may?
+        access?
     };
-    may_be_read(rows, row.and_then(|row| row.came_by), visitor.is_stranger())?;
+    check_import_readable(rows, row.and_then(|row| row.source_share), requester.is_foreign())?;
     match row.map(|row| row.state) {
         Some(ManifestState::Published { chunk_count, .. }) if first_number < chunk_count => {
             chunks_from(rows, tenant, id, first_number, count)
         }
         Some(ManifestState::Published { .. }) => Ok(Vec::new()),
-        Some(ManifestState::Unpublished { .. }) if uploads::query::is_own(rows, &visitor.who, id)? => {
+        Some(ManifestState::Unpublished { .. }) if uploads::query::is_own(rows, &requester.auth, id)? => {
             chunks_from(rows, tenant, id, first_number, count)
         }
         Some(ManifestState::Unpublished { .. } | ManifestState::Draining) | None => {
-            refuse(ErrorCode::NotFound, format!("no file has manifest {id}: it was removed or replaced"))
+            refuse(ErrorCode::NotFound, format!("manifest {id} not found; its file was deleted or replaced"))
         }
     }
 }
@@ -361,7 +363,7 @@ pub fn read_manifest(
 /// Turns a denial from `not_found` into `forbidden`. Here `not_found` would mean that the file was deleted,
 /// and a gateway then keeps serving the chunks that it already knows for a while. The difference reveals
 /// nothing, because manifest ids cannot be guessed.
-fn shut_out(refusal: Refusal) -> Refusal {
+fn as_forbidden(refusal: Refusal) -> Refusal {
     match refusal {
         Refusal::Failure(Failure { code: ErrorCode::NotFound, message }) => {
             Failure::new(ErrorCode::Forbidden, message).into()
@@ -374,28 +376,17 @@ fn shut_out(refusal: Refusal) -> Refusal {
 ///
 /// # Errors
 /// `unauthenticated`.
-pub fn find_own(rows: &dyn Rows, caller: impl Into<Caller>, hashes: &[ContentHash]) -> Applied<Vec<bool>> {
-    let visitor = visit(rows, caller)?;
-    if visitor.guest_of.is_some() {
+pub fn contents_owned(
+    rows: &dyn Rows,
+    caller: impl Into<Caller>,
+    hashes: &[ContentHash],
+) -> OpResult<Vec<bool>> {
+    let requester = identify(rows, caller)?;
+    if requester.restricted_home.is_some() {
         return Ok(vec![false; hashes.len()]);
     }
-    let tenant = visitor.who.tenant;
+    let tenant = requester.auth.tenant;
     hashes.iter().map(|hash| Ok(content::owns(rows, tenant, hash)?.is_some())).collect()
-}
-
-/// Selects the entries to list.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ListQuery {
-    /// Empty for the root; otherwise ends in a slash.
-    pub directory: String,
-    /// Only names in `directory` with this prefix. Contains no slash.
-    pub prefix: String,
-    /// Include all descendants, not only direct children.
-    pub recursive: bool,
-    /// Maximum number of entries. 0 selects the default.
-    pub limit: usize,
-    /// Cursor: start after this path, relative to `directory`.
-    pub after: String,
 }
 
 /// Returns one page of entries, and whether there are more. A linked directory's entries are listed under the
@@ -408,60 +399,65 @@ pub fn list(
     rows: &dyn Rows,
     caller: impl Into<Caller>,
     query: &ListQuery,
-) -> Applied<(Vec<EntryInfo>, bool)> {
+) -> OpResult<(Vec<EntryInfo>, bool)> {
     let caller = caller.into();
-    let visitor = visit(rows, caller)?;
-    visitor.may_now(rows, Need::Read(&query.directory))?;
-    let (tenant, directory) = (visitor.who.tenant, EntryPath::directory(&query.directory)?);
+    let requester = identify(rows, caller)?;
+    requester.authorize_now(rows, RequiredAccess::Read(&query.directory))?;
+    let (tenant, directory) = (requester.auth.tenant, EntryPath::directory(&query.directory)?);
     if query.after.len() > PATH_BYTES_MAX {
-        return refuse(ErrorCode::InvalidArgument, format!("`after` has at most {PATH_BYTES_MAX} bytes"));
+        return refuse(ErrorCode::InvalidArgument, format!("`after` must be at most {PATH_BYTES_MAX} bytes"));
     }
     if query.prefix.len() > PATH_BYTES_MAX || query.prefix.contains(['/', '\0']) {
-        let text = "`prefix` is how a name begins: directories belong into the path that is listed";
+        let text =
+            "`prefix` must be the start of a name, without a slash; put directories in the listed path";
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let tree = Tree::of(rows, tenant)?;
+    let tree = TreeView::new(rows, tenant)?;
     if entry_at(&tree, tenant, directory.as_str())?.is_some() {
-        return Ok(page(&tree, &visitor, query)?);
+        return Ok(page(&tree, &requester, query)?);
     }
-    let Some(place) = links::follow(rows, caller, &visitor, directory)? else {
-        return absent(&tree, tenant, directory);
+    let Some(target) = links::follow(rows, caller, &requester, directory)? else {
+        return not_found(&tree, tenant, directory);
     };
-    let there = Tree::of(rows, place.tenant())?;
-    if place.entry(&there)?.content != Content::Directory {
+    let target_tree = TreeView::new(rows, target.tenant())?;
+    if target.entry(&target_tree)?.content != Content::Directory {
         let text = format!("{:?} is a link to a file, not to a directory", directory.as_str());
         return refuse(ErrorCode::NotDirectory, text);
     }
-    let asked = ListQuery { directory: place.path.clone(), ..query.clone() };
-    let (mut entries, more) = page(&there, &place.visitor, &asked)?;
+    let target_query = ListQuery { directory: target.path.clone(), ..query.clone() };
+    let (mut entries, more) = page(&target_tree, &target.requester, &target_query)?;
     for entry in &mut entries {
-        let below = entry.path.strip_prefix(&place.path).unwrap_or(&entry.path);
+        let below = entry.path.strip_prefix(&target.path).unwrap_or(&entry.path);
         entry.path = format!("{}{below}", query.directory);
     }
     Ok((entries, more))
 }
 
 /// Lists one page of an existing directory.
-fn page(rows: &dyn Rows, visitor: &Visitor, query: &ListQuery) -> Result<(Vec<EntryInfo>, bool), RowsError> {
-    let tenant = visitor.who.tenant;
+fn page(
+    rows: &dyn Rows,
+    requester: &Requester,
+    query: &ListQuery,
+) -> Result<(Vec<EntryInfo>, bool), RowsError> {
+    let tenant = requester.auth.tenant;
     let limit = match query.limit {
         0 => LIST_PAGE_DEFAULT,
         limit => limit.min(LIST_PAGE_MAX),
     };
-    let front = keys::entry(tenant, query.directory.as_bytes());
-    let (front_len, mut range) = (front.len(), keys::under([&front, query.prefix.as_bytes()].concat()));
-    range.start = start_after(front, query).max(range.start);
+    let prefix = keys::entry(tenant, query.directory.as_bytes());
+    let (prefix_len, mut range) = (prefix.len(), keys::under([&prefix, query.prefix.as_bytes()].concat()));
+    range.start = start_after(prefix, query).max(range.start);
     if range.is_empty() {
         return Ok((Vec::new(), false));
     }
     let (mut entries, mut bytes, mut more) = (Vec::new(), 0, false);
     let mut shares: HashMap<ShareId, bool> = HashMap::new();
     rows.walk(&range, Order::Forward, &mut |key, value| {
-        let below = key.get(front_len..).unwrap_or_default();
+        let below = key.get(prefix_len..).unwrap_or_default();
         let slash = below.iter().position(|b| *b == b'/');
         if let Some(slash) = slash.filter(|slash| !query.recursive && slash + 1 < below.len()) {
             // The cursor points inside a subdirectory, so skip the rest of it.
-            return Ok(Walk::Seek(past_directory(key, front_len + slash)));
+            return Ok(Walk::Seek(past_directory(key, prefix_len + slash)));
         }
         if entries.len() == limit || bytes >= LIST_PAGE_BYTES_MAX {
             more = true;
@@ -470,22 +466,22 @@ fn page(rows: &dyn Rows, visitor: &Visitor, query: &ListQuery) -> Result<(Vec<En
         bytes += key.len() + value.len() + 128;
         let path = String::from_utf8_lossy(keys::entry_path(key)).into_owned();
         let entry = EntryRow::decode(value)?;
-        let is_closed = match entry.came_by() {
+        let is_unreadable = match entry.source_share() {
             None => false,
-            Some(_) if visitor.is_stranger() => true,
+            Some(_) if requester.is_foreign() => true,
             Some(share) => match shares.get(&share) {
                 Some(known) => *known,
-                None => *shares.entry(share).or_insert(is_withdrawn(rows, share)?),
+                None => *shares.entry(share).or_insert(is_share_revoked(rows, share)?),
             },
         };
         // Restricted callers may not see a link's target.
-        let link = if visitor.guest_of.is_none() { links::target_of(rows, &entry)? } else { None };
+        let link = if requester.restricted_home.is_none() { links::target_of(rows, &entry)? } else { None };
         let info = EntryInfo { link: link.map(Box::new), ..entry.into_info(path) };
-        entries.push(if is_closed { closed(info, visitor.is_stranger()) } else { info });
+        entries.push(if is_unreadable { redact_entry(info, requester.is_foreign()) } else { info });
         Ok(match slash {
             // One seek skips the subdirectory, whatever its size.
-            Some(slash) if !query.recursive => Walk::Seek(past_directory(key, front_len + slash)),
-            _ => Walk::On,
+            Some(slash) if !query.recursive => Walk::Seek(past_directory(key, prefix_len + slash)),
+            _ => Walk::Continue,
         })
     })?;
     Ok((entries, more))
@@ -493,9 +489,9 @@ fn page(rows: &dyn Rows, visitor: &Visitor, query: &ListQuery) -> Result<(Vec<En
 
 /// Redacts a file that the caller may not read, but must see in order to delete it. The content's identity is
 /// hidden. Other tenants never had access, so they do not see its size, media type or user metadata either.
-fn closed(info: EntryInfo, is_stranger: bool) -> EntryInfo {
+fn redact_entry(info: EntryInfo, is_foreign: bool) -> EntryInfo {
     let info = EntryInfo { content_hash: None, manifest: None, ..info };
-    match is_stranger {
+    match is_foreign {
         true => EntryInfo { size: 0, chunk_count: 0, content_type: None, user_metadata: Vec::new(), ..info },
         false => info,
     }
@@ -506,19 +502,19 @@ fn past_directory(key: &[u8], slash: usize) -> Vec<u8> {
     keys::under(key.get(..=slash).unwrap_or(key).to_vec()).end
 }
 
-fn start_after(mut front: Vec<u8>, query: &ListQuery) -> Vec<u8> {
-    front.extend_from_slice(query.after.as_bytes());
+fn start_after(mut prefix: Vec<u8>, query: &ListQuery) -> Vec<u8> {
+    prefix.extend_from_slice(query.after.as_bytes());
     if !query.after.is_empty() && query.after.ends_with('/') && !query.recursive {
-        return keys::under(front).end;
+        return keys::under(prefix).end;
     }
     // Without a cursor this skips the row of the directory itself.
-    front.push(0);
-    front
+    prefix.push(0);
+    prefix
 }
 
 /// Cluster-wide totals and per-tenant usage.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Sums {
+pub struct ClusterTotals {
     /// Totals over all tenants.
     pub counters: Counters,
     /// The log time, in ms.
@@ -532,23 +528,23 @@ pub struct Sums {
 }
 
 /// Returns the cluster-wide totals and per-tenant usage.
-pub fn sums(rows: &dyn Rows) -> Result<Sums, RowsError> {
+pub fn cluster_totals(rows: &dyn Rows) -> Result<ClusterTotals, RowsError> {
     let mut tenants = Vec::new();
     rows.walk(&keys::all(Family::Tenant), Order::Forward, &mut |key, value| {
         let row = TenantRow::decode(value)?;
-        if let Some(id) = key.get(1..).and_then(TenantId::from_slice).filter(|_| !row.is_space()) {
+        if let Some(id) = key.get(1..).and_then(TenantId::from_slice).filter(|_| !row.is_shared_namespace()) {
             tenants.push((id, row.name, UsageRow::default()));
         }
-        Ok(if tenants.len() < TENANTS_REPORTED_MAX { Walk::On } else { Walk::Stop })
+        Ok(if tenants.len() < TENANTS_REPORTED_MAX { Walk::Continue } else { Walk::Stop })
     })?;
     for (id, _, usage) in &mut tenants {
         *usage = read(rows, &keys::usage(*id))?.unwrap_or_default();
     }
-    Ok(Sums {
+    Ok(ClusterTotals {
         counters: read(rows, &keys::counters())?.unwrap_or_default(),
         log_ms: log_time(rows)?,
         tenants,
         garbage: garbage(rows)?,
-        staging: staged_sums(rows)?,
+        staging: staging_totals(rows)?,
     })
 }

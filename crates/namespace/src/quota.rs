@@ -3,9 +3,9 @@
 use hay_common::chunking::Chunking;
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
-use hay_common::limits::{CHUNK_BYTES_MAX, CUT_BYTES_MIN};
+use hay_common::limits::{CDC_CHUNK_BYTES_MIN, CHUNK_BYTES_MAX};
 
-use super::apply::{Applied, Context, refuse};
+use super::apply::{Context, OpResult, refuse};
 use super::rows::{Rows, RowsError, read};
 use crate::limits::TENANT_BYTES_MAX;
 use crate::schema::keys;
@@ -29,25 +29,25 @@ fn objects(usage: &UsageRow) -> u64 {
     usage.files.saturating_add(usage.directories)
 }
 
-/// Returns a tenant's total file bytes after a file of `size` bytes replaces one of `gone` bytes.
+/// Returns a tenant's total file bytes after a file of `size` bytes replaces one of `replaced` bytes.
 ///
 /// # Errors
 /// `quota_exceeded` if not every engine could represent the total. Server-side copies cost a client nothing,
 /// so a tenant without a quota can get that far.
-pub(super) fn bytes_with(
+pub(super) fn total_bytes_after(
     context: &Context<'_, '_>,
     tenant: TenantId,
-    (gone, size): (u64, u64),
-) -> Applied<u64> {
+    (replaced, size): (u64, u64),
+) -> OpResult<u64> {
     let before = usage(context.batch, tenant)?.logical_bytes;
     let max = if context.version < BYTES_BOUNDED_SINCE { u64::MAX } else { TENANT_BYTES_MAX };
     // A tenant that is already above the limit may still make changes that do not add to its total.
-    let after = before.saturating_sub(gone).checked_add(size).filter(|after| *after <= max.max(before));
+    let after = before.saturating_sub(replaced).checked_add(size).filter(|after| *after <= max.max(before));
     match after {
         Some(bytes) => Ok(bytes),
         None => refuse(
             ErrorCode::QuotaExceeded,
-            "the tenant's files would have more bytes than can be counted: remove some",
+            "the tenant's total size would exceed the maximum that can be recorded; delete some files",
         ),
     }
 }
@@ -57,37 +57,41 @@ pub(super) fn bytes_with(
 ///
 /// # Errors
 /// `quota_exceeded` if the command exceeds a hard limit.
-pub(super) fn settle(context: &Context<'_, '_>, tenant: TenantId, before: &UsageRow) -> Applied<()> {
+pub(super) fn enforce(context: &Context<'_, '_>, tenant: TenantId, before: &UsageRow) -> OpResult<()> {
     let after = usage(context.batch, tenant)?;
-    within(before, &after)?;
+    check_hard_limits(before, &after)?;
     let Quota { soft_bytes, soft_objects, .. } = after.quota;
     let crossed = |max: Option<u64>, before, after| max.is_some_and(|max| before <= max && after > max);
     if crossed(soft_bytes, bytes(before), bytes(&after))
         || crossed(soft_objects, objects(before), objects(&after))
     {
         let (bytes, objects) = (bytes(&after), objects(&after));
-        tracing::warn!(%tenant, bytes, objects, "a tenant is beyond a soft limit");
+        tracing::warn!(%tenant, bytes, objects, "soft quota exceeded");
     }
     Ok(())
 }
 
 /// Fails with `quota_exceeded` if the step from `before` to `after` increases usage beyond a hard limit.
-pub(super) fn within(before: &UsageRow, after: &UsageRow) -> Applied<()> {
-    let beyond = |max: Option<u64>, before, after| max.filter(|max| after > *max && after > before);
-    if let Some(max) = beyond(after.quota.hard_bytes, bytes(before), bytes(after)) {
+pub(super) fn check_hard_limits(before: &UsageRow, after: &UsageRow) -> OpResult<()> {
+    let exceeded = |max: Option<u64>, before, after| max.filter(|max| after > *max && after > before);
+    if let Some(max) = exceeded(after.quota.hard_bytes, bytes(before), bytes(after)) {
         let uploads = match after.uploading_bytes {
             0 => String::new(),
-            bytes => format!(", {bytes} of them in uploads that are under way"),
+            bytes => format!(" ({bytes} in uploads in progress)"),
         };
-        let text = format!("the tenant may store {max} bytes and would have {}{uploads}", bytes(after));
-        return refuse(ErrorCode::QuotaExceeded, format!("{text}: remove files, or ask for more"));
+        let text = format!(
+            "the tenant's quota is {max} bytes, and this write would bring its usage to {}{uploads}",
+            bytes(after)
+        );
+        return refuse(ErrorCode::QuotaExceeded, format!("{text}; delete files or ask for a higher quota"));
     }
-    if let Some(max) = beyond(after.quota.hard_objects, objects(before), objects(after)) {
-        let would = objects(after);
+    if let Some(max) = exceeded(after.quota.hard_objects, objects(before), objects(after)) {
+        let total = objects(after);
         return refuse(
             ErrorCode::QuotaExceeded,
             format!(
-                "the tenant may have {max} files and directories, and would have {would}: remove some, or ask for more"
+                "the tenant's quota is {max} files and directories, and this write would bring it to \
+                 {total}; delete some or ask for a higher quota"
             ),
         );
     }
@@ -95,7 +99,7 @@ pub(super) fn within(before: &UsageRow, after: &UsageRow) -> Applied<()> {
 }
 
 /// Whether this many more bytes and objects certainly fit the quota, even if they replace nothing.
-pub(super) fn has_room(
+pub(super) fn fits(
     rows: &dyn Rows,
     tenant: TenantId,
     (more_bytes, more_objects): (u64, u64),
@@ -114,23 +118,23 @@ pub(super) fn has_room(
 pub(super) fn admit(
     rows: &dyn Rows,
     tenant: TenantId,
-    (there, missing): (Option<&EntryRow>, usize),
+    (existing, missing): (Option<&EntryRow>, usize),
     (size, chunking): (Option<u64>, Chunking),
-) -> Applied<UsageRow> {
+) -> OpResult<UsageRow> {
     let before = usage(rows, tenant)?;
     let size = size.unwrap_or_default();
     let is_one_chunk = match chunking {
         Chunking::Fixed => size <= CHUNK_BYTES_MAX as u64,
-        Chunking::Content => size <= CUT_BYTES_MIN as u64,
+        Chunking::Content => size <= CDC_CHUNK_BYTES_MIN as u64,
     };
     // For a multi-chunk upload, the old file counts until the new one is complete.
-    let goes = there.filter(|_| is_one_chunk).map_or(0, |old| old.content.size());
+    let freed = existing.filter(|_| is_one_chunk).map_or(0, |old| old.content.size());
     let after = UsageRow {
-        logical_bytes: before.logical_bytes.saturating_sub(goes).saturating_add(size),
-        files: before.files + u64::from(there.is_none()),
+        logical_bytes: before.logical_bytes.saturating_sub(freed).saturating_add(size),
+        files: before.files + u64::from(existing.is_none()),
         directories: before.directories + missing as u64,
         ..before
     };
-    within(&before, &after)?;
+    check_hard_limits(&before, &after)?;
     Ok(after)
 }

@@ -5,40 +5,45 @@ use hay_common::ids::{ContentHash, Cookie, NeedleKey, VolumeId};
 use hay_common::model::{Copy, CopyState, Location};
 
 use super::rows::{Order, Rows, RowsError, Walk, read};
-use crate::schema::encryption::{SealedNeedleRow, sealed_copy, sealed_needles};
+use crate::schema::encryption::{EncryptedNeedleRow, encrypted_copy, encrypted_needles};
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{CopyRow, Row};
 
 /// Returns, for each of a volume's needles, whether a copy row names it.
-pub fn are_named(
+pub fn needles_referenced(
     rows: &dyn Rows,
     volume: VolumeId,
     needles: &[(NeedleKey, Cookie)],
 ) -> Result<Vec<bool>, RowsError> {
-    needles.iter().map(|(key, cookie)| is_named(rows, volume, *key, *cookie)).collect()
+    needles.iter().map(|(key, cookie)| is_referenced(rows, volume, *key, *cookie)).collect()
 }
 
-fn is_named(rows: &dyn Rows, volume: VolumeId, key: NeedleKey, cookie: Cookie) -> Result<bool, RowsError> {
-    let wanted = Location::Volume { volume, cookie };
+fn is_referenced(
+    rows: &dyn Rows,
+    volume: VolumeId,
+    key: NeedleKey,
+    cookie: Cookie,
+) -> Result<bool, RowsError> {
+    let location = Location::Volume { volume, cookie };
     let mut found = false;
     rows.walk(&keys::copies_of_key(key), Order::Forward, &mut |_, value| {
         let copy = CopyRow::decode(value)?.copy;
-        found = copy.codec.seal().is_none() && copy.location == wanted;
-        Ok(if found { Walk::Stop } else { Walk::On })
+        found = copy.codec.seal().is_none() && copy.location == location;
+        Ok(if found { Walk::Stop } else { Walk::Continue })
     })?;
     if found {
         return Ok(true);
     }
     // An encrypted needle's key does not reveal its content hash, so use the needle index.
     let mut copies = Vec::new();
-    rows.walk(&sealed_needles(key), Order::Forward, &mut |key, value| {
-        let copy = sealed_copy(key).ok_or_else(|| RowsError::cut_short(Family::SealedNeedle))?;
-        copies.push((SealedNeedleRow::decode(value)?.hash, copy));
-        Ok(Walk::On)
+    rows.walk(&encrypted_needles(key), Order::Forward, &mut |key, value| {
+        let copy = encrypted_copy(key).ok_or_else(|| RowsError::truncated_key(Family::EncryptedNeedle))?;
+        copies.push((EncryptedNeedleRow::decode(value)?.hash, copy));
+        Ok(Walk::Continue)
     })?;
     for (hash, copy) in copies {
         let row = read::<CopyRow>(rows, &keys::copy(&hash, copy))?;
-        if row.is_some_and(|row| row.copy.location == wanted) {
+        if row.is_some_and(|row| row.copy.location == location) {
             return Ok(true);
         }
     }
@@ -46,25 +51,29 @@ fn is_named(rows: &dyn Rows, volume: VolumeId, key: NeedleKey, cookie: Cookie) -
 }
 
 /// Copies that are not marked for deletion, and the last content hash as a cursor (`None` at the end).
-pub type Needed = (Vec<(ContentHash, Copy)>, Option<ContentHash>);
+pub type ExpectedCopies = (Vec<(ContentHash, Copy)>, Option<ContentHash>);
 
 /// Returns about `max` copies of the contents after `after`. A content's copies are never split across pages.
-pub fn needed(rows: &dyn Rows, after: Option<ContentHash>, max: usize) -> Result<Needed, RowsError> {
+pub fn expected_copies(
+    rows: &dyn Rows,
+    after: Option<ContentHash>,
+    max: usize,
+) -> Result<ExpectedCopies, RowsError> {
     let all = keys::all(Family::Copy);
     let from = after.map_or(all.start, |hash| keys::copies(&hash).end);
     let (mut copies, mut last, mut more) = (Vec::new(), None, false);
     rows.walk(&(from..all.end), Order::Forward, &mut |key, value| {
-        let (hash, _) = keys::copy_in(key).ok_or_else(|| RowsError::cut_short(Family::Copy))?;
+        let (hash, _) = keys::copy_in(key).ok_or_else(|| RowsError::truncated_key(Family::Copy))?;
         if copies.len() >= max && last != Some(hash) {
             more = true;
             return Ok(Walk::Stop);
         }
         last = Some(hash);
         let row = CopyRow::decode(value)?;
-        if row.copy.state != CopyState::Condemned {
+        if row.copy.state != CopyState::PendingDeletion {
             copies.push((hash, row.copy));
         }
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     })?;
     Ok((copies, last.filter(|_| more)))
 }

@@ -3,17 +3,15 @@
 //! it cannot upload (docs/design/gateway-and-rpc.md).
 
 use hay_common::error::ErrorCode;
-use hay_common::ids::ManifestId;
 use hay_common::limits::REFS_PER_ROW_MAX;
 use hay_permissions::Relation;
-use serde::{Deserialize, Serialize};
 
-use super::apply::{Applied, Context, log_time, may_write, refuse};
-use super::command::{Caller, ChunkRef, TokenHash};
+use super::apply::{Context, OpResult, log_time, refuse, require_write};
+use super::command::{Caller, TokenHash};
 use super::directory::entry_at;
-use super::moves::Tree;
-use super::permissions::{Need, Visitor, visit};
-use super::quota::{bytes, usage, within};
+use super::pending_renames::TreeView;
+use super::permissions::{Requester, RequiredAccess, identify};
+use super::quota::{bytes, check_hard_limits, usage};
 use super::rows::{Rows, RowsError, read};
 use super::{content, manifest};
 use crate::limits::REFUSED_BYTES_MIN;
@@ -21,52 +19,39 @@ use crate::schema::keys;
 use crate::schema::refused::{RefusedRow, refused};
 use crate::schema::values::{Answer, TokenRow, UsageRow};
 
+pub use hay_metadata::files::Discard;
+pub use hay_metadata::lookup::IncomingBytes;
+
 /// First state-machine version that counts refused uploads.
 pub const SINCE: u8 = 4;
 
-/// Discards the stored chunks of a failed upload. The gateway sends no further commands that reference them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Discard {
-    /// The upload's unpublished manifest, if it has one.
-    pub manifest: Option<ManifestId>,
-    /// Bytes that were stored for that manifest.
-    pub stored_bytes: u64,
-    /// Further stored chunks that are not in the manifest.
-    pub chunks: Vec<ChunkRef>,
-}
-
-/// Bytes that a gateway is about to store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Coming {
-    /// The size as it will count against the quota.
-    pub bytes: u64,
-    /// Whether the bytes may be the whole file, and so replace the existing file in one commit.
-    pub replaces: bool,
-}
-
 pub(super) fn discard(
     context: &mut Context<'_, '_>,
-    (token, who): (&TokenHash, &TokenRow),
-    wanted: &Discard,
-) -> Applied<Answer> {
-    if wanted.chunks.len() > 2 * REFS_PER_ROW_MAX {
-        let text = format!("at most {} chunks are given up at once", 2 * REFS_PER_ROW_MAX);
+    (token, auth): (&TokenHash, &TokenRow),
+    request: &Discard,
+) -> OpResult<Answer> {
+    if request.chunks.len() > 2 * REFS_PER_ROW_MAX {
+        let text = format!("at most {} chunks can be discarded per command", 2 * REFS_PER_ROW_MAX);
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let mut bytes = wanted.stored_bytes;
-    for chunk in &wanted.chunks {
-        bytes = bytes.saturating_add(content::spare(context, chunk, context.log_ms)?);
+    let mut bytes = request.stored_bytes;
+    for chunk in &request.chunks {
+        bytes = bytes.saturating_add(content::queue_unused(context, chunk, context.log_ms)?);
     }
-    if let Some(manifest) = wanted.manifest {
-        manifest::abandon(context, who, manifest)?;
+    if let Some(manifest) = request.manifest {
+        manifest::abandon(context, auth, manifest)?;
     }
-    note(context, token, bytes)?;
+    count_refused(context, token, bytes)?;
     Ok(Answer::Abandoned)
 }
 
 /// Counts refused bytes against the sender's own tenant, whichever tree they were for. Otherwise any
 /// restricted caller could block the owner's uploads. Only tenants with a hard byte quota are tracked.
-pub(super) fn note(context: &mut Context<'_, '_>, token: &TokenHash, bytes: u64) -> Result<(), RowsError> {
+pub(super) fn count_refused(
+    context: &mut Context<'_, '_>,
+    token: &TokenHash,
+    bytes: u64,
+) -> Result<(), RowsError> {
     let Some(TokenRow { tenant, .. }) = context.read(&keys::token(token))? else { return Ok(()) };
     if bytes == 0 || usage(context.batch, tenant)?.quota.hard_bytes.is_none() {
         return Ok(());
@@ -81,18 +66,19 @@ pub(super) fn note(context: &mut Context<'_, '_>, token: &TokenHash, bytes: u64)
 ///
 /// # Errors
 /// `quota_exceeded` while the caller's own tenant has too many refused bytes.
-pub(super) fn may_send(rows: &dyn Rows, visitor: &Visitor, after: UsageRow) -> Applied<()> {
-    let tenant = visitor.guest_of.unwrap_or(visitor.who.tenant);
-    let after = if tenant == visitor.who.tenant { after } else { usage(rows, tenant)? };
+pub(super) fn check_refused_limit(rows: &dyn Rows, requester: &Requester, after: UsageRow) -> OpResult<()> {
+    let tenant = requester.restricted_home.unwrap_or(requester.auth.tenant);
+    let after = if tenant == requester.auth.tenant { after } else { usage(rows, tenant)? };
     let Some(max) = after.quota.hard_bytes else { return Ok(()) };
     let Some(row) = read::<RefusedRow>(rows, &refused(tenant))? else { return Ok(()) };
-    let held = row.at(log_time(rows)?).sum();
-    let most = max.saturating_add(max.max(REFUSED_BYTES_MIN));
-    if held == 0 || bytes(&after).saturating_add(held) <= most {
+    let refused_bytes = row.at(log_time(rows)?).sum();
+    let limit = max.saturating_add(max.max(REFUSED_BYTES_MIN));
+    if refused_bytes == 0 || bytes(&after).saturating_add(refused_bytes) <= limit {
         return Ok(());
     }
     // The message has no numbers, because not all of a tenant's users may know its usage.
-    let text = "too much that your tenant sent was refused or broke off, and takes room until it is removed: try again in an hour or two";
+    let text = "your tenant has too much data from refused or interrupted uploads awaiting garbage \
+         collection; try again in an hour or two";
     refuse(ErrorCode::QuotaExceeded, text)
 }
 
@@ -100,18 +86,28 @@ pub(super) fn may_send(rows: &dyn Rows, visitor: &Visitor, after: UsageRow) -> A
 ///
 /// # Errors
 /// `quota_exceeded`, `forbidden`; those of [`visit`].
-pub fn may_come(rows: &dyn Rows, caller: Caller, path: Option<&str>, coming: Coming) -> Applied<()> {
-    let visitor = visit(rows, caller)?;
-    visitor.may_now(rows, path.map_or(Need::Part(Relation::EDITOR), Need::Write))?;
-    may_write(&visitor.who)?;
-    let tenant = visitor.who.tenant;
+pub fn check_incoming(
+    rows: &dyn Rows,
+    caller: Caller,
+    path: Option<&str>,
+    incoming: IncomingBytes,
+) -> OpResult<()> {
+    let requester = identify(rows, caller)?;
+    requester.authorize_now(
+        rows,
+        path.map_or(RequiredAccess::Transfer(Relation::EDITOR), RequiredAccess::Write),
+    )?;
+    require_write(&requester.auth)?;
+    let tenant = requester.auth.tenant;
     let before = usage(rows, tenant)?;
-    let there = match path.filter(|_| coming.replaces && before.quota.hard_bytes.is_some()) {
-        Some(path) => entry_at(&Tree::of(rows, tenant)?, tenant, path)?.map_or(0, |row| row.content.size()),
+    let replaced_bytes = match path.filter(|_| incoming.replaces && before.quota.hard_bytes.is_some()) {
+        Some(path) => {
+            entry_at(&TreeView::new(rows, tenant)?, tenant, path)?.map_or(0, |row| row.content.size())
+        }
         None => 0,
     };
-    let logical_bytes = before.logical_bytes.saturating_sub(there).saturating_add(coming.bytes);
+    let logical_bytes = before.logical_bytes.saturating_sub(replaced_bytes).saturating_add(incoming.bytes);
     let after = UsageRow { logical_bytes, ..before };
-    visitor.told(within(&before, &after))?;
-    may_send(rows, &visitor, after)
+    requester.redact(check_hard_limits(&before, &after))?;
+    check_refused_limit(rows, &requester, after)
 }

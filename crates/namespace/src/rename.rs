@@ -2,70 +2,68 @@
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::TenantId;
-use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX, RENAME_AT_ONCE_MAX};
+use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX, RENAME_BATCH_ENTRIES_MAX};
 
-use super::apply::{Applied, Context, refuse};
+use super::apply::{Context, OpResult, refuse};
 use super::command::Rename;
 use super::delete::{last_entries, remove_all};
 use super::directory::{
-    check_condition, entry_at, make_parents, missing_parents, no_directory_in_the_way, no_file_in_the_way,
+    check_condition, check_no_directory_conflict, check_no_file_conflict, entry_at, make_parents,
+    missing_parents,
 };
-use super::feed::tell;
-use super::links::none_above;
-use super::moves::{name_is_free, names_are_free, pending};
+use super::feed::append_changes;
+use super::links::check_no_link;
 use super::path::EntryPath;
+use super::pending_renames::{check_name_available, check_subtree_available, pending};
 use super::rows::{Order, Rows, RowsError, Walk};
-use super::{chunking, encryption, quota, spaces};
-use crate::limits::{RENAME_AT_ONCE_BYTES, RENAME_CHECKED_MAX, RENAMES_UNDER_WAY_MAX};
+use super::{chunking, encryption, quota, shared_namespaces};
+use crate::limits::{PENDING_RENAMES_MAX, RENAME_BATCH_BYTES_MAX, RENAME_CHECKED_MAX};
 use crate::schema::keys::{self, Key};
-use crate::schema::values::{Answer, FileSummary, Move, TenantRow, TokenRow, TreeChange};
+use crate::schema::values::{Answer, FileSummary, PendingRename, TenantRow, TokenRow, TreeChange};
 
-/// Renames a file or directory atomically, whatever its size: see [`super::moves`].
-pub(super) fn rename(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &Rename) -> Applied<Answer> {
+/// Renames a file or directory atomically, whatever its size: see [`super::pending_renames`].
+pub(super) fn rename(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename) -> OpResult<Answer> {
     // A rename can create parent directories, which count against the quota.
-    let before = quota::usage(context.batch, who.tenant)?;
-    let answer = give_name(context, who, wanted)?;
-    quota::settle(context, who.tenant, &before)?;
+    let before = quota::usage(context.batch, auth.tenant)?;
+    let answer = rename_entry(context, auth, request)?;
+    quota::enforce(context, auth.tenant, &before)?;
     Ok(answer)
 }
 
-fn give_name(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &Rename) -> Applied<Answer> {
-    let tenant = who.tenant;
-    let (from, to) = (EntryPath::parse(&wanted.from)?, EntryPath::parse(&wanted.to)?);
+fn rename_entry(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Rename) -> OpResult<Answer> {
+    let tenant = auth.tenant;
+    let (from, to) = (EntryPath::parse(&request.from)?, EntryPath::parse(&request.to)?);
     if from.is_root() || to.is_root() {
-        return refuse(
-            ErrorCode::InvalidPath,
-            "the root of a tree is not renamed, and nothing takes its place",
-        );
+        return refuse(ErrorCode::InvalidPath, "the root directory cannot be renamed or replaced");
     }
-    let there = entry_at(context.batch, tenant, from.as_str())?;
-    if there.is_none() {
-        nothing_else_in_the_way(context.batch, tenant, from)?;
+    let existing = entry_at(context.batch, tenant, from.as_str())?;
+    if existing.is_none() {
+        check_no_kind_conflict(context.batch, tenant, from)?;
     }
-    check_condition(&wanted.condition, from.as_str(), there.as_ref())?;
-    let Some(there) = there else {
-        none_above(context.batch, tenant, from)?;
-        return refuse(ErrorCode::NotFound, format!("nothing is at {:?}", wanted.from));
+    check_condition(&request.condition, from.as_str(), existing.as_ref())?;
+    let Some(existing) = existing else {
+        check_no_link(context.batch, tenant, from)?;
+        return refuse(ErrorCode::NotFound, format!("{:?} not found", request.from));
     };
     check_names(from, to)?;
-    spaces::stays(context.batch, tenant, from, &there)?;
+    shared_namespaces::check_removable(context.batch, tenant, from, &existing)?;
     match to.is_directory() {
-        true => names_are_free(context.batch, tenant, to.as_str())?,
-        false => name_is_free(context.batch, tenant, to.as_str())?,
+        true => check_subtree_available(context.batch, tenant, to.as_str())?,
+        false => check_name_available(context.batch, tenant, to.as_str())?,
     }
-    let replaced = make_room(context, tenant, to, wanted.replace)?;
+    let replaced = remove_target(context, tenant, to, request.replace)?;
     let missing = missing_parents(context.batch, tenant, to)?;
-    make_parents(context, tenant, &missing, wanted.directory_seed)?;
+    make_parents(context, tenant, &missing, request.directory_seed)?;
     let renamed = TreeChange::Renamed {
-        id: there.id,
-        from: wanted.from.clone(),
-        path: wanted.to.clone(),
-        file: FileSummary::of(&there.content),
+        id: existing.id,
+        from: request.from.clone(),
+        path: request.to.clone(),
+        file: FileSummary::of(&existing.content),
     };
-    tell(context, tenant, [renamed])?;
-    encryption::renamed(context, tenant, (from.as_str(), to.as_str()))?;
-    chunking::renamed(context, tenant, (from.as_str(), to.as_str()))?;
-    let at_once = (wanted.at_once as usize).clamp(1, RENAME_AT_ONCE_MAX);
+    append_changes(context, tenant, [renamed])?;
+    encryption::on_rename(context, tenant, (from.as_str(), to.as_str()))?;
+    chunking::on_rename(context, tenant, (from.as_str(), to.as_str()))?;
+    let batch_size = (request.batch_size as usize).clamp(1, RENAME_BATCH_ENTRIES_MAX);
     let old = keys::entry(tenant, from.as_str().as_bytes());
     let range = match from.is_directory() {
         true => keys::under(old.clone()),
@@ -74,73 +72,73 @@ fn give_name(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &Rename) -> 
     let (mut entries, mut bytes): (Vec<(Key, Vec<u8>)>, _) = (Vec::new(), 0);
     let mut is_large = false;
     context.batch.walk(&range, Order::Forward, &mut |key, value| {
-        is_large = entries.len() == at_once || bytes >= RENAME_AT_ONCE_BYTES;
+        is_large = entries.len() == batch_size || bytes >= RENAME_BATCH_BYTES_MAX;
         bytes += key.len() + value.len();
         entries.push((key.to_vec(), value.to_vec()));
-        Ok(if is_large { Walk::Stop } else { Walk::On })
+        Ok(if is_large { Walk::Stop } else { Walk::Continue })
     })?;
     if is_large {
         begin_move(context, tenant, from, to)?;
-        return Ok(Answer::Renamed { id: there.id, replaced });
+        return Ok(Answer::Renamed { id: existing.id, replaced });
     }
     for (key, value) in entries {
         let below = String::from_utf8_lossy(key.get(old.len()..).unwrap_or_default()).into_owned();
         let path = format!("{}{below}", to.as_str());
         EntryPath::parse(&path)?;
-        context.batch.carry(key, keys::entry(tenant, path.as_bytes()), value);
-        note_path(context, tenant, &path)?;
+        context.batch.move_row(key, keys::entry(tenant, path.as_bytes()), value);
+        track_path_size(context, tenant, &path)?;
     }
-    Ok(Answer::Renamed { id: there.id, replaced })
+    Ok(Answer::Renamed { id: existing.id, replaced })
 }
 
-fn check_names(from: EntryPath<'_>, to: EntryPath<'_>) -> Applied<()> {
+fn check_names(from: EntryPath<'_>, to: EntryPath<'_>) -> OpResult<()> {
     let (old, new) = (from.as_str(), to.as_str());
-    let wrong = match (from.is_directory(), to.is_directory()) {
-        (true, false) => format!("{old:?} is a directory: its new name ends in a slash, too"),
-        (false, true) => format!("{old:?} is a file: its new name does not end in a slash"),
-        _ if old == new => format!("{old:?} is renamed to itself"),
+    let message = match (from.is_directory(), to.is_directory()) {
+        (true, false) => format!("{old:?} is a directory, so the new name must end in a slash"),
+        (false, true) => format!("{old:?} is a file, so the new name must not end in a slash"),
+        _ if old == new => format!("cannot rename {old:?} to itself"),
         (true, true) if new.starts_with(old) => {
-            format!("directory {old:?} can't be moved into itself, to {new:?}")
+            format!("cannot move directory {old:?} into itself, to {new:?}")
         }
         _ => return Ok(()),
     };
-    refuse(ErrorCode::InvalidArgument, wrong)
+    refuse(ErrorCode::InvalidArgument, message)
 }
 
 /// # Errors
 /// `not_directory` or `is_directory` if an entry of the other kind has the name.
-fn nothing_else_in_the_way(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>) -> Applied<()> {
+fn check_no_kind_conflict(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>) -> OpResult<()> {
     match path.is_directory() {
-        true => no_file_in_the_way(rows, tenant, path.as_str()),
-        false => no_directory_in_the_way(rows, tenant, path.as_str()),
+        true => check_no_file_conflict(rows, tenant, path.as_str()),
+        false => check_no_directory_conflict(rows, tenant, path.as_str()),
     }
 }
 
 /// Removes the entry at the new path, if it may be replaced. Returns whether there was one.
-fn make_room(
+fn remove_target(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     to: EntryPath<'_>,
     replace: bool,
-) -> Applied<bool> {
-    let Some(there) = entry_at(context.batch, tenant, to.as_str())? else {
-        nothing_else_in_the_way(context.batch, tenant, to)?;
+) -> OpResult<bool> {
+    let Some(existing) = entry_at(context.batch, tenant, to.as_str())? else {
+        check_no_kind_conflict(context.batch, tenant, to)?;
         return Ok(false);
     };
-    spaces::stays(context.batch, tenant, to, &there)?;
+    shared_namespaces::check_removable(context.batch, tenant, to, &existing)?;
     let key = keys::entry(tenant, to.as_str().as_bytes());
     let range = match to.is_directory() {
         true => keys::under(key),
         false => key.clone()..[key.as_slice(), &[0]].concat(),
     };
-    let doomed = last_entries(context.batch, &range, 2)?;
-    if doomed.len() > 1 {
+    let victims = last_entries(context.batch, &range, 2)?;
+    if victims.len() > 1 {
         return refuse(ErrorCode::DirectoryNotEmpty, format!("directory {:?} is not empty", to.as_str()));
     }
     if !replace {
-        return refuse(ErrorCode::AlreadyExists, format!("{:?} is there already", to.as_str()));
+        return refuse(ErrorCode::AlreadyExists, format!("{:?} already exists", to.as_str()));
     }
-    remove_all(context, tenant, doomed)?;
+    remove_all(context, tenant, victims)?;
     Ok(true)
 }
 
@@ -150,30 +148,32 @@ fn begin_move(
     tenant: TenantId,
     from: EntryPath<'_>,
     to: EntryPath<'_>,
-) -> Applied<()> {
+) -> OpResult<()> {
     let (from, to) = (from.as_str(), to.as_str());
     let mut moves = pending(context.batch, tenant)?;
     let overlap = |a: &str, b: &str| a.starts_with(b) || b.starts_with(a);
-    let touches = |m: &&Move| [from, to].iter().any(|name| overlap(&m.from, name) || overlap(&m.to, name));
+    let touches =
+        |m: &&PendingRename| [from, to].iter().any(|name| overlap(&m.from, name) || overlap(&m.to, name));
     if let Some(other) = moves.moves.iter().find(touches) {
         return refuse(
             ErrorCode::Overloaded,
             format!(
-                "directory {:?}, which was renamed to {:?}, is still being carried over: try again in a moment",
+                "the rename of directory {:?} to {:?} is still in progress; try again shortly",
                 other.from, other.to
             ),
         );
     }
-    if moves.moves.len() >= RENAMES_UNDER_WAY_MAX {
+    if moves.moves.len() >= PENDING_RENAMES_MAX {
         return refuse(
             ErrorCode::Overloaded,
             format!(
-                "{RENAMES_UNDER_WAY_MAX} large directories are being carried over: try again in a moment"
+                "{PENDING_RENAMES_MAX} renames of large directories are already in progress; try \
+                 again shortly"
             ),
         );
     }
     let Some(mut row) = context.read::<TenantRow>(&keys::tenant(tenant))? else {
-        return refuse(ErrorCode::NotFound, format!("there is no tenant {tenant}"));
+        return refuse(ErrorCode::NotFound, format!("tenant {tenant} not found"));
     };
     let (bytes, depth) = match longest_after(from, to, (row.path_bytes_max.into(), row.path_depth_max.into()))
     {
@@ -189,20 +189,20 @@ fn begin_move(
     };
     row.path_bytes_max = row.path_bytes_max.max(bytes as u16);
     row.path_depth_max = row.path_depth_max.max(depth as u16);
-    row.moving = true;
-    moves.moves.push(Move { from: from.to_owned(), to: to.to_owned(), next: Vec::new() });
+    row.has_pending_renames = true;
+    moves.moves.push(PendingRename { from: from.to_owned(), to: to.to_owned(), next: Vec::new() });
     context.batch.put(keys::tenant(tenant), &row);
-    context.batch.put(keys::moves(tenant), &moves);
+    context.batch.put(keys::pending_renames(tenant), &moves);
     Ok(())
 }
 
-fn too_long(from: &str, to: &str, unknown: bool) -> Applied<()> {
-    let may = if unknown { "might get" } else { "would get" };
+fn too_long(from: &str, to: &str, unknown: bool) -> OpResult<()> {
+    let verb = if unknown { "might" } else { "would" };
     refuse(
         ErrorCode::InvalidPath,
         format!(
-            "what is below {from:?} {may} paths of more than {PATH_BYTES_MAX} bytes or {PATH_DEPTH_MAX} segments under \
-             {to:?}: take a name that is no longer and no deeper"
+            "renaming {from:?} to {to:?} {verb} create paths of more than {PATH_BYTES_MAX} bytes \
+             or {PATH_DEPTH_MAX} segments; choose a name that is no longer and no deeper"
         ),
     )
 }
@@ -228,7 +228,7 @@ fn longest_below(
         bytes = bytes.max(path.len());
         depth = depth.max(1 + inner.iter().filter(|b| **b == b'/').count());
         seen += 1;
-        Ok(if seen > RENAME_CHECKED_MAX { Walk::Stop } else { Walk::On })
+        Ok(if seen > RENAME_CHECKED_MAX { Walk::Stop } else { Walk::Continue })
     })?;
     Ok((seen <= RENAME_CHECKED_MAX).then_some((bytes, depth)))
 }
@@ -238,7 +238,7 @@ fn segments(path: &str) -> usize {
 }
 
 /// Tracks the tenant's greatest path length and depth, so that a large rename need not scan all paths.
-pub(super) fn note_path(
+pub(super) fn track_path_size(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     path: &str,

@@ -4,7 +4,7 @@
 use super::apply::{Context, log_time};
 use super::command::Reply;
 use super::rows::{Order, Rows, RowsError, first};
-use crate::limits::CHANGES_FORGOTTEN_MAX;
+use crate::limits::RETENTION_BATCH_MAX;
 use crate::schema::keys::{self, Family, Key};
 
 /// Rows up to the returned time have expired. `None` if log time is below the retention period.
@@ -23,23 +23,23 @@ pub(super) fn is_due(rows: &dyn Rows, family: Family, kept_ms: u64) -> Result<bo
 
 /// Removes up to `max` rows that are older than `kept_ms`. `drop_oldest` receives an index key, the cutoff
 /// time and a row limit. It returns the number of rows removed, and reindexes the sequence if any remain.
-pub(super) fn forget(
+pub(super) fn expire(
     context: &mut Context<'_, '_>,
     (family, kept_ms, max): (Family, u64, u32),
     mut drop_oldest: impl FnMut(&mut Context<'_, '_>, &Key, u64, usize) -> Result<usize, RowsError>,
 ) -> Result<Reply, RowsError> {
     let Some(until_ms) = due_until(context.batch, kept_ms)? else {
-        return Ok(Reply::Swept { done: 0, more: false });
+        return Ok(Reply::Progress { done: 0, more: false });
     };
-    let max = (max as usize).min(CHANGES_FORGOTTEN_MAX);
+    let max = (max as usize).min(RETENTION_BATCH_MAX);
     let (range, mut done) = (keys::until(family, until_ms), 0);
     while done < max {
         let Some((key, _)) = first(context.batch, &range, Order::Forward)? else {
-            return Ok(Reply::Swept { done: done as u64, more: false });
+            return Ok(Reply::Progress { done: done as u64, more: false });
         };
         context.batch.remove(key.clone());
         // Each index entry counts as at least one row, so that the command is bounded.
         done += drop_oldest(context, &key, until_ms, max - done)?.max(1);
     }
-    Ok(Reply::Swept { done: done as u64, more: true })
+    Ok(Reply::Progress { done: done as u64, more: true })
 }

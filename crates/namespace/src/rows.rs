@@ -4,32 +4,33 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
 pub use super::batch::Batch;
-use super::permissions::Sight;
+use super::permissions::DecisionKey;
+use crate::schema::hot_rows::HotRow;
 use crate::schema::keys::{Family, Key};
-use crate::schema::often::Often;
 use crate::schema::values::{DecodeRowError, Row};
 
 /// Why rows could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum RowsError {
     /// The read would have to wait for the disk, but was required not to block.
-    #[error("not in memory")]
+    #[error("row is not cached")]
     NotCached,
     /// A row is corrupt, or its format is newer than this program.
     #[error(transparent)]
     Decode(#[from] DecodeRowError),
     /// Rows contradict each other.
-    #[error("the metadata contradicts itself: {0}")]
+    #[error("inconsistent metadata: {0}")]
     Contradiction(String),
     /// The active state-machine version is newer than this program supports.
     #[error(
-        "it is used in version {in_use} of what commands do; this program knows versions up to {known}: use the newer program"
+        "the metadata uses state-machine version {active}, but this program supports only up \
+         to {supported}; use the newer program"
     )]
     Newer {
         /// The active version.
-        in_use: u8,
+        active: u8,
         /// The highest supported version.
-        known: u8,
+        supported: u8,
     },
     /// The storage engine failed.
     #[error("the storage engine failed")]
@@ -38,8 +39,8 @@ pub enum RowsError {
 
 impl RowsError {
     /// The error for a key that is too short for its family.
-    pub(super) fn cut_short(family: Family) -> Self {
-        Self::Contradiction(format!("a key of {family:?} is cut short"))
+    pub(super) fn truncated_key(family: Family) -> Self {
+        Self::Contradiction(format!("truncated key in the {family:?} family"))
     }
 }
 
@@ -47,7 +48,7 @@ impl RowsError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Walk {
     /// Continue with the next row.
-    On,
+    Continue,
     /// Continue at this key, or the nearest one past it in scan order. Must not seek backwards.
     Seek(Key),
     /// End the scan.
@@ -75,26 +76,26 @@ pub trait Rows {
     fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError>;
 
     /// A prefetch hint. An engine with a cost per query can fetch these keys together.
-    fn look_ahead(&self, _keys: Vec<Key>) -> Result<(), RowsError> {
+    fn prefetch(&self, _keys: Vec<Key>) -> Result<(), RowsError> {
         Ok(())
     }
 
     /// Returns a hot row from the cache of decoded rows.
-    fn often(&self, _key: &[u8]) -> Option<Often> {
+    fn hot_row(&self, _key: &[u8]) -> Option<HotRow> {
         None
     }
 
     /// Offers a decoded hot row to the cache.
-    fn note(&self, _key: &[u8], _row: Often) {}
+    fn cache_hot_row(&self, _key: &[u8], _row: HotRow) {}
 
     /// Looks up the decision cache: whether a principal may view a directory and all its contents. `None` is
     /// a miss.
-    fn sees(&self, _sight: &Sight) -> Option<bool> {
+    fn cached_decision(&self, _key: &DecisionKey) -> Option<bool> {
         None
     }
 
     /// Offers a decision to the decision cache.
-    fn note_sight(&self, _sight: Sight, _sees: bool) {}
+    fn cache_decision(&self, _key: DecisionKey, _is_allowed: bool) {}
 
     /// The reader's wall clock, in ms since the Unix epoch, for expiry checks. With 0, only log time is used.
     fn clock_ms(&self) -> u64 {
@@ -104,13 +105,13 @@ pub trait Rows {
 
 /// Rows paired with the reader's wall clock. Log time can lag far behind after downtime, and expired keys and
 /// grants must not become valid again.
-pub struct At<'r> {
+pub struct ClockedRows<'r> {
     pub rows: &'r dyn Rows,
     /// See [`Rows::clock_ms`].
     pub clock_ms: u64,
 }
 
-impl Rows for At<'_> {
+impl Rows for ClockedRows<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         self.rows.get(key)
     }
@@ -119,16 +120,16 @@ impl Rows for At<'_> {
         self.rows.walk(range, order, visit)
     }
 
-    fn look_ahead(&self, keys: Vec<Key>) -> Result<(), RowsError> {
-        self.rows.look_ahead(keys)
+    fn prefetch(&self, keys: Vec<Key>) -> Result<(), RowsError> {
+        self.rows.prefetch(keys)
     }
 
-    fn sees(&self, sight: &Sight) -> Option<bool> {
-        self.rows.sees(sight)
+    fn cached_decision(&self, decision_key: &DecisionKey) -> Option<bool> {
+        self.rows.cached_decision(decision_key)
     }
 
-    fn note_sight(&self, sight: Sight, sees: bool) {
-        self.rows.note_sight(sight, sees);
+    fn cache_decision(&self, decision_key: DecisionKey, is_allowed: bool) {
+        self.rows.cache_decision(decision_key, is_allowed);
     }
 
     fn clock_ms(&self) -> u64 {
@@ -138,14 +139,14 @@ impl Rows for At<'_> {
 
 /// Reads and decodes a row.
 pub fn read<R: Row>(rows: &dyn Rows, key: &[u8]) -> Result<Option<R>, RowsError> {
-    if R::IS_OFTEN
-        && let Some(row) = rows.often(key).and_then(R::of_often)
+    if R::IS_HOT
+        && let Some(row) = rows.hot_row(key).and_then(R::from_hot)
     {
         return Ok(Some(row));
     }
     let row = rows.get(key)?.map(|bytes| R::decode(&bytes)).transpose()?;
-    if let Some(often) = row.as_ref().and_then(R::to_often) {
-        rows.note(key, often);
+    if let Some(hot) = row.as_ref().and_then(R::to_hot) {
+        rows.cache_hot_row(key, hot);
     }
     Ok(row)
 }
@@ -161,12 +162,17 @@ pub fn first(rows: &dyn Rows, range: &Range<Key>, order: Order) -> Result<Option
 }
 
 /// Returns up to `max` keys of `range` in `order`.
-pub fn keys_of(rows: &dyn Rows, range: &Range<Key>, order: Order, max: usize) -> Result<Vec<Key>, RowsError> {
+pub fn collect_keys(
+    rows: &dyn Rows,
+    range: &Range<Key>,
+    order: Order,
+    max: usize,
+) -> Result<Vec<Key>, RowsError> {
     let mut keys = Vec::new();
     if max > 0 {
         rows.walk(range, order, &mut |key, _| {
             keys.push(key.to_vec());
-            Ok(if keys.len() == max { Walk::Stop } else { Walk::On })
+            Ok(if keys.len() == max { Walk::Stop } else { Walk::Continue })
         })?;
     }
     Ok(keys)
@@ -181,7 +187,7 @@ impl Rows for MemoryRows {
     }
 
     fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
-        let mut at = Position::of(range, order);
+        let mut at = Position::new(range, order);
         while let Some((key, value)) = at.next_in(self) {
             let step = visit(key, value)?;
             if !at.step(key, step) {
@@ -194,31 +200,31 @@ impl Rows for MemoryRows {
 
 /// The position of a scan, as the range of keys still to visit.
 pub(super) struct Position {
-    left: (Bound<Key>, Bound<Key>),
+    remaining: (Bound<Key>, Bound<Key>),
     order: Order,
 }
 
 impl Position {
-    pub(super) fn of(range: &Range<Key>, order: Order) -> Self {
-        Self { left: (Bound::Included(range.start.clone()), Bound::Excluded(range.end.clone())), order }
+    pub(super) fn new(range: &Range<Key>, order: Order) -> Self {
+        Self { remaining: (Bound::Included(range.start.clone()), Bound::Excluded(range.end.clone())), order }
     }
 
     fn is_empty(&self) -> bool {
         let (Bound::Included(from) | Bound::Excluded(from), Bound::Included(to) | Bound::Excluded(to)) =
-            &self.left
+            &self.remaining
         else {
             return false;
         };
         // A `BTreeMap` panics on a range that starts after its end, or that excludes the same key at both
         // ends.
-        from > to || (from == to && !matches!(self.left, (Bound::Included(_), Bound::Included(_))))
+        from > to || (from == to && !matches!(self.remaining, (Bound::Included(_), Bound::Included(_))))
     }
 
     pub(super) fn next_in<'m, V>(&self, map: &'m BTreeMap<Key, V>) -> Option<(&'m Key, &'m V)> {
         if self.is_empty() {
             return None;
         }
-        let mut range = map.range::<Key, _>((self.left.0.as_ref(), self.left.1.as_ref()));
+        let mut range = map.range::<Key, _>((self.remaining.0.as_ref(), self.remaining.1.as_ref()));
         match self.order {
             Order::Forward => range.next(),
             Order::Reverse => range.next_back(),
@@ -228,13 +234,13 @@ impl Position {
     /// Advances past `key` according to `step`. Returns `false` if the scan has ended.
     pub(super) fn step(&mut self, key: &[u8], step: Walk) -> bool {
         let next = match step {
-            Walk::On => Bound::Excluded(key.to_vec()),
+            Walk::Continue => Bound::Excluded(key.to_vec()),
             Walk::Seek(to) => Bound::Included(to),
             Walk::Stop => return false,
         };
         match self.order {
-            Order::Forward => self.left.0 = next,
-            Order::Reverse => self.left.1 = next,
+            Order::Forward => self.remaining.0 = next,
+            Order::Reverse => self.remaining.1 = next,
         }
         true
     }

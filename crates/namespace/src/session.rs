@@ -7,11 +7,12 @@
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::SessionId;
-use hay_common::limits::{IDEMPOTENCY_KEPT, IDEMPOTENCY_KEY_BYTES_MAX, SESSION_WINDOW};
+use hay_common::limits::{IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_KEY_TTL, SESSION_WINDOW};
 
-use super::apply::{Applied, Context, refuse};
+use super::apply::{Context, OpResult, refuse};
+use super::command::is_valid_answer;
 use super::command::{Action, ClientCommand, Idempotency, SessionsOpened};
-use super::rows::{Order, Rows, RowsError, Walk, keys_of, read};
+use super::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use crate::limits::{SESSION_IDLE_MIN, SESSION_TTL, SESSIONS_MAX, SESSIONS_PER_GRANT_MAX};
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{Answer, IdempotencyRow, Mark, Row, SessionRow, TokenRow};
@@ -21,7 +22,7 @@ pub(super) enum Admission {
     /// The command was already applied, with this reply.
     Answered(Answer),
     /// Another command with the same `Idempotency-Key` was applied, with this reply.
-    Asked(Answer),
+    Idempotent(Answer),
     /// The command is new.
     New(Admitted),
 }
@@ -34,26 +35,26 @@ pub(super) struct Admitted {
 }
 
 /// Opens sessions. Those that are already open are left unchanged.
-pub(super) fn open(context: &mut Context<'_, '_>, sessions: &[SessionId]) -> Applied<SessionsOpened> {
+pub(super) fn open(context: &mut Context<'_, '_>, sessions: &[SessionId]) -> OpResult<SessionsOpened> {
     if sessions.is_empty() || sessions.len() > SESSIONS_PER_GRANT_MAX as usize {
         return refuse(
             ErrorCode::InvalidArgument,
             format!(
-                "between 1 and {SESSIONS_PER_GRANT_MAX} sessions are opened at once, not {}",
+                "between 1 and {SESSIONS_PER_GRANT_MAX} sessions can be opened per command, got {}",
                 sessions.len()
             ),
         );
     }
-    let expires_ms = context.lives_until(SESSION_TTL);
+    let expires_ms = context.expiry_after(SESSION_TTL);
     for id in sessions {
         if context.exists(&keys::session(*id))? {
             continue;
         }
-        make_room(context, sessions)?;
+        ensure_capacity(context, sessions)?;
         let row = SessionRow { expires_ms, highest: 0, used_ms: context.log_ms };
         context.batch.put(keys::session(*id), &row);
         context.batch.put(keys::session_expiry(expires_ms, *id), &Mark);
-        context.count(|c| c.sessions += 1)?;
+        context.update_counters(|c| c.sessions += 1)?;
     }
     Ok(SessionsOpened { expires_ms, log_ms: context.log_ms })
 }
@@ -61,7 +62,7 @@ pub(super) fn open(context: &mut Context<'_, '_>, sessions: &[SessionId]) -> App
 /// Ensures that one more session can be opened. At the limit, evicts the least recently used idle session,
 /// whose gateway has presumably gone away. Its rows are removed like those of any expired session. Sessions
 /// in `granted` do not evict each other.
-fn make_room(context: &mut Context<'_, '_>, granted: &[SessionId]) -> Applied<()> {
+fn ensure_capacity(context: &mut Context<'_, '_>, granted: &[SessionId]) -> OpResult<()> {
     let counters = context.counters()?;
     if counters.sessions < SESSIONS_MAX {
         return Ok(());
@@ -69,43 +70,41 @@ fn make_room(context: &mut Context<'_, '_>, granted: &[SessionId]) -> Applied<()
     if counters.sessions >= 2 * SESSIONS_MAX {
         return refuse(
             ErrorCode::Overloaded,
-            "too many ingest sessions wait to be swept: try again in a moment",
+            "too many expired ingest sessions await cleanup; try again shortly",
         );
     }
     let idle_since = context.log_ms.checked_sub(SESSION_IDLE_MIN.as_millis() as u64);
-    let (mut open, mut longest_unused): (u64, Option<(u64, SessionId)>) = (0, None);
+    let (mut open, mut least_recent): (u64, Option<(u64, SessionId)>) = (0, None);
     context.batch.walk(&keys::all(Family::Session), Order::Forward, &mut |key, value| {
         let row = SessionRow::decode(value)?;
         if row.expires_ms > context.log_ms {
             open += 1;
-            let may_end = row.highest == 0 || Some(row.used_ms) <= idle_since;
-            let id = keys::session_in(key).filter(|id| may_end && !granted.contains(id));
+            let is_evictable = row.highest == 0 || Some(row.used_ms) <= idle_since;
+            let id = keys::session_in(key).filter(|id| is_evictable && !granted.contains(id));
             let unused = id.map(|id| (row.used_ms, id));
-            if let Some(unused) =
-                unused.filter(|unused| longest_unused.is_none_or(|longest| *unused < longest))
+            if let Some(unused) = unused.filter(|unused| least_recent.is_none_or(|longest| *unused < longest))
             {
-                longest_unused = Some(unused);
+                least_recent = Some(unused);
             }
         }
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     })?;
     if open < SESSIONS_MAX {
         return Ok(());
     }
-    match longest_unused {
-        Some((_, id)) => Ok(end(context, id)?),
-        None => refuse(
-            ErrorCode::Overloaded,
-            format!("{SESSIONS_MAX} ingest sessions are open and in use already"),
-        ),
+    match least_recent {
+        Some((_, id)) => Ok(evict(context, id)?),
+        None => {
+            refuse(ErrorCode::Overloaded, format!("limit of {SESSIONS_MAX} active ingest sessions reached"))
+        }
     }
 }
 
 /// Expires a session immediately.
-fn end(context: &mut Context<'_, '_>, id: SessionId) -> Result<(), RowsError> {
+fn evict(context: &mut Context<'_, '_>, id: SessionId) -> Result<(), RowsError> {
     let key = keys::session(id);
     if let Some(mut row) = context.read::<SessionRow>(&key)? {
-        tracing::warn!(session = %id, used_ms = row.used_ms, "an unused ingest session was ended to make room");
+        tracing::warn!(session = %id, used_ms = row.used_ms, "idle ingest session evicted");
         context.batch.remove(keys::session_expiry(row.expires_ms, id));
         row.expires_ms = context.log_ms;
         context.batch.put(keys::session_expiry(row.expires_ms, id), &Mark);
@@ -118,37 +117,48 @@ fn end(context: &mut Context<'_, '_>, id: SessionId) -> Result<(), RowsError> {
 pub(super) fn admit(
     context: &Context<'_, '_>,
     command: &ClientCommand,
-    who: &TokenRow,
-) -> Applied<Admission> {
+    auth: &TokenRow,
+) -> OpResult<Admission> {
     let Some(session) = context.read::<SessionRow>(&keys::session(command.session))? else {
-        return refuse(ErrorCode::SessionExpired, "the ingest session is not known, or over: open another");
+        return refuse(
+            ErrorCode::SessionExpired,
+            "the ingest session is unknown or has expired; open a new one",
+        );
     };
     if session.expires_ms <= context.log_ms {
-        return refuse(ErrorCode::SessionExpired, "the ingest session is over: open another");
+        return refuse(ErrorCode::SessionExpired, "the ingest session has expired; open a new one");
     }
-    if let Some(answer) = answered(context.batch, &session, command.session, command.sequence)? {
-        return repeated(&command.action, answer).map(Admission::Answered);
+    if let Some(answer) = stored_answer(context.batch, &session, command.session, command.sequence)? {
+        return replay(&command.action, answer).map(Admission::Answered);
     }
     let stale = match command.action.idempotency() {
         None => None,
-        Some(wanted) => match asked_before(context.batch, who, wanted, context.log_ms)? {
-            Asked::Answered(answer) => return repeated(&command.action, answer).map(Admission::Asked),
-            Asked::Stale(row) => Some(row),
-            Asked::Never => None,
+        Some(idempotency) => match lookup_idempotency(context.batch, auth, idempotency, context.log_ms)? {
+            IdempotencyState::Answered(answer) => {
+                return replay(&command.action, answer).map(Admission::Idempotent);
+            }
+            IdempotencyState::Stale(row) => Some(row),
+            IdempotencyState::Unknown => None,
         },
     };
     Ok(Admission::New(Admitted { session, stale }))
 }
 
 /// Returns the stored reply for a sequence number.
-fn answered(rows: &dyn Rows, session: &SessionRow, id: SessionId, sequence: u64) -> Applied<Option<Answer>> {
+fn stored_answer(
+    rows: &dyn Rows,
+    session: &SessionRow,
+    id: SessionId,
+    sequence: u64,
+) -> OpResult<Option<Answer>> {
     if sequence == 0 {
-        return refuse(ErrorCode::InvalidArgument, "sequences begin at 1");
+        return refuse(ErrorCode::InvalidArgument, "sequence numbers start at 1");
     }
     if sequence.saturating_add(SESSION_WINDOW) <= session.highest {
         return refuse(
             ErrorCode::SequencePassed,
-            "the command is older than the answers that are kept; whether it was applied can't be told any more",
+            "the command is older than the session's stored replies, so it is unknown whether it \
+             was applied",
         );
     }
     if sequence > session.highest {
@@ -159,36 +169,36 @@ fn answered(rows: &dyn Rows, session: &SessionRow, id: SessionId, sequence: u64)
 
 /// Returns the stored reply if a put was already applied under this sequence number. An unknown session is
 /// not an error here, since the commit will be refused.
-pub(super) fn put_before(rows: &dyn Rows, id: SessionId, sequence: u64) -> Applied<Option<Answer>> {
+pub(super) fn previous_put_answer(rows: &dyn Rows, id: SessionId, sequence: u64) -> OpResult<Option<Answer>> {
     let Some(session) = read::<SessionRow>(rows, &keys::session(id))? else { return Ok(None) };
-    match answered(rows, &session, id, sequence)? {
+    match stored_answer(rows, &session, id, sequence)? {
         None => Ok(None),
         Some(answer @ Answer::Put { .. }) => Ok(Some(answer)),
-        Some(Answer::Refused(code)) => refused_before(code),
-        Some(_) => another(),
+        Some(Answer::Refused(code)) => already_refused(code),
+        Some(_) => sequence_reused(),
     }
 }
 
-fn another<T>() -> Applied<T> {
-    refuse(ErrorCode::InvalidArgument, "the sequence was used for another command")
+fn sequence_reused<T>() -> OpResult<T> {
+    refuse(ErrorCode::InvalidArgument, "the sequence number was already used for a different command")
 }
 
-fn repeated(action: &Action, answer: Answer) -> Applied<Answer> {
+fn replay(action: &Action, answer: Answer) -> OpResult<Answer> {
     match answer {
-        Answer::Refused(code) => refused_before(code),
-        answer if action.could_answer(&answer) => Ok(answer),
-        _ => another(),
+        Answer::Refused(code) => already_refused(code),
+        answer if is_valid_answer(action, &answer) => Ok(answer),
+        _ => sequence_reused(),
     }
 }
 
-fn refused_before<T>(code: ErrorCode) -> Applied<T> {
-    refuse(code, "the same was refused before, and stays so")
+fn already_refused<T>(code: ErrorCode) -> OpResult<T> {
+    refuse(code, "this command was already refused and cannot be retried")
 }
 
 /// The state of an `Idempotency-Key`.
-pub(super) enum Asked {
+pub(super) enum IdempotencyState {
     /// The key is unknown.
-    Never,
+    Unknown,
     /// Only an expired row exists.
     Stale(IdempotencyRow),
     /// The same request was already applied.
@@ -199,25 +209,25 @@ pub(super) enum Asked {
 ///
 /// # Errors
 /// `idempotency_conflict` if the key was used with a different request.
-pub(super) fn asked_before(
+pub(super) fn lookup_idempotency(
     rows: &dyn Rows,
-    who: &TokenRow,
-    wanted: &Idempotency,
+    auth: &TokenRow,
+    idempotency: &Idempotency,
     log_ms: u64,
-) -> Applied<Asked> {
-    if wanted.key.is_empty() || wanted.key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
+) -> OpResult<IdempotencyState> {
+    if idempotency.key.is_empty() || idempotency.key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
         return refuse(
             ErrorCode::InvalidArgument,
-            format!("an Idempotency-Key has between 1 and {IDEMPOTENCY_KEY_BYTES_MAX} bytes"),
+            format!("an Idempotency-Key must be between 1 and {IDEMPOTENCY_KEY_BYTES_MAX} bytes long"),
         );
     }
-    match read::<IdempotencyRow>(rows, &keys::idempotency(who.principal, &wanted.key))? {
-        None => Ok(Asked::Never),
-        Some(row) if row.expires_ms <= log_ms => Ok(Asked::Stale(row)),
-        Some(row) if row.fingerprint == wanted.fingerprint => Ok(Asked::Answered(row.answer)),
+    match read::<IdempotencyRow>(rows, &keys::idempotency(auth.principal, &idempotency.key))? {
+        None => Ok(IdempotencyState::Unknown),
+        Some(row) if row.expires_ms <= log_ms => Ok(IdempotencyState::Stale(row)),
+        Some(row) if row.fingerprint == idempotency.fingerprint => Ok(IdempotencyState::Answered(row.answer)),
         Some(_) => refuse(
             ErrorCode::IdempotencyConflict,
-            "the Idempotency-Key came before with another request: use a new key",
+            "the Idempotency-Key was already used with a different request; use a new key",
         ),
     }
 }
@@ -225,11 +235,11 @@ pub(super) fn asked_before(
 /// Whether any request has a stored reply under this `Idempotency-Key`.
 pub(super) fn is_answered(
     rows: &dyn Rows,
-    who: &TokenRow,
+    auth: &TokenRow,
     key: &str,
     log_ms: u64,
 ) -> Result<bool, RowsError> {
-    let row = read::<IdempotencyRow>(rows, &keys::idempotency(who.principal, key))?;
+    let row = read::<IdempotencyRow>(rows, &keys::idempotency(auth.principal, key))?;
     Ok(row.is_some_and(|row| row.expires_ms > log_ms))
 }
 
@@ -237,34 +247,38 @@ pub(super) fn is_answered(
 pub(super) fn record(
     context: &mut Context<'_, '_>,
     command: &ClientCommand,
-    who: &TokenRow,
+    auth: &TokenRow,
     admitted: &mut Admitted,
     answer: Answer,
 ) -> Result<(), RowsError> {
-    keep_answer(context, command, &mut admitted.session, &answer)?;
+    store_answer(context, command, &mut admitted.session, &answer)?;
     // This includes a step of an unfinished recursive delete, since the next step uses another key. Repeating
     // a step would remove whatever was stored under the path since.
-    if let Some(wanted) = command.action.idempotency() {
+    if let Some(idempotency) = command.action.idempotency() {
         if let Some(stale) = admitted.stale {
-            context.batch.remove(keys::idempotency_expiry(stale.expires_ms, who.principal, &wanted.key));
+            context.batch.remove(keys::idempotency_expiry(
+                stale.expires_ms,
+                auth.principal,
+                &idempotency.key,
+            ));
         }
-        let expires_ms = context.lives_until(IDEMPOTENCY_KEPT);
-        let row = IdempotencyRow { fingerprint: wanted.fingerprint, expires_ms, answer };
-        context.batch.put(keys::idempotency(who.principal, &wanted.key), &row);
-        context.batch.put(keys::idempotency_expiry(expires_ms, who.principal, &wanted.key), &Mark);
+        let expires_ms = context.expiry_after(IDEMPOTENCY_KEY_TTL);
+        let row = IdempotencyRow { fingerprint: idempotency.fingerprint, expires_ms, answer };
+        context.batch.put(keys::idempotency(auth.principal, &idempotency.key), &row);
+        context.batch.put(keys::idempotency_expiry(expires_ms, auth.principal, &idempotency.key), &Mark);
     }
     Ok(())
 }
 
 /// Stores the reply that every retry of the command receives.
-pub(super) fn keep_answer(
+pub(super) fn store_answer(
     context: &mut Context<'_, '_>,
     command: &ClientCommand,
     session: &mut SessionRow,
     answer: &Answer,
 ) -> Result<(), RowsError> {
     if command.sequence > session.highest {
-        forget_below(context, command.session, session.highest, command.sequence)?;
+        trim_answers(context, command.session, session.highest, command.sequence)?;
     }
     if command.sequence > session.highest || session.used_ms != context.log_ms {
         session.highest = session.highest.max(command.sequence);
@@ -276,7 +290,7 @@ pub(super) fn keep_answer(
 }
 
 /// Removes the replies that fall out of the window as `highest` rises.
-fn forget_below(
+fn trim_answers(
     context: &mut Context<'_, '_>,
     session: SessionId,
     highest_before: u64,
@@ -295,7 +309,7 @@ fn forget_below(
         return Ok(());
     }
     let range = keys::answer(session, first)..keys::answer(session, last.saturating_add(1));
-    for key in keys_of(context.batch, &range, Order::Forward, SESSION_WINDOW as usize)? {
+    for key in collect_keys(context.batch, &range, Order::Forward, SESSION_WINDOW as usize)? {
         context.batch.remove(key);
     }
     Ok(())

@@ -8,35 +8,22 @@
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, CopyId, TenantId};
-use hay_common::model::{Codec, Copy, CopyState, Location};
+use hay_common::model::{Copy, CopyState, Location};
 use hay_common::staged::StagedData;
 use hay_permissions::Relation;
 use serde::{Deserialize, Serialize};
 
-use super::apply::{Applied, Context, may_write, refuse};
-use super::command::{Caller, ChunkRef, NewContent, PutFile, Reply};
-use super::content::{forget_needle, record_spare};
-use super::permissions::{Need, enter_for};
+use super::apply::{Context, OpResult, refuse, require_write};
+use super::command::{Caller, ChunkRef, NewContent, Reply};
+use super::content::{record_unused_copy, remove_needle_index};
+use super::permissions::{RequiredAccess, authorize_for};
 use super::put::put_file;
 use super::rows::{Order, Rows, RowsError, Walk, read};
 use super::{encryption, quota};
 use crate::schema::keys::{self, Family};
 use crate::schema::values::{Answer, CopyRow, Row, StagedRow, StagingRow, TokenRow};
 
-/// Creates or replaces a single-chunk file whose bytes are included in the command.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PutStaged {
-    /// The put. Its content must be a chunk without a new copy.
-    pub file: PutFile,
-    /// The id for the staged copy, if one is needed.
-    pub copy: CopyId,
-    /// The encoding of `data`.
-    pub codec: Codec,
-    /// The bytes that the copy's needle will hold.
-    pub data: StagedData,
-    /// If staging `data` would exceed this total, the command proceeds as if it had no data.
-    pub staged_bytes_max: u64,
-}
+pub use hay_metadata::files::PutStaged;
 
 /// A needle that the packer stored for a staged copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,56 +45,48 @@ fn location(number: u64) -> Location {
 ///
 /// # Errors
 /// `unauthenticated`, `forbidden`; `not_found` if the caller has no write access to the named tree.
-pub fn may_put(rows: &dyn Rows, caller: Caller) -> Applied<TenantId> {
-    let who = enter_for(rows, caller, Need::Part(Relation::EDITOR))?;
-    may_write(&who)?;
-    Ok(who.tenant)
+pub fn authorize_put(rows: &dyn Rows, caller: Caller) -> OpResult<TenantId> {
+    let auth = authorize_for(rows, caller, RequiredAccess::Transfer(Relation::EDITOR))?;
+    require_write(&auth)?;
+    Ok(auth.tenant)
 }
 
-/// Whether the token and quota certainly allow a put that adds at most `adds` bytes and objects. This check
+/// Whether the token and quota certainly allow a put that adds at most `max_usage` bytes and objects. This check
 /// alone admits a typical put to the log. It reads two rows, which the command reads too.
 ///
 /// # Errors
-/// As [`may_put`].
-pub fn is_surely_allowed(rows: &dyn Rows, caller: Caller, adds: (u64, u64)) -> Applied<bool> {
-    Ok(quota::has_room(rows, may_put(rows, caller)?, adds)?)
-}
-
-impl PutStaged {
-    /// An upper bound on the bytes and objects that the put adds.
-    pub fn adds(&self) -> (u64, u64) {
-        let bytes = match &self.file.content {
-            NewContent::Chunk(wanted) => u64::from(wanted.chunk.size),
-            _ => 0,
-        };
-        (bytes, 1 + self.file.path.matches('/').count() as u64)
-    }
+/// As [`authorize_put`].
+pub fn certainly_fits_quota(rows: &dyn Rows, caller: Caller, max_usage: (u64, u64)) -> OpResult<bool> {
+    Ok(quota::fits(rows, authorize_put(rows, caller)?, max_usage)?)
 }
 
 /// Applies a put with inline bytes. They are staged only if they are needed and fit the staging limit.
 pub(super) fn put_staged(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    wanted: &PutStaged,
-) -> Applied<Answer> {
-    let NewContent::Chunk(ChunkRef { chunk, new_copy: None }) = wanted.file.content else {
-        return refuse(ErrorCode::InvalidArgument, "only a file of one chunk comes with its bytes");
+    auth: &TokenRow,
+    request: &PutStaged,
+) -> OpResult<Answer> {
+    let NewContent::Chunk(ChunkRef { chunk, new_copy: None }) = request.file.content else {
+        return refuse(
+            ErrorCode::InvalidArgument,
+            "only a single-chunk file can include its bytes in the command",
+        );
     };
-    let (path, known) = (Some(wanted.file.path.as_str()), Some((&chunk.hash, chunk.size)));
-    let (is_there, seal) = encryption::query::coming(context.batch, who.tenant, path, known)?;
+    let (path, known) = (Some(request.file.path.as_str()), Some((&chunk.hash, chunk.size)));
+    let (exists, seal) = encryption::query::prepare_write(context.batch, auth.tenant, path, known)?;
     // Data with insufficient encryption is not staged. The gateway resends it encrypted.
-    let is_fit = seal.is_none_or(|seal| wanted.codec.encryption() >= seal.encryption);
-    let new_copy = if is_there || !is_fit { None } else { stage(context, &chunk.hash, wanted)? };
-    put_file(context, who, &wanted.file, &NewContent::Chunk(ChunkRef { chunk, new_copy }))
+    let is_encrypted_enough = seal.is_none_or(|seal| request.codec.encryption() >= seal.encryption);
+    let new_copy = if exists || !is_encrypted_enough { None } else { stage(context, &chunk.hash, request)? };
+    put_file(context, auth, &request.file, &NewContent::Chunk(ChunkRef { chunk, new_copy }))
 }
 
 fn stage(
     context: &mut Context<'_, '_>,
     hash: &ContentHash,
-    wanted: &PutStaged,
+    request: &PutStaged,
 ) -> Result<Option<Copy>, RowsError> {
-    let PutStaged { copy: id, codec, ref data, staged_bytes_max, .. } = *wanted;
-    let mut staging = staged_sums(context.batch)?;
+    let PutStaged { copy: id, codec, ref data, staged_bytes_max, .. } = *request;
+    let mut staging = staging_totals(context.batch)?;
     let stored_bytes = data.length();
     let bytes = staging.bytes.saturating_add(u64::from(stored_bytes));
     if bytes > staged_bytes_max {
@@ -122,7 +101,7 @@ fn stage(
 
 /// Removes a copy's staged data.
 fn unstage(context: &mut Context<'_, '_>, number: u64, stored_bytes: u32) -> Result<(), RowsError> {
-    let mut staging = staged_sums(context.batch)?;
+    let mut staging = staging_totals(context.batch)?;
     staging.contents = staging.contents.saturating_sub(1);
     staging.bytes = staging.bytes.saturating_sub(u64::from(stored_bytes));
     context.batch.put(keys::staging(), &staging);
@@ -131,15 +110,15 @@ fn unstage(context: &mut Context<'_, '_>, number: u64, stored_bytes: u32) -> Res
 }
 
 /// Removes an unreferenced copy if it is staged. Returns whether it was.
-pub(super) fn forget(
+pub(super) fn remove_if_staged(
     context: &mut Context<'_, '_>,
     hash: &ContentHash,
     copy: &Copy,
 ) -> Result<bool, RowsError> {
     let Location::Staged { number, .. } = copy.location else { return Ok(false) };
     context.batch.remove(keys::copy(hash, copy.id));
-    forget_needle(context, copy);
-    context.count(|c| {
+    remove_needle_index(context, copy);
+    context.update_counters(|c| {
         c.copies = c.copies.saturating_sub(1);
         c.copy_bytes = c.copy_bytes.saturating_sub(u64::from(copy.stored_bytes));
     })?;
@@ -162,14 +141,14 @@ pub(super) fn pack(context: &mut Context<'_, '_>, packed: &[Packed]) -> Result<R
             // The command is a retry.
             Some(row) if row.copy.location == copy.location => {}
             // The copy was packed into another needle first, or the tenant has dropped the content.
-            _ => record_spare(context, hash, &Copy { id: *spare, ..*copy })?,
+            _ => record_unused_copy(context, hash, &Copy { id: *spare, ..*copy })?,
         }
     }
-    Ok(Reply::Swept { done, more: false })
+    Ok(Reply::Progress { done, more: false })
 }
 
 /// Returns the totals of the staged contents.
-pub fn staged_sums(rows: &dyn Rows) -> Result<StagingRow, RowsError> {
+pub fn staging_totals(rows: &dyn Rows) -> Result<StagingRow, RowsError> {
     Ok(read(rows, &keys::staging())?.unwrap_or_default())
 }
 
@@ -196,11 +175,11 @@ pub fn oldest(
     let (mut found, mut sum) = (Vec::new(), 0);
     let range = keys::staged(from)..keys::all(Family::Staged).end;
     rows.walk(&range, Order::Forward, &mut |key, value| {
-        let number = keys::staged_number(key).ok_or_else(|| RowsError::cut_short(Family::Staged))?;
+        let number = keys::staged_number(key).ok_or_else(|| RowsError::truncated_key(Family::Staged))?;
         let row = StagedRow::decode(value)?;
         sum += row.data.length() as usize;
         found.push((number, row));
-        Ok(if found.len() < contents && sum < bytes { Walk::On } else { Walk::Stop })
+        Ok(if found.len() < contents && sum < bytes { Walk::Continue } else { Walk::Stop })
     })?;
     Ok(found)
 }

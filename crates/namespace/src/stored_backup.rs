@@ -16,7 +16,7 @@ use super::command::Reply;
 use super::rows::{Order, Rows, RowsError, Walk, first, read};
 use crate::limits::SESSION_TTL;
 use crate::schema::keys::{self, Family, Key};
-use crate::schema::values::{BackupRow, CollectedRow, CondemnedRow, CopyRow, Row};
+use crate::schema::values::{BackupRow, CopyRow, GcCountersRow, MarkedRow, Row};
 
 /// Records the location of a backup part. Replies `done: 0` if the backup is not retained, or began so long
 /// ago that the needle may have been deleted as an orphan.
@@ -26,7 +26,7 @@ pub(super) fn store(
     number: u32,
     copy: &Copy,
 ) -> Result<Reply, RowsError> {
-    let refused = Reply::Swept { done: 0, more: false };
+    let refused = Reply::Progress { done: 0, more: false };
     let Some(backup) = context.read::<BackupRow>(&keys::backup(id))? else { return Ok(refused) };
     let until_ms = backup.since_ms.saturating_add(SESSION_TTL.as_millis() as u64);
     let is_stored = copy.state == CopyState::Live && matches!(copy.location, Location::Volume { .. });
@@ -36,12 +36,12 @@ pub(super) fn store(
     let key = keys::copy(&BackupPart::new(id, number).hash(), copy.id);
     if !context.exists(&key)? {
         context.batch.put(key, &CopyRow { copy: *copy, key: None });
-        context.count(|c| {
+        context.update_counters(|c| {
             c.copies += 1;
             c.copy_bytes += u64::from(copy.stored_bytes);
         })?;
     }
-    Ok(Reply::Swept { done: 1, more: false })
+    Ok(Reply::Progress { done: 1, more: false })
 }
 
 /// Whether a backup is completely stored in volumes. Part 0 is stored last.
@@ -50,39 +50,39 @@ pub fn is_in_volumes(rows: &dyn Rows, id: BackupId) -> Result<bool, RowsError> {
 }
 
 /// Whether a copy is a backup part that is not marked for deletion.
-pub fn is_part_of_kept(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<bool, RowsError> {
-    if BackupPart::of_hash(hash).is_none() {
+pub fn is_retained_part(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<bool, RowsError> {
+    if BackupPart::from_hash(hash).is_none() {
         return Ok(false);
     }
     Ok(read::<CopyRow>(rows, &keys::copy(hash, copy))?
-        .is_some_and(|row| row.copy.state != CopyState::Condemned))
+        .is_some_and(|row| row.copy.state != CopyState::PendingDeletion))
 }
 
-/// Marks up to `left` parts of expired or released backups for deletion, and decrements `left`.
-pub(super) fn expire(context: &mut Context<'_, '_>, left: &mut usize) -> Result<(), RowsError> {
+/// Marks up to `remaining` parts of expired or released backups for deletion, and decrements `remaining`.
+pub(super) fn expire(context: &mut Context<'_, '_>, remaining: &mut usize) -> Result<(), RowsError> {
     let mut rest = keys::backup_parts(None);
     if first(context.batch, &rest, Order::Forward)?.is_none() {
         return Ok(());
     }
-    let kept: Vec<u64> =
-        backups(context.batch)?.iter().map(|kept| BackupPart::new(kept.id, 0).backup).collect();
-    while *left > 0 {
+    let retained: Vec<u64> =
+        backups(context.batch)?.iter().map(|retained| BackupPart::new(retained.id, 0).backup).collect();
+    while *remaining > 0 {
         let Some((key, _)) = first(context.batch, &rest, Order::Forward)? else { return Ok(()) };
-        let Some(part) = BackupPart::of_hash(&hash_in(&key)?) else {
+        let Some(part) = BackupPart::from_hash(&hash_of_key(&key)?) else {
             // An ordinary content whose hash happens to have the same prefix.
-            rest.start = keys::copies(&hash_in(&key)?).end;
+            rest.start = keys::copies(&hash_of_key(&key)?).end;
             continue;
         };
         rest.start = keys::backup_parts(Some(part)).end;
-        if !kept.contains(&part.backup) {
-            condemn(context, part, left)?;
+        if !retained.contains(&part.backup) {
+            mark_parts(context, part, remaining)?;
         }
     }
     Ok(())
 }
 
-fn hash_in(key: &[u8]) -> Result<ContentHash, RowsError> {
-    keys::copy_in(key).map(|(hash, _)| hash).ok_or_else(|| RowsError::cut_short(Family::Copy))
+fn hash_of_key(key: &[u8]) -> Result<ContentHash, RowsError> {
+    keys::copy_in(key).map(|(hash, _)| hash).ok_or_else(|| RowsError::truncated_key(Family::Copy))
 }
 
 /// Visits the backup parts among the copies in `range`. Skips ordinary contents whose hash happens to have
@@ -93,61 +93,65 @@ fn each_part(
     order: Order,
     visit: &mut dyn FnMut(&[u8], CopyRow) -> Walk,
 ) -> Result<(), RowsError> {
-    rows.walk(range, order, &mut |key, value| match BackupPart::of_hash(&hash_in(key)?) {
+    rows.walk(range, order, &mut |key, value| match BackupPart::from_hash(&hash_of_key(key)?) {
         Some(_) => Ok(visit(key, CopyRow::decode(value)?)),
-        None => Ok(Walk::On),
+        None => Ok(Walk::Continue),
     })
 }
 
 /// Finds the first part, up to `last`, that still has an unmarked copy. Parts are marked in order, so a
 /// binary search avoids rescanning the marked parts of a large backup.
-fn first_left(rows: &dyn Rows, last: BackupPart) -> Result<BackupPart, RowsError> {
+fn first_unmarked(rows: &dyn Rows, last: BackupPart) -> Result<BackupPart, RowsError> {
     let (mut from, mut to) = (0, last.number);
     while from < to {
         let number = from + (to - from) / 2;
-        let mut is_left = false;
+        let mut is_remaining = false;
         let copies = keys::copies(&BackupPart { number, ..last }.hash());
         each_part(rows, &copies, Order::Forward, &mut |_, row| {
-            is_left = row.copy.state != CopyState::Condemned;
-            if is_left { Walk::Stop } else { Walk::On }
+            is_remaining = row.copy.state != CopyState::PendingDeletion;
+            if is_remaining { Walk::Stop } else { Walk::Continue }
         })?;
-        if is_left { to = number } else { from = number + 1 }
+        if is_remaining { to = number } else { from = number + 1 }
     }
     Ok(BackupPart { number: from, ..last })
 }
 
 /// Marks the parts of the backup that `part` belongs to for deletion, in order.
-fn condemn(context: &mut Context<'_, '_>, part: BackupPart, left: &mut usize) -> Result<(), RowsError> {
+fn mark_parts(
+    context: &mut Context<'_, '_>,
+    part: BackupPart,
+    remaining: &mut usize,
+) -> Result<(), RowsError> {
     let mut parts = keys::backup_parts(Some(part));
     // No further parts can arrive. If the last one is marked, all are, and they only await deletion from
     // their volumes.
     let mut last = None;
     each_part(context.batch, &parts, Order::Reverse, &mut |key, row| {
-        let is_left = row.copy.state != CopyState::Condemned;
-        last = keys::copy_in(key).filter(|_| is_left).and_then(|(hash, _)| BackupPart::of_hash(&hash));
+        let is_remaining = row.copy.state != CopyState::PendingDeletion;
+        last = keys::copy_in(key).filter(|_| is_remaining).and_then(|(hash, _)| BackupPart::from_hash(&hash));
         Walk::Stop
     })?;
     let Some(last) = last else { return Ok(()) };
-    parts.start = keys::copies(&first_left(context.batch, last)?.hash()).start;
+    parts.start = keys::copies(&first_unmarked(context.batch, last)?.hash()).start;
     let mut found: Vec<(Key, CopyRow)> = Vec::new();
-    let max = *left;
+    let max = *remaining;
     each_part(context.batch, &parts, Order::Forward, &mut |key, row| {
-        if row.copy.state != CopyState::Condemned {
+        if row.copy.state != CopyState::PendingDeletion {
             found.push((key.to_vec(), row));
         }
-        if found.len() < max { Walk::On } else { Walk::Stop }
+        if found.len() < max { Walk::Continue } else { Walk::Stop }
     })?;
-    *left -= found.len();
-    let mut collected: CollectedRow = context.read(&keys::collected())?.unwrap_or_default();
+    *remaining -= found.len();
+    let mut counters: GcCountersRow = context.read(&keys::gc_counters())?.unwrap_or_default();
     for (key, mut row) in found {
         let Location::Volume { volume, cookie } = row.copy.location else { continue };
-        row.copy.state = CopyState::Condemned;
-        let condemned = keys::condemned(volume, &hash_in(&key)?, row.copy.id);
-        context.batch.put(condemned, &CondemnedRow { cookie, since_ms: context.log_ms });
+        row.copy.state = CopyState::PendingDeletion;
+        let marked_key = keys::marked(volume, &hash_of_key(&key)?, row.copy.id);
+        context.batch.put(marked_key, &MarkedRow { cookie, since_ms: context.log_ms });
         context.batch.put(key, &row);
-        collected.condemned += 1;
-        collected.condemned_bytes += u64::from(row.copy.stored_bytes);
+        counters.marked += 1;
+        counters.marked_bytes += u64::from(row.copy.stored_bytes);
     }
-    context.batch.put(keys::collected(), &collected);
+    context.batch.put(keys::gc_counters(), &counters);
     Ok(())
 }

@@ -5,7 +5,7 @@ use hay_common::ids::{ManifestId, SessionId, TenantId};
 
 use super::apply::Context;
 use super::command::Reply;
-use super::rows::{Order, Rows, RowsError, Walk, keys_of};
+use super::rows::{Order, Rows, RowsError, Walk, collect_keys};
 use super::{backup, content, manifest, permissions, stored_backup, uploads};
 use crate::limits::{DRAIN_BATCH_MAX, EXPIRE_BATCH_MAX};
 use crate::schema::keys::{self, Family, Key};
@@ -15,16 +15,16 @@ use crate::schema::values::{ManifestRow, ManifestState, Row};
 /// Drops references of draining manifests.
 pub(super) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
     let queue = keys::all(Family::DrainQueue);
-    let waiting = keys_of(context.batch, &queue, Order::Forward, DRAIN_BATCH_MAX + 1)?;
+    let queued = collect_keys(context.batch, &queue, Order::Forward, DRAIN_BATCH_MAX + 1)?;
     let mut done = 0;
-    let mut more = waiting.len() > DRAIN_BATCH_MAX;
-    for key in waiting {
+    let mut more = queued.len() > DRAIN_BATCH_MAX;
+    for key in queued {
         if done >= DRAIN_BATCH_MAX {
             more = true;
             break;
         }
         let (tenant, id) =
-            keys::timed_manifest(&key).ok_or_else(|| RowsError::cut_short(Family::DrainQueue))?;
+            keys::timed_manifest(&key).ok_or_else(|| RowsError::truncated_key(Family::DrainQueue))?;
         let Dropped { parts, has_leaves, is_empty } = drain_one(context, tenant, id, DRAIN_BATCH_MAX - done)?;
         // An empty manifest counts as one, so that the command is bounded.
         done += parts.max(1);
@@ -33,12 +33,12 @@ pub(super) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
         if is_empty {
             context.batch.remove(key);
             context.batch.remove(keys::manifest(tenant, id));
-            context.count(|c| c.manifests_draining = c.manifests_draining.saturating_sub(1))?;
+            context.update_counters(|c| c.manifests_draining = c.manifests_draining.saturating_sub(1))?;
         } else {
             more = true;
         }
     }
-    Ok(Reply::Swept { done: done as u64, more })
+    Ok(Reply::Progress { done: done as u64, more })
 }
 
 /// The result of draining part of one manifest.
@@ -70,7 +70,7 @@ fn drain_one(
             Part::Leaf(_) => 1,
         };
         rows.push((key.to_vec(), part));
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     })?;
     for (key, part) in rows {
         match part {
@@ -91,40 +91,40 @@ fn drain_one(
 
 /// Removes a batch of expired backups, sessions, stored replies, unpublished manifests, uploads and grants.
 pub(super) fn expire(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
-    let mut left = EXPIRE_BATCH_MAX;
+    let mut remaining = EXPIRE_BATCH_MAX;
     backup::expire(context)?;
-    stored_backup::expire(context, &mut left)?;
-    expire_idempotency(context, &mut left)?;
-    expire_manifests(context, &mut left)?;
-    expire_sessions(context, &mut left)?;
-    uploads::expire(context, &mut left)?;
-    permissions::expire(context, &mut left)?;
-    Ok(Reply::Swept { done: (EXPIRE_BATCH_MAX - left) as u64, more: left == 0 })
+    stored_backup::expire(context, &mut remaining)?;
+    expire_idempotency(context, &mut remaining)?;
+    expire_manifests(context, &mut remaining)?;
+    expire_sessions(context, &mut remaining)?;
+    uploads::expire(context, &mut remaining)?;
+    permissions::expire(context, &mut remaining)?;
+    Ok(Reply::Progress { done: (EXPIRE_BATCH_MAX - remaining) as u64, more: remaining == 0 })
 }
 
-fn over(context: &Context<'_, '_>, family: Family, max: usize) -> Result<Vec<Key>, RowsError> {
-    keys_of(context.batch, &keys::until(family, context.log_ms), Order::Forward, max)
+fn expired_keys(context: &Context<'_, '_>, family: Family, max: usize) -> Result<Vec<Key>, RowsError> {
+    collect_keys(context.batch, &keys::until(family, context.log_ms), Order::Forward, max)
 }
 
-fn expire_idempotency(context: &mut Context<'_, '_>, left: &mut usize) -> Result<(), RowsError> {
-    for key in over(context, Family::IdempotencyExpiry, *left)? {
+fn expire_idempotency(context: &mut Context<'_, '_>, remaining: &mut usize) -> Result<(), RowsError> {
+    for key in expired_keys(context, Family::IdempotencyExpiry, *remaining)? {
         let row = keys::expiring_idempotency(&key)
-            .ok_or_else(|| RowsError::cut_short(Family::IdempotencyExpiry))?;
+            .ok_or_else(|| RowsError::truncated_key(Family::IdempotencyExpiry))?;
         context.batch.remove(row);
         context.batch.remove(key);
-        *left -= 1;
+        *remaining -= 1;
     }
     Ok(())
 }
 
-fn expire_manifests(context: &mut Context<'_, '_>, left: &mut usize) -> Result<(), RowsError> {
-    for key in over(context, Family::ManifestExpiry, *left)? {
+fn expire_manifests(context: &mut Context<'_, '_>, remaining: &mut usize) -> Result<(), RowsError> {
+    for key in expired_keys(context, Family::ManifestExpiry, *remaining)? {
         let (tenant, id) =
-            keys::timed_manifest(&key).ok_or_else(|| RowsError::cut_short(Family::ManifestExpiry))?;
-        *left -= 1;
+            keys::timed_manifest(&key).ok_or_else(|| RowsError::truncated_key(Family::ManifestExpiry))?;
+        *remaining -= 1;
         match context.read::<ManifestRow>(&keys::manifest(tenant, id))?.map(|row| row.state) {
             Some(ManifestState::Unpublished { expires_ms, .. }) if expires_ms <= context.log_ms => {
-                manifest::give_up(context, tenant, id, expires_ms)?;
+                manifest::discard_unpublished(context, tenant, id, expires_ms)?;
             }
             Some(_) | None => context.batch.remove(key),
         }
@@ -132,23 +132,23 @@ fn expire_manifests(context: &mut Context<'_, '_>, left: &mut usize) -> Result<(
     Ok(())
 }
 
-fn expire_sessions(context: &mut Context<'_, '_>, left: &mut usize) -> Result<(), RowsError> {
-    for key in over(context, Family::SessionExpiry, *left)? {
+fn expire_sessions(context: &mut Context<'_, '_>, remaining: &mut usize) -> Result<(), RowsError> {
+    for key in expired_keys(context, Family::SessionExpiry, *remaining)? {
         let id: SessionId =
-            keys::expiring_session(&key).ok_or_else(|| RowsError::cut_short(Family::SessionExpiry))?;
-        let answers = keys_of(context.batch, &keys::answers(id), Order::Forward, *left)?;
-        *left -= answers.len();
+            keys::expiring_session(&key).ok_or_else(|| RowsError::truncated_key(Family::SessionExpiry))?;
+        let answers = collect_keys(context.batch, &keys::answers(id), Order::Forward, *remaining)?;
+        *remaining -= answers.len();
         for answer in answers {
             context.batch.remove(answer);
         }
         // Remove the session last, so that the next command still finds any remaining replies.
-        if *left == 0 {
+        if *remaining == 0 {
             return Ok(());
         }
         context.batch.remove(keys::session(id));
         context.batch.remove(key);
-        context.count(|c| c.sessions = c.sessions.saturating_sub(1))?;
-        *left -= 1;
+        context.update_counters(|c| c.sessions = c.sessions.saturating_sub(1))?;
+        *remaining -= 1;
     }
     Ok(())
 }

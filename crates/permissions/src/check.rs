@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use crate::goals::{Run, Truth};
-use crate::model::{Definition, Model, Rewrite, Taken};
+use crate::goals::{Search, Truth};
+use crate::model::{Definition, Model, Rewrite, SubjectType};
 use crate::tuple::{Grant, Id, Subject, Tuple, Tuples, Userset, Which};
 
 /// Number of subjects read per page.
@@ -52,18 +52,18 @@ pub struct Permissions<'a, T: ?Sized> {
 }
 
 impl<T: Tuples + ?Sized> Permissions<'_, T> {
-    /// Checks whether `principal` is in the userset `of`.
-    pub fn check(&self, principal: Id, of: &Userset) -> Result<Decision, T::Error> {
-        Checker::new(self, Who::Principal(principal)).check(of)
+    /// Checks whether `principal` is in the userset `userset`.
+    pub fn check(&self, principal: Id, userset: &Userset) -> Result<Decision, T::Error> {
+        Checker::new(self, QuerySubject::Principal(principal)).check(userset)
     }
 
     /// Checks `principal` against each of `sets`. Shared dependencies are looked up once, and each set gets
     /// its own read budget.
     pub fn check_all(&self, principal: Id, sets: &[Userset]) -> Result<Vec<Decision>, T::Error> {
-        let mut checker = Checker::new(self, Who::Principal(principal));
-        let each = sets.iter().map(|of| {
+        let mut checker = Checker::new(self, QuerySubject::Principal(principal));
+        let each = sets.iter().map(|userset| {
             checker.reads_left = self.limits.reads;
-            checker.check(of)
+            checker.check(userset)
         });
         each.collect()
     }
@@ -71,10 +71,10 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
 
 /// The subject of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Who {
+pub(crate) enum QuerySubject {
     Principal(Id),
     /// A principal that no tuple names.
-    Stranger,
+    Unnamed,
 }
 
 /// Evaluates queries about one subject in one snapshot.
@@ -83,66 +83,66 @@ pub(crate) struct Checker<'a, T: ?Sized> {
     tuples: &'a T,
     now_ms: u64,
     limits: Limits,
-    who: Who,
+    subject_queried: QuerySubject,
     /// Cache of definite results.
     known: HashMap<Userset, bool>,
     pub(crate) reads_left: u32,
 }
 
 impl<'a, T: Tuples + ?Sized> Checker<'a, T> {
-    pub(crate) fn new(from: &Permissions<'a, T>, who: Who) -> Self {
+    pub(crate) fn new(from: &Permissions<'a, T>, subject_queried: QuerySubject) -> Self {
         Self {
             model: from.model,
             tuples: from.tuples,
             now_ms: from.now_ms,
             limits: from.limits,
-            who,
+            subject_queried,
             known: HashMap::new(),
             reads_left: from.limits.reads,
         }
     }
 
-    pub(crate) fn check(&mut self, of: &Userset) -> Result<Decision, T::Error> {
-        let mut run = Run::default();
-        let root = run.goal(self, of, 0);
-        Ok(match self.solve(run, root)? {
+    pub(crate) fn check(&mut self, userset: &Userset) -> Result<Decision, T::Error> {
+        let mut search = Search::default();
+        let root = search.goal(self, userset, 0);
+        Ok(match self.solve(search, root)? {
             Truth::Yes => Decision::Allowed,
             Truth::No => Decision::Denied,
             Truth::Unknown => Decision::Undecided,
         })
     }
 
-    /// Fully evaluates `rewrite` for `of` in a separate search. Used for the excluded side of an exclusion,
+    /// Fully evaluates `rewrite` for `userset` in a separate search. Used for the excluded side of an exclusion,
     /// which must be final. Recursion is bounded by the nesting of exclusions, which cannot be cyclic in a
     /// valid model, and by [`Limits::depth`].
-    pub(crate) fn settle(
+    pub(crate) fn evaluate_fully(
         &mut self,
         rewrite: &'a Rewrite,
-        of: &Userset,
+        userset: &Userset,
         depth: u32,
     ) -> Result<Truth, T::Error> {
         if depth > self.limits.depth {
             return Ok(Truth::Unknown);
         }
-        let mut run = Run::default();
-        let root = run.sum(depth);
-        run.begin(self, rewrite, of, root)?;
-        self.solve(run, root)
+        let mut search = Search::default();
+        let root = search.union_node(depth);
+        search.add_input(self, rewrite, userset, root)?;
+        self.solve(search, root)
     }
 
-    fn solve(&mut self, mut run: Run<'a>, root: u32) -> Result<Truth, T::Error> {
-        let truth = run.solve(self, root)?;
+    fn solve(&mut self, mut search: Search<'a>, root: u32) -> Result<Truth, T::Error> {
+        let truth = search.solve(self, root)?;
         // Unknown results are not cached: a query that starts closer to them may resolve them.
-        self.known.extend(run.certain());
+        self.known.extend(search.definite_results());
         Ok(truth)
     }
 
-    pub(crate) fn known(&self, of: &Userset) -> Option<bool> {
-        self.known.get(of).copied()
+    pub(crate) fn known(&self, userset: &Userset) -> Option<bool> {
+        self.known.get(userset).copied()
     }
 
-    pub(crate) fn definition(&self, of: &Userset) -> Option<&'a Definition> {
-        self.model.get(of.object.kind, of.relation)
+    pub(crate) fn definition(&self, userset: &Userset) -> Option<&'a Definition> {
+        self.model.get(userset.object.kind, userset.relation)
     }
 
     pub(crate) fn is_too_deep(&self, depth: u32) -> bool {
@@ -156,27 +156,27 @@ impl<'a, T: Tuples + ?Sized> Checker<'a, T> {
         enough
     }
 
-    /// Checks whether a tuple of `of` names the subject directly.
-    pub(crate) fn is_named(&mut self, definition: &Definition, of: &Userset) -> Result<Truth, T::Error> {
-        let Who::Principal(id) = self.who else { return Ok(Truth::No) };
-        if !definition.takes.contains(&Taken::Principals) {
+    /// Checks whether a tuple of `userset` names the subject directly.
+    pub(crate) fn is_named(&mut self, definition: &Definition, userset: &Userset) -> Result<Truth, T::Error> {
+        let QuerySubject::Principal(id) = self.subject_queried else { return Ok(Truth::No) };
+        if !definition.accepts.contains(&SubjectType::Principals) {
             return Ok(Truth::No);
         }
         if !self.spend(1) {
             return Ok(Truth::Unknown);
         }
-        let found = self.tuples.find(&Tuple { of: *of, subject: Subject::Principal(id) })?;
+        let found = self.tuples.find(&Tuple { userset: *userset, subject: Subject::Principal(id) })?;
         Ok(if found.is_some_and(|grant| grant.holds(self.now_ms)) { Truth::Yes } else { Truth::No })
     }
 
-    /// Returns the sets and objects that tuples of `of` name, and whether the list is complete.
+    /// Returns the sets and objects that tuples of `userset` name, and whether the list is complete.
     pub(crate) fn sets(
         &mut self,
         definition: &Definition,
-        of: &Userset,
+        userset: &Userset,
     ) -> Result<(Vec<Subject>, bool), T::Error> {
         let mut found = Vec::new();
-        if definition.takes.iter().all(|taken| *taken == Taken::Principals) {
+        if definition.accepts.iter().all(|subject_type| *subject_type == SubjectType::Principals) {
             return Ok((found, true));
         }
         let (now_ms, breadth) = (self.now_ms, self.limits.breadth as usize);
@@ -186,12 +186,12 @@ impl<'a, T: Tuples + ?Sized> Checker<'a, T> {
             // Read one more than the limit, to detect whether it is exceeded.
             let max = PAGE.min(breadth.saturating_add(1).saturating_sub(seen));
             page.clear();
-            self.tuples.subjects(of, Which::Sets, after.as_ref(), max, &mut page)?;
+            self.tuples.subjects(userset, Which::Sets, after.as_ref(), max, &mut page)?;
             seen += page.len();
             let in_limits = self.spend(1 + page.len()) && seen <= breadth;
-            let good =
-                page.iter().filter(|(subject, grant)| grant.holds(now_ms) && definition.takes(subject));
-            found.extend(good.map(|(subject, _)| *subject));
+            let valid =
+                page.iter().filter(|(subject, grant)| grant.holds(now_ms) && definition.accepts(subject));
+            found.extend(valid.map(|(subject, _)| *subject));
             if !in_limits {
                 // The tuples read so far still count.
                 found.truncate(breadth);

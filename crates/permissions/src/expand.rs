@@ -35,26 +35,26 @@ pub enum Expanded {
 }
 
 impl<T: Tuples + ?Sized> Permissions<'_, T> {
-    /// Expands `of` by one level. Returns `None` if the model does not define the relation.
-    pub fn expand(&self, of: &Userset) -> Result<Option<Expanded>, T::Error> {
-        match self.model.get(of.object.kind, of.relation) {
-            Some(definition) => self.expanded(&definition.rewrite, of).map(Some),
+    /// Expands `userset` by one level. Returns `None` if the model does not define the relation.
+    pub fn expand(&self, userset: &Userset) -> Result<Option<Expanded>, T::Error> {
+        match self.model.get(userset.object.kind, userset.relation) {
+            Some(definition) => self.expanded(&definition.rewrite, userset).map(Some),
             None => Ok(None),
         }
     }
 
-    fn expanded(&self, rewrite: &Rewrite, of: &Userset) -> Result<Expanded, T::Error> {
+    fn expanded(&self, rewrite: &Rewrite, userset: &Userset) -> Result<Expanded, T::Error> {
         let both = |left, right| -> Result<_, T::Error> {
-            Ok((Box::new(self.expanded(left, of)?), Box::new(self.expanded(right, of)?)))
+            Ok((Box::new(self.expanded(left, userset)?), Box::new(self.expanded(right, userset)?)))
         };
         Ok(match rewrite {
             Rewrite::Direct => {
-                let (subjects, more) = self.named(of)?;
+                let (subjects, more) = self.direct_subjects(userset)?;
                 Expanded::Named { subjects, more }
             }
-            Rewrite::Computed(relation) => Expanded::Set(Userset { relation: *relation, ..*of }),
-            Rewrite::Through { by, relation } => {
-                let (subjects, more) = self.named(&Userset { relation: *by, ..*of })?;
+            Rewrite::Computed(relation) => Expanded::Set(Userset { relation: *relation, ..*userset }),
+            Rewrite::Through { tupleset, relation } => {
+                let (subjects, more) = self.direct_subjects(&Userset { relation: *tupleset, ..*userset })?;
                 let set = |object: Object| Userset { object, relation: *relation };
                 let objects = subjects.into_iter().filter_map(|(subject, _)| match subject {
                     Subject::Object(object) => Some(set(object)),
@@ -62,9 +62,9 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
                 });
                 Expanded::Through { sets: objects.collect(), more }
             }
-            Rewrite::Union(all) => {
-                Expanded::Union(all.iter().map(|one| self.expanded(one, of)).collect::<Result<_, _>>()?)
-            }
+            Rewrite::Union(operands) => Expanded::Union(
+                operands.iter().map(|operand| self.expanded(operand, userset)).collect::<Result<_, _>>()?,
+            ),
             Rewrite::Intersection(left, right) => {
                 let (left, right) = both(left, right)?;
                 Expanded::Intersection(left, right)
@@ -76,15 +76,15 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
         })
     }
 
-    /// Returns the subjects of `of`, and whether they exceed the breadth limit.
-    fn named(&self, of: &Userset) -> Result<(Named, bool), T::Error> {
+    /// Returns the subjects of `userset`, and whether they exceed the breadth limit.
+    fn direct_subjects(&self, userset: &Userset) -> Result<(Named, bool), T::Error> {
         let (mut subjects, breadth) = (Vec::new(), self.limits.breadth as usize);
-        self.tuples.subjects(of, Which::All, None, breadth.saturating_add(1), &mut subjects)?;
+        self.tuples.subjects(userset, Which::All, None, breadth.saturating_add(1), &mut subjects)?;
         let more = subjects.len() > breadth;
         subjects.truncate(breadth);
-        let definition = self.model.get(of.object.kind, of.relation);
+        let definition = self.model.get(userset.object.kind, userset.relation);
         subjects.retain(|(subject, grant)| {
-            grant.holds(self.now_ms) && definition.is_some_and(|d| d.takes(subject))
+            grant.holds(self.now_ms) && definition.is_some_and(|d| d.accepts(subject))
         });
         Ok((subjects, more))
     }

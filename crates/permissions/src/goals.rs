@@ -35,9 +35,9 @@ enum Kind<'m> {
     /// Whether the subject is in this userset. Its tuples are read when the search reaches the node.
     Goal(Userset),
     /// The maximum of its inputs (a union).
-    Sum,
+    Union,
     /// The minimum of two operands (an intersection or exclusion).
-    Gate { of: Userset, left: u32, right: Right<'m> },
+    Gate { userset: Userset, left: u32, right: Right<'m> },
 }
 
 /// The second operand of an intersection or exclusion. It is evaluated only once the first rises above `No`.
@@ -45,7 +45,7 @@ enum Kind<'m> {
 enum Right<'m> {
     And(&'m Rewrite),
     AndNot(&'m Rewrite),
-    Begun(u32),
+    Started(u32),
     Settled(Truth),
 }
 
@@ -65,17 +65,17 @@ struct Edge {
 
 /// The state of one search.
 #[derive(Default)]
-pub(crate) struct Run<'m> {
+pub(crate) struct Search<'m> {
     nodes: Vec<Node<'m>>,
     edges: Vec<Edge>,
     goals: HashMap<Userset, u32>,
     /// Nodes whose new value has not yet been propagated to their dependents.
-    risen: Vec<u32>,
+    raised: Vec<u32>,
     /// Index of the first unread node.
     next: usize,
 }
 
-impl<'m> Run<'m> {
+impl<'m> Search<'m> {
     /// Runs the search and returns the value of `root`.
     pub(crate) fn solve<T: Tuples + ?Sized>(
         &mut self,
@@ -83,97 +83,97 @@ impl<'m> Run<'m> {
         root: u32,
     ) -> Result<Truth, T::Error> {
         loop {
-            self.tell(checker)?;
+            self.propagate(checker)?;
             if self.value(root) == Truth::Yes {
                 return Ok(Truth::Yes);
             }
             let Some(node) = self.nodes.get(self.next) else { return Ok(self.value(root)) };
             let number = self.next as u32;
             self.next += 1;
-            if let Kind::Goal(of) = node.kind
+            if let Kind::Goal(userset) = node.kind
                 && node.value != Truth::Yes
             {
-                self.read(checker, &of, number)?;
+                self.read(checker, &userset, number)?;
             }
         }
     }
 
     /// Returns the goals with a definite result. Call this after the search has ended.
-    pub(crate) fn certain(&self) -> impl Iterator<Item = (Userset, bool)> + '_ {
-        let whole = self.next == self.nodes.len();
-        self.goals.iter().filter_map(move |(of, node)| match self.value(*node) {
-            Truth::Yes => Some((*of, true)),
-            Truth::No if whole => Some((*of, false)),
+    pub(crate) fn definite_results(&self) -> impl Iterator<Item = (Userset, bool)> + '_ {
+        let is_complete = self.next == self.nodes.len();
+        self.goals.iter().filter_map(move |(userset, node)| match self.value(*node) {
+            Truth::Yes => Some((*userset, true)),
+            Truth::No if is_complete => Some((*userset, false)),
             Truth::No | Truth::Unknown => None,
         })
     }
 
-    /// Returns the node for the goal `of`, creating it on first use.
+    /// Returns the node for the goal `userset`, creating it on first use.
     pub(crate) fn goal<T: Tuples + ?Sized>(
         &mut self,
         checker: &Checker<'m, T>,
-        of: &Userset,
+        userset: &Userset,
         depth: u32,
     ) -> u32 {
-        if let Some(node) = self.goals.get(of) {
+        if let Some(node) = self.goals.get(userset) {
             return *node;
         }
-        let node = match checker.known(of) {
-            None => self.node(Kind::Goal(*of), depth),
+        let node = match checker.known(userset) {
+            None => self.node(Kind::Goal(*userset), depth),
             Some(known) => {
-                let node = self.sum(depth);
+                let node = self.union_node(depth);
                 if known {
                     self.raise(node, Truth::Yes);
                 }
                 node
             }
         };
-        self.goals.insert(*of, node);
+        self.goals.insert(*userset, node);
         node
     }
 
     /// Creates a node whose value is the maximum of its inputs.
-    pub(crate) fn sum(&mut self, depth: u32) -> u32 {
-        self.node(Kind::Sum, depth)
+    pub(crate) fn union_node(&mut self, depth: u32) -> u32 {
+        self.node(Kind::Union, depth)
     }
 
-    /// Adds `rewrite`, evaluated for `of`, as an input of `target`.
-    pub(crate) fn begin<T: Tuples + ?Sized>(
+    /// Adds `rewrite`, evaluated for `userset`, as an input of `target`.
+    pub(crate) fn add_input<T: Tuples + ?Sized>(
         &mut self,
         checker: &mut Checker<'m, T>,
         rewrite: &'m Rewrite,
-        of: &Userset,
+        userset: &Userset,
         target: u32,
     ) -> Result<(), T::Error> {
         match rewrite {
-            Rewrite::Direct => self.direct(checker, of, target)?,
+            Rewrite::Direct => self.direct(checker, userset, target)?,
             Rewrite::Computed(relation) => {
-                self.depend(checker, &Userset { relation: *relation, ..*of }, target);
+                self.depend(checker, &Userset { relation: *relation, ..*userset }, target);
             }
-            Rewrite::Through { by, relation } => {
-                let through = Userset { relation: *by, ..*of };
+            Rewrite::Through { tupleset, relation } => {
+                let through = Userset { relation: *tupleset, ..*userset };
                 let Some(definition) = checker.definition(&through) else { return Ok(()) };
-                let (others, whole) = checker.sets(definition, &through)?;
+                let (others, is_complete) = checker.sets(definition, &through)?;
                 for other in others {
                     if let Subject::Object(object) = other {
                         self.depend(checker, &Userset { object, relation: *relation }, target);
                     }
                 }
-                self.doubt_unless(whole, target);
+                self.mark_unknown_unless(is_complete, target);
             }
-            Rewrite::Union(all) => {
-                for one in all {
+            Rewrite::Union(operands) => {
+                for operand in operands {
                     if self.value(target) == Truth::Yes {
                         break;
                     }
-                    self.begin(checker, one, of, target)?;
+                    self.add_input(checker, operand, userset, target)?;
                 }
             }
             Rewrite::Intersection(left, right) => {
-                self.gate(checker, (left, Right::And(right)), of, target)?;
+                self.gate(checker, (left, Right::And(right)), userset, target)?;
             }
             Rewrite::Exclusion(left, right) => {
-                self.gate(checker, (left, Right::AndNot(right)), of, target)?;
+                self.gate(checker, (left, Right::AndNot(right)), userset, target)?;
             }
         }
         Ok(())
@@ -182,15 +182,15 @@ impl<'m> Run<'m> {
     fn read<T: Tuples + ?Sized>(
         &mut self,
         checker: &mut Checker<'m, T>,
-        of: &Userset,
+        userset: &Userset,
         node: u32,
     ) -> Result<(), T::Error> {
         if checker.is_too_deep(self.depth(node)) {
             self.raise(node, Truth::Unknown);
             return Ok(());
         }
-        match checker.definition(of) {
-            Some(definition) => self.begin(checker, &definition.rewrite, of, node),
+        match checker.definition(userset) {
+            Some(definition) => self.add_input(checker, &definition.rewrite, userset, node),
             // An undefined relation has no members.
             None => Ok(()),
         }
@@ -199,16 +199,16 @@ impl<'m> Run<'m> {
     fn direct<T: Tuples + ?Sized>(
         &mut self,
         checker: &mut Checker<'m, T>,
-        of: &Userset,
+        userset: &Userset,
         target: u32,
     ) -> Result<(), T::Error> {
-        let Some(definition) = checker.definition(of) else { return Ok(()) };
-        let named = checker.is_named(definition, of)?;
+        let Some(definition) = checker.definition(userset) else { return Ok(()) };
+        let named = checker.is_named(definition, userset)?;
         self.raise(target, named);
         if named == Truth::Yes {
             return Ok(());
         }
-        let (subjects, whole) = checker.sets(definition, of)?;
+        let (subjects, is_complete) = checker.sets(definition, userset)?;
         for subject in subjects {
             match subject {
                 Subject::Everybody => self.raise(target, Truth::Yes),
@@ -216,7 +216,7 @@ impl<'m> Run<'m> {
                 Subject::Object(_) | Subject::Principal(_) => {}
             }
         }
-        self.doubt_unless(whole, target);
+        self.mark_unknown_unless(is_complete, target);
         Ok(())
     }
 
@@ -224,39 +224,39 @@ impl<'m> Run<'m> {
         &mut self,
         checker: &mut Checker<'m, T>,
         (first, right): (&'m Rewrite, Right<'m>),
-        of: &Userset,
+        userset: &Userset,
         target: u32,
     ) -> Result<(), T::Error> {
         let depth = self.depth(target);
-        let left = self.sum(depth);
-        let gate = self.node(Kind::Gate { of: *of, left, right }, depth);
+        let left = self.union_node(depth);
+        let gate = self.node(Kind::Gate { userset: *userset, left, right }, depth);
         self.link(left, gate);
         self.link(gate, target);
-        self.begin(checker, first, of, left)
+        self.add_input(checker, first, userset, left)
     }
 
     /// Re-evaluates a gate after one of its operands has risen.
-    fn pass<T: Tuples + ?Sized>(
+    fn update_gate<T: Tuples + ?Sized>(
         &mut self,
         checker: &mut Checker<'m, T>,
         gate: u32,
-        (of, left, right): (Userset, u32, Right<'m>),
+        (userset, left, right): (Userset, u32, Right<'m>),
     ) -> Result<(), T::Error> {
         let depth = self.depth(gate);
         let second = match right {
             Right::And(rewrite) => {
-                let node = self.sum(depth);
-                self.set_kind(gate, Kind::Gate { of, left, right: Right::Begun(node) });
+                let node = self.union_node(depth);
+                self.set_kind(gate, Kind::Gate { userset, left, right: Right::Started(node) });
                 self.link(node, gate);
-                self.begin(checker, rewrite, &of, node)?;
+                self.add_input(checker, rewrite, &userset, node)?;
                 self.value(node)
             }
             Right::AndNot(rewrite) => {
-                let truth = checker.settle(rewrite, &of, depth.saturating_add(1))?.not();
-                self.set_kind(gate, Kind::Gate { of, left, right: Right::Settled(truth) });
+                let truth = checker.evaluate_fully(rewrite, &userset, depth.saturating_add(1))?.not();
+                self.set_kind(gate, Kind::Gate { userset, left, right: Right::Settled(truth) });
                 truth
             }
-            Right::Begun(node) => self.value(node),
+            Right::Started(node) => self.value(node),
             Right::Settled(truth) => truth,
         };
         self.raise(gate, self.value(left).min(second));
@@ -264,15 +264,15 @@ impl<'m> Run<'m> {
     }
 
     /// Propagates risen values to all dependent nodes.
-    fn tell<T: Tuples + ?Sized>(&mut self, checker: &mut Checker<'m, T>) -> Result<(), T::Error> {
-        while let Some(risen) = self.risen.pop() {
-            let value = self.value(risen);
-            let mut edge = self.nodes.get(risen as usize).and_then(|node| node.first_edge);
+    fn propagate<T: Tuples + ?Sized>(&mut self, checker: &mut Checker<'m, T>) -> Result<(), T::Error> {
+        while let Some(raised) = self.raised.pop() {
+            let value = self.value(raised);
+            let mut edge = self.nodes.get(raised as usize).and_then(|node| node.first_edge);
             while let Some(Edge { to, next }) = edge.and_then(|edge| self.edges.get(edge as usize).copied()) {
                 match self.nodes.get(to as usize).map(|node| node.kind) {
-                    Some(Kind::Goal(_) | Kind::Sum) => self.raise(to, value),
-                    Some(Kind::Gate { of, left, right }) if self.value(left) > Truth::No => {
-                        self.pass(checker, to, (of, left, right))?;
+                    Some(Kind::Goal(_) | Kind::Union) => self.raise(to, value),
+                    Some(Kind::Gate { userset, left, right }) if self.value(left) > Truth::No => {
+                        self.update_gate(checker, to, (userset, left, right))?;
                     }
                     Some(Kind::Gate { .. }) | None => {}
                 }
@@ -282,13 +282,13 @@ impl<'m> Run<'m> {
         Ok(())
     }
 
-    fn depend<T: Tuples + ?Sized>(&mut self, checker: &Checker<'m, T>, of: &Userset, target: u32) {
-        let node = self.goal(checker, of, self.depth(target).saturating_add(1));
+    fn depend<T: Tuples + ?Sized>(&mut self, checker: &Checker<'m, T>, userset: &Userset, target: u32) {
+        let node = self.goal(checker, userset, self.depth(target).saturating_add(1));
         self.link(node, target);
     }
 
-    fn doubt_unless(&mut self, whole: bool, target: u32) {
-        if !whole {
+    fn mark_unknown_unless(&mut self, is_complete: bool, target: u32) {
+        if !is_complete {
             self.raise(target, Truth::Unknown);
         }
     }
@@ -298,7 +298,7 @@ impl<'m> Run<'m> {
         if let Some(node) = self.nodes.get_mut(from as usize) {
             self.edges.push(Edge { to, next: node.first_edge.replace(edge) });
             if node.value > Truth::No {
-                self.risen.push(from);
+                self.raised.push(from);
             }
         }
     }
@@ -308,7 +308,7 @@ impl<'m> Run<'m> {
             && value > found.value
         {
             found.value = value;
-            self.risen.push(node);
+            self.raised.push(node);
         }
     }
 

@@ -15,7 +15,7 @@ pub use check::{Decision, Limits, Permissions};
 pub use expand::Expanded;
 pub use list::{ObjectsFound, SubjectsFound};
 pub use model::Model;
-pub use tuple::{Grant, Held, Id, Kind, Object, Relation, Subject, Tuple, Tuples, Userset, Which};
+pub use tuple::{Grant, Id, Kind, Object, Relation, ReverseTuples, Subject, Tuple, Tuples, Userset, Which};
 
 #[cfg(test)]
 mod tests;

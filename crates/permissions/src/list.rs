@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::check::{Checker, Decision, Permissions, Who};
+use crate::check::{Checker, Decision, Permissions, QuerySubject};
 use crate::model::Rewrite;
-use crate::tuple::{Grant, Held, Id, Kind, Object, Relation, Subject, Tuples, Userset, Which};
+use crate::tuple::{Grant, Id, Kind, Object, Relation, ReverseTuples, Subject, Tuples, Userset, Which};
 
 /// Number of tuples read per page.
 const PAGE: usize = 256;
@@ -34,7 +34,7 @@ pub struct SubjectsFound {
 
 /// A traversal of the tuple graph that visits each node once.
 struct Walk<N> {
-    met: BTreeSet<N>,
+    visited: BTreeSet<N>,
     open: Vec<N>,
     reads_left: u32,
     complete: bool,
@@ -42,12 +42,12 @@ struct Walk<N> {
 
 impl<N: Ord + Copy> Walk<N> {
     fn new(reads_left: u32) -> Self {
-        Self { met: BTreeSet::new(), open: Vec::new(), reads_left, complete: true }
+        Self { visited: BTreeSet::new(), open: Vec::new(), reads_left, complete: true }
     }
 
-    fn meet(&mut self, one: N) {
-        if self.met.insert(one) {
-            self.open.push(one);
+    fn visit(&mut self, item: N) {
+        if self.visited.insert(item) {
+            self.open.push(item);
         }
     }
 
@@ -69,9 +69,9 @@ impl<N: Ord + Copy> Walk<N> {
             read(after.as_ref(), max, &mut page)?;
             self.reads_left = self.reads_left.saturating_sub(1 + page.len() as u32);
             let is_last = page.len() < max;
-            after = page.last().map(|(one, _)| *one);
-            for (one, grant) in page.drain(..) {
-                each(self, one, grant);
+            after = page.last().map(|(item, _)| *item);
+            for (item, grant) in page.drain(..) {
+                each(self, item, grant);
             }
             if is_last {
                 return Ok(());
@@ -80,7 +80,7 @@ impl<N: Ord + Copy> Walk<N> {
     }
 }
 
-impl<T: Held + ?Sized> Permissions<'_, T> {
+impl<T: ReverseTuples + ?Sized> Permissions<'_, T> {
     /// Lists the objects of `kind` that are reachable through tuples and to which `principal` has `relation`.
     ///
     /// The read limit applies once to collecting candidates and once to all checks together.
@@ -92,32 +92,36 @@ impl<T: Held + ?Sized> Permissions<'_, T> {
     ) -> Result<ObjectsFound, T::Error> {
         let mut walk = Walk::new(self.limits.reads);
         for subject in [Subject::Principal(principal), Subject::Everybody] {
-            self.meet_held(&mut walk, &subject, None)?;
+            self.visit_usersets_of(&mut walk, &subject, None)?;
         }
-        while let Some(of) = walk.open.pop() {
-            self.meet_held(&mut walk, &Subject::Set(of), None)?;
+        while let Some(userset) = walk.open.pop() {
+            self.visit_usersets_of(&mut walk, &Subject::Set(userset), None)?;
             for definition in self.model.definitions() {
-                let mut given = Vec::new();
+                let mut tuplesets = Vec::new();
                 definition.rewrite.leaves(true, &mut |leaf, positive| match leaf {
                     _ if !positive => {}
-                    Rewrite::Computed(from) if definition.kind == of.object.kind && *from == of.relation => {
-                        walk.meet(Userset { relation: definition.relation, ..of });
+                    Rewrite::Computed(from)
+                        if definition.kind == userset.object.kind && *from == userset.relation =>
+                    {
+                        walk.visit(Userset { relation: definition.relation, ..userset });
                     }
-                    Rewrite::Through { by, relation } if *relation == of.relation => given.push(*by),
+                    Rewrite::Through { tupleset, relation } if *relation == userset.relation => {
+                        tuplesets.push(*tupleset)
+                    }
                     _ => {}
                 });
-                for by in given {
-                    let through = Some((by, definition.relation));
-                    self.meet_held(&mut walk, &Subject::Object(of.object), through)?;
+                for tupleset in tuplesets {
+                    let through = Some((tupleset, definition.relation));
+                    self.visit_usersets_of(&mut walk, &Subject::Object(userset.object), through)?;
                 }
             }
         }
-        let mut checker = Checker::new(self, Who::Principal(principal));
+        let mut checker = Checker::new(self, QuerySubject::Principal(principal));
         let mut found = ObjectsFound { objects: Vec::new(), complete: walk.complete };
-        let wanted = |of: &&Userset| of.object.kind == kind && of.relation == relation;
-        for of in walk.met.iter().filter(wanted) {
-            match checker.check(of)? {
-                Decision::Allowed => found.objects.push(of.object),
+        let selected = |userset: &&Userset| userset.object.kind == kind && userset.relation == relation;
+        for userset in walk.visited.iter().filter(selected) {
+            match checker.check(userset)? {
+                Decision::Allowed => found.objects.push(userset.object),
                 Decision::Denied => {}
                 Decision::Undecided => found.complete = false,
             }
@@ -127,18 +131,20 @@ impl<T: Held + ?Sized> Permissions<'_, T> {
 
     /// Visits the usersets whose tuples name `subject`. With `through`, follows only tuples of the first
     /// relation and visits the second relation on their objects.
-    fn meet_held(
+    fn visit_usersets_of(
         &self,
         walk: &mut Walk<Userset>,
         subject: &Subject,
         through: Option<(Relation, Relation)>,
     ) -> Result<(), T::Error> {
         walk.pages(
-            |after, max, page| self.tuples.held(subject, after, max, page),
-            |walk, of, grant| match through {
+            |after, max, page| self.tuples.usersets_of(subject, after, max, page),
+            |walk, userset, grant| match through {
                 _ if !grant.holds(self.now_ms) => {}
-                None => walk.meet(of),
-                Some((by, relation)) if of.relation == by => walk.meet(Userset { relation, ..of }),
+                None => walk.visit(userset),
+                Some((tupleset, relation)) if userset.relation == tupleset => {
+                    walk.visit(Userset { relation, ..userset })
+                }
                 Some(_) => {}
             },
         )
@@ -146,32 +152,34 @@ impl<T: Held + ?Sized> Permissions<'_, T> {
 }
 
 impl<T: Tuples + ?Sized> Permissions<'_, T> {
-    /// Lists the members of `of`.
+    /// Lists the members of `userset`.
     ///
     /// The read limit applies once to collecting candidates and once to all checks together.
-    pub fn list_subjects(&self, of: &Userset) -> Result<SubjectsFound, T::Error> {
+    pub fn list_subjects(&self, userset: &Userset) -> Result<SubjectsFound, T::Error> {
         let (mut walk, mut named) = (Walk::new(self.limits.reads), BTreeSet::new());
-        walk.meet(*of);
-        while let Some(of) = walk.open.pop() {
-            let Some(definition) = self.model.get(of.object.kind, of.relation) else { continue };
+        walk.visit(*userset);
+        while let Some(userset) = walk.open.pop() {
+            let Some(definition) = self.model.get(userset.object.kind, userset.relation) else { continue };
             let mut leaves = Vec::new();
             // Follow excluded branches too: they supply the exceptions when everyone else has the relation.
             definition.rewrite.leaves(true, &mut |leaf, _| leaves.push(leaf));
             for leaf in leaves {
                 match leaf {
-                    Rewrite::Direct => self.meet_subjects(&mut walk, &of, |walk, subject| match subject {
-                        Subject::Principal(id) => {
-                            named.insert(id);
-                        }
-                        Subject::Set(set) => walk.meet(set),
-                        Subject::Everybody | Subject::Object(_) => {}
-                    })?,
-                    Rewrite::Computed(relation) => walk.meet(Userset { relation: *relation, ..of }),
-                    Rewrite::Through { by, relation } => {
-                        let through = Userset { relation: *by, ..of };
-                        self.meet_subjects(&mut walk, &through, |walk, subject| {
+                    Rewrite::Direct => {
+                        self.visit_subjects(&mut walk, &userset, |walk, subject| match subject {
+                            Subject::Principal(id) => {
+                                named.insert(id);
+                            }
+                            Subject::Set(set) => walk.visit(set),
+                            Subject::Everybody | Subject::Object(_) => {}
+                        })?
+                    }
+                    Rewrite::Computed(relation) => walk.visit(Userset { relation: *relation, ..userset }),
+                    Rewrite::Through { tupleset, relation } => {
+                        let through = Userset { relation: *tupleset, ..userset };
+                        self.visit_subjects(&mut walk, &through, |walk, subject| {
                             if let Subject::Object(object) = subject {
-                                walk.meet(Userset { object, relation: *relation });
+                                walk.visit(Userset { object, relation: *relation });
                             }
                         })?;
                     }
@@ -179,17 +187,17 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
                 }
             }
         }
-        self.checked(of, named, walk.complete)
+        self.checked(userset, named, walk.complete)
     }
 
-    fn meet_subjects(
+    fn visit_subjects(
         &self,
         walk: &mut Walk<Userset>,
-        of: &Userset,
+        userset: &Userset,
         mut each: impl FnMut(&mut Walk<Userset>, Subject),
     ) -> Result<(), T::Error> {
         walk.pages(
-            |after, max, page| self.tuples.subjects(of, Which::All, after, max, page),
+            |after, max, page| self.tuples.subjects(userset, Which::All, after, max, page),
             |walk, subject, grant| {
                 if grant.holds(self.now_ms) {
                     each(walk, subject);
@@ -198,27 +206,32 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
         )
     }
 
-    fn checked(&self, of: &Userset, named: BTreeSet<Id>, complete: bool) -> Result<SubjectsFound, T::Error> {
+    fn checked(
+        &self,
+        userset: &Userset,
+        named: BTreeSet<Id>,
+        complete: bool,
+    ) -> Result<SubjectsFound, T::Error> {
         let mut found = SubjectsFound { complete, ..SubjectsFound::default() };
         let mut reads_left = self.limits.reads;
-        let mut check = |who| {
-            let mut checker = Checker::new(self, who);
+        let mut check = |subject| {
+            let mut checker = Checker::new(self, subject);
             checker.reads_left = reads_left;
-            let decision = checker.check(of);
+            let decision = checker.check(userset);
             reads_left = checker.reads_left;
             decision
         };
-        let stranger = check(Who::Stranger)?;
+        let unnamed = check(QuerySubject::Unnamed)?;
         for id in named {
-            match check(Who::Principal(id))? {
+            match check(QuerySubject::Principal(id))? {
                 Decision::Allowed => found.principals.push(id),
                 Decision::Denied => found.except.push(id),
                 Decision::Undecided => found.complete = false,
             }
         }
-        found.complete &= stranger != Decision::Undecided;
+        found.complete &= unnamed != Decision::Undecided;
         // An incomplete result may lack excluded principals, so it must not claim `everybody`.
-        found.everybody = stranger.is_allowed() && found.complete;
+        found.everybody = unnamed.is_allowed() && found.complete;
         if !found.everybody {
             found.except.clear();
         }

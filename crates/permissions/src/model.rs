@@ -4,7 +4,7 @@ use crate::tuple::{Kind, Relation, Subject, Tuple};
 
 /// A subject type that a relation accepts in its tuples.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Taken {
+pub enum SubjectType {
     /// Individual principals.
     Principals,
     /// The wildcard subject, which matches every principal.
@@ -22,11 +22,11 @@ pub enum Rewrite {
     Direct,
     /// Subjects that have another relation to the same object.
     Computed(Relation),
-    /// Subjects that have `relation` to an object named by a tuple `object#by@other`, such as editors of the
+    /// Subjects that have `relation` to an object named by a tuple `object#tupleset@other`, such as editors of the
     /// parent directory.
     Through {
         /// A relation whose subjects are objects.
-        by: Relation,
+        tupleset: Relation,
         /// The relation required on those objects.
         relation: Relation,
     },
@@ -44,7 +44,7 @@ pub struct Definition {
     pub kind: Kind,
     pub relation: Relation,
     /// The accepted subject types. Stored tuples with other subjects are ignored.
-    pub takes: Vec<Taken>,
+    pub accepts: Vec<SubjectType>,
     /// The rule for membership.
     pub rewrite: Rewrite,
 }
@@ -54,12 +54,12 @@ pub struct Definition {
 pub enum ModelError {
     /// A relation is defined twice.
     #[error("{1} of {0:?} is defined twice")]
-    Twice(Kind, Relation),
+    Duplicate(Kind, Relation),
     /// A definition refers to a relation that its object kind does not have.
-    #[error("{1} of {0:?} is named but not defined")]
+    #[error("{1} of {0:?} is referenced but not defined")]
     Undefined(Kind, Relation),
     /// A relation depends on its own negation.
-    #[error("{1} of {0:?} excludes what follows from itself")]
+    #[error("{1} of {0:?} depends on its own negation")]
     ExcludesItself(Kind, Relation),
 }
 
@@ -73,16 +73,16 @@ impl Model {
     /// Validates `definitions` and builds a model from them.
     pub fn new(definitions: Vec<Definition>) -> Result<Self, ModelError> {
         let model = Self { definitions };
-        for (number, one) in model.definitions.iter().enumerate() {
-            let (kind, relation) = (one.kind, one.relation);
+        for (number, current) in model.definitions.iter().enumerate() {
+            let (kind, relation) = (current.kind, current.relation);
             if model.definitions.iter().take(number).any(|d| (d.kind, d.relation) == (kind, relation)) {
-                return Err(ModelError::Twice(kind, relation));
+                return Err(ModelError::Duplicate(kind, relation));
             }
             let mut missing = None;
-            one.rewrite.leaves(true, &mut |leaf, _| {
+            current.rewrite.leaves(true, &mut |leaf, _| {
                 let named = match leaf {
                     Rewrite::Computed(relation) => *relation,
-                    Rewrite::Through { by, .. } => *by,
+                    Rewrite::Through { tupleset, .. } => *tupleset,
                     _ => return,
                 };
                 if model.get(kind, named).is_none() {
@@ -94,7 +94,7 @@ impl Model {
             }
             // Without cycles through an exclusion, the answer is unique and can be found by evaluating the
             // excluded side first.
-            let excluded = model.leads_to(one).into_iter().filter(|(_, positive)| !positive);
+            let excluded = model.dependencies(current).into_iter().filter(|(_, positive)| !positive);
             if excluded.map(|(to, _)| to).any(|to| model.reaches(to, (kind, relation))) {
                 return Err(ModelError::ExcludesItself(kind, relation));
             }
@@ -112,25 +112,28 @@ impl Model {
     }
 
     /// Returns true if the model accepts `tuple`. Callers should refuse to store any other tuple.
-    pub fn takes(&self, tuple: &Tuple) -> bool {
-        self.get(tuple.of.object.kind, tuple.of.relation).is_some_and(|d| d.takes(&tuple.subject))
+    pub fn accepts(&self, tuple: &Tuple) -> bool {
+        self.get(tuple.userset.object.kind, tuple.userset.relation).is_some_and(|d| d.accepts(&tuple.subject))
     }
 
     /// Returns the relations that a definition depends on, each with true if it grants and false if it
     /// excludes.
-    fn leads_to(&self, one: &Definition) -> Vec<((Kind, Relation), bool)> {
+    fn dependencies(&self, current: &Definition) -> Vec<((Kind, Relation), bool)> {
         let mut found = Vec::new();
-        one.rewrite.leaves(true, &mut |leaf, positive| match leaf {
-            Rewrite::Direct => found.extend(one.takes.iter().filter_map(|taken| match taken {
-                Taken::Sets(kind, relation) => Some(((*kind, *relation), positive)),
-                Taken::Principals | Taken::Everybody | Taken::Objects(_) => None,
-            })),
-            Rewrite::Computed(relation) => found.push(((one.kind, *relation), positive)),
-            Rewrite::Through { by, relation } => {
-                let through = self.get(one.kind, *by).map(|d| d.takes.as_slice()).unwrap_or_default();
-                found.extend(through.iter().filter_map(|taken| match taken {
-                    Taken::Objects(kind) => Some(((*kind, *relation), positive)),
-                    Taken::Principals | Taken::Everybody | Taken::Sets(..) => None,
+        current.rewrite.leaves(true, &mut |leaf, positive| match leaf {
+            Rewrite::Direct => {
+                found.extend(current.accepts.iter().filter_map(|subject_type| match subject_type {
+                    SubjectType::Sets(kind, relation) => Some(((*kind, *relation), positive)),
+                    SubjectType::Principals | SubjectType::Everybody | SubjectType::Objects(_) => None,
+                }))
+            }
+            Rewrite::Computed(relation) => found.push(((current.kind, *relation), positive)),
+            Rewrite::Through { tupleset, relation } => {
+                let through =
+                    self.get(current.kind, *tupleset).map(|d| d.accepts.as_slice()).unwrap_or_default();
+                found.extend(through.iter().filter_map(|subject_type| match subject_type {
+                    SubjectType::Objects(kind) => Some(((*kind, *relation), positive)),
+                    SubjectType::Principals | SubjectType::Everybody | SubjectType::Sets(..) => None,
                 }));
             }
             Rewrite::Union(_) | Rewrite::Intersection(..) | Rewrite::Exclusion(..) => {}
@@ -147,7 +150,7 @@ impl Model {
             }
             next += 1;
             let Some(definition) = self.get(at.0, at.1) else { continue };
-            for (further, _) in self.leads_to(definition) {
+            for (further, _) in self.dependencies(definition) {
                 if !seen.contains(&further) {
                     seen.push(further);
                 }
@@ -159,14 +162,14 @@ impl Model {
 
 impl Definition {
     /// Returns true if tuples of this relation may name `subject`.
-    pub fn takes(&self, subject: &Subject) -> bool {
-        let wanted = match subject {
-            Subject::Everybody => Taken::Everybody,
-            Subject::Set(set) => Taken::Sets(set.object.kind, set.relation),
-            Subject::Object(object) => Taken::Objects(object.kind),
-            Subject::Principal(_) => Taken::Principals,
+    pub fn accepts(&self, subject: &Subject) -> bool {
+        let subject_type = match subject {
+            Subject::Everybody => SubjectType::Everybody,
+            Subject::Set(set) => SubjectType::Sets(set.object.kind, set.relation),
+            Subject::Object(object) => SubjectType::Objects(object.kind),
+            Subject::Principal(_) => SubjectType::Principals,
         };
-        self.takes.contains(&wanted)
+        self.accepts.contains(&subject_type)
     }
 }
 
@@ -176,7 +179,7 @@ impl Rewrite {
     pub(crate) fn leaves<'r>(&'r self, positive: bool, each: &mut impl FnMut(&'r Rewrite, bool)) {
         match self {
             Self::Direct | Self::Computed(_) | Self::Through { .. } => each(self, positive),
-            Self::Union(of) => of.iter().for_each(|one| one.leaves(positive, each)),
+            Self::Union(operands) => operands.iter().for_each(|operand| operand.leaves(positive, each)),
             Self::Intersection(left, right) => {
                 left.leaves(positive, each);
                 right.leaves(positive, each);
@@ -197,17 +200,17 @@ impl Rewrite {
 /// Never fails in practice; a test builds the model.
 pub fn haystore() -> Result<Model, ModelError> {
     use Rewrite::{Computed, Direct, Through, Union};
-    let members = Taken::Sets(Kind::Group, Relation::MEMBER);
-    let of_tenants = Taken::Sets(Kind::Tenant, Relation::MEMBER);
-    let who = vec![Taken::Principals, members, of_tenants];
-    let define = |kind, relation, takes, rewrite| Definition { kind, relation, takes, rewrite };
+    let members = SubjectType::Sets(Kind::Group, Relation::MEMBER);
+    let tenant_members = SubjectType::Sets(Kind::Tenant, Relation::MEMBER);
+    let grantees = vec![SubjectType::Principals, members, tenant_members];
+    let define = |kind, relation, accepts, rewrite| Definition { kind, relation, accepts, rewrite };
     let mut definitions = vec![
-        define(Kind::Tenant, Relation::MEMBER, vec![Taken::Principals], Direct),
-        define(Kind::Group, Relation::MEMBER, who.clone(), Direct),
+        define(Kind::Tenant, Relation::MEMBER, vec![SubjectType::Principals], Direct),
+        define(Kind::Group, Relation::MEMBER, grantees.clone(), Direct),
         define(
             Kind::Entry,
             Relation::PARENT,
-            vec![Taken::Objects(Kind::Entry), Taken::Objects(Kind::Namespace)],
+            vec![SubjectType::Objects(Kind::Entry), SubjectType::Objects(Kind::Namespace)],
             Direct,
         ),
     ];
@@ -217,16 +220,16 @@ pub fn haystore() -> Result<Model, ModelError> {
         (Relation::VIEWER, Some(Relation::EDITOR)),
     ];
     for (relation, implied_by) in stronger {
-        let mut takes = who.clone();
+        let mut accepts = grantees.clone();
         if relation == Relation::VIEWER {
             // Public access is read-only: a world-writable tree would soon be destroyed.
-            takes.push(Taken::Everybody);
+            accepts.push(SubjectType::Everybody);
         }
-        let here: Vec<Rewrite> = [Direct].into_iter().chain(implied_by.map(Computed)).collect();
-        let mut passed = here.clone();
-        passed.push(Through { by: Relation::PARENT, relation });
-        definitions.push(define(Kind::Namespace, relation, takes.clone(), Union(here)));
-        definitions.push(define(Kind::Entry, relation, takes, Union(passed)));
+        let local: Vec<Rewrite> = [Direct].into_iter().chain(implied_by.map(Computed)).collect();
+        let mut inherited = local.clone();
+        inherited.push(Through { tupleset: Relation::PARENT, relation });
+        definitions.push(define(Kind::Namespace, relation, accepts.clone(), Union(local)));
+        definitions.push(define(Kind::Entry, relation, accepts, Union(inherited)));
     }
     Model::new(definitions)
 }

@@ -69,7 +69,7 @@ impl Relation {
 
     /// Looks up a relation by its user-facing name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::NAMES.into_iter().find(|(_, its)| *its == name).map(|(relation, _)| relation)
+        Self::NAMES.into_iter().find(|(_, known_name)| *known_name == name).map(|(relation, _)| relation)
     }
 }
 
@@ -113,7 +113,7 @@ pub enum Subject {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Tuple {
     /// The object and the relation.
-    pub of: Userset,
+    pub userset: Userset,
     pub subject: Subject,
 }
 
@@ -150,10 +150,10 @@ pub trait Tuples {
     /// Returns the tuple's grant if the tuple exists.
     fn find(&self, tuple: &Tuple) -> Result<Option<Grant>, Self::Error>;
 
-    /// Appends to `page` up to `max` subjects of `of` that sort after `after`, in order.
+    /// Appends to `page` up to `max` subjects of `userset` that sort after `after`, in order.
     fn subjects(
         &self,
-        of: &Userset,
+        userset: &Userset,
         which: Which,
         after: Option<&Subject>,
         max: usize,
@@ -162,10 +162,10 @@ pub trait Tuples {
 }
 
 /// A source of tuples with a reverse index by subject, needed to list a principal's objects.
-pub trait Held: Tuples {
+pub trait ReverseTuples: Tuples {
     /// Appends to `page` up to `max` usersets whose tuples name `subject` directly, in order and starting
     /// after `after`.
-    fn held(
+    fn usersets_of(
         &self,
         subject: &Subject,
         after: Option<&Userset>,

@@ -10,16 +10,16 @@ use hay_common::audit::{Action, Denied, Outcome};
 use hay_common::ids::TenantId;
 use serde::{Deserialize, Serialize};
 
-use crate::apply::{Applied, authenticate};
+use crate::apply::{OpResult, authenticate};
 use crate::command::{Caller, TokenHash};
 use crate::limits::{
     AUDIT_DENIAL_GROUPS_MAX, AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX, AUDIT_DENIAL_OWNER_GROUPS_MAX,
     AUDIT_DENIED_OBJECT_BYTES_MAX,
 };
 use crate::links::destination_of;
-use crate::permissions::query::tree_named;
+use crate::permissions::query::resolve_tree;
 use crate::rows::Rows;
-use crate::schema::grants::NOBODYS;
+use crate::schema::grants::NO_TENANT;
 
 /// First state-machine version that records denials in the log of the tree's owner too.
 pub const OWNER_DENIALS_SINCE: u8 = 6;
@@ -72,7 +72,7 @@ pub enum DenialLog {
 pub struct DenialGroup {
     pub log: DenialLog,
     /// `None` if the caller is unknown, or if there are too many groups.
-    pub who: Option<TokenHash>,
+    pub token: Option<TokenHash>,
     pub attempt: Attempt,
     pub outcome: Outcome,
 }
@@ -89,7 +89,7 @@ pub struct Denial {
 impl Denial {
     /// Converts to the form used before [`OWNER_DENIALS_SINCE`], which has no records for owners.
     pub fn to_legacy(&self) -> Option<Denied<TokenHash>> {
-        let DenialGroup { log: DenialLog::Caller(target), who, attempt, outcome } = &self.group else {
+        let DenialGroup { log: DenialLog::Caller(target), token, attempt, outcome } = &self.group else {
             return None;
         };
         let object = match target {
@@ -98,7 +98,7 @@ impl Denial {
             Target::Own => self.path.clone(),
             Target::Various => String::new(),
         };
-        Some(Denied { who: *who, action: attempt.action(), outcome: *outcome, count: self.count, object })
+        Some(Denied { who: *token, action: attempt.action(), outcome: *outcome, count: self.count, object })
     }
 }
 
@@ -125,21 +125,21 @@ impl PendingDenials {
         let same_kind = || self.0.keys().filter(|other| is_for_owner(other) == is_for_owner(&group));
         let total = same_kind().count();
         if is_for_owner(&group) {
-            let of_owner = same_kind().filter(|other| other.log == group.log).count();
-            if of_owner >= AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX || total >= AUDIT_DENIAL_GROUPS_MAX {
-                group.who = None;
+            let owner_groups = same_kind().filter(|other| other.log == group.log).count();
+            if owner_groups >= AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX || total >= AUDIT_DENIAL_GROUPS_MAX {
+                group.token = None;
             }
             return (total < AUDIT_DENIAL_OWNER_GROUPS_MAX || self.0.contains_key(&group)).then_some(group);
         }
-        let of_caller = same_kind().filter(|other| other.who == group.who).count();
+        let caller_groups = same_kind().filter(|other| other.token == group.token).count();
         let is_full = total >= AUDIT_DENIAL_GROUPS_MAX;
-        if (is_full || of_caller >= AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX)
+        if (is_full || caller_groups >= AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX)
             && group.log != DenialLog::Caller(Target::Own)
         {
             group.log = DenialLog::Caller(Target::Various);
         }
         if is_full && !self.0.contains_key(&group) {
-            group.who = None;
+            group.token = None;
         }
         Some(group)
     }
@@ -159,19 +159,19 @@ impl PendingDenials {
 /// `tenant` is the name that the request gave, if any. With `through_link`, the denial was at a link's target.
 ///
 /// # Errors
-/// Those of [`tree_named`].
+/// Those of [`resolve_tree`].
 pub fn denied_owner(
     rows: &dyn Rows,
     caller: Caller,
     (tenant, path): (Option<&str>, &str),
     through_link: bool,
-) -> Applied<Option<(TenantId, String)>> {
+) -> OpResult<Option<(TenantId, String)>> {
     let home = authenticate(rows, &caller.token)?.tenant;
     let tree = match tenant {
-        Some(name) => tree_named(rows, &caller.token, name)?,
+        Some(name) => resolve_tree(rows, &caller.token, name)?,
         None => caller.tree,
     };
     let tree = tree.unwrap_or(home);
     let found = if through_link { destination_of(rows, tree, path)? } else { Some((tree, path.to_owned())) };
-    Ok(found.filter(|(owner, _)| ![home, NOBODYS].contains(owner)))
+    Ok(found.filter(|(owner, _)| ![home, NO_TENANT].contains(owner)))
 }

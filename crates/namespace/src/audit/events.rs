@@ -5,25 +5,28 @@ use hay_common::date::rfc3339;
 use hay_common::ids::{BackupId, EntryId, TenantId};
 
 use super::denials::{Attempt, Denial, DenialLog, Target};
-use super::{CLOSED_MOUNTS_SINCE, GUEST_CHANGES_SINCE, GUESTS_SINCE, GuestRead, ReadBy, SINCE, record_some};
+use super::{
+    AuditedRead, CLOSED_MOUNTS_SINCE, CROSS_TENANT_SINCE, CROSS_TENANT_WRITES_SINCE, CrossTenantRead, SINCE,
+    record_bounded,
+};
 use crate::apply::Context;
 use crate::chunking::SetChunking;
-use crate::command::{Action as Wanted, Change, ClientCommand, Reply, TokenHash};
+use crate::command::{Action as ClientAction, Change, ClientCommand, Reply, TokenHash};
 use crate::encryption::SetEncryption;
-use crate::limits::AUDIT_GUESTS_KEPT_MAX;
-use crate::people::{Named, PeopleChange, is_of_user};
-use crate::permissions::{Permit, PermitChange};
+use crate::limits::AUDIT_CROSS_TENANT_KEPT_MAX;
+use crate::permissions::{PermissionChange, SetPermission};
+use crate::principals::{PrincipalChange, PrincipalRef, is_user_key};
 use crate::rows::RowsError;
 use crate::schema::keys;
-use crate::schema::spaces::{self, SpaceRow};
-use crate::schema::values::{Access, Answer, KeyRow, Quota, Role, Sort, TenantRow, TokenRow};
-use crate::spaces::{ChangeSpace, NewMember, SpaceDeed};
+use crate::schema::shared_namespaces::{self, SharedNamespaceRow};
+use crate::schema::values::{Access, Answer, KeyRow, PrincipalKind, Quota, Role, TenantRow, TokenRow};
+use crate::shared_namespaces::{ChangeNamespace, NamespaceOp, NewMember};
 use crate::staging::PutStaged;
 use crate::tenants::NewKey;
-use crate::uploads::{CompleteCut, CompleteUpload, Uploading};
+use crate::uploads::{CompleteRechunked, CompleteUpload, UploadOp};
 
 /// Returns an event for a successful action, with no principal, entry or detail.
-fn deed(action: Action, object: String) -> Event {
+fn new_event(action: Action, object: String) -> Event {
     Event {
         principal: None,
         action,
@@ -37,23 +40,23 @@ fn deed(action: Action, object: String) -> Event {
     }
 }
 
-/// Attributes the event to `who` and assigns it to the chain of the affected tenant.
-fn done_by(
+/// Attributes the event to `auth` and assigns it to the chain of the affected tenant.
+fn attribute_to(
     context: &Context<'_, '_>,
-    who: Option<&TokenRow>,
+    auth: Option<&TokenRow>,
     (tenant, event): (TenantId, Event),
 ) -> (Chain, Event) {
-    let request = context.asked_by.and_then(|(_, request)| request);
-    let principal = who.map(|who| who.principal);
-    let other = who.map(|who| who.tenant).filter(|own| *own != tenant);
-    (Chain { tenant, stream: Stream::Deeds }, Event { principal, request, other, ..event })
+    let request = context.audited_caller.and_then(|(_, request)| request);
+    let principal = auth.map(|auth| auth.principal);
+    let other = auth.map(|auth| auth.tenant).filter(|own| *own != tenant);
+    (Chain { tenant, stream: Stream::Admin }, Event { principal, request, other, ..event })
 }
 
-/// Returns the event for an administrative change made by `who`. Call this before applying the change, which
+/// Returns the event for an administrative change made by `auth`. Call this before applying the change, which
 /// may delete rows that the event names.
-pub fn of_change(
+pub fn change_event(
     context: &Context<'_, '_>,
-    who: &TokenRow,
+    auth: &TokenRow,
     change: &Change,
 ) -> Result<(Chain, Event), RowsError> {
     let name_of = |tenant: &TenantId| -> Result<String, RowsError> {
@@ -62,136 +65,140 @@ pub fn of_change(
     };
     // Set for changes that a tenant's managers can also make, without limit. These go to the permissions
     // stream.
-    let mut is_of_users = false;
-    let space: Option<TenantId>;
+    let mut is_manager_action = false;
+    let namespace: Option<TenantId>;
     let (tenant, event) = match change {
-        Change::CreateTenant { name, tenant, .. } => (tenant, deed(Action::CreateTenant, name.clone())),
-        Change::DeleteTenant { tenant } => (tenant, deed(Action::DeleteTenant, name_of(tenant)?)),
-        Change::SuspendTenant { tenant } => (tenant, deed(Action::SuspendTenant, name_of(tenant)?)),
-        Change::ResumeTenant { tenant } => (tenant, deed(Action::ResumeTenant, name_of(tenant)?)),
+        Change::CreateTenant { name, tenant, .. } => (tenant, new_event(Action::CreateTenant, name.clone())),
+        Change::DeleteTenant { tenant } => (tenant, new_event(Action::DeleteTenant, name_of(tenant)?)),
+        Change::SuspendTenant { tenant } => (tenant, new_event(Action::SuspendTenant, name_of(tenant)?)),
+        Change::ResumeTenant { tenant } => (tenant, new_event(Action::ResumeTenant, name_of(tenant)?)),
         Change::RenameTenant { tenant, name } => {
             let detail = format!("to {name}");
-            (tenant, Event { detail, ..deed(Action::RenameTenant, name_of(tenant)?) })
+            (tenant, Event { detail, ..new_event(Action::RenameTenant, name_of(tenant)?) })
         }
         Change::CreateKey { tenant, name, principal, access, .. } => {
-            let detail = format!("principal {principal} may {}", may(*access));
-            (tenant, Event { detail, ..deed(Action::CreateKey, name.clone()) })
+            let detail = format!("principal {principal} may {}", describe_access(*access));
+            (tenant, Event { detail, ..new_event(Action::CreateKey, name.clone()) })
         }
         Change::MakeKey(NewKey { tenant, name, user, principal, access, secret, .. }) => {
-            is_of_users = user.is_some();
-            let whose = match user {
+            is_manager_action = user.is_some();
+            let holder = match user {
                 Some(user) => format!("user {user}"),
                 None => format!("principal {principal}"),
             };
-            let detail = format!("{whose} may {}, access key {}", may(*access), secret.id.0.simple());
-            (tenant, Event { detail, ..deed(Action::CreateKey, name.clone()) })
+            let detail =
+                format!("{holder} may {}, access key {}", describe_access(*access), secret.id.0.simple());
+            (tenant, Event { detail, ..new_event(Action::CreateKey, name.clone()) })
         }
         Change::RevokeKey { tenant, name } | Change::RotateKey { tenant, name, .. } => {
             let row = context.read::<KeyRow>(&keys::tenant_key(*tenant, name))?;
-            is_of_users = match &row {
-                Some(row) => is_of_user(context.batch, *tenant, row)?,
+            is_manager_action = match &row {
+                Some(row) => is_user_key(context.batch, *tenant, row)?,
                 None => false,
             };
-            let whose = row.map(|row| format!("principal {}", row.principal)).unwrap_or_default();
+            let holder = row.map(|row| format!("principal {}", row.principal)).unwrap_or_default();
             let (action, detail) = match change {
                 Change::RotateKey { secret, .. } => {
-                    (Action::RotateKey, format!("{whose}, access key {}", secret.id.0.simple()))
+                    (Action::RotateKey, format!("{holder}, access key {}", secret.id.0.simple()))
                 }
-                _ => (Action::RevokeKey, whose),
+                _ => (Action::RevokeKey, holder),
             };
-            (tenant, Event { detail, ..deed(action, name.clone()) })
+            (tenant, Event { detail, ..new_event(action, name.clone()) })
         }
-        Change::People { tenant, change } => {
-            is_of_users = true;
-            (tenant, of_people(change))
+        Change::Principals { tenant, change } => {
+            is_manager_action = true;
+            (tenant, principal_event(change))
         }
-        Change::Space(wanted) => {
-            is_of_users = true;
-            let named = context.read::<SpaceRow>(&spaces::space(&wanted.name))?.map(|row| row.id);
-            let is_apart = context.version >= CLOSED_MOUNTS_SINCE;
-            space = match (&wanted.deed, named) {
-                (SpaceDeed::Create(new), _) => Some(new.id),
+        Change::Namespace(request) => {
+            is_manager_action = true;
+            let existing_id = context
+                .read::<SharedNamespaceRow>(&shared_namespaces::namespace_key(&request.name))?
+                .map(|row| row.id);
+            let is_separate = context.version >= CLOSED_MOUNTS_SINCE;
+            namespace = match (&request.op, existing_id) {
+                (NamespaceOp::Create(new), _) => Some(new.id),
                 // Removing a closed mount does not affect the namespace that now has the same name.
-                (SpaceDeed::Leave, Some(id))
-                    if is_apart && !context.exists(&spaces::member(id, who.tenant))? =>
+                (NamespaceOp::Leave, Some(id))
+                    if is_separate && !context.exists(&shared_namespaces::member(id, auth.tenant))? =>
                 {
                     None
                 }
-                (_, named) => named,
+                (_, existing_id) => existing_id,
             };
             // Without a namespace, the caller either changes its own tree or is refused.
-            let own = if is_apart { &who.tenant } else { &CLUSTER };
-            (space.as_ref().unwrap_or(own), of_space(wanted))
+            let own = if is_separate { &auth.tenant } else { &CLUSTER };
+            (namespace.as_ref().unwrap_or(own), namespace_event(request))
         }
         Change::Encryption(SetEncryption { tenant, path, encryption, .. }) => {
             let detail =
                 encryption.map_or_else(|| "as above".to_owned(), |encryption| encryption.to_string());
-            (tenant, Event { detail, ..deed(Action::SetEncryption, path.clone()) })
+            (tenant, Event { detail, ..new_event(Action::SetEncryption, path.clone()) })
         }
         Change::Chunking(SetChunking { tenant, path, chunking }) => {
             let detail = chunking.map_or_else(|| "as above".to_owned(), |chunking| chunking.to_string());
-            (tenant, Event { detail, ..deed(Action::SetChunking, path.clone()) })
+            (tenant, Event { detail, ..new_event(Action::SetChunking, path.clone()) })
         }
-        Change::SetCharging { mode } => (&CLUSTER, deed(Action::SetCharging, mode.to_string())),
+        Change::SetCharging { mode } => (&CLUSTER, new_event(Action::SetCharging, mode.to_string())),
         Change::SetQuota { tenant, quota } => {
-            (tenant, Event { detail: limits(quota), ..deed(Action::SetQuota, name_of(tenant)?) })
+            (tenant, Event { detail: describe_quota(quota), ..new_event(Action::SetQuota, name_of(tenant)?) })
         }
     };
-    let told = done_by(context, Some(who), (*tenant, event));
-    Ok(if is_of_users { of_permissions(told) } else { told })
+    let audited = attribute_to(context, Some(auth), (*tenant, event));
+    Ok(if is_manager_action { in_permissions_stream(audited) } else { audited })
 }
 
-fn may(access: Access) -> &'static str {
+fn describe_access(access: Access) -> &'static str {
     match access {
         Access::Read => "read",
         Access::Write => "write",
     }
 }
 
-fn of_permissions((chain, event): (Chain, Event)) -> (Chain, Event) {
+fn in_permissions_stream((chain, event): (Chain, Event)) -> (Chain, Event) {
     (Chain { stream: Stream::Permissions, ..chain }, event)
 }
 
-fn of_people(change: &PeopleChange) -> Event {
+fn principal_event(change: &PrincipalChange) -> Event {
     let (action, object, detail) = match change {
-        PeopleChange::Create { id, name, sort } => {
-            let (action, role) = match sort {
-                Sort::User(role) => (Action::CreateUser, role_name(*role)),
-                Sort::Group => (Action::CreateGroup, "group"),
+        PrincipalChange::Create { id, name, kind } => {
+            let (action, role) = match kind {
+                PrincipalKind::User(role) => (Action::CreateUser, role_name(*role)),
+                PrincipalKind::Group => (Action::CreateGroup, "group"),
             };
             (action, name, format!("{role}, principal {id}"))
         }
-        PeopleChange::Delete(Named::User(name)) => (Action::DeleteUser, name, String::new()),
-        PeopleChange::Delete(Named::Group(name)) => (Action::DeleteGroup, name, String::new()),
-        PeopleChange::SetRole { user, role } => (Action::SetRole, user, role_name(*role).to_owned()),
-        PeopleChange::AddMember { group, member } => (Action::AddMember, group, member.to_string()),
-        PeopleChange::RemoveMember { group, member } => (Action::RemoveMember, group, member.to_string()),
-        PeopleChange::AddIdentity { user, identity } | PeopleChange::RemoveIdentity { user, identity } => {
-            let is_new = matches!(change, PeopleChange::AddIdentity { .. });
+        PrincipalChange::Delete(PrincipalRef::User(name)) => (Action::DeleteUser, name, String::new()),
+        PrincipalChange::Delete(PrincipalRef::Group(name)) => (Action::DeleteGroup, name, String::new()),
+        PrincipalChange::SetRole { user, role } => (Action::SetRole, user, role_name(*role).to_owned()),
+        PrincipalChange::AddMember { group, member } => (Action::AddMember, group, member.to_string()),
+        PrincipalChange::RemoveMember { group, member } => (Action::RemoveMember, group, member.to_string()),
+        PrincipalChange::AddIdentity { user, identity }
+        | PrincipalChange::RemoveIdentity { user, identity } => {
+            let is_new = matches!(change, PrincipalChange::AddIdentity { .. });
             let action = if is_new { Action::AddIdentity } else { Action::RemoveIdentity };
             (action, user, format!("{} of {}", identity.subject, identity.issuer))
         }
     };
-    Event { detail, ..deed(action, object.clone()) }
+    Event { detail, ..new_event(action, object.clone()) }
 }
 
-fn of_space(wanted: &ChangeSpace) -> Event {
-    let may = |member: &NewMember| match member.relation {
+fn namespace_event(request: &ChangeNamespace) -> Event {
+    let describe_member = |member: &NewMember| match member.relation {
         Some(relation) => format!("tenant {} as {relation}", member.tenant),
         None => format!("tenant {}", member.tenant),
     };
-    let (action, detail) = match &wanted.deed {
-        SpaceDeed::Create(new) => {
-            let members: Vec<_> = new.members.iter().map(may).collect();
+    let (action, detail) = match &request.op {
+        NamespaceOp::Create(new) => {
+            let members: Vec<_> = new.members.iter().map(describe_member).collect();
             (Action::CreateNamespace, format!("{} for {}", new.default, members.join(", ")))
         }
-        SpaceDeed::Delete => (Action::DeleteNamespace, String::new()),
-        SpaceDeed::Admit { member, .. } => (Action::JoinNamespace, may(member)),
-        SpaceDeed::Join { .. } => (Action::JoinNamespace, String::new()),
-        SpaceDeed::Dismiss { member } => (Action::LeaveNamespace, format!("tenant {member}")),
-        SpaceDeed::Leave => (Action::LeaveNamespace, String::new()),
+        NamespaceOp::Delete => (Action::DeleteNamespace, String::new()),
+        NamespaceOp::AddMember { member, .. } => (Action::JoinNamespace, describe_member(member)),
+        NamespaceOp::Join { .. } => (Action::JoinNamespace, String::new()),
+        NamespaceOp::RemoveMember { member } => (Action::LeaveNamespace, format!("tenant {member}")),
+        NamespaceOp::Leave => (Action::LeaveNamespace, String::new()),
     };
-    Event { detail, ..deed(action, wanted.name.clone()) }
+    Event { detail, ..new_event(action, request.name.clone()) }
 }
 
 fn role_name(role: Role) -> &'static str {
@@ -201,7 +208,7 @@ fn role_name(role: Role) -> &'static str {
     }
 }
 
-fn limits(quota: &Quota) -> String {
+fn describe_quota(quota: &Quota) -> String {
     let Quota { hard_bytes, soft_bytes, hard_objects, soft_objects } = *quota;
     let all = [
         ("hard_bytes", hard_bytes),
@@ -216,179 +223,189 @@ fn limits(quota: &Quota) -> String {
 
 /// Returns the caller's token row with the caller's own tenant. For commands in another tenant's tree, the
 /// usual row names that tenant instead.
-fn asking(context: &Context<'_, '_>) -> Result<Option<TokenRow>, RowsError> {
-    match context.asked_by {
-        Some((by, _)) => context.read(&keys::token(&by)),
+fn caller_row(context: &Context<'_, '_>) -> Result<Option<TokenRow>, RowsError> {
+    match context.audited_caller {
+        Some((token, _)) => context.read(&keys::token(&token)),
         None => Ok(None),
     }
 }
 
 /// Returns the caller's tenant if it differs from `tree`, as it does for an administrator.
-pub fn asked_from(context: &Context<'_, '_>, tree: TenantId) -> Result<Option<TenantId>, RowsError> {
-    let by = if context.version < GUESTS_SINCE { None } else { asking(context)? };
-    Ok(by.map(|by| by.tenant).filter(|own| *own != tree))
+pub fn foreign_caller_tenant(
+    context: &Context<'_, '_>,
+    tree: TenantId,
+) -> Result<Option<TenantId>, RowsError> {
+    let caller = if context.version < CROSS_TENANT_SINCE { None } else { caller_row(context)? };
+    Ok(caller.map(|caller| caller.tenant).filter(|own| *own != tree))
 }
 
 /// Returns the event for beginning or releasing a backup.
-pub fn of_backup(
+pub fn backup_event(
     context: &Context<'_, '_>,
     action: Action,
     id: BackupId,
 ) -> Result<(Chain, Event), RowsError> {
-    Ok(done_by(context, asking(context)?.as_ref(), (CLUSTER, deed(action, id.to_string()))))
+    Ok(attribute_to(context, caller_row(context)?.as_ref(), (CLUSTER, new_event(action, id.to_string()))))
 }
 
 /// Returns the event for granting or revoking a permission in the tree of `tenant`.
-pub fn of_permit(
+pub fn permission_event(
     context: &Context<'_, '_>,
     (tenant, entry): (TenantId, EntryId),
-    wanted: &Permit,
+    request: &SetPermission,
 ) -> Result<(Chain, Event), RowsError> {
-    let (action, detail) = match wanted.change {
-        PermitChange::Grant { relation, expires_ms } => {
+    let (action, detail) = match request.change {
+        PermissionChange::Grant { relation, expires_ms } => {
             let end = expires_ms.map(|ms| format!(" until {}", rfc3339(ms))).unwrap_or_default();
-            (Action::GrantPermission, format!("{relation} to {}{end}", wanted.to))
+            (Action::GrantPermission, format!("{relation} to {}{end}", request.to))
         }
-        PermitChange::Revoke { relation: Some(relation) } => {
-            (Action::RevokePermission, format!("{relation} of {}", wanted.to))
+        PermissionChange::Revoke { relation: Some(relation) } => {
+            (Action::RevokePermission, format!("{relation} of {}", request.to))
         }
-        PermitChange::Revoke { relation: None } => {
-            (Action::RevokePermission, format!("all of {}", wanted.to))
+        PermissionChange::Revoke { relation: None } => {
+            (Action::RevokePermission, format!("all of {}", request.to))
         }
     };
-    let event = Event { entry: Some(entry), detail, ..deed(action, wanted.path.clone()) };
-    Ok(of_permissions(done_by(context, asking(context)?.as_ref(), (tenant, event))))
+    let event = Event { entry: Some(entry), detail, ..new_event(action, request.path.clone()) };
+    Ok(in_permissions_stream(attribute_to(context, caller_row(context)?.as_ref(), (tenant, event))))
 }
 
 /// Returns the event for a share operation, in the chain of `tenant`. `object` names the target, `entry` is
 /// its entry, and `detail` is free text.
-pub fn of_share(
+pub fn share_event(
     context: &Context<'_, '_>,
-    who: &TokenRow,
+    auth: &TokenRow,
     (tenant, other): (TenantId, Option<TenantId>),
     (action, (object, entry, detail)): (Action, (String, Option<EntryId>, String)),
 ) -> (Chain, Event) {
-    let event = Event { entry, detail, ..deed(action, object) };
-    let (chain, event) = done_by(context, Some(who), (tenant, event));
+    let event = Event { entry, detail, ..new_event(action, object) };
+    let (chain, event) = attribute_to(context, Some(auth), (tenant, event));
     (Chain { stream: Stream::Shares, ..chain }, Event { other: other.or(event.other), ..event })
 }
 
 /// Returns the event for an administrator token that a filer registered at startup.
-pub fn new_administrator(row: &TokenRow) -> (Chain, Event) {
+pub fn administrator_event(row: &TokenRow) -> (Chain, Event) {
     let detail = format!("principal {} administers the cluster: a filer's start brought it", row.principal);
-    let event = Event { detail, ..deed(Action::CreateKey, String::new()) };
-    (Chain { tenant: row.tenant, stream: Stream::Deeds }, event)
+    let event = Event { detail, ..new_event(Action::CreateKey, String::new()) };
+    (Chain { tenant: row.tenant, stream: Stream::Admin }, event)
 }
 
 /// Records an action by another tenant in the audit log of `tree`. Returns whether a record was written.
-fn note_guest(
+fn record_cross_tenant(
     context: &mut Context<'_, '_>,
-    (by, tree): (TokenHash, TenantId),
+    (token, tree): (TokenHash, TenantId),
     event: Event,
 ) -> Result<bool, RowsError> {
-    if context.version < GUESTS_SINCE || !context.exists(&keys::tenant(tree))? {
+    if context.version < CROSS_TENANT_SINCE || !context.exists(&keys::tenant(tree))? {
         return Ok(false);
     }
-    let who = context.read::<TokenRow>(&keys::token(&by))?.filter(|who| who.tenant != tree);
-    if who.is_some() {
-        let (chain, event) = done_by(context, who.as_ref(), (tree, event));
+    let auth = context.read::<TokenRow>(&keys::token(&token))?.filter(|auth| auth.tenant != tree);
+    if auth.is_some() {
+        let (chain, event) = attribute_to(context, auth.as_ref(), (tree, event));
         // Writes have their own stream, or a caller could evict the records of its reads by writing.
-        let is_apart = event.action == Action::Write && context.version >= GUEST_CHANGES_SINCE;
-        let stream = if is_apart { Stream::GuestChanges } else { Stream::Guests };
+        let is_separate = event.action == Action::Write && context.version >= CROSS_TENANT_WRITES_SINCE;
+        let stream = if is_separate { Stream::CrossTenantChanges } else { Stream::CrossTenantReads };
         let chain = Chain { stream, ..chain };
-        record_some(context, (chain, event), AUDIT_GUESTS_KEPT_MAX)?;
+        record_bounded(context, (chain, event), AUDIT_CROSS_TENANT_KEPT_MAX)?;
     }
-    Ok(who.is_some())
+    Ok(auth.is_some())
 }
 
 /// Records a cross-tenant read.
-pub fn note_read(context: &mut Context<'_, '_>, read: &GuestRead) -> Result<Reply, RowsError> {
-    let event = Event { entry: Some(read.entry), ..deed(Action::Read, read.path.clone()) };
-    let is_told = match context.asked_by {
-        Some((by, _)) => note_guest(context, (by, read.tree), event)?,
+pub fn record_read(context: &mut Context<'_, '_>, read: &CrossTenantRead) -> Result<Reply, RowsError> {
+    let event = Event { entry: Some(read.entry), ..new_event(Action::Read, read.path.clone()) };
+    let is_reported = match context.audited_caller {
+        Some((token, _)) => record_cross_tenant(context, (token, read.tree), event)?,
         None => false,
     };
-    Ok(Reply::Swept { done: is_told.into(), more: false })
+    Ok(Reply::Progress { done: is_reported.into(), more: false })
 }
 
 /// Records a batch of cross-tenant reads in one tree.
-pub fn note_reads(
+pub fn record_reads(
     context: &mut Context<'_, '_>,
     tree: TenantId,
-    reads: &[ReadBy],
+    reads: &[AuditedRead],
 ) -> Result<Reply, RowsError> {
     let mut done = 0;
-    for ReadBy { by, request, path, entry } in reads {
-        context.asked_by = Some((*by, *request));
-        let event = Event { entry: Some(*entry), ..deed(Action::Read, path.clone()) };
-        done += u64::from(note_guest(context, (*by, tree), event)?);
+    for AuditedRead { token, request, path, entry } in reads {
+        context.audited_caller = Some((*token, *request));
+        let event = Event { entry: Some(*entry), ..new_event(Action::Read, path.clone()) };
+        done += u64::from(record_cross_tenant(context, (*token, tree), event)?);
     }
-    Ok(Reply::Swept { done, more: false })
+    Ok(Reply::Progress { done, more: false })
 }
 
 /// Records a cross-tenant change to `tree`, based on the command and its reply.
-pub fn note_change(
+pub fn record_write(
     context: &mut Context<'_, '_>,
     tree: TenantId,
     (command, answer): (&ClientCommand, &Answer),
 ) -> Result<(), RowsError> {
-    if matches!(answer, Answer::Directory { created: false, .. }) && context.version >= GUEST_CHANGES_SINCE {
+    if matches!(answer, Answer::Directory { created: false, .. })
+        && context.version >= CROSS_TENANT_WRITES_SINCE
+    {
         return Ok(());
     }
     let (path, detail) = match &command.action {
-        Wanted::PutFile(put) | Wanted::PutStaged(PutStaged { file: put, .. }) => {
+        ClientAction::PutFile(put) | ClientAction::PutStaged(PutStaged { file: put, .. }) => {
             (&put.path, "stored".to_owned())
         }
-        Wanted::Upload(
-            Uploading::Complete(CompleteUpload { path, .. })
-            | Uploading::CompleteCut(CompleteCut { path, .. }),
+        ClientAction::Upload(
+            UploadOp::Complete(CompleteUpload { path, .. })
+            | UploadOp::CompleteRechunked(CompleteRechunked { path, .. }),
         ) => (path, "stored".to_owned()),
-        Wanted::Upload(Uploading::Join(join)) => (&join.file.path, "stored".to_owned()),
-        Wanted::Compose(compose) => (&compose.file.path, "stored".to_owned()),
-        Wanted::MakeDirectory(make) => (&make.path, "made".to_owned()),
+        ClientAction::Upload(UploadOp::Join(join)) => (&join.file.path, "stored".to_owned()),
+        ClientAction::Compose(compose) => (&compose.file.path, "stored".to_owned()),
+        ClientAction::MakeDirectory(make) => (&make.path, "made".to_owned()),
         // The directory has been renamed in the meantime.
-        Wanted::DeleteRest(..) if matches!(answer, Answer::Deleted { removed: 0, .. }) => return Ok(()),
-        Wanted::Delete(delete) | Wanted::DeleteRest(_, delete) => (&delete.path, "removed".to_owned()),
-        Wanted::Rename(rename) => (&rename.from, format!("renamed to {}", rename.to)),
+        ClientAction::ContinueDelete(..) if matches!(answer, Answer::Deleted { removed: 0, .. }) => {
+            return Ok(());
+        }
+        ClientAction::Delete(delete) | ClientAction::ContinueDelete(_, delete) => {
+            (&delete.path, "removed".to_owned())
+        }
+        ClientAction::Rename(rename) => (&rename.from, format!("renamed to {}", rename.to)),
         // An upload is recorded only when it becomes a file. The other actions write their own records.
-        Wanted::AddReferences(_)
-        | Wanted::AbandonManifest { .. }
-        | Wanted::Discard(_)
-        | Wanted::ReportDamaged { .. }
-        | Wanted::Administer(_)
-        | Wanted::Permit(_)
-        | Wanted::Upload(_)
-        | Wanted::Sharing(_) => return Ok(()),
+        ClientAction::AddReferences(_)
+        | ClientAction::AbandonManifest { .. }
+        | ClientAction::Discard(_)
+        | ClientAction::ReportDamaged { .. }
+        | ClientAction::Administer(_)
+        | ClientAction::SetPermission(_)
+        | ClientAction::Upload(_)
+        | ClientAction::Sharing(_) => return Ok(()),
     };
-    let event = Event { detail, ..deed(Action::Write, path.clone()) };
-    note_guest(context, (command.token, tree), event).map(drop)
+    let event = Event { detail, ..new_event(Action::Write, path.clone()) };
+    record_cross_tenant(context, (command.token, tree), event).map(drop)
 }
 
 /// Records denials, each in the log of the token's tenant, or in the cluster's log if the token is unknown. A
 /// chain with more than `kept_max` records drops its oldest.
-pub fn note_denials(
+pub fn record_legacy_denials(
     context: &mut Context<'_, '_>,
     denied: &[Denied<TokenHash>],
     kept_max: u32,
 ) -> Result<Reply, RowsError> {
     if context.version < SINCE {
-        return Ok(Reply::Swept { done: 0, more: false });
+        return Ok(Reply::Progress { done: 0, more: false });
     }
-    for Denied { who, action, outcome, count, object } in denied {
-        let who = match who {
+    for Denied { who: auth, action, outcome, count, object } in denied {
+        let auth = match auth {
             Some(token) => context.read::<TokenRow>(&keys::token(token))?,
             None => None,
         };
-        let chain = Chain { tenant: who.as_ref().map_or(CLUSTER, |who| who.tenant), stream: Stream::Denials };
-        let principal = who.map(|who| who.principal);
-        let event = deed(*action, object.clone());
+        let chain =
+            Chain { tenant: auth.as_ref().map_or(CLUSTER, |auth| auth.tenant), stream: Stream::Denials };
+        let principal = auth.map(|auth| auth.principal);
+        let event = new_event(*action, object.clone());
         let event = Event { principal, outcome: *outcome, count: *count, ..event };
-        record_some(context, (chain, event), kept_max)?;
+        record_bounded(context, (chain, event), kept_max)?;
     }
-    Ok(Reply::Swept { done: denied.len() as u64, more: false })
+    Ok(Reply::Progress { done: denied.len() as u64, more: false })
 }
 
-/// Like [`note_denials`], but also for owners' logs. An owner sees the path in its own tree and the caller's
+/// Like [`record_legacy_denials`], but also for owners' logs. An owner sees the path in its own tree and the caller's
 /// ids. A caller sees the tree only as it addressed it.
 pub fn record_denials(
     context: &mut Context<'_, '_>,
@@ -396,11 +413,11 @@ pub fn record_denials(
     kept_max: u32,
 ) -> Result<Reply, RowsError> {
     for Denial { group, count, path } in denials {
-        let who = match &group.who {
+        let auth = match &group.token {
             Some(token) => context.read::<TokenRow>(&keys::token(token))?,
             None => None,
         };
-        let home = who.map(|who| who.tenant);
+        let home = auth.map(|auth| auth.tenant);
         let mut details = Vec::from_iter((group.attempt == Attempt::Delete).then_some("delete"));
         let (tenant, object, other) = match &group.log {
             DenialLog::Owner(tree) => {
@@ -415,16 +432,16 @@ pub fn record_denials(
             }
         };
         let event = Event {
-            principal: who.map(|who| who.principal),
+            principal: auth.map(|auth| auth.principal),
             detail: details.join(", "),
             outcome: group.outcome,
             count: *count,
             other,
-            ..deed(group.attempt.action(), object)
+            ..new_event(group.attempt.action(), object)
         };
-        record_some(context, (Chain { tenant, stream: Stream::Denials }, event), kept_max)?;
+        record_bounded(context, (Chain { tenant, stream: Stream::Denials }, event), kept_max)?;
     }
-    Ok(Reply::Swept { done: denials.len() as u64, more: false })
+    Ok(Reply::Progress { done: denials.len() as u64, more: false })
 }
 
 /// Returns a denied path as the caller would write it.
@@ -433,7 +450,7 @@ fn denied_object(context: &Context<'_, '_>, target: &Target, path: &str) -> Resu
         Target::Own => path.to_owned(),
         Target::Named(name) => format!("tenant:{name}/{path}"),
         Target::Opened(tree) => match context.read::<TenantRow>(&keys::tenant(*tree))? {
-            Some(row) if row.is_space() => format!("{}/{path}", row.name),
+            Some(row) if row.is_shared_namespace() => format!("{}/{path}", row.name),
             Some(row) => format!("tenant:{}/{path}", row.name),
             None => format!("tenant:{tree}/{path}"),
         },

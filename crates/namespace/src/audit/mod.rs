@@ -22,25 +22,25 @@ pub use denials::{
     Attempt, Denial, DenialGroup, DenialLog, OWNER_DENIALS_SINCE, PendingDenials, Target, denied_owner,
 };
 pub(super) use events::{
-    asked_from, new_administrator, note_change, note_denials, note_read, note_reads, of_backup, of_change,
-    of_permit, of_share, record_denials,
+    administrator_event, backup_event, change_event, foreign_caller_tenant, permission_event, record_denials,
+    record_legacy_denials, record_read, record_reads, record_write, share_event,
 };
 
 /// First state-machine version with an audit log.
 pub const SINCE: u8 = 2;
 /// First version that records cross-tenant access in the owner's log.
-pub const GUESTS_SINCE: u8 = 3;
+pub const CROSS_TENANT_SINCE: u8 = 3;
 /// First version in which one command can record many reads.
 pub const READS_SINCE: u8 = 4;
 /// First version that records cross-tenant writes in a separate stream from reads, and omits writes that
 /// change nothing.
-pub const GUEST_CHANGES_SINCE: u8 = 5;
+pub const CROSS_TENANT_WRITES_SINCE: u8 = 5;
 /// First version that records the removal of a closed mount in the caller's own tenant's log.
 pub const CLOSED_MOUNTS_SINCE: u8 = 5;
 
 /// A read of a file in another tenant's tree.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GuestRead {
+pub struct CrossTenantRead {
     /// The tenant that owns the file.
     pub tree: TenantId,
     pub path: String,
@@ -49,9 +49,9 @@ pub struct GuestRead {
 
 /// One cross-tenant read in a batch, with its caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReadBy {
+pub struct AuditedRead {
     /// The reader's token.
-    pub by: TokenHash,
+    pub token: TokenHash,
     /// The request id.
     pub request: Option<u64>,
     pub path: String,
@@ -66,8 +66,8 @@ pub(super) fn record(context: &mut Context<'_, '_>, (chain, event): (Chain, Even
     let key = keys::audit_chain(chain);
     let mut row = context.read::<AuditChainRow>(&key)?.unwrap_or_else(|| AuditChainRow::new(chain));
     // Proposers' clocks may differ. Timestamps must not decrease in commit order.
-    let ms = context.moment().max(row.last_ms);
-    if row.kept() == 0 {
+    let ms = context.timestamp_ms().max(row.last_ms);
+    if row.retained() == 0 {
         row.oldest_ms = ms;
         context.batch.put(keys::audit_expiry(ms, chain), &Mark);
     }
@@ -79,27 +79,27 @@ pub(super) fn record(context: &mut Context<'_, '_>, (chain, event): (Chain, Even
 }
 
 /// Like `record`, for a chain that any client can grow. Drops the oldest records beyond `kept_max`.
-pub(super) fn record_some(
+pub(super) fn record_bounded(
     context: &mut Context<'_, '_>,
     (chain, event): (Chain, Event),
     kept_max: u32,
 ) -> Result<(), RowsError> {
     record(context, (chain, event))?;
     let row = context.read::<AuditChainRow>(&keys::audit_chain(chain))?;
-    let beyond = row.map_or(0, |row| row.kept()).saturating_sub(u64::from(kept_max));
-    if beyond > 0 {
+    let excess = row.map_or(0, |row| row.retained()).saturating_sub(u64::from(kept_max));
+    if excess > 0 {
         // Records are added one at a time, so the excess is above one only after the limit was lowered.
-        drop_oldest(context, chain, u64::MAX, beyond.min(2) as usize)?;
+        drop_oldest(context, chain, u64::MAX, excess.min(2) as usize)?;
     }
     Ok(())
 }
 
 /// Removes the heads of a deleted tenant's empty chains. Each other head is removed with its chain's last
 /// record.
-pub(super) fn forget_empty(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<(), RowsError> {
+pub(super) fn remove_empty_chains(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<(), RowsError> {
     for stream in Stream::ALL {
         let key = keys::audit_chain(Chain { tenant, stream });
-        if context.read::<AuditChainRow>(&key)?.is_some_and(|row| row.kept() == 0) {
+        if context.read::<AuditChainRow>(&key)?.is_some_and(|row| row.retained() == 0) {
             context.batch.remove(key);
         }
     }
@@ -112,16 +112,16 @@ pub fn is_due(rows: &dyn Rows, kept_ms: u64) -> Result<bool, RowsError> {
 }
 
 /// Removes up to `max` records that are older than `kept_ms`.
-pub(super) fn forget(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply, RowsError> {
-    retention::forget(context, (Family::AuditExpiry, kept_ms, max), |context, key, until_ms, max| {
-        let chain = keys::chain_in(key).ok_or_else(|| RowsError::cut_short(Family::AuditExpiry))?;
+pub(super) fn expire(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply, RowsError> {
+    retention::expire(context, (Family::AuditExpiry, kept_ms, max), |context, key, until_ms, max| {
+        let chain = keys::chain_in(key).ok_or_else(|| RowsError::truncated_key(Family::AuditExpiry))?;
         drop_oldest(context, chain, until_ms, max)
     })
 }
 
 /// Decodes a stored record. A corrupt one expires in order like any other. The remaining chain then links to
 /// the wrong hash, which verification reports.
-fn kept(value: &[u8]) -> AuditRow {
+fn decode_record(value: &[u8]) -> AuditRow {
     let unreadable =
         |_| AuditRow { ms: 0, sealed: Sealed { before: [0; 32], hash: [0; 32], record: value.to_vec() } };
     AuditRow::decode(value).unwrap_or_else(unreadable)
@@ -137,25 +137,25 @@ fn drop_oldest(
 ) -> Result<usize, RowsError> {
     let key = keys::audit_chain(chain);
     let Some(mut row) = context.read::<AuditChainRow>(&key)? else { return Ok(0) };
-    let (mut gone, mut left_ms) = (Vec::new(), None);
+    let (mut expired, mut next_ms) = (Vec::new(), None);
     let all =
         keys::audit_record(chain, row.dropped.number.saturating_add(1))..keys::audit_record(chain, u64::MAX);
     context.batch.walk(&all, Order::Forward, &mut |key, value| {
-        let AuditRow { ms, sealed } = kept(value);
-        if ms > until_ms || gone.len() == max {
-            left_ms = Some(ms);
+        let AuditRow { ms, sealed } = decode_record(value);
+        if ms > until_ms || expired.len() == max {
+            next_ms = Some(ms);
             return Ok(Walk::Stop);
         }
         row.dropped.number =
-            keys::audit_number(key).ok_or_else(|| RowsError::cut_short(Family::AuditRecord))?;
+            keys::audit_number(key).ok_or_else(|| RowsError::truncated_key(Family::AuditRecord))?;
         row.dropped.hash = sealed.hash;
-        gone.push(key.to_vec());
-        Ok(Walk::On)
+        expired.push(key.to_vec());
+        Ok(Walk::Continue)
     })?;
-    let dropped = gone.len();
-    gone.into_iter().for_each(|key| context.batch.remove(key));
+    let dropped = expired.len();
+    expired.into_iter().for_each(|key| context.batch.remove(key));
     context.batch.remove(keys::audit_expiry(row.oldest_ms, chain));
-    match left_ms {
+    match next_ms {
         Some(ms) => {
             row.oldest_ms = ms;
             context.batch.put(keys::audit_expiry(ms, chain), &Mark);

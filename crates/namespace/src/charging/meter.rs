@@ -1,7 +1,7 @@
 //! The storage meter in a tenant's usage row.
 
-use crate::limits::USAGE_DAYS_ENDED_MAX;
-use crate::schema::charging::{Day, Meter};
+use crate::limits::USAGE_DAYS_CLOSED_MAX;
+use crate::schema::charging::{DailyUsage, Meter};
 use crate::schema::values::UsageRow;
 
 /// Milliseconds in a day.
@@ -14,34 +14,34 @@ pub fn day_of(ms: u64) -> u64 {
 
 /// Advances the meter to `now_ms`, assuming that the row's byte count has applied since the last run. Calls
 /// `ended` with the start time and totals of each day that has ended since then.
-pub fn run(usage: &mut UsageRow, now_ms: u64, mut ended: impl FnMut(u64, Day)) {
+pub fn run(usage: &mut UsageRow, now_ms: u64, mut ended: impl FnMut(u64, DailyUsage)) {
     let UsageRow { logical_bytes: bytes, files, .. } = *usage;
     let meter = usage.meter.get_or_insert(Meter::since(now_ms));
-    let oldest_ms = day_of(now_ms).saturating_sub(USAGE_DAYS_ENDED_MAX * DAY_MS);
+    let oldest_ms = day_of(now_ms).saturating_sub(USAGE_DAYS_CLOSED_MAX * DAY_MS);
     if meter.until_ms < oldest_ms {
         // Log time has jumped by more than a year. Skip the oldest days, so that no command has to write them
         // all.
-        (meter.until_ms, meter.day) = (oldest_ms, Day::default());
+        (meter.until_ms, meter.day) = (oldest_ms, DailyUsage::default());
     }
     while day_of(meter.until_ms) < day_of(now_ms) {
         let day_ms = day_of(meter.until_ms);
-        count(meter, bytes, day_ms + DAY_MS);
-        ended(day_ms, Day { bytes, files, ..std::mem::take(&mut meter.day) });
+        accumulate(meter, bytes, day_ms + DAY_MS);
+        ended(day_ms, DailyUsage { bytes, files, ..std::mem::take(&mut meter.day) });
     }
-    count(meter, bytes, now_ms);
+    accumulate(meter, bytes, now_ms);
 }
 
-fn count(meter: &mut Meter, bytes: u64, until_ms: u64) {
+fn accumulate(meter: &mut Meter, bytes: u64, until_ms: u64) {
     let ms = u128::from(until_ms.saturating_sub(meter.until_ms));
     meter.day.stored += u128::from(bytes) * ms;
-    meter.day.charged += u128::from(meter.paid.unwrap_or(bytes)) * ms;
+    meter.day.charged += u128::from(meter.chargeable_bytes.unwrap_or(bytes)) * ms;
     meter.until_ms = meter.until_ms.max(until_ms);
 }
 
 /// Returns the usage so far on the day of the meter's last run.
-pub fn so_far(usage: &UsageRow) -> Option<(u64, Day)> {
+pub fn current_day(usage: &UsageRow) -> Option<(u64, DailyUsage)> {
     let meter = usage.meter?;
-    Some((day_of(meter.until_ms), Day { bytes: usage.logical_bytes, files: usage.files, ..meter.day }))
+    Some((day_of(meter.until_ms), DailyUsage { bytes: usage.logical_bytes, files: usage.files, ..meter.day }))
 }
 
 #[cfg(test)]
@@ -50,42 +50,42 @@ mod tests {
 
     const NOON: u64 = 20_000 * DAY_MS + DAY_MS / 2;
 
-    fn ran(usage: &mut UsageRow, now_ms: u64) -> Vec<(u64, Day)> {
+    fn ran(usage: &mut UsageRow, now_ms: u64) -> Vec<(u64, DailyUsage)> {
         let mut days = Vec::new();
         run(usage, now_ms, |day_ms, day| days.push((day_ms, day)));
         days
     }
 
     #[test]
-    fn days_are_cut_at_midnight_to_the_millisecond() {
+    fn days_close_exactly_at_midnight() {
         let mut usage = UsageRow { logical_bytes: 10, files: 2, ..UsageRow::default() };
-        assert_eq!(ran(&mut usage, NOON), [], "what was before nobody has counted");
+        assert_eq!(ran(&mut usage, NOON), [], "usage before the meter started is not counted");
         assert_eq!(ran(&mut usage, NOON + 5), []);
-        assert_eq!(so_far(&usage).unwrap().1.stored, 50);
+        assert_eq!(current_day(&usage).unwrap().1.stored, 50);
         usage.logical_bytes = 3;
-        usage.meter.as_mut().unwrap().paid = Some(1);
+        usage.meter.as_mut().unwrap().chargeable_bytes = Some(1);
         let days = ran(&mut usage, NOON + 2 * DAY_MS);
         let half = u128::from(DAY_MS / 2);
         let whole = 2 * half;
-        let sums = |day: &Day| (day.stored, day.charged, day.bytes, day.files);
+        let totals = |day: &DailyUsage| (day.stored, day.charged, day.bytes, day.files);
         assert_eq!(
             days.iter().map(|(ms, _)| *ms).collect::<Vec<_>>(),
             [0, 1].map(|n| day_of(NOON) + n * DAY_MS)
         );
-        assert_eq!(sums(&days[0].1), (50 + 3 * (half - 5), 50 + half - 5, 3, 2));
-        assert_eq!(sums(&days[1].1), (3 * whole, whole, 3, 2));
-        assert_eq!(sums(&so_far(&usage).unwrap().1), (3 * half, half, 3, 2));
+        assert_eq!(totals(&days[0].1), (50 + 3 * (half - 5), 50 + half - 5, 3, 2));
+        assert_eq!(totals(&days[1].1), (3 * whole, whole, 3, 2));
+        assert_eq!(totals(&current_day(&usage).unwrap().1), (3 * half, half, 3, 2));
         // Like log time, a meter never runs backwards.
         assert_eq!(ran(&mut usage, NOON), []);
-        assert_eq!(so_far(&usage).unwrap().1.stored, 3 * half);
+        assert_eq!(current_day(&usage).unwrap().1.stored, 3 * half);
     }
 
     #[test]
-    fn after_a_jump_of_years_only_the_last_days_are_written() {
+    fn time_jump_writes_only_recent_days() {
         let mut usage = UsageRow { logical_bytes: 1, ..UsageRow::default() };
         ran(&mut usage, NOON);
         let days = ran(&mut usage, NOON + 10_000 * DAY_MS);
-        assert_eq!(days.len() as u64, USAGE_DAYS_ENDED_MAX);
+        assert_eq!(days.len() as u64, USAGE_DAYS_CLOSED_MAX);
         assert!(days.iter().all(|(_, day)| day.stored == u128::from(DAY_MS)));
     }
 }

@@ -13,11 +13,11 @@ use crate::schema::charging::{ImportedRow, ShareType, Source};
 use crate::schema::keys;
 use crate::schema::shares::{ShareRow, share};
 use crate::schema::values::{Content, EntryRow, Row};
-use crate::shares::is_withdrawn;
+use crate::shares::is_share_revoked;
 
 /// Whether the files that were imported from `source` can still be read.
-pub(super) fn is_open(rows: &dyn Rows, source: &Source) -> Result<bool, RowsError> {
-    source.revocable.map_or(Ok(true), |share| Ok(!is_withdrawn(rows, share)?))
+pub(super) fn is_unrevoked(rows: &dyn Rows, source: &Source) -> Result<bool, RowsError> {
+    source.revocable.map_or(Ok(true), |share| Ok(!is_share_revoked(rows, share)?))
 }
 
 /// For each content of a tenant's revocable files, their shares. `None` stands for those that are revoked.
@@ -36,7 +36,7 @@ impl<'r> Revocations<'r> {
     }
 
     /// Returns the type of a share that still gives `importer` the content, or `None` if all are revoked.
-    pub fn open_type(
+    pub fn active_share_type(
         &mut self,
         (owner, importer): (TenantId, TenantId),
         hash: &ContentHash,
@@ -49,19 +49,19 @@ impl<'r> Revocations<'r> {
                 Entry::Vacant(new) => new.insert(scan(self.rows, importer, &mut self.rows_left)?),
             };
             let Some(shares) = readable.get(hash).filter(|shares| shares.contains(&None)) else {
-                return Ok(Some(row.first.by));
+                return Ok(Some(row.first.share_type));
             };
             // Another owner's share must not count, or this owner would learn of it.
             for id in shares.iter().flatten() {
                 if read::<ShareRow>(self.rows, &share(owner, *id))?.is_some() {
-                    return Ok(Some(row.first.by));
+                    return Ok(Some(row.first.share_type));
                 }
             }
             return Ok(None);
         }
         for source in &row.sources {
-            if is_open(self.rows, source)? {
-                return Ok(Some(source.by));
+            if is_unrevoked(self.rows, source)? {
+                return Ok(Some(source.share_type));
             }
         }
         Ok(None)
@@ -74,27 +74,27 @@ fn scan(rows: &dyn Rows, tenant: TenantId, rows_left: &mut usize) -> Result<Read
     let mut imported = Vec::new();
     rows.walk(&keys::under(keys::entry(tenant, b"")), Order::Forward, &mut |_, value| {
         let entry = EntryRow::decode(value)?;
-        imported.extend(entry.came_by().map(|share| (share, entry.content)));
+        imported.extend(entry.source_share().map(|share| (share, entry.content)));
         *rows_left = rows_left.saturating_sub(1);
-        Ok(if *rows_left == 0 { Walk::Stop } else { Walk::On })
+        Ok(if *rows_left == 0 { Walk::Stop } else { Walk::Continue })
     })?;
     let mut readable = Readable::new();
     for (share, content) in imported {
         if *rows_left == 0 {
             break;
         }
-        let is_open = !is_withdrawn(rows, share)?;
+        let is_unrevoked = !is_share_revoked(rows, share)?;
         let chunks = match content {
             Content::Chunk(chunk) => vec![chunk],
             Content::Manifest { id, .. } => {
-                let placed = leaves::chunks_from(rows, tenant, id, 0, *rows_left)?;
-                *rows_left = rows_left.saturating_sub(placed.len());
-                placed.into_iter().map(|(_, _, chunk)| chunk).collect()
+                let chunks_with_offsets = leaves::chunks_from(rows, tenant, id, 0, *rows_left)?;
+                *rows_left = rows_left.saturating_sub(chunks_with_offsets.len());
+                chunks_with_offsets.into_iter().map(|(_, _, chunk)| chunk).collect()
             }
             Content::Directory | Content::Empty | Content::Link | Content::Mount => Vec::new(),
         };
         for chunk in chunks {
-            readable.entry(chunk.hash).or_default().insert(is_open.then_some(share));
+            readable.entry(chunk.hash).or_default().insert(is_unrevoked.then_some(share));
         }
     }
     Ok(if *rows_left == 0 { Readable::new() } else { readable })

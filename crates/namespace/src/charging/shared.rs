@@ -12,37 +12,43 @@ use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 use hay_common::model::Chunk;
 
 use super::SINCE;
-use super::revoked::{Revocations, is_open};
-use crate::apply::{Applied, Context, may_write};
+use super::revoked::{Revocations, is_unrevoked};
+use crate::apply::{Context, OpResult, require_write};
 use crate::command::Caller;
-use crate::limits::{IMPORT_SOURCES_MAX, SPACES_PER_TENANT_MAX};
-use crate::permissions::enter;
-use crate::rows::{Order, Rows, RowsError, Walk, keys_of, read};
+use crate::limits::{IMPORT_SOURCES_MAX, NAMESPACES_PER_TENANT_MAX};
+use crate::permissions::authorize_full;
+use crate::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
 use crate::schema::charging::{
-    ImportedRow, OwnRow, ShareType, SharedContentRow, Side, Source, shared_content, shared_contents,
-    shared_place, shared_with,
+    ContentRefRow, ImportedRow, ShareType, SharedContentRow, Side, Source, shared_content, shared_contents,
+    shared_cursor, shared_with,
 };
-use crate::schema::keys::{Family, own};
-use crate::schema::shares::withdrawn;
-use crate::schema::spaces::{last_id, memberships};
+use crate::schema::keys::{Family, content_ref};
+use crate::schema::shared_namespaces::{last_id, memberships};
+use crate::schema::shares::revoked_share;
 use crate::schema::values::Row;
+
+pub use hay_metadata::usage::SharedQuery;
 
 /// First state-machine version whose rows name the shares that a content was imported through.
 pub const SOURCES_SINCE: u8 = 6;
 
 /// Records that `tenant` imported a content from `owner`, unless an unrevoked import from another owner is
 /// already recorded.
-pub(crate) fn note(
+pub(crate) fn record_import(
     context: &mut Context<'_, '_>,
     (owner, tenant): (TenantId, TenantId),
     (chunk, source): (&Chunk, Source),
-    own: &mut OwnRow,
+    own: &mut ContentRefRow,
 ) -> Result<(), RowsError> {
     let has_sources = context.version >= SOURCES_SINCE;
     if context.version < SINCE || (own.from.is_some() && !has_sources) {
         return Ok(());
     }
-    let first = SharedContentRow { size: chunk.size, by: source.by, since_ms: context.moment() };
+    let first = SharedContentRow {
+        size: chunk.size,
+        share_type: source.share_type,
+        since_ms: context.timestamp_ms(),
+    };
     let mut row = ImportedRow { first, sources: has_sources.then_some(source).into_iter().collect() };
     if let Some(earlier) = own.from {
         let known = context.read::<ImportedRow>(&shared_content(tenant, Side::From, &chunk.hash, earlier))?;
@@ -52,10 +58,10 @@ pub(crate) fn note(
         }
         let mut sources = Vec::new();
         for known in known.sources {
-            sources.extend(is_open(context.batch, &known)?.then_some(known));
+            sources.extend(is_unrevoked(context.batch, &known)?.then_some(known));
         }
         match (sources.len(), earlier == owner) {
-            (0, _) => forget(context, (earlier, tenant), &chunk.hash),
+            (0, _) => remove_import(context, (earlier, tenant), &chunk.hash),
             (_, false) => return Ok(()),
             (IMPORT_SOURCES_MAX.., true) => row = ImportedRow { first: known.first, sources: Vec::new() },
             (_, true) => row = ImportedRow { first: known.first, sources: [sources, row.sources].concat() },
@@ -68,7 +74,7 @@ pub(crate) fn note(
 }
 
 /// Removes both index rows when the importer drops the content.
-pub(crate) fn forget(
+pub(crate) fn remove_import(
     context: &mut Context<'_, '_>,
     (owner, tenant): (TenantId, TenantId),
     hash: &ContentHash,
@@ -79,23 +85,10 @@ pub(crate) fn forget(
 
 /// Removes up to `max` rows of a deleted tenant's exports. The importers keep the contents.
 pub(crate) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize) -> Result<usize, RowsError> {
-    let gone = keys_of(context.batch, &shared_contents(tenant, Side::To, None), Order::Forward, max)?;
-    let done = gone.len();
-    gone.into_iter().for_each(|key| context.batch.remove(key));
+    let removed = collect_keys(context.batch, &shared_contents(tenant, Side::To, None), Order::Forward, max)?;
+    let done = removed.len();
+    removed.into_iter().for_each(|key| context.batch.remove(key));
     Ok(done)
-}
-
-/// A query of the index.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SharedQuery {
-    /// Whether to list imports or exports.
-    pub side: Side,
-    /// Only this content.
-    pub hash: Option<ContentHash>,
-    /// Cursor: start after this position. Empty for the first page.
-    pub after: Vec<u8>,
-    /// Maximum number of results.
-    pub limit: usize,
 }
 
 /// A content that the caller's tenant has in common with another tenant through a share.
@@ -110,13 +103,21 @@ pub struct SharedContent {
 
 /// Returns the tenant's shared namespaces that hold a content. All members of a namespace have its contents
 /// in common.
-fn in_spaces(rows: &dyn Rows, tenant: TenantId, hash: &ContentHash) -> Result<Vec<SharedContent>, RowsError> {
+fn in_namespaces(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    hash: &ContentHash,
+) -> Result<Vec<SharedContent>, RowsError> {
     let mut found = Vec::new();
-    for key in keys_of(rows, &memberships(tenant, true), Order::Forward, SPACES_PER_TENANT_MAX)? {
-        let space = last_id(&key).ok_or_else(|| RowsError::cut_short(Family::Membership))?;
-        if let Some(own) = read::<OwnRow>(rows, &own(space, hash))? {
-            let row = SharedContentRow { size: own.size, by: ShareType::Consortium, since_ms: own.since_ms };
-            found.push(SharedContent { hash: *hash, other: space, row });
+    for key in collect_keys(rows, &memberships(tenant, true), Order::Forward, NAMESPACES_PER_TENANT_MAX)? {
+        let namespace = last_id(&key).ok_or_else(|| RowsError::truncated_key(Family::Membership))?;
+        if let Some(own) = read::<ContentRefRow>(rows, &content_ref(namespace, hash))? {
+            let row = SharedContentRow {
+                size: own.size,
+                share_type: ShareType::Consortium,
+                since_ms: own.since_ms,
+            };
+            found.push(SharedContent { hash: *hash, other: namespace, row });
         }
     }
     Ok(found)
@@ -130,19 +131,19 @@ fn in_spaces(rows: &dyn Rows, tenant: TenantId, hash: &ContentHash) -> Result<Ve
 pub fn contents(
     rows: &dyn Rows,
     caller: Caller,
-    wanted: &SharedQuery,
-) -> Applied<(Vec<SharedContent>, Option<Vec<u8>>)> {
-    let who = enter(rows, caller)?;
-    may_write(&who)?;
-    let limit = if wanted.limit == 0 { LIST_PAGE_DEFAULT } else { wanted.limit.min(LIST_PAGE_MAX) };
-    let mut range = shared_contents(who.tenant, wanted.side, wanted.hash.as_ref());
-    if !wanted.after.is_empty() {
-        let all = shared_contents(who.tenant, wanted.side, None).start;
-        range.start = range.start.max([all.as_slice(), &wanted.after, &[0]].concat());
+    query: &SharedQuery,
+) -> OpResult<(Vec<SharedContent>, Option<Vec<u8>>)> {
+    let auth = authorize_full(rows, caller)?;
+    require_write(&auth)?;
+    let limit = if query.limit == 0 { LIST_PAGE_DEFAULT } else { query.limit.min(LIST_PAGE_MAX) };
+    let mut range = shared_contents(auth.tenant, query.side, query.hash.as_ref());
+    if !query.after.is_empty() {
+        let all = shared_contents(auth.tenant, query.side, None).start;
+        range.start = range.start.max([all.as_slice(), &query.after, &[0]].concat());
     }
     let (mut found, mut last, mut more) = (Vec::new(), Vec::new(), false);
-    if let (Some(hash), Side::From, true) = (wanted.hash, wanted.side, wanted.after.is_empty()) {
-        found = in_spaces(rows, who.tenant, &hash)?;
+    if let (Some(hash), Side::From, true) = (query.hash, query.side, query.after.is_empty()) {
+        found = in_namespaces(rows, auth.tenant, &hash)?;
     }
     // Matches in shared namespaces have no cursor position, so they all go on the first page, in addition to
     // its limit.
@@ -152,18 +153,23 @@ pub fn contents(
             more = true;
             return Ok(Walk::Stop);
         }
-        let (hash, other) = shared_with(key).ok_or_else(|| RowsError::cut_short(Family::SharedContent))?;
+        let (hash, other) =
+            shared_with(key).ok_or_else(|| RowsError::truncated_key(Family::SharedContent))?;
         page.push((hash, other, ImportedRow::decode(value)?));
-        last = shared_place(key).to_vec();
-        Ok(Walk::On)
+        last = shared_cursor(key).to_vec();
+        Ok(Walk::Continue)
     })?;
     let sources = page.iter().flat_map(|(.., row)| &row.sources).filter_map(|source| source.revocable);
-    rows.look_ahead(sources.collect::<BTreeSet<_>>().into_iter().map(withdrawn).collect())?;
+    rows.prefetch(sources.collect::<BTreeSet<_>>().into_iter().map(revoked_share).collect())?;
     let mut revocations = Revocations::new(rows);
     for (hash, other, row) in page {
-        let tenants = if wanted.side == Side::From { (other, who.tenant) } else { (who.tenant, other) };
-        let by = revocations.open_type(tenants, &hash, &row)?;
-        found.extend(by.map(|by| SharedContent { hash, other, row: SharedContentRow { by, ..row.first } }));
+        let tenants = if query.side == Side::From { (other, auth.tenant) } else { (auth.tenant, other) };
+        let share_type = revocations.active_share_type(tenants, &hash, &row)?;
+        found.extend(share_type.map(|share_type| SharedContent {
+            hash,
+            other,
+            row: SharedContentRow { share_type, ..row.first },
+        }));
     }
     Ok((found, more.then_some(last)))
 }

@@ -10,42 +10,32 @@ use hay_common::encryption::{Encryption, Lock, SealWith, WrappedKey};
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, DomainKeyId, TenantId};
 use hay_common::model::Copy;
-use serde::{Deserialize, Serialize};
 
-use super::apply::{Applied, Context, refuse};
+use super::apply::{Context, OpResult, refuse};
+use super::policy;
 use super::rows::{Order, Rows, RowsError, first, read};
-use super::said;
-use crate::limits::ENCRYPTED_DIRECTORIES_MAX;
-use crate::schema::encryption::{DomainKeyRow, EncryptionRow, OpenerRow, domain_key, encryption, opener};
+use crate::limits::ENCRYPTION_POLICIES_MAX;
+use crate::schema::encryption::{
+    DomainKeyRow, EncryptionRow, ImportedKeyRow, domain_key, encryption, imported_key,
+};
 use crate::schema::keys::{self, Family};
-use crate::schema::said::nearest;
-use crate::schema::values::{Answer, Sealed, TenantRow, TokenRow};
+use crate::schema::policy::nearest;
+use crate::schema::values::{Answer, EncryptedSecret, TenantRow, TokenRow};
 
 pub mod check;
 pub mod query;
 mod secrets;
 
-pub use secrets::{KeepKeys, Reopened, Rewrapped};
-pub(super) use secrets::{end, give_back, keep, lend};
+pub use secrets::{KeyMaintenance, RewrappedContentKey, RewrappedSecret};
+pub(super) use secrets::{add_dependency, apply_key_maintenance, on_tenant_deleted, remove_dependency};
+
+pub use hay_metadata::policies::SetEncryption;
 
 /// First state-machine version with encryption at rest.
 pub const SINCE: u8 = 4;
 
-/// Sets the encryption policy for new contents in a directory.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetEncryption {
-    /// The tenant or shared namespace that contains the directory.
-    pub tenant: TenantId,
-    /// Empty for the root; otherwise ends in a slash.
-    pub path: String,
-    /// `None` inherits the parent directory's policy.
-    pub encryption: Option<Encryption>,
-    /// A new secret, used only if the tenant or the cluster has none yet.
-    pub key: Option<WrappedKey>,
-}
-
 /// Returns a tree's encryption row, if it has ever used encryption.
-fn of_tree(rows: &dyn Rows, tenant: TenantId) -> Result<Option<EncryptionRow>, RowsError> {
+fn tree_row(rows: &dyn Rows, tenant: TenantId) -> Result<Option<EncryptionRow>, RowsError> {
     match read::<TenantRow>(rows, &keys::tenant(tenant))? {
         Some(row) if row.is_encrypted => read(rows, &encryption(Some(tenant))),
         Some(_) | None => Ok(None),
@@ -53,39 +43,44 @@ fn of_tree(rows: &dyn Rows, tenant: TenantId) -> Result<Option<EncryptionRow>, R
 }
 
 /// Returns the encryption mode required at `path`. Without a path, returns the strictest mode in the tree.
-pub(super) fn wanted(rows: &dyn Rows, tenant: TenantId, path: Option<&str>) -> Result<Encryption, RowsError> {
-    let Some(row) = of_tree(rows, tenant)? else { return Ok(Encryption::None) };
-    let said = match path {
-        Some(path) => nearest(&row.directories, path).map(|said| said.how),
-        None => row.directories.iter().map(|said| said.how).max(),
-    };
-    Ok(said.unwrap_or_default())
-}
-
-/// Returns the mode for a new copy of a content that the tenant already stores in mode `have`. It is never
-/// weaker than `have`, on which other files of the tenant may rely.
-pub(super) fn at_least(
+pub(super) fn required_mode(
     rows: &dyn Rows,
     tenant: TenantId,
-    wanted: Encryption,
-    have: Encryption,
+    path: Option<&str>,
 ) -> Result<Encryption, RowsError> {
-    if have <= wanted || of_tree(rows, tenant)?.is_none() {
-        return Ok(wanted);
+    let Some(row) = tree_row(rows, tenant)? else { return Ok(Encryption::None) };
+    let policy = match path {
+        Some(path) => nearest(&row.directories, path).map(|policy| policy.value),
+        None => row.directories.iter().map(|policy| policy.value).max(),
+    };
+    Ok(policy.unwrap_or_default())
+}
+
+/// Returns the mode for a new copy of a content that the tenant already stores in mode `current_mode`. It is never
+/// weaker than `current_mode`, on which other files of the tenant may rely.
+pub(super) fn mode_for_new_copy(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    required: Encryption,
+    current_mode: Encryption,
+) -> Result<Encryption, RowsError> {
+    if current_mode <= required || tree_row(rows, tenant)?.is_none() {
+        return Ok(required);
     }
     // An imported copy may use a mode for which the tenant has no secret. Fall back to the next weaker mode,
     // but no further.
-    for way in [have, Encryption::Content].into_iter().filter(|way| *way > wanted) {
-        if secret_for(rows, tenant, way)?.is_some() {
-            return Ok(way);
+    for candidate in [current_mode, Encryption::Content].into_iter().filter(|candidate| *candidate > required)
+    {
+        if secret_for(rows, tenant, candidate)?.is_some() {
+            return Ok(candidate);
         }
     }
-    Ok(wanted)
+    Ok(required)
 }
 
 /// Returns the owner of the secret for a mode: `Some(None)` is the cluster, and `None` means that no secret
 /// is needed.
-fn domain(tenant: TenantId, encryption: Encryption) -> Option<Option<TenantId>> {
+fn secret_owner(tenant: TenantId, encryption: Encryption) -> Option<Option<TenantId>> {
     match encryption {
         Encryption::None => None,
         Encryption::Content => Some(None),
@@ -93,14 +88,14 @@ fn domain(tenant: TenantId, encryption: Encryption) -> Option<Option<TenantId>> 
     }
 }
 
-/// Returns the secret that encrypts the tenant's contents in mode `wanted`.
+/// Returns the secret that encrypts the tenant's contents in mode `required`.
 fn secret_for(
     rows: &dyn Rows,
     tenant: TenantId,
-    wanted: Encryption,
+    required: Encryption,
 ) -> Result<Option<WrappedKey>, RowsError> {
-    let Some(of) = domain(tenant, wanted) else { return Ok(None) };
-    match read::<EncryptionRow>(rows, &encryption(of))?.and_then(|row| row.key) {
+    let Some(owner) = secret_owner(tenant, required) else { return Ok(None) };
+    match read::<EncryptionRow>(rows, &encryption(owner))?.and_then(|row| row.key) {
         Some(id) => secret(rows, id),
         None => Ok(None),
     }
@@ -110,8 +105,8 @@ fn secret(rows: &dyn Rows, id: DomainKeyId) -> Result<Option<WrappedKey>, RowsEr
     Ok(read::<DomainKeyRow>(rows, &domain_key(id))?.map(|row| row.wrapped(id)))
 }
 
-fn missing(what: impl std::fmt::Display) -> RowsError {
-    RowsError::Contradiction(format!("{what} is encrypted, and there is no secret for it"))
+fn missing_secret(subject: impl std::fmt::Display) -> RowsError {
+    RowsError::Contradiction(format!("{subject} is encrypted, but its secret is missing"))
 }
 
 /// Returns the mode and secret with which a gateway must encrypt the tenant's contents, or `None` for
@@ -125,7 +120,7 @@ pub(super) fn seal_with(
         return Ok(None);
     }
     let key = secret_for(rows, tenant, encryption)?;
-    let key = key.ok_or_else(|| missing(format_args!("what tenant {tenant} stores")))?;
+    let key = key.ok_or_else(|| missing_secret(format_args!("the data of tenant {tenant}")))?;
     Ok(Some(SealWith { encryption, key }))
 }
 
@@ -137,47 +132,51 @@ pub(super) fn lock(
     copy: &Copy,
 ) -> Result<Option<Box<Lock>>, RowsError> {
     let Some(seal) = copy.codec.seal() else { return Ok(None) };
-    let missing = || missing(format_args!("content {hash}"));
-    let is_own = |row: &DomainKeyRow| row.of.is_none_or(|of| of == tenant);
+    let missing_secret = || missing_secret(format_args!("content {hash}"));
+    let is_own = |row: &DomainKeyRow| row.owner.is_none_or(|owner| owner == tenant);
     if let Some(row) = read::<DomainKeyRow>(rows, &domain_key(seal.key))?.filter(is_own) {
         return Ok(Some(Box::new(Lock { key: row.wrapped(seal.key), content_key: Vec::new() })));
     }
     // The secret belongs to another tenant.
-    let row: OpenerRow = read(rows, &opener(tenant, hash))?.ok_or_else(missing)?;
-    let key = secret(rows, row.by)?.ok_or_else(missing)?;
+    let row: ImportedKeyRow = read(rows, &imported_key(tenant, hash))?.ok_or_else(missing_secret)?;
+    let key = secret(rows, row.secret)?.ok_or_else(missing_secret)?;
     Ok(Some(Box::new(Lock { key, content_key: row.content_key.0 })))
 }
 
 /// Whether a new copy is plaintext or uses the current secret for its mode.
-pub(super) fn fits(rows: &dyn Rows, tenant: TenantId, new: &Copy) -> Result<bool, RowsError> {
+pub(super) fn uses_current_secret(rows: &dyn Rows, tenant: TenantId, new: &Copy) -> Result<bool, RowsError> {
     let Some(seal) = new.codec.seal() else { return Ok(true) };
-    let wanted = secret_for(rows, tenant, new.codec.encryption())?;
-    Ok(wanted.is_some_and(|key| key.id == seal.key))
+    let required = secret_for(rows, tenant, new.codec.encryption())?;
+    Ok(required.is_some_and(|key| key.id == seal.key))
 }
 
 /// Refuses a content that was prepared under an outdated policy.
-pub(super) fn changed_meanwhile<T>() -> Applied<T> {
+pub(super) fn policy_changed<T>() -> OpResult<T> {
     refuse(
         ErrorCode::Overloaded,
-        "how contents are kept there was changed while this one came: send it again",
+        "the encryption policy or secret changed during the upload; upload the file again",
     )
 }
 
 /// Sets a directory's encryption policy. Existing contents are not changed.
-pub(super) fn set(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &SetEncryption) -> Applied<Answer> {
-    let tenant = wanted.tenant;
+pub(super) fn set(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    request: &SetEncryption,
+) -> OpResult<Answer> {
+    let tenant = request.tenant;
     let Some(mut row) = context.read::<TenantRow>(&keys::tenant(tenant))? else {
-        return refuse(ErrorCode::NotFound, format!("there is no tenant {tenant}"));
+        return refuse(ErrorCode::NotFound, format!("tenant {tenant} not found"));
     };
-    let path = said::directory(context, who, (tenant, &wanted.path))?;
-    if let Some(of) = domain(tenant, wanted.encryption.unwrap_or_default()) {
-        secrets::have(context, of, wanted.key.as_ref())?;
+    let path = policy::check_directory(context, auth, (tenant, &request.path))?;
+    if let Some(owner) = secret_owner(tenant, request.encryption.unwrap_or_default()) {
+        secrets::ensure_secret(context, owner, request.key.as_ref())?;
     }
     let key = encryption(Some(tenant));
-    let mut all: EncryptionRow = context.read(&key)?.unwrap_or_default();
-    let moment = context.moment();
-    said::say(&mut all.directories, (path, wanted.encryption), moment, ENCRYPTED_DIRECTORIES_MAX)?;
-    context.batch.put(key, &all);
+    let mut policies: EncryptionRow = context.read(&key)?.unwrap_or_default();
+    let now_ms = context.timestamp_ms();
+    policy::set(&mut policies.directories, (path, request.encryption), now_ms, ENCRYPTION_POLICIES_MAX)?;
+    context.batch.put(key, &policies);
     if !row.is_encrypted {
         row.is_encrypted = true;
         context.batch.put(keys::tenant(tenant), &row);
@@ -186,28 +185,28 @@ pub(super) fn set(context: &mut Context<'_, '_>, who: &TokenRow, wanted: &SetEnc
 }
 
 /// Moves the policies of a renamed directory to its new path.
-pub(super) fn renamed(
+pub(super) fn on_rename(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     (from, to): (&str, &str),
 ) -> Result<(), RowsError> {
-    let Some(mut row) = of_tree(context.batch, tenant)?.filter(|_| from.ends_with('/')) else {
+    let Some(mut row) = tree_row(context.batch, tenant)?.filter(|_| from.ends_with('/')) else {
         return Ok(());
     };
-    if said::renamed(&mut row.directories, (from, to)) {
+    if policy::on_rename(&mut row.directories, (from, to)) {
         context.batch.put(encryption(Some(tenant)), &row);
     }
     Ok(())
 }
 
 /// Removes the policies of deleted directories.
-pub(super) fn removed(
+pub(super) fn on_delete(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    gone: &[Vec<u8>],
+    deleted: &[Vec<u8>],
 ) -> Result<(), RowsError> {
-    let Some(mut row) = of_tree(context.batch, tenant)? else { return Ok(()) };
-    if said::removed(&mut row.directories, gone) {
+    let Some(mut row) = tree_row(context.batch, tenant)? else { return Ok(()) };
+    if policy::on_delete(&mut row.directories, deleted) {
         context.batch.put(encryption(Some(tenant)), &row);
     }
     Ok(())
@@ -219,6 +218,6 @@ pub fn is_used(rows: &dyn Rows) -> Result<bool, RowsError> {
 }
 
 /// Converts a wrapped key to its stored form.
-fn kept(secret: &[u8]) -> Sealed {
-    Sealed(secret.to_vec())
+fn to_stored(secret: &[u8]) -> EncryptedSecret {
+    EncryptedSecret(secret.to_vec())
 }

@@ -8,90 +8,61 @@
 use hay_common::encryption::{Encryption, WrappedKey};
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, CopyId, DomainKeyId, TenantId};
-use serde::{Deserialize, Serialize};
 
-use super::kept;
-use crate::apply::{Applied, Context, refuse};
+use super::to_stored;
+use crate::apply::{Context, OpResult, refuse};
 use crate::command::Reply;
 use crate::rows::{Order, RowsError, first};
 use crate::schema::encryption::{
-    DomainKeyRow, EncryptionRow, OpenerRow, all_borrowed, borrowed, domain_key, encryption, opener,
+    DomainKeyRow, EncryptionRow, ImportedKeyRow, domain_key, encryption, imported_key, secret_dependencies,
+    secret_dependency,
 };
 use crate::schema::keys;
-use crate::schema::values::{CopyRow, Mark, OwnRow, TenantRow};
+use crate::schema::values::{ContentRefRow, CopyRow, Mark, TenantRow};
 
-/// The results of a gateway's key maintenance. Outdated items are skipped.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeepKeys {
-    /// New secrets for tenants that had none.
-    pub made: Vec<(TenantId, WrappedKey)>,
-    /// Content keys that are now wrapped with the importer's own secret.
-    pub reopened: Vec<Reopened>,
-    /// Secrets that are now wrapped with another master key.
-    pub rewrapped: Vec<Rewrapped>,
-}
+pub use hay_metadata::policies::{KeyMaintenance, RewrappedContentKey, RewrappedSecret};
 
-/// A content key that was rewrapped with another secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reopened {
-    /// The importing tenant.
-    pub tenant: TenantId,
-    pub hash: ContentHash,
-    /// The copy that the tenant used when the gateway read it.
-    pub copy: CopyId,
-    /// The previous secret.
-    pub from: DomainKeyId,
-    /// The new secret.
-    pub by: DomainKeyId,
-    /// The content key, wrapped with `by`.
-    pub content_key: Vec<u8>,
-}
-
-/// A secret that was rewrapped with another master key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rewrapped {
-    /// The name of the previous master key.
-    pub before: String,
-    /// The newly wrapped secret.
-    pub key: WrappedKey,
-}
-
-/// Ensures that the tenant `of`, or the cluster for `None`, has a secret. Stores `offered` if it has none.
-pub(super) fn have(
+/// Ensures that the tenant `owner`, or the cluster for `None`, has a secret. Stores `offered` if it has none.
+pub(super) fn ensure_secret(
     context: &mut Context<'_, '_>,
-    of: Option<TenantId>,
+    owner: Option<TenantId>,
     offered: Option<&WrappedKey>,
-) -> Applied<()> {
-    let row: EncryptionRow = context.read(&encryption(of))?.unwrap_or_default();
+) -> OpResult<()> {
+    let row: EncryptionRow = context.read(&encryption(owner))?.unwrap_or_default();
     match offered {
         _ if row.key.is_some() => Ok(()),
         Some(key) if !context.exists(&domain_key(key.id))? => {
-            take(context, of, row, key);
+            store_secret(context, owner, row, key);
             Ok(())
         }
-        Some(key) => refuse(ErrorCode::InvalidArgument, format!("the id {} is in use", key.id)),
+        Some(key) => refuse(ErrorCode::InvalidArgument, format!("id {} is already in use", key.id)),
         None => refuse(
             ErrorCode::KeyUnavailable,
-            "nothing can be encrypted before gateways have a master key: see docs/encryption.md",
+            "encryption requires a master key on the gateways; see docs/encryption.md",
         ),
     }
 }
 
-fn take(context: &mut Context<'_, '_>, of: Option<TenantId>, row: EncryptionRow, key: &WrappedKey) {
-    let kept = DomainKeyRow {
-        of,
+fn store_secret(
+    context: &mut Context<'_, '_>,
+    owner: Option<TenantId>,
+    row: EncryptionRow,
+    key: &WrappedKey,
+) {
+    let secret_row = DomainKeyRow {
+        owner,
         master: key.master.clone(),
-        secret: kept(&key.secret),
-        created_ms: context.moment(),
+        secret: to_stored(&key.secret),
+        created_ms: context.timestamp_ms(),
         is_retired: false,
     };
-    context.batch.put(domain_key(key.id), &kept);
-    context.batch.put(encryption(of), &EncryptionRow { key: Some(key.id), ..row });
+    context.batch.put(domain_key(key.id), &secret_row);
+    context.batch.put(encryption(owner), &EncryptionRow { key: Some(key.id), ..row });
 }
 
 /// Records that `tenant` now uses a copy of `from`. If the copy is encrypted with a tenant's secret, `tenant`
 /// gets the same keys as `from`.
-pub(crate) fn lend(
+pub(crate) fn add_dependency(
     context: &mut Context<'_, '_>,
     (from, tenant): (TenantId, TenantId),
     (hash, copy): (&ContentHash, CopyId),
@@ -104,25 +75,26 @@ pub(crate) fn lend(
     if codec.encryption() != Encryption::Tenant {
         return Ok(());
     }
-    let theirs = context.read::<OpenerRow>(&opener(from, hash))?;
-    let theirs = theirs.unwrap_or_else(|| OpenerRow { by: seal.key, content_key: kept(&[]) });
-    if !is_of(context, theirs.by, tenant)? {
-        context.batch.put(borrowed(theirs.by, tenant, hash), &Mark);
-    } else if theirs.by == seal.key {
+    let source_keys = context.read::<ImportedKeyRow>(&imported_key(from, hash))?;
+    let source_keys =
+        source_keys.unwrap_or_else(|| ImportedKeyRow { secret: seal.key, content_key: to_stored(&[]) });
+    if !is_owned_by(context, source_keys.secret, tenant)? {
+        context.batch.put(secret_dependency(source_keys.secret, tenant, hash), &Mark);
+    } else if source_keys.secret == seal.key {
         // The tenant is importing a copy encrypted with its own secret.
         return Ok(());
     }
-    context.batch.put(opener(tenant, hash), &theirs);
-    note_used(context, tenant)
+    context.batch.put(imported_key(tenant, hash), &source_keys);
+    mark_encrypted(context, tenant)
 }
 
-fn is_of(context: &Context<'_, '_>, id: DomainKeyId, tenant: TenantId) -> Result<bool, RowsError> {
+fn is_owned_by(context: &Context<'_, '_>, id: DomainKeyId, tenant: TenantId) -> Result<bool, RowsError> {
     let row = context.read::<DomainKeyRow>(&domain_key(id))?;
-    Ok(row.is_some_and(|row| row.of == Some(tenant) && !row.is_retired))
+    Ok(row.is_some_and(|row| row.owner == Some(tenant) && !row.is_retired))
 }
 
 /// Flags the tenant as having encrypted contents, which imports from it must take into account.
-fn note_used(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<(), RowsError> {
+fn mark_encrypted(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<(), RowsError> {
     let key = keys::tenant(tenant);
     if let Some(mut row) = context.read::<TenantRow>(&key)?.filter(|row| !row.is_encrypted) {
         row.is_encrypted = true;
@@ -133,43 +105,47 @@ fn note_used(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<(), Rows
 }
 
 /// Removes a tenant's dependency on a secret when it stops using a copy encrypted in `tenant` mode.
-pub(crate) fn give_back(
+pub(crate) fn remove_dependency(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     hash: &ContentHash,
 ) -> Result<(), RowsError> {
-    let key = opener(tenant, hash);
-    let Some(OpenerRow { by, .. }) = context.read(&key)? else { return Ok(()) };
+    let key = imported_key(tenant, hash);
+    let Some(ImportedKeyRow { secret, .. }) = context.read(&key)? else { return Ok(()) };
     context.batch.remove(key);
-    return_to(context, by, (tenant, hash))
+    release_secret(context, secret, (tenant, hash))
 }
 
-fn return_to(
+fn release_secret(
     context: &mut Context<'_, '_>,
     id: DomainKeyId,
     (tenant, hash): (TenantId, &ContentHash),
 ) -> Result<(), RowsError> {
-    context.batch.remove(borrowed(id, tenant, hash));
+    context.batch.remove(secret_dependency(id, tenant, hash));
     let row = context.read::<DomainKeyRow>(&domain_key(id))?;
-    if row.is_some_and(|row| row.is_retired) && !is_borrowed(context, id)? {
+    if row.is_some_and(|row| row.is_retired) && !has_dependents(context, id)? {
         context.batch.remove(domain_key(id));
     }
     Ok(())
 }
 
-fn is_borrowed(context: &Context<'_, '_>, id: DomainKeyId) -> Result<bool, RowsError> {
-    Ok(first(context.batch, &all_borrowed(id), Order::Forward)?.is_some())
+fn has_dependents(context: &Context<'_, '_>, id: DomainKeyId) -> Result<bool, RowsError> {
+    Ok(first(context.batch, &secret_dependencies(id), Order::Forward)?.is_some())
 }
 
 /// Destroys a deleted tenant's secret, or retires it if importers still depend on it.
-pub(crate) fn end(context: &mut Context<'_, '_>, tenant: TenantId, row: &TenantRow) -> Result<(), RowsError> {
+pub(crate) fn on_tenant_deleted(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    row: &TenantRow,
+) -> Result<(), RowsError> {
     let key = encryption(Some(tenant));
-    let said: Option<EncryptionRow> = if row.is_encrypted { context.read(&key)? } else { None };
-    let Some(said) = said else { return Ok(()) };
+    let policy: Option<EncryptionRow> = if row.is_encrypted { context.read(&key)? } else { None };
+    let Some(policy) = policy else { return Ok(()) };
     context.batch.remove(key);
-    let Some(id) = said.key else { return Ok(()) };
+    let Some(id) = policy.key else { return Ok(()) };
     match context.read::<DomainKeyRow>(&domain_key(id))? {
-        Some(row) if is_borrowed(context, id)? => {
+        Some(row) if has_dependents(context, id)? => {
             context.batch.put(domain_key(id), &DomainKeyRow { is_retired: true, ..row });
         }
         Some(_) | None => context.batch.remove(domain_key(id)),
@@ -178,44 +154,50 @@ pub(crate) fn end(context: &mut Context<'_, '_>, tenant: TenantId, row: &TenantR
 }
 
 /// Stores the results of a gateway's key maintenance.
-pub(crate) fn keep(context: &mut Context<'_, '_>, done: &KeepKeys) -> Result<Reply, RowsError> {
+pub(crate) fn apply_key_maintenance(
+    context: &mut Context<'_, '_>,
+    results: &KeyMaintenance,
+) -> Result<Reply, RowsError> {
     let mut count = 0;
-    for (tenant, key) in &done.made {
-        let is_there = context.exists(&keys::tenant(*tenant))? && !context.exists(&domain_key(key.id))?;
+    for (tenant, key) in &results.new_secrets {
+        let exists = context.exists(&keys::tenant(*tenant))? && !context.exists(&domain_key(key.id))?;
         let row: EncryptionRow = context.read(&encryption(Some(*tenant)))?.unwrap_or_default();
-        if is_there && row.key.is_none() {
-            note_used(context, *tenant)?;
-            take(context, Some(*tenant), row, key);
+        if exists && row.key.is_none() {
+            mark_encrypted(context, *tenant)?;
+            store_secret(context, Some(*tenant), row, key);
             count += 1;
         }
     }
-    for one in &done.reopened {
-        count += u64::from(reopen(context, one)?);
+    for item in &results.content_keys {
+        count += u64::from(store_content_key(context, item)?);
     }
-    for Rewrapped { before, key } in &done.rewrapped {
+    for RewrappedSecret { old_master, key } in &results.rewrapped {
         let row = context.read::<DomainKeyRow>(&domain_key(key.id))?;
-        if let Some(row) = row.filter(|row| row.master == *before) {
-            let row = DomainKeyRow { master: key.master.clone(), secret: kept(&key.secret), ..row };
+        if let Some(row) = row.filter(|row| row.master == *old_master) {
+            let row = DomainKeyRow { master: key.master.clone(), secret: to_stored(&key.secret), ..row };
             context.batch.put(domain_key(key.id), &row);
             count += 1;
         }
     }
-    Ok(Reply::Swept { done: count, more: false })
+    Ok(Reply::Progress { done: count, more: false })
 }
 
 /// Stores a rewrapped content key, but only if the tenant still uses the same copy. Another copy may have
 /// another key.
-fn reopen(context: &mut Context<'_, '_>, one: &Reopened) -> Result<bool, RowsError> {
-    let Reopened { tenant, hash, copy, from, by, content_key } = one;
-    let own = context.read::<OwnRow>(&keys::own(*tenant, hash))?;
-    let opens = context.read::<OpenerRow>(&opener(*tenant, hash))?;
+fn store_content_key(context: &mut Context<'_, '_>, item: &RewrappedContentKey) -> Result<bool, RowsError> {
+    let RewrappedContentKey { tenant, hash, copy, old_secret, new_secret, content_key } = item;
+    let own = context.read::<ContentRefRow>(&keys::content_ref(*tenant, hash))?;
+    let imported = context.read::<ImportedKeyRow>(&imported_key(*tenant, hash))?;
     if own.is_none_or(|own| own.copy != *copy)
-        || opens.is_none_or(|row| row.by != *from)
-        || !is_of(context, *by, *tenant)?
+        || imported.is_none_or(|row| row.secret != *old_secret)
+        || !is_owned_by(context, *new_secret, *tenant)?
     {
         return Ok(false);
     }
-    context.batch.put(opener(*tenant, hash), &OpenerRow { by: *by, content_key: kept(content_key) });
-    return_to(context, *from, (*tenant, hash))?;
+    context.batch.put(
+        imported_key(*tenant, hash),
+        &ImportedKeyRow { secret: *new_secret, content_key: to_stored(content_key) },
+    );
+    release_secret(context, *old_secret, (*tenant, hash))?;
     Ok(true)
 }

@@ -17,7 +17,7 @@ use crate::schema::values::{ChangeRow, FeedRow, Mark, Row, TreeChange};
 pub mod query;
 
 /// Appends changes to a tenant's feed, in order.
-pub(super) fn tell(
+pub(super) fn append_changes(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     changes: impl IntoIterator<Item = TreeChange>,
@@ -28,8 +28,8 @@ pub(super) fn tell(
     }
     let key = keys::feed(tenant);
     let mut feed: FeedRow = context.read(&key)?.unwrap_or_default();
-    let ms = context.moment();
-    if feed.last == feed.gone {
+    let ms = context.timestamp_ms();
+    if feed.last == feed.expired {
         context.batch.put(keys::change_expiry(ms, tenant), &Mark);
     }
     for change in changes {
@@ -46,15 +46,15 @@ pub fn is_due(rows: &dyn Rows, kept_ms: u64) -> Result<bool, RowsError> {
 }
 
 /// Removes up to `max` records that are older than `kept_ms`.
-pub(super) fn forget(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply, RowsError> {
-    retention::forget(context, (Family::ChangeExpiry, kept_ms, max), |context, key, until_ms, max| {
-        let tenant = keys::expiring_changes(key).ok_or_else(|| damaged("the time of changes"))?;
+pub(super) fn expire(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> Result<Reply, RowsError> {
+    retention::expire(context, (Family::ChangeExpiry, kept_ms, max), |context, key, until_ms, max| {
+        let tenant = keys::expiring_changes(key).ok_or_else(|| truncated("ChangeExpiry"))?;
         drop_oldest(context, tenant, until_ms, max)
     })
 }
 
-fn damaged(what: &str) -> RowsError {
-    RowsError::Contradiction(format!("a key of {what} is cut short"))
+fn truncated(family: &str) -> RowsError {
+    RowsError::Contradiction(format!("truncated key in the {family} family"))
 }
 
 /// Drops up to `max` of a tenant's oldest records with timestamps up to `until_ms`. Returns the number
@@ -66,25 +66,25 @@ pub(super) fn drop_oldest(
     max: usize,
 ) -> Result<usize, RowsError> {
     let Some(mut feed) = context.read::<FeedRow>(&keys::feed(tenant))? else { return Ok(0) };
-    let (mut dropped, mut oldest_ms, mut left_ms) = (0, None, None);
-    let all = keys::change(tenant, feed.gone.saturating_add(1))..keys::change(tenant, u64::MAX);
+    let (mut dropped, mut oldest_ms, mut next_ms) = (0, None, None);
+    let all = keys::change(tenant, feed.expired.saturating_add(1))..keys::change(tenant, u64::MAX);
     context.batch.walk(&all, Order::Forward, &mut |_, value| {
         let ms = ChangeRow::decode(value)?.ms;
         oldest_ms.get_or_insert(ms);
         if ms > until_ms || dropped == max {
-            left_ms = Some(ms);
+            next_ms = Some(ms);
             return Ok(Walk::Stop);
         }
         dropped += 1;
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     })?;
     let Some(oldest_ms) = oldest_ms else { return Ok(0) };
     for _ in 0..dropped {
-        feed.gone += 1;
-        context.batch.remove(keys::change(tenant, feed.gone));
+        feed.expired += 1;
+        context.batch.remove(keys::change(tenant, feed.expired));
     }
     context.batch.remove(keys::change_expiry(oldest_ms, tenant));
-    if let Some(ms) = left_ms {
+    if let Some(ms) = next_ms {
         context.batch.put(keys::change_expiry(ms, tenant), &Mark);
     }
     context.batch.put(keys::feed(tenant), &feed);

@@ -1,11 +1,11 @@
 //! Manifest leaves shared between large files (docs/design/large-files.md).
 //!
-//! A file starts with its chunks in its own manifest rows. After it is published, a background job *folds*
-//! the manifest: each full leaf of its hash tree moves into a separate manifest, and the file keeps one row
-//! that points to it. All files of the tenant that have the same leaf of 1,024 chunks share that manifest.
+//! A file starts with its chunks in its own manifest rows. After it is published, a background job
+//! deduplicates the manifest: each full leaf of its hash tree moves into a separate manifest, and the file
+//! keeps one row that points to it. All of the tenant's files with the same leaf of 1,024 chunks share it.
 //! Reads return the same chunks, and each chunk stays referenced as long as a file contains it.
 
-mod fold;
+mod dedup;
 
 use hay_common::ids::{ManifestId, TenantId};
 use hay_common::limits::MANIFEST_FANOUT;
@@ -15,10 +15,10 @@ use super::apply::Context;
 use super::manifest::refs_number;
 use super::rows::{Order, Rows, RowsError, Walk, first};
 use crate::schema::keys::{self, Family};
-use crate::schema::leaves::{FoldingRow, Part, folded_next, folding};
+use crate::schema::leaves::{LeafDedupRow, Part, leaf_dedup, parse_leaf_dedup};
 use crate::schema::values::{RefsRow, Row};
 
-pub(super) use fold::fold;
+pub(super) use dedup::dedup_leaf;
 
 /// First state-machine version with shared manifest leaves.
 pub const SINCE: u8 = 4;
@@ -28,30 +28,33 @@ fn is_large(chunk_count: u32) -> bool {
     chunk_count as usize >= MANIFEST_FANOUT
 }
 
-/// Queues a newly published manifest for folding, if it is large enough.
-pub(super) fn note(context: &mut Context<'_, '_>, tenant: TenantId, id: ManifestId, chunk_count: u32) {
+/// Queues a newly published manifest for leaf deduplication, if it is large enough.
+pub(super) fn enqueue(context: &mut Context<'_, '_>, tenant: TenantId, id: ManifestId, chunk_count: u32) {
     if context.version >= SINCE && is_large(chunk_count) {
-        context.batch.put(folding(tenant, id), &FoldingRow { next: 0 });
+        context.batch.put(leaf_dedup(tenant, id), &LeafDedupRow { next: 0 });
     }
 }
 
-/// Removes a manifest that no file uses any more from the folding queue.
-pub(super) fn forget(context: &mut Context<'_, '_>, tenant: TenantId, id: ManifestId, chunk_count: u32) {
+/// Removes a manifest that no file uses any more from the deduplication queue.
+pub(super) fn dequeue(context: &mut Context<'_, '_>, tenant: TenantId, id: ManifestId, chunk_count: u32) {
     if context.version >= SINCE && is_large(chunk_count) {
-        context.batch.remove(folding(tenant, id));
+        context.batch.remove(leaf_dedup(tenant, id));
     }
 }
 
-/// Returns the next manifest to fold after `last`, wrapping around at the end of the queue.
-pub fn next_to_fold(
+/// Returns the next manifest to deduplicate after `last`, wrapping around at the end of the queue.
+pub fn next_to_dedup(
     rows: &dyn Rows,
     last: Option<(TenantId, ManifestId)>,
 ) -> Result<Option<(TenantId, ManifestId)>, RowsError> {
-    let all = keys::all(Family::Folding);
-    let behind = last.map(|(tenant, id)| [folding(tenant, id).as_slice(), &[0]].concat()..all.end.clone());
-    for range in behind.into_iter().chain([all]) {
+    let all = keys::all(Family::LeafDedup);
+    let after_last =
+        last.map(|(tenant, id)| [leaf_dedup(tenant, id).as_slice(), &[0]].concat()..all.end.clone());
+    for range in after_last.into_iter().chain([all]) {
         if let Some((key, _)) = first(rows, &range, Order::Forward)? {
-            return folded_next(&key).map(Some).ok_or_else(|| RowsError::cut_short(Family::Folding));
+            return parse_leaf_dedup(&key)
+                .map(Some)
+                .ok_or_else(|| RowsError::truncated_key(Family::LeafDedup));
         }
     }
     Ok(None)
@@ -88,9 +91,7 @@ pub(super) fn row_before(
             let offset = leaf.offset.saturating_add(row.offset);
             Ok(Some((start.saturating_add(nth), RefsRow { offset, ..row })))
         }
-        _ => {
-            Err(RowsError::Contradiction(format!("manifest {id} has leaf {}, which is not there", leaf.leaf)))
-        }
+        _ => Err(RowsError::Contradiction(format!("manifest {id} references missing leaf {}", leaf.leaf))),
     }
 }
 
@@ -108,7 +109,7 @@ pub(super) fn row_from(
 }
 
 /// A chunk with its number and its byte offset in the file.
-pub(super) type Placed = (u32, u64, Chunk);
+pub(super) type PositionedChunk = (u32, u64, Chunk);
 
 /// Returns up to `max` chunks of a file, starting at chunk `number`.
 pub(super) fn chunks_from(
@@ -117,24 +118,26 @@ pub(super) fn chunks_from(
     id: ManifestId,
     number: u32,
     max: usize,
-) -> Result<Vec<Placed>, RowsError> {
+) -> Result<Vec<PositionedChunk>, RowsError> {
     let mut found = Vec::new();
     let mut next = Some(number);
     while let Some(number) = next.filter(|_| found.len() < max) {
         next = match part_before(rows, tenant, id, number)? {
             None => None,
-            Some((start, Part::Chunks(_))) => see(rows, (tenant, id), (start, number), (max, &mut found))?,
+            Some((start, Part::Chunks(_))) => {
+                collect_chunks(rows, (tenant, id), (start, number), (max, &mut found))?
+            }
             Some((start, Part::Leaf(leaf))) => {
                 let within = number.saturating_sub(start);
-                let had = found.len();
+                let count_before = found.len();
                 if let Some((first, _)) = part_before(rows, tenant, leaf.leaf, within)? {
-                    see(rows, (tenant, leaf.leaf), (first, within), (max, &mut found))?;
+                    collect_chunks(rows, (tenant, leaf.leaf), (first, within), (max, &mut found))?;
                 }
-                for (number, offset, _) in found.iter_mut().skip(had) {
+                for (number, offset, _) in found.iter_mut().skip(count_before) {
                     (*number, *offset) = (*number + start, *offset + leaf.offset);
                 }
                 // Nothing is found past the file's last chunk.
-                (found.len() > had).then(|| start.saturating_add(leaf.chunks))
+                (found.len() > count_before).then(|| start.saturating_add(leaf.chunks))
             }
         };
     }
@@ -143,11 +146,11 @@ pub(super) fn chunks_from(
 
 /// Appends chunks from `number` onwards to `found` until it holds `max`, scanning from the row that begins at
 /// chunk `start`. If the scan reaches a shared leaf, returns the leaf's first chunk number.
-fn see(
+fn collect_chunks(
     rows: &dyn Rows,
     (tenant, id): (TenantId, ManifestId),
     (start, number): (u32, u32),
-    (max, found): (usize, &mut Vec<Placed>),
+    (max, found): (usize, &mut Vec<PositionedChunk>),
 ) -> Result<Option<u32>, RowsError> {
     let mut leaf = None;
     let range = keys::refs(tenant, id, start)..keys::all_refs(tenant, id).end;
@@ -165,7 +168,7 @@ fn see(
             }
             offset += u64::from(chunk.size);
         }
-        Ok(if found.len() < max { Walk::On } else { Walk::Stop })
+        Ok(if found.len() < max { Walk::Continue } else { Walk::Stop })
     })?;
     Ok(leaf)
 }

@@ -4,36 +4,36 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
 use hay_common::model::LinkTarget;
 
-use crate::apply::{Applied, Refusal, authenticate, refuse};
+use crate::apply::{OpResult, Refusal, authenticate, refuse};
 use crate::command::Caller;
 use crate::directory::entry_at;
-use crate::moves::Tree;
 use crate::path::EntryPath;
-use crate::permissions::{Need, Visitor, name_of, visit};
-use crate::query::absent;
+use crate::pending_renames::TreeView;
+use crate::permissions::{Requester, RequiredAccess, identify, name_of};
+use crate::query::not_found;
 use crate::rows::{Rows, RowsError};
 use crate::schema::keys;
-use crate::schema::links::LeadsTo;
-use crate::schema::spaces::mount_path;
+use crate::schema::links::StoredTarget;
+use crate::schema::shared_namespaces::mount_path;
 use crate::schema::values::{Attribute, EntryRow};
-use crate::spaces::{invited_at, is_space, not_joined};
+use crate::shared_namespaces::{invited_at, is_shared_namespace, not_joined};
 
 /// The resolved target of a path that contains a link.
-pub struct Place {
+pub struct ResolvedLink {
     /// The caller in the target's tree, with read access already checked.
-    pub visitor: Visitor,
+    pub requester: Requester,
     /// The path in the target's tree.
     pub path: String,
     /// The link's own path and its target.
-    link: (String, LeadsTo),
+    link: (String, StoredTarget),
 }
 
 /// Returns the path and target of the link at `path` or at one of its ancestors.
-pub(crate) fn link_on(
+pub(crate) fn find_link(
     rows: &dyn Rows,
     tenant: TenantId,
     path: EntryPath<'_>,
-) -> Result<Option<(String, LeadsTo)>, RowsError> {
+) -> Result<Option<(String, StoredTarget)>, RowsError> {
     for name in std::iter::once(path.as_str()).chain(path.parents()) {
         let is_directory = name.is_empty() || name.ends_with('/');
         if is_directory && rows.get(&keys::entry(tenant, name.as_bytes()))?.is_some() {
@@ -42,7 +42,7 @@ pub(crate) fn link_on(
         }
         let name = name.trim_end_matches('/');
         if let Some(row) = entry_at(rows, tenant, name)? {
-            return Ok(row.leads_to().map(|to| (name.to_owned(), to.clone())));
+            return Ok(row.link_target().map(|to| (name.to_owned(), to.clone())));
         }
     }
     Ok(None)
@@ -53,10 +53,10 @@ pub(crate) fn destination_of(
     rows: &dyn Rows,
     tenant: TenantId,
     path: &str,
-) -> Applied<Option<(TenantId, String)>> {
-    let link = link_on(&Tree::of(rows, tenant)?, tenant, EntryPath::parse(path)?)?;
-    Ok(link.map(|(at, to)| {
-        let below = path.get(at.len()..).unwrap_or_default();
+) -> OpResult<Option<(TenantId, String)>> {
+    let link = find_link(&TreeView::new(rows, tenant)?, tenant, EntryPath::parse(path)?)?;
+    Ok(link.map(|(link_path, to)| {
+        let below = path.get(link_path.len()..).unwrap_or_default();
         let is_directory = to.path.is_empty() || to.path.ends_with('/');
         let below = if is_directory { below.trim_start_matches('/') } else { "" };
         (to.tenant, format!("{}{below}", to.path))
@@ -65,21 +65,21 @@ pub(crate) fn destination_of(
 
 /// # Errors
 /// `is_link` if the path leads through a link. Deletes and renames never follow links.
-pub(crate) fn none_above(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>) -> Applied<()> {
-    match link_on(rows, tenant, path)? {
-        Some((link, _)) => in_the_way(&link),
+pub(crate) fn check_no_link(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>) -> OpResult<()> {
+    match find_link(rows, tenant, path)? {
+        Some((link, _)) => is_link_error(&link),
         None => Ok(()),
     }
 }
 
 /// Refuses an operation whose path contains a link. For a write, the gateway resolves the link and retries at
 /// the target.
-pub(crate) fn in_the_way<T>(link: &str) -> Applied<T> {
+pub(crate) fn is_link_error<T>(link: &str) -> OpResult<T> {
     refuse(
         ErrorCode::IsLink,
         format!(
-            "{link:?} is a link to another tenant's files: remove or rename the link by that name, without a slash at its end, and the files by their \
-             own in the tree that it leads to"
+            "{link:?} is a link to another tenant's files; to delete or rename the link, name it \
+             without a trailing slash; to change the files, use their paths in the target tree"
         ),
     )
 }
@@ -93,76 +93,94 @@ pub(crate) fn in_the_way<T>(link: &str) -> Applied<T> {
 pub(crate) fn follow(
     rows: &dyn Rows,
     caller: Caller,
-    visitor: &Visitor,
+    requester: &Requester,
     path: EntryPath<'_>,
-) -> Applied<Option<Place>> {
-    let tenant = visitor.who.tenant;
-    let Some((at, to)) = link_on(&Tree::of(rows, tenant)?, tenant, path)? else { return Ok(None) };
-    let below = path.as_str().get(at.len()..).unwrap_or_default();
+) -> OpResult<Option<ResolvedLink>> {
+    let tenant = requester.auth.tenant;
+    let Some((link_path, to)) = find_link(&TreeView::new(rows, tenant)?, tenant, path)? else {
+        return Ok(None);
+    };
+    let below = path.as_str().get(link_path.len()..).unwrap_or_default();
     let below = below.strip_prefix('/').unwrap_or(below);
     let is_directory = to.path.is_empty() || to.path.ends_with('/');
-    let real = if is_directory { format!("{}{below}", to.path) } else { to.path.clone() };
-    let entered = visit(rows, Caller { tree: Some(to.tenant), ..caller });
-    let entered = entered.and_then(|there| there.may_now(rows, Need::Read(&real)).map(|()| there));
-    let there = match entered {
-        Ok(there) => there,
-        Err(Refusal::Failure(refused)) => return closed(rows, visitor, (&at, &to), refused),
+    let target_path = if is_directory { format!("{}{below}", to.path) } else { to.path.clone() };
+    let authorized = identify(rows, Caller { tree: Some(to.tenant), ..caller });
+    let authorized = authorized.and_then(|at_target| {
+        at_target.authorize_now(rows, RequiredAccess::Read(&target_path)).map(|()| at_target)
+    });
+    let at_target = match authorized {
+        Ok(at_target) => at_target,
+        Err(Refusal::Failure(refused)) => {
+            return inaccessible_target(rows, requester, (&link_path, &to), refused);
+        }
         Err(error) => return Err(error),
     };
     if !is_directory && !below.is_empty() {
-        return refuse(ErrorCode::NotDirectory, format!("{at:?} is a link to a file, not to a directory"));
+        return refuse(
+            ErrorCode::NotDirectory,
+            format!("{link_path:?} is a link to a file, not to a directory"),
+        );
     }
-    EntryPath::parse(&real)?;
-    Ok(Some(Place { visitor: there, path: real, link: (at, to) }))
+    EntryPath::parse(&target_path)?;
+    Ok(Some(ResolvedLink { requester: at_target, path: target_path, link: (link_path, to) }))
 }
 
 /// Builds the error for a link whose target the caller may not see. It reveals whether the link's original
 /// entry still exists, since the link's holder has already seen that entry. It reveals nothing about a
 /// replacement.
-fn closed<T>(rows: &dyn Rows, visitor: &Visitor, (at, to): (&str, &LeadsTo), refused: Failure) -> Applied<T> {
+fn inaccessible_target<T>(
+    rows: &dyn Rows,
+    requester: &Requester,
+    (link_path, to): (&str, &StoredTarget),
+    refused: Failure,
+) -> OpResult<T> {
     let is_closed = matches!(refused.code, ErrorCode::NotFound | ErrorCode::Forbidden);
-    if visitor.guest_of.is_some() || !is_closed {
+    if requester.restricted_home.is_some() || !is_closed {
         return Err(refused.into());
     }
-    let is_there = rows.get(&keys::tenant(to.tenant))?.is_some();
-    let there = entry_at(&Tree::of(rows, to.tenant)?, to.tenant, &to.path)?;
-    let is_of_space = is_space(rows, to.tenant)?;
-    let is_revoked = is_there && there.is_some_and(|there| there.id == to.entry);
-    if let Some(name) = invited_at(rows, visitor.who.tenant, at)?.filter(|name| at == mount_path(name)) {
+    let exists = rows.get(&keys::tenant(to.tenant))?.is_some();
+    let existing = entry_at(&TreeView::new(rows, to.tenant)?, to.tenant, &to.path)?;
+    let is_namespace = is_shared_namespace(rows, to.tenant)?;
+    let is_revoked = exists && existing.is_some_and(|existing| existing.id == to.entry);
+    if let Some(name) =
+        invited_at(rows, requester.auth.tenant, link_path)?.filter(|name| link_path == mount_path(name))
+    {
         let code = if is_revoked { ErrorCode::LinkRevoked } else { ErrorCode::LinkDangling };
-        let link = entry_at(&Tree::of(rows, visitor.who.tenant)?, visitor.who.tenant, at)?;
+        let link = entry_at(&TreeView::new(rows, requester.auth.tenant)?, requester.auth.tenant, link_path)?;
         if link.is_some_and(|row| row.is_mount()) {
             return refuse(code, not_joined(name));
         }
     }
     match is_revoked {
-        true if is_of_space => refuse(
+        true if is_namespace => refuse(
             ErrorCode::LinkRevoked,
             format!(
-                "{at:?} leads into a shared namespace that is not open to your tenant any more: `hay rm` removes what is left of it here"
+                "{link_path:?} is the mount of a shared namespace to which your tenant no longer has access; \
+                 remove it with `hay rm`"
             ),
         ),
         true => refuse(
             ErrorCode::LinkRevoked,
-            format!("{at:?} is a link to what another tenant does not open to this token, or not any more"),
+            format!(
+                "{link_path:?} is a link into another tenant's tree, and this token has no access to its \
+                 target; access was revoked or never granted"
+            ),
         ),
-        false => dangling(at),
+        false => dangling(link_path),
     }
 }
 
-fn dangling<T>(link: &str) -> Applied<T> {
+fn dangling<T>(link: &str) -> OpResult<T> {
     refuse(
         ErrorCode::LinkDangling,
-        format!(
-            "{link:?} is a link to what is not there any more: its owner has removed, renamed or replaced it"
-        ),
+        format!("{link:?} is a dangling link: its target was deleted, renamed or replaced"),
     )
 }
 
-impl Place {
+impl ResolvedLink {
     /// The tenant that owns the target.
     pub fn tenant(&self) -> TenantId {
-        self.visitor.who.tenant
+        self.requester.auth.tenant
     }
 
     /// Returns the target entry. `tree` is the target's tree.
@@ -170,39 +188,42 @@ impl Place {
     /// # Errors
     /// `link_dangling`; `is_link` if the target leads to another link; `not_found`, `is_directory`,
     /// `not_directory`.
-    pub fn entry(&self, tree: &Tree<'_>) -> Applied<EntryRow> {
+    pub fn entry(&self, tree: &TreeView<'_>) -> OpResult<EntryRow> {
         let (tenant, path) = (self.tenant(), EntryPath::parse(&self.path)?);
         if let Some(row) = entry_at(tree, tenant, &self.path)?.filter(|row| !row.is_link()) {
             return Ok(row);
         }
-        let (at, to) = &self.link;
-        if link_on(tree, tenant, path)?.is_some() {
+        let (link_path, to) = &self.link;
+        if find_link(tree, tenant, path)?.is_some() {
             return refuse(
                 ErrorCode::IsLink,
-                format!("{at:?} leads to another link here, and is followed once: read that where it stands"),
+                format!(
+                    "{link_path:?} points to another link, and links are followed only once; read the second \
+                     link directly"
+                ),
             );
         }
         if entry_at(tree, tenant, &to.path)?.is_none() {
-            return dangling(at);
+            return dangling(link_path);
         }
-        absent(tree, tenant, path)
+        not_found(tree, tenant, path)
     }
 
     /// Checks that a write may pass through a link in the tree of `home`. An administrator may write
     /// anywhere, so a link planted by another tenant could choose what the administrator's programs
     /// overwrite. An administrator therefore needs the access that any key of `home` would need.
-    fn takes_from(&self, rows: &dyn Rows, home: TenantId) -> Applied<()> {
-        if !self.visitor.who.administrator {
+    fn check_write_through(&self, rows: &dyn Rows, home: TenantId) -> OpResult<()> {
+        if !self.requester.auth.administrator {
             // The command checks access itself.
             return Ok(());
         }
-        let any_key = Visitor { guest_of: Some(home), ..self.visitor };
-        match any_key.may_now(rows, Need::Write(&self.path)) {
+        let any_key = Requester { restricted_home: Some(home), ..self.requester };
+        match any_key.authorize_now(rows, RequiredAccess::Write(&self.path)) {
             Err(Refusal::Failure(_)) => {
                 let (link, _) = &self.link;
                 let text = format!(
-                    "{link:?} is a link to what your tenant's keys may not change, and takes nothing from an administrator either: store by the path that it \
-                     leads to"
+                    "your tenant's keys may not write to the target of link {link:?}, so administrators \
+                     cannot write through it either; write to the target path directly"
                 );
                 refuse(ErrorCode::IsLink, text)
             }
@@ -223,7 +244,7 @@ fn target(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<LinkTarget, R
 /// Returns a link's target, for callers who may see it.
 pub(crate) fn target_of(rows: &dyn Rows, row: &EntryRow) -> Result<Option<LinkTarget>, RowsError> {
     // The mount of a shared namespace is not shown as a link.
-    row.leads_to().filter(|_| !row.is_mount()).map(|to| target(rows, to.tenant, &to.path)).transpose()
+    row.link_target().filter(|_| !row.is_mount()).map(|to| target(rows, to.tenant, &to.path)).transpose()
 }
 
 /// Resolves the path of a write through a link, and returns the target's tree and path. The target need not
@@ -231,30 +252,30 @@ pub(crate) fn target_of(rows: &dyn Rows, row: &EntryRow) -> Result<Option<LinkTa
 ///
 /// # Errors
 /// Those of [`follow`]; `not_found` if the path contains no link.
-pub fn place_of(rows: &dyn Rows, caller: Caller, path: &str) -> Applied<(TenantId, String)> {
-    let visitor = visit(rows, caller)?;
-    visitor.may_now(rows, Need::Read(path))?;
+pub fn resolve_write_target(rows: &dyn Rows, caller: Caller, path: &str) -> OpResult<(TenantId, String)> {
+    let requester = identify(rows, caller)?;
+    requester.authorize_now(rows, RequiredAccess::Read(path))?;
     // A write to another tenant's tree is meant for that tree. Its owner must not be able to redirect it.
-    if authenticate(rows, &caller.token)?.tenant != visitor.who.tenant {
-        return refuse(ErrorCode::NotFound, "links in another tenant's tree are not stored through");
+    if authenticate(rows, &caller.token)?.tenant != requester.auth.tenant {
+        return refuse(ErrorCode::NotFound, "writes do not follow links in another tenant's tree");
     }
-    let asked = EntryPath::parse(path)?;
-    let Some(place) = follow(rows, caller, &visitor, asked)? else {
-        return refuse(ErrorCode::NotFound, format!("no link is in {path:?}"));
+    let requested = EntryPath::parse(path)?;
+    let Some(resolved) = follow(rows, caller, &requester, requested)? else {
+        return refuse(ErrorCode::NotFound, format!("{path:?} contains no link"));
     };
-    let (link, _) = &place.link;
-    let there = entry_at(&Tree::of(rows, visitor.who.tenant)?, visitor.who.tenant, link)?;
-    if there.is_some_and(|row| row.attributes.contains(&Attribute::ForReading)) {
+    let (link, _) = &resolved.link;
+    let existing = entry_at(&TreeView::new(rows, requester.auth.tenant)?, requester.auth.tenant, link)?;
+    if existing.is_some_and(|row| row.attributes.contains(&Attribute::ReadOnly)) {
         let text = format!(
-            "{link:?} is a link for reading alone, as a user has made it who does not manage the tenant: store by the path that it leads to, or have it \
-             made anew with a key of the tenant"
+            "{link:?} is a read-only link because an ordinary user created it; write to the \
+             target path directly, or recreate the link with one of the tenant's own keys"
         );
         return refuse(ErrorCode::IsLink, text);
     }
-    place.takes_from(rows, visitor.who.tenant)?;
+    resolved.check_write_through(rows, requester.auth.tenant)?;
     // Keep the requested kind (file or directory), whatever is at the target. The command checks for
     // conflicts.
-    let name = place.path.trim_end_matches('/');
-    let slash = if asked.is_directory() && !name.is_empty() { "/" } else { "" };
-    Ok((place.tenant(), format!("{name}{slash}")))
+    let name = resolved.path.trim_end_matches('/');
+    let slash = if requested.is_directory() && !name.is_empty() { "/" } else { "" };
+    Ok((resolved.tenant(), format!("{name}{slash}")))
 }

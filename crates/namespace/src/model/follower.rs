@@ -5,21 +5,21 @@ use crate::apply::Refusal;
 use crate::feed::query::{ChangeCursor, ChangesPage, ChangesQuery, Since, changes};
 
 /// An entry's id and, for a file, its content.
-type Known = (EntryId, Option<FileSummary>);
+type Expected = (EntryId, Option<FileSummary>);
 
 /// A mirror of a tree as of some feed position.
 #[derive(Clone)]
 pub struct Follower {
     token: TokenHash,
-    tree: BTreeMap<String, Known>,
+    tree: BTreeMap<String, Expected>,
     at: ChangeCursor,
 }
 
 /// Lists the tree from the rows.
-fn tree(rows: &dyn Rows, token: &TokenHash) -> BTreeMap<String, Known> {
+fn tree(rows: &dyn Rows, token: &TokenHash) -> BTreeMap<String, Expected> {
     let query = ListQuery { recursive: true, limit: 10_000, ..ListQuery::default() };
     let (entries, more) = query::list(rows, token, &query).unwrap();
-    assert!(!more, "a tree of these tests fits a page");
+    assert!(!more, "test trees fit in one page");
     let file = |size| move |hash| FileSummary { hash, size };
     entries.into_iter().map(|e| (e.path, (e.id, e.content_hash.map(file(e.size))))).collect()
 }
@@ -31,8 +31,8 @@ pub fn page(
     prefix: &str,
     limit: usize,
 ) -> Result<ChangesPage, ErrorCode> {
-    let wanted = ChangesQuery { since, prefix: prefix.to_owned(), limit };
-    match changes(rows, token, &wanted) {
+    let request = ChangesQuery { since, prefix: prefix.to_owned(), limit };
+    match changes(rows, token, &request) {
         Ok(page) => Ok(page),
         Err(Refusal::Failure(failure)) => Err(failure.code),
         Err(Refusal::Rows(error)) => panic!("{error}"),
@@ -58,11 +58,11 @@ impl Follower {
             let since = Since::Cursor(self.at);
             let page = view(engine, |rows| page(rows, &self.token, since, "", limit))?;
             assert!(page.changes.len() == limit || !page.more);
-            for told in &page.changes {
-                self.apply(&told.row.change);
+            for reported in &page.changes {
+                self.apply(&reported.row.change);
             }
-            let last = page.changes.last().map_or(self.at, |told| told.cursor);
-            assert_eq!(page.next, last, "nothing is passed over where all is wanted");
+            let last = page.changes.last().map_or(self.at, |reported| reported.cursor);
+            assert_eq!(page.next, last, "an unfiltered read skips no changes");
             self.at = page.next;
             if !page.more {
                 return Ok(());
@@ -73,31 +73,33 @@ impl Follower {
     /// Asserts that the mirror equals the tree.
     pub fn check(&self, engine: &dyn Engine) {
         let now = view(engine, |rows| tree(rows, &self.token));
-        assert_eq!(self.tree, now, "what the feed tells, and what is there");
+        assert_eq!(self.tree, now, "the mirror differs from the tree");
     }
 
     fn apply(&mut self, change: &TreeChange) {
-        let is_below =
-            |path: &str, gone: &str| path == gone || (gone.ends_with('/') && path.starts_with(gone));
+        let is_below = |path: &str, removed: &str| {
+            path == removed || (removed.ends_with('/') && path.starts_with(removed))
+        };
         match change {
             TreeChange::Put { id, path, created, file } => {
                 let before = self.tree.insert(path.clone(), (*id, Some(*file)));
                 assert_eq!(before.map(|(id, _)| id), (!created).then_some(*id), "{change:?}");
             }
-            TreeChange::Made { id, path }
+            TreeChange::DirectoryCreated { id, path }
             | TreeChange::Linked { id, path }
             | TreeChange::Mounted { id, path } => {
                 assert_eq!(self.tree.insert(path.clone(), (*id, None)), None, "{change:?}");
             }
             TreeChange::Removed { id, path } => {
                 assert_eq!(self.tree.get(path).map(|(id, _)| id), Some(id), "{change:?}");
-                self.tree.retain(|there, _| !is_below(there, path));
+                self.tree.retain(|existing, _| !is_below(existing, path));
             }
             TreeChange::Renamed { id, from, path, file } => {
                 assert_eq!(self.tree.get(from), Some(&(*id, *file)), "{change:?}");
                 self.tree.remove(path);
-                let (moved, stays): (BTreeMap<_, _>, BTreeMap<_, _>) =
-                    std::mem::take(&mut self.tree).into_iter().partition(|(there, _)| is_below(there, from));
+                let (moved, stays): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(&mut self.tree)
+                    .into_iter()
+                    .partition(|(existing, _)| is_below(existing, from));
                 self.tree = stays;
                 self.tree
                     .extend(moved.into_iter().map(|(old, known)| (path.clone() + &old[from.len()..], known)));
@@ -117,12 +119,12 @@ pub fn audit_feeds(all: &MemoryRows) {
         let tenant = tenant_in(&key);
         let changes = kept.remove(&tenant).unwrap_or_default();
         let numbers: Vec<u64> = changes.iter().map(|(number, _)| *number).collect();
-        assert_eq!(numbers, (feed.gone + 1..=feed.last).collect::<Vec<_>>(), "changes of {tenant}");
+        assert_eq!(numbers, (feed.expired + 1..=feed.last).collect::<Vec<_>>(), "changes of {tenant}");
         queued.extend(changes.first().map(|(_, ms)| keys::change_expiry(*ms, tenant)));
     }
     assert!(kept.is_empty(), "changes without a feed: {kept:?}");
     queued.sort();
     let found: Vec<Vec<u8>> =
         rows_of::<Mark>(all, Family::ChangeExpiry).into_iter().map(|(key, _)| key).collect();
-    assert_eq!(found, queued, "feeds by their oldest change");
+    assert_eq!(found, queued, "expiry index of the feeds");
 }

@@ -3,7 +3,7 @@
 use super::follower::Follower;
 use super::*;
 use crate::limits::DRAIN_BATCH_MAX;
-use crate::moves::pending;
+use crate::pending_renames::pending;
 
 /// The reference model: an independent implementation of the rules over plain maps.
 #[derive(Default, Clone)]
@@ -15,7 +15,7 @@ struct Reference {
     manifest_of: BTreeMap<String, ManifestId>,
     draining: Vec<Chunk>,
     /// Pending renames, as (old path, new path).
-    under_way: Vec<(String, String)>,
+    pending: Vec<(String, String)>,
     quota: Quota,
     /// The copy in use for each owned content, and whether it was reported damaged.
     copies: BTreeMap<ContentHash, (CopyId, bool)>,
@@ -41,14 +41,14 @@ impl Reference {
     }
 
     /// Predicts whether a chunk can be referenced, and records the copy in use afterwards.
-    fn hold(&mut self, wanted: &ChunkRef) -> Predicted {
-        match (self.copies.get(&wanted.chunk.hash), wanted.new_copy) {
+    fn hold(&mut self, request: &ChunkRef) -> Predicted {
+        match (self.copies.get(&request.chunk.hash), request.new_copy) {
             (Some((_, false)), _) => Ok(()),
             (Some((_, true)) | None, Some(new)) if self.unusable.contains(&new.id) => {
                 Err(ErrorCode::CopyGone)
             }
             (Some((_, true)) | None, Some(new)) => {
-                self.copies.insert(wanted.chunk.hash, (new.id, false));
+                self.copies.insert(request.chunk.hash, (new.id, false));
                 Ok(())
             }
             (Some((_, true)) | None, None) => Err(ErrorCode::CopyGone),
@@ -83,19 +83,19 @@ impl Reference {
     }
 
     fn condition_holds(&self, condition: &Condition, path: &str) -> bool {
-        let there = self.files.contains_key(path) || self.directories.contains(path);
+        let existing = self.files.contains_key(path) || self.directories.contains(path);
         let hash = self.files.get(path).map(|chunks| content_hash(chunks));
         let one_of = |list: &[ContentHash]| hash.is_some_and(|h| list.contains(&h));
         let must = condition.if_match_any || !condition.if_match.is_empty();
-        let matched = there && (condition.if_match_any || one_of(&condition.if_match));
-        let unmatched = one_of(&condition.if_none_match) || (condition.if_none_match_any && there);
+        let matched = existing && (condition.if_match_any || one_of(&condition.if_match));
+        let unmatched = one_of(&condition.if_none_match) || (condition.if_none_match_any && existing);
         (!must || matched) && !unmatched
     }
 
     fn put(&mut self, put: &PutFile) -> Predicted {
         let path = &put.path;
         if !self.files.contains_key(path) {
-            self.name_is_free(path)?;
+            self.check_name_available(path)?;
         }
         if self.file_above(path) {
             return Err(ErrorCode::NotDirectory);
@@ -108,9 +108,9 @@ impl Reference {
         }
         let (chunks, manifest) = match &put.content {
             NewContent::Empty => (Vec::new(), None),
-            NewContent::Chunk(wanted) => {
-                self.hold(wanted)?;
-                (vec![wanted.chunk], None)
+            NewContent::Chunk(request) => {
+                self.hold(request)?;
+                (vec![request.chunk], None)
             }
             NewContent::Manifest { id, .. } => {
                 let other = self.manifest_of.iter().find(|(_, other)| *other == id);
@@ -144,7 +144,7 @@ impl Reference {
         if self.directories.contains(path) {
             return if make.exist_ok { Ok(()) } else { Err(ErrorCode::IsDirectory) };
         }
-        self.name_is_free(path)?;
+        self.check_name_available(path)?;
         if self.file_above(path) || self.files.contains_key(path.trim_end_matches('/')) {
             return Err(ErrorCode::NotDirectory);
         }
@@ -155,17 +155,17 @@ impl Reference {
 
     fn delete(&mut self, delete: &Delete) -> Predicted {
         let path = &delete.path;
-        let there = self.files.contains_key(path) || self.directories.contains(path);
-        if !there && path.ends_with('/') && self.files.contains_key(path.trim_end_matches('/')) {
+        let existing = self.files.contains_key(path) || self.directories.contains(path);
+        if !existing && path.ends_with('/') && self.files.contains_key(path.trim_end_matches('/')) {
             return Err(ErrorCode::NotDirectory);
         }
-        if !there && self.directories.contains(&format!("{path}/")) {
+        if !existing && self.directories.contains(&format!("{path}/")) {
             return Err(ErrorCode::IsDirectory);
         }
         if !self.condition_holds(&delete.condition, path) {
             return Err(ErrorCode::PreconditionFailed);
         }
-        if !there {
+        if !existing {
             return Err(ErrorCode::NotFound);
         }
         if !path.ends_with('/') {
@@ -185,8 +185,8 @@ impl Reference {
     }
 
     /// Whether an entry may be created at a path, given the pending renames.
-    fn name_is_free(&self, path: &str) -> Predicted {
-        let taken = self.under_way.iter().any(|(old, _)| path.starts_with(old.as_str()));
+    fn check_name_available(&self, path: &str) -> Predicted {
+        let taken = self.pending.iter().any(|(old, _)| path.starts_with(old.as_str()));
         if taken { Err(ErrorCode::Overloaded) } else { Ok(()) }
     }
 
@@ -197,30 +197,30 @@ impl Reference {
 
     fn rename(&mut self, rename: &Rename) -> Predicted {
         let (from, to) = (&rename.from, &rename.to);
-        let there = |path: &String| self.files.contains_key(path) || self.directories.contains(path);
+        let existing = |path: &String| self.files.contains_key(path) || self.directories.contains(path);
         let other_kind = |path: &String| match path.strip_suffix('/') {
             Some(file) if self.files.contains_key(file) => Err(ErrorCode::NotDirectory),
             None if self.directories.contains(&format!("{path}/")) => Err(ErrorCode::IsDirectory),
             _ => Ok(()),
         };
-        if !there(from) {
+        if !existing(from) {
             other_kind(from)?;
         }
         if !self.condition_holds(&rename.condition, from) {
             return Err(ErrorCode::PreconditionFailed);
         }
-        if !there(from) {
+        if !existing(from) {
             return Err(ErrorCode::NotFound);
         }
         let into_itself = from.ends_with('/') && to.starts_with(from.as_str());
         if from.ends_with('/') != to.ends_with('/') || from == to || into_itself {
             return Err(ErrorCode::InvalidArgument);
         }
-        self.name_is_free(to)?;
-        if to.ends_with('/') && self.under_way.iter().any(|(old, _)| old.starts_with(to.as_str())) {
+        self.check_name_available(to)?;
+        if to.ends_with('/') && self.pending.iter().any(|(old, _)| old.starts_with(to.as_str())) {
             return Err(ErrorCode::Overloaded);
         }
-        if there(to) {
+        if existing(to) {
             if to.ends_with('/') && self.below(to) > 0 {
                 return Err(ErrorCode::DirectoryNotEmpty);
             }
@@ -233,13 +233,13 @@ impl Reference {
         if self.file_above(to) {
             return Err(ErrorCode::NotDirectory);
         }
-        if from.ends_with('/') && 1 + self.below(from) > rename.at_once as usize {
+        if from.ends_with('/') && 1 + self.below(from) > rename.batch_size as usize {
             let overlap = |a: &str, b: &str| a.starts_with(b) || b.starts_with(a);
             let touches = |name: &String| [from, to].iter().any(|other| overlap(name, other));
-            if self.under_way.iter().any(|(old, new)| touches(old) || touches(new)) {
+            if self.pending.iter().any(|(old, new)| touches(old) || touches(new)) {
                 return Err(ErrorCode::Overloaded);
             }
-            self.under_way.push((from.clone(), to.clone()));
+            self.pending.push((from.clone(), to.clone()));
         }
         self.remove_file(to);
         self.directories.extend(Self::parents(to));
@@ -280,10 +280,10 @@ impl Reference {
             Action::PutFile(put) | Action::Compose(Compose { file: put, .. }) => self.put(put),
             Action::PutStaged(put) => self.put_staged(put),
             Action::MakeDirectory(make) => self.make_directory(make),
-            Action::Delete(delete) | Action::DeleteRest(_, delete) => self.delete(delete),
+            Action::Delete(delete) | Action::ContinueDelete(_, delete) => self.delete(delete),
             Action::AddReferences(add) => {
                 let before = self.copies.clone();
-                let held = add.chunks.iter().try_for_each(|wanted| self.hold(wanted));
+                let held = add.chunks.iter().try_for_each(|request| self.hold(request));
                 if held.is_err() {
                     self.copies = before;
                 }
@@ -309,10 +309,10 @@ impl Reference {
                 Ok(())
             }
             Action::Administer(_)
-            | Action::Permit(_)
+            | Action::SetPermission(_)
             | Action::Sharing(_)
             | Action::Upload(_)
-            | Action::Discard(_) => panic!("a history is one tenant's, and of whole files"),
+            | Action::Discard(_) => panic!("histories cover one tenant and complete files only"),
         }
     }
 
@@ -355,7 +355,7 @@ impl<'e> History<'e> {
     pub fn new(engine: &'e mut dyn Engine, seed: u64) -> Self {
         let session = SessionId::from_random(9);
         let open = Proposal { wall_ms: START_MS, op: Op::OpenSessions { sessions: vec![session] } };
-        let agree = Proposal { wall_ms: START_MS, op: Op::AgreeOn { version: STATE_VERSION } };
+        let agree = Proposal { wall_ms: START_MS, op: Op::ActivateVersion { version: STATE_VERSION } };
         let replies = engine.apply(&[bootstrap(), open, agree]);
         assert!(matches!(replies[1], Reply::Sessions(Ok(_))));
         let followers = vec![Follower::begin(engine, TOKEN)];
@@ -410,8 +410,8 @@ impl<'e> History<'e> {
     /// long as the put's session.
     fn known_copy(&mut self, hash: &ContentHash) -> Option<Copy> {
         let all = dump(self.engine);
-        let of_hash = keys::copy(hash, CopyId::from_random(0))[..33].to_vec();
-        let rows: Vec<&Vec<u8>> = all.range(keys::under(of_hash)).map(|(_, row)| row).collect();
+        let from_hash = keys::copy(hash, CopyId::from_random(0))[..33].to_vec();
+        let rows: Vec<&Vec<u8>> = all.range(keys::under(from_hash)).map(|(_, row)| row).collect();
         let row = rows.get(self.rng.random_range(0..rows.len().max(1)))?;
         let copy = CopyRow::decode(row).unwrap().copy;
         // A command cannot name a staged copy.
@@ -419,9 +419,9 @@ impl<'e> History<'e> {
         let brings = |command: &ClientCommand| {
             command.action.chunks().iter().any(|chunk| chunk.new_copy.is_some_and(|new| new.id == copy.id))
         };
-        let may_come =
+        let check_early =
             self.refused.iter().any(|(put, code)| code.remedy() != Remedy::FixRequest && brings(put));
-        if !is_stored || may_come {
+        if !is_stored || check_early {
             return None;
         }
         self.named_again.insert(copy.id);
@@ -508,7 +508,7 @@ impl<'e> History<'e> {
                     replace: self.rng.random(),
                     condition: self.condition(),
                     directory_seed: self.rng.random(),
-                    at_once: self.rng.random_range(1..5),
+                    batch_size: self.rng.random_range(1..5),
                     idempotency: None,
                 })
             }
@@ -594,30 +594,30 @@ impl<'e> History<'e> {
             directory_seed: self.rng.random(),
             ..put(&self.path(false), NewContent::Empty)
         };
-        let mut compose = view(self.engine, |rows| composed::copy_of(rows, TOKEN, from, file.clone()));
+        let mut compose = view(self.engine, |rows| compose_suite::copy_of(rows, TOKEN, from, file.clone()));
         if is_stale {
-            compose.of[0].entry = file.entry_id;
+            compose.sources[0].entry = file.entry_id;
         }
         let action = Action::Compose(compose);
         let predicted = if is_stale { Err(ErrorCode::SourceChanged) } else { self.reference.client(&action) };
-        self.alone(action, predicted);
+        self.apply_single(action, predicted);
     }
 
     /// Continues a recursive delete. Another directory may have taken the path in the meantime.
     fn delete_rest(&mut self) {
         let path = self.path(true);
-        let there =
-            view(self.engine, |rows| query::resolve(rows, &TOKEN, &path, WantedChunks::default()).ok());
-        let same = there.map(|(entry, _)| entry.id).filter(|_| self.rng.random_range(0..4) > 0);
+        let existing =
+            view(self.engine, |rows| query::resolve(rows, &TOKEN, &path, ChunkRange::default()).ok());
+        let same = existing.map(|(entry, _)| entry.id).filter(|_| self.rng.random_range(0..4) > 0);
         let begun = same.unwrap_or_else(|| EntryId::from_random(self.rng.random()));
         let delete = Delete { path, condition: self.condition(), recursive: true, idempotency: None };
-        let action = Action::DeleteRest(begun, delete);
+        let action = Action::ContinueDelete(begun, delete);
         let predicted = if same.is_some() { self.reference.client(&action) } else { Ok(()) };
-        self.alone(action, predicted);
+        self.apply_single(action, predicted);
     }
 
     /// Applies one command in its own batch.
-    fn alone(&mut self, action: Action, predicted: Predicted) {
+    fn apply_single(&mut self, action: Action, predicted: Predicted) {
         self.reference.forget();
         self.sequence += 1;
         let command = ClientCommand { token: TOKEN, session: self.session, sequence: self.sequence, action };
@@ -633,20 +633,20 @@ impl<'e> History<'e> {
             0 => Op::Tick,
             1 => Op::Expire,
             // Expire some of the records older than a random age.
-            6 => Op::ForgetChanges {
+            6 => Op::ExpireChanges {
                 kept_ms: self.rng.random_range(0..400),
                 max: self.rng.random_range(1..30),
             },
             2 | 3 => Op::Drain,
-            _ => Op::Carry { tenant: tenant(), entries: self.rng.random_range(1..4) },
+            _ => Op::MoveEntries { tenant: tenant(), entries: self.rng.random_range(1..4) },
         };
         if op == Op::Drain {
             self.reference.draining.clear();
             self.reference.forget();
         }
         self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]);
-        let under_way = view(self.engine, |rows| pending(rows, tenant()).unwrap());
-        self.reference.under_way = under_way.moves.into_iter().map(|m| (m.from, m.to)).collect();
+        let pending = view(self.engine, |rows| pending(rows, tenant()).unwrap());
+        self.reference.pending = pending.moves.into_iter().map(|m| (m.from, m.to)).collect();
     }
 
     /// Simulates the collector, which may crash between any two steps and may repeat a step.
@@ -654,27 +654,27 @@ impl<'e> History<'e> {
         let grace_ms = self.rng.random_range(0..200);
         let steps = self.rng.random_range(1..4);
         let mut cut = |of: u32| self.rng.random_range(0..of) == 0;
-        let condemn = Op::Condemn { grace_ms, max: 3 };
+        let mark = Op::MarkGarbage { grace_ms, max: 3 };
         for _ in 0..steps {
-            self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: condemn.clone() }]);
+            self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: mark.clone() }]);
         }
         self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::Unpin { max: 2 } }]);
-        let mut from = collect::Cursor::start();
+        let mut from = gc::Cursor::start();
         while let Some((copies, next)) =
-            view(self.engine, |rows| collect::condemned(rows, &from, 2).unwrap()).filter(|_| !cut(6))
+            view(self.engine, |rows| gc::marked_copies(rows, &from, 2).unwrap()).filter(|_| !cut(6))
         {
             from = next;
             self.deleted.extend(copies.iter().map(|copy| copy.copy));
             if cut(4) {
                 break;
             }
-            let op = Op::Forget { copies };
+            let op = Op::RemoveCopies { copies };
             let forget = Proposal { wall_ms: self.wall_ms, op };
             let times = 1 + usize::from(cut(3));
             self.engine.apply(&vec![forget; times]);
         }
         let missing = self.backups.values().flatten().find(|copy| self.deleted.contains(copy));
-        assert_eq!(missing, None, "a copy has no needle any more that a backup refers to");
+        assert_eq!(missing, None, "a backup references a copy whose needle was deleted");
         let rows = rows_of::<CopyRow>(&dump(self.engine), Family::Copy);
         let unusable = rows.into_iter().filter(|(_, row)| row.copy.state != CopyState::Live);
         self.reference.unusable = unusable.map(|(_, row)| row.copy.id).collect();
@@ -708,7 +708,7 @@ impl<'e> History<'e> {
             }
         };
         let done = self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]);
-        assert_eq!(done, [Reply::Swept { done: 1, more: false }]);
+        assert_eq!(done, [Reply::Progress { done: 1, more: false }]);
         self.store_backup();
     }
 
@@ -721,7 +721,10 @@ impl<'e> History<'e> {
             let stored = Proposal { wall_ms: self.wall_ms, op };
             // Simulate a retry after a lost reply.
             let done = self.engine.apply(&[stored.clone(), stored]);
-            assert_eq!(done, [Reply::Swept { done: 1, more: false }, Reply::Swept { done: 1, more: false }]);
+            assert_eq!(
+                done,
+                [Reply::Progress { done: 1, more: false }, Reply::Progress { done: 1, more: false }]
+            );
             needed.insert(copy.id);
         }
     }
@@ -750,10 +753,11 @@ impl<'e> History<'e> {
 
     fn check(&mut self) {
         audit(self.engine);
-        let owned: BTreeMap<ContentHash, u64> = rows_of::<OwnRow>(&dump(self.engine), Family::Own)
-            .into_iter()
-            .map(|(key, own)| (hash_in(&key, 17), own.references))
-            .collect();
+        let owned: BTreeMap<ContentHash, u64> =
+            rows_of::<ContentRefRow>(&dump(self.engine), Family::ContentRef)
+                .into_iter()
+                .map(|(key, own)| (hash_in(&key, 17), own.references))
+                .collect();
         assert_eq!(owned, self.reference.owned(), "references");
         self.check_copies();
         self.check_listings();
@@ -761,8 +765,8 @@ impl<'e> History<'e> {
         let files = &self.reference.files;
         view(self.engine, |rows| {
             for (path, chunks) in files {
-                let wanted = WantedChunks { count: 64, ..WantedChunks::default() };
-                let (entry, located) = query::resolve(rows, &TOKEN, path, wanted).unwrap();
+                let request = ChunkRange { count: 64, ..ChunkRange::default() };
+                let (entry, located) = query::resolve(rows, &TOKEN, path, request).unwrap();
                 assert_eq!(entry.content_hash, Some(content_hash(chunks)), "{path}");
                 assert_eq!(located.iter().map(|l| l.chunk).collect::<Vec<_>>(), *chunks, "{path}");
                 for located in located {
@@ -791,7 +795,7 @@ impl<'e> History<'e> {
 
     fn check_copies(&self) {
         let all = dump(self.engine);
-        let used: BTreeMap<ContentHash, (CopyId, bool)> = rows_of::<OwnRow>(&all, Family::Own)
+        let used: BTreeMap<ContentHash, (CopyId, bool)> = rows_of::<ContentRefRow>(&all, Family::ContentRef)
             .into_iter()
             .map(|(key, own)| {
                 let hash = hash_in(&key, 17);
@@ -799,14 +803,14 @@ impl<'e> History<'e> {
                 (hash, (own.copy, row.copy.state == CopyState::Damaged))
             })
             .collect();
-        assert_eq!(used, self.reference.copies, "copies that are used");
+        assert_eq!(used, self.reference.copies, "copies in use");
         let missing = used.values().find(|(copy, _)| self.deleted.contains(copy));
-        assert_eq!(missing, None, "a copy that is used has no needle any more");
+        assert_eq!(missing, None, "the needle of a copy in use was deleted");
         view(self.engine, |rows| {
             for n in 0..5 {
                 let hash = chunk(n).hash;
                 let usable = used.get(&hash).is_some_and(|(_, damaged)| !damaged);
-                assert_eq!(query::find_own(rows, &TOKEN, &[hash]).unwrap(), [usable]);
+                assert_eq!(query::contents_owned(rows, &TOKEN, &[hash]).unwrap(), [usable]);
             }
         });
     }
@@ -828,9 +832,9 @@ impl<'e> History<'e> {
             direct.iter().filter_map(|(path, _)| below(path)).chain(["~".into()]).collect();
         let name = names[self.rng.random_range(0..names.len())].trim_end_matches('/');
         let prefix: String = name.chars().take(self.rng.random_range(1..4)).collect();
-        for (recursive, mut wanted) in [(false, direct), (true, deep)] {
-            wanted.retain(|(path, _)| path[directory.len()..].starts_with(&prefix));
-            assert_eq!(self.pages(&directory, &prefix, recursive), wanted, "{prefix:?} in {directory:?}");
+        for (recursive, mut request) in [(false, direct), (true, deep)] {
+            request.retain(|(path, _)| path[directory.len()..].starts_with(&prefix));
+            assert_eq!(self.pages(&directory, &prefix, recursive), request, "{prefix:?} in {directory:?}");
         }
     }
 
@@ -877,20 +881,19 @@ impl<'e> History<'e> {
         let counters = audit(self.engine);
         assert_eq!((counters.references, counters.contents_owned, counters.manifests_draining), (0, 0, 0));
         assert!(counters.copies > 0);
-        let mut ops = vec![Op::Condemn { grace_ms: 0, max: 10_000 }];
+        let mut ops = vec![Op::MarkGarbage { grace_ms: 0, max: 10_000 }];
         ops.extend(self.backups.keys().map(|id| Op::ReleaseBackup { id: *id }));
         ops.push(Op::Expire);
         ops.push(Op::Unpin { max: 10_000 });
         let last: Vec<_> = ops.into_iter().map(|op| Proposal { wall_ms: self.wall_ms, op }).collect();
         self.engine.apply(&last);
-        let all =
-            view(self.engine, |rows| collect::condemned(rows, &collect::Cursor::start(), 10_000).unwrap());
-        let (copies, _) = all.expect("everything waits to be collected");
-        self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::Forget { copies } }]);
+        let all = view(self.engine, |rows| gc::marked_copies(rows, &gc::Cursor::start(), 10_000).unwrap());
+        let (copies, _) = all.expect("all copies await collection");
+        self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::RemoveCopies { copies } }]);
         let counters = audit(self.engine);
         // Copies supplied by refused commands wait for the end of their session.
         assert!(counters.copies <= counters.delete_queue, "{counters:?}");
-        let log = view(self.engine, |rows| audited::verified(rows, 7));
+        let log = view(self.engine, |rows| audit_suite::verified(rows, 7));
         assert!(log.values().all(Result::is_ok), "{log:?}");
         // The histories rely on one drain being enough.
         const { assert!(DRAIN_BATCH_MAX >= 1_000) };

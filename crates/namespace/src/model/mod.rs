@@ -23,35 +23,35 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::apply::apply;
-use super::collect;
 use super::command::*;
-use super::compose::{Compose, Original};
-use super::moves::Lens;
-use super::query::{self, ListQuery, WantedChunks};
+use super::compose::{Compose, SourceFile};
+use super::gc;
+use super::pending_renames::RenameOverlay;
+use super::query::{self, ChunkRange, ListQuery};
 use super::rows::{Batch, MemoryRows, Order, Rows, Walk};
 use super::staging::{self, Packed, PutStaged};
 use crate::schema::charging::{Side, shared_content};
 use crate::schema::keys::{self, Family};
 use crate::schema::leaves::Part;
-use crate::schema::people;
+use crate::schema::principals;
 use crate::schema::tenants::access_key;
-use crate::schema::uploads::{Place, UploadDoneRow, UploadRow};
+use crate::schema::uploads::{UploadDoneRow, UploadKey, UploadRow};
 use crate::schema::values::*;
 
-pub mod audited;
-pub mod charged;
-pub mod chunked;
-pub mod composed;
-pub mod encrypted;
-pub mod folded;
+pub mod audit_suite;
+pub mod charging_suite;
+pub mod chunking_suite;
+pub mod compose_suite;
+pub mod encryption_suite;
 pub mod follower;
 mod history;
-pub mod linked;
-pub mod market;
-pub mod spaces;
-pub mod staff;
-pub mod trade;
-pub mod uploading;
+pub mod leaf_suite;
+pub mod link_suite;
+pub mod multi_tenant;
+pub mod namespace_suite;
+pub mod principal_suite;
+pub mod sharing_history;
+pub mod upload_history;
 
 pub use self::history::History;
 
@@ -62,7 +62,7 @@ pub const START_MS: u64 = 1_700_000_000_000;
 /// A metadata engine under test, such as memory or RocksDB.
 pub trait Engine {
     fn apply(&mut self, proposals: &[Proposal]) -> Vec<Reply>;
-    fn read(&self, look: &mut dyn FnMut(&dyn Rows));
+    fn read(&self, inspect: &mut dyn FnMut(&dyn Rows));
     /// Restarts the engine. With `crash`, it gets no chance to flush.
     fn restart(&mut self, crash: bool);
 }
@@ -80,16 +80,16 @@ impl Engine for MemoryRows {
         replies
     }
 
-    fn read(&self, look: &mut dyn FnMut(&dyn Rows)) {
-        look(self);
+    fn read(&self, inspect: &mut dyn FnMut(&dyn Rows)) {
+        inspect(self);
     }
 
     fn restart(&mut self, _crash: bool) {}
 }
 
-pub fn view<T>(engine: &dyn Engine, mut look: impl FnMut(&dyn Rows) -> T) -> T {
+pub fn view<T>(engine: &dyn Engine, mut inspect: impl FnMut(&dyn Rows) -> T) -> T {
     let mut seen = None;
-    engine.read(&mut |rows| seen = Some(look(rows)));
+    engine.read(&mut |rows| seen = Some(inspect(rows)));
     seen.unwrap()
 }
 
@@ -102,7 +102,7 @@ pub fn dump(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
             if key[0] != Family::Format as u8 && key[0] != Family::Applied as u8 {
                 all.insert(key.to_vec(), value.to_vec());
             }
-            Ok(Walk::On)
+            Ok(Walk::Continue)
         })
         .unwrap();
         all
@@ -111,7 +111,7 @@ pub fn dump(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
 
 /// Like `dump`, without the rows that a refused command changes: its copies, which are queued for collection,
 /// and the record of the refusal.
-pub fn dump_but_copies(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
+pub fn dump_without_copies(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut all = dump(engine);
     const OF_COPIES: [Family; 6] = [
         Family::Copy,
@@ -219,16 +219,22 @@ fn hash_in(key: &[u8], at: usize) -> ContentHash {
 }
 
 /// Returns the rows with pending renames applied, so that each entry is keyed by its visible path.
-fn under_their_names(stored: &MemoryRows) -> MemoryRows {
-    let mut lenses = HashMap::new();
+fn with_visible_paths(stored: &MemoryRows) -> MemoryRows {
+    let mut overlays = HashMap::new();
     let mut named = MemoryRows::new();
     for (key, value) in stored {
         let mut name = key.clone();
         if key[0] == Family::Entry as u8 {
-            let of = |tenant| Lens::of(stored, tenant).unwrap();
-            if let Some(lens) = lenses.entry(tenant_in(key)).or_insert_with_key(|tenant| of(*tenant)) {
-                name = lens.named_by(key);
-                assert_eq!(lens.stands_at(&name).as_ref(), Some(key), "a row that nobody finds");
+            let load_overlay = |tenant| RenameOverlay::load(stored, tenant).unwrap();
+            if let Some(overlay) =
+                overlays.entry(tenant_in(key)).or_insert_with_key(|tenant| load_overlay(*tenant))
+            {
+                name = overlay.visible_key(key);
+                assert_eq!(
+                    overlay.stored_key(&name).as_ref(),
+                    Some(key),
+                    "row is unreachable through the rename overlay"
+                );
             }
         }
         assert!(named.insert(name, value.clone()).is_none(), "two rows for one path");
@@ -240,12 +246,12 @@ fn under_their_names(stored: &MemoryRows) -> MemoryRows {
 pub fn audit(engine: &dyn Engine) -> Counters {
     let stored = dump(engine);
     follower::audit_feeds(&stored);
-    let all = under_their_names(&stored);
-    spaces::audit_spaces(&all);
-    encrypted::audit_encryption(&all);
-    folded::audit_leaves(&all);
+    let all = with_visible_paths(&stored);
+    namespace_suite::audit_namespaces(&all);
+    encryption_suite::audit_encryption(&all);
+    leaf_suite::audit_leaves(&all);
     let entries: Vec<(Vec<u8>, EntryRow)> = rows_of(&all, Family::Entry);
-    let mut wanted: HashMap<(TenantId, ContentHash), u64> = HashMap::new();
+    let mut expected_refs: HashMap<(TenantId, ContentHash), u64> = HashMap::new();
     let mut usage: HashMap<TenantId, UsageRow> = HashMap::new();
     let mut on_manifest: HashMap<(TenantId, ManifestId), u64> = HashMap::new();
     for (key, entry) in &entries {
@@ -263,7 +269,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
             assert!(all.contains_key(&keys::entry(tenant, parent.as_bytes())), "{path} has no {parent}");
         }
         match entry.content {
-            Content::Chunk(chunk) => *wanted.entry((tenant, chunk.hash)).or_default() += 1,
+            Content::Chunk(chunk) => *expected_refs.entry((tenant, chunk.hash)).or_default() += 1,
             Content::Manifest { id, .. } => *on_manifest.entry((tenant, id)).or_default() += 1,
             Content::Directory | Content::Empty | Content::Link | Content::Mount => {}
         }
@@ -272,7 +278,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
         match part {
             Part::Chunks(refs) => {
                 for chunk in refs.chunks {
-                    *wanted.entry((tenant_in(&key), chunk.hash)).or_default() += 1;
+                    *expected_refs.entry((tenant_in(&key), chunk.hash)).or_default() += 1;
                 }
             }
             Part::Leaf(row) => *on_manifest.entry((tenant_in(&key), row.leaf)).or_default() += 1,
@@ -287,20 +293,21 @@ pub fn audit(engine: &dyn Engine) -> Counters {
         let counted = usage.remove(&tenant_in(&key)).unwrap_or_default();
         assert_eq!(row, UsageRow { quota: row.quota, meter: row.meter, ..counted }, "usage");
     }
-    let moving = rows_of::<TenantRow>(&all, Family::Tenant).iter().filter(|(_, row)| row.moving).count();
-    assert_eq!(moving, rows_of::<MovesRow>(&all, Family::Moves).len(), "moves");
+    let moving =
+        rows_of::<TenantRow>(&all, Family::Tenant).iter().filter(|(_, row)| row.has_pending_renames).count();
+    assert_eq!(moving, rows_of::<PendingRenamesRow>(&all, Family::PendingRenames).len(), "moves");
     for (key, token) in rows_of::<TokenRow>(&all, Family::Token) {
         let tenant = all.get(&keys::tenant(token.tenant)).map(|row| TenantRow::decode(row).unwrap());
         let is_suspended = tenant.map(|row| row.suspended_ms.is_some());
-        assert_eq!(is_suspended, Some(token.is_suspended), "what token {key:?} says of its tenant");
-        let user = all.get(&people::principal(token.tenant, token.principal));
-        let user = user.map(|row| PrincipalRow::decode(row).unwrap().sort);
-        assert_eq!(token.user.map(Sort::User), user, "what a user is stands in his tokens");
+        assert_eq!(is_suspended, Some(token.is_suspended), "suspension flag of token {key:?}");
+        let user = all.get(&principals::principal(token.tenant, token.principal));
+        let user = user.map(|row| PrincipalRow::decode(row).unwrap().kind);
+        assert_eq!(token.user.map(PrincipalKind::User), user, "a user's tokens carry the user's role");
     }
     let mut ids = 0;
     for (key, row) in rows_of::<KeyRow>(&all, Family::TenantKey) {
         let last = [(row.token, row.id, row.ends_ms)];
-        let before = row.before.iter().map(|old| (old.token, old.id, Some(old.ends_ms)));
+        let before = row.previous.iter().map(|old| (old.token, old.id, Some(old.ends_ms)));
         for (hash, id, ends_ms) in last.into_iter().chain(before) {
             let token = TokenRow::decode(&all[&keys::token(&hash)]).unwrap();
             assert_eq!(
@@ -316,10 +323,10 @@ pub fn audit(engine: &dyn Engine) -> Counters {
             }
         }
     }
-    assert_eq!(all.range(keys::all(Family::AccessKey)).count(), ids, "secrets of nobody");
-    for (key, row) in rows_of::<people::IdentityRow>(&all, Family::Identity) {
+    assert_eq!(all.range(keys::all(Family::AccessKey)).count(), ids, "secrets without a key");
+    for (key, row) in rows_of::<principals::IdentityRow>(&all, Family::Identity) {
         let (tenant, hash) = (tenant_in(&key), TokenHash(row.identity.token_hash()));
-        assert_eq!(key, people::identity(tenant, row.user, &hash));
+        assert_eq!(key, principals::identity(tenant, row.user, &hash));
         let token = TokenRow::decode(&all[&keys::token(&hash)]).unwrap();
         assert_eq!((token.principal, token.tenant), (row.user, tenant), "an identity and its token");
     }
@@ -328,29 +335,32 @@ pub fn audit(engine: &dyn Engine) -> Counters {
             // The tenant is being deleted.
             continue;
         }
-        let named = people::principal_name(tenant_in(&key), row.is_group(), &row.name);
+        let named = principals::principal_name(tenant_in(&key), row.is_group(), &row.name);
         let named = all.get(&named).map(|row| PrincipalNameRow::decode(row).unwrap().principal);
         assert_eq!(
-            named.map(|id| people::principal(tenant_in(&key), id)),
+            named.map(|id| principals::principal(tenant_in(&key), id)),
             Some(key),
             "a principal and its name"
         );
     }
     let names = rows_of::<PrincipalNameRow>(&all, Family::PrincipalName).len();
-    assert!(names <= rows_of::<PrincipalRow>(&all, Family::Principal).len(), "names of nobody");
+    assert!(names <= rows_of::<PrincipalRow>(&all, Family::Principal).len(), "names without a principal");
     let mut counted = Counters::default();
     let mut held = BTreeSet::new();
     let mut shared: BTreeSet<_> =
         all.range(keys::all(Family::SharedContent)).map(|(key, _)| key.clone()).collect();
-    for (key, own) in rows_of::<OwnRow>(&all, Family::Own) {
+    for (key, own) in rows_of::<ContentRefRow>(&all, Family::ContentRef) {
         let (tenant, hash) = (tenant_in(&key), hash_in(&key, 17));
-        assert_eq!(wanted.remove(&(tenant, hash)), Some(own.references), "references to {hash}");
-        assert!(all.contains_key(&keys::copy(&hash, own.copy)), "own of {hash} without its copy");
-        assert!(all.contains_key(&keys::holder(own.copy, tenant)), "own of {hash} without holder");
+        assert_eq!(expected_refs.remove(&(tenant, hash)), Some(own.references), "references to {hash}");
+        assert!(all.contains_key(&keys::copy(&hash, own.copy)), "reference row of {hash} has no copy");
+        assert!(
+            all.contains_key(&keys::holder(own.copy, tenant)),
+            "reference row of {hash} has no holder row"
+        );
         if let Some(from) = own.from {
             assert!(
                 shared.remove(&shared_content(tenant, Side::From, &hash, from)),
-                "{hash} came from {from}"
+                "{hash} was imported from {from}"
             );
             shared.remove(&shared_content(from, Side::To, &hash, tenant));
         }
@@ -358,35 +368,34 @@ pub fn audit(engine: &dyn Engine) -> Counters {
         counted.contents_owned += 1;
         counted.references += own.references;
     }
-    assert!(wanted.is_empty(), "contents that nothing owns: {wanted:?}");
-    assert!(shared.is_empty(), "contents that nobody has from another any more: {shared:?}");
+    assert!(expected_refs.is_empty(), "contents without a reference row: {expected_refs:?}");
+    assert!(shared.is_empty(), "stale rows of imported contents: {shared:?}");
     assert_eq!(rows_of::<Mark>(&all, Family::Holder).len() as u64, counted.contents_owned, "holders");
     let queued: BTreeSet<CopyId> = rows_of::<Mark>(&all, Family::DeleteQueue)
         .iter()
         .map(|(key, _)| CopyId::from_slice(&key[1 + 8 + 32..]).unwrap())
         .collect();
-    let begin = all.get(&keys::queue_begin()).map(|bytes| QueueBeginRow::decode(bytes).unwrap().key);
+    let begin = all.get(&keys::queue_start()).map(|bytes| QueueStartRow::decode(bytes).unwrap().key);
     let passed = all.range(keys::all(Family::DeleteQueue)).find(|(key, _)| Some(*key) < begin.as_ref());
-    assert_eq!(passed, None, "nobody looks for it before {begin:?}");
-    let pinned = rows_of::<CondemnedRow>(&all, Family::Pinned);
+    assert_eq!(passed, None, "queue row lies before the queue's start {begin:?}");
+    let pinned = rows_of::<MarkedRow>(&all, Family::Pinned);
     let pinned = pinned.into_iter().map(|(key, row)| (keys::unpinned(&key).unwrap(), row));
-    let mut condemned: BTreeMap<CopyId, (VolumeId, Cookie)> =
-        rows_of::<CondemnedRow>(&all, Family::Condemned)
-            .into_iter()
-            .chain(pinned)
-            .map(|(key, row)| {
-                let (volume, _, copy) = keys::condemned_copy(&key).unwrap();
-                (copy, (volume, row.cookie))
-            })
-            .collect();
-    let mut collected = CollectedRow::default();
+    let mut marked: BTreeMap<CopyId, (VolumeId, Cookie)> = rows_of::<MarkedRow>(&all, Family::Marked)
+        .into_iter()
+        .chain(pinned)
+        .map(|(key, row)| {
+            let (volume, _, copy) = keys::parse_marked(&key).unwrap();
+            (copy, (volume, row.cookie))
+        })
+        .collect();
+    let mut collected = GcCountersRow::default();
     let mut staged: BTreeMap<u64, StagedRow> = rows_of(&all, Family::Staged)
         .into_iter()
         .map(|(key, row)| (keys::staged_number(&key).unwrap(), row))
         .collect();
     let row: StagingRow = all.get(&keys::staging()).map(|row| Row::decode(row).unwrap()).unwrap_or_default();
     let bytes = staged.values().map(|row| u64::from(row.data.length())).sum();
-    assert_eq!(row, StagingRow { next: row.next, contents: staged.len() as u64, bytes }, "what is staged");
+    assert_eq!(row, StagingRow { next: row.next, contents: staged.len() as u64, bytes }, "staging totals");
     assert!(staged.keys().all(|number| *number < row.next));
     for (key, row) in rows_of::<CopyRow>(&all, Family::Copy) {
         if let Location::Staged { group: 0, number } = row.copy.location {
@@ -394,27 +403,27 @@ pub fn audit(engine: &dyn Engine) -> Counters {
                 staged.remove(&number).expect("a staged copy has data");
             assert_eq!((hash, copy, codec), (hash_in(&key, 1), row.copy.id, row.copy.codec));
             assert_eq!(data.length(), row.copy.stored_bytes);
-            assert!(held.contains(&copy), "staged copy {copy} is nobody's");
+            assert!(held.contains(&copy), "staged copy {copy} has no holder");
         }
         let (held, queued) = (held.contains(&row.copy.id), queued.contains(&row.copy.id));
-        if row.copy.state == CopyState::Condemned {
+        if row.copy.state == CopyState::PendingDeletion {
             let Location::Volume { volume, cookie } = row.copy.location else { panic!("{row:?}") };
-            assert_eq!(condemned.remove(&row.copy.id), Some((volume, cookie)), "{row:?}");
-            assert!(!held, "somebody points to the condemned copy {}", row.copy.id);
-            collected.condemned += 1;
-            collected.condemned_bytes += u64::from(row.copy.stored_bytes);
+            assert_eq!(marked.remove(&row.copy.id), Some((volume, cookie)), "{row:?}");
+            assert!(!held, "copy {} is marked for deletion but still referenced", row.copy.id);
+            collected.marked += 1;
+            collected.marked_bytes += u64::from(row.copy.stored_bytes);
         } else {
-            let is_of_backup = BackupPart::of_hash(&hash_in(&key, 1)).is_some();
+            let is_of_backup = BackupPart::from_hash(&hash_in(&key, 1)).is_some();
             assert!(held || queued || is_of_backup, "copy {} leaks", row.copy.id);
         }
         counted.copies += 1;
         counted.copy_bytes += u64::from(row.copy.stored_bytes);
     }
-    assert!(condemned.is_empty(), "condemned without a copy: {condemned:?}");
+    assert!(marked.is_empty(), "deletion marks without a copy: {marked:?}");
     assert!(staged.is_empty(), "staged without a copy: {staged:?}");
-    let row: Option<CollectedRow> = all.get(&keys::collected()).map(|bytes| Row::decode(bytes).unwrap());
+    let row: Option<GcCountersRow> = all.get(&keys::gc_counters()).map(|bytes| Row::decode(bytes).unwrap());
     let row = row.unwrap_or_default();
-    assert_eq!((row.condemned, row.condemned_bytes), (collected.condemned, collected.condemned_bytes));
+    assert_eq!((row.marked, row.marked_bytes), (collected.marked, collected.marked_bytes));
     for (key, row) in rows_of::<ManifestRow>(&all, Family::Manifest) {
         let (tenant, id) = (tenant_in(&key), ManifestId::from_slice(&key[17..]).unwrap());
         match row.state {
@@ -434,8 +443,9 @@ pub fn audit(engine: &dyn Engine) -> Counters {
     assert!(on_manifest.is_empty(), "entries without their manifest");
     let uploads = rows_of::<UploadRow>(&all, Family::Upload);
     let done = rows_of::<UploadDoneRow>(&all, Family::UploadDone);
-    let ends = uploads.iter().map(|(key, row)| Place::in_key(key).unwrap().expiry(row.expires_ms));
-    let ends = ends.chain(done.iter().map(|(key, row)| Place::in_key(key).unwrap().expiry(row.expires_ms)));
+    let ends = uploads.iter().map(|(key, row)| UploadKey::in_key(key).unwrap().expiry(row.expires_ms));
+    let ends =
+        ends.chain(done.iter().map(|(key, row)| UploadKey::in_key(key).unwrap().expiry(row.expires_ms)));
     let expiring = rows_of::<Mark>(&all, Family::UploadExpiry).into_iter().map(|(key, _)| key);
     assert_eq!(ends.collect::<BTreeSet<_>>(), expiring.collect(), "uploads and their expiry");
     let expiring = rows_of::<Mark>(&all, Family::ManifestExpiry).len() + uploads.len();

@@ -5,14 +5,14 @@ use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};
 use uuid::Uuid;
 
 use super::remove;
-use super::somebody::Looks;
+use super::subjects::ReadBudget;
 use crate::apply::Context;
 use crate::limits::DELETE_BATCH_MAX;
-use crate::rows::{Order, Rows, RowsError, Walk, keys_of};
+use crate::rows::{Order, Rows, RowsError, Walk, collect_keys};
 use crate::schema::grants;
 use crate::schema::keys::{Family, Key};
-use crate::schema::people::principal;
-use crate::schema::values::{GrantRow, HeldRow, Mark, TokenRow};
+use crate::schema::principals::principal;
+use crate::schema::values::{GrantIndexRow, GrantRow, Mark, TokenRow};
 
 fn group(id: Id) -> Object {
     Object { kind: Kind::Group, id }
@@ -54,25 +54,25 @@ pub fn members(tenant: TenantId, id: PrincipalId) -> std::ops::Range<Key> {
 }
 
 fn membership((id, subject): (PrincipalId, Subject)) -> Tuple {
-    Tuple { of: members_of_group(id_of(id)), subject }
+    Tuple { userset: members_of_group(id_of(id)), subject }
 }
 
 /// Adds a subject to a group.
 pub(crate) fn join(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    by: &TokenRow,
+    granter: &TokenRow,
     joined: (PrincipalId, Subject),
 ) {
     let tuple = membership(joined);
     let row = GrantRow {
         expires_ms: None,
-        made_ms: context.moment(),
-        by: by.principal,
+        created_ms: context.timestamp_ms(),
+        granted_by: granter.principal,
         holder: tenant,
         path: String::new(),
     };
-    context.batch.put(grants::held(tenant, tenant, &tuple), &HeldRow { expires_ms: None });
+    context.batch.put(grants::subject_index(tenant, tenant, &tuple), &GrantIndexRow { expires_ms: None });
     context.batch.put(grants::grant(tenant, &tuple), &row);
 }
 
@@ -80,59 +80,61 @@ pub(crate) fn join(
 pub(crate) fn leave(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    left: (PrincipalId, Subject),
+    remaining: (PrincipalId, Subject),
 ) -> Result<bool, RowsError> {
-    remove(context, grants::grant(tenant, &membership(left)))
+    remove(context, grants::grant(tenant, &membership(remaining)))
 }
 
 /// Removes a deleted user's or group's memberships and its grants in its own tenant's tree, up to one
 /// command's batch limit. Its id is never reused, so remaining grants, here or in other trees, give no
 /// access.
-pub(crate) fn forget_principal(
+pub(crate) fn remove_principal_grants(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    gone: (PrincipalId, bool),
+    deleted: (PrincipalId, bool),
 ) -> Result<(), RowsError> {
-    let held = grants::held_by(tenant, tenant, &subject_of(gone));
-    for key in keys_of(context.batch, &held, Order::Forward, DELETE_BATCH_MAX)? {
-        let (_, tuple) = grants::holding(&key).ok_or_else(|| RowsError::cut_short(Family::Held))?;
+    let held = grants::of_subject(tenant, tenant, &subject_of(deleted));
+    for key in collect_keys(context.batch, &held, Order::Forward, DELETE_BATCH_MAX)? {
+        let (_, tuple) =
+            grants::parse_subject_index(&key).ok_or_else(|| RowsError::truncated_key(Family::GrantIndex))?;
         remove(context, grants::grant(tenant, &tuple))?;
     }
-    if let (id, true) = gone {
+    if let (id, true) = deleted {
         // A group may have many members, so their tuples are removed in the background.
-        context.batch.put(grants::grants_end(context.log_ms, &members(tenant, id).start), &Mark);
+        context.batch.put(grants::grant_expiry(context.log_ms, &members(tenant, id).start), &Mark);
     }
     Ok(())
 }
 
 /// Returns the groups that contain a subject directly or through other groups, sorted by id. Each group is
 /// visited once, so cycles terminate and the tenant's number of groups bounds the result. Each membership row
-/// counts against the read budget `looks`, and the search stops when that is exhausted.
+/// counts against the read budget `budget`, and the search stops when that is exhausted.
 pub(super) fn groups_of(
     rows: &dyn Rows,
     home: TenantId,
     subject: Subject,
-    looks: &Looks,
+    budget: &ReadBudget,
 ) -> Result<Vec<Id>, RowsError> {
-    let (mut found, mut to_see): (Vec<Id>, _) = (Vec::new(), vec![subject]);
-    let mut is_over = false;
-    while let (Some(subject), false) = (to_see.pop(), is_over) {
-        let mut named = Vec::new();
+    let (mut found, mut pending): (Vec<Id>, _) = (Vec::new(), vec![subject]);
+    let mut is_exhausted = false;
+    while let (Some(subject), false) = (pending.pop(), is_exhausted) {
+        let mut direct_groups = Vec::new();
         rows.walk(&grants::memberships(home, &subject), Order::Forward, &mut |key, _| {
-            is_over = !looks.take(rows)?;
-            if is_over {
+            is_exhausted = !budget.take(rows)?;
+            if is_exhausted {
                 return Ok(Walk::Stop);
             }
-            let (_, tuple) = grants::holding(key).ok_or_else(|| RowsError::cut_short(Family::Held))?;
-            named.push(tuple.of.object.id);
-            Ok(Walk::On)
+            let (_, tuple) = grants::parse_subject_index(key)
+                .ok_or_else(|| RowsError::truncated_key(Family::GrantIndex))?;
+            direct_groups.push(tuple.userset.object.id);
+            Ok(Walk::Continue)
         })?;
-        for id in named {
-            let Err(place) = found.binary_search(&id) else { continue };
+        for id in direct_groups {
+            let Err(index) = found.binary_search(&id) else { continue };
             // A deleted group's tuples are removed only later.
             if rows.get(&principal(home, principal_of(&id)))?.is_some() {
-                found.insert(place, id);
-                to_see.push(Subject::Set(members_of_group(id)));
+                found.insert(index, id);
+                pending.push(Subject::Set(members_of_group(id)));
             }
         }
     }

@@ -58,12 +58,12 @@ pub struct AuditChainRow {
 impl AuditChainRow {
     /// An empty chain.
     pub fn new(chain: Chain) -> Self {
-        let none = Head::of_none(chain);
+        let none = Head::empty_chain(chain);
         Self { head: none, dropped: none, last_ms: 0, oldest_ms: 0 }
     }
 
     /// The number of retained records.
-    pub fn kept(&self) -> u64 {
+    pub fn retained(&self) -> u64 {
         self.head.number.saturating_sub(self.dropped.number)
     }
 }

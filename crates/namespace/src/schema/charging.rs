@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::keys::{Family, HASH_BYTES, ID_BYTES, Key, key, under};
 use super::values::{DecodeRowError, Row, decode_current};
 
+pub use hay_metadata::usage::{DailyUsage, Side};
+
 /// The key of the `ChargingRow`.
 pub fn charging() -> Key {
     key(Family::Charging, &[])
@@ -22,22 +24,12 @@ pub fn usage_day(day_ms: u64, tenant: TenantId) -> Key {
 
 /// All contents that a tenant references.
 pub fn owned(tenant: TenantId) -> Range<Key> {
-    under(key(Family::Own, &[tenant.as_bytes()]))
+    under(key(Family::ContentRef, &[tenant.as_bytes()]))
 }
 
-/// The content hash in a key of [`super::keys::own`].
+/// The content hash in a key of [`super::keys::content_ref`].
 pub fn owned_content(key: &[u8]) -> Option<ContentHash> {
     ContentHash::from_slice(key.get(1 + ID_BYTES..)?)
-}
-
-/// The direction of an import, from one tenant's point of view.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub enum Side {
-    /// This tenant imported the content from the other.
-    From = 0,
-    /// The other tenant imported the content from this one.
-    To = 1,
 }
 
 /// The index key of a content imported between `tenant` and `other`.
@@ -52,19 +44,19 @@ pub fn shared_contents(tenant: TenantId, side: Side, hash: Option<&ContentHash>)
 }
 
 /// The part of a [`shared_content`] key after the direction, used as a cursor.
-pub fn shared_place(key: &[u8]) -> &[u8] {
+pub fn shared_cursor(key: &[u8]) -> &[u8] {
     key.get(1 + ID_BYTES + 1..).unwrap_or_default()
 }
 
 /// The content and the other tenant in a key of [`shared_content`].
 pub fn shared_with(key: &[u8]) -> Option<(ContentHash, TenantId)> {
-    let (hash, other) = shared_place(key).split_at_checked(HASH_BYTES)?;
+    let (hash, other) = shared_cursor(key).split_at_checked(HASH_BYTES)?;
     Some((ContentHash::from_slice(hash)?, TenantId::from_slice(other)?))
 }
 
 /// A tenant's references to one content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OwnRow {
+pub struct ContentRefRow {
     /// Number of entries and manifest chunks that reference the content. Never 0.
     pub references: u64,
     /// Size of the content in bytes.
@@ -77,14 +69,14 @@ pub struct OwnRow {
     pub from: Option<TenantId>,
 }
 
-impl OwnRow {
+impl ContentRefRow {
     /// A row with one reference.
     pub fn new(size: u32, copy: CopyId, since_ms: u64) -> Self {
         Self { references: 1, size, copy, since_ms, from: None }
     }
 }
 
-impl Row for OwnRow {
+impl Row for ContentRefRow {
     const NAME: &'static str = "own";
     const VERSION: u8 = 2;
 
@@ -116,48 +108,31 @@ impl Row for OwnRow {
     }
 }
 
-/// A tenant's usage for one day, or for the day so far.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Day {
-    /// File bytes integrated over time, in byte-milliseconds.
-    pub stored: u128,
-    /// Chargeable bytes integrated over time, in byte-milliseconds.
-    pub charged: u128,
-    /// File bytes at the end of the day.
-    pub bytes: u64,
-    /// Number of files at the end of the day.
-    pub files: u64,
-    /// Bytes that the tenant imported from others.
-    pub shared_in: u64,
-    /// Bytes that others imported from the tenant.
-    pub shared_out: u64,
-}
-
 /// A tenant's usage meter. Part of its usage row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Meter {
     /// The log time up to which usage has been counted.
     pub until_ms: u64,
     /// Usage since the start of the day that contains `until_ms`.
-    pub day: Day,
+    pub day: DailyUsage,
     /// The chargeable bytes. `None` means the bytes of the tenant's own files.
-    pub paid: Option<u64>,
-    /// The charging round that produced `paid`, or 0 for none.
+    pub chargeable_bytes: Option<u64>,
+    /// The charging round that produced `chargeable_bytes`, or 0 for none.
     pub round: u64,
     /// The partial result of a later round.
-    pub found: Option<Found>,
+    pub pending: Option<PartialCharge>,
 }
 
 impl Meter {
     /// A meter that starts at log time `ms`.
     pub fn since(ms: u64) -> Self {
-        Self { until_ms: ms, day: Day::default(), paid: None, round: 0, found: None }
+        Self { until_ms: ms, day: DailyUsage::default(), chargeable_bytes: None, round: 0, pending: None }
     }
 }
 
 /// A tenant's chargeable bytes so far in a charging round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
+pub struct PartialCharge {
     pub round: u64,
     pub bytes: u64,
 }
@@ -168,20 +143,20 @@ pub struct ChargingRow {
     /// The mode that administrators have set.
     pub mode: Charging,
     /// The number of the last round that was started.
-    pub begun: u64,
+    pub last_started: u64,
     /// The last round that completed, or the number taken by a switch to `full`. Tenants pay according to it.
-    pub done: u64,
-    /// The mode of round `done`.
-    pub by: Charging,
-    /// When round `done` completed, in log time.
-    pub done_ms: u64,
+    pub effective_round: u64,
+    /// The mode of round `effective_round`.
+    pub effective_mode: Charging,
+    /// When round `effective_round` completed, in log time.
+    pub effective_since_ms: u64,
     /// The cursor of the round in progress.
-    pub at: Option<Place>,
+    pub cursor: Option<RoundCursor>,
 }
 
 /// The cursor of a charging round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct RoundCursor {
     pub round: u64,
     /// All contents before this hash have been processed.
     pub from: ContentHash,
@@ -218,7 +193,7 @@ pub struct SharedContentRow {
     /// Size of the content in bytes.
     pub size: u32,
     /// The type of the share.
-    pub by: ShareType,
+    pub share_type: ShareType,
     /// The time of the import, in ms.
     pub since_ms: u64,
 }
@@ -228,7 +203,7 @@ pub struct SharedContentRow {
 pub struct Source {
     /// `None` if the share lets importers keep their files.
     pub revocable: Option<ShareId>,
-    pub by: ShareType,
+    pub share_type: ShareType,
 }
 
 /// The value of a [`shared_content`] key. Version 1 is a bare [`SharedContentRow`].
@@ -260,7 +235,7 @@ impl Row for ImportedRow {
     }
 }
 
-impl Row for Day {
+impl Row for DailyUsage {
     const NAME: &'static str = "usage-day";
 }
 
@@ -275,7 +250,7 @@ impl Row for SharedContentRow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema::keys::own;
+    use crate::schema::keys::content_ref;
 
     const T: &str = "11111111111141119111111111111111";
     const M: &str = "2222222222224222a222222222222222";
@@ -307,35 +282,39 @@ mod tests {
         let shared = shared_content(tenant, Side::To, &hash, other);
         assert_eq!(hex(&shared), format!("75{T}01{h}{M}"));
         assert_eq!(
-            (hex(shared_place(&shared)), shared_with(&shared)),
+            (hex(shared_cursor(&shared)), shared_with(&shared)),
             (format!("{h}{M}"), Some((hash, other)))
         );
         assert!(shared_contents(tenant, Side::To, Some(&hash)).contains(&shared));
         assert!(!shared_contents(tenant, Side::From, None).contains(&shared));
-        assert_eq!(owned_content(&own(tenant, &hash)), Some(hash));
+        assert_eq!(owned_content(&content_ref(tenant, &hash)), Some(hash));
 
-        let day = Day { stored: 1 << 70, charged: 300, bytes: 5, files: 2, shared_in: 7, shared_out: 1 };
+        let day =
+            DailyUsage { stored: 1 << 70, charged: 300, bytes: 5, files: 2, shared_in: 7, shared_out: 1 };
         check(day, "01 8080808080808080808001 ac02 05 02 07 01");
         check(ChargingRow::default(), "01 00 00 00 00 00 00");
-        let at = Some(Place { round: 3, from: hash, part: 1 });
+        let cursor = Some(RoundCursor { round: 3, from: hash, part: 1 });
         let row = ChargingRow {
             mode: Charging::Split,
-            begun: 3,
-            done: 2,
-            by: Charging::FirstOwner,
-            done_ms: 300,
-            at,
+            last_started: 3,
+            effective_round: 2,
+            effective_mode: Charging::FirstOwner,
+            effective_since_ms: 300,
+            cursor,
         };
         check(row, &format!("01 02 03 02 01 ac02 01 03 {h} 01"));
-        let first = SharedContentRow { size: 300, by: ShareType::Explicit, since_ms: 5 };
+        let first = SharedContentRow { size: 300, share_type: ShareType::Explicit, since_ms: 5 };
         check(first, "01 ac02 01 05");
         check(ImportedRow { first, sources: Vec::new() }, "01 ac02 01 05");
-        let sources = vec![Source { revocable: Some(ShareId(other.0)), by: ShareType::Public }];
+        let sources = vec![Source { revocable: Some(ShareId(other.0)), share_type: ShareType::Public }];
         check(ImportedRow { first, sources }, &format!("02 ac02 01 05 01 01 10{M} 00"));
 
         let copy = CopyId::from_random(u128::MAX / 15 * 2);
-        let row = OwnRow { references: 2, ..OwnRow::new(300, copy, 0) };
+        let row = ContentRefRow { references: 2, ..ContentRefRow::new(300, copy, 0) };
         check(row, &format!("01 02 ac02 10{M}"));
-        check(OwnRow { since_ms: 5, from: Some(tenant), ..row }, &format!("02 02 ac02 10{M} 05 01 10{T}"));
+        check(
+            ContentRefRow { since_ms: 5, from: Some(tenant), ..row },
+            &format!("02 02 ac02 10{M} 05 01 10{T}"),
+        );
     }
 }

@@ -5,7 +5,7 @@ use hay_common::ids::TenantId;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, Key, key};
-use super::said::Said;
+use super::policy::DirectoryPolicy;
 use super::values::Row;
 
 /// The key of a tree's `ChunkingRow`.
@@ -17,7 +17,7 @@ pub fn chunking(tenant: TenantId) -> Key {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ChunkingRow {
     /// The per-directory policies, ordered by path.
-    pub directories: Vec<Said<Chunking>>,
+    pub directories: Vec<DirectoryPolicy<Chunking>>,
 }
 
 impl Row for ChunkingRow {
@@ -29,12 +29,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn golden_bytes_of_chunking() {
+    fn golden_chunking() {
         let hex = |bytes: Vec<u8>| bytes.iter().map(|b| format!("{b:02x}")).collect::<String>();
         let tenant = TenantId::from_random(u128::MAX / 15 * 2);
         assert_eq!(hex(chunking(tenant)), "852222222222224222a222222222222222");
-        let said = |path: &str, how| Said { path: path.to_owned(), how, set_ms: 7 };
-        let directories = vec![said("", Chunking::Content), said("a/", Chunking::Fixed)];
+        let policy = |path: &str, value| DirectoryPolicy { path: path.to_owned(), value, set_ms: 7 };
+        let directories = vec![policy("", Chunking::Content), policy("a/", Chunking::Fixed)];
         let row = ChunkingRow { directories };
         assert_eq!(hex(row.encode()), "010200010702612f0007");
         assert_eq!(ChunkingRow::decode(&row.encode()), Ok(row));

@@ -9,8 +9,8 @@ use hay_common::ids::{ContentHash, CopyId, DomainKeyId, NeedleKey, TenantId};
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Family, HASH_BYTES, ID_BYTES, Key, key, under};
-use super::said;
-use super::values::{Row, Sealed};
+use super::policy;
+use super::values::{EncryptedSecret, Row};
 
 /// The row key of a secret (*domain key*).
 pub fn domain_key(id: DomainKeyId) -> Key {
@@ -23,42 +23,42 @@ pub fn domain_key_in(key: &[u8]) -> Option<DomainKeyId> {
 }
 
 /// The index key from an encrypted needle to its copy.
-pub fn sealed_needle(needle: NeedleKey, copy: CopyId) -> Key {
-    key(Family::SealedNeedle, &[&needle.0.to_be_bytes(), copy.as_bytes()])
+pub fn encrypted_needle(needle: NeedleKey, copy: CopyId) -> Key {
+    key(Family::EncryptedNeedle, &[&needle.0.to_be_bytes(), copy.as_bytes()])
 }
 
 /// All encrypted copies with this needle key.
-pub fn sealed_needles(needle: NeedleKey) -> Range<Key> {
-    under(key(Family::SealedNeedle, &[&needle.0.to_be_bytes()]))
+pub fn encrypted_needles(needle: NeedleKey) -> Range<Key> {
+    under(key(Family::EncryptedNeedle, &[&needle.0.to_be_bytes()]))
 }
 
-/// The copy in a key of [`sealed_needle`].
-pub fn sealed_copy(key: &[u8]) -> Option<CopyId> {
+/// The copy in a key of [`encrypted_needle`].
+pub fn encrypted_copy(key: &[u8]) -> Option<CopyId> {
     CopyId::from_slice(key.get(1 + ID_BYTES..)?)
 }
 
 /// The key of a tree's `EncryptionRow`. `None` gives the row that names the cluster's secret.
-pub fn encryption(of: Option<TenantId>) -> Key {
-    key(Family::Encryption, &[of.map_or([0; ID_BYTES], |tenant| *tenant.as_bytes()).as_slice()])
+pub fn encryption(owner: Option<TenantId>) -> Key {
+    key(Family::Encryption, &[owner.map_or([0; ID_BYTES], |tenant| *tenant.as_bytes()).as_slice()])
 }
 
-/// The key of the `OpenerRow` with which a tenant decrypts an imported content.
-pub fn opener(tenant: TenantId, hash: &ContentHash) -> Key {
-    key(Family::Opener, &[tenant.as_bytes(), &hash.0])
+/// The key of the `ImportedKeyRow` with which a tenant decrypts an imported content.
+pub fn imported_key(tenant: TenantId, hash: &ContentHash) -> Key {
+    key(Family::ImportedKey, &[tenant.as_bytes(), &hash.0])
 }
 
 /// The key that records a tenant's dependency on another tenant's secret for one content.
-pub fn borrowed(id: DomainKeyId, tenant: TenantId, hash: &ContentHash) -> Key {
-    key(Family::Borrowed, &[id.as_bytes(), tenant.as_bytes(), &hash.0])
+pub fn secret_dependency(id: DomainKeyId, tenant: TenantId, hash: &ContentHash) -> Key {
+    key(Family::SecretDependency, &[id.as_bytes(), tenant.as_bytes(), &hash.0])
 }
 
 /// All dependencies of other tenants on a secret.
-pub fn all_borrowed(id: DomainKeyId) -> Range<Key> {
-    under(key(Family::Borrowed, &[id.as_bytes()]))
+pub fn secret_dependencies(id: DomainKeyId) -> Range<Key> {
+    under(key(Family::SecretDependency, &[id.as_bytes()]))
 }
 
-/// The parts of a key of [`borrowed`].
-pub fn borrowed_in(key: &[u8]) -> Option<(DomainKeyId, TenantId, ContentHash)> {
+/// The parts of a key of [`secret_dependency`].
+pub fn parse_secret_dependency(key: &[u8]) -> Option<(DomainKeyId, TenantId, ContentHash)> {
     let (id, rest) = key.get(1..)?.split_at_checked(ID_BYTES)?;
     let (tenant, hash) = rest.split_at_checked(ID_BYTES)?;
     let hash = ContentHash::from_slice(hash).filter(|_| hash.len() == HASH_BYTES)?;
@@ -69,11 +69,11 @@ pub fn borrowed_in(key: &[u8]) -> Option<(DomainKeyId, TenantId, ContentHash)> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DomainKeyRow {
     /// The owning tenant. `None` is the cluster's secret, for contents that tenants may deduplicate.
-    pub of: Option<TenantId>,
+    pub owner: Option<TenantId>,
     /// The name of the master key that wraps the secret.
     pub master: String,
     /// The wrapped secret.
-    pub secret: Sealed,
+    pub secret: EncryptedSecret,
     /// The creation time, in ms.
     pub created_ms: u64,
     /// The tenant is deleted. The secret is removed once no importer depends on it.
@@ -93,24 +93,24 @@ pub struct EncryptionRow {
     /// The tenant's secret, once there is one.
     pub key: Option<DomainKeyId>,
     /// The per-directory policies, ordered by path.
-    pub directories: Vec<Said>,
+    pub directories: Vec<EncryptionPolicy>,
 }
 
 /// The encryption policy for new contents in a directory.
-pub type Said = said::Said<Encryption>;
+pub type EncryptionPolicy = policy::DirectoryPolicy<Encryption>;
 
 /// The keys with which a tenant decrypts a content that another tenant encrypted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OpenerRow {
+pub struct ImportedKeyRow {
     /// The secret.
-    pub by: DomainKeyId,
-    /// The content key, wrapped with `by`. Empty if the content key is derived from `by`.
-    pub content_key: Sealed,
+    pub secret: DomainKeyId,
+    /// The content key, wrapped with `secret`. Empty if the content key is derived from `secret`.
+    pub content_key: EncryptedSecret,
 }
 
 /// Maps an encrypted needle to its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SealedNeedleRow {
+pub struct EncryptedNeedleRow {
     pub hash: ContentHash,
 }
 
@@ -122,11 +122,11 @@ impl Row for EncryptionRow {
     const NAME: &'static str = "encryption";
 }
 
-impl Row for OpenerRow {
+impl Row for ImportedKeyRow {
     const NAME: &'static str = "opener";
 }
 
-impl Row for SealedNeedleRow {
+impl Row for EncryptedNeedleRow {
     const NAME: &'static str = "sealed-needle";
 }
 
@@ -152,42 +152,49 @@ mod tests {
     }
 
     #[test]
-    fn golden_keys_of_encryption() {
+    fn golden_encryption_keys() {
         let (id, tenant, copy, hash) = ids();
         let h = "ab".repeat(32);
         let one = domain_key(id);
         assert_eq!((hex(&one), domain_key_in(&one)), (format!("70{K}"), Some(id)));
-        let one = sealed_needle(NeedleKey(258), copy);
-        assert_eq!((hex(&one), sealed_copy(&one)), (format!("71{}0102{T}", "00".repeat(14)), Some(copy)));
+        let one = encrypted_needle(NeedleKey(258), copy);
+        assert_eq!((hex(&one), encrypted_copy(&one)), (format!("71{}0102{T}", "00".repeat(14)), Some(copy)));
         assert!(
-            sealed_needles(NeedleKey(258)).contains(&one) && !sealed_needles(NeedleKey(3)).contains(&one)
+            encrypted_needles(NeedleKey(258)).contains(&one)
+                && !encrypted_needles(NeedleKey(3)).contains(&one)
         );
         assert_eq!(hex(encryption(Some(tenant))), format!("72{T}"));
         assert_eq!(hex(encryption(None)), format!("72{}", "00".repeat(16)));
-        assert_eq!(hex(opener(tenant, &hash)), format!("73{T}{h}"));
-        let one = borrowed(id, tenant, &hash);
-        assert_eq!((hex(&one), borrowed_in(&one)), (format!("76{K}{T}{h}"), Some((id, tenant, hash))));
-        assert!(all_borrowed(id).contains(&one));
+        assert_eq!(hex(imported_key(tenant, &hash)), format!("73{T}{h}"));
+        let one = secret_dependency(id, tenant, &hash);
+        assert_eq!(
+            (hex(&one), parse_secret_dependency(&one)),
+            (format!("76{K}{T}{h}"), Some((id, tenant, hash)))
+        );
+        assert!(secret_dependencies(id).contains(&one));
     }
 
     #[test]
-    fn golden_rows_of_encryption() {
+    fn golden_encryption_rows() {
         fn check<R: Row + PartialEq + std::fmt::Debug>(row: R, expected: &str) {
             assert_eq!(hex(row.encode()), expected.replace(' ', ""));
             assert_eq!(R::decode(&row.encode()), Ok(row));
         }
         let (id, tenant, _, hash) = ids();
-        let (master, secret) = ("ab".to_owned(), Sealed(vec![1, 2]));
-        let row = DomainKeyRow { of: Some(tenant), master, secret, created_ms: 5, is_retired: false };
+        let (master, secret) = ("ab".to_owned(), EncryptedSecret(vec![1, 2]));
+        let row = DomainKeyRow { owner: Some(tenant), master, secret, created_ms: 5, is_retired: false };
         check(row.clone(), &format!("01 0110{T} 026162 020102 05 00"));
-        check(DomainKeyRow { of: None, is_retired: true, ..row }, "01 00 026162 020102 05 01");
-        let said = Said { path: "a/".to_owned(), how: Encryption::Tenant, set_ms: 7 };
+        check(DomainKeyRow { owner: None, is_retired: true, ..row }, "01 00 026162 020102 05 01");
+        let policy = EncryptionPolicy { path: "a/".to_owned(), value: Encryption::Tenant, set_ms: 7 };
         check(EncryptionRow::default(), "01 00 00");
         check(
-            EncryptionRow { key: Some(id), directories: vec![said] },
+            EncryptionRow { key: Some(id), directories: vec![policy] },
             &format!("01 0110{K} 01 02612f 02 07"),
         );
-        check(OpenerRow { by: id, content_key: Sealed(vec![9]) }, &format!("01 10{K} 0109"));
-        check(SealedNeedleRow { hash }, &format!("01 {}", "ab".repeat(32)));
+        check(
+            ImportedKeyRow { secret: id, content_key: EncryptedSecret(vec![9]) },
+            &format!("01 10{K} 0109"),
+        );
+        check(EncryptedNeedleRow { hash }, &format!("01 {}", "ab".repeat(32)));
     }
 }

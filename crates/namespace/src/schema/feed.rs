@@ -3,7 +3,7 @@
 use hay_common::ids::{ContentHash, EntryId};
 use serde::{Deserialize, Serialize};
 
-use super::often::often;
+use super::hot_rows::hot_row;
 use super::values::{Content, Row};
 
 /// The range of change numbers in a tenant's feed.
@@ -12,7 +12,7 @@ pub struct FeedRow {
     /// The number of the newest change. Numbers start at 1 and have no gaps.
     pub last: u64,
     /// Changes up to this number have expired.
-    pub gone: u64,
+    pub expired: u64,
 }
 
 /// A change record.
@@ -36,7 +36,7 @@ pub enum TreeChange {
         file: FileSummary,
     },
     /// A directory was created.
-    Made {
+    DirectoryCreated {
         id: EntryId,
         /// Includes the trailing slash.
         path: String,
@@ -81,7 +81,7 @@ impl TreeChange {
     pub fn id(&self) -> EntryId {
         match self {
             Self::Put { id, .. }
-            | Self::Made { id, .. }
+            | Self::DirectoryCreated { id, .. }
             | Self::Removed { id, .. }
             | Self::Renamed { id, .. }
             | Self::Linked { id, .. }
@@ -91,12 +91,12 @@ impl TreeChange {
 
     /// Whether the change affects paths that begin with `prefix`. Removing or renaming a directory affects
     /// all its descendants.
-    pub fn concerns(&self, prefix: &str) -> bool {
+    pub fn affects(&self, prefix: &str) -> bool {
         let touches =
             |path: &str| path.starts_with(prefix) || (path.ends_with('/') && prefix.starts_with(path));
         match self {
             Self::Put { path, .. }
-            | Self::Made { path, .. }
+            | Self::DirectoryCreated { path, .. }
             | Self::Linked { path, .. }
             | Self::Mounted { path, .. } => path.starts_with(prefix),
             Self::Removed { path, .. } => touches(path),
@@ -107,7 +107,7 @@ impl TreeChange {
 
 impl Row for FeedRow {
     const NAME: &'static str = "feed";
-    often!(Feed);
+    hot_row!(Feed);
 }
 
 impl Row for ChangeRow {

@@ -21,7 +21,7 @@ use super::keys::{Family, ID_BYTES, Key, under};
 use super::values::Row;
 
 /// The placeholder tenant of the subject `Everybody`.
-pub const NOBODYS: TenantId = TenantId(Uuid::nil());
+pub const NO_TENANT: TenantId = TenantId(Uuid::nil());
 
 /// A tuple, keyed by its object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,10 +29,10 @@ pub struct GrantRow {
     /// The tuple is valid only before this time, in ms.
     pub expires_ms: Option<u64>,
     /// The creation time, in ms.
-    pub made_ms: u64,
+    pub created_ms: u64,
     /// The principal that made the grant.
-    pub by: PrincipalId,
-    /// The subject's tenant, or [`NOBODYS`] for `Everybody`.
+    pub granted_by: PrincipalId,
+    /// The subject's tenant, or [`NO_TENANT`] for `Everybody`.
     pub holder: TenantId,
     /// The object's path at the time of the grant.
     pub path: String,
@@ -44,12 +44,12 @@ impl Row for GrantRow {
 
 /// The same tuple, keyed by its subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HeldRow {
+pub struct GrantIndexRow {
     /// As in [`GrantRow`].
     pub expires_ms: Option<u64>,
 }
 
-impl Row for HeldRow {
+impl Row for GrantIndexRow {
     const NAME: &'static str = "held-grant";
 }
 
@@ -86,8 +86,8 @@ fn of_object(tenant: TenantId, object: &Object) -> Key {
 
 /// The key of a tuple whose object belongs to `tenant`.
 pub fn grant(tenant: TenantId, tuple: &Tuple) -> Key {
-    let mut key = of_object(tenant, &tuple.of.object);
-    key.push(tuple.of.relation.0);
+    let mut key = of_object(tenant, &tuple.userset.object);
+    key.push(tuple.userset.relation.0);
     push_subject(&mut key, &tuple.subject);
     key
 }
@@ -108,24 +108,24 @@ pub fn grants_in(tenant: TenantId) -> Range<Key> {
 }
 
 /// The tenant and the tuple in a key of [`grant`].
-pub fn granted(key: &[u8]) -> Option<(TenantId, Tuple)> {
+pub fn parse_grant(key: &[u8]) -> Option<(TenantId, Tuple)> {
     let (tenant, mut rest) = key.get(1..)?.split_at_checked(ID_BYTES)?;
-    let of = take_set(&mut rest)?;
+    let userset = take_set(&mut rest)?;
     let subject = take_subject(&mut rest)?;
-    rest.is_empty().then_some((TenantId::from_slice(tenant)?, Tuple { of, subject }))
+    rest.is_empty().then_some((TenantId::from_slice(tenant)?, Tuple { userset, subject }))
 }
 
 /// The by-subject key of a tuple whose subject belongs to `holder`.
-pub fn held(holder: TenantId, tenant: TenantId, tuple: &Tuple) -> Key {
-    let mut key = held_by(holder, tenant, &tuple.subject).start;
-    key.push(tuple.of.relation.0);
-    push_object(&mut key, &tuple.of.object);
+pub fn subject_index(holder: TenantId, tenant: TenantId, tuple: &Tuple) -> Key {
+    let mut key = of_subject(holder, tenant, &tuple.subject).start;
+    key.push(tuple.userset.relation.0);
+    push_object(&mut key, &tuple.userset.object);
     key
 }
 
 /// All tuples of one subject of `holder` in the tree of `tenant`, strongest relation first.
-pub fn held_by(holder: TenantId, tenant: TenantId, subject: &Subject) -> Range<Key> {
-    let mut key = vec![Family::Held as u8];
+pub fn of_subject(holder: TenantId, tenant: TenantId, subject: &Subject) -> Range<Key> {
+    let mut key = vec![Family::GrantIndex as u8];
     key.extend_from_slice(holder.as_bytes());
     key.extend_from_slice(tenant.as_bytes());
     push_subject(&mut key, subject);
@@ -134,61 +134,61 @@ pub fn held_by(holder: TenantId, tenant: TenantId, subject: &Subject) -> Range<K
 
 /// The direct group memberships of a subject in its own tenant.
 pub fn memberships(home: TenantId, subject: &Subject) -> Range<Key> {
-    under([held_by(home, home, subject).start.as_slice(), &[Relation::MEMBER.0]].concat())
+    under([of_subject(home, home, subject).start.as_slice(), &[Relation::MEMBER.0]].concat())
 }
 
 /// All tuples of a tenant's subjects, in any tree.
-pub fn held_from(holder: TenantId) -> Range<Key> {
-    under([&[Family::Held as u8][..], holder.as_bytes()].concat())
+pub fn of_holder(holder: TenantId) -> Range<Key> {
+    under([&[Family::GrantIndex as u8][..], holder.as_bytes()].concat())
 }
 
-/// The tenant of the object, and the tuple, in a key of [`held`].
-pub fn holding(key: &[u8]) -> Option<(TenantId, Tuple)> {
+/// The tenant of the object, and the tuple, in a key of [`subject_index`].
+pub fn parse_subject_index(key: &[u8]) -> Option<(TenantId, Tuple)> {
     let (tenant, mut rest) = key.get(1 + ID_BYTES..)?.split_at_checked(ID_BYTES)?;
     let subject = take_subject(&mut rest)?;
-    let relation = Relation(take(&mut rest)?);
+    let relation = Relation(take_byte(&mut rest)?);
     let object = take_object(&mut rest)?;
-    let tuple = Tuple { of: Userset { object, relation }, subject };
+    let tuple = Tuple { userset: Userset { object, relation }, subject };
     rest.is_empty().then_some((TenantId::from_slice(tenant)?, tuple))
 }
 
-/// The key that schedules the removal, at `ms`, of all tuples whose [`grant`] key begins with `front`.
-pub fn grants_end(ms: u64, front: &[u8]) -> Key {
-    let mut key = vec![Family::GrantEnds as u8];
+/// The key that schedules the removal, at `ms`, of all tuples whose [`grant`] key begins with `prefix`.
+pub fn grant_expiry(ms: u64, prefix: &[u8]) -> Key {
+    let mut key = vec![Family::GrantExpiry as u8];
     key.extend_from_slice(&ms.to_be_bytes());
-    key.extend_from_slice(front.get(1..).unwrap_or_default());
+    key.extend_from_slice(prefix.get(1..).unwrap_or_default());
     key
 }
 
-/// The range of tuples that a key of [`grants_end`] removes.
-pub fn ending(key: &[u8]) -> Option<Range<Key>> {
+/// The range of tuples that a key of [`grant_expiry`] removes.
+pub fn expiring_grants(key: &[u8]) -> Option<Range<Key>> {
     Some(under([&[Family::Grant as u8][..], key.get(1 + 8..)?].concat()))
 }
 
-fn take(rest: &mut &[u8]) -> Option<u8> {
-    let (first, behind) = rest.split_first()?;
-    *rest = behind;
+fn take_byte(rest: &mut &[u8]) -> Option<u8> {
+    let (first, tail) = rest.split_first()?;
+    *rest = tail;
     Some(*first)
 }
 
 fn take_id(rest: &mut &[u8]) -> Option<Id> {
-    let (id, behind) = rest.split_first_chunk()?;
-    *rest = behind;
+    let (id, tail) = rest.split_first_chunk()?;
+    *rest = tail;
     Some(Id(*id))
 }
 
 fn take_object(rest: &mut &[u8]) -> Option<Object> {
-    let kind = Kind::from_number(take(rest)?)?;
+    let kind = Kind::from_number(take_byte(rest)?)?;
     Some(Object { kind, id: take_id(rest)? })
 }
 
 fn take_set(rest: &mut &[u8]) -> Option<Userset> {
     let object = take_object(rest)?;
-    Some(Userset { object, relation: Relation(take(rest)?) })
+    Some(Userset { object, relation: Relation(take_byte(rest)?) })
 }
 
 fn take_subject(rest: &mut &[u8]) -> Option<Subject> {
-    Some(match take(rest)? {
+    Some(match take_byte(rest)? {
         0 => Subject::Everybody,
         1 => Subject::Set(take_set(rest)?),
         2 => Subject::Object(take_object(rest)?),
@@ -203,7 +203,7 @@ mod tests {
 
     use super::*;
     use crate::command::{Action, ClientCommand, Op, Proposal, TokenHash};
-    use crate::permissions::{Grantee, Permit, PermitChange};
+    use crate::permissions::{Grantee, PermissionChange, SetPermission};
 
     const T: &str = "11111111111141119111111111111111";
     const M: &str = "2222222222224222a222222222222222";
@@ -221,7 +221,7 @@ mod tests {
     fn golden_tuples() {
         let (tenant, entry) = ids();
         let object = Object { kind: Kind::Entry, id: Id(*entry.as_bytes()) };
-        let of = Userset { object, relation: Relation::VIEWER };
+        let userset = Userset { object, relation: Relation::VIEWER };
         let members = Object { kind: Kind::Tenant, id: Id(*tenant.as_bytes()) };
         let members = Userset { object: members, relation: Relation::MEMBER };
         for (subject, expected) in [
@@ -230,21 +230,24 @@ mod tests {
             (Subject::Object(object), format!("0201{M}")),
             (Subject::Principal(object.id), format!("03{M}")),
         ] {
-            let tuple = Tuple { of, subject };
+            let tuple = Tuple { userset, subject };
             let key = grant(tenant, &tuple);
             assert_eq!(hex(&key), format!("50{T}01{M}05{expected}"));
-            assert_eq!(granted(&key), Some((tenant, tuple)));
+            assert_eq!(parse_grant(&key), Some((tenant, tuple)));
             assert!(grants_on(tenant, &object).contains(&key) && grants_in(tenant).contains(&key));
-            let held = held(NOBODYS, tenant, &tuple);
+            let held = subject_index(NO_TENANT, tenant, &tuple);
             assert_eq!(hex(&held), format!("51{:032}{T}{expected}0501{M}", 0));
-            assert_eq!(holding(&held), Some((tenant, tuple)));
-            assert!(held_by(NOBODYS, tenant, &subject).contains(&held) && held_from(NOBODYS).contains(&held));
-            let ends = grants_end(258, &key);
+            assert_eq!(parse_subject_index(&held), Some((tenant, tuple)));
+            assert!(
+                of_subject(NO_TENANT, tenant, &subject).contains(&held)
+                    && of_holder(NO_TENANT).contains(&held)
+            );
+            let ends = grant_expiry(258, &key);
             assert_eq!(hex(&ends), format!("520000000000000102{T}01{M}05{expected}"));
-            assert!(ending(&ends).unwrap().contains(&key));
+            assert!(expiring_grants(&ends).unwrap().contains(&key));
             for cut in 0..key.len() {
                 assert!(
-                    granted(&key[..cut]).is_none() && holding(&held[..cut]).is_none(),
+                    parse_grant(&key[..cut]).is_none() && parse_subject_index(&held[..cut]).is_none(),
                     "{subject:?} at {cut}"
                 );
             }
@@ -254,14 +257,15 @@ mod tests {
     #[test]
     fn golden_grants() {
         let (tenant, entry) = ids();
-        let by = PrincipalId(entry.0);
-        let row = GrantRow { expires_ms: Some(300), made_ms: 5, by, holder: tenant, path: "a".into() };
+        let granted_by = PrincipalId(entry.0);
+        let row =
+            GrantRow { expires_ms: Some(300), created_ms: 5, granted_by, holder: tenant, path: "a".into() };
         assert_eq!(hex(&row.encode()), format!("0101ac020510{M}10{T}0161"));
         assert_eq!(GrantRow::decode(&row.encode()), Ok(row));
-        assert_eq!(hex(&HeldRow { expires_ms: None }.encode()), "0100");
-        let change = PermitChange::Grant { relation: Relation::VIEWER, expires_ms: None };
+        assert_eq!(hex(&GrantIndexRow { expires_ms: None }.encode()), "0100");
+        let change = PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: None };
         let to = Grantee::Tenant { name: "b".into() };
-        let action = Action::Permit(Permit { path: "a".into(), to, change, idempotency: None });
+        let action = Action::SetPermission(SetPermission { path: "a".into(), to, change, idempotency: None });
         let command =
             ClientCommand { token: TokenHash([0xab; 32]), session: SessionId(entry.0), sequence: 7, action };
         let command = Proposal { wall_ms: 5, op: Op::Client(command) };

@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use hay_common::backup::{BackupPart, MARK};
+use hay_common::backup::{BackupPart, KEY_PREFIX};
 use hay_common::ids::{BackupId, ContentHash, CopyId, ManifestId, NeedleKey, TenantId, VolumeId};
 
 pub use super::audit::{audit_chain, audit_chains, audit_expiry, audit_number, audit_record, chain_in};
@@ -30,7 +30,7 @@ pub enum Family {
     /// → exact totals over all tenants.
     Counters = 0x04,
     /// → garbage collection counters.
-    Collected = 0x05,
+    GcCounters = 0x05,
     /// {backup} → its start and expiry times.
     Backup = 0x06,
     /// → the backup from which the metadata was restored, if any.
@@ -38,7 +38,7 @@ pub enum Family {
     /// → totals of the staged contents, and the next staging number.
     Staging = 0x08,
     /// → the start of the unprocessed part of the delete queue.
-    QueueBegin = 0x09,
+    QueueStart = 0x09,
 
     // ---- tenants and principals ----
     /// {tenant} → its name.
@@ -54,22 +54,22 @@ pub enum Family {
     /// {tenant} → name and deletion time of a tenant whose data is being removed.
     DeletedTenant = 0x15,
     /// {tenant} → its pending directory renames.
-    Moves = 0x16,
+    PendingRenames = 0x16,
     /// {tenant} → the numbers of its newest and last expired changes.
     Feed = 0x17,
-    /// {tenant}{principal} → a user or group: see [`super::people`].
+    /// {tenant}{principal} → a user or group: see [`super::principals`].
     Principal = 0x18,
     /// {tenant}{is a group}{name} → the principal.
     PrincipalName = 0x19,
     /// {access key id} → a secret of a key: see [`super::tenants`].
     AccessKey = 0x1a,
-    /// {name} → a shared namespace: see [`super::spaces`].
-    Space = 0x1b,
+    /// {name} → a shared namespace: see [`super::shared_namespaces`].
+    SharedNamespace = 0x1b,
     /// {shared namespace}{tenant} → a member or invitee.
-    SpaceMember = 0x1c,
+    NamespaceMember = 0x1c,
     /// {tenant}{has joined}{shared namespace} → empty.
     Membership = 0x1d,
-    /// {tenant}{user}{identity hash} → an OpenID Connect identity: see [`super::people`].
+    /// {tenant}{user}{identity hash} → an OpenID Connect identity: see [`super::principals`].
     Identity = 0x1e,
     /// → the charging mode and the progress of its rounds: see [`super::charging`].
     Charging = 0x1f,
@@ -78,10 +78,10 @@ pub enum Family {
     /// {tenant}{path} → entry. Directory paths end in a slash; the root's is empty. All ancestors exist.
     Entry = 0x20,
     /// {tenant}{hash} → reference count, size and the copy that the tenant uses.
-    Own = 0x21,
+    ContentRef = 0x21,
     /// {hash}{copy} → copy.
     Copy = 0x22,
-    /// {copy}{tenant} → empty: the tenant's `Own` row points to the copy.
+    /// {copy}{tenant} → empty: the tenant's `ContentRef` row points to the copy.
     Holder = 0x23,
     /// {tenant}{manifest} → state, reference count, root hash, chunk count, size.
     Manifest = 0x24,
@@ -94,7 +94,7 @@ pub enum Family {
     /// {log ms}{hash}{copy} → empty: copies that have been unreferenced since that time.
     DeleteQueue = 0x28,
     /// {volume}{hash}{copy} → copies marked for deletion. They can gain no references.
-    Condemned = 0x29,
+    Marked = 0x29,
     /// {tenant}{number} → a change-feed record.
     Change = 0x2a,
     /// {ms}{tenant} → empty: tenants, ordered by the time of their oldest retained change.
@@ -128,9 +128,9 @@ pub enum Family {
     /// {tenant}{object}{relation}{subject} → a relationship tuple.
     Grant = 0x50,
     /// {tenant of the subject}{tenant of the object}{subject}{relation}{object} → the expiry.
-    Held = 0x51,
+    GrantIndex = 0x51,
     /// {log ms}{prefix of a `Grant` key} → empty: tuples to remove at that time.
-    GrantEnds = 0x52,
+    GrantExpiry = 0x52,
 
     // ---- shares: see [`super::shares`] ----
     /// {tenant}{share} → what others may import, and on which conditions.
@@ -138,7 +138,7 @@ pub enum Family {
     /// {SHA-256 of a reference} → its share.
     ShareReference = 0x61,
     /// {share} → empty: the share is revoked, and files imported from it are unreadable.
-    Withdrawn = 0x62,
+    RevokedShare = 0x62,
     /// {tenant}{import} → the progress of a multi-commit import.
     Import = 0x63,
 
@@ -152,13 +152,13 @@ pub enum Family {
     /// {secret} → its owner, and the secret wrapped by a master key.
     DomainKey = 0x70,
     /// {needle key}{copy} → the content hash, which an encrypted needle's key does not reveal.
-    SealedNeedle = 0x71,
+    EncryptedNeedle = 0x71,
     /// {tenant} → its secret and encryption policies. The all-zero id holds the cluster's secret.
     Encryption = 0x72,
     /// {tenant}{hash} → the keys that decrypt a content which another tenant encrypted.
-    Opener = 0x73,
+    ImportedKey = 0x73,
     /// {secret}{tenant}{hash} → empty: the tenant depends on another's secret for this content.
-    Borrowed = 0x76,
+    SecretDependency = 0x76,
 
     // ---- resumable uploads: see [`super::uploads`] ----
     /// {tenant}{principal}{upload} → an upload in progress. Its chunks are stored under `Refs`.
@@ -178,7 +178,7 @@ pub enum Family {
 
     // ---- large files: see [`super::leaves`] ----
     /// {tenant}{manifest} → the progress of converting the manifest to shared leaves.
-    Folding = 0x83,
+    LeafDedup = 0x83,
 }
 
 /// Bytes of an id in a key.
@@ -259,8 +259,8 @@ pub fn deleted_tenant(id: TenantId) -> Key {
 }
 
 /// A tenant's pending renames.
-pub fn moves(tenant: TenantId) -> Key {
-    key(Family::Moves, &[tenant.as_bytes()])
+pub fn pending_renames(tenant: TenantId) -> Key {
+    key(Family::PendingRenames, &[tenant.as_bytes()])
 }
 
 /// A tenant's `FeedRow`.
@@ -288,7 +288,7 @@ pub fn expiring_changes(key: &[u8]) -> Option<TenantId> {
     TenantId::from_slice(key.get(1 + 8..)?)
 }
 
-/// The tenant in a key of [`tenant`], [`deleted_tenant`], [`moves`] or [`feed`].
+/// The tenant in a key of [`tenant`], [`deleted_tenant`], [`pending_renames`] or [`feed`].
 pub fn tenant_in(key: &[u8]) -> Option<TenantId> {
     TenantId::from_slice(key.get(1..)?)
 }
@@ -314,8 +314,8 @@ pub fn entry_path(key: &[u8]) -> &[u8] {
 }
 
 /// A tenant's references to a content.
-pub fn own(tenant: TenantId, hash: &ContentHash) -> Key {
-    key(Family::Own, &[tenant.as_bytes(), &hash.0])
+pub fn content_ref(tenant: TenantId, hash: &ContentHash) -> Key {
+    key(Family::ContentRef, &[tenant.as_bytes(), &hash.0])
 }
 
 /// A copy of a content.
@@ -334,10 +334,10 @@ pub fn copies_of_key(needle: NeedleKey) -> Range<Key> {
 }
 
 /// The parts of one backup, or of all. May include ordinary contents whose hash has the same prefix.
-pub fn backup_parts(of: Option<BackupPart>) -> Range<Key> {
-    match of {
+pub fn backup_parts(backup: Option<BackupPart>) -> Range<Key> {
+    match backup {
         Some(part) => under(key(Family::Copy, &[&part.prefix()])),
-        None => under(key(Family::Copy, &[&MARK])),
+        None => under(key(Family::Copy, &[&KEY_PREFIX])),
     }
 }
 
@@ -357,7 +357,7 @@ pub fn holders(copy: CopyId) -> Range<Key> {
 }
 
 /// The tenant in a key of [`holder`].
-pub fn holding_tenant(key: &[u8]) -> Option<TenantId> {
+pub fn holder_tenant(key: &[u8]) -> Option<TenantId> {
     TenantId::from_slice(key.get(1 + ID_BYTES..)?)
 }
 
@@ -404,12 +404,12 @@ pub fn delete_queue(since_ms: u64, hash: &ContentHash, copy: CopyId) -> Key {
 }
 
 /// The start of the unprocessed part of the delete queue.
-pub fn queue_begin() -> Key {
-    key(Family::QueueBegin, &[])
+pub fn queue_start() -> Key {
+    key(Family::QueueStart, &[])
 }
 
 /// The time in the key of a time-ordered family, in ms.
-pub fn timed(key: &[u8]) -> Option<u64> {
+pub fn time_in(key: &[u8]) -> Option<u64> {
     key.get(1..)?.first_chunk().map(|ms| u64::from_be_bytes(*ms))
 }
 
@@ -424,25 +424,25 @@ fn hashed_copy(key: &[u8]) -> Option<(ContentHash, CopyId)> {
 }
 
 /// The garbage collection counters.
-pub fn collected() -> Key {
-    key(Family::Collected, &[])
+pub fn gc_counters() -> Key {
+    key(Family::GcCounters, &[])
 }
 
 /// A copy that is marked for deletion.
-pub fn condemned(volume: VolumeId, hash: &ContentHash, copy: CopyId) -> Key {
-    key(Family::Condemned, &[&volume.0.to_be_bytes(), &hash.0, copy.as_bytes()])
+pub fn marked(volume: VolumeId, hash: &ContentHash, copy: CopyId) -> Key {
+    key(Family::Marked, &[&volume.0.to_be_bytes(), &hash.0, copy.as_bytes()])
 }
 
-/// The parts of a key of [`condemned`].
-pub fn condemned_copy(key: &[u8]) -> Option<(VolumeId, ContentHash, CopyId)> {
+/// The parts of a key of [`marked`].
+pub fn parse_marked(key: &[u8]) -> Option<(VolumeId, ContentHash, CopyId)> {
     let (volume, rest) = key.get(1..)?.split_first_chunk()?;
     let (hash, copy) = hashed_copy(rest)?;
     Some((VolumeId(u32::from_be_bytes(*volume)), hash, copy))
 }
 
 /// All copies in one volume that are marked for deletion.
-pub fn condemned_in(volume: VolumeId) -> Range<Key> {
-    under(key(Family::Condemned, &[&volume.0.to_be_bytes()]))
+pub fn marked_in(volume: VolumeId) -> Range<Key> {
+    under(key(Family::Marked, &[&volume.0.to_be_bytes()]))
 }
 
 /// A copy that is marked for deletion, but that a backup may reference.
@@ -451,9 +451,9 @@ pub fn pinned(since_ms: u64, volume: VolumeId, hash: &ContentHash, copy: CopyId)
     key(Family::Pinned, &[&since, &volume, &hash.0, copy.as_bytes()])
 }
 
-/// Converts a key of [`pinned`] to the corresponding key of [`condemned`].
+/// Converts a key of [`pinned`] to the corresponding key of [`marked`].
 pub fn unpinned(pinned: &[u8]) -> Option<Key> {
-    pinned.get(1 + 8..).map(|rest| key(Family::Condemned, &[rest]))
+    pinned.get(1 + 8..).map(|rest| key(Family::Marked, &[rest]))
 }
 
 /// A backup.
@@ -521,11 +521,11 @@ pub fn is_directory(key: &[u8]) -> bool {
 }
 
 /// Whether most queries read this row and few commands change it, so that it belongs in the readers' cache.
-pub fn is_known(key: &[u8]) -> bool {
+pub fn is_cached_for_readers(key: &[u8]) -> bool {
     match key {
         [first, ..] if *first == Family::Entry as u8 => is_directory(key),
         [first, ..] => {
-            const KNOWN: [Family; 6] = [
+            const CACHED: [Family; 6] = [
                 Family::Token,
                 Family::Tenant,
                 Family::Principal,
@@ -533,7 +533,7 @@ pub fn is_known(key: &[u8]) -> bool {
                 Family::Encryption,
                 Family::DomainKey,
             ];
-            KNOWN.iter().any(|family| *family as u8 == *first)
+            CACHED.iter().any(|family| *family as u8 == *first)
         }
         [] => false,
     }
@@ -541,17 +541,17 @@ pub fn is_known(key: &[u8]) -> bool {
 
 /// Whether a key is that of a permission tuple, in either index.
 pub fn is_tuple(key: &[u8]) -> bool {
-    key.first().is_some_and(|first| [Family::Grant as u8, Family::Held as u8].contains(first))
+    key.first().is_some_and(|first| [Family::Grant as u8, Family::GrantIndex as u8].contains(first))
 }
 
 /// Whether this key is often looked up while absent, as tuples and tenant names are.
-pub fn is_often_missing(key: &[u8]) -> bool {
+pub fn caches_absence(key: &[u8]) -> bool {
     is_tuple(key) || key.first() == Some(&(Family::TenantName as u8))
 }
 
 /// Whether a range lies within one subject's tuples in one tree, which every permission check scans.
-pub fn names_a_subject(range: &Range<Key>) -> bool {
-    range.start.first() == Some(&(Family::Held as u8)) && range.start.len() > 1 + 2 * ID_BYTES
+pub fn is_subject_range(range: &Range<Key>) -> bool {
+    range.start.first() == Some(&(Family::GrantIndex as u8)) && range.start.len() > 1 + 2 * ID_BYTES
 }
 
 /// The family byte of a key or prefix, if that family is a time-ordered queue consumed from the front.

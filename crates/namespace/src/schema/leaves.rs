@@ -13,8 +13,8 @@ use super::values::{DecodeRowError, RefsRow, Row, decode_current};
 
 /// The manifest id of a leaf. It has a different UUID version from the random ids of files' manifests.
 pub fn leaf_id(leaf: &ContentHash) -> ManifestId {
-    let front = leaf.0.first_chunk().copied().unwrap_or_default();
-    ManifestId(Builder::from_custom_bytes(front).into_uuid())
+    let prefix = leaf.0.first_chunk().copied().unwrap_or_default();
+    ManifestId(Builder::from_custom_bytes(prefix).into_uuid())
 }
 
 /// Whether a manifest id belongs to a shared leaf.
@@ -22,21 +22,21 @@ pub fn is_leaf(id: ManifestId) -> bool {
     id.0.get_version() == Some(Version::Custom)
 }
 
-/// The key that queues a large file's manifest for folding into shared leaves.
-pub fn folding(tenant: TenantId, manifest: ManifestId) -> Key {
-    key(Family::Folding, &[tenant.as_bytes(), manifest.as_bytes()])
+/// The key that queues a large file's manifest for leaf deduplication.
+pub fn leaf_dedup(tenant: TenantId, manifest: ManifestId) -> Key {
+    key(Family::LeafDedup, &[tenant.as_bytes(), manifest.as_bytes()])
 }
 
-/// The tenant and the manifest in a key of [`folding`].
-pub fn folded_next(key: &[u8]) -> Option<(TenantId, ManifestId)> {
+/// The tenant and the manifest in a key of [`leaf_dedup`].
+pub fn parse_leaf_dedup(key: &[u8]) -> Option<(TenantId, ManifestId)> {
     let tenant = key.get(..1 + ID_BYTES)?;
     Some((tenant_in(tenant)?, manifest_in(key)?))
 }
 
-/// The progress of folding a manifest into shared leaves.
+/// The progress of converting a manifest to shared leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FoldingRow {
-    /// The number of the next chunk to fold.
+pub struct LeafDedupRow {
+    /// The number of the next chunk to convert.
     pub next: u32,
 }
 
@@ -62,7 +62,7 @@ pub struct LeafRow {
     pub bytes: u64,
 }
 
-impl Row for FoldingRow {
+impl Row for LeafDedupRow {
     const NAME: &'static str = "folding";
 }
 

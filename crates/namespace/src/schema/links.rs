@@ -7,7 +7,7 @@ use super::values::{Attribute, Content, EntryRow};
 
 /// The target of a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeadsTo {
+pub struct StoredTarget {
     /// The tenant that owns the target.
     pub tenant: TenantId,
     /// A directory's path ends in a slash, and the root's is empty.
@@ -24,9 +24,9 @@ impl EntryRow {
     }
 
     /// The target, if the entry is a link.
-    pub fn leads_to(&self) -> Option<&LeadsTo> {
+    pub fn link_target(&self) -> Option<&StoredTarget> {
         self.attributes.iter().find_map(|attribute| match attribute {
-            Attribute::LeadsTo(place) => Some(place),
+            Attribute::StoredTarget(target) => Some(target),
             _ => None,
         })
     }

@@ -7,8 +7,8 @@ use hay_common::error::ErrorCode;
 use hay_common::ids::{EntryId, KeyId, PrincipalId, SessionId, TenantId, UploadId};
 use serde::{Deserialize, Serialize};
 
+use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key, under};
-use super::often::often;
 use super::shares::SharingAnswer;
 use super::values::{Content, DecodeRowError, Row, decode_current};
 use crate::limits::SESSION_TTL;
@@ -72,7 +72,7 @@ pub struct SessionRow {
 impl Row for SessionRow {
     const NAME: &'static str = "session";
     const VERSION: u8 = 2;
-    often!(Session);
+    hot_row!(Session);
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
         match bytes.split_first() {
@@ -160,5 +160,5 @@ pub enum Answer {
     /// The command was refused for good, and its copies are queued for garbage collection.
     Refused(ErrorCode),
     /// This many entries of the directory were removed, and more remain.
-    DeletedSome(EntryId, u32),
+    PartlyDeleted(EntryId, u32),
 }

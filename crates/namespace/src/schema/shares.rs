@@ -1,6 +1,5 @@
 //! Keys and values of shares and imports. See [`super::keys`] and [`super::values`].
 
-use std::fmt;
 use std::ops::Range;
 
 use hay_common::encryption::Encryption;
@@ -10,23 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::keys::{Family, ID_BYTES, Key, key, under};
 use super::values::{Attribute, DecodeRowError, EntryRow, ManifestRow, Row, decode_current};
 
-/// A hash that is redacted in logs: the SHA-256 of a share reference, or a password hash.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hidden(pub [u8; 32]);
-
-impl fmt::Debug for Hidden {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Hidden(…)")
-    }
-}
-
-impl Hidden {
-    /// Compares in constant time.
-    pub fn is(&self, other: &Self) -> bool {
-        let differences = self.0.iter().zip(&other.0).fold(0, |all, (one, other)| all | (one ^ other));
-        std::hint::black_box(differences) == 0
-    }
-}
+pub use hay_metadata::shares::SecretHash;
 
 /// A share.
 pub fn share(tenant: TenantId, id: ShareId) -> Key {
@@ -44,13 +27,13 @@ pub fn share_in(key: &[u8]) -> Option<ShareId> {
 }
 
 /// The index key from a reference's hash to its share.
-pub fn reference(hash: &Hidden) -> Key {
+pub fn reference(hash: &SecretHash) -> Key {
     key(Family::ShareReference, &[&hash.0])
 }
 
 /// The marker that a share is revoked, which makes its imported files unreadable.
-pub fn withdrawn(id: ShareId) -> Key {
-    key(Family::Withdrawn, &[id.as_bytes()])
+pub fn revoked_share(id: ShareId) -> Key {
+    key(Family::RevokedShare, &[id.as_bytes()])
 }
 
 /// A multi-commit import.
@@ -71,7 +54,7 @@ pub struct ShareRow {
     /// The shared entry. Another entry at the same path is not shared.
     pub entry: EntryId,
     /// The hash of the share's reference.
-    pub reference: Hidden,
+    pub reference: SecretHash,
     /// The creation time, in ms.
     pub created_ms: u64,
     /// No imports are accepted from this time on.
@@ -83,7 +66,7 @@ pub struct ShareRow {
     /// Number of imports so far.
     pub imports: u64,
     /// The slow hash of the password.
-    pub password: Option<Hidden>,
+    pub password: Option<SecretHash>,
     /// Number of consecutive wrong passwords.
     pub wrong_passwords: u32,
     /// Whether imported files stay readable after the share is revoked.
@@ -119,9 +102,9 @@ pub struct ImportRow {
     /// The target path. Ends in a slash if `from` does.
     pub to: String,
     /// Whether revoking the share makes the imported files unreadable.
-    pub can_withdraw: bool,
+    pub is_revocable: bool,
     /// The start time, in ms.
-    pub begun_ms: u64,
+    pub started_ms: u64,
     /// The cursor, relative to `from` and `to`: the first path still to import. `None` when complete.
     pub next: Option<Vec<u8>>,
     /// For a large file that is partly imported, the owner's manifest and the new one.
@@ -129,26 +112,26 @@ pub struct ImportRow {
     /// Number of ids assigned so far.
     pub ids: u64,
     /// The totals so far.
-    pub sums: ImportSums,
+    pub totals: ImportTotals,
 }
 
 /// The totals of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct ImportSums {
+pub struct ImportTotals {
     pub files: u64,
     /// Directories, excluding the target's ancestors.
     pub directories: u64,
     /// The sum of the files' sizes.
     pub bytes: u64,
     /// Files skipped because the owner may not share them, or because their target path was taken.
-    pub left_out: u64,
+    pub skipped: u64,
 }
 
 /// The stored reply to a share command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SharingAnswer {
     /// A share was created.
-    Made(ShareId),
+    Created(ShareId),
     /// A share was revoked.
     Revoked,
     /// The password was wrong, so nothing was imported and the attempt was counted. Holds the number of
@@ -158,7 +141,7 @@ pub enum SharingAnswer {
     Imported {
         import: ImportId,
         /// The totals so far.
-        sums: ImportSums,
+        totals: ImportTotals,
         /// Whether the shared entry is a directory.
         is_directory: bool,
         /// Whether more steps remain.
@@ -170,7 +153,7 @@ pub enum SharingAnswer {
 
 impl EntryRow {
     /// The revocable share that the entry was imported from, if any.
-    pub fn came_by(&self) -> Option<ShareId> {
+    pub fn source_share(&self) -> Option<ShareId> {
         self.attributes.iter().find_map(|attribute| match attribute {
             Attribute::Imported(share) => Some(*share),
             _ => None,
@@ -185,9 +168,9 @@ impl Row for ManifestRow {
     /// Uses the oldest version that can hold the row, so that shares and encryption cost nothing where they
     /// are unused.
     fn encode(&self) -> Vec<u8> {
-        let encoded = match (self.came_by, self.kept) {
+        let encoded = match (self.source_share, self.min_encryption) {
             (None, Encryption::None) => postcard::to_extend(&self.state, vec![1]),
-            (came_by, Encryption::None) => postcard::to_extend(&(self.state, came_by), vec![2]),
+            (source_share, Encryption::None) => postcard::to_extend(&(self.state, source_share), vec![2]),
             _ => postcard::to_extend(self, vec![Self::VERSION]),
         };
         // Growing a `Vec` cannot fail, and postcard supports all of these types.
@@ -201,7 +184,7 @@ impl Row for ManifestRow {
             _ => return decode_current(bytes),
         };
         match read {
-            Ok(((state, came_by), [])) => Ok(Self { came_by, ..Self::new(state) }),
+            Ok(((state, source_share), [])) => Ok(Self { source_share, ..Self::new(state) }),
             Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
         }
     }

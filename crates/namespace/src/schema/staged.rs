@@ -5,7 +5,7 @@ use hay_common::model::Codec;
 use hay_common::staged::StagedData;
 use serde::{Deserialize, Serialize};
 
-use super::often::often;
+use super::hot_rows::hot_row;
 use super::values::Row;
 
 /// The totals of the staged contents, updated in the same write as their rows.
@@ -32,7 +32,7 @@ pub struct StagedRow {
 
 impl Row for StagingRow {
     const NAME: &'static str = "staging";
-    often!(Staging);
+    hot_row!(Staging);
 }
 
 impl Row for StagedRow {

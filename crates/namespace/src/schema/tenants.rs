@@ -1,15 +1,16 @@
 //! Per-tenant rows outside the tree: the tenant, its keys, usage and pending renames. See [`super::values`].
 
-use std::fmt;
-
 use hay_common::ids::{KeyId, PrincipalId};
 use hay_common::limits::{PATH_BYTES_MAX, PATH_DEPTH_MAX};
 use serde::{Deserialize, Serialize};
 
+use super::hot_rows::hot_row;
 use super::keys::{Family, Key, key};
-use super::often::often;
 use super::values::{Access, DecodeRowError, Meter, Row, decode_current};
 use crate::command::TokenHash;
+
+pub use hay_metadata::keys::EncryptedSecret;
+pub use hay_metadata::tenants::Quota;
 
 /// A tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,8 +18,8 @@ pub struct TenantRow {
     pub name: String,
     /// The creation time, in ms.
     pub created_ms: u64,
-    /// Whether the tenant has pending renames, in a row of [`super::keys::moves`].
-    pub moving: bool,
+    /// Whether the tenant has pending renames, in a row of [`super::keys::pending_renames`].
+    pub has_pending_renames: bool,
     /// An upper bound on the length of all its paths, past and present.
     pub path_bytes_max: u16,
     /// An upper bound on the depth of all its paths, past and present.
@@ -35,7 +36,7 @@ impl TenantRow {
         Self {
             name: name.to_owned(),
             created_ms,
-            moving: false,
+            has_pending_renames: false,
             path_bytes_max: 0,
             path_depth_max: 0,
             suspended_ms: None,
@@ -46,26 +47,47 @@ impl TenantRow {
 
 impl TenantRow {
     /// Builds a row from the fields of version 2 and the one that version 3 added.
-    fn of_first(
-        (name, created_ms, moving, path_bytes_max, path_depth_max): (String, u64, bool, u16, u16),
+    fn from_v2_fields(
+        (name, created_ms, has_pending_renames, path_bytes_max, path_depth_max): (
+            String,
+            u64,
+            bool,
+            u16,
+            u16,
+        ),
         suspended_ms: Option<u64>,
     ) -> Self {
         let is_encrypted = false;
-        Self { name, created_ms, moving, path_bytes_max, path_depth_max, suspended_ms, is_encrypted }
+        Self {
+            name,
+            created_ms,
+            has_pending_renames,
+            path_bytes_max,
+            path_depth_max,
+            suspended_ms,
+            is_encrypted,
+        }
     }
 }
 
 impl Row for TenantRow {
     const NAME: &'static str = "tenant";
     const VERSION: u8 = 4;
-    often!(Tenant);
+    hot_row!(Tenant);
 
     /// Uses the oldest version that can hold the row, so that older filers in the same group write identical
     /// bytes.
     fn encode(&self) -> Vec<u8> {
-        let Self { name, created_ms, moving, path_bytes_max, path_depth_max, suspended_ms, is_encrypted } =
-            self;
-        let first = (name, created_ms, moving, path_bytes_max, path_depth_max);
+        let Self {
+            name,
+            created_ms,
+            has_pending_renames,
+            path_bytes_max,
+            path_depth_max,
+            suspended_ms,
+            is_encrypted,
+        } = self;
+        let first = (name, created_ms, has_pending_renames, path_bytes_max, path_depth_max);
         let encoded = match (suspended_ms, is_encrypted) {
             (None, false) => postcard::to_extend(&first, vec![2]),
             (Some(_), false) => postcard::to_extend(&(first, suspended_ms), vec![3]),
@@ -87,11 +109,11 @@ impl Row for TenantRow {
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
             Some((2, rest)) => match postcard::take_from_bytes(rest) {
-                Ok((first, [])) => Ok(Self::of_first(first, None)),
+                Ok((first, [])) => Ok(Self::from_v2_fields(first, None)),
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
             Some((3, rest)) => match postcard::take_from_bytes(rest) {
-                Ok(((first, suspended_ms), [])) => Ok(Self::of_first(first, suspended_ms)),
+                Ok(((first, suspended_ms), [])) => Ok(Self::from_v2_fields(first, suspended_ms)),
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
             _ => decode_current(bytes),
@@ -101,14 +123,14 @@ impl Row for TenantRow {
 
 /// A tenant's pending directory renames.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct MovesRow {
+pub struct PendingRenamesRow {
     /// No two overlap. The background job works on the first.
-    pub moves: Vec<Move>,
+    pub moves: Vec<PendingRename>,
 }
 
 /// A pending rename: the directory has its new name, but its rows are still being moved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Move {
+pub struct PendingRename {
     /// The old path, with its slash.
     pub from: String,
     /// The new path, with its slash.
@@ -135,7 +157,7 @@ pub struct KeyRow {
     /// The key is invalid from this time on, in ms.
     pub ends_ms: Option<u64>,
     /// Previous secrets that may still be valid.
-    pub before: Vec<OldSecret>,
+    pub previous: Vec<OldSecret>,
 }
 
 /// A secret that was replaced by a rotation.
@@ -152,7 +174,7 @@ pub struct OldSecret {
 impl KeyRow {
     /// All of the key's secrets that may be valid.
     pub fn secrets(&self) -> impl Iterator<Item = (&TokenHash, Option<KeyId>)> {
-        [(&self.token, self.id)].into_iter().chain(self.before.iter().map(|old| (&old.token, old.id)))
+        [(&self.token, self.id)].into_iter().chain(self.previous.iter().map(|old| (&old.token, old.id)))
     }
 }
 
@@ -166,17 +188,7 @@ pub fn access_key(id: KeyId) -> Key {
 pub struct AccessKeyRow {
     /// Identifies the token row, which holds the principal and the expiry.
     pub token: TokenHash,
-    pub sealed: Sealed,
-}
-
-/// A secret encrypted with a key that is stored elsewhere.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sealed(pub Vec<u8>);
-
-impl fmt::Debug for Sealed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Sealed(…)")
-    }
+    pub sealed: EncryptedSecret,
 }
 
 /// A deleted tenant whose data is still being removed.
@@ -209,7 +221,7 @@ pub struct UsageRow {
 impl Row for UsageRow {
     const NAME: &'static str = "usage";
     const VERSION: u8 = 3;
-    often!(Usage);
+    hot_row!(Usage);
 
     /// A row without a meter is still encoded as version 2, so that older filers in the same group write
     /// identical bytes.
@@ -250,26 +262,6 @@ impl Row for UsageRow {
     }
 }
 
-/// A tenant's limits. Writes beyond a hard limit are refused; exceeding a soft limit only produces a warning.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Quota {
-    /// Hard limit on the bytes of files and uploads in progress.
-    pub hard_bytes: Option<u64>,
-    /// Soft limit on the same bytes.
-    pub soft_bytes: Option<u64>,
-    /// Hard limit on the number of files and directories.
-    pub hard_objects: Option<u64>,
-    /// Soft limit on the same number.
-    pub soft_objects: Option<u64>,
-}
-
-impl Quota {
-    /// Whether any hard limit is set.
-    pub fn is_hard(&self) -> bool {
-        self.hard_bytes.is_some() || self.hard_objects.is_some()
-    }
-}
-
 impl Row for KeyRow {
     const NAME: &'static str = "tenant-key";
     const VERSION: u8 = 2;
@@ -277,8 +269,8 @@ impl Row for KeyRow {
     /// A row without the newer fields is still encoded as version 1, so that older filers in the same group
     /// write identical bytes.
     fn encode(&self) -> Vec<u8> {
-        let Self { token, principal, administrator, access, created_ms, id, ends_ms, before } = self;
-        let encoded = match (id, ends_ms, before.as_slice()) {
+        let Self { token, principal, administrator, access, created_ms, id, ends_ms, previous } = self;
+        let encoded = match (id, ends_ms, previous.as_slice()) {
             (None, None, []) => {
                 postcard::to_extend(&(token, principal, administrator, access, created_ms), vec![1])
             }
@@ -293,8 +285,8 @@ impl Row for KeyRow {
             // Version 1 had a single secret, without an id or an expiry.
             Some((1, rest)) => match postcard::take_from_bytes(rest) {
                 Ok(((token, principal, administrator, access, created_ms), [])) => {
-                    let (id, ends_ms, before) = (None, None, Vec::new());
-                    Ok(Self { token, principal, administrator, access, created_ms, id, ends_ms, before })
+                    let (id, ends_ms, previous) = (None, None, Vec::new());
+                    Ok(Self { token, principal, administrator, access, created_ms, id, ends_ms, previous })
                 }
                 Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
             },
@@ -311,6 +303,6 @@ impl Row for DeletedTenantRow {
     const NAME: &'static str = "deleted-tenant";
 }
 
-impl Row for MovesRow {
+impl Row for PendingRenamesRow {
     const NAME: &'static str = "moves";
 }

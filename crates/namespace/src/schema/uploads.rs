@@ -12,10 +12,12 @@ use super::keys::{Family, Key, key, under};
 use super::values::{Answer, Row};
 use crate::command::PutFile;
 
+pub use hay_metadata::uploads::UploadMode;
+
 /// The full identifier of an upload. An upload belongs to the principal that started it, whichever tree it
 /// targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct UploadKey {
     /// The tenant that owns the target tree.
     pub tenant: TenantId,
     /// The principal that started the upload.
@@ -23,24 +25,24 @@ pub struct Place {
     pub id: UploadId,
 }
 
-impl Place {
+impl UploadKey {
     /// The key of the upload while it is in progress.
     pub fn upload(&self) -> Key {
-        self.within(Family::Upload, &[])
+        self.build_key(Family::Upload, &[])
     }
 
     /// The key of the upload's result after completion.
     pub fn done(&self) -> Key {
-        self.within(Family::UploadDone, &[])
+        self.build_key(Family::UploadDone, &[])
     }
 
     /// The expiry index key, for either state.
     pub fn expiry(&self, expires_ms: u64) -> Key {
-        self.within(Family::UploadExpiry, &expires_ms.to_be_bytes())
+        self.build_key(Family::UploadExpiry, &expires_ms.to_be_bytes())
     }
 
-    fn within(&self, family: Family, front: &[u8]) -> Key {
-        key(family, &[front, self.tenant.as_bytes(), self.principal.as_bytes(), self.id.as_bytes()])
+    fn build_key(&self, family: Family, prefix: &[u8]) -> Key {
+        key(family, &[prefix, self.tenant.as_bytes(), self.principal.as_bytes(), self.id.as_bytes()])
     }
 
     /// The manifest that holds the upload's chunks.
@@ -72,18 +74,6 @@ pub fn all_done(tenant: TenantId) -> Range<Key> {
     under(key(Family::UploadDone, &[tenant.as_bytes()]))
 }
 
-/// The order in which an upload's bytes arrive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Arrival {
-    /// In pieces of this size, in any order.
-    Pieces {
-        /// The last piece may be shorter.
-        bytes: u32,
-    },
-    /// Sequentially.
-    InOrder,
-}
-
 /// An upload in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadRow {
@@ -92,15 +82,15 @@ pub struct UploadRow {
     pub file: PutFile,
     /// The total size in bytes, once known.
     pub size: Option<u64>,
-    pub arrival: Arrival,
+    pub mode: UploadMode,
     /// SHA-256 of the whole file, if the client declared it.
     pub digest: Option<[u8; 32]>,
     /// Opaque protocol metadata that is returned to the client unchanged.
-    pub note: String,
+    pub client_metadata: String,
     /// The start time, in ms.
-    pub begun_ms: u64,
+    pub started_ms: u64,
     /// How long the upload is kept after data last arrived.
-    pub life_ms: u64,
+    pub ttl_ms: u64,
     /// The expiry, in log time.
     pub expires_ms: u64,
     /// Number of times that received data was replaced.
@@ -116,8 +106,8 @@ pub struct UploadDoneRow {
     pub path: String,
     /// The file's media type.
     pub content_type: Option<String>,
-    /// As in [`UploadRow::note`].
-    pub note: String,
+    /// As in [`UploadRow::client_metadata`].
+    pub client_metadata: String,
     /// The expiry, in log time.
     pub expires_ms: u64,
 }

@@ -10,15 +10,17 @@ use serde::{Deserialize, Serialize};
 
 pub use super::audit::*;
 pub use super::backups::*;
-pub use super::charging::{Meter, OwnRow};
+pub use super::charging::{ContentRefRow, Meter};
 pub use super::feed::*;
-pub use super::grants::{GrantRow, HeldRow};
-use super::links::LeadsTo;
-use super::often::{Often, often};
-pub use super::people::{PrincipalNameRow, PrincipalRow, Role, Sort};
+pub use super::grants::{GrantIndexRow, GrantRow};
+use super::hot_rows::{HotRow, hot_row};
+use super::links::StoredTarget;
+pub use super::principals::{PrincipalKind, PrincipalNameRow, PrincipalRow, Role};
 pub use super::sessions::{Answer, IdempotencyRow, SessionRow};
 pub use super::staged::*;
 pub use super::tenants::*;
+
+pub use hay_metadata::keys::Access;
 
 /// The version of the database layout, stored in the row [`super::keys::format`].
 pub const FORMAT_VERSION: u32 = 2;
@@ -32,30 +34,30 @@ pub const FORMAT_VERSION: u32 = 2;
 /// Version 2 adds the audit log ([`crate::audit::SINCE`]), permissions ([`PERMISSIONS_SINCE`]) and shares
 /// ([`crate::shares::SINCE`]).
 ///
-/// Version 3 adds auditing of cross-tenant access ([`crate::audit::GUESTS_SINCE`]), links
-/// ([`crate::links::SINCE`]), and users, groups and key rotation ([`crate::people::SINCE`]).
+/// Version 3 adds auditing of cross-tenant access ([`crate::audit::CROSS_TENANT_SINCE`]), links
+/// ([`crate::links::SINCE`]), and users, groups and key rotation ([`crate::principals::SINCE`]).
 ///
 /// Version 4 adds:
-/// - shared namespaces ([`crate::spaces::SINCE`]);
-/// - OpenID Connect identities ([`crate::people::identities::SINCE`]);
+/// - shared namespaces ([`crate::shared_namespaces::SINCE`]);
+/// - OpenID Connect identities ([`crate::principals::identities::SINCE`]);
 /// - resumable uploads, and garbage collection of refused commands' copies ([`crate::uploads::SINCE`]);
 /// - usage metering ([`crate::charging::SINCE`]);
 /// - batched audit records of reads ([`crate::audit::READS_SINCE`]);
-/// - upload deduplication across tenants ([`crate::across::SINCE`]);
+/// - upload deduplication across tenants ([`crate::cross_tenant::SINCE`]);
 /// - encryption at rest ([`crate::encryption::SINCE`]);
 /// - shared manifest leaves ([`crate::leaves::SINCE`]);
 /// - server-side copies ([`crate::compose::SINCE`]);
 /// - content-defined chunking ([`crate::chunking::SINCE`]).
 ///
 /// Version 5 adds:
-/// - a separate audit stream for cross-tenant writes ([`crate::audit::GUEST_CHANGES_SINCE`]);
+/// - a separate audit stream for cross-tenant writes ([`crate::audit::CROSS_TENANT_WRITES_SINCE`]);
 /// - auditing of a closed mount's removal in the caller's own log ([`crate::audit::CLOSED_MOUNTS_SINCE`]);
 /// - recursive deletes that never continue in another directory of the same name ([`crate::delete::SINCE`]);
 /// - a limit on the rows read to find a caller's groups and their grants;
 /// - a limit on a tenant's bytes that every engine can represent.
 ///
 /// Version 6 adds:
-/// - mount paths that an invitation reserves ([`crate::spaces::RESERVED_SINCE`]);
+/// - mount paths that an invitation reserves ([`crate::shared_namespaces::RESERVED_SINCE`]);
 /// - denials in the log of the tree's owner ([`crate::audit::OWNER_DENIALS_SINCE`]);
 /// - the shares through which a content was imported ([`crate::charging::shared::SOURCES_SINCE`]).
 pub const STATE_VERSION: u8 = 6;
@@ -63,19 +65,22 @@ pub const STATE_VERSION: u8 = 6;
 pub const PERMISSIONS_SINCE: u8 = 2;
 
 /// Nearly all rows and commands encode to fewer bytes than this.
-const ENCODED_BYTES_USUAL: usize = 384;
+const ENCODED_BYTES_TYPICAL: usize = 384;
 
 /// Why a stored value cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeRowError {
     /// The bytes are corrupt.
-    #[error("a row of {row} is damaged")]
+    #[error("corrupt {row} row")]
     Damaged {
         /// The kind of row.
         row: &'static str,
     },
     /// Written by a later version of this program.
-    #[error("a row of {row} has version {found}; this program reads up to {known}: use the newer program")]
+    #[error(
+        "{row} row has version {found}, but this program supports only up to {known}; use the \
+         newer program"
+    )]
     NewerVersion {
         /// The kind of row.
         row: &'static str,
@@ -92,16 +97,16 @@ pub trait Row: Serialize + DeserializeOwned {
     const NAME: &'static str;
     /// The current version of the encoding.
     const VERSION: u8 = 1;
-    /// Whether this is a hot row, which nearly every command reads or changes: see [`Often`].
-    const IS_OFTEN: bool = false;
+    /// Whether this is a hot row, which nearly every command reads or changes: see [`HotRow`].
+    const IS_HOT: bool = false;
 
     /// Converts to the cached form, if this [is a hot row](Self::IS_OFTEN).
-    fn to_often(&self) -> Option<Often> {
+    fn to_hot(&self) -> Option<HotRow> {
         None
     }
 
     /// Converts back from the cached form.
-    fn of_often(_: Often) -> Option<Self> {
+    fn from_hot(_: HotRow) -> Option<Self> {
         None
     }
 
@@ -114,13 +119,13 @@ pub trait Row: Serialize + DeserializeOwned {
     fn encode(&self) -> Vec<u8> {
         let content = self.content_bytes();
         // postcard pushes single bytes, which is cheaper into a fixed buffer than into a `Vec`.
-        let mut usual = [0; ENCODED_BYTES_USUAL];
-        if content < ENCODED_BYTES_USUAL
-            && let Ok(bytes) = postcard::to_slice(self, &mut usual)
+        let mut buffer = [0; ENCODED_BYTES_TYPICAL];
+        if content < ENCODED_BYTES_TYPICAL
+            && let Ok(bytes) = postcard::to_slice(self, &mut buffer)
         {
             return [&[Self::VERSION][..], &*bytes].concat();
         }
-        let mut bytes = Vec::with_capacity(2 * ENCODED_BYTES_USUAL + content);
+        let mut bytes = Vec::with_capacity(2 * ENCODED_BYTES_TYPICAL + content);
         bytes.push(Self::VERSION);
         // Growing a `Vec` cannot fail, and postcard supports all types that rows contain.
         postcard::to_extend(self, bytes).unwrap_or_default()
@@ -162,15 +167,15 @@ rows! {
     RefsRow = "refs",
     Answer = "answer",
     IdempotencyRow = "idempotency",
-    CollectedRow = "collected",
-    CondemnedRow = "condemned",
-    QueueBeginRow = "queue-begin",
+    GcCountersRow = "collected",
+    MarkedRow = "condemned",
+    QueueStartRow = "queue-begin",
     Mark = "mark",
 }
 
 impl Row for Counters {
     const NAME: &'static str = "counters";
-    often!(Counters);
+    hot_row!(Counters);
 }
 
 /// The empty value of a row whose key holds all its information.
@@ -196,7 +201,7 @@ pub struct LogTimeRow {
 impl Row for LogTimeRow {
     const NAME: &'static str = "log-time";
     const VERSION: u8 = 2;
-    often!(LogTime);
+    hot_row!(LogTime);
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
         match bytes.split_first() {
@@ -213,9 +218,9 @@ impl Row for LogTimeRow {
 /// Totals over all tenants, updated in the same write as the rows that they count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Counters {
-    /// Number of `Own` rows.
+    /// Number of `ContentRef` rows.
     pub contents_owned: u64,
-    /// The sum of the reference counts in `Own` rows.
+    /// The sum of the reference counts in `ContentRef` rows.
     pub references: u64,
     /// Number of `Copy` rows.
     pub copies: u64,
@@ -235,27 +240,27 @@ pub struct Counters {
 
 /// Garbage collection counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct CollectedRow {
+pub struct GcCountersRow {
     /// Copies that are marked for deletion.
-    pub condemned: u64,
+    pub marked: u64,
     /// Their stored bytes.
-    pub condemned_bytes: u64,
+    pub marked_bytes: u64,
     /// Copies collected so far, cumulative.
-    pub gone: u64,
+    pub collected: u64,
     /// Their stored bytes.
-    pub gone_bytes: u64,
+    pub collected_bytes: u64,
 }
 
 /// The start of the unprocessed part of the delete queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QueueBeginRow {
+pub struct QueueStartRow {
     /// A lower bound on all present and future keys of the queue.
     pub key: Vec<u8>,
 }
 
 /// A copy that is marked for deletion. The key holds its volume, hash and id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CondemnedRow {
+pub struct MarkedRow {
     /// The needle's cookie.
     pub cookie: Cookie,
     /// When the copy was marked, in log time.
@@ -284,15 +289,6 @@ pub struct TokenRow {
     pub ends_ms: Option<u64>,
     /// Whether the tenant is suspended, which disables the token.
     pub is_suspended: bool,
-}
-
-/// What a principal may do in its tenant's tree.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Access {
-    /// Read only.
-    Read,
-    /// Read and write.
-    Write,
 }
 
 /// The file, directory or link at a path.
@@ -327,9 +323,9 @@ pub enum Content {
         /// Size in bytes.
         size: u64,
     },
-    /// A link. `Attribute::LeadsTo` holds its target.
+    /// A link. `Attribute::StoredTarget` holds its target.
     Link,
-    /// The mount of a shared namespace, which `Attribute::LeadsTo` names.
+    /// The mount of a shared namespace, which `Attribute::StoredTarget` names.
     Mount,
 }
 
@@ -353,9 +349,9 @@ pub enum Attribute {
     /// The file was imported from this share, and is readable until the share is revoked.
     Imported(ShareId),
     /// The target of a link or mount.
-    LeadsTo(LeadsTo),
+    StoredTarget(StoredTarget),
     /// The link cannot be written through, because an ordinary user created it.
-    ForReading,
+    ReadOnly,
 }
 
 /// SHA-256 of the empty input.
@@ -431,8 +427,8 @@ impl EntryRow {
                 | Attribute::Checksum { .. }
                 | Attribute::Granted
                 | Attribute::Imported(_)
-                | Attribute::LeadsTo(_)
-                | Attribute::ForReading => {}
+                | Attribute::StoredTarget(_)
+                | Attribute::ReadOnly => {}
             }
         }
         EntryInfo {
@@ -496,15 +492,15 @@ pub enum ManifestState {
 pub struct ManifestRow {
     pub state: ManifestState,
     /// As in [`Attribute::Imported`], for reads that address the manifest directly.
-    pub came_by: Option<ShareId>,
+    pub source_share: Option<ShareId>,
     /// For an unpublished manifest, the weakest encryption mode among its chunks.
-    pub kept: Encryption,
+    pub min_encryption: Encryption,
 }
 
 impl ManifestRow {
     /// A row without a share or encryption.
     pub fn new(state: ManifestState) -> Self {
-        Self { state, came_by: None, kept: Encryption::None }
+        Self { state, source_share: None, min_encryption: Encryption::None }
     }
 }
 

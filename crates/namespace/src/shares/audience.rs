@@ -7,15 +7,15 @@ use hay_common::ids::{ContentHash, EntryId, ShareId, TenantId};
 use hay_permissions::{Id, Kind, Object, Subject};
 
 use crate::limits::SHARE_WRONG_PASSWORDS_MAX;
-use crate::moves::Tree;
+use crate::pending_renames::TreeView;
 use crate::permissions::principal_in;
 use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::charging::ShareType;
 use crate::schema::keys::{self, Family};
 use crate::schema::shares::{self, ShareRow};
 use crate::schema::values::{EntryRow, GrantRow, Row, TenantRow};
-use crate::schema::{grants, people};
-use crate::tenants::keys_behind;
+use crate::schema::{grants, principals};
+use crate::tenants::keys_of_principal;
 
 /// The tenants that may read or import a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -70,9 +70,10 @@ pub fn shared_files(
     let Some(tree) = read::<TenantRow>(rows, &keys::tenant(tenant))? else { return Ok(Vec::new()) };
     let files = || entries.iter().filter_map(|(path, entry)| Some((path, entry, entry.content.hash()?)));
     // Revocable imports cannot be passed on, and a suspended tenant's grants and shares give no access.
-    let offered = files().filter(|(_, entry, _)| entry.came_by().is_none() && tree.suspended_ms.is_none());
+    let offered =
+        files().filter(|(_, entry, _)| entry.source_share().is_none() && tree.suspended_ms.is_none());
     let covering = with_directories(rows, tenant, offered.map(|(path, entry, _)| (path.as_str(), entry)))?;
-    let imports: BTreeSet<ShareId> = files().filter_map(|(_, entry, _)| entry.came_by()).collect();
+    let imports: BTreeSet<ShareId> = files().filter_map(|(_, entry, _)| entry.source_share()).collect();
 
     let mut given: BTreeMap<&str, Audience> = BTreeMap::new();
     for (path, entry) in covering.iter().filter(|(_, entry)| entry.is_granted()) {
@@ -80,7 +81,7 @@ pub fn shared_files(
     }
     let entry_ids: Vec<EntryId> = covering.values().map(|entry| entry.id).collect();
     let found = find(&entry_ids, &Vec::from_iter(imports))?;
-    rows.look_ahead(found.iter().map(|(owner, id)| shares::share(*owner, *id)).collect())?;
+    rows.prefetch(found.iter().map(|(owner, id)| shares::share(*owner, *id)).collect())?;
     let mut owners = BTreeMap::new();
     for (owner, id) in found {
         let Some(share) = read::<ShareRow>(rows, &shares::share(owner, id))? else { continue };
@@ -88,17 +89,17 @@ pub fn shared_files(
         let Some((path, entry)) = covering.get_key_value(share.path.as_str()) else { continue };
         let is_open = accepts_imports(&share) && share.expires_ms.is_none_or(|ms| ms > now_ms);
         if owner == tenant && entry.id == share.entry && is_open {
-            let named = share.allowed.iter().filter_map(|allowed| allowed.tenant);
+            let recipients = share.allowed.iter().filter_map(|allowed| allowed.tenant);
             given.entry(path).or_default().add(&Audience {
                 is_public: share.allowed.is_empty(),
-                tenants: named.filter(|named| *named != tenant).collect(),
+                tenants: recipients.filter(|recipients| *recipients != tenant).collect(),
                 expires_ms: share.expires_ms,
             });
         }
     }
 
     let shared = files().filter_map(|(path, entry, hash)| {
-        let (mut owner, mut audience, imported_through) = (tenant, Audience::default(), entry.came_by());
+        let (mut owner, mut audience, imported_through) = (tenant, Audience::default(), entry.source_share());
         if let Some(share) = imported_through {
             owner = *owners.get(&share)?;
             audience.tenants.insert(tenant);
@@ -109,7 +110,7 @@ pub fn shared_files(
         let share_type = match (audience.is_public, audience.tenants.is_empty()) {
             (true, _) => ShareType::Public,
             (false, true) => return None,
-            (false, false) if tree.is_space() => ShareType::Consortium,
+            (false, false) if tree.is_shared_namespace() => ShareType::Consortium,
             (false, false) => ShareType::Explicit,
         };
         Some(SharedFile { path: path.clone(), hash, owner, share_type, audience, imported_through })
@@ -131,8 +132,8 @@ fn with_directories<'e>(
     let mut found: BTreeMap<_, _> = files.map(|(path, entry)| (path, entry.clone())).collect();
     let above: BTreeSet<&str> = found.keys().flat_map(|path| directories(path)).collect();
     let key = |path: &str| keys::entry(tenant, path.as_bytes());
-    rows.look_ahead(above.iter().map(|path| key(path)).collect())?;
-    let tree = Tree::of(rows, tenant)?;
+    rows.prefetch(above.iter().map(|path| key(path)).collect())?;
+    let tree = TreeView::new(rows, tenant)?;
     for path in above {
         found.extend(read::<EntryRow>(&tree, &key(path))?.map(|entry| (path, entry)));
     }
@@ -144,19 +145,19 @@ fn granted(rows: &dyn Rows, tenant: TenantId, entry: EntryId, now_ms: u64) -> Re
     let object = Object { kind: Kind::Entry, id: Id(*entry.as_bytes()) };
     let mut found = Vec::new();
     rows.walk(&grants::grants_on(tenant, &object), Order::Forward, &mut |key, value| {
-        let (_, tuple) = grants::granted(key).ok_or_else(|| RowsError::cut_short(Family::Grant))?;
+        let (_, tuple) = grants::parse_grant(key).ok_or_else(|| RowsError::truncated_key(Family::Grant))?;
         let grant = GrantRow::decode(value)?;
         if grant.holder != tenant && grant.expires_ms.is_none_or(|ms| ms > now_ms) {
             found.push((tuple.subject, grant));
         }
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     })?;
     let mut audience = Audience::default();
     for (subject, GrantRow { holder, expires_ms, .. }) in found {
         // Grants outlive the key, user or group that they name.
         if let Some(id) = principal_in(&subject)
-            && rows.get(&people::principal(holder, id))?.is_none()
-            && keys_behind(rows, holder, id)?.is_empty()
+            && rows.get(&principals::principal(holder, id))?.is_none()
+            && keys_of_principal(rows, holder, id)?.is_empty()
         {
             continue;
         }
@@ -169,12 +170,13 @@ fn granted(rows: &dyn Rows, tenant: TenantId, entry: EntryId, now_ms: u64) -> Re
 
 /// Returns the other trees in which a key, user or group of `holder` has a grant.
 pub fn trees_granting_principals(rows: &dyn Rows, holder: TenantId) -> Result<Vec<TenantId>, RowsError> {
-    let (mut trees, all) = (Vec::new(), grants::held_from(holder));
+    let (mut trees, all) = (Vec::new(), grants::of_holder(holder));
     rows.walk(&all, Order::Forward, &mut |key, _| {
-        let (tree, tuple) = grants::holding(key).ok_or_else(|| RowsError::cut_short(Family::Held))?;
+        let (tree, tuple) =
+            grants::parse_subject_index(key).ok_or_else(|| RowsError::truncated_key(Family::GrantIndex))?;
         if tree != holder {
             if principal_in(&tuple.subject).is_none() {
-                return Ok(Walk::Seek(grants::held_by(holder, tree, &tuple.subject).end));
+                return Ok(Walk::Seek(grants::of_subject(holder, tree, &tuple.subject).end));
             }
             trees.push(tree);
         }
@@ -192,9 +194,9 @@ pub fn entries_from(
 ) -> Result<Vec<(String, EntryRow)>, RowsError> {
     let range = keys::entry(tenant, from.max(prefix))..keys::under(keys::entry(tenant, prefix)).end;
     let mut found = Vec::new();
-    Tree::of(rows, tenant)?.walk(&range, Order::Forward, &mut |key, value| {
+    TreeView::new(rows, tenant)?.walk(&range, Order::Forward, &mut |key, value| {
         found.push((String::from_utf8_lossy(keys::entry_path(key)).into_owned(), EntryRow::decode(value)?));
-        Ok(if found.len() < max { Walk::On } else { Walk::Stop })
+        Ok(if found.len() < max { Walk::Continue } else { Walk::Stop })
     })?;
     Ok(found)
 }

@@ -1,29 +1,29 @@
 //! Imports from shares. An import creates entries in the importer's tree that reference the owner's copies.
 //!
-//! The first commit imports up to [`IMPORT_AT_ONCE_MAX`] files, directories and chunks, so a small import is
+//! The first commit imports up to [`IMPORT_BATCH_MAX`] files, directories and chunks, so a small import is
 //! atomic. For a larger one, the gateway sends further commands in turn, which continue from a progress row.
 //! Each file is imported in the state that it has when the import reaches it.
 
-use hay_common::audit::Action as Deed;
+use hay_common::audit::Action as AuditAction;
 use hay_common::encryption::Encryption;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, ImportId, ManifestId, ShareId, TenantId};
 use hay_common::limits::PATH_DEPTH_MAX;
 
 use super::ImportShared;
-use crate::apply::{Applied, Context, Refusal, refuse};
+use crate::apply::{Context, OpResult, Refusal, refuse};
 use crate::command::{AddReferences, ChunkRef, Condition, MakeDirectory, NewContent, PutFile};
-use crate::directory::{entry_at, free_name, make_directory};
+use crate::directory::{check_unused_name, entry_at, make_directory};
 use crate::limits::{
-    AUDIT_SHARES_KEPT_MAX, IMPORT_AT_ONCE_MAX, IMPORTS_KEPT_MAX, RENAME_AT_ONCE_BYTES,
+    AUDIT_SHARES_KEPT_MAX, IMPORT_BATCH_MAX, IMPORTS_KEPT_MAX, RENAME_BATCH_BYTES_MAX,
     SHARE_WRONG_PASSWORDS_MAX,
 };
-use crate::manifest::{self, Given};
-use crate::moves::Tree;
+use crate::manifest::{self, ImportOrigin};
+use crate::pending_renames::TreeView;
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::charging::{ShareType, Source};
 use crate::schema::keys::{self, Key};
-use crate::schema::shares::{self, ImportRow, ImportSums, ReferenceRow, ShareRow, SharingAnswer};
+use crate::schema::shares::{self, ImportRow, ImportTotals, ReferenceRow, ShareRow, SharingAnswer};
 use crate::schema::values::{
     Answer, Attribute, Content, EntryRow, ManifestRow, ManifestState, Row, TokenRow,
 };
@@ -34,68 +34,70 @@ use crate::{audit, charging, content, leaves, put, quota};
 /// the attempt counter.
 pub(super) fn begin(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    wanted: &ImportShared,
-) -> Applied<SharingAnswer> {
-    let Some((owner, id, mut share)) = behind(context, wanted)? else {
-        return refuse(ErrorCode::NotFound, "no share has this reference: it was revoked, or never was");
+    auth: &TokenRow,
+    request: &ImportShared,
+) -> OpResult<SharingAnswer> {
+    let Some((owner, id, mut share)) = find_share(context, request)? else {
+        return refuse(ErrorCode::NotFound, "no share has this reference; it was revoked or never existed");
     };
-    if owner == who.tenant {
-        let text = "that is shared by the very tenant that would import it: copy or rename it instead";
+    if owner == auth.tenant {
+        let text = "a tenant cannot import its own share; copy or rename the files instead";
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    lets_in(context, &share, who.tenant)?;
-    if let Some(right) = &share.password {
+    check_may_import(context, &share, auth.tenant)?;
+    if let Some(expected) = &share.password {
         if share.wrong_passwords >= SHARE_WRONG_PASSWORDS_MAX {
-            let text = "too many wrong passwords came with this reference: ask its owner for another one";
+            let text =
+                "the share is locked after too many wrong passwords; ask its owner for a new reference";
             return refuse(ErrorCode::Forbidden, text);
         }
-        match &wanted.password {
-            None => return refuse(ErrorCode::Forbidden, "this reference takes a password"),
-            Some(given) if !right.is(given) => {
+        match &request.password {
+            None => return refuse(ErrorCode::Forbidden, "the share requires a password"),
+            Some(given) if !expected.ct_eq(given) => {
                 share.wrong_passwords += 1;
                 context.batch.put(shares::share(owner, id), &share);
-                let left = SHARE_WRONG_PASSWORDS_MAX.saturating_sub(share.wrong_passwords);
-                return Ok(SharingAnswer::WrongPassword(left));
+                let remaining = SHARE_WRONG_PASSWORDS_MAX.saturating_sub(share.wrong_passwords);
+                return Ok(SharingAnswer::WrongPassword(remaining));
             }
             Some(_) => share.wrong_passwords = 0,
         }
     }
     share.imports += 1;
     context.batch.put(shares::share(owner, id), &share);
-    let mut import = place(context, who.tenant, wanted, (owner, id, &share))?;
-    bring(context, who, (wanted.import, &mut import, &share), wanted.at_once)?;
-    tell(context, who, (id, &share), &import)?;
+    let mut import = new_import(context, auth.tenant, request, (owner, id, &share))?;
+    import_and_meter(context, auth, (request.import, &mut import, &share), request.batch_size)?;
+    audit_import(context, auth, (id, &share), &import)?;
     if import.next.is_some() {
-        remember(context, who.tenant, (wanted.import, &import))?;
+        store_progress(context, auth.tenant, (request.import, &import))?;
     }
-    Ok(answer(wanted.import, &import))
+    Ok(answer(request.import, &import))
 }
 
 /// Applies the next step of an import.
-pub(super) fn go_on(
+pub(super) fn resume(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
+    auth: &TokenRow,
     id: ImportId,
-    at_once: u32,
-) -> Applied<SharingAnswer> {
-    let key = shares::import(who.tenant, id);
+    batch_size: u32,
+) -> OpResult<SharingAnswer> {
+    let key = shares::import(auth.tenant, id);
     let Some(mut import) = context.read::<ImportRow>(&key)? else {
-        let text = "that import is not under way: it was through long ago, or given up for others";
+        let text = "import not found; it completed long ago or was evicted by newer imports";
         return refuse(ErrorCode::NotFound, text);
     };
     if import.next.is_some() {
-        let is_there = is_open(context.batch, import.owner)?;
+        let exists = is_open(context.batch, import.owner)?;
         let share = context.read::<ShareRow>(&shares::share(import.owner, import.share))?;
-        let Some(share) = share.filter(|_| is_there) else {
-            let text = "its owner is gone or suspended, or has revoked it: only a part has come";
+        let Some(share) = share.filter(|_| exists) else {
+            let text =
+                "the import is incomplete: the share was revoked, or its owner was deleted or suspended";
             return refuse(ErrorCode::ShareWithdrawn, text);
         };
-        if !still_stands(context, import.owner, &share)? {
-            let text = "what was shared was removed, renamed or replaced meanwhile: only a part has come";
+        if !is_entry_unchanged(context, import.owner, &share)? {
+            let text = "the import is incomplete: the shared entry was deleted, renamed or replaced";
             return refuse(ErrorCode::NotFound, text);
         }
-        bring(context, who, (id, &mut import, &share), at_once)?;
+        import_and_meter(context, auth, (id, &mut import, &share), batch_size)?;
         context.batch.put(key, &import);
     }
     Ok(answer(id, &import))
@@ -103,16 +105,16 @@ pub(super) fn go_on(
 
 fn answer(import: ImportId, row: &ImportRow) -> SharingAnswer {
     let (is_directory, more) = (row.from.ends_with('/'), row.next.is_some());
-    SharingAnswer::Imported { import, sums: row.sums, is_directory, more }
+    SharingAnswer::Imported { import, totals: row.totals, is_directory, more }
 }
 
 /// Finds the share for a reference. Shares of a deleted tenant end with it, although their rows are removed
 /// later. Those of a suspended tenant are hidden.
-fn behind(
+fn find_share(
     context: &Context<'_, '_>,
-    wanted: &ImportShared,
+    request: &ImportShared,
 ) -> Result<Option<(TenantId, ShareId, ShareRow)>, RowsError> {
-    let Some(ReferenceRow { tenant, share }) = context.read(&shares::reference(&wanted.reference))? else {
+    let Some(ReferenceRow { tenant, share }) = context.read(&shares::reference(&request.reference))? else {
         return Ok(None);
     };
     if !is_open(context.batch, tenant)? {
@@ -121,17 +123,17 @@ fn behind(
     Ok(context.read(&shares::share(tenant, share))?.map(|row| (tenant, share, row)))
 }
 
-fn lets_in(context: &Context<'_, '_>, share: &ShareRow, tenant: TenantId) -> Applied<()> {
+fn check_may_import(context: &Context<'_, '_>, share: &ShareRow, tenant: TenantId) -> OpResult<()> {
     if !share.allowed.is_empty() && share.allowed.iter().all(|allowed| allowed.tenant != Some(tenant)) {
-        return refuse(ErrorCode::Forbidden, "this reference is for other tenants");
+        return refuse(ErrorCode::Forbidden, "the share is restricted to other tenants");
     }
     // Use the wall clock if log time lags, so that an expired share does not become valid again after
     // downtime.
     if share.expires_ms.is_some_and(|ms| ms <= context.wall_ms.max(context.log_ms)) {
-        return refuse(ErrorCode::ShareEnded, "this reference has expired: ask its owner for another one");
+        return refuse(ErrorCode::ShareEnded, "the share has expired; ask its owner for a new reference");
     }
     if share.max_imports.is_some_and(|max| share.imports >= max) {
-        let text = "this reference was imported as often as it may be: ask its owner for another one";
+        let text = "the share has reached its import limit; ask its owner for a new reference";
         return refuse(ErrorCode::ShareEnded, text);
     }
     Ok(())
@@ -139,56 +141,60 @@ fn lets_in(context: &Context<'_, '_>, share: &ShareRow, tenant: TenantId) -> App
 
 /// Whether the shared entry is still at its path. Another entry at that path is not shared, even for an
 /// import in progress.
-fn still_stands(context: &Context<'_, '_>, owner: TenantId, share: &ShareRow) -> Result<bool, RowsError> {
-    let there = entry_at(&Tree::of(context.batch, owner)?, owner, &share.path)?;
-    Ok(there.is_some_and(|there| there.id == share.entry))
+fn is_entry_unchanged(
+    context: &Context<'_, '_>,
+    owner: TenantId,
+    share: &ShareRow,
+) -> Result<bool, RowsError> {
+    let existing = entry_at(&TreeView::new(context.batch, owner)?, owner, &share.path)?;
+    Ok(existing.is_some_and(|existing| existing.id == share.entry))
 }
 
 /// Builds the progress row of a new import. The target path must be free.
-fn place(
+fn new_import(
     context: &Context<'_, '_>,
     tenant: TenantId,
-    wanted: &ImportShared,
+    request: &ImportShared,
     (owner, id, share): (TenantId, ShareId, &ShareRow),
-) -> Applied<ImportRow> {
-    if !still_stands(context, owner, share)? {
-        let text =
-            "what was shared is not there any more: it was removed, renamed or replaced by something else";
+) -> OpResult<ImportRow> {
+    if !is_entry_unchanged(context, owner, share)? {
+        let text = "the shared entry no longer exists; it was deleted, renamed or replaced";
         return refuse(ErrorCode::NotFound, text);
     }
-    let file = free_name(context.batch, tenant, &wanted.target)?;
+    let file = check_unused_name(context.batch, tenant, &request.target)?;
     Ok(ImportRow {
         owner,
         share: id,
         from: share.path.clone(),
         to: if share.path.ends_with('/') { format!("{file}/") } else { file.to_owned() },
-        can_withdraw: !share.keep,
-        begun_ms: context.wall_ms,
+        is_revocable: !share.keep,
+        started_ms: context.wall_ms,
         next: Some(Vec::new()),
         part: None,
         ids: 0,
-        sums: ImportSums::default(),
+        totals: ImportTotals::default(),
     })
 }
 
 /// Records the import in the audit logs of both tenants.
-fn tell(
+fn audit_import(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
+    auth: &TokenRow,
     (id, share): (ShareId, &ShareRow),
     import: &ImportRow,
 ) -> Result<(), RowsError> {
     let detail = || format!("share {id}");
     let to = (import.to.clone(), None, detail());
-    let told = audit::of_share(context, who, (who.tenant, Some(import.owner)), (Deed::ImportShare, to));
-    audit::record_some(context, told, AUDIT_SHARES_KEPT_MAX)?;
+    let event =
+        audit::share_event(context, auth, (auth.tenant, Some(import.owner)), (AuditAction::ImportShare, to));
+    audit::record_bounded(context, event, AUDIT_SHARES_KEPT_MAX)?;
     let from = (share.path.clone(), Some(share.entry), detail());
-    let told = audit::of_share(context, who, (import.owner, None), (Deed::ImportShare, from));
-    audit::record_some(context, told, AUDIT_SHARES_KEPT_MAX)
+    let event = audit::share_event(context, auth, (import.owner, None), (AuditAction::ImportShare, from));
+    audit::record_bounded(context, event, AUDIT_SHARES_KEPT_MAX)
 }
 
 /// Stores the progress of an unfinished import. At the limit, evicts a completed import, or else the oldest.
-fn remember(
+fn store_progress(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     (id, import): (ImportId, &ImportRow),
@@ -196,8 +202,8 @@ fn remember(
     let mut others: Vec<(bool, u64, Key)> = Vec::new();
     context.batch.walk(&shares::imports(tenant), Order::Forward, &mut |key, value| {
         let row = ImportRow::decode(value)?;
-        others.push((row.next.is_some(), row.begun_ms, key.to_vec()));
-        Ok(Walk::On)
+        others.push((row.next.is_some(), row.started_ms, key.to_vec()));
+        Ok(Walk::Continue)
     })?;
     if others.len() >= IMPORTS_KEPT_MAX
         && let Some((.., key)) = others.into_iter().min()
@@ -209,125 +215,125 @@ fn remember(
 }
 
 /// Imports the next entries, and meters their bytes for both tenants.
-fn bring(
+fn import_and_meter(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
+    auth: &TokenRow,
     (id, import, share): (ImportId, &mut ImportRow, &ShareRow),
-    at_once: u32,
-) -> Applied<()> {
-    let by = if share.allowed.is_empty() { ShareType::Public } else { ShareType::Explicit };
-    let before = import.sums.bytes;
-    step(context, who, (id, &mut *import, by), at_once)?;
-    let bytes = import.sums.bytes.saturating_sub(before);
-    Ok(charging::imported(context, (import.owner, who.tenant), bytes)?)
+    batch_size: u32,
+) -> OpResult<()> {
+    let share_type = if share.allowed.is_empty() { ShareType::Public } else { ShareType::Explicit };
+    let before = import.totals.bytes;
+    step(context, auth, (id, &mut *import, share_type), batch_size)?;
+    let bytes = import.totals.bytes.saturating_sub(before);
+    Ok(charging::record_import(context, (import.owner, auth.tenant), bytes)?)
 }
 
 /// Imports the next entries and advances the cursor.
 fn step(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    (id, import, by): (ImportId, &mut ImportRow, ShareType),
-    at_once: u32,
-) -> Applied<()> {
-    let mut left = at_once.clamp(1, IMPORT_AT_ONCE_MAX) as usize;
-    let (found, more) = to_come(context.batch, import, left)?;
-    context.batch.look_ahead(wanted(import, who.tenant, &found))?;
+    auth: &TokenRow,
+    (id, import, share_type): (ImportId, &mut ImportRow, ShareType),
+    batch_size: u32,
+) -> OpResult<()> {
+    let mut remaining = batch_size.clamp(1, IMPORT_BATCH_MAX) as usize;
+    let (found, more) = next_entries(context.batch, import, remaining)?;
+    context.batch.prefetch(prefetch_keys(import, auth.tenant, &found))?;
     for (below, entry) in found {
         import.next = Some(below.clone());
-        if left == 0 {
+        if remaining == 0 {
             return Ok(());
         }
         let path = format!("{}{}", import.to, String::from_utf8_lossy(&below));
-        let is_whole = match entry.content {
-            Content::Directory => take_directory(context, who, (id, &mut *import), path)?,
-            _ => take_file(context, who, (id, &mut *import, by), (path, entry), &mut left)?,
+        let is_complete = match entry.content {
+            Content::Directory => import_directory(context, auth, (id, &mut *import), path)?,
+            _ => import_file(context, auth, (id, &mut *import, share_type), (path, entry), &mut remaining)?,
         };
-        if !is_whole {
+        if !is_complete {
             return Ok(());
         }
-        left = left.saturating_sub(1);
+        remaining = remaining.saturating_sub(1);
         import.next = Some([below.as_slice(), &[0]].concat());
     }
     if !more {
         import.next = None;
         // The owner has deleted the partly imported file.
-        if let Some((_, begun)) = import.part.take() {
-            manifest::abandon(context, who, begun)?;
+        if let Some((_, partial)) = import.part.take() {
+            manifest::abandon(context, auth, partial)?;
         }
     }
     Ok(())
 }
 
-type Found = Vec<(Vec<u8>, EntryRow)>;
+type Entries = Vec<(Vec<u8>, EntryRow)>;
 
 /// The keys to prefetch: the target path of each entry, and both tenants' references to its content.
-fn wanted(import: &ImportRow, tenant: TenantId, found: &Found) -> Vec<Key> {
-    let mut wanted = Vec::new();
+fn prefetch_keys(import: &ImportRow, tenant: TenantId, found: &Entries) -> Vec<Key> {
+    let mut out = Vec::new();
     for (below, entry) in found {
         let path = [import.to.as_bytes(), below].concat();
         let file = path.strip_suffix(b"/").unwrap_or(&path);
-        wanted.extend([keys::entry(tenant, file), keys::entry(tenant, &[file, b"/"].concat())]);
+        out.extend([keys::entry(tenant, file), keys::entry(tenant, &[file, b"/"].concat())]);
         if let Content::Chunk(chunk) = entry.content {
-            wanted.extend([import.owner, tenant].map(|tenant| keys::own(tenant, &chunk.hash)));
+            out.extend([import.owner, tenant].map(|tenant| keys::content_ref(tenant, &chunk.hash)));
         }
     }
-    wanted
+    out
 }
 
 /// Returns the next shared entries, each with its path relative to the share, and whether there are more.
-fn to_come(rows: &dyn Rows, import: &ImportRow, max: usize) -> Result<(Found, bool), RowsError> {
+fn next_entries(rows: &dyn Rows, import: &ImportRow, max: usize) -> Result<(Entries, bool), RowsError> {
     let (mut found, mut bytes, mut more) = (Vec::new(), 0, false);
     let Some(next) = &import.next else { return Ok((found, more)) };
-    let front = keys::entry(import.owner, import.from.as_bytes());
+    let prefix = keys::entry(import.owner, import.from.as_bytes());
     let end = match import.from.ends_with('/') {
-        true => keys::under(front.clone()).end,
-        false => [front.as_slice(), &[0]].concat(),
+        true => keys::under(prefix.clone()).end,
+        false => [prefix.as_slice(), &[0]].concat(),
     };
-    let range = [front.as_slice(), next].concat()..end;
-    Tree::of(rows, import.owner)?.walk(&range, Order::Forward, &mut |key, value| {
-        if found.len() == max || bytes >= RENAME_AT_ONCE_BYTES {
+    let range = [prefix.as_slice(), next].concat()..end;
+    TreeView::new(rows, import.owner)?.walk(&range, Order::Forward, &mut |key, value| {
+        if found.len() == max || bytes >= RENAME_BATCH_BYTES_MAX {
             more = true;
             return Ok(Walk::Stop);
         }
         bytes += key.len() + value.len();
-        found.push((key.get(front.len()..).unwrap_or_default().to_vec(), EntryRow::decode(value)?));
-        Ok(Walk::On)
+        found.push((key.get(prefix.len()..).unwrap_or_default().to_vec(), EntryRow::decode(value)?));
+        Ok(Walk::Continue)
     })?;
     Ok((found, more))
 }
 
 /// Allocates ids for an entry and its parent directories. No other import uses the same ids.
-fn draw(id: ImportId, import: &mut ImportRow) -> u128 {
+fn allocate_ids(id: ImportId, import: &mut ImportRow) -> u128 {
     let ids = id.0.as_u128().wrapping_add(1 + u128::from(import.ids));
     import.ids += 1 + PATH_DEPTH_MAX as u64;
     ids
 }
 
-fn take_directory(
+fn import_directory(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
+    auth: &TokenRow,
     (id, import): (ImportId, &mut ImportRow),
     path: String,
-) -> Applied<bool> {
-    let ids = draw(id, import);
+) -> OpResult<bool> {
+    let ids = allocate_ids(id, import);
     let (entry_id, directory_seed) = (EntryId::from_random(ids), ids.wrapping_add(1));
-    let wanted = MakeDirectory { path, entry_id, directory_seed, exist_ok: true, idempotency: None };
-    if let Answer::Directory { created: true, .. } = make_directory(context, who, &wanted)? {
-        import.sums.directories += 1;
+    let request = MakeDirectory { path, entry_id, directory_seed, exist_ok: true, idempotency: None };
+    if let Answer::Directory { created: true, .. } = make_directory(context, auth, &request)? {
+        import.totals.directories += 1;
     }
     Ok(true)
 }
 
 /// Imports a file. Returns whether it is complete, since a large file may take several commands.
-fn take_file(
+fn import_file(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    (id, import, by): (ImportId, &mut ImportRow, ShareType),
+    auth: &TokenRow,
+    (id, import, share_type): (ImportId, &mut ImportRow, ShareType),
     (path, entry): (String, EntryRow),
-    left: &mut usize,
-) -> Applied<bool> {
-    let ids = draw(id, import);
-    let wanted = PutFile {
+    remaining: &mut usize,
+) -> OpResult<bool> {
+    let ids = allocate_ids(id, import);
+    let request = PutFile {
         path,
         condition: Condition::default(),
         content_type: None,
@@ -337,93 +343,109 @@ fn take_file(
         content: NewContent::Empty,
         idempotency: None,
     };
-    let before = quota::usage(context.batch, who.tenant)?;
-    let place = match put::place(context.batch, who.tenant, &wanted) {
+    let before = quota::usage(context.batch, auth.tenant)?;
+    let target = match put::check_target(context.batch, auth.tenant, &request) {
         // Keep whatever was stored at the target since the import began, including a link.
         Err(Refusal::Failure(Failure { code: ErrorCode::IsLink, .. })) => None,
-        place => Some(place?).filter(|place| place.there.is_none()),
+        target => Some(target?).filter(|target| target.existing.is_none()),
     };
-    let Some(place) = place.filter(|_| entry.came_by().is_none() && !entry.is_link()) else {
-        import.sums.left_out += 1;
+    let Some(target) = target.filter(|_| entry.source_share().is_none() && !entry.is_link()) else {
+        import.totals.skipped += 1;
         return Ok(true);
     };
-    let came_by = import.can_withdraw.then_some(import.share);
+    let source_share = import.is_revocable.then_some(import.share);
     let content = match entry.content {
         Content::Directory | Content::Empty | Content::Link | Content::Mount => Content::Empty,
         Content::Chunk(chunk) => {
-            content::adopt(context, (import.owner, who.tenant), (&chunk, Source { revocable: came_by, by }))?;
+            content::add_imported_reference(
+                context,
+                (import.owner, auth.tenant),
+                (&chunk, Source { revocable: source_share, share_type }),
+            )?;
             Content::Chunk(chunk)
         }
-        Content::Manifest { id: theirs, root, chunk_count, size } => {
-            let given = Given { by: import.owner, came_by, share: by };
+        Content::Manifest { id: source_manifest, root, chunk_count, size } => {
+            let origin = ImportOrigin { owner: import.owner, source_share, share: share_type };
             let new = ManifestId::from_random(ids);
-            let Some(id) =
-                take_chunks(context, who, (&mut *import, &given, new), (theirs, chunk_count), left)?
+            let Some(id) = import_chunks(
+                context,
+                auth,
+                (&mut *import, &origin, new),
+                (source_manifest, chunk_count),
+                remaining,
+            )?
             else {
                 return Ok(false);
             };
             // The chunks keep the owner's encryption.
-            manifest::publish(context, who.tenant, id, (root, chunk_count, size), Encryption::None)?;
+            manifest::publish(context, auth.tenant, id, (root, chunk_count, size), Encryption::None)?;
             Content::Manifest { id, root, chunk_count, size }
         }
     };
     let mut attributes = entry.attributes;
-    attributes.retain(tells_of_content);
-    attributes.extend(came_by.map(Attribute::Imported));
-    put::stand(context, who.tenant, (&wanted, place), (content, attributes), &before)?;
-    import.sums.files += 1;
-    import.sums.bytes += content.size();
+    attributes.retain(describes_content);
+    attributes.extend(source_share.map(Attribute::Imported));
+    put::write_entry(context, auth.tenant, (&request, target), (content, attributes), &before)?;
+    import.totals.files += 1;
+    import.totals.bytes += content.size();
     Ok(true)
 }
 
 /// Whether an attribute describes the content and is therefore imported. Attributes of the entry itself stay
 /// with the owner.
-fn tells_of_content(attribute: &Attribute) -> bool {
+fn describes_content(attribute: &Attribute) -> bool {
     match attribute {
         Attribute::ContentType(_)
         | Attribute::UserMetadata(_)
         | Attribute::EntityTag { .. }
         | Attribute::Checksum { .. } => true,
         // Grants in the owner's tree must not carry over to the importer's.
-        Attribute::Granted | Attribute::Imported(_) | Attribute::LeadsTo(_) | Attribute::ForReading => false,
+        Attribute::Granted | Attribute::Imported(_) | Attribute::StoredTarget(_) | Attribute::ReadOnly => {
+            false
+        }
     }
 }
 
 /// Starts or continues a manifest with the chunks of the owner's manifest. Returns its id once it is
 /// complete.
-fn take_chunks(
+fn import_chunks(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    (import, given, new): (&mut ImportRow, &Given, ManifestId),
-    (theirs, chunk_count): (ManifestId, u32),
-    left: &mut usize,
-) -> Applied<Option<ManifestId>> {
+    auth: &TokenRow,
+    (import, origin, new): (&mut ImportRow, &ImportOrigin, ManifestId),
+    (source_manifest, chunk_count): (ManifestId, u32),
+    remaining: &mut usize,
+) -> OpResult<Option<ManifestId>> {
     let (manifest, mut next) = match import.part.take() {
-        Some((of, id)) => match context.read::<ManifestRow>(&keys::manifest(who.tenant, id))? {
-            Some(ManifestRow { state: ManifestState::Unpublished { chunks, .. }, .. }) if of == theirs => {
+        Some((partial_source, id)) => match context.read::<ManifestRow>(&keys::manifest(auth.tenant, id))? {
+            Some(ManifestRow { state: ManifestState::Unpublished { chunks, .. }, .. })
+                if partial_source == source_manifest =>
+            {
                 (id, chunks)
             }
             // The owner has replaced the file in the meantime, or the partial manifest has expired.
             _ => {
-                manifest::abandon(context, who, id)?;
+                manifest::abandon(context, auth, id)?;
                 (new, 0)
             }
         },
         None => (new, 0),
     };
     while next < chunk_count {
-        if *left == 0 {
-            import.part = Some((theirs, manifest));
+        if *remaining == 0 {
+            import.part = Some((source_manifest, manifest));
             return Ok(None);
         }
-        // Take the rest of the row that holds `next`. Folding may have changed the rows since the previous
-        // command.
-        let Some(row) = leaves::row_from(context.batch, given.by, theirs, next)? else {
-            tracing::error!(tenant = %given.by, manifest = %theirs, next, "a manifest has a gap");
-            return refuse(ErrorCode::Internal, "the shared file has a gap: see the filer's log");
+        // Take the rest of the row that holds `next`. Leaf deduplication may have changed the rows since the
+        // previous command.
+        let Some(row) = leaves::row_from(context.batch, origin.owner, source_manifest, next)? else {
+            tracing::error!(tenant = %origin.owner, manifest = %source_manifest, next, "manifest has a gap");
+            return refuse(
+                ErrorCode::Internal,
+                "internal error: the shared file's manifest has a gap; see the filer's log",
+            );
         };
-        let owned = |tenant| row.chunks.iter().map(move |chunk| keys::own(tenant, &chunk.hash));
-        context.batch.look_ahead(owned(given.by).chain(owned(who.tenant)).collect())?;
+        let owned = |tenant| row.chunks.iter().map(move |chunk| keys::content_ref(tenant, &chunk.hash));
+        context.batch.prefetch(owned(origin.owner).chain(owned(auth.tenant)).collect())?;
         let chunks = row.chunks.iter().map(|chunk| ChunkRef { chunk: *chunk, new_copy: None });
         let add = AddReferences {
             manifest,
@@ -431,9 +453,9 @@ fn take_chunks(
             first_offset: row.offset,
             chunks: chunks.collect(),
         };
-        manifest::add(context, who.tenant, &add, Some(given))?;
+        manifest::add(context, auth.tenant, &add, Some(origin))?;
         next += row.chunks.len() as u32;
-        *left = left.saturating_sub(row.chunks.len());
+        *remaining = remaining.saturating_sub(row.chunks.len());
     }
     Ok(Some(manifest))
 }

@@ -3,9 +3,9 @@
 use hay_common::ids::ShareId;
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 
-use crate::apply::{Applied, may_write};
+use crate::apply::{OpResult, require_write};
 use crate::command::Caller;
-use crate::permissions::enter;
+use crate::permissions::authorize_full;
 use crate::rows::{Order, Rows, RowsError, Walk};
 use crate::schema::keys::Family;
 use crate::schema::shares::{self, ShareRow};
@@ -21,10 +21,10 @@ pub fn list(
     caller: Caller,
     after: Option<ShareId>,
     limit: usize,
-) -> Applied<(Vec<(ShareId, ShareRow)>, bool)> {
-    let who = enter(rows, caller)?;
-    may_write(&who)?;
-    let tenant = who.tenant;
+) -> OpResult<(Vec<(ShareId, ShareRow)>, bool)> {
+    let auth = authorize_full(rows, caller)?;
+    require_write(&auth)?;
+    let tenant = auth.tenant;
     let limit = if limit == 0 { LIST_PAGE_DEFAULT } else { limit.min(LIST_PAGE_MAX) };
     let mut range = shares::shares(tenant);
     if let Some(after) = after {
@@ -36,9 +36,9 @@ pub fn list(
             more = true;
             return Ok(Walk::Stop);
         }
-        let id = shares::share_in(key).ok_or_else(|| RowsError::cut_short(Family::Share))?;
+        let id = shares::share_in(key).ok_or_else(|| RowsError::truncated_key(Family::Share))?;
         found.push((id, ShareRow::decode(value)?));
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     })?;
     Ok((found, more))
 }

@@ -1,141 +1,124 @@
-//! Administrative commands, as they are stored in the log.
+//! How the state machine handles each administrative [`Change`]: the version that it requires, the function that
+//! applies it, and the answers that it can produce.
 
-use hay_common::charging::Charging;
-use hay_common::ids::{EntryId, PrincipalId, TenantId};
-use serde::{Deserialize, Serialize};
+use hay_common::audit::Stream;
+use hay_metadata::namespaces::NamespaceOp;
+use hay_metadata::principals::PrincipalChange;
 
-use super::{NewKey, NewSecret};
-use crate::charging::SINCE as CHARGING_SINCE;
-use crate::chunking::{SINCE as CHUNKING_SINCE, SetChunking};
-use crate::command::{Idempotency, TokenHash};
-use crate::encryption::{SINCE as ENCRYPTION_SINCE, SetEncryption};
-use crate::people::{PeopleChange, SINCE as PEOPLE_SINCE};
-use crate::schema::values::{Access, Answer, Quota};
-use crate::spaces::{ChangeSpace, SINCE as SPACES_SINCE};
+use super::{create, delete_tenant, lifecycle, secrets, tenant_not_found};
+use crate::apply::{Context, OpResult};
+use crate::command::TokenHash;
+use crate::limits::AUDIT_PERMISSIONS_KEPT_MAX;
+use crate::schema::keys;
+use crate::schema::values::{Answer, TokenRow};
+use crate::{audit, charging, chunking, encryption, principals, shared_namespaces};
 
-/// An administrative command. Requires an administrator, or a tenant's manager for changes to its users.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Administer {
-    pub change: Change,
-    pub idempotency: Option<Idempotency>,
+pub use hay_metadata::tenants::{Administer, Change};
+
+/// The minimum state-machine version required to propose `change`.
+pub fn required_version(change: &Change) -> u8 {
+    match change {
+        Change::CreateTenant { .. }
+        | Change::DeleteTenant { .. }
+        | Change::CreateKey { .. }
+        | Change::RevokeKey { .. }
+        | Change::SetQuota { .. } => 1,
+        Change::Principals {
+            change: PrincipalChange::AddIdentity { .. } | PrincipalChange::RemoveIdentity { .. },
+            ..
+        } => principals::identities::SINCE,
+        Change::Principals { .. }
+        | Change::MakeKey(_)
+        | Change::RotateKey { .. }
+        | Change::SuspendTenant { .. }
+        | Change::ResumeTenant { .. }
+        | Change::RenameTenant { .. } => principals::SINCE,
+        Change::Namespace(_) => shared_namespaces::SINCE,
+        Change::SetCharging { .. } => charging::SINCE,
+        Change::Encryption(_) => encryption::SINCE,
+        Change::Chunking(_) => chunking::SINCE,
+    }
 }
 
-/// An administrative change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
-    /// Creates a tenant with an empty tree.
-    CreateTenant {
-        name: String,
-        tenant: TenantId,
-        /// The id of the root directory.
-        root: EntryId,
-    },
-    /// Deletes a tenant. Its tokens become invalid and its name free with this command. Its data is removed
-    /// in the background.
-    DeleteTenant {
-        /// Given by id, because another tenant may have taken the name before a retry.
-        tenant: TenantId,
-    },
-    /// Registers a bearer token as a named key.
-    CreateKey {
-        tenant: TenantId,
-        name: String,
-        /// The id of the key's principal.
-        principal: PrincipalId,
-        token: TokenHash,
-        access: Access,
-    },
-    /// Revokes a key.
-    RevokeKey { tenant: TenantId, name: String },
-    /// Sets a tenant's quota.
-    SetQuota { tenant: TenantId, quota: Quota },
-    /// Changes a tenant's users or groups.
-    People { tenant: TenantId, change: PeopleChange },
-    /// Creates a key for a tenant or a user. Supersedes [`Change::CreateKey`].
-    MakeKey(NewKey),
-    /// Replaces a key's secret.
-    RotateKey {
-        tenant: TenantId,
-        name: String,
-        secret: NewSecret,
-        /// How long the previous secret stays valid, in ms.
-        overlap_ms: u64,
-    },
-    /// Suspends a tenant. Until it is resumed, its keys are refused and everything that it shares is hidden.
-    SuspendTenant { tenant: TenantId },
-    /// Resumes a suspended tenant.
-    ResumeTenant { tenant: TenantId },
-    /// Renames a tenant.
-    RenameTenant {
-        tenant: TenantId,
-        /// The new name, which must be unused.
-        name: String,
-    },
-    /// Creates or changes a shared namespace. Any principal that acts for a tenant may create one.
-    Space(ChangeSpace),
-    /// Sets the cluster's charging mode.
-    SetCharging { mode: Charging },
-    /// Sets a directory's encryption policy.
-    Encryption(SetEncryption),
-    /// Sets a directory's chunking policy.
-    Chunking(SetChunking),
+/// Authorises, applies and audits an administrative change.
+pub(crate) fn administer(
+    context: &mut Context<'_, '_>,
+    (token, auth): (&TokenHash, &TokenRow),
+    request: &Administer,
+) -> OpResult<Answer> {
+    principals::authorize_change(context.batch, auth, &request.change)?;
+    let (chain, event) = audit::change_event(context, auth, &request.change)?;
+    let answer = apply(context, (token, auth), &request.change)?;
+    match chain.stream {
+        // Managers can make these changes without limit, so the stream is bounded.
+        Stream::Permissions => audit::record_bounded(context, (chain, event), AUDIT_PERMISSIONS_KEPT_MAX)?,
+        _ => audit::record(context, (chain, event))?,
+    }
+    Ok(answer)
 }
 
-impl Change {
-    /// The minimum state-machine version required to propose this change.
-    pub fn since(&self) -> u8 {
-        match self {
-            Self::CreateTenant { .. }
-            | Self::DeleteTenant { .. }
-            | Self::CreateKey { .. }
-            | Self::RevokeKey { .. }
-            | Self::SetQuota { .. } => 1,
-            Self::People { change, .. } => change.since(),
-            Self::Space(_) => SPACES_SINCE,
-            Self::SetCharging { .. } => CHARGING_SINCE,
-            Self::Encryption(_) => ENCRYPTION_SINCE,
-            Self::Chunking(_) => CHUNKING_SINCE,
-            _ => PEOPLE_SINCE,
+fn apply(
+    context: &mut Context<'_, '_>,
+    (token, auth): (&TokenHash, &TokenRow),
+    change: &Change,
+) -> OpResult<Answer> {
+    match change {
+        Change::Principals { tenant, change } => principals::change(context, auth, *tenant, change),
+        Change::Namespace(request) => shared_namespaces::change(context, auth, request),
+        Change::CreateTenant { name, tenant, root } => create(context, name, *tenant, *root),
+        Change::DeleteTenant { tenant } => delete_tenant(context, token, *tenant),
+        Change::SuspendTenant { tenant } => lifecycle::suspend(context, token, *tenant, true),
+        Change::ResumeTenant { tenant } => lifecycle::suspend(context, token, *tenant, false),
+        Change::RenameTenant { tenant, name } => lifecycle::rename(context, token, *tenant, name),
+        Change::CreateKey { tenant, name, principal, token, access } => {
+            let (principal, tenant, access) = (*principal, *tenant, *access);
+            let row = TokenRow::new(principal, tenant, access);
+            secrets::create(context, name, (*token, None), &row)?;
+            Ok(Answer::Key { id: principal })
         }
+        Change::MakeKey(request) => secrets::create_rotatable(context, request),
+        Change::RotateKey { tenant, name, secret, overlap_ms } => {
+            secrets::rotate(context, (*tenant, name), secret, *overlap_ms)
+        }
+        Change::SetQuota { tenant, quota } => {
+            // Shared namespaces have quotas too.
+            if !context.exists(&keys::tenant(*tenant))? {
+                return tenant_not_found(*tenant);
+            }
+            context.update_usage(*tenant, |u| u.quota = *quota)?;
+            Ok(Answer::Done)
+        }
+        Change::SetCharging { mode } => {
+            charging::set(context, *mode)?;
+            Ok(Answer::Done)
+        }
+        Change::Encryption(request) => encryption::set(context, auth, request),
+        Change::Chunking(request) => chunking::set(context, auth, request),
+        Change::RevokeKey { tenant, name } => secrets::revoke(context, token, *tenant, name),
     }
+}
 
-    /// Whether the change increases the space used.
-    pub fn grows(&self) -> bool {
-        match self {
-            Self::CreateTenant { .. } | Self::CreateKey { .. } | Self::MakeKey(_) => true,
-            Self::People { change, .. } => change.grows(),
-            Self::Space(wanted) => wanted.deed.grows(),
-            // A leaked secret must be replaceable even on a full disk.
-            Self::RotateKey { .. }
-            | Self::DeleteTenant { .. }
-            | Self::SuspendTenant { .. }
-            | Self::ResumeTenant { .. }
-            | Self::RenameTenant { .. }
-            | Self::RevokeKey { .. }
-            | Self::SetCharging { .. }
-            | Self::Encryption(_)
-            | Self::Chunking(_)
-            | Self::SetQuota { .. } => false,
+/// Whether `answer` is a possible reply to `change`.
+pub fn is_valid_answer(change: &Change, answer: &Answer) -> bool {
+    match change {
+        Change::CreateTenant { .. }
+        | Change::DeleteTenant { .. }
+        | Change::SuspendTenant { .. }
+        | Change::ResumeTenant { .. }
+        | Change::RenameTenant { .. } => matches!(answer, Answer::Tenant { .. }),
+        Change::Namespace(request) if matches!(request.op, NamespaceOp::Create(_) | NamespaceOp::Delete) => {
+            matches!(answer, Answer::Tenant { .. })
         }
-    }
-
-    /// Whether `answer` is a possible reply to this change.
-    pub fn could_answer(&self, answer: &Answer) -> bool {
-        match self {
-            Self::CreateTenant { .. }
-            | Self::DeleteTenant { .. }
-            | Self::SuspendTenant { .. }
-            | Self::ResumeTenant { .. }
-            | Self::RenameTenant { .. } => matches!(answer, Answer::Tenant { .. }),
-            Self::CreateKey { .. } => matches!(answer, Answer::Key { .. }),
-            Self::MakeKey(_) | Self::RotateKey { .. } => matches!(answer, Answer::Secret { .. }),
-            Self::People { change, .. } => change.could_answer(answer),
-            Self::Space(wanted) => wanted.deed.could_answer(answer),
-            Self::RevokeKey { .. }
-            | Self::SetQuota { .. }
-            | Self::SetCharging { .. }
-            | Self::Encryption(_)
-            | Self::Chunking(_) => *answer == Answer::Done,
+        Change::CreateKey { .. } | Change::Principals { change: PrincipalChange::Create { .. }, .. } => {
+            matches!(answer, Answer::Key { .. })
         }
+        Change::MakeKey(_) | Change::RotateKey { .. } => matches!(answer, Answer::Secret { .. }),
+        Change::Principals { .. }
+        | Change::Namespace(_)
+        | Change::RevokeKey { .. }
+        | Change::SetQuota { .. }
+        | Change::SetCharging { .. }
+        | Change::Encryption(_)
+        | Change::Chunking(_) => *answer == Answer::Done,
     }
 }

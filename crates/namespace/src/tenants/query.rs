@@ -1,41 +1,24 @@
 //! Listings of tenants and keys.
 
 use hay_common::error::ErrorCode;
-use hay_common::ids::{KeyId, PrincipalId, TenantId};
+use hay_common::ids::TenantId;
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
 
-use super::may_administer;
-use crate::apply::{Applied, authenticate, refuse};
+use super::require_administrator;
+use crate::apply::{OpResult, authenticate, refuse};
 use crate::command::TokenHash;
 use crate::limits::TENANTS_REPORTED_MAX;
-use crate::people::acts_for_tenant;
-use crate::people::query::may_manage;
+use crate::principals::query::require_manager;
+use crate::principals::require_tenant_access;
 use crate::rows::{Order, Rows, RowsError, Walk, first, read};
 use crate::schema::keys::{self, Family, Key};
-use crate::schema::people::principal;
+use crate::schema::principals::principal;
 use crate::schema::values::{
-    Access, DeletedTenantRow, KeyRow, PrincipalRow, Row, TenantNameRow, TenantRow, UsageRow,
+    DeletedTenantRow, KeyRow, PrincipalRow, Row, TenantNameRow, TenantRow, UsageRow,
 };
 
-/// A key as shown in listings.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KeyInfo {
-    pub name: String,
-    pub principal: PrincipalId,
-    /// Whether the key is a cluster administrator's.
-    pub administrator: bool,
-    pub access: Access,
-    /// The creation time, in ms.
-    pub created_ms: u64,
-    /// The name of the key's user, or `None` for one of the tenant's own keys.
-    pub user: Option<String>,
-    /// The access key id of the current secret.
-    pub id: Option<KeyId>,
-    /// The key is invalid from this time on, in ms.
-    pub ends_ms: Option<u64>,
-    /// The access key id and expiry of each replaced secret.
-    pub before: Vec<(Option<KeyId>, u64)>,
-}
+pub use hay_metadata::keys::KeyInfo;
+pub use hay_metadata::tenants::TenantSelector;
 
 /// A tenant as shown in listings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,60 +34,46 @@ pub struct TenantInfo {
     pub usage: UsageRow,
 }
 
-/// Selects the tenants to list.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WhichTenants {
-    /// The caller's own tenant. Requires one of its own keys or a manager.
-    Own,
-    /// The tenant with this name or id.
-    Named(String),
-    /// A page of all tenants, ordered by name.
-    All {
-        /// Cursor: start after this name. Empty for the first page.
-        after: String,
-        /// Maximum number of results.
-        limit: usize,
-    },
-    /// Deleted tenants that still have data, up to a limit.
-    Deleted,
-}
-
 /// Returns tenants, and whether there are more.
 ///
 /// # Errors
 /// `forbidden` for other tenants, unless the caller is an administrator; `not_found` if no tenant has the
 /// name.
-pub fn tenants(rows: &dyn Rows, token: &TokenHash, which: &WhichTenants) -> Applied<(Vec<TenantInfo>, bool)> {
-    let who = authenticate(rows, token)?;
-    if *which == WhichTenants::Own {
-        acts_for_tenant(&who)?;
-        return Ok((vec![tenant(rows, who.tenant)?], false));
+pub fn tenants(
+    rows: &dyn Rows,
+    token: &TokenHash,
+    selector: &TenantSelector,
+) -> OpResult<(Vec<TenantInfo>, bool)> {
+    let auth = authenticate(rows, token)?;
+    if *selector == TenantSelector::Own {
+        require_tenant_access(&auth)?;
+        return Ok((vec![tenant(rows, auth.tenant)?], false));
     }
-    may_administer(&who)?;
-    match which {
-        WhichTenants::Own => Ok((vec![tenant(rows, who.tenant)?], false)),
-        WhichTenants::Named(name) => {
+    require_administrator(&auth)?;
+    match selector {
+        TenantSelector::Own => Ok((vec![tenant(rows, auth.tenant)?], false)),
+        TenantSelector::Named(name) => {
             let id = match name.parse::<TenantId>() {
-                Ok(id) => {
-                    read(rows, &keys::tenant(id))?.filter(|row: &TenantRow| !row.is_space()).map(|_| id)
-                }
+                Ok(id) => read(rows, &keys::tenant(id))?
+                    .filter(|row: &TenantRow| !row.is_shared_namespace())
+                    .map(|_| id),
                 Err(_) => read::<TenantNameRow>(rows, &keys::tenant_name(name))?.map(|row| row.tenant),
             };
             match id {
                 Some(id) => Ok((vec![tenant(rows, id)?], false)),
-                None => refuse(ErrorCode::NotFound, format!("there is no tenant {name:?}")),
+                None => refuse(ErrorCode::NotFound, format!("tenant {name:?} not found")),
             }
         }
-        WhichTenants::All { after, limit } => {
+        TenantSelector::All { after, limit } => {
             let mut range = keys::all(Family::TenantName);
-            range.start = past(keys::tenant_name(after), after);
+            range.start = start_after(keys::tenant_name(after), after);
             let (ids, more) = page::<TenantNameRow>(rows, range, *limit)?;
             let tenants = ids.into_iter().map(|(_, row)| tenant(rows, row.tenant));
             Ok((tenants.collect::<Result<_, _>>()?, more))
         }
-        WhichTenants::Deleted => {
-            let (gone, more) = page(rows, keys::all(Family::DeletedTenant), TENANTS_REPORTED_MAX)?;
-            let tenants = gone.into_iter().map(|(key, row)| deleted(rows, &key, row));
+        TenantSelector::Deleted => {
+            let (deleted_rows, more) = page(rows, keys::all(Family::DeletedTenant), TENANTS_REPORTED_MAX)?;
+            let tenants = deleted_rows.into_iter().map(|(key, row)| deleted(rows, &key, row));
             Ok((tenants.collect::<Result<_, _>>()?, more))
         }
     }
@@ -112,13 +81,13 @@ pub fn tenants(rows: &dyn Rows, token: &TokenHash, which: &WhichTenants) -> Appl
 
 fn tenant(rows: &dyn Rows, id: TenantId) -> Result<TenantInfo, RowsError> {
     let TenantRow { name, created_ms, suspended_ms, .. } = read(rows, &keys::tenant(id))?
-        .ok_or_else(|| RowsError::Contradiction(format!("tenant {id} is named, but not there")))?;
+        .ok_or_else(|| RowsError::Contradiction(format!("name index refers to missing tenant {id}")))?;
     let usage = read(rows, &keys::usage(id))?.unwrap_or_default();
     Ok(TenantInfo { id, name, created_ms, deleted_ms: None, suspended_ms, usage })
 }
 
 fn deleted(rows: &dyn Rows, key: &[u8], row: DeletedTenantRow) -> Result<TenantInfo, RowsError> {
-    let id = keys::tenant_in(key).ok_or_else(|| RowsError::cut_short(Family::DeletedTenant))?;
+    let id = keys::tenant_in(key).ok_or_else(|| RowsError::truncated_key(Family::DeletedTenant))?;
     let DeletedTenantRow { name, created_ms, deleted_ms } = row;
     let usage = read(rows, &keys::usage(id))?.unwrap_or_default();
     Ok(TenantInfo { id, name, created_ms, deleted_ms: Some(deleted_ms), suspended_ms: None, usage })
@@ -140,11 +109,11 @@ pub fn tenant_keys(
     tenant: TenantId,
     after: &str,
     limit: usize,
-) -> Applied<(Vec<KeyInfo>, bool)> {
-    may_manage(&authenticate(rows, token)?, tenant)?;
-    super::known(rows, tenant)?;
+) -> OpResult<(Vec<KeyInfo>, bool)> {
+    require_manager(&authenticate(rows, token)?, tenant)?;
+    super::existing_tenant(rows, tenant)?;
     let mut range = keys::tenant_keys(tenant);
-    range.start = past(keys::tenant_key(tenant, after), after);
+    range.start = start_after(keys::tenant_key(tenant, after), after);
     let (found, more) = page(rows, range, limit)?;
     let info = |(key, row): (Key, KeyRow)| {
         let user: Option<PrincipalRow> = read(rows, &principal(tenant, row.principal))?;
@@ -157,14 +126,14 @@ pub fn tenant_keys(
             user: user.map(|row| row.name),
             id: row.id,
             ends_ms: row.ends_ms,
-            before: row.before.iter().map(|old| (old.id, old.ends_ms)).collect(),
+            previous: row.previous.iter().map(|old| (old.id, old.ends_ms)).collect(),
         })
     };
     Ok((found.into_iter().map(info).collect::<Result<_, RowsError>>()?, more))
 }
 
 /// Returns the first key of the page after the name `after`, with which `key` ends.
-fn past(mut key: Key, after: &str) -> Key {
+fn start_after(mut key: Key, after: &str) -> Key {
     if !after.is_empty() {
         key.push(0);
     }
@@ -182,7 +151,7 @@ fn page<R: Row>(rows: &dyn Rows, range: std::ops::Range<Key>, limit: usize) -> R
             return Ok(Walk::Stop);
         }
         found.push((key.to_vec(), R::decode(value)?));
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     })?;
     Ok((found, more))
 }

@@ -7,65 +7,37 @@
 use hay_common::error::ErrorCode;
 use hay_common::ids::{KeyId, PrincipalId, TenantId};
 use hay_common::limits::KEYS_PER_TENANT_MAX;
-use serde::{Deserialize, Serialize};
 
-use super::{check_name, known};
-use crate::apply::{Applied, Context, refuse};
+use super::{check_name, existing_tenant};
+use crate::apply::{Context, OpResult, refuse};
 use crate::command::TokenHash;
-use crate::limits::KEY_SECRETS_BEFORE_MAX;
-use crate::people::{Named, identities};
-use crate::rows::{Order, Rows, RowsError, Walk, keys_of};
+use crate::limits::KEY_PREVIOUS_SECRETS_MAX;
+use crate::principals::find_principal;
+use crate::principals::{PrincipalRef, identities};
+use crate::rows::{Order, Rows, RowsError, Walk, collect_keys};
 use crate::schema::keys::{self, Key};
 use crate::schema::tenants::access_key;
-use crate::schema::values::{
-    Access, AccessKeyRow, Answer, KeyRow, OldSecret, Role, Row, Sealed, Sort, TokenRow,
-};
+use crate::schema::values::{AccessKeyRow, Answer, KeyRow, OldSecret, PrincipalKind, Role, Row, TokenRow};
 
-/// A new secret of a key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewSecret {
-    /// The access key id: random, but not secret.
-    pub id: KeyId,
-    /// SHA-256 of the secret.
-    pub token: TokenHash,
-    /// The secret itself, encrypted by the gateway.
-    pub sealed: Sealed,
-}
-
-/// A new key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewKey {
-    pub tenant: TenantId,
-    /// Unique within the tenant.
-    pub name: String,
-    /// The key's user, or `None` for one of the tenant's own keys.
-    pub user: Option<String>,
-    /// The principal's id, used only for one of the tenant's own keys.
-    pub principal: PrincipalId,
-    /// Limits the access that the key's user or tenant has.
-    pub access: Access,
-    pub secret: NewSecret,
-    /// The key is invalid from this time on, in ms.
-    pub ends_ms: Option<u64>,
-}
+pub use hay_metadata::keys::{NewKey, NewSecret};
 
 /// Creates a key whose secret can be rotated.
-pub(super) fn make(context: &mut Context<'_, '_>, wanted: &NewKey) -> Applied<Answer> {
-    let NewKey { tenant, name, user, principal, access, secret, ends_ms } = wanted;
-    if ends_ms.is_some_and(|end| end <= context.moment()) {
-        return refuse(ErrorCode::InvalidArgument, "a key can't end before it begins");
+pub(super) fn create_rotatable(context: &mut Context<'_, '_>, request: &NewKey) -> OpResult<Answer> {
+    let NewKey { tenant, name, user, principal, access, secret, ends_ms } = request;
+    if ends_ms.is_some_and(|end| end <= context.timestamp_ms()) {
+        return refuse(ErrorCode::InvalidArgument, "the key's expiry must be in the future");
     }
     let (principal, user) = match user {
         None => (*principal, None),
         Some(name) => {
-            let (id, row) = Named::User(name.clone()).find(context.batch, *tenant)?;
-            (id, Some(if let Sort::User(role) = row.sort { role } else { Role::Member }))
+            let (id, row) = find_principal(&PrincipalRef::User(name.clone()), context.batch, *tenant)?;
+            (id, Some(if let PrincipalKind::User(role) = row.kind { role } else { Role::Member }))
         }
     };
     let (tenant, access, ends_ms) = (*tenant, *access, *ends_ms);
     let row = TokenRow { user, ends_ms, ..TokenRow::new(principal, tenant, access) };
     create(context, name, (secret.token, Some(secret.id)), &row)?;
-    keep(context, secret)?;
+    store_encrypted(context, secret)?;
     Ok(Answer::Secret { id: secret.id })
 }
 
@@ -75,47 +47,50 @@ pub(super) fn create(
     name: &str,
     secret: (TokenHash, Option<KeyId>),
     row: &TokenRow,
-) -> Applied<()> {
+) -> OpResult<()> {
     check_name("key", name)?;
-    let tenant = known(context.batch, row.tenant)?;
+    let tenant = existing_tenant(context.batch, row.tenant)?;
     let row = &TokenRow { is_suspended: tenant.suspended_ms.is_some(), ..*row };
     if context.exists(&keys::tenant_key(row.tenant, name))? {
         return refuse(
             ErrorCode::AlreadyExists,
-            format!("tenant {:?} has a key {name:?} already: revoke it, or take another name", tenant.name),
+            format!(
+                "tenant {:?} already has a key named {name:?}; revoke it or choose another name",
+                tenant.name
+            ),
         );
     }
-    is_new(context, &secret.0)?;
+    check_token_unused(context, &secret.0)?;
     let all = keys::tenant_keys(row.tenant);
-    if keys_of(context.batch, &all, Order::Forward, KEYS_PER_TENANT_MAX)?.len() >= KEYS_PER_TENANT_MAX {
+    if collect_keys(context.batch, &all, Order::Forward, KEYS_PER_TENANT_MAX)?.len() >= KEYS_PER_TENANT_MAX {
         return refuse(
             ErrorCode::TooLarge,
-            format!("a tenant has at most {KEYS_PER_TENANT_MAX} keys: revoke those that nobody uses"),
+            format!("a tenant can have at most {KEYS_PER_TENANT_MAX} keys; revoke unused keys"),
         );
     }
     context.batch.put(keys::token(&secret.0), row);
-    name_key(context, name, secret, row);
+    write_key_row(context, name, secret, row);
     Ok(())
 }
 
-fn is_new(context: &Context<'_, '_>, token: &TokenHash) -> Applied<()> {
+fn check_token_unused(context: &Context<'_, '_>, token: &TokenHash) -> OpResult<()> {
     match context.exists(&keys::token(token))? {
-        true => refuse(ErrorCode::AlreadyExists, "that token is in use: draw another"),
+        true => refuse(ErrorCode::AlreadyExists, "the token is already in use; generate a new one"),
         false => Ok(()),
     }
 }
 
 /// Stores the encrypted secret under its access key id, for verifying signatures.
-fn keep(context: &mut Context<'_, '_>, secret: &NewSecret) -> Applied<()> {
+fn store_encrypted(context: &mut Context<'_, '_>, secret: &NewSecret) -> OpResult<()> {
     let key = access_key(secret.id);
     if context.exists(&key)? {
-        return refuse(ErrorCode::AlreadyExists, "that access key id is in use: draw another");
+        return refuse(ErrorCode::AlreadyExists, "the access key id is already in use; generate a new one");
     }
     context.batch.put(key, &AccessKeyRow { token: secret.token, sealed: secret.sealed.clone() });
     Ok(())
 }
 
-pub(super) fn name_key(
+pub(super) fn write_key_row(
     context: &mut Context<'_, '_>,
     name: &str,
     (token, id): (TokenHash, Option<KeyId>),
@@ -123,12 +98,13 @@ pub(super) fn name_key(
 ) {
     let TokenRow { principal, tenant, administrator, access, ends_ms, .. } = *row;
     let created_ms = context.wall_ms;
-    let key = KeyRow { token, principal, administrator, access, created_ms, id, ends_ms, before: Vec::new() };
+    let key =
+        KeyRow { token, principal, administrator, access, created_ms, id, ends_ms, previous: Vec::new() };
     context.batch.put(keys::tenant_key(tenant, name), &key);
 }
 
 /// Returns all keys of one principal, including a user's identities as keys.
-pub(crate) fn keys_behind(
+pub(crate) fn keys_of_principal(
     rows: &dyn Rows,
     tenant: TenantId,
     principal: PrincipalId,
@@ -139,7 +115,7 @@ pub(crate) fn keys_behind(
         if row.principal == principal {
             found.push((key.to_vec(), row));
         }
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     })?;
     found.extend(identities::as_keys(rows, tenant, Some(principal))?);
     Ok(found)
@@ -152,45 +128,48 @@ pub(super) fn rotate(
     (tenant, name): (TenantId, &str),
     secret: &NewSecret,
     overlap_ms: u64,
-) -> Applied<Answer> {
-    let of = known(context.batch, tenant)?.name;
-    let (key, now_ms) = (keys::tenant_key(tenant, name), context.moment());
+) -> OpResult<Answer> {
+    let tenant_name = existing_tenant(context.batch, tenant)?.name;
+    let (key, now_ms) = (keys::tenant_key(tenant, name), context.timestamp_ms());
     let Some(mut row) = context.read::<KeyRow>(&key)? else {
-        return refuse(ErrorCode::NotFound, format!("tenant {of:?} has no key {name:?}"));
+        return refuse(ErrorCode::NotFound, format!("tenant {tenant_name:?} has no key {name:?}"));
     };
-    let is_over = row.ends_ms.is_some_and(|end| end <= now_ms);
-    let Some(token) = context.read::<TokenRow>(&keys::token(&row.token))?.filter(|_| !is_over) else {
-        return refuse(ErrorCode::PreconditionFailed, format!("key {name:?} has expired: make another"));
+    let is_expired = row.ends_ms.is_some_and(|end| end <= now_ms);
+    let Some(token) = context.read::<TokenRow>(&keys::token(&row.token))?.filter(|_| !is_expired) else {
+        return refuse(ErrorCode::PreconditionFailed, format!("key {name:?} has expired; create a new one"));
     };
     if row.administrator {
-        let text = "an administrator's first key comes from a filer: start that once with --new-token";
+        let text =
+            "an administrator key cannot be rotated; start a filer once with --new-token to get a new one";
         return refuse(ErrorCode::PreconditionFailed, text);
     }
-    is_new(context, &secret.token)?;
+    check_token_unused(context, &secret.token)?;
     let until_ms = now_ms.saturating_add(overlap_ms);
     let ends_ms = row.ends_ms.map_or(until_ms, |end| end.min(until_ms));
-    row.before.push(OldSecret { token: row.token, id: row.id, ends_ms });
-    let (good, over): (Vec<_>, Vec<_>) =
-        row.before.into_iter().partition(|old| overlap_ms > 0 && old.ends_ms > now_ms);
-    over.iter().for_each(|old| forget_secret(context, &old.token, old.id));
-    if good.len() > KEY_SECRETS_BEFORE_MAX {
+    row.previous.push(OldSecret { token: row.token, id: row.id, ends_ms });
+    let (valid, expired): (Vec<_>, Vec<_>) =
+        row.previous.into_iter().partition(|old| overlap_ms > 0 && old.ends_ms > now_ms);
+    expired.iter().for_each(|old| remove_secret(context, &old.token, old.id));
+    if valid.len() > KEY_PREVIOUS_SECRETS_MAX {
         let text = format!(
-            "{KEY_SECRETS_BEFORE_MAX} secrets that key {name:?} had before are still good: end them by an overlap of 0, or wait"
+            "key {name:?} already has {KEY_PREVIOUS_SECRETS_MAX} previous secrets that are still \
+             valid; wait for them to expire, or rotate with an overlap of 0"
         );
         return refuse(ErrorCode::TooLarge, text);
     }
-    row.before = good.into_iter().map(|old| OldSecret { ends_ms: old.ends_ms.min(ends_ms), ..old }).collect();
-    for old in &row.before {
+    row.previous =
+        valid.into_iter().map(|old| OldSecret { ends_ms: old.ends_ms.min(ends_ms), ..old }).collect();
+    for old in &row.previous {
         context.batch.put(keys::token(&old.token), &TokenRow { ends_ms: Some(old.ends_ms), ..token });
     }
     context.batch.put(keys::token(&secret.token), &token);
     (row.token, row.id) = (secret.token, Some(secret.id));
     context.batch.put(key, &row);
-    keep(context, secret)?;
+    store_encrypted(context, secret)?;
     Ok(Answer::Secret { id: secret.id })
 }
 
-fn forget_secret(context: &mut Context<'_, '_>, token: &TokenHash, id: Option<KeyId>) {
+fn remove_secret(context: &mut Context<'_, '_>, token: &TokenHash, id: Option<KeyId>) {
     context.batch.remove(keys::token(token));
     if let Some(id) = id {
         context.batch.remove(access_key(id));
@@ -198,8 +177,8 @@ fn forget_secret(context: &mut Context<'_, '_>, token: &TokenHash, id: Option<Ke
 }
 
 /// Removes a key and invalidates all its secrets.
-pub(crate) fn forget_key(context: &mut Context<'_, '_>, key: Key, row: &KeyRow) {
-    row.secrets().for_each(|(token, id)| forget_secret(context, token, id));
+pub(crate) fn remove_key(context: &mut Context<'_, '_>, key: Key, row: &KeyRow) {
+    row.secrets().for_each(|(token, id)| remove_secret(context, token, id));
     context.batch.remove(key);
 }
 
@@ -220,21 +199,21 @@ pub(crate) fn change_tokens(
 
 pub(super) fn revoke(
     context: &mut Context<'_, '_>,
-    asking: &TokenHash,
+    caller_token: &TokenHash,
     tenant: TenantId,
     name: &str,
-) -> Applied<Answer> {
-    let of = known(context.batch, tenant)?.name;
+) -> OpResult<Answer> {
+    let tenant_name = existing_tenant(context.batch, tenant)?.name;
     let key = keys::tenant_key(tenant, name);
     let Some(row) = context.read::<KeyRow>(&key)? else {
-        return refuse(ErrorCode::NotFound, format!("tenant {of:?} has no key {name:?}"));
+        return refuse(ErrorCode::NotFound, format!("tenant {tenant_name:?} has no key {name:?}"));
     };
-    if row.secrets().any(|(token, _)| token == asking) {
+    if row.secrets().any(|(token, _)| token == caller_token) {
         return refuse(
             ErrorCode::PreconditionFailed,
-            "this is the key that you ask with: revoke it with another administrator's",
+            "a key cannot revoke itself; use another administrator's key",
         );
     }
-    forget_key(context, key, &row);
+    remove_key(context, key, &row);
     Ok(Answer::Done)
 }

@@ -4,33 +4,33 @@ use hay_common::audit::{CLUSTER, Chain, Fault, Stream};
 
 use super::*;
 use crate::audit::query::{AuditQuery, audit as log_of};
-use crate::model::audited::{Office, keeps_an_audit_log, other, verified};
+use crate::model::audit_suite::{AdminDriver, check_audit_log, other, verified};
 use crate::schema::keys::Family;
 
 #[test]
-fn what_is_done_is_told_in_the_same_command() {
-    keeps_an_audit_log(&mut MemoryRows::new());
+fn audit_log_conformance() {
+    check_audit_log(&mut MemoryRows::new());
 }
 
 /// Rows with some records, and the chain that holds most of them.
 fn rows() -> (MemoryRows, Chain) {
     let mut rows = MemoryRows::new();
-    let mut office = Office::open(&mut rows);
+    let mut admin = AdminDriver::open(&mut rows);
     for n in 1..=6 {
         let quota = Quota { hard_bytes: Some(n), ..Quota::default() };
-        office.change(Change::SetQuota { tenant: other(7), quota }).unwrap();
+        admin.change(Change::SetQuota { tenant: other(7), quota }).unwrap();
     }
-    office.refuse(None, 5, 100);
-    (rows, Chain { tenant: other(7), stream: Stream::Deeds })
+    admin.refuse(None, 5, 100);
+    (rows, Chain { tenant: other(7), stream: Stream::Admin })
 }
 
 #[test]
-fn rows_that_were_changed_on_the_disk_are_found() {
+fn tampering_is_detected() {
     let (whole, chain) = rows();
     let fault = |rows: &MemoryRows| {
         let mut log = verified(rows, 2);
         let found = log.remove(&chain).unwrap().err();
-        assert!(log.values().all(Result::is_ok), "the others are whole");
+        assert!(log.values().all(Result::is_ok), "the other chains are intact");
         found
     };
     assert_eq!(fault(&whole), None);
@@ -50,8 +50,8 @@ fn rows_that_were_changed_on_the_disk_are_found() {
         }
         let mut rows = whole.clone();
         let removed = rows.remove(&key(number)).unwrap();
-        let wanted = if number == 6 { Fault::CutOff(6) } else { Fault::Removed(number) };
-        assert_eq!(fault(&rows), Some(wanted));
+        let request = if number == 6 { Fault::CutOff(6) } else { Fault::Removed(number) };
+        assert_eq!(fault(&rows), Some(request));
         if number > 1 {
             let before = rows.insert(key(number - 1), removed).unwrap();
             rows.insert(key(number), before);
@@ -65,9 +65,9 @@ fn rows_that_were_changed_on_the_disk_are_found() {
 }
 
 #[test]
-fn a_tenant_sees_its_own_part_and_an_administrator_all() {
+fn tenants_read_only_their_own_log() {
     let (rows, chain) = rows();
-    let seen = |token: &TokenHash, wanted: AuditQuery| match log_of(&rows, token, &wanted) {
+    let seen = |token: &TokenHash, request: AuditQuery| match log_of(&rows, token, &request) {
         Ok(page) => {
             let part = |part: hay_common::audit::Part| (part.chain.tenant, part.records.len());
             Ok(page.parts.into_iter().map(part).filter(|(_, records)| *records > 0).collect::<Vec<_>>())
@@ -75,34 +75,34 @@ fn a_tenant_sees_its_own_part_and_an_administrator_all() {
         Err(Refusal::Failure(failure)) => Err(failure.code),
         Err(Refusal::Rows(error)) => panic!("{error}"),
     };
-    let of = |tenant| AuditQuery { tenant: Some(tenant), ..AuditQuery::default() };
+    let query_for = |tenant| AuditQuery { tenant: Some(tenant), ..AuditQuery::default() };
     let all = AuditQuery::default;
     assert_eq!(seen(&TOKEN, all()), Ok(vec![(CLUSTER, 1), (chain.tenant, 6)]));
-    assert_eq!(seen(&TOKEN, of(CLUSTER)), Ok(vec![(CLUSTER, 1)]));
-    let mut rows_of_theirs = rows.clone();
+    assert_eq!(seen(&TOKEN, query_for(CLUSTER)), Ok(vec![(CLUSTER, 1)]));
+    let mut tenant_rows = rows.clone();
     let reader = TokenRow::new(PrincipalId::from_random(77), chain.tenant, Access::Read);
-    rows_of_theirs.insert(keys::token(&READER), reader.encode());
-    let rows = rows_of_theirs;
-    let seen = |wanted: AuditQuery| log_of(&rows, &READER, &wanted);
-    for wanted in [all(), of(chain.tenant)] {
-        let parts = seen(wanted).unwrap().parts;
+    tenant_rows.insert(keys::token(&READER), reader.encode());
+    let rows = tenant_rows;
+    let seen = |request: AuditQuery| log_of(&rows, &READER, &request);
+    for request in [all(), query_for(chain.tenant)] {
+        let parts = seen(request).unwrap().parts;
         assert!(parts.iter().all(|part| part.chain.tenant == chain.tenant) && parts.len() == 1);
     }
     // A cursor into another tenant's chain gives no access either.
-    let after = Some((Chain { tenant: CLUSTER, stream: Stream::Deeds }, 0));
+    let after = Some((Chain { tenant: CLUSTER, stream: Stream::Admin }, 0));
     let parts = seen(AuditQuery { after, ..all() }).unwrap().parts;
     assert!(parts.iter().all(|part| part.chain.tenant == chain.tenant));
     for tenant in [CLUSTER, tenant()] {
-        let refused = seen(of(tenant));
+        let refused = seen(query_for(tenant));
         assert!(matches!(refused, Err(Refusal::Failure(failure)) if failure.code == ErrorCode::NotFound));
     }
 }
 
 #[test]
-fn records_are_found_by_who_what_and_when() {
+fn records_filter_by_principal_object_and_time() {
     let (rows, chain) = rows();
-    let count = |wanted: AuditQuery| {
-        let page = log_of(&rows, &TOKEN, &wanted).unwrap();
+    let count = |request: AuditQuery| {
+        let page = log_of(&rows, &TOKEN, &request).unwrap();
         page.parts.iter().map(|part| part.records.len()).sum::<usize>()
     };
     let all = || AuditQuery { tenant: Some(chain.tenant), ..AuditQuery::default() };
@@ -117,29 +117,29 @@ fn records_are_found_by_who_what_and_when() {
 }
 
 #[test]
-fn no_record_holds_a_token_or_what_a_token_is_known_by() {
+fn records_contain_no_token_hashes() {
     let (rows, _) = rows();
     let holds = |value: &[u8]| value.windows(16).any(|bytes| bytes == &TOKEN.0[..16]);
     let records = rows.range(keys::all(Family::AuditRecord)).filter(|(_, value)| holds(value));
     assert_eq!(records.count(), 0);
-    assert!(rows.keys().any(|key| holds(key)), "it would be found");
+    assert!(rows.keys().any(|key| holds(key)), "the search can find such bytes");
 }
 
 #[test]
-fn of_a_deleted_tenant_no_chain_is_left() {
+fn deleted_tenant_leaves_no_chains() {
     let mut rows = MemoryRows::new();
-    let mut office = Office::open(&mut rows);
+    let mut admin = AdminDriver::open(&mut rows);
     let (tenant, token) = (other(7), TokenHash([70; 32]));
     let principal = PrincipalId::from_random(70);
     let key = Change::CreateKey { tenant, name: "k".into(), principal, token, access: Access::Read };
-    office.change(key).unwrap();
-    office.refuse(Some(token), 1, 100);
-    let forget = Op::ForgetAudit { kept_ms: 0, max: 100 };
+    admin.change(key).unwrap();
+    admin.refuse(Some(token), 1, 100);
+    let forget = Op::ExpireAudit { kept_ms: 0, max: 100 };
     // Chains that are empty at deletion go with the tenant. The chain that records the deletion goes when
     // that record expires.
-    office.op(forget.clone());
-    office.change(Change::DeleteTenant { tenant }).unwrap();
-    while office.op(Op::ClearTenants) != (Reply::Swept { done: 0, more: false }) {}
-    office.op(forget);
+    admin.op(forget.clone());
+    admin.change(Change::DeleteTenant { tenant }).unwrap();
+    while admin.op(Op::ClearTenants) != (Reply::Progress { done: 0, more: false }) {}
+    admin.op(forget);
     assert_eq!(rows.range(keys::audit_chains(tenant)).count(), 0);
 }

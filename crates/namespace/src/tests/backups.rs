@@ -8,11 +8,11 @@ use crate::backup::backups;
 const HOUR_MS: u64 = 3_600_000;
 
 #[test]
-fn a_backup_that_is_asked_for_again_is_kept_for_as_long_from_then_on() {
+fn repeated_begin_extends_retention() {
     let mut world = World::new();
     let id = BackupId::from_random(1);
     let begin = |world: &mut World, keep_ms| {
-        assert_eq!(world.op(Op::BeginBackup { id, keep_ms }), Reply::Swept { done: 1, more: false });
+        assert_eq!(world.op(Op::BeginBackup { id, keep_ms }), Reply::Progress { done: 1, more: false });
     };
     let kept = |world: &mut World| {
         world.op(Op::Expire);
@@ -28,7 +28,7 @@ fn a_backup_that_is_asked_for_again_is_kept_for_as_long_from_then_on() {
     let expires_ms = first.expires_ms.map(|ms| ms + HOUR_MS);
     assert_eq!(kept(&mut world), Some(BackupRow { expires_ms, ..first }));
     world.advance(HOUR_MS + 1);
-    assert!(kept(&mut world).is_some(), "it would have been over");
+    assert!(kept(&mut world).is_some(), "the original expiry has passed");
     world.advance(HOUR_MS);
     assert_eq!(kept(&mut world), None);
 

@@ -1,7 +1,7 @@
-use crate::model::chunked::files_are_cut;
+use crate::model::chunking_suite::check_chunking;
 use crate::rows::MemoryRows;
 
 #[test]
-fn files_are_cut_as_their_directories_say() {
-    files_are_cut(&mut MemoryRows::new());
+fn chunking_conformance() {
+    check_chunking(&mut MemoryRows::new());
 }

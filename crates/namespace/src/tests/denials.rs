@@ -9,10 +9,10 @@ use crate::limits::{
     AUDIT_DENIAL_GROUPS_MAX, AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX, AUDIT_DENIAL_OWNER_GROUPS_MAX,
     AUDIT_DENIED_OBJECT_BYTES_MAX,
 };
-use crate::model::market::{of, token};
+use crate::model::multi_tenant::{tenant_id, token};
 
-fn group(log: DenialLog, who: u8, attempt: Attempt) -> DenialGroup {
-    DenialGroup { log, who: Some(token(who)), attempt, outcome: Outcome::Forbidden }
+fn group(log: DenialLog, caller: u8, attempt: Attempt) -> DenialGroup {
+    DenialGroup { log, token: Some(token(caller)), attempt, outcome: Outcome::Forbidden }
 }
 
 fn named(name: impl Into<String>) -> DenialLog {
@@ -24,13 +24,13 @@ fn is_for_caller(denial: &Denial) -> bool {
 }
 
 #[test]
-fn one_flooding_caller_hides_neither_itself_nor_others() {
+fn flooding_caller_hides_no_denials() {
     let mut pending = PendingDenials::default();
     for n in 0..1_000 {
         pending.add(group(named(format!("guess-{n}")), 1, Attempt::READ), 1, "f");
     }
     let (seen_by_owner, other) =
-        (group(DenialLog::Owner(of(3)), 1, Attempt::READ), group(named("t3"), 2, Attempt::READ));
+        (group(DenialLog::Owner(tenant_id(3)), 1, Attempt::READ), group(named("t3"), 2, Attempt::READ));
     pending.add(seen_by_owner.clone(), 1, "f");
     pending.add(other.clone(), 1, "f");
     let taken = pending.take();
@@ -41,10 +41,10 @@ fn one_flooding_caller_hides_neither_itself_nor_others() {
 }
 
 #[test]
-fn many_callers_add_few_records_to_one_owners_log() {
+fn owner_log_is_bounded_with_many_callers() {
     let mut pending = PendingDenials::default();
-    for who in 1..=100 {
-        pending.add(group(DenialLog::Owner(of(3)), who, Attempt::WRITE), 1, "f");
+    for caller in 1..=100 {
+        pending.add(group(DenialLog::Owner(tenant_id(3)), caller, Attempt::WRITE), 1, "f");
     }
     let taken = pending.take();
     assert_eq!(taken.len(), AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX + 1);
@@ -52,7 +52,7 @@ fn many_callers_add_few_records_to_one_owners_log() {
 }
 
 #[test]
-fn a_random_flood_is_bounded_and_the_callers_records_do_not_depend_on_which_tenants_exist() {
+fn random_flood_is_bounded_and_hides_tenant_existence() {
     const ATTEMPTS: [Attempt; 3] = [Attempt::READ, Attempt::WRITE, Attempt::Delete];
     for seed in 0..8 {
         println!("seed {seed}");
@@ -60,11 +60,11 @@ fn a_random_flood_is_bounded_and_the_callers_records_do_not_depend_on_which_tena
         let (mut existing, mut invented) = (PendingDenials::default(), PendingDenials::default());
         let (callers, long) = (rng.random_range(1..100), "ü".repeat(200));
         for _ in 0..2_000 {
-            let (who, attempt) = (rng.random_range(1..=callers), ATTEMPTS[rng.random_range(0..3)]);
+            let (caller, attempt) = (rng.random_range(1..=callers), ATTEMPTS[rng.random_range(0..3)]);
             let tree = rng.random_range(1..=250);
-            existing.add(group(DenialLog::Owner(of(tree)), who, attempt), 1, &long);
+            existing.add(group(DenialLog::Owner(tenant_id(tree)), caller, attempt), 1, &long);
             for pending in [&mut existing, &mut invented] {
-                pending.add(group(named(format!("{tree:03}{long}")), who, attempt), 1, &long);
+                pending.add(group(named(format!("{tree:03}{long}")), caller, attempt), 1, &long);
             }
         }
         let (callers, owners): (Vec<_>, Vec<_>) = existing.take().into_iter().partition(is_for_caller);

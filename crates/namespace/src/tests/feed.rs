@@ -6,38 +6,38 @@ use crate::model::follower::{Follower, page};
 
 impl World {
     /// The changes after a position, as text, and the cursor after them.
-    fn told(&self, since: Since, prefix: &str) -> (Vec<String>, ChangeCursor) {
+    fn changes_since(&self, since: Since, prefix: &str) -> (Vec<String>, ChangeCursor) {
         let page = page(&self.rows, &TOKEN, since, prefix, 100).unwrap();
         assert!(!page.more);
         let text = |change: &TreeChange| match change {
             TreeChange::Put { path, created: true, file, .. } => format!("new {path} {}", file.size),
             TreeChange::Put { path, file, .. } => format!("put {path} {}", file.size),
-            TreeChange::Made { path, .. } => format!("made {path}"),
+            TreeChange::DirectoryCreated { path, .. } => format!("made {path}"),
             TreeChange::Removed { path, .. } => format!("removed {path}"),
             TreeChange::Renamed { from, path, .. } => format!("{from} is {path}"),
             TreeChange::Linked { path, .. } => format!("link {path}"),
             TreeChange::Mounted { path, .. } => format!("mount {path}"),
         };
-        (page.changes.iter().map(|told| text(&told.row.change)).collect(), page.next)
+        (page.changes.iter().map(|reported| text(&reported.row.change)).collect(), page.next)
     }
 
-    fn mv(&mut self, from: &str, to: &str, at_once: u32) -> Result<Answer, ErrorCode> {
+    fn mv(&mut self, from: &str, to: &str, batch_size: u32) -> Result<Answer, ErrorCode> {
         self.act(Action::Rename(Rename {
             from: from.to_owned(),
             to: to.to_owned(),
             replace: true,
             condition: Condition::default(),
             directory_seed: 0x5000,
-            at_once,
+            batch_size,
             idempotency: None,
         }))
     }
 }
 
 #[test]
-fn each_change_is_told_once_in_the_order_of_the_commits() {
+fn changes_appear_once_in_commit_order() {
     let mut world = World::new();
-    let (nothing, start) = world.told(Since::Oldest, "");
+    let (nothing, start) = world.changes_since(Since::Oldest, "");
     assert_eq!(nothing, [""; 0]);
     world.put("a/b/f", with_copy(1, 100)).unwrap();
     let again = world.command(Action::PutFile(put("a/b/f", with_copy(2, 101))));
@@ -51,7 +51,7 @@ fn each_change_is_told_once_in_the_order_of_the_commits() {
     // A directory rename is one record, whatever its size, and moving its rows adds none.
     world.put("a/h", NewContent::Empty).unwrap();
     world.mv("a/", "n/x/", 1).unwrap();
-    world.op(Op::Carry { tenant: tenant(), entries: 1 });
+    world.op(Op::MoveEntries { tenant: tenant(), entries: 1 });
     world.act(delete("n/x/h", false)).unwrap();
     world.act(delete("n/", true)).unwrap();
     let all = [
@@ -68,18 +68,18 @@ fn each_change_is_told_once_in_the_order_of_the_commits() {
         "removed n/",
     ];
     for since in [Since::Oldest, Since::Cursor(start)] {
-        assert_eq!(world.told(since, "").0, all);
+        assert_eq!(world.changes_since(since, "").0, all);
     }
-    assert_eq!(world.told(Since::Now, "").0, [""; 0]);
+    assert_eq!(world.changes_since(Since::Now, "").0, [""; 0]);
     // A prefix filter also matches renames and removals of ancestor directories.
-    assert_eq!(world.told(Since::Oldest, "m").0, ["made m/"]);
+    assert_eq!(world.changes_since(Since::Oldest, "m").0, ["made m/"]);
     let below = ["made a/b/", "new a/b/f 101", "put a/b/f 102", "a/b/f is a/g", "a/ is n/x/"];
-    assert_eq!(world.told(Since::Oldest, "a/b/").0, below);
-    assert_eq!(world.told(Since::Oldest, "n/x/").0, ["a/ is n/x/", "removed n/x/h", "removed n/"]);
+    assert_eq!(world.changes_since(Since::Oldest, "a/b/").0, below);
+    assert_eq!(world.changes_since(Since::Oldest, "n/x/").0, ["a/ is n/x/", "removed n/x/h", "removed n/"]);
 }
 
 #[test]
-fn a_recursive_delete_that_is_not_through_tells_what_is_gone() {
+fn partial_delete_records_each_removed_entry() {
     let mut world = World::new();
     let mut follower = Follower::begin(&world.rows, TOKEN);
     for n in 0..DELETE_BATCH_MAX + 20 {
@@ -95,42 +95,42 @@ fn a_recursive_delete_that_is_not_through_tells_what_is_gone() {
 }
 
 #[test]
-fn changes_are_kept_for_their_time_and_who_was_away_for_longer_is_told_so() {
+fn expired_cursor_is_refused() {
     const KEPT_MS: u64 = 600_000;
     let mut world = World::new();
-    let forget = |world: &mut World, max| world.op(Op::ForgetChanges { kept_ms: KEPT_MS, max });
+    let forget = |world: &mut World, max| world.op(Op::ExpireChanges { kept_ms: KEPT_MS, max });
     world.put("a", NewContent::Empty).unwrap();
-    let (_, early) = world.told(Since::Oldest, "");
+    let (_, early) = world.changes_since(Since::Oldest, "");
     for n in 0..5 {
         world.put(&format!("b{n}"), NewContent::Empty).unwrap();
     }
-    let (_, late) = world.told(Since::Oldest, "");
-    assert_eq!(forget(&mut world, 10), Reply::Swept { done: 0, more: false });
+    let (_, late) = world.changes_since(Since::Oldest, "");
+    assert_eq!(forget(&mut world, 10), Reply::Progress { done: 0, more: false });
     world.advance(KEPT_MS / 2);
     world.put("c", NewContent::Empty).unwrap();
     world.advance(KEPT_MS / 2);
     // Expiring a few records at a time loses none of the rest.
-    assert_eq!(forget(&mut world, 1), Reply::Swept { done: 1, more: true });
+    assert_eq!(forget(&mut world, 1), Reply::Progress { done: 1, more: true });
     audit(&world.rows);
-    assert_eq!(world.told(Since::Cursor(early), "").0.len(), 6, "all that came after it is there");
-    assert_eq!(forget(&mut world, 2), Reply::Swept { done: 2, more: true });
+    assert_eq!(world.changes_since(Since::Cursor(early), "").0.len(), 6, "all later changes are retained");
+    assert_eq!(forget(&mut world, 2), Reply::Progress { done: 2, more: true });
     let away = page(&world.rows, &TOKEN, Since::Cursor(early), "", 9);
     assert_eq!(away, Err(ErrorCode::ChangesGone));
-    assert_eq!(forget(&mut world, 100), Reply::Swept { done: 3, more: false });
+    assert_eq!(forget(&mut world, 100), Reply::Progress { done: 3, more: false });
     audit(&world.rows);
-    assert_eq!(world.told(Since::Oldest, "").0, ["new c 0"]);
-    assert_eq!(world.told(Since::Cursor(late), "").0, ["new c 0"]);
+    assert_eq!(world.changes_since(Since::Oldest, "").0, ["new c 0"]);
+    assert_eq!(world.changes_since(Since::Cursor(late), "").0, ["new c 0"]);
     // An up-to-date cursor never expires.
-    let (_, last) = world.told(Since::Oldest, "");
+    let (_, last) = world.changes_since(Since::Oldest, "");
     world.advance(2 * KEPT_MS);
-    assert_eq!(forget(&mut world, 100), Reply::Swept { done: 1, more: false });
-    assert_eq!(world.told(Since::Cursor(last), "").0, [""; 0]);
+    assert_eq!(forget(&mut world, 100), Reply::Progress { done: 1, more: false });
+    assert_eq!(world.changes_since(Since::Cursor(last), "").0, [""; 0]);
     world.put("d", NewContent::Empty).unwrap();
-    assert_eq!(world.told(Since::Cursor(last), "").0, ["new d 0"]);
+    assert_eq!(world.changes_since(Since::Cursor(last), "").0, ["new d 0"]);
 }
 
 #[test]
-fn a_cursor_is_good_for_the_tree_that_it_is_of() {
+fn cursor_is_bound_to_its_tree() {
     let mut world = World::new();
     let other = TokenHash([9; 32]);
     world.op(Op::Bootstrap(Bootstrap {
@@ -141,10 +141,10 @@ fn a_cursor_is_good_for_the_tree_that_it_is_of() {
         token: other,
     }));
     world.put("a", NewContent::Empty).unwrap();
-    let (_, cursor) = world.told(Since::Oldest, "");
+    let (_, cursor) = world.changes_since(Since::Oldest, "");
     let refused = |token: &TokenHash, cursor| page(&world.rows, token, Since::Cursor(cursor), "", 9).is_err();
     assert!(!refused(&TOKEN, cursor) && !refused(&READER, cursor));
-    assert!(refused(&other, cursor), "of another tenant");
+    assert!(refused(&other, cursor), "cursor of another tenant");
     for bit in 0..128 {
         let mut changed = cursor;
         changed.0[bit / 8] ^= 1 << (bit % 8);
@@ -155,19 +155,19 @@ fn a_cursor_is_good_for_the_tree_that_it_is_of() {
 
 /// Measures the bytes that the feed adds to a put.
 #[test]
-fn prints_what_a_change_takes() {
+fn feed_overhead_per_put() {
     let mut world = World::new();
     let path = "photos/2026/january/img_0001.jpg";
     world.put("photos/2026/january/img_0000.jpg", with_copy(1, 100)).unwrap();
     let before = dump(&world.rows);
     world.put(path, with_copy(2, 101)).unwrap();
-    let (mut all, mut told) = (0, 0);
+    let (mut all, mut reported) = (0, 0);
     for (key, value) in dump(&world.rows).iter().filter(|(key, value)| before.get(*key) != Some(*value)) {
         let bytes = key.len() + value.len();
         all += bytes;
         let of_feed = [keys::Family::Feed, keys::Family::Change].iter().any(|family| key[0] == *family as u8);
-        told += if of_feed { bytes } else { 0 };
+        reported += if of_feed { bytes } else { 0 };
     }
-    println!("a put writes {all} bytes of rows, {told} of them to tell of it");
-    assert!(told > 0 && told < all / 3, "{told} of {all}");
+    println!("a put writes {all} bytes of rows, {reported} of them for the change feed");
+    assert!(reported > 0 && reported < all / 3, "{reported} of {all}");
 }

@@ -1,6 +1,6 @@
 //! Tests of OpenID Connect identities: which user one maps to, and who may set that.
 
-use hay_common::audit::{Action as Deed, Chain, Record, Stream};
+use hay_common::audit::{Action as AuditAction, Chain, Record, Stream};
 use hay_common::identity::Identity;
 use hay_common::limits::IDENTITY_BYTES_MAX;
 
@@ -8,139 +8,153 @@ use super::tenants::code;
 use super::*;
 use crate::apply::{Refusal, authenticate};
 use crate::limits::IDENTITIES_PER_USER_MAX;
-use crate::model::audited::verified;
-use crate::model::market::{Market, of};
-use crate::model::staff::{call, card, create, give, identity, set_role, shown};
-use crate::people::PeopleChange;
-use crate::people::query::{WhichPeople, people};
+use crate::model::audit_suite::verified;
+use crate::model::multi_tenant::{MultiTenant, tenant_id};
+use crate::model::principal_suite::{
+    add_identity, create, give_key, identity, identity_token, set_role, user_token,
+};
+use crate::principals::PrincipalChange;
+use crate::principals::query::{PrincipalSelector, list_principals};
 use crate::schema::keys::Family;
 
-fn uncall(user: &str, subject: &str) -> Change {
-    let change = PeopleChange::RemoveIdentity { user: user.to_owned(), identity: identity(subject) };
-    Change::People { tenant: of(1), change }
+fn remove_identity(user: &str, subject: &str) -> Change {
+    let change = PrincipalChange::RemoveIdentity { user: user.to_owned(), identity: identity(subject) };
+    Change::Principals { tenant: tenant_id(1), change }
 }
 
-/// The first tenant with its manager `eve`, who has the token `card(2)`, and the user `ann`, who has none.
-fn managed(rows: &mut MemoryRows) -> Market<'_> {
-    let mut market = Market::open(rows, 2);
-    market.people(TOKEN, create(2, "eve", Sort::User(Role::Manager))).unwrap();
-    market.people(TOKEN, give(2, "eve", Access::Write)).unwrap();
-    market.people(card(2), create(1, "ann", Sort::User(Role::Member))).unwrap();
-    market.people(TOKEN, call("eve", "eve")).unwrap();
-    market
+/// The first tenant with its manager `eve`, who has the token `user_token(2)`, and the user `ann`, who has none.
+fn managed(rows: &mut MemoryRows) -> MultiTenant<'_> {
+    let mut driver = MultiTenant::open(rows, 2);
+    driver.change_principals(TOKEN, create(2, "eve", PrincipalKind::User(Role::Manager))).unwrap();
+    driver.change_principals(TOKEN, give_key(2, "eve", Access::Write)).unwrap();
+    driver.change_principals(user_token(2), create(1, "ann", PrincipalKind::User(Role::Member))).unwrap();
+    driver.change_principals(TOKEN, add_identity("eve", "eve")).unwrap();
+    driver
 }
 
 #[test]
-fn no_tenant_claims_the_people_of_an_issuer_before_an_administrator_names_one() {
+fn first_identity_of_issuer_requires_administrator() {
     let mut rows = MemoryRows::new();
-    let mut market = managed(&mut rows);
+    let mut driver = managed(&mut rows);
     let of_other = Identity { issuer: "https://other.example".to_owned(), subject: "b".to_owned() };
-    let claim = |identity| PeopleChange::AddIdentity { user: "ann".to_owned(), identity };
-    let claim = Change::People { tenant: of(1), change: claim(of_other.clone()) };
-    assert_eq!(market.people(card(2), claim.clone()), Err(ErrorCode::Forbidden));
-    market.people(TOKEN, claim.clone()).unwrap();
+    let claim = |identity| PrincipalChange::AddIdentity { user: "ann".to_owned(), identity };
+    let claim = Change::Principals { tenant: tenant_id(1), change: claim(of_other.clone()) };
+    assert_eq!(driver.change_principals(user_token(2), claim.clone()), Err(ErrorCode::Forbidden));
+    driver.change_principals(TOKEN, claim.clone()).unwrap();
     let another = Identity { subject: "c".to_owned(), ..of_other };
-    let change = PeopleChange::AddIdentity { user: "eve".to_owned(), identity: another };
-    market.people(card(2), Change::People { tenant: of(1), change }).unwrap();
+    let change = PrincipalChange::AddIdentity { user: "eve".to_owned(), identity: another };
+    driver.change_principals(user_token(2), Change::Principals { tenant: tenant_id(1), change }).unwrap();
 }
 
 #[test]
-fn an_identity_is_one_users_alone_and_managers_say_whose() {
+fn managers_map_each_identity_to_one_user() {
     let mut rows = MemoryRows::new();
-    let mut market = managed(&mut rows);
-    market.people(card(2), call("ann", "a-1")).unwrap();
+    let mut driver = managed(&mut rows);
+    driver.change_principals(user_token(2), add_identity("ann", "a-1")).unwrap();
     let named = |issuer: &str, subject: &str| {
         let identity = Identity { issuer: issuer.to_owned(), subject: subject.to_owned() };
-        let change = PeopleChange::AddIdentity { user: "ann".to_owned(), identity };
-        Change::People { tenant: of(1), change }
+        let change = PrincipalChange::AddIdentity { user: "ann".to_owned(), identity };
+        Change::Principals { tenant: tenant_id(1), change }
     };
     let long = "x".repeat(IDENTITY_BYTES_MAX + 1);
-    for (wanted, refused) in [
-        (call("ann", "a-1"), ErrorCode::AlreadyExists),
-        (call("eve", "a-1"), ErrorCode::AlreadyExists),
-        (call("nobody", "a-2"), ErrorCode::NotFound),
-        (uncall("eve", "a-1"), ErrorCode::NotFound),
-        (uncall("ann", "a-2"), ErrorCode::NotFound),
+    for (request, refused) in [
+        (add_identity("ann", "a-1"), ErrorCode::AlreadyExists),
+        (add_identity("eve", "a-1"), ErrorCode::AlreadyExists),
+        (add_identity("nobody", "a-2"), ErrorCode::NotFound),
+        (remove_identity("eve", "a-1"), ErrorCode::NotFound),
+        (remove_identity("ann", "a-2"), ErrorCode::NotFound),
         (named("", "a"), ErrorCode::InvalidArgument),
         (named("i", ""), ErrorCode::InvalidArgument),
         (named("i", &long), ErrorCode::InvalidArgument),
         // With a NUL byte, it could have the same hash as another identity.
         (named("https://id.example\0a", "1"), ErrorCode::InvalidArgument),
     ] {
-        let before = dump(market.engine);
-        assert_eq!(market.people(card(2), wanted.clone()), Err(refused), "{wanted:?}");
-        assert_eq!(dump(market.engine), before);
+        let before = dump(driver.engine);
+        assert_eq!(driver.change_principals(user_token(2), request.clone()), Err(refused), "{request:?}");
+        assert_eq!(dump(driver.engine), before);
     }
     // An identity gets its user's role, and follows when that changes.
-    assert_eq!(market.people(shown("a-1"), call("ann", "a-2")), Err(ErrorCode::Forbidden));
-    market.people(card(2), set_role("ann", Role::Manager)).unwrap();
-    market.people(shown("a-1"), call("ann", "a-2")).unwrap();
+    assert_eq!(
+        driver.change_principals(identity_token("a-1"), add_identity("ann", "a-2")),
+        Err(ErrorCode::Forbidden)
+    );
+    driver.change_principals(user_token(2), set_role("ann", Role::Manager)).unwrap();
+    driver.change_principals(identity_token("a-1"), add_identity("ann", "a-2")).unwrap();
     for n in 3..=IDENTITIES_PER_USER_MAX {
-        market.people(card(2), call("ann", &format!("a-{n}"))).unwrap();
+        driver.change_principals(user_token(2), add_identity("ann", &format!("a-{n}"))).unwrap();
     }
-    assert_eq!(market.people(card(2), call("ann", "more")), Err(ErrorCode::TooLarge));
+    assert_eq!(
+        driver.change_principals(user_token(2), add_identity("ann", "more")),
+        Err(ErrorCode::TooLarge)
+    );
 
-    market.people(card(2), uncall("ann", "a-1")).unwrap();
-    assert_eq!(market.sees(shown("a-1"), 1, ""), Err(ErrorCode::Unauthenticated));
-    assert_eq!(market.sees(shown("a-2"), 1, ""), Ok(0));
-    view(market.engine, |rows| {
-        let which = WhichPeople::User("ann".to_owned());
-        let (found, next) = code(people(rows, &card(2), of(1), &which, (&[], 0))).unwrap();
-        let [(_, row, identities)] = &found[..] else { panic!("one user, and not {found:?}") };
+    driver.change_principals(user_token(2), remove_identity("ann", "a-1")).unwrap();
+    assert_eq!(driver.visible_size(identity_token("a-1"), 1, ""), Err(ErrorCode::Unauthenticated));
+    assert_eq!(driver.visible_size(identity_token("a-2"), 1, ""), Ok(0));
+    view(driver.engine, |rows| {
+        let which = PrincipalSelector::User("ann".to_owned());
+        let (found, next) =
+            code(list_principals(rows, &user_token(2), tenant_id(1), &which, (&[], 0))).unwrap();
+        let [(_, row, identities)] = &found[..] else { panic!("expected one user, got {found:?}") };
         assert_eq!((row.name.as_str(), next), ("ann", None));
         assert_eq!(identities.len(), IDENTITIES_PER_USER_MAX - 1);
         assert!(identities.iter().any(|row| row.identity == identity("a-2")));
     });
-    market.people(card(2), call("eve", "a-1")).unwrap();
+    driver.change_principals(user_token(2), add_identity("eve", "a-1")).unwrap();
 
     let log = verified(&rows, 0);
-    let told = log[&Chain { tenant: of(1), stream: Stream::Permissions }].as_ref().unwrap();
-    let told = |action| {
-        let is_it = |record: &&Record| record.event.action == action && record.event.object == "ann";
-        told.iter().find(is_it).unwrap().event.clone()
+    let reported = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
+    let reported = |action| {
+        let is_expected = |record: &&Record| record.event.action == action && record.event.object == "ann";
+        reported.iter().find(is_expected).unwrap().event.clone()
     };
-    let (added, removed) = (told(Deed::AddIdentity), told(Deed::RemoveIdentity));
+    let (added, removed) = (reported(AuditAction::AddIdentity), reported(AuditAction::RemoveIdentity));
     assert_eq!((added.object.as_str(), removed.object.as_str()), ("ann", "ann"));
     assert_eq!((added.detail.as_str(), &removed.detail), ("a-1 of https://id.example", &added.detail));
 }
 
 #[test]
-fn whose_an_identity_is_only_administrators_are_told() {
+fn only_administrators_learn_identity_owner() {
     let mut rows = MemoryRows::new();
-    let mut market = managed(&mut rows);
-    market.people(card(2), call("ann", "a-1")).unwrap();
-    for (by, is_told) in [(TOKEN, true), (card(2), false)] {
-        let change = call("eve", "a-1");
+    let mut driver = managed(&mut rows);
+    driver.change_principals(user_token(2), add_identity("ann", "a-1")).unwrap();
+    for (by, is_reported) in [(TOKEN, true), (user_token(2), false)] {
+        let change = add_identity("eve", "a-1");
         let command = ClientCommand {
             token: by,
-            ..market.command(Action::Administer(Administer { change, idempotency: None }))
+            ..driver.command(Action::Administer(Administer { change, idempotency: None }))
         };
-        let Reply::Client(Err(refused)) = market.op(Op::Client(command)) else { panic!("two have it") };
-        assert_eq!(refused.message.contains("user ann of tenant \"t1\""), is_told, "{refused}");
+        let Reply::Client(Err(refused)) = driver.op(Op::Client(command)) else {
+            panic!("the identity is mapped twice")
+        };
+        assert_eq!(refused.message.contains("user ann of tenant \"t1\""), is_reported, "{refused}");
     }
 }
 
 #[test]
-fn identities_are_closed_with_their_tenant_and_leave_nothing() {
+fn identities_follow_tenant_suspension_and_deletion() {
     let mut rows = MemoryRows::new();
-    let mut market = managed(&mut rows);
-    market.people(card(2), call("eve", "e")).unwrap();
-    let asked = |market: &Market<'_>, subject: &str| {
-        view(market.engine, |rows| match authenticate(rows, &shown(subject)) {
-            Ok(who) => Ok(who.user),
+    let mut driver = managed(&mut rows);
+    driver.change_principals(user_token(2), add_identity("eve", "e")).unwrap();
+    let queried = |driver: &MultiTenant<'_>, subject: &str| {
+        view(driver.engine, |rows| match authenticate(rows, &identity_token(subject)) {
+            Ok(auth) => Ok(auth.user),
             Err(Refusal::Failure(failure)) => Err(failure.code),
             Err(Refusal::Rows(error)) => panic!("{error}"),
         })
     };
-    market.administer(Change::SuspendTenant { tenant: of(1) }).unwrap();
+    driver.administer(Change::SuspendTenant { tenant: tenant_id(1) }).unwrap();
     // An identity added during the suspension is disabled too.
-    market.people(TOKEN, call("ann", "a")).unwrap();
+    driver.change_principals(TOKEN, add_identity("ann", "a")).unwrap();
     for subject in ["e", "a"] {
-        assert_eq!(asked(&market, subject), Err(ErrorCode::Forbidden), "{subject}");
+        assert_eq!(queried(&driver, subject), Err(ErrorCode::Forbidden), "{subject}");
     }
-    market.administer(Change::ResumeTenant { tenant: of(1) }).unwrap();
-    assert_eq!((asked(&market, "e"), asked(&market, "a")), (Ok(Some(Role::Manager)), Ok(Some(Role::Member))));
-    market.administer(Change::DeleteTenant { tenant: of(1) }).unwrap();
-    assert_eq!(asked(&market, "e"), Err(ErrorCode::Unauthenticated));
-    assert_eq!(dump(market.engine).range(keys::all(Family::Identity)).count(), 0);
+    driver.administer(Change::ResumeTenant { tenant: tenant_id(1) }).unwrap();
+    assert_eq!(
+        (queried(&driver, "e"), queried(&driver, "a")),
+        (Ok(Some(Role::Manager)), Ok(Some(Role::Member)))
+    );
+    driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
+    assert_eq!(queried(&driver, "e"), Err(ErrorCode::Unauthenticated));
+    assert_eq!(dump(driver.engine).range(keys::all(Family::Identity)).count(), 0);
 }

@@ -3,14 +3,14 @@
 use hay_permissions::Relation;
 
 use super::*;
-use crate::model::linked::{grant, link};
-use crate::model::market::{Market, of, share_of, token};
-use crate::model::spaces::{SPACE, admit, create, file, join, space};
+use crate::model::link_suite::{grant, link};
+use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token};
+use crate::model::namespace_suite::{NAMESPACE, admit, change_namespace, create, file, join};
 use crate::schema::values::LogTimeRow;
-use crate::spaces::{RESERVED_SINCE, SpaceDeed};
+use crate::shared_namespaces::{NamespaceOp, RESERVED_SINCE};
 
-fn invite(market: &mut Market<'_>) {
-    market.act(1, create("c", of(SPACE), &[(2, None)], 1)).unwrap();
+fn invite(driver: &mut MultiTenant<'_>) {
+    driver.act(1, create("c", tenant_id(NAMESPACE), &[(2, None)], 1)).unwrap();
 }
 
 fn rename(from: &str, to: &str) -> Action {
@@ -20,29 +20,30 @@ fn rename(from: &str, to: &str) -> Action {
         replace: false,
         condition: Condition::default(),
         directory_seed: 0x5000,
-        at_once: 10,
+        batch_size: 10,
         idempotency: None,
     })
 }
 
 /// The message with which the check before a put refuses tenant `n` in the tree of tenant 2.
-fn refusal(market: &Market<'_>, n: u8, path: &str) -> String {
-    let (caller, wanted) = (Caller { token: token(n), tree: Some(of(2)) }, put(path, NewContent::Empty));
-    match view(market.engine, |rows| query::check_put(rows, caller, &wanted, None, None)) {
+fn refusal(driver: &MultiTenant<'_>, n: u8, path: &str) -> String {
+    let (caller, request) =
+        (Caller { token: token(n), tree: Some(tenant_id(2)) }, put(path, NewContent::Empty));
+    match view(driver.engine, |rows| query::check_put(rows, caller, &request, None, None)) {
         Err(Refusal::Failure(failure)) => failure.message,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn an_invitation_reserves_a_free_mount_path_until_it_is_answered() {
+fn invitation_reserves_free_mount_path() {
     let mut rows = MemoryRows::new();
-    let mut market = Market::open(&mut rows, 3);
-    invite(&mut market);
-    market.put(2, "dir/own", NewContent::Empty);
-    market.put(3, "theirs", NewContent::Empty);
-    market.act(3, grant("theirs", 2, Relation::VIEWER)).unwrap();
-    market.share(3, share_of("theirs", 1)).unwrap();
+    let mut driver = MultiTenant::open(&mut rows, 3);
+    invite(&mut driver);
+    driver.put(2, "dir/own", NewContent::Empty);
+    driver.put(3, "theirs", NewContent::Empty);
+    driver.act(3, grant("theirs", 2, Relation::VIEWER)).unwrap();
+    driver.share(3, share_of("theirs", 1)).unwrap();
     for action in [
         file("shared/c", 20),
         file("shared/c/deep/f", 21),
@@ -50,60 +51,60 @@ fn an_invitation_reserves_a_free_mount_path_until_it_is_answered() {
         rename("dir/own", "shared/c/own"),
         link(3, "theirs", "shared/c/link", 22),
     ] {
-        assert_eq!(market.act(2, action.clone()), Err(ErrorCode::Forbidden), "{action:?}");
+        assert_eq!(driver.act(2, action.clone()), Err(ErrorCode::Forbidden), "{action:?}");
     }
-    assert_eq!(market.import(2, 1, "shared/c/imported"), Err(ErrorCode::Forbidden));
-    assert!(refusal(&market, 2, "shared/c/f").contains("`hay namespace join c`"));
+    assert_eq!(driver.import(2, 1, "shared/c/imported"), Err(ErrorCode::Forbidden));
+    assert!(refusal(&driver, 2, "shared/c/f").contains("`hay namespace join c`"));
 
     // A grantee cannot take the name either, and is not told about the invitation.
-    market.act(2, grant("", 3, Relation::EDITOR)).unwrap();
-    assert_eq!(market.act_in(3, 2, file("shared/c/f", 23)), Err(ErrorCode::Forbidden));
-    assert!(!refusal(&market, 3, "shared/c/f").contains("namespace"));
+    driver.act(2, grant("", 3, Relation::EDITOR)).unwrap();
+    assert_eq!(driver.act_in(3, 2, file("shared/c/f", 23)), Err(ErrorCode::Forbidden));
+    assert!(!refusal(&driver, 3, "shared/c/f").contains("namespace"));
 
     // Other names and other tenants are unaffected, and declining frees the name.
-    market.act(2, file("shared/cc/f", 24)).unwrap();
-    market.act(3, file("shared/c/f", 25)).unwrap();
-    market.act(2, space("c", SpaceDeed::Leave)).unwrap();
-    market.act(2, file("shared/c/f", 26)).unwrap();
+    driver.act(2, file("shared/cc/f", 24)).unwrap();
+    driver.act(3, file("shared/c/f", 25)).unwrap();
+    driver.act(2, change_namespace("c", NamespaceOp::Leave)).unwrap();
+    driver.act(2, file("shared/c/f", 26)).unwrap();
 }
 
 #[test]
-fn an_invitation_neither_blocks_nor_captures_an_existing_directory() {
+fn invitation_ignores_existing_directory() {
     let mut rows = MemoryRows::new();
-    let mut market = Market::open(&mut rows, 2);
-    market.act(2, file("shared/c/old", 20)).unwrap();
-    invite(&mut market);
-    market.act(2, file("shared/c/deep/new", 21)).unwrap();
-    market.act(2, rename("shared/c/old", "shared/c/older")).unwrap();
-    assert_eq!(market.act(2, join("c", 2)), Err(ErrorCode::AlreadyExists));
-    assert_eq!(market.by(TOKEN, admit("c", 2, None, 3)), Err(ErrorCode::AlreadyExists));
+    let mut driver = MultiTenant::open(&mut rows, 2);
+    driver.act(2, file("shared/c/old", 20)).unwrap();
+    invite(&mut driver);
+    driver.act(2, file("shared/c/deep/new", 21)).unwrap();
+    driver.act(2, rename("shared/c/old", "shared/c/older")).unwrap();
+    assert_eq!(driver.act(2, join("c", 2)), Err(ErrorCode::AlreadyExists));
+    assert_eq!(driver.act_as(TOKEN, admit("c", 2, None, 3)), Err(ErrorCode::AlreadyExists));
     assert_eq!(
-        (market.leads(2, "shared/c/older"), market.finds(2, 2, "shared/c/older")),
+        (driver.resolve_mount(2, "shared/c/older"), driver.resolved_size(2, 2, "shared/c/older")),
         (Ok(None), Ok(120))
     );
-    assert_eq!(market.finds(1, 1, "shared/c/older"), Err(ErrorCode::NotFound));
+    assert_eq!(driver.resolved_size(1, 1, "shared/c/older"), Err(ErrorCode::NotFound));
 
-    market.act(2, rename("shared/c/", "mine/")).unwrap();
-    market.act(2, join("c", 4)).unwrap();
-    assert_eq!(market.finds(2, 2, "mine/deep/new"), Ok(121));
+    driver.act(2, rename("shared/c/", "mine/")).unwrap();
+    driver.act(2, join("c", 4)).unwrap();
+    assert_eq!(driver.resolved_size(2, 2, "mine/deep/new"), Ok(121));
 }
 
 #[test]
-fn an_invitation_does_not_block_writes_through_a_link_named_shared() {
+fn invitation_allows_writes_through_shared_link() {
     let mut rows = MemoryRows::new();
-    let mut market = Market::open(&mut rows, 3);
-    market.put(3, "dir/c/f", NewContent::Empty);
-    market.act(3, grant("dir", 2, Relation::EDITOR)).unwrap();
-    market.act(2, link(3, "dir/", "shared", 20)).unwrap();
-    invite(&mut market);
+    let mut driver = MultiTenant::open(&mut rows, 3);
+    driver.put(3, "dir/c/f", NewContent::Empty);
+    driver.act(3, grant("dir", 2, Relation::EDITOR)).unwrap();
+    driver.act(2, link(3, "dir/", "shared", 20)).unwrap();
+    invite(&mut driver);
     // On `is_link`, the gateway retries at the link's target.
-    assert_eq!(market.act(2, file("shared/c/f", 21)), Err(ErrorCode::IsLink));
+    assert_eq!(driver.act(2, file("shared/c/f", 21)), Err(ErrorCode::IsLink));
 }
 
 #[test]
 fn earlier_versions_reserve_nothing() {
     let mut rows = MemoryRows::new();
-    invite(&mut Market::open(&mut rows, 2));
+    invite(&mut MultiTenant::open(&mut rows, 2));
     rows.insert(keys::log_time(), LogTimeRow { ms: START_MS, version: RESERVED_SINCE - 1 }.encode());
     let (session, action) = (SessionId::from_random(9), file("shared/c/f", 20));
     let op = Op::Client(ClientCommand { token: token(2), session, sequence: 100, action });

@@ -1,21 +1,21 @@
 //! Tests of shared manifest leaves.
 
 use super::*;
-use crate::leaves::next_to_fold;
-use crate::model::folded::{large_files_fold, shared_leaves_are_taken_back};
+use crate::leaves::next_to_dedup;
+use crate::model::leaf_suite::{check_revoked_leaves, run_leaf_history};
 use crate::schema::keys::Family;
 
 #[test]
-fn large_files_fold_whatever_stands_between() {
+fn random_leaf_dedup_preserves_files() {
     for seed in 0..8 {
-        let run = std::panic::catch_unwind(|| large_files_fold(&mut MemoryRows::new(), seed, 40));
+        let run = std::panic::catch_unwind(|| run_leaf_history(&mut MemoryRows::new(), seed, 40));
         assert!(run.is_ok(), "seed {seed}");
     }
 }
 
 #[test]
-fn what_came_by_a_share_is_taken_back_with_its_leaves() {
-    shared_leaves_are_taken_back(&mut MemoryRows::new());
+fn revocation_covers_shared_leaves() {
+    check_revoked_leaves(&mut MemoryRows::new());
 }
 
 /// Stores a file of equal chunks with one row per chunk, as a numbered upload does.
@@ -37,24 +37,24 @@ fn rows(world: &World, family: Family) -> usize {
 }
 
 #[test]
-fn nothing_is_folded_until_all_filers_know_of_it() {
+fn leaf_dedup_waits_for_version() {
     let mut world = World::new();
     let full = MANIFEST_FANOUT as u32;
     store(&mut world, 1, full);
-    assert_eq!(next_to_fold(&world.rows, None).unwrap(), None);
-    world.op(Op::AgreeOn { version: STATE_VERSION });
+    assert_eq!(next_to_dedup(&world.rows, None).unwrap(), None);
+    world.op(Op::ActivateVersion { version: STATE_VERSION });
     // One chunk short of a full leaf.
     store(&mut world, 2, full - 1);
-    assert_eq!(next_to_fold(&world.rows, None).unwrap(), None);
+    assert_eq!(next_to_dedup(&world.rows, None).unwrap(), None);
     store(&mut world, 3, full + 65);
-    let (tenant, manifest) = next_to_fold(&world.rows, None).unwrap().unwrap();
-    while matches!(world.op(Op::Drain), Reply::Swept { more: true, .. }) {}
+    let (tenant, manifest) = next_to_dedup(&world.rows, None).unwrap().unwrap();
+    while matches!(world.op(Op::Drain), Reply::Progress { more: true, .. }) {}
     assert_eq!(rows(&world, Family::Refs), MANIFEST_FANOUT + 65);
     for (done, more) in [(1024, true), (65, false), (0, false)] {
-        assert_eq!(world.op(Op::Fold { tenant, manifest }), Reply::Swept { done, more });
+        assert_eq!(world.op(Op::DedupLeaf { tenant, manifest }), Reply::Progress { done, more });
         audit(&world.rows);
     }
     // One row points to the leaf, 16 hold its chunks, and two hold the tail.
     assert_eq!(rows(&world, Family::Refs), 1 + 16 + 2);
-    assert_eq!((rows(&world, Family::Manifest), rows(&world, Family::Folding)), (2, 0));
+    assert_eq!((rows(&world, Family::Manifest), rows(&world, Family::LeafDedup)), (2, 0));
 }

@@ -17,7 +17,7 @@ fn manifest(id: u128, chunk_count: u32, size: u64) -> NewContent {
 }
 
 #[test]
-fn a_manifest_takes_batches_that_fit() {
+fn manifest_accepts_only_consistent_batches() {
     let mut world = World::new();
     // Chunks 1..=4 have 101..=104 bytes.
     for (action, expected) in [
@@ -46,7 +46,7 @@ fn a_manifest_takes_batches_that_fit() {
 }
 
 #[test]
-fn ranges_of_a_large_file_are_found() {
+fn resolve_finds_chunks_by_range() {
     let mut world = World::new();
     // Rows of unequal lengths, chunks of unequal sizes.
     let (mut number, mut offset, mut starts) = (0u32, 0u64, Vec::new());
@@ -63,17 +63,17 @@ fn ranges_of_a_large_file_are_found() {
     for (nth, start) in starts.iter().enumerate() {
         let end = starts.get(nth + 1).copied().unwrap_or(offset);
         for at in [*start, end - 1] {
-            let wanted = WantedChunks { offset: at, suffix: None, count: 2 };
-            let (_, size, numbers) = world.resolve("big", wanted).unwrap();
+            let request = ChunkRange { offset: at, suffix: None, count: 2 };
+            let (_, size, numbers) = world.resolve("big", request).unwrap();
             let expected: Vec<u32> = (nth as u32..number.min(nth as u32 + 2)).collect();
             assert_eq!((size, numbers), (offset, expected), "byte {at}");
         }
     }
-    let suffix = |bytes| WantedChunks { offset: 3, suffix: Some(bytes), count: 99 };
+    let suffix = |bytes| ChunkRange { offset: 3, suffix: Some(bytes), count: 99 };
     assert_eq!(world.resolve("big", suffix(1)).unwrap().2, [number - 1]);
     assert_eq!(world.resolve("big", suffix(0)).unwrap().2, [0u32; 0]);
     assert_eq!(world.resolve("big", suffix(u64::MAX)).unwrap().2.len(), REFS_PER_ROW_MAX);
-    let beyond = WantedChunks { offset, suffix: None, count: 1 };
+    let beyond = ChunkRange { offset, suffix: None, count: 1 };
     assert!(world.resolve("big", beyond).unwrap().2.is_empty());
     // Page through the manifest, starting at arbitrary chunk numbers.
     let id = ManifestId::from_random(1);
@@ -89,7 +89,7 @@ fn ranges_of_a_large_file_are_found() {
 }
 
 #[test]
-fn draining_goes_in_bounded_pieces() {
+fn draining_is_batched() {
     let mut world = World::new();
     let rows = DRAIN_BATCH_MAX as u32 / 64 * 2 + 1;
     for row in 0..rows {
@@ -104,7 +104,7 @@ fn draining_goes_in_bounded_pieces() {
     assert_eq!(world.counters().references, u64::from(count) + 1);
     let mut pieces = Vec::new();
     loop {
-        let Reply::Swept { done, more } = world.op(Op::Drain) else { panic!() };
+        let Reply::Progress { done, more } = world.op(Op::Drain) else { panic!() };
         audit(&world.rows);
         pieces.push(done);
         if !more {
@@ -117,7 +117,7 @@ fn draining_goes_in_bounded_pieces() {
 }
 
 #[test]
-fn an_upload_that_nobody_finishes_is_given_up() {
+fn unfinished_manifest_expires() {
     let mut world = World::new();
     world.act(add(1, 0, 0, &[1, 2])).unwrap();
     world.advance(MANIFEST_TTL.as_millis() as u64 / 2);

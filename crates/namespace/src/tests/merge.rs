@@ -8,7 +8,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::collect::{Cursor, condemned};
+use crate::gc::{Cursor, marked_copies};
 use crate::limits::MERGE_COPIES_MAX;
 use crate::merge::{Duplicates, duplicates};
 
@@ -47,21 +47,21 @@ impl World {
         let reply = self.op(Op::Merge(merge));
         audit(&self.rows);
         match reply {
-            Reply::Swept { done, more } => (done, more),
+            Reply::Progress { done, more } => (done, more),
             other => panic!("{other:?}"),
         }
     }
 
     fn used_by(&self, n: u8, content: u64) -> CopyId {
-        OwnRow::decode(&self.rows[&keys::own(other(n), &chunk(content).hash)]).unwrap().copy
+        ContentRefRow::decode(&self.rows[&keys::content_ref(other(n), &chunk(content).hash)]).unwrap().copy
     }
 
     fn duplicates(&self) -> Vec<Duplicates> {
         let (mut from, mut all) = (None, Vec::new());
         loop {
-            let looked = duplicates(&self.rows, from, 1).unwrap();
-            all.extend(looked.found);
-            from = looked.next;
+            let scan = duplicates(&self.rows, from, 1).unwrap();
+            all.extend(scan.found);
+            from = scan.next;
             if from.is_none() {
                 return all;
             }
@@ -70,7 +70,7 @@ impl World {
 }
 
 #[test]
-fn what_is_staged_is_joined_once_it_is_in_a_volume() {
+fn staged_copy_is_merged_after_packing() {
     let mut world = world();
     for n in 0..2 {
         world.as_other(n, Action::PutStaged(staged("a", 7, 100 + u128::from(n)))).unwrap();
@@ -84,7 +84,7 @@ fn what_is_staged_is_joined_once_it_is_in_a_volume() {
 }
 
 #[test]
-fn who_pointed_to_the_loser_points_to_the_winner_and_the_loser_is_collected() {
+fn merge_moves_references_and_frees_loser() {
     let mut world = world();
     for n in 0..3 {
         world.as_other(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
@@ -97,7 +97,7 @@ fn who_pointed_to_the_loser_points_to_the_winner_and_the_loser_is_collected() {
     assert_eq!(found[0].copies.len(), 3);
     assert_eq!(world.merge(7, 100, 101, 9), (1, false));
     assert_eq!([0, 1, 2].map(|n| world.used_by(n, 7)), [100, 100, 102].map(|id| copy(id).id));
-    assert_eq!(world.merge(7, 100, 101, 9), (0, false), "nobody points to it any more");
+    assert_eq!(world.merge(7, 100, 101, 9), (0, false), "the copy is unreferenced");
     assert_eq!(world.merge(7, 100, 102, 9), (1, false));
     assert!(world.duplicates().is_empty());
     assert_eq!(world.counters().delete_queue, 3);
@@ -109,16 +109,16 @@ fn who_pointed_to_the_loser_points_to_the_winner_and_the_loser_is_collected() {
 }
 
 #[test]
-fn nobody_is_given_a_copy_that_may_not_be_relied_on() {
+fn merge_rejects_unusable_winner() {
     let mut world = world();
     for n in 0..2 {
         world.as_other(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
     }
     let report = Action::ReportDamaged { hash: chunk(7).hash, copy: copy(100).id };
     world.as_other(0, report).unwrap();
-    assert_eq!(world.merge(7, 100, 101, 9), (0, false), "a damaged one does not win");
-    assert_eq!(world.merge(7, 101, 101, 9), (0, false), "nor one against itself");
-    assert_eq!(world.merge(7, 999, 101, 9), (0, false), "nor one that is not there");
+    assert_eq!(world.merge(7, 100, 101, 9), (0, false), "a damaged copy cannot win");
+    assert_eq!(world.merge(7, 101, 101, 9), (0, false), "a copy cannot replace itself");
+    assert_eq!(world.merge(7, 999, 101, 9), (0, false), "a missing copy cannot win");
     // Merging replaces a tenant's damaged copy with a good one.
     assert_eq!(world.merge(7, 101, 100, 9), (1, false));
     assert_eq!(world.used_by(0, 7), copy(101).id);
@@ -126,25 +126,25 @@ fn nobody_is_given_a_copy_that_may_not_be_relied_on() {
     world.as_other(2, Action::PutFile(put("a", with_copy(7, 102)))).unwrap();
     world.as_other(2, delete("a", false)).unwrap();
     assert_eq!(world.merge(7, 102, 101, 9), (0, false));
-    world.op(Op::Condemn { grace_ms: 0, max: 10 });
+    world.op(Op::MarkGarbage { grace_ms: 0, max: 10 });
     assert_eq!(world.merge(7, 102, 101, 9), (0, false), "condemned");
     assert_eq!(world.merge(7, 101, 102, 9), (0, false));
 }
 
 #[test]
-fn rows_that_contradict_each_other_stop_no_filer() {
+fn merge_tolerates_inconsistent_rows() {
     let mut world = world();
     for n in 0..2 {
         world.as_other(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
     }
     world.rows.insert(keys::holder(copy(101).id, other(2)), Mark.encode());
     let merge = Merge { hash: chunk(7).hash, winner: copy(100).id, loser: copy(101).id, max: 9 };
-    assert_eq!(world.op(Op::Merge(merge)), Reply::Swept { done: 1, more: false });
+    assert_eq!(world.op(Op::Merge(merge)), Reply::Progress { done: 1, more: false });
     assert_eq!(world.used_by(1, 7), copy(100).id);
 }
 
 #[test]
-fn a_command_moves_only_so_many_tenants() {
+fn merge_is_batched() {
     let mut world = world();
     world.as_other(0, Action::PutFile(put("a", with_copy(7, 100)))).unwrap();
     for n in 1..3 {
@@ -152,13 +152,13 @@ fn a_command_moves_only_so_many_tenants() {
         world.as_other(n, Action::PutFile(put("a", with_copy(7, 101)))).unwrap();
     }
     assert_eq!(world.merge(7, 100, 101, 1), (1, true));
-    assert_eq!(world.counters().delete_queue, 0, "another one points to it yet");
+    assert_eq!(world.counters().delete_queue, 0, "another tenant still references it");
     assert_eq!(world.merge(7, 100, 101, 1), (1, false));
     assert_eq!(world.counters().delete_queue, 1);
 }
 
 #[test]
-fn who_may_count_on_others_brings_no_copy_of_his_own() {
+fn cross_tenant_dedup_needs_no_own_copy() {
     let mut world = world();
     world.as_other(0, Action::PutFile(put("a", with_copy(7, 100)))).unwrap();
     let across = |world: &mut World, n: u8, path: &str, content| {
@@ -171,7 +171,7 @@ fn who_may_count_on_others_brings_no_copy_of_his_own() {
         }
     };
     let bare = world.as_other(1, Action::PutFile(put("a", without_copy(7))));
-    assert_eq!(bare, Err(ErrorCode::CopyGone), "nobody may unless that was said");
+    assert_eq!(bare, Err(ErrorCode::CopyGone), "refused unless cross-tenant deduplication is enabled");
     assert_eq!(across(&mut world, 1, "a", without_copy(7)), Ok(()));
     assert_eq!((world.used_by(1, 7), world.counters().copies), (copy(100).id, 1));
     let other = ChunkRef { chunk: Chunk { size: 5, ..chunk(7) }, new_copy: None };
@@ -189,7 +189,7 @@ fn who_may_count_on_others_brings_no_copy_of_his_own() {
 }
 
 #[test]
-fn copies_that_wait_to_be_collected_keep_none_from_being_joined() {
+fn unreferenced_copies_do_not_block_merge() {
     let mut world = world();
     for id in 100..100 + 2 * MERGE_COPIES_MAX as u128 {
         world.as_other(2, Action::PutFile(put("a", with_copy(7, id)))).unwrap();
@@ -240,33 +240,35 @@ impl Race {
             }
             7 if !self.compared.is_empty() => {
                 let merge = self.compared.swap_remove(self.random.random_range(0..self.compared.len()));
-                let Reply::Swept { done, .. } = self.world.op(Op::Merge(merge)) else { panic!("{merge:?}") };
+                let Reply::Progress { done, .. } = self.world.op(Op::Merge(merge)) else {
+                    panic!("{merge:?}")
+                };
                 self.merged += done;
             }
             _ => {
-                let forgets = self.random.random();
-                self.collect(forgets);
+                let removes_rows = self.random.random();
+                self.collect(removes_rows);
             }
         }
     }
 
-    /// Marks copies and deletes their needles. Removes their rows only with `forgets`, to simulate a crash.
+    /// Marks copies and deletes their needles. Removes their rows only with `removes_rows`, to simulate a crash.
     /// Returns whether there was any work.
-    fn collect(&mut self, forgets: bool) -> bool {
-        let condemning = self.world.op(Op::Condemn { grace_ms: 0, max: 2 });
-        let Some((copies, _)) = condemned(&self.world.rows, &Cursor::start(), 9).unwrap() else {
-            return matches!(condemning, Reply::Swept { more: true, .. });
+    fn collect(&mut self, removes_rows: bool) -> bool {
+        let marking = self.world.op(Op::MarkGarbage { grace_ms: 0, max: 2 });
+        let Some((copies, _)) = marked_copies(&self.world.rows, &Cursor::start(), 9).unwrap() else {
+            return matches!(marking, Reply::Progress { more: true, .. });
         };
-        self.needles.retain(|needle| copies.iter().all(|gone| gone.copy != *needle));
-        if forgets {
-            self.world.op(Op::Forget { copies });
+        self.needles.retain(|needle| copies.iter().all(|removed| removed.copy != *needle));
+        if removes_rows {
+            self.world.op(Op::RemoveCopies { copies });
         }
         true
     }
 }
 
 #[test]
-fn a_content_that_somebody_has_is_never_without_its_needle_and_no_other_needle_is_left() {
+fn random_merges_neither_lose_nor_leak_needles() {
     let seeds = hay_simulated_disk::seed_count(3_000);
     let mut merged = 0;
     for seed in 0..seeds {
@@ -276,11 +278,10 @@ fn a_content_that_somebody_has_is_never_without_its_needle_and_no_other_needle_i
         for _ in 0..60 {
             race.step();
             audit(&race.world.rows);
-            for (_, own) in rows_of::<OwnRow>(&dump(&race.world.rows), crate::schema::keys::Family::Own) {
-                assert!(
-                    race.needles.contains(&own.copy),
-                    "seed {seed}: a needle is gone that somebody needs"
-                );
+            for (_, own) in
+                rows_of::<ContentRefRow>(&dump(&race.world.rows), crate::schema::keys::Family::ContentRef)
+            {
+                assert!(race.needles.contains(&own.copy), "seed {seed}: a referenced needle was deleted");
             }
         }
         for (n, path) in (0..3).flat_map(|n| [(n, "f0"), (n, "f1")]) {
@@ -290,7 +291,7 @@ fn a_content_that_somebody_has_is_never_without_its_needle_and_no_other_needle_i
         assert_eq!(
             (race.needles.len(), race.world.counters().copies),
             (0, 0),
-            "seed {seed}: something leaks"
+            "seed {seed}: a needle leaked"
         );
         merged += race.merged;
     }

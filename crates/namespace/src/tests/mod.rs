@@ -6,45 +6,45 @@ use hay_common::model::{Chunk, Copy, CopyState, EntryKind};
 use super::apply::Refusal;
 use super::command::*;
 use super::model::*;
-use super::query::{self, ListQuery, WantedChunks};
+use super::query::{self, ChunkRange, ListQuery};
 use super::rows::MemoryRows;
 use crate::limits::*;
 use crate::schema::keys;
 use crate::schema::values::*;
 
-mod agreement;
 mod audit;
 mod backups;
 mod charging;
 mod chunking;
-mod claims;
-mod collect;
 mod compose;
 mod denials;
 mod encryption;
 mod feed;
+mod gc;
+mod hash_access;
 mod identities;
 mod invitations;
 mod leaves;
+mod lifecycle;
 mod links;
 mod manifests;
 mod merge;
-mod once;
-mod people;
 mod permissions;
 mod prefetch;
+mod principals;
 mod quotas;
 mod refused;
 mod renames;
 mod revoked_imports;
 mod secrets;
+mod sessions;
+mod shared_namespaces;
 mod shares;
-mod spaces;
 mod staging;
-mod standing;
 mod stored_backup;
 mod tenants;
 mod uploads;
+mod versions;
 
 /// A test driver: one tenant with an open session and automatically numbered commands.
 struct World {
@@ -115,8 +115,8 @@ impl World {
         audit(&self.rows)
     }
 
-    fn resolve(&self, path: &str, wanted: WantedChunks) -> Result<(EntryKind, u64, Vec<u32>), ErrorCode> {
-        match query::resolve(&self.rows, &TOKEN, path, wanted) {
+    fn resolve(&self, path: &str, request: ChunkRange) -> Result<(EntryKind, u64, Vec<u32>), ErrorCode> {
+        match query::resolve(&self.rows, &TOKEN, path, request) {
             Ok((entry, chunks)) => Ok((entry.kind, entry.size, chunks.iter().map(|c| c.number).collect())),
             Err(Refusal::Failure(failure)) => Err(failure.code),
             Err(Refusal::Rows(error)) => panic!("{error}"),
@@ -137,7 +137,7 @@ impl World {
 }
 
 #[test]
-fn what_may_stand_where() {
+fn path_conflicts_are_refused() {
     let mut world = World::new();
     world.put("file", NewContent::Empty).unwrap();
     world.put("dir/inner", NewContent::Empty).unwrap();
@@ -179,7 +179,7 @@ fn what_may_stand_where() {
         ("file/below", Err(ErrorCode::NotFound)),
         ("..", Err(ErrorCode::InvalidPath)),
     ] {
-        assert_eq!(world.resolve(path, WantedChunks::default()).map(|r| r.0), expected, "resolve {path:?}");
+        assert_eq!(world.resolve(path, ChunkRange::default()).map(|r| r.0), expected, "resolve {path:?}");
     }
     for (path, recursive, expected) in [
         ("nothing", false, Err(ErrorCode::NotFound)),
@@ -197,8 +197,8 @@ fn what_may_stand_where() {
 }
 
 #[test]
-fn conditions_of_a_put() {
-    let (there, other) = (chunk(1).hash, chunk(2).hash);
+fn put_checks_preconditions() {
+    let (existing, other) = (chunk(1).hash, chunk(2).hash);
     let condition = |m: &[ContentHash], m_any, n: &[ContentHash], n_any| Condition {
         if_match: m.to_vec(),
         if_match_any: m_any,
@@ -206,30 +206,30 @@ fn conditions_of_a_put() {
         if_none_match_any: n_any,
     };
     for (path, condition, holds) in [
-        ("f", condition(&[there], false, &[], false), true),
-        ("f", condition(&[other, there], false, &[], false), true),
+        ("f", condition(&[existing], false, &[], false), true),
+        ("f", condition(&[other, existing], false, &[], false), true),
         ("f", condition(&[other], false, &[], false), false),
         ("f", condition(&[], true, &[], false), true),
-        ("f", condition(&[], false, &[there], false), false),
+        ("f", condition(&[], false, &[existing], false), false),
         ("f", condition(&[], false, &[other], false), true),
         ("f", condition(&[], false, &[], true), false),
         ("new", condition(&[], true, &[], false), false),
-        ("new", condition(&[there], false, &[], false), false),
-        ("new", condition(&[], false, &[there], false), true),
+        ("new", condition(&[existing], false, &[], false), false),
+        ("new", condition(&[], false, &[existing], false), true),
         ("new", condition(&[], false, &[], true), true),
     ] {
         let mut world = World::new();
         world.put("f", with_copy(1, 100)).unwrap();
-        let wanted = PutFile { condition: condition.clone(), ..put(path, without_copy(1)) };
+        let request = PutFile { condition: condition.clone(), ..put(path, without_copy(1)) };
         let expected = if holds { Ok(()) } else { Err(ErrorCode::PreconditionFailed) };
-        let checked = query::check_put(&world.rows, &TOKEN, &wanted, None, None);
+        let checked = query::check_put(&world.rows, &TOKEN, &request, None, None);
         assert_eq!(checked.is_ok(), holds, "begin {path} {condition:?}");
-        assert_eq!(world.act(Action::PutFile(wanted)).map(|_| ()), expected, "{path} {condition:?}");
+        assert_eq!(world.act(Action::PutFile(request)).map(|_| ()), expected, "{path} {condition:?}");
     }
 }
 
 #[test]
-fn a_replaced_file_keeps_its_id_and_drops_what_it_held() {
+fn replaced_file_keeps_id_and_releases_content() {
     let mut world = World::new();
     let Ok(Answer::Put { id, created: true, .. }) = world.put("f", with_copy(1, 100)) else { panic!() };
     let second = PutFile { entry_id: EntryId::from_random(0xbeef), ..put("f", with_copy(2, 101)) };
@@ -241,11 +241,11 @@ fn a_replaced_file_keeps_its_id_and_drops_what_it_held() {
     assert_eq!((counters.references, counters.copies, counters.delete_queue), (1, 2, 1));
     // The tenant no longer owns the replaced content.
     assert_eq!(world.put("g", without_copy(1)), Err(ErrorCode::CopyGone));
-    assert_eq!(world.resolve("f", WantedChunks { count: 9, ..Default::default() }).unwrap().1, 102);
+    assert_eq!(world.resolve("f", ChunkRange { count: 9, ..Default::default() }).unwrap().1, 102);
 }
 
 #[test]
-fn the_same_content_is_held_once_and_counted_twice() {
+fn duplicate_content_shares_one_copy() {
     let mut world = World::new();
     world.put("a", with_copy(1, 100)).unwrap();
     world.put("b", without_copy(1)).unwrap();
@@ -256,11 +256,11 @@ fn the_same_content_is_held_once_and_counted_twice() {
     world.act(delete("b", false)).unwrap();
     let counters = world.counters();
     assert_eq!((counters.contents_owned, counters.references, counters.delete_queue), (0, 0, 1));
-    assert_eq!(query::find_own(&world.rows, &TOKEN, &[chunk(1).hash]).unwrap(), [false]);
+    assert_eq!(query::contents_owned(&world.rows, &TOKEN, &[chunk(1).hash]).unwrap(), [false]);
 }
 
 #[test]
-fn a_second_upload_of_the_same_content_does_not_leak() {
+fn duplicate_upload_does_not_leak() {
     let mut world = World::new();
     world.put("a", with_copy(1, 100)).unwrap();
     world.put("b", with_copy(1, 101)).unwrap();
@@ -276,14 +276,14 @@ fn a_second_upload_of_the_same_content_does_not_leak() {
 }
 
 #[test]
-fn a_condemned_copy_is_not_relied_on() {
+fn marked_copy_gains_no_references() {
     let mut world = World::new();
     world.put("a", with_copy(1, 100)).unwrap();
     let key = keys::copy(&chunk(1).hash, copy(100).id);
     let mut row = CopyRow::decode(&world.rows[&key]).unwrap();
-    row.copy.state = CopyState::Condemned;
+    row.copy.state = CopyState::PendingDeletion;
     world.rows.insert(key, row.encode());
-    assert_eq!(query::find_own(&world.rows, &TOKEN, &[chunk(1).hash]).unwrap(), [false]);
+    assert_eq!(query::contents_owned(&world.rows, &TOKEN, &[chunk(1).hash]).unwrap(), [false]);
     // No row should point to a marked copy. If one does anyway, the copy gains no further references.
     for content in [without_copy(1), with_copy(1, 100)] {
         let command = world.command(Action::PutFile(put("b", content)));
@@ -292,7 +292,7 @@ fn a_condemned_copy_is_not_relied_on() {
     // The row switches to the new copy, and the marked one is left to the collector.
     let command = world.command(Action::PutFile(put("b", with_copy(1, 102))));
     assert!(world.send(&command).is_ok());
-    let own = OwnRow::decode(&world.rows[&keys::own(tenant(), &chunk(1).hash)]).unwrap();
+    let own = ContentRefRow::decode(&world.rows[&keys::content_ref(tenant(), &chunk(1).hash)]).unwrap();
     assert_eq!((own.references, own.copy), (2, copy(102).id));
 }
 
@@ -301,28 +301,28 @@ fn report(n: u64, copy_id: u128) -> Action {
 }
 
 fn copy_in_use(world: &World, n: u64) -> (CopyId, CopyState) {
-    let own = OwnRow::decode(&world.rows[&keys::own(tenant(), &chunk(n).hash)]).unwrap();
+    let own = ContentRefRow::decode(&world.rows[&keys::content_ref(tenant(), &chunk(n).hash)]).unwrap();
     let row = CopyRow::decode(&world.rows[&keys::copy(&chunk(n).hash, own.copy)]).unwrap();
     (own.copy, row.copy.state)
 }
 
 #[test]
-fn a_damaged_copy_is_read_on_and_replaced_by_the_next_upload() {
+fn damaged_copy_is_readable_until_replaced() {
     let mut world = World::new();
     world.put("a", with_copy(1, 100)).unwrap();
-    let wanted = WantedChunks { count: 1, ..WantedChunks::default() };
-    let before = query::resolve(&world.rows, &TOKEN, "a", wanted).unwrap().1[0].copy;
+    let request = ChunkRange { count: 1, ..ChunkRange::default() };
+    let before = query::resolve(&world.rows, &TOKEN, "a", request).unwrap().1[0].copy;
     assert_eq!(world.act(report(1, 100)), Ok(Answer::Reported));
     assert_eq!(copy_in_use(&world, 1), (copy(100).id, CopyState::Damaged));
-    assert_eq!(world.counters().delete_queue, 0, "it may be all there is");
+    assert_eq!(world.counters().delete_queue, 0, "a damaged copy may be the only one");
     // Reads still use the copy, because the fault may be transient.
-    let after = query::resolve(&world.rows, &TOKEN, "a", wanted).unwrap().1[0].copy;
+    let after = query::resolve(&world.rows, &TOKEN, "a", request).unwrap().1[0].copy;
     assert_eq!((after.id, after.location), (before.id, before.location));
     // But it gains no new references, not even from a retry of its own commit.
-    assert_eq!(query::find_own(&world.rows, &TOKEN, &[chunk(1).hash]).unwrap(), [false]);
+    assert_eq!(query::contents_owned(&world.rows, &TOKEN, &[chunk(1).hash]).unwrap(), [false]);
     let known = without_copy(1);
     let checked = query::check_put(&world.rows, &TOKEN, &put("b", known), Some(&known), None).unwrap();
-    assert!(!checked.needs_no_bytes);
+    assert!(!checked.needs_no_upload);
     assert_eq!(world.put("b", without_copy(1)), Err(ErrorCode::CopyGone));
     assert_eq!(world.put("b", with_copy(1, 100)), Err(ErrorCode::CopyGone));
     // Uploading the bytes again repairs every file with that content.
@@ -330,7 +330,7 @@ fn a_damaged_copy_is_read_on_and_replaced_by_the_next_upload() {
     assert_eq!(copy_in_use(&world, 1), (copy(101).id, CopyState::Live));
     let counters = world.counters();
     assert_eq!((counters.references, counters.copies, counters.delete_queue), (2, 2, 1));
-    let healed = query::resolve(&world.rows, &TOKEN, "a", wanted).unwrap().1[0].copy;
+    let healed = query::resolve(&world.rows, &TOKEN, "a", request).unwrap().1[0].copy;
     assert_eq!(healed.id, copy(101).id);
     // Another report about the replaced copy does nothing.
     assert_eq!(world.act(report(1, 100)), Ok(Answer::Reported));
@@ -338,7 +338,7 @@ fn a_damaged_copy_is_read_on_and_replaced_by_the_next_upload() {
 }
 
 #[test]
-fn a_damaged_copy_goes_with_its_last_reference_and_reports_of_others_change_nothing() {
+fn damaged_copy_is_released_and_foreign_reports_ignored() {
     let mut world = World::new();
     world.put("a", with_copy(1, 100)).unwrap();
     let before = dump(&world.rows).remove(&keys::copy(&chunk(1).hash, copy(100).id));
@@ -360,7 +360,7 @@ fn a_damaged_copy_goes_with_its_last_reference_and_reports_of_others_change_noth
 
 /// Two tenants use one copy. It is queued for collection only after both have released it.
 #[test]
-fn a_damaged_copy_waits_for_all_who_point_to_it() {
+fn damaged_copy_outlives_all_references() {
     let mut world = World::new();
     world.put("a", with_copy(1, 100)).unwrap();
     let other = TokenHash([9; 32]);
@@ -378,18 +378,18 @@ fn a_damaged_copy_waits_for_all_who_point_to_it() {
     as_other(&mut world, Action::PutFile(put("a", with_copy(1, 100))));
     world.act(report(1, 100)).unwrap();
     world.put("b", with_copy(1, 101)).unwrap();
-    assert_eq!(world.counters().delete_queue, 0, "the other one has nothing else");
+    assert_eq!(world.counters().delete_queue, 0, "the other tenant has no other copy");
     as_other(&mut world, Action::PutFile(put("b", with_copy(1, 102))));
     let counters = world.counters();
     assert_eq!((counters.copies, counters.delete_queue, counters.references), (3, 1, 4));
 }
 
 #[test]
-fn chunks_of_impossible_sizes_are_refused() {
+fn invalid_chunk_sizes_are_refused() {
     let mut world = World::new();
     for size in [0, CHUNK_BYTES_MAX as u32 + 1] {
-        let wanted = ChunkRef { chunk: Chunk { size, ..chunk(1) }, new_copy: Some(copy(1)) };
-        assert_eq!(world.put("a", NewContent::Chunk(wanted)), Err(ErrorCode::InvalidArgument));
+        let request = ChunkRef { chunk: Chunk { size, ..chunk(1) }, new_copy: Some(copy(1)) };
+        assert_eq!(world.put("a", NewContent::Chunk(request)), Err(ErrorCode::InvalidArgument));
     }
     world.put("a", with_copy(1, 100)).unwrap();
     let other = ChunkRef { chunk: Chunk { size: 5, ..chunk(1) }, new_copy: None };
@@ -397,7 +397,7 @@ fn chunks_of_impossible_sizes_are_refused() {
 }
 
 #[test]
-fn who_may_do_what() {
+fn token_access_is_enforced() {
     let mut world = World::new();
     world.put("a", NewContent::Empty).unwrap();
     let mut command = world.command(delete("a", false));
@@ -410,42 +410,42 @@ fn who_may_do_what() {
         Err(Refusal::Failure(f)) => Some(f.code),
         Err(Refusal::Rows(error)) => panic!("{error}"),
     };
-    let nobody = TokenHash([99; 32]);
+    let unknown_caller = TokenHash([99; 32]);
     let rows = &world.rows;
-    let wanted = put("b", NewContent::Empty);
+    let request = put("b", NewContent::Empty);
     assert_eq!(
-        code(query::check_put(rows, &READER, &wanted, None, None).map(|_| ())),
+        code(query::check_put(rows, &READER, &request, None, None).map(|_| ())),
         Some(ErrorCode::Forbidden)
     );
-    assert_eq!(code(query::resolve(rows, &READER, "a", WantedChunks::default()).map(|_| ())), None);
+    assert_eq!(code(query::resolve(rows, &READER, "a", ChunkRange::default()).map(|_| ())), None);
     let unauthenticated = [
-        code(query::check_put(rows, &nobody, &wanted, None, None).map(|_| ())),
-        code(query::resolve(rows, &nobody, "a", WantedChunks::default()).map(|_| ())),
-        code(query::list(rows, &nobody, &ListQuery::default()).map(|_| ())),
-        code(query::find_own(rows, &nobody, &[]).map(|_| ())),
-        code(query::read_manifest(rows, &nobody, ManifestId::from_random(1), 0, 1).map(|_| ())),
-        code(query::whoami(rows, &nobody).map(|_| ())),
+        code(query::check_put(rows, &unknown_caller, &request, None, None).map(|_| ())),
+        code(query::resolve(rows, &unknown_caller, "a", ChunkRange::default()).map(|_| ())),
+        code(query::list(rows, &unknown_caller, &ListQuery::default()).map(|_| ())),
+        code(query::contents_owned(rows, &unknown_caller, &[]).map(|_| ())),
+        code(query::read_manifest(rows, &unknown_caller, ManifestId::from_random(1), 0, 1).map(|_| ())),
+        code(query::whoami(rows, &unknown_caller).map(|_| ())),
     ];
     assert_eq!(unauthenticated, [Some(ErrorCode::Unauthenticated); 6]);
     assert_eq!(query::whoami(rows, &TOKEN).unwrap().tenant_name, "default");
 }
 
 #[test]
-fn a_bootstrap_may_be_repeated() {
+fn bootstrap_is_idempotent() {
     let mut world = World::new();
     let before = dump(&world.rows);
     let reply = world.rows.apply(&[bootstrap()]).remove(0);
     assert!(matches!(reply, Reply::Bootstrapped(Ok(Bootstrapped { created: false, .. }))));
     assert_eq!(dump(&world.rows), before);
     for name in ["", "a/b"] {
-        let Op::Bootstrap(wanted) = bootstrap().op else { panic!() };
-        let reply = world.op(Op::Bootstrap(Bootstrap { tenant_name: name.into(), ..wanted }));
+        let Op::Bootstrap(request) = bootstrap().op else { panic!() };
+        let reply = world.op(Op::Bootstrap(Bootstrap { tenant_name: name.into(), ..request }));
         assert!(matches!(reply, Reply::Bootstrapped(Err(_))));
     }
 }
 
 #[test]
-fn a_recursive_delete_goes_in_batches_and_keeps_parents() {
+fn recursive_delete_is_batched_and_keeps_parents() {
     let mut world = World::new();
     let count = DELETE_BATCH_MAX * 2 + 7;
     for n in 0..count {
@@ -479,12 +479,12 @@ fn a_recursive_delete_goes_in_batches_and_keeps_parents() {
     assert_eq!(world.list("", true, 0, "").0, ["d-beside"]);
     // The reply was lost, and the path has been reused since.
     world.put("d/new", NewContent::Empty).unwrap();
-    assert_eq!(remove(&mut world), removed, "asked again");
+    assert_eq!(remove(&mut world), removed, "retry");
     assert_eq!(world.list("", true, 0, "").0, ["d-beside", "d/", "d/new"]);
 }
 
 #[test]
-fn listings_in_pages() {
+fn listings_paginate() {
     let mut world = World::new();
     for path in ["a", "b/1", "b/2", "b/c/3", "b-", "b0", "z/y/x"] {
         world.put(path, NewContent::Empty).unwrap();
@@ -536,23 +536,23 @@ fn attributes_have_limits() {
         (many, Err(ErrorCode::TooLarge)),
         (large, Err(ErrorCode::TooLarge)),
     ] {
-        let wanted = PutFile { user_metadata: metadata.clone(), ..put("f", NewContent::Empty) };
-        assert_eq!(world.act(Action::PutFile(wanted)).map(|_| ()), expected, "{metadata:?}");
+        let request = PutFile { user_metadata: metadata.clone(), ..put("f", NewContent::Empty) };
+        assert_eq!(world.act(Action::PutFile(request)).map(|_| ()), expected, "{metadata:?}");
     }
-    let wanted = PutFile { content_type: Some("x".repeat(256)), ..put("f", NewContent::Empty) };
-    assert_eq!(world.act(Action::PutFile(wanted)), Err(ErrorCode::TooLarge));
-    let wanted = PutFile {
+    let request = PutFile { content_type: Some("x".repeat(256)), ..put("f", NewContent::Empty) };
+    assert_eq!(world.act(Action::PutFile(request)), Err(ErrorCode::TooLarge));
+    let request = PutFile {
         content_type: Some("text/plain".into()),
         user_metadata: pairs(&["a"]),
         ..put("f", NewContent::Empty)
     };
-    world.act(Action::PutFile(wanted)).unwrap();
-    let (entry, _) = query::resolve(&world.rows, &TOKEN, "f", WantedChunks::default()).unwrap();
+    world.act(Action::PutFile(request)).unwrap();
+    let (entry, _) = query::resolve(&world.rows, &TOKEN, "f", ChunkRange::default()).unwrap();
     assert_eq!((entry.content_type.as_deref(), entry.user_metadata), (Some("text/plain"), pairs(&["a"])));
 }
 
 #[test]
-fn random_histories_agree_with_the_reference() {
+fn random_histories_match_model() {
     for seed in 0..60 {
         let run = std::panic::catch_unwind(|| {
             let mut rows = MemoryRows::new();

@@ -3,21 +3,21 @@
 use std::cell::Cell;
 use std::ops::Range;
 
-use hay_common::audit::{Action as Deed, Chain, Event, Stream};
+use hay_common::audit::{Action as AuditAction, Chain, Event, Stream};
 use hay_common::ids::ImportId;
 use hay_permissions::Relation;
 
 use super::tenants::{change, code, create, create_key, end, id, token};
 use super::*;
-use crate::audit::ReadBy;
-use crate::model::audited::verified;
-use crate::model::market::{share_id, share_of};
-use crate::permissions::query::{GrantInfo, WhichGrants, check, list, open};
-use crate::permissions::{Grantee, Permit, PermitChange};
-use crate::rows::{At, Order, Rows, RowsError, Visit};
+use crate::audit::AuditedRead;
+use crate::model::audit_suite::verified;
+use crate::model::multi_tenant::{share_id, share_of};
+use crate::permissions::query::{GrantInfo, GrantSelector, check, list, open};
+use crate::permissions::{Grantee, PermissionChange, SetPermission};
+use crate::rows::{ClockedRows, Order, Rows, RowsError, Visit};
 use crate::schema::grants;
 use crate::schema::keys::Family;
-use crate::schema::shares::Hidden;
+use crate::schema::shares::SecretHash;
 use crate::shares::query::list as shares;
 use crate::shares::{CreateShare, ImportShared, Sharing, SharingChange};
 
@@ -28,16 +28,16 @@ fn tenant_b() -> Grantee {
     Grantee::Tenant { name: "b".into() }
 }
 
-fn permit(path: &str, to: Grantee, change: PermitChange) -> Action {
-    Action::Permit(Permit { path: path.to_owned(), to, change, idempotency: None })
+fn permit(path: &str, to: Grantee, change: PermissionChange) -> Action {
+    Action::SetPermission(SetPermission { path: path.to_owned(), to, change, idempotency: None })
 }
 
 fn grant(path: &str, to: Grantee, relation: Relation) -> Action {
-    permit(path, to, PermitChange::Grant { relation, expires_ms: None })
+    permit(path, to, PermissionChange::Grant { relation, expires_ms: None })
 }
 
 fn revoke(path: &str, to: Grantee) -> Action {
-    permit(path, to, PermitChange::Revoke { relation: None })
+    permit(path, to, PermissionChange::Revoke { relation: None })
 }
 
 /// A put with ids that no other put uses.
@@ -51,23 +51,23 @@ fn new_file(path: &str, n: u64) -> Action {
     Action::PutFile(put)
 }
 
-fn rename(from: &str, to: &str, at_once: u32) -> Action {
+fn rename(from: &str, to: &str, batch_size: u32) -> Action {
     Action::Rename(Rename {
         from: from.to_owned(),
         to: to.to_owned(),
         replace: false,
         condition: Condition::default(),
         directory_seed: 0x5000,
-        at_once,
+        batch_size,
         idempotency: None,
     })
 }
 
 impl World {
     /// Tenant `a` with some files, and tenant `b` with none.
-    fn with_guest() -> Self {
+    fn with_grantee() -> Self {
         let mut world = Self::with_two();
-        world.op(Op::AgreeOn { version: STATE_VERSION });
+        world.op(Op::ActivateVersion { version: STATE_VERSION });
         for (n, path) in (1..).zip(["file", "dir/one", "dir/sub/two", "other/three"]) {
             world.a(new_file(path, n)).unwrap();
         }
@@ -93,24 +93,25 @@ impl World {
         code(query::list(&self.rows, caller, &query).map(|(entries, _)| entries.len()))
     }
 
-    /// The numbers of `Grant`, `Held` and `GrantEnds` rows.
+    /// The numbers of `Grant`, `Held` and `GrantExpiry` rows.
     fn tuples(&self) -> [usize; 3] {
         let all = dump(&self.rows);
         let granted = rows_of::<GrantRow>(&all, Family::Grant);
         for (key, row) in &granted {
-            let (tenant, tuple) = grants::granted(key).unwrap();
-            let held = HeldRow::decode(&all[&grants::held(row.holder, tenant, &tuple)]).unwrap();
+            let (tenant, tuple) = grants::parse_grant(key).unwrap();
+            let held =
+                GrantIndexRow::decode(&all[&grants::subject_index(row.holder, tenant, &tuple)]).unwrap();
             assert_eq!(held.expires_ms, row.expires_ms);
         }
-        let held = rows_of::<HeldRow>(&all, Family::Held).len();
+        let held = rows_of::<GrantIndexRow>(&all, Family::GrantIndex).len();
         assert_eq!(held, granted.len());
-        [granted.len(), held, rows_of::<Mark>(&all, Family::GrantEnds).len()]
+        [granted.len(), held, rows_of::<Mark>(&all, Family::GrantExpiry).len()]
     }
 }
 
 #[test]
-fn a_grant_opens_what_it_names_and_all_below_until_it_is_revoked() {
-    let mut world = World::with_guest();
+fn grant_covers_subtree_until_revoked() {
+    let mut world = World::with_grantee();
     let nothing = Err(ErrorCode::NotFound);
     assert_eq!((world.b_reads("dir/one"), world.b_lists("dir/")), (nothing, Err(ErrorCode::NotFound)));
     // A directory may be named without its slash.
@@ -133,15 +134,19 @@ fn a_grant_opens_what_it_names_and_all_below_until_it_is_revoked() {
         (grant("dir/one", Grantee::Everybody, Relation::VIEWER), ErrorCode::Forbidden),
         (end(id(1)), ErrorCode::NotFound),
     ] {
-        let before = dump_but_copies(&world.rows);
+        let before = dump_without_copies(&world.rows);
         assert_eq!(world.b(action.clone()), Err(refused), "{action:?}");
-        assert_eq!(dump_but_copies(&world.rows), before);
+        assert_eq!(dump_without_copies(&world.rows), before);
     }
     // The same holds for a tree that does not exist.
     let elsewhere = Caller { token: token(B), tree: Some(id(9)) };
     assert_eq!(world.reads_in(elsewhere, "dir/one"), nothing);
 
-    assert_eq!(world.a(revoke("dir/one", tenant_b())), Err(ErrorCode::NotFound), "it is granted above");
+    assert_eq!(
+        world.a(revoke("dir/one", tenant_b())),
+        Err(ErrorCode::NotFound),
+        "the grant is on a parent directory"
+    );
     assert_eq!(world.a(revoke("dir/", tenant_b())), Ok(Answer::Done));
     assert_eq!((world.b_reads("dir/one"), world.b_lists("dir/")), (nothing, Err(ErrorCode::NotFound)));
     assert_eq!(world.tuples(), [0; 3]);
@@ -149,8 +154,8 @@ fn a_grant_opens_what_it_names_and_all_below_until_it_is_revoked() {
 
 /// A gateway keeps serving a deleted file for a while, so a revocation must not look like a deletion.
 #[test]
-fn who_is_shut_out_of_a_long_file_does_not_hear_that_it_was_removed() {
-    let mut world = World::with_guest();
+fn revocation_during_download_is_forbidden() {
+    let mut world = World::with_grantee();
     let manifest = ManifestId::from_random(55);
     let chunks = [62, 63].map(|n| ChunkRef { chunk: chunk(n), new_copy: Some(copy(n.into())) });
     let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks: chunks.to_vec() };
@@ -160,8 +165,8 @@ fn who_is_shut_out_of_a_long_file_does_not_hear_that_it_was_removed() {
     let long = PutFile { entry_id: EntryId::from_random(0x9000), ..put("dir/long", content) };
     world.a(Action::PutFile(long)).unwrap();
     let reads_on = |world: &World| {
-        let guest = Caller { token: token(B), tree: Some(id(1)) };
-        code(query::read_manifest(&world.rows, guest, manifest, 1, 9)).map(|chunks| chunks.len())
+        let grantee = Caller { token: token(B), tree: Some(id(1)) };
+        code(query::read_manifest(&world.rows, grantee, manifest, 1, 9)).map(|chunks| chunks.len())
     };
     world.a(grant("dir", tenant_b(), Relation::VIEWER)).unwrap();
     assert_eq!(reads_on(&world), Ok(1));
@@ -176,8 +181,8 @@ fn who_is_shut_out_of_a_long_file_does_not_hear_that_it_was_removed() {
 }
 
 #[test]
-fn grants_stay_with_the_entry_and_not_with_its_name() {
-    let mut world = World::with_guest();
+fn grants_follow_entry_not_path() {
+    let mut world = World::with_grantee();
     world.a(grant("file", tenant_b(), Relation::VIEWER)).unwrap();
     // Replacing the content keeps the same file.
     world.a(new_file("file", 11)).unwrap();
@@ -199,7 +204,7 @@ fn grants_stay_with_the_entry_and_not_with_its_name() {
             (world.b_reads("moved/sub/two"), world.b_reads("moved/one")),
             (Ok(103), Err(ErrorCode::NotFound))
         );
-        world.op(Op::Carry { tenant: id(1), entries: 1 });
+        world.op(Op::MoveEntries { tenant: id(1), entries: 1 });
     }
     // All grants are removed with the directory, however many there are.
     for n in 0..20 {
@@ -217,8 +222,8 @@ fn grants_stay_with_the_entry_and_not_with_its_name() {
 }
 
 #[test]
-fn an_editor_changes_what_is_in_the_directory_on_its_tenants_account() {
-    let mut world = World::with_guest();
+fn editor_writes_count_against_owner() {
+    let mut world = World::with_grantee();
     world.a(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
     world.a(grant("file", tenant_b(), Relation::EDITOR)).unwrap();
     let usage = |world: &World, n| UsageRow::decode(&world.rows[&keys::usage(id(n))]).unwrap().files;
@@ -229,7 +234,7 @@ fn an_editor_changes_what_is_in_the_directory_on_its_tenants_account() {
     world.b(rename("dir/deep/new", "dir/newer", 1_000)).unwrap();
     world.b(delete("dir/one", false)).unwrap();
     world.b(new_file("file", 22)).unwrap();
-    // The guest may not change the parent directory.
+    // The grantee may not change the parent directory.
     for action in [delete("dir/", true), delete("file", false), rename("dir/newer", "newer", 1_000)] {
         assert!(
             matches!(world.b(action.clone()), Err(ErrorCode::Forbidden | ErrorCode::NotFound)),
@@ -250,14 +255,14 @@ fn an_editor_changes_what_is_in_the_directory_on_its_tenants_account() {
 
     // Restricted callers cannot learn which contents the tenant has.
     let known = without_copy(3);
-    let wanted = put("dir/same", known);
+    let request = put("dir/same", known);
     let needs_none = |token: u8, tree| {
         let caller = Caller { token: super::tenants::token(token), tree };
-        query::check_put(&world.rows, caller, &wanted, Some(&known), None).unwrap().needs_no_bytes
+        query::check_put(&world.rows, caller, &request, Some(&known), None).unwrap().needs_no_upload
     };
     assert!(needs_none(A, None) && !needs_none(B, Some(id(1))));
-    let guest = Caller { token: token(B), tree: Some(id(1)) };
-    assert_eq!(query::find_own(&world.rows, guest, &[chunk(3).hash]).unwrap(), [false]);
+    let grantee = Caller { token: token(B), tree: Some(id(1)) };
+    assert_eq!(query::contents_owned(&world.rows, grantee, &[chunk(3).hash]).unwrap(), [false]);
 
     // A read-only key cannot write anywhere.
     world.act(create_key(id(2), "reader", 3, Access::Read)).unwrap();
@@ -266,8 +271,8 @@ fn an_editor_changes_what_is_in_the_directory_on_its_tenants_account() {
 }
 
 #[test]
-fn owners_let_others_in_and_one_key_may_be_named_alone() {
-    let mut world = World::with_guest();
+fn owners_can_grant_to_single_key() {
+    let mut world = World::with_grantee();
     world.act(create_key(id(2), "second", 4, Access::Write)).unwrap();
     let first = PrincipalId::from_random(u128::from(B) << 8);
     let key = |principal| Grantee::Key { tenant: "b".into(), principal };
@@ -284,11 +289,11 @@ fn owners_let_others_in_and_one_key_may_be_named_alone() {
     world.act_in(TOKEN, id(1), grant("other/three", Grantee::Everybody, Relation::VIEWER)).unwrap();
     assert_eq!(world.reads_in(second, "other/three"), Ok(104));
 
-    let nobody = PrincipalId::from_random(0xdead);
+    let unknown_caller = PrincipalId::from_random(0xdead);
     for (action, refused) in [
         (grant("nowhere", tenant_b(), Relation::VIEWER), ErrorCode::NotFound),
         (grant("dir", Grantee::Tenant { name: "c".into() }, Relation::VIEWER), ErrorCode::NotFound),
-        (grant("dir", key(nobody), Relation::VIEWER), ErrorCode::NotFound),
+        (grant("dir", key(unknown_caller), Relation::VIEWER), ErrorCode::NotFound),
         (grant("dir", Grantee::Tenant { name: "a".into() }, Relation::VIEWER), ErrorCode::InvalidArgument),
         (grant("dir", Grantee::Everybody, Relation::EDITOR), ErrorCode::InvalidArgument),
         (grant("dir", tenant_b(), Relation::PARENT), ErrorCode::InvalidArgument),
@@ -298,19 +303,19 @@ fn owners_let_others_in_and_one_key_may_be_named_alone() {
     }
 
     let caller = Caller { token: token(A), tree: None };
-    let shown = |grants: Vec<GrantInfo>| -> Vec<(String, Relation, Grantee)> {
+    let listed_grants = |grants: Vec<GrantInfo>| -> Vec<(String, Relation, Grantee)> {
         grants.into_iter().map(|one| (one.path, one.relation, one.to)).collect()
     };
-    let (at, next) = list(&world.rows, caller, &WhichGrants::At("dir/sub/two".into())).unwrap();
+    let (at, next) = list(&world.rows, caller, &GrantSelector::At("dir/sub/two".into())).unwrap();
     let expected = [
         ("dir/sub/".to_owned(), Relation::VIEWER, tenant_b()),
         ("dir/".to_owned(), Relation::OWNER, key(first)),
     ];
-    assert_eq!((shown(at), next), (expected.to_vec(), None));
-    let (all, next) = list(&world.rows, caller, &WhichGrants::All(Vec::new())).unwrap();
+    assert_eq!((listed_grants(at), next), (expected.to_vec(), None));
+    let (all, next) = list(&world.rows, caller, &GrantSelector::All(Vec::new())).unwrap();
     assert_eq!((all.len(), next), (3, None));
     assert_eq!(
-        code(list(&world.rows, second, &WhichGrants::At("dir/sub/two".into()))),
+        code(list(&world.rows, second, &GrantSelector::At("dir/sub/two".into()))),
         Err(ErrorCode::Forbidden)
     );
 
@@ -349,16 +354,16 @@ fn share(path: &str, n: u8) -> Action {
 fn import(n: u8, target: &str) -> Action {
     sharing(SharingChange::Import(ImportShared {
         import: ImportId::from_random(u128::from(n) << 90),
-        reference: Hidden([n; 32]),
+        reference: SecretHash([n; 32]),
         password: None,
         target: target.to_owned(),
-        at_once: 100,
+        batch_size: 100,
     }))
 }
 
 #[test]
-fn what_is_shared_by_references_is_for_the_trees_own_tenant_to_say() {
-    let mut world = World::with_guest();
+fn only_tree_owner_creates_shares() {
+    let mut world = World::with_grantee();
     world.act(new_file("gift", 31)).unwrap();
     world.act(share("gift", 1)).unwrap();
     world.a(share("dir/one", 2)).unwrap();
@@ -379,16 +384,16 @@ fn what_is_shared_by_references_is_for_the_trees_own_tenant_to_say() {
     // An administrator can, and the audit log records the administrator's tenant.
     let command = world.command(sharing(SharingChange::Revoke(share_id(2))));
     let op = Box::new(Op::ClientIn { tree: id(1), command });
-    world.op(Op::Audited(Audited { by: TOKEN, request: None, op }));
+    world.op(Op::Audited(Audited { token: TOKEN, request: None, op }));
     let log = verified(&world.rows, 0);
     let last = log[&Chain { tenant: id(1), stream: Stream::Shares }].as_ref().unwrap().last().unwrap();
-    assert_eq!((last.event.action, last.event.other), (Deed::RevokeShare, Some(tenant())));
+    assert_eq!((last.event.action, last.event.other), (AuditAction::RevokeShare, Some(tenant())));
 }
 
 /// Otherwise an importer could grant access to anyone, which would defeat the owner's recipient list.
 #[test]
-fn guests_read_what_was_imported_only_where_it_is_the_importers_for_good() {
-    let mut world = World::with_guest();
+fn grantees_read_only_irrevocable_imports() {
+    let mut world = World::with_grantee();
     world.act(new_file("gift", 31)).unwrap();
     world.act(grant("gift", Grantee::Everybody, Relation::VIEWER)).unwrap();
     world.act(share("gift", 1)).unwrap();
@@ -396,18 +401,18 @@ fn guests_read_what_was_imported_only_where_it_is_the_importers_for_good() {
     world.a(import(1, "dir/gift")).unwrap();
     world.a(import(2, "dir/kept")).unwrap();
     let row = EntryRow::decode(&world.rows[&keys::entry(id(1), b"dir/gift")]).unwrap();
-    assert!(!row.is_granted(), "whom its owner lets in is not let in here");
+    assert!(!row.is_granted(), "the owner's grants do not apply to the import");
     assert_eq!(world.b_reads("dir/gift"), Err(ErrorCode::NotFound));
     world.a(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
     assert_eq!((world.b_reads("dir/gift"), world.b_reads("dir/kept")), (Err(ErrorCode::Forbidden), Ok(131)));
-    let guest = Caller { token: token(B), tree: Some(id(1)) };
-    let wanted = ListQuery { directory: "dir/".into(), ..ListQuery::default() };
-    let (listed, _) = query::list(&world.rows, guest, &wanted).unwrap();
-    let told = |path: &str| {
+    let grantee = Caller { token: token(B), tree: Some(id(1)) };
+    let request = ListQuery { directory: "dir/".into(), ..ListQuery::default() };
+    let (listed, _) = query::list(&world.rows, grantee, &request).unwrap();
+    let reported = |path: &str| {
         let entry = listed.iter().find(|entry| entry.path == path).unwrap();
         (entry.content_hash.is_some(), entry.size)
     };
-    assert_eq!((told("dir/gift"), told("dir/kept")), ((false, 0), (true, 131)));
+    assert_eq!((reported("dir/gift"), reported("dir/kept")), ((false, 0), (true, 131)));
     let own = Caller { token: token(A), tree: None };
     assert_eq!(world.reads_in(own, "dir/gift"), Ok(131));
     world.act(sharing(SharingChange::Revoke(share_id(1)))).unwrap();
@@ -415,8 +420,8 @@ fn guests_read_what_was_imported_only_where_it_is_the_importers_for_good() {
 }
 
 #[test]
-fn a_tree_that_is_not_open_looks_as_if_it_were_not_there() {
-    let mut world = World::with_guest();
+fn inaccessible_tree_looks_nonexistent() {
+    let mut world = World::with_grantee();
     let refusal = |world: &World, name: &str, path: &str| match open(&world.rows, &token(B), name, path) {
         Err(Refusal::Failure(failure)) => failure,
         other => panic!("{other:?}"),
@@ -438,9 +443,9 @@ fn a_tree_that_is_not_open_looks_as_if_it_were_not_there() {
 }
 
 #[test]
-fn a_grant_ends_with_its_time_also_while_the_log_time_is_behind() {
-    let mut world = World::with_guest();
-    let until = |world: &World, ms| PermitChange::Grant {
+fn grant_expires_while_log_time_lags() {
+    let mut world = World::with_grantee();
+    let until = |world: &World, ms| PermissionChange::Grant {
         relation: Relation::VIEWER,
         expires_ms: Some(world.wall_ms + ms),
     };
@@ -449,10 +454,10 @@ fn a_grant_ends_with_its_time_also_while_the_log_time_is_behind() {
     let change = until(&world, 50_000);
     world.a(permit("file", tenant_b(), change)).unwrap();
     assert_eq!(world.b_reads("file"), Ok(101));
-    let guest = Caller { token: token(B), tree: Some(id(1)) };
+    let grantee = Caller { token: token(B), tree: Some(id(1)) };
     let at = |clock_ms| {
-        let rows: &dyn Rows = &At { rows: &world.rows, clock_ms };
-        code(query::resolve(rows, guest, "file", WantedChunks::default()).map(|(entry, _)| entry.size))
+        let rows: &dyn Rows = &ClockedRows { rows: &world.rows, clock_ms };
+        code(query::resolve(rows, grantee, "file", ChunkRange::default()).map(|(entry, _)| entry.size))
     };
     assert_eq!((at(world.wall_ms + 49_999), at(world.wall_ms + 50_000)), (Ok(101), Err(ErrorCode::NotFound)));
     // An extended grant survives its original expiry.
@@ -469,9 +474,9 @@ fn a_grant_ends_with_its_time_also_while_the_log_time_is_behind() {
 }
 
 #[test]
-fn what_deleted_tenants_were_granted_or_had_granted_goes_with_them() {
+fn grants_are_removed_with_tenant() {
     for deleted in [1, 2] {
-        let mut world = World::with_guest();
+        let mut world = World::with_grantee();
         world.a(grant("dir", tenant_b(), Relation::EDITOR)).unwrap();
         world
             .a(grant(
@@ -498,9 +503,9 @@ fn what_deleted_tenants_were_granted_or_had_granted_goes_with_them() {
 }
 
 /// Counts the rows that are read.
-pub(super) struct Counted<'r>(pub &'r MemoryRows, pub Cell<usize>);
+pub(super) struct CountingRows<'r>(pub &'r MemoryRows, pub Cell<usize>);
 
-impl Rows for Counted<'_> {
+impl Rows for CountingRows<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         self.1.set(self.1.get() + 1);
         Rows::get(self.0, key)
@@ -515,33 +520,33 @@ impl Rows for Counted<'_> {
 }
 
 #[test]
-fn a_check_costs_the_same_however_many_are_let_in() {
-    let mut world = World::with_guest();
+fn check_cost_is_independent_of_grantee_count() {
+    let mut world = World::with_grantee();
     world.a(grant("dir", tenant_b(), Relation::VIEWER)).unwrap();
     let reads = |world: &World, caller: Caller, path| {
-        let rows = Counted(&world.rows, Cell::default());
-        query::resolve(&rows, caller, path, WantedChunks::default()).unwrap();
+        let rows = CountingRows(&world.rows, Cell::default());
+        query::resolve(&rows, caller, path, ChunkRange::default()).unwrap();
         rows.1.get()
     };
-    let (guest, own) =
+    let (grantee, own) =
         (Caller { token: token(B), tree: Some(id(1)) }, Caller { token: token(A), tree: None });
-    let before = [reads(&world, guest, "dir/one"), reads(&world, own, "dir/one")];
+    let before = [reads(&world, grantee, "dir/one"), reads(&world, own, "dir/one")];
     for n in 10..30 {
         let name = format!("t{n}");
         world.act(create(&name, n)).unwrap();
         world.a(grant("dir", Grantee::Tenant { name }, Relation::VIEWER)).unwrap();
     }
-    assert_eq!([reads(&world, guest, "dir/one"), reads(&world, own, "dir/one")], before);
+    assert_eq!([reads(&world, grantee, "dir/one"), reads(&world, own, "dir/one")], before);
     // A tenant's reads of its own files cost the same as without grants.
     assert_eq!(reads(&world, own, "other/three"), before[1]);
 }
 
 #[test]
-fn what_a_revoked_key_was_granted_can_be_taken_back() {
-    let mut world = World::with_guest();
+fn grant_to_revoked_key_is_revocable() {
+    let mut world = World::with_grantee();
     world.act(create_key(id(2), "second", 4, Access::Read)).unwrap();
     let key = || Grantee::Key { tenant: "b".into(), principal: PrincipalId::from_random(4 << 8) };
-    let long = PermitChange::Grant { relation: Relation::VIEWER, expires_ms: Some(u64::MAX) };
+    let long = PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: Some(u64::MAX) };
     world.a(permit("file", key(), long)).unwrap();
     world.act(super::tenants::revoke(id(2), "second")).unwrap();
     assert_eq!(world.a(grant("dir", key(), Relation::VIEWER)), Err(ErrorCode::NotFound));
@@ -551,11 +556,11 @@ fn what_a_revoked_key_was_granted_can_be_taken_back() {
 }
 
 #[test]
-fn a_grant_that_ended_in_a_long_standstill_changes_nothing_any_more() {
+fn grant_expired_during_downtime_allows_no_writes() {
     const DAY_MS: u64 = 24 * 3_600_000;
-    let mut world = World::with_guest();
+    let mut world = World::with_grantee();
     let expires_ms = Some(world.wall_ms + 30 * DAY_MS);
-    let change = PermitChange::Grant { relation: Relation::EDITOR, expires_ms };
+    let change = PermissionChange::Grant { relation: Relation::EDITOR, expires_ms };
     world.a(permit("dir", tenant_b(), change)).unwrap();
     // Log time catches up only in steps.
     world.wall_ms += 30 * DAY_MS - 1;
@@ -565,10 +570,10 @@ fn a_grant_that_ended_in_a_long_standstill_changes_nothing_any_more() {
 }
 
 #[test]
-fn an_owner_for_a_time_lets_nobody_in_for_longer() {
-    let mut world = World::with_guest();
+fn temporary_owner_cannot_grant_beyond_expiry() {
+    let mut world = World::with_grantee();
     let end = world.wall_ms + 50_000;
-    let until = |relation, expires_ms| PermitChange::Grant { relation, expires_ms };
+    let until = |relation, expires_ms| PermissionChange::Grant { relation, expires_ms };
     world.a(permit("dir", tenant_b(), until(Relation::OWNER, Some(end)))).unwrap();
     for (expires_ms, expected) in [
         (None, Err(ErrorCode::Forbidden)),
@@ -582,8 +587,8 @@ fn an_owner_for_a_time_lets_nobody_in_for_longer() {
 }
 
 #[test]
-fn guests_hear_nothing_of_what_is_elsewhere_in_the_tree() {
-    let mut world = World::with_guest();
+fn errors_are_redacted_for_grantees() {
+    let mut world = World::with_grantee();
     world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
     let refusal = |world: &mut World, action: Action| {
         let command = ClientCommand { token: token(B), ..world.command(action) };
@@ -603,59 +608,65 @@ fn guests_hear_nothing_of_what_is_elsewhere_in_the_tree() {
     let (code_of, text) = refusal(&mut world, new_file("dir/new", 42));
     assert_eq!(code_of, ErrorCode::QuotaExceeded);
     assert!(!text.contains(|c: char| c.is_ascii_digit()), "{text}");
-    let guest = Caller { token: token(B), tree: Some(id(1)) };
+    let grantee = Caller { token: token(B), tree: Some(id(1)) };
     let Action::PutFile(put) = new_file("dir/new", 43) else { panic!("a put") };
-    match query::check_put(&world.rows, guest, &put, None, None) {
+    match query::check_put(&world.rows, grantee, &put, None, None) {
         Err(Refusal::Failure(failure)) => assert_eq!(failure.message, text),
         other => panic!("{other:?}"),
     }
-    // Grants above the directory that the guest owns.
+    // Grants above the directory that the grantee owns.
     world.a(grant("", Grantee::Everybody, Relation::VIEWER)).unwrap();
-    let shown = |caller| {
-        let (grants, _) = list(&world.rows, caller, &WhichGrants::At("dir/one".into())).unwrap();
+    let listed_grants = |caller| {
+        let (grants, _) = list(&world.rows, caller, &GrantSelector::At("dir/one".into())).unwrap();
         grants.into_iter().map(|grant| grant.path).collect::<Vec<_>>()
     };
-    assert_eq!(shown(guest), ["dir/"]);
-    assert_eq!(shown(Caller { token: token(A), tree: None }), ["dir/", ""]);
+    assert_eq!(listed_grants(grantee), ["dir/"]);
+    assert_eq!(listed_grants(Caller { token: token(A), tree: None }), ["dir/", ""]);
 }
 
 #[test]
-fn who_lets_whom_in_is_in_the_audit_log() {
-    let mut world = World::with_guest();
+fn grants_are_audited() {
+    let mut world = World::with_grantee();
     world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
-    let for_a_time = PermitChange::Grant { relation: Relation::VIEWER, expires_ms: Some(4_107_542_400_000) };
+    let temporary =
+        PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: Some(4_107_542_400_000) };
     for action in [
-        permit("dir/one", Grantee::Everybody, for_a_time),
+        permit("dir/one", Grantee::Everybody, temporary),
         grant("other", Grantee::Everybody, Relation::VIEWER),
         revoke("dir/one", Grantee::Everybody),
     ] {
         let command = ClientCommand { token: token(B), ..world.command(action) };
         let op = Box::new(Op::ClientIn { tree: id(1), command });
-        world.op(Op::Audited(Audited { by: token(B), request: None, op }));
+        world.op(Op::Audited(Audited { token: token(B), request: None, op }));
     }
     let log = verified(&world.rows, 0);
-    let told = log[&Chain { tenant: id(1), stream: Stream::Permissions }].as_ref().unwrap();
-    let guest = Some(PrincipalId::from_random(u128::from(B) << 8));
-    let told: Vec<_> = told
+    let reported = log[&Chain { tenant: id(1), stream: Stream::Permissions }].as_ref().unwrap();
+    let grantee = Some(PrincipalId::from_random(u128::from(B) << 8));
+    let reported: Vec<_> = reported
         .iter()
         .map(|record| &record.event)
         .map(|event| (event.principal, event.other, event.action, &*event.object, &*event.detail))
         .collect();
     let expected = [
-        (None, None, Deed::GrantPermission, "dir", "owner to tenant b"),
+        (None, None, AuditAction::GrantPermission, "dir", "owner to tenant b"),
         (
-            guest,
+            grantee,
             Some(id(2)),
-            Deed::GrantPermission,
+            AuditAction::GrantPermission,
             "dir/one",
             "viewer to everybody until 2100-03-01T00:00:00.000Z",
         ),
-        (guest, Some(id(2)), Deed::RevokePermission, "dir/one", "all of everybody"),
+        (grantee, Some(id(2)), AuditAction::RevokePermission, "dir/one", "all of everybody"),
     ];
-    assert_eq!(told, expected);
+    assert_eq!(reported, expected);
 
-    let read = ReadBy { by: token(B), request: None, path: "dir/one".into(), entry: EntryId::from_random(1) };
-    world.op(Op::NoteReads { tree: id(1), reads: vec![read] });
+    let read = AuditedRead {
+        token: token(B),
+        request: None,
+        path: "dir/one".into(),
+        entry: EntryId::from_random(1),
+    };
+    world.op(Op::RecordReads { tree: id(1), reads: vec![read] });
     let make = MakeDirectory {
         path: "dir/sub/".to_owned(),
         entry_id: EntryId::from_random(0x7000),
@@ -674,19 +685,20 @@ fn who_lets_whom_in_is_in_the_audit_log() {
     }
     world.a(new_file("dir/own", 53)).unwrap();
     let log = verified(&world.rows, 0);
-    let of = |stream| log[&Chain { tenant: id(1), stream }].as_ref().unwrap();
-    let read: Vec<_> = of(Stream::Guests).iter().map(|record| record.event.action).collect();
-    assert_eq!(read, [Deed::Read], "whatever he changes takes no place from it");
-    let told = of(Stream::GuestChanges).iter();
+    let records_of = |stream| log[&Chain { tenant: id(1), stream }].as_ref().unwrap();
+    let read: Vec<_> =
+        records_of(Stream::CrossTenantReads).iter().map(|record| record.event.action).collect();
+    assert_eq!(read, [AuditAction::Read], "writes do not evict the records of reads");
+    let reported = records_of(Stream::CrossTenantChanges).iter();
     let change = |event: &Event| {
-        assert_eq!((event.principal, event.other, event.action), (guest, Some(id(2)), Deed::Write));
+        assert_eq!((event.principal, event.other, event.action), (grantee, Some(id(2)), AuditAction::Write));
         (event.object.clone(), event.detail.clone())
     };
-    let told: Vec<_> = told.map(|record| change(&record.event)).collect();
+    let reported: Vec<_> = reported.map(|record| change(&record.event)).collect();
     let expected = [("dir/new", "stored"), ("dir/new", "renamed to dir/newer"), ("dir/newer", "removed")];
     assert_eq!(
-        told,
+        reported,
         expected.map(|(path, what)| (path.to_owned(), what.to_owned())),
-        "what was refused was not done, nor was a directory made that is there"
+        "refused and no-op writes are not recorded"
     );
 }

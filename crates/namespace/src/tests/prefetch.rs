@@ -4,14 +4,14 @@ use std::cell::RefCell;
 use std::ops::Range;
 
 use super::*;
-use crate::moves::Tree;
-use crate::rows::{At, Order, Rows, RowsError, Visit};
+use crate::pending_renames::TreeView;
+use crate::rows::{ClockedRows, Order, Rows, RowsError, Visit};
 use crate::schema::keys::Key;
 
 /// Records the keys of prefetch hints.
-struct Hinted<'r>(&'r MemoryRows, RefCell<Vec<Key>>);
+struct HintRecorder<'r>(&'r MemoryRows, RefCell<Vec<Key>>);
 
-impl Rows for Hinted<'_> {
+impl Rows for HintRecorder<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         Rows::get(self.0, key)
     }
@@ -20,18 +20,18 @@ impl Rows for Hinted<'_> {
         self.0.walk(range, order, visit)
     }
 
-    fn look_ahead(&self, keys: Vec<Key>) -> Result<(), RowsError> {
+    fn prefetch(&self, keys: Vec<Key>) -> Result<(), RowsError> {
         self.1.borrow_mut().extend(keys);
         Ok(())
     }
 }
 
 #[test]
-fn hints_reach_the_engine_under_the_stored_keys() {
+fn prefetch_hints_use_stored_keys() {
     let mut rows = MemoryRows::new();
-    let mut market = crate::model::market::Market::open(&mut rows, 1);
+    let mut driver = crate::model::multi_tenant::MultiTenant::open(&mut rows, 1);
     for path in ["old/a", "old/b", "old/c"] {
-        market.put(1, path, NewContent::Empty);
+        driver.put(1, path, NewContent::Empty);
     }
     let rename = Rename {
         from: "old/".to_owned(),
@@ -39,14 +39,14 @@ fn hints_reach_the_engine_under_the_stored_keys() {
         replace: false,
         condition: Condition::default(),
         directory_seed: 0x5000,
-        at_once: 1,
+        batch_size: 1,
         idempotency: None,
     };
-    market.act(1, Action::Rename(rename)).unwrap();
-    let tenant = crate::model::market::of(1);
+    driver.act(1, Action::Rename(rename)).unwrap();
+    let tenant = crate::model::multi_tenant::tenant_id(1);
     let key = |path: &str| keys::entry(tenant, path.as_bytes());
-    let engine = Hinted(&rows, RefCell::default());
-    let at = At { rows: &engine, clock_ms: 0 };
-    Tree::of(&at, tenant).unwrap().look_ahead(vec![key("new/c"), key("old/a"), key("other")]).unwrap();
+    let engine = HintRecorder(&rows, RefCell::default());
+    let at = ClockedRows { rows: &engine, clock_ms: 0 };
+    TreeView::new(&at, tenant).unwrap().prefetch(vec![key("new/c"), key("old/a"), key("other")]).unwrap();
     assert_eq!(engine.1.into_inner(), [key("old/c"), key("other")]);
 }

@@ -19,12 +19,12 @@ impl World {
     }
 
     /// The result of the early check for a put of `size` bytes.
-    pub(super) fn may_come(&self, path: &str, size: u64) -> Result<(), ErrorCode> {
+    pub(super) fn check_early(&self, path: &str, size: u64) -> Result<(), ErrorCode> {
         match query::check_put(
             &self.rows,
             &TOKEN,
             &put(path, NewContent::Empty),
-            query::Coming { known: None, size: Some(size) },
+            query::ContentHint { known: None, size: Some(size) },
             None,
         ) {
             Ok(_) => Ok(()),
@@ -35,18 +35,18 @@ impl World {
 }
 
 #[test]
-fn a_hard_limit_holds_to_the_byte() {
+fn hard_limit_is_exact() {
     let mut world = World::new();
     world.act(limit(bytes(203))).unwrap();
     world.put("a", with_copy(1, 1)).unwrap();
-    assert_eq!(world.may_come("b", 103), Err(ErrorCode::QuotaExceeded));
+    assert_eq!(world.check_early("b", 103), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.put("b", with_copy(3, 3)), Err(ErrorCode::QuotaExceeded));
     // Deduplicated content still counts.
-    assert_eq!((world.may_come("b", 102), world.put("b", with_copy(2, 2)).map(drop)), (Ok(()), Ok(())));
+    assert_eq!((world.check_early("b", 102), world.put("b", with_copy(2, 2)).map(drop)), (Ok(()), Ok(())));
     assert_eq!(world.put("c", without_copy(1)), Err(ErrorCode::QuotaExceeded));
     world.put("empty", NewContent::Empty).unwrap();
     // A replaced file's size is credited to its replacement.
-    assert_eq!(world.may_come("b", 102), Ok(()));
+    assert_eq!(world.check_early("b", 102), Ok(()));
     world.put("b", with_copy(0, 4)).unwrap();
     assert_eq!(world.put("b", with_copy(3, 5)), Err(ErrorCode::QuotaExceeded));
     world.act(delete("a", false)).unwrap();
@@ -58,18 +58,18 @@ fn a_hard_limit_holds_to_the_byte() {
     assert_eq!(world.put("c", with_copy(1, 7)), Err(ErrorCode::QuotaExceeded));
     world.act(limit(Quota { hard_objects: Some(3), ..Quota::default() })).unwrap();
     assert_eq!(world.put("d", NewContent::Empty), Err(ErrorCode::QuotaExceeded));
-    assert_eq!(world.may_come("d", 0), Err(ErrorCode::QuotaExceeded));
+    assert_eq!(world.check_early("d", 0), Err(ErrorCode::QuotaExceeded));
     world.put("c", with_copy(1, 8)).unwrap();
 }
 
 #[test]
-fn uploads_count_while_they_run() {
+fn uploads_in_progress_count_against_quota() {
     let mut world = World::new();
     world.act(limit(bytes(330))).unwrap();
     world.put("a", with_copy(1, 1)).unwrap();
     world.add(0x100, 0, 0).unwrap();
     world.add(0x100, 1, 0).unwrap();
-    assert_eq!(world.may_come("b", 100), Err(ErrorCode::QuotaExceeded));
+    assert_eq!(world.check_early("b", 100), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.put("b", with_copy(0, 2)), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.add(0x100, 2, 0), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.add(0x200, 0, 0), Err(ErrorCode::QuotaExceeded));
@@ -77,24 +77,24 @@ fn uploads_count_while_they_run() {
     let (id, chunks) = (ManifestId::from_random(0x100), [chunk(0), chunk(0)]);
     let root = hay_common::manifest::content_hash(&chunks);
     world.put("large", NewContent::Manifest { id, root, chunk_count: 2, size: 200 }).unwrap();
-    assert_eq!(world.may_come("b", 30), Err(ErrorCode::QuotaExceeded));
+    assert_eq!(world.check_early("b", 30), Err(ErrorCode::QuotaExceeded));
     world.act(delete("large", false)).unwrap();
     // Abandoned and expired uploads release their quota.
     world.add(0x300, 0, 0).unwrap();
     world.add(0x400, 0, 0).unwrap();
-    assert_eq!(world.may_come("b", 100), Err(ErrorCode::QuotaExceeded));
+    assert_eq!(world.check_early("b", 100), Err(ErrorCode::QuotaExceeded));
     world.act(Action::AbandonManifest { manifest: ManifestId::from_random(0x300) }).unwrap();
-    assert_eq!(world.may_come("b", 100), Ok(()));
-    assert_eq!(world.may_come("b", 200), Err(ErrorCode::QuotaExceeded));
+    assert_eq!(world.check_early("b", 100), Ok(()));
+    assert_eq!(world.check_early("b", 200), Err(ErrorCode::QuotaExceeded));
     world.advance(MANIFEST_TTL.as_millis() as u64 + 1);
-    while let Reply::Swept { more: true, .. } = world.op(Op::Expire) {}
-    assert_eq!(world.may_come("b", 200), Ok(()));
+    while let Reply::Progress { more: true, .. } = world.op(Op::Expire) {}
+    assert_eq!(world.check_early("b", 200), Ok(()));
 }
 
 /// Copying a large file costs the client nothing, and an overflowing total would permanently stop every filer
 /// at the same command.
 #[test]
-fn a_tenant_without_a_limit_has_no_more_bytes_than_can_be_counted() {
+fn tenant_bytes_cannot_overflow() {
     let (taken, refused) = (Ok(()), Err(ErrorCode::QuotaExceeded));
     for (version, had, expected) in [
         (4, u64::MAX - 150, taken),
@@ -103,7 +103,7 @@ fn a_tenant_without_a_limit_has_no_more_bytes_than_can_be_counted() {
         (5, u64::MAX - 150, refused),
     ] {
         let mut world = World::new();
-        world.op(Op::AgreeOn { version });
+        world.op(Op::ActivateVersion { version });
         world.put("a", with_copy(1, 1)).unwrap();
         world.put("b", without_copy(1)).unwrap();
         let copied = UsageRow { logical_bytes: had, files: 2, ..UsageRow::default() };
@@ -130,16 +130,16 @@ fn objects(hard: u64) -> Quota {
 
 /// Otherwise a tenant could create empty directories without limit.
 #[test]
-fn directories_count_as_files_do() {
+fn directories_count_as_objects() {
     let mut world = World::new();
     world.act(limit(objects(4))).unwrap();
     world.mkdir("a/b/", false).unwrap();
     // New parents count too. Three objects exceed the limit, and none of them is left behind.
     assert_eq!(world.mkdir("c/d/e/", false), Err(ErrorCode::QuotaExceeded));
-    assert_eq!(world.may_come("c/d/e", 0), Err(ErrorCode::QuotaExceeded));
+    assert_eq!(world.check_early("c/d/e", 0), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.put("c/d/e", NewContent::Empty), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.list("", true, 0, "").0, ["a/", "a/b/"]);
-    assert_eq!(world.may_come("c/d", 0), Ok(()));
+    assert_eq!(world.check_early("c/d", 0), Ok(()));
     world.put("c/d", NewContent::Empty).unwrap();
     assert_eq!(world.mkdir("e/", false), Err(ErrorCode::QuotaExceeded));
     world.mkdir("a/", true).unwrap();
@@ -152,13 +152,15 @@ fn directories_count_as_files_do() {
             replace: false,
             condition: Condition::default(),
             directory_seed: 0x5000,
-            at_once: 1,
+            batch_size: 1,
             idempotency: None,
         })
     };
     world.act(rename("a/", "f/")).unwrap();
     assert_eq!(world.act(rename("c/d", "g/d")), Err(ErrorCode::QuotaExceeded));
-    while let Reply::Swept { more: true, .. } = world.op(Op::Carry { tenant: tenant(), entries: 1 }) {}
+    while let Reply::Progress { more: true, .. } = world.op(Op::MoveEntries { tenant: tenant(), entries: 1 })
+    {
+    }
     world.act(delete("f/", true)).unwrap();
     world.act(rename("c/d", "g/d")).unwrap();
     world.mkdir("e/", false).unwrap();

@@ -4,7 +4,7 @@
 use super::quotas::{bytes, limit};
 use super::tenants::{change, id, token};
 use super::*;
-use crate::refused::{Coming, Discard, may_come};
+use crate::refused::{Discard, IncomingBytes, check_incoming};
 use crate::schema::refused::{RefusedRow, refused};
 
 impl World {
@@ -20,7 +20,7 @@ impl World {
 
     /// The result of the check that a gateway makes before storing a chunk.
     fn may_store(&self, path: &str, bytes: u64, replaces: bool) -> Result<(), ErrorCode> {
-        match may_come(&self.rows, (&TOKEN).into(), Some(path), Coming { bytes, replaces }) {
+        match check_incoming(&self.rows, (&TOKEN).into(), Some(path), IncomingBytes { bytes, replaces }) {
             Ok(()) => Ok(()),
             Err(Refusal::Failure(failure)) => Err(failure.code),
             Err(Refusal::Rows(error)) => panic!("{error}"),
@@ -29,11 +29,11 @@ impl World {
 }
 
 #[test]
-fn what_came_to_nothing_counts_beside_the_quota_for_a_while() {
+fn refused_bytes_count_temporarily() {
     let mut world = World::new();
-    world.op(Op::AgreeOn { version: STATE_VERSION });
+    world.op(Op::ActivateVersion { version: STATE_VERSION });
     world.discard(None, REFUSED_BYTES_MIN, Vec::new());
-    assert_eq!(world.refused(), None, "whoever may store anything need not do it so");
+    assert_eq!(world.refused(), None, "a tenant without a quota is not tracked");
     world.act(limit(bytes(1_000))).unwrap();
     world.put("a", NewContent::Empty).unwrap();
     assert_eq!(world.put("a/below", with_copy(1, 100)), Err(ErrorCode::NotDirectory));
@@ -49,25 +49,25 @@ fn what_came_to_nothing_counts_beside_the_quota_for_a_while() {
     assert_eq!((counters.references, counters.copies, counters.delete_queue), (0, 3, 3));
 
     world.discard(None, REFUSED_BYTES_MIN, Vec::new());
-    assert_eq!(world.may_come("b", 850), Ok(()));
+    assert_eq!(world.check_early("b", 850), Ok(()));
     assert_eq!(
-        (world.may_come("b", 851), world.may_store("b", 851, true)),
+        (world.check_early("b", 851), world.may_store("b", 851, true)),
         (Err(ErrorCode::QuotaExceeded), Err(ErrorCode::QuotaExceeded))
     );
     assert_eq!(
-        (world.may_come("b", 0), world.mkdir("c/", false).is_ok()),
+        (world.check_early("b", 0), world.mkdir("c/", false).is_ok()),
         (Ok(()), true),
-        "it takes no room"
+        "it uses no space"
     );
-    let span_ms = REFUSED_COUNTED.as_millis() as u64;
+    let span_ms = REFUSED_BYTES_WINDOW.as_millis() as u64;
     world.advance(span_ms);
-    assert!(world.may_come("b", 851).is_err());
+    assert!(world.check_early("b", 851).is_err());
     world.advance(span_ms);
-    assert!(world.may_come("b", 851).is_ok());
+    assert!(world.check_early("b", 851).is_ok());
 }
 
 #[test]
-fn what_the_commit_would_refuse_is_not_stored() {
+fn early_check_predicts_refused_commit() {
     let mut world = World::new();
     world.act(limit(bytes(203))).unwrap();
     world.put("a", with_copy(1, 1)).unwrap();
@@ -89,9 +89,9 @@ fn what_the_commit_would_refuse_is_not_stored() {
 
 /// Otherwise any restricted caller could block the uploads of the tenant that granted it access.
 #[test]
-fn what_a_guest_sends_in_vain_counts_for_his_own_tenant() {
+fn refused_bytes_count_against_sender() {
     let mut world = World::with_two();
-    world.op(Op::AgreeOn { version: STATE_VERSION });
+    world.op(Op::ActivateVersion { version: STATE_VERSION });
     for n in [1, 2] {
         world.act(change(Change::SetQuota { tenant: id(n), quota: bytes(1_000) })).unwrap();
     }
@@ -99,10 +99,13 @@ fn what_a_guest_sends_in_vain_counts_for_his_own_tenant() {
     let file = Action::PutFile(put("file", with_copy(1, 100)));
     assert_eq!(world.act_in(token(2), id(1), file), Err(ErrorCode::NotFound));
     assert_eq!(counted(&world), [false, true]);
-    let guest = Caller { token: token(2), tree: Some(id(1)) };
-    let coming = Coming { bytes: 1, replaces: false };
+    let grantee = Caller { token: token(2), tree: Some(id(1)) };
+    let incoming = IncomingBytes { bytes: 1, replaces: false };
     for path in [Some("file"), None] {
-        let told = may_come(&world.rows, guest, path, coming);
-        assert!(matches!(&told, Err(Refusal::Failure(f)) if f.code == ErrorCode::NotFound), "{told:?}");
+        let reported = check_incoming(&world.rows, grantee, path, incoming);
+        assert!(
+            matches!(&reported, Err(Refusal::Failure(f)) if f.code == ErrorCode::NotFound),
+            "{reported:?}"
+        );
     }
 }

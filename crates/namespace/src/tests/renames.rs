@@ -1,7 +1,7 @@
 //! Tests of renames: valid targets, and atomicity.
 
 use super::*;
-use crate::moves::{Lens, next_under_way, pending};
+use crate::pending_renames::{RenameOverlay, next_pending_tenant, pending};
 use crate::rows::{Order, Rows, Walk};
 
 fn rename(from: &str, to: &str) -> Rename {
@@ -11,24 +11,24 @@ fn rename(from: &str, to: &str) -> Rename {
         replace: false,
         condition: Condition::default(),
         directory_seed: 0x5000,
-        at_once: 1_000,
+        batch_size: 1_000,
         idempotency: None,
     }
 }
 
 /// Like [`rename`], for a directory that is too large for one commit.
 fn large(from: &str, to: &str) -> Rename {
-    Rename { at_once: 2, ..rename(from, to) }
+    Rename { batch_size: 2, ..rename(from, to) }
 }
 
 impl World {
-    fn renamed(&mut self, wanted: Rename) -> Result<bool, ErrorCode> {
+    fn renamed(&mut self, request: Rename) -> Result<bool, ErrorCode> {
         let before = self.rows.clone();
-        match self.act(Action::Rename(wanted)) {
+        match self.act(Action::Rename(request)) {
             Ok(Answer::Renamed { replaced, .. }) => Ok(replaced),
             Ok(other) => panic!("{other:?}"),
             Err(code) => {
-                assert_eq!(self.rows, before, "what was refused left something behind");
+                assert_eq!(self.rows, before, "a refused rename changed rows");
                 Err(code)
             }
         }
@@ -44,20 +44,20 @@ impl World {
         self.list("", true, 0, "").0
     }
 
-    fn carry(&mut self, entries: u32) -> (u64, bool) {
-        let reply = self.op(Op::Carry { tenant: tenant(), entries });
+    fn move_entries(&mut self, entries: u32) -> (u64, bool) {
+        let reply = self.op(Op::MoveEntries { tenant: tenant(), entries });
         audit(&self.rows);
-        let Reply::Swept { done, more } = reply else { panic!("{reply:?}") };
+        let Reply::Progress { done, more } = reply else { panic!("{reply:?}") };
         (done, more)
     }
 
     fn id(&self, path: &str) -> EntryId {
-        query::resolve(&self.rows, &TOKEN, path, WantedChunks::default()).unwrap().0.id
+        query::resolve(&self.rows, &TOKEN, path, ChunkRange::default()).unwrap().0.id
     }
 }
 
 #[test]
-fn what_may_be_renamed_to_what() {
+fn rename_validates_source_and_target() {
     let mut world = World::new();
     world.put_all(&["f", "g", "d/x", "d/e/y", "full/z"]);
     world.mkdir("empty/", false).unwrap();
@@ -84,8 +84,8 @@ fn what_may_be_renamed_to_what() {
         ("d/e/", "d/", true, ErrorCode::DirectoryNotEmpty),
         ("d/", "empty/", false, ErrorCode::AlreadyExists),
     ] {
-        for wanted in [rename(from, to), large(from, to)] {
-            let refused = world.renamed(Rename { replace, ..wanted });
+        for request in [rename(from, to), large(from, to)] {
+            let refused = world.renamed(Rename { replace, ..request });
             assert_eq!(refused, Err(expected), "{from:?} to {to:?}");
         }
     }
@@ -93,7 +93,7 @@ fn what_may_be_renamed_to_what() {
     assert_eq!(world.renamed(Rename { replace: true, ..rename("f", "g") }), Ok(true));
     assert_eq!(world.renamed(Rename { replace: true, ..rename("d/", "empty/") }), Ok(true));
     assert_eq!(world.renamed(rename("empty/", "far/off/d/")), Ok(false));
-    assert_eq!([world.id("g"), world.id("far/off/d/"), world.id("far/off/d/e/y")], ids, "ids stay");
+    assert_eq!([world.id("g"), world.id("far/off/d/"), world.id("far/off/d/e/y")], ids, "ids are unchanged");
     let all = [
         "far/",
         "far/off/",
@@ -111,7 +111,7 @@ fn what_may_be_renamed_to_what() {
 }
 
 #[test]
-fn a_condition_is_of_what_is_renamed_and_a_repeated_command_acts_once() {
+fn rename_checks_source_condition_and_applies_once() {
     let mut world = World::new();
     world.put_all(&["f"]);
     let only = |hash| Condition { if_match: vec![hash], ..Condition::default() };
@@ -127,7 +127,7 @@ fn a_condition_is_of_what_is_renamed_and_a_repeated_command_acts_once() {
 }
 
 #[test]
-fn a_large_directory_has_its_new_name_at_once_and_its_rows_follow() {
+fn large_rename_is_visible_before_rows_move() {
     let mut world = World::new();
     world.put_all(&["a/1", "a/3/x", "a/5", "a/7", "a", "b0", "a-"].map(|p| if p == "a" { "aa" } else { p }));
     let id = world.id("a/3/x");
@@ -137,7 +137,7 @@ fn a_large_directory_has_its_new_name_at_once_and_its_rows_follow() {
         assert_eq!(world.all(), all, "after {step} steps");
         assert_eq!(world.id("b/3/x"), id);
         for old in ["a/", "a/1", "a/7"] {
-            assert_eq!(world.resolve(old, WantedChunks::default()), Err(ErrorCode::NotFound), "{old}");
+            assert_eq!(world.resolve(old, ChunkRange::default()), Err(ErrorCode::NotFound), "{old}");
         }
         assert_eq!(world.list("", false, 0, "").0, ["a-", "aa", "b/", "b0"]);
         assert_eq!(world.list("b/", false, 2, "1"), (vec!["b/3/".to_owned(), "b/5".to_owned()], true));
@@ -145,17 +145,17 @@ fn a_large_directory_has_its_new_name_at_once_and_its_rows_follow() {
             assert!(step > 3, "it took several steps");
             break;
         }
-        world.carry(1);
+        world.move_entries(1);
     }
-    assert_eq!(world.carry(1), (0, false));
+    assert_eq!(world.move_entries(1), (0, false));
 }
 
 #[test]
-fn a_directory_is_worked_with_while_it_is_moved() {
+fn directory_is_usable_during_pending_rename() {
     let mut world = World::new();
     world.put_all(&["a/1", "a/3", "a/5", "a/7"]);
     world.renamed(large("a/", "b/")).unwrap();
-    world.carry(3);
+    world.move_entries(3);
     // Change paths on both sides of the rename's cursor.
     world.put_all(&["b/0", "b/4", "b/7", "b/new/x"]);
     world.act(delete("b/1", false)).unwrap();
@@ -172,7 +172,7 @@ fn a_directory_is_worked_with_while_it_is_moved() {
     assert_eq!(world.renamed(large("b/", "c/")), Err(ErrorCode::Overloaded));
     world.put("a", NewContent::Empty).unwrap();
 
-    while world.carry(2).1 {}
+    while world.move_entries(2).1 {}
     assert_eq!(world.all(), [&["a"], &all[..]].concat());
     world.act(delete("a", false)).unwrap();
     world.put("a/1", NewContent::Empty).unwrap();
@@ -181,92 +181,92 @@ fn a_directory_is_worked_with_while_it_is_moved() {
 }
 
 #[test]
-fn a_command_carries_only_so_many_bytes_over() {
+fn move_batches_are_bounded_by_bytes() {
     let mut world = World::new();
     let text = |n: usize| vec![("k".to_owned(), "v".repeat(n))];
-    let count = RENAME_AT_ONCE_BYTES / 8_000 + 4;
+    let count = RENAME_BATCH_BYTES_MAX / 8_000 + 4;
     for n in 0..count {
         let described =
             PutFile { user_metadata: text(8_000), ..put(&format!("a/{n:03}"), NewContent::Empty) };
         world.act(Action::PutFile(described)).unwrap();
     }
     world.renamed(rename("a/", "b/")).unwrap();
-    assert_eq!(pending(&world.rows, tenant()).unwrap().moves.len(), 1, "the rest follows");
+    assert_eq!(pending(&world.rows, tenant()).unwrap().moves.len(), 1, "the remaining rows are moved later");
     assert_eq!(world.all().len(), count + 1);
-    let (carried, more) = world.carry(1_000);
-    assert!(more && (carried as usize) < count, "{carried}");
-    while world.carry(1_000).1 {}
+    let (moved_count, more) = world.move_entries(1_000);
+    assert!(more && (moved_count as usize) < count, "{moved_count}");
+    while world.move_entries(1_000).1 {}
     assert_eq!(world.all().len(), count + 1);
     world.renamed(rename("b/000", "c")).unwrap();
     assert!(pending(&world.rows, tenant()).unwrap().moves.is_empty());
 }
 
 #[test]
-fn nothing_is_brought_to_where_rows_still_wait() {
+fn old_name_is_reserved_during_pending_rename() {
     let mut world = World::new();
     world.put_all(&["p/a/1", "p/a/2", "p/a/3", "x/a/1"]);
     world.renamed(large("p/a/", "q/")).unwrap();
     world.renamed(rename("p/", "r/")).unwrap();
     assert_eq!(world.renamed(rename("x/", "p/")), Err(ErrorCode::Overloaded));
-    while world.carry(2).1 {}
+    while world.move_entries(2).1 {}
     world.renamed(rename("x/", "p/")).unwrap();
     assert_eq!(world.all(), ["p/", "p/a/", "p/a/1", "q/", "q/1", "q/2", "q/3", "r/"]);
 }
 
 /// Otherwise one tenant's renames would all finish before the next tenant's begin.
 #[test]
-fn tenants_take_turns_with_what_is_carried_over() {
+fn pending_renames_rotate_between_tenants() {
     let mut rows = MemoryRows::new();
     let ids = [1, 2, 3].map(TenantId::from_random);
-    assert_eq!(next_under_way(&rows, None).unwrap(), None);
+    assert_eq!(next_pending_tenant(&rows, None).unwrap(), None);
     for id in ids {
-        rows.insert(keys::moves(id), MovesRow::default().encode());
+        rows.insert(keys::pending_renames(id), PendingRenamesRow::default().encode());
     }
-    let turns = |rows: &MemoryRows| {
+    let tenant_order = |rows: &MemoryRows| {
         let mut last = None;
         let mut next = || {
-            last = next_under_way(rows, last).unwrap();
+            last = next_pending_tenant(rows, last).unwrap();
             last.unwrap()
         };
         [next(), next(), next(), next()]
     };
-    assert_eq!(turns(&rows), [ids[0], ids[1], ids[2], ids[0]]);
-    rows.remove(&keys::moves(ids[1]));
-    assert_eq!(next_under_way(&rows, Some(ids[1])).unwrap(), Some(ids[2]));
-    assert_eq!(turns(&rows), [ids[0], ids[2], ids[0], ids[2]]);
+    assert_eq!(tenant_order(&rows), [ids[0], ids[1], ids[2], ids[0]]);
+    rows.remove(&keys::pending_renames(ids[1]));
+    assert_eq!(next_pending_tenant(&rows, Some(ids[1])).unwrap(), Some(ids[2]));
+    assert_eq!(tenant_order(&rows), [ids[0], ids[2], ids[0], ids[2]]);
 }
 
 #[test]
-fn only_so_many_large_directories_of_a_tenant_are_under_way() {
+fn pending_renames_are_limited() {
     let mut world = World::new();
-    for n in 0..=RENAMES_UNDER_WAY_MAX {
+    for n in 0..=PENDING_RENAMES_MAX {
         world.put(&format!("{n}/f"), NewContent::Empty).unwrap();
         world.put(&format!("{n}/g"), NewContent::Empty).unwrap();
     }
-    for n in 0..RENAMES_UNDER_WAY_MAX {
+    for n in 0..PENDING_RENAMES_MAX {
         world.renamed(large(&format!("{n}/"), &format!("new-{n}/"))).unwrap();
     }
-    let last = || large(&format!("{RENAMES_UNDER_WAY_MAX}/"), "last/");
+    let last = || large(&format!("{PENDING_RENAMES_MAX}/"), "last/");
     assert_eq!(world.renamed(last()), Err(ErrorCode::Overloaded));
-    while world.carry(1).1 {}
+    while world.move_entries(1).1 {}
     world.renamed(last()).unwrap();
 }
 
 #[test]
-fn a_deleted_directory_and_a_deleted_tenant_need_no_end_of_their_moves() {
+fn deletion_does_not_wait_for_pending_rename() {
     let mut world = World::new();
     world.put_all(&["a/1", "a/3", "a/5", "x/1", "x/2"]);
     world.renamed(large("a/", "b/a/")).unwrap();
     world.renamed(large("x/", "y/")).unwrap();
-    world.carry(2);
+    world.move_entries(2);
     world.act(delete("b/", true)).unwrap();
     assert_eq!(world.all(), ["y/", "y/1", "y/2"]);
-    while world.carry(2).1 {}
+    while world.move_entries(2).1 {}
     assert_eq!(world.all(), ["y/", "y/1", "y/2"]);
 }
 
 #[test]
-fn no_path_gets_too_long_by_a_rename() {
+fn rename_enforces_path_limits() {
     let mut world = World::new();
     let deep = vec!["d"; PATH_DEPTH_MAX - 2].join("/");
     let long = ["s".repeat(250), "s".repeat(250), "s".repeat(250), "s".repeat(200)].join("/");
@@ -283,15 +283,15 @@ fn no_path_gets_too_long_by_a_rename() {
 
 /// Every scan through the pending-rename overlay equals the same scan over fully moved rows.
 #[test]
-fn walks_through_a_lens_are_walks() {
+fn overlay_scans_match_moved_rows() {
     let mut world = World::new();
     let paths = ["a/", "a/1", "a/2/x", "a/4", "aa", "b", "c/1", "c/3", "c/5", "d/1", "e"];
     world.put_all(&paths.into_iter().filter(|p| !p.ends_with('/')).collect::<Vec<_>>());
     world.renamed(large("c/", "0/")).unwrap();
     world.renamed(large("a/", "bb/")).unwrap();
     loop {
-        let lens = Lens::of(&world.rows, tenant()).unwrap();
-        let Some(lens) = lens else { break };
+        let overlay = RenameOverlay::load(&world.rows, tenant()).unwrap();
+        let Some(overlay) = overlay else { break };
         let names: Vec<Vec<u8>> = world
             .all()
             .into_iter()
@@ -308,47 +308,47 @@ fn walks_through_a_lens_are_walks() {
         {
             let key = |path: &str| keys::entry(tenant(), path.as_bytes());
             for order in [Order::Forward, Order::Reverse] {
-                let walk = |look: &dyn Fn(&mut crate::rows::Visit<'_>)| {
+                let walk = |inspect: &dyn Fn(&mut crate::rows::Visit<'_>)| {
                     let mut seen = Vec::new();
-                    look(&mut |name, _| {
+                    inspect(&mut |name, _| {
                         seen.push(name.to_vec());
                         let ahead =
                             if order == Order::Forward { *key(seek) > *name } else { *key(seek) < *name };
-                        Ok(if seen.len() == 2 && ahead { Walk::Seek(key(seek)) } else { Walk::On })
+                        Ok(if seen.len() == 2 && ahead { Walk::Seek(key(seek)) } else { Walk::Continue })
                     });
                     seen
                 };
                 let range = key(from)..key(to);
                 let expected = walk(&|visit| rows.walk(&range, order, visit).unwrap());
-                let seen = walk(&|visit| lens.walk(&world.rows, &range, order, visit).unwrap());
+                let seen = walk(&|visit| overlay.walk(&world.rows, &range, order, visit).unwrap());
                 assert_eq!(seen, expected, "{from:?}..{to:?} {order:?}, then {seek:?}");
             }
         }
-        world.carry(1);
+        world.move_entries(1);
     }
 }
 
 /// Between two steps of the delete, the directory is renamed and another takes its old name.
 #[test]
-fn a_recursive_delete_goes_on_with_the_directory_that_it_began_with() {
+fn recursive_delete_stays_with_original_directory() {
     let mut world = World::new();
-    world.op(Op::AgreeOn { version: STATE_VERSION });
+    world.op(Op::ActivateVersion { version: STATE_VERSION });
     for n in 0..DELETE_BATCH_MAX + 20 {
         let command = world.command(Action::PutFile(put(&format!("d/{n}"), NewContent::Empty)));
         world.send(&command).unwrap();
     }
     let new = PutFile { directory_seed: 0x6000, ..put("new/file", NewContent::Empty) };
     world.act(Action::PutFile(new)).unwrap();
-    let Action::Delete(wanted) = delete("d/", true) else { panic!() };
-    let begun = world.act(Action::Delete(wanted.clone()));
-    let Ok(Answer::DeletedSome(directory, removed)) = begun else { panic!("{begun:?}") };
+    let Action::Delete(request) = delete("d/", true) else { panic!() };
+    let begun = world.act(Action::Delete(request.clone()));
+    let Ok(Answer::PartlyDeleted(directory, removed)) = begun else { panic!("{begun:?}") };
     assert_eq!(removed as usize, DELETE_BATCH_MAX);
-    let rest = Action::DeleteRest(directory, wanted);
+    let rest = Action::ContinueDelete(directory, request);
     let nothing = Ok(Answer::Deleted { removed: 0, more: false });
     world.renamed(rename("d/", "keep/")).unwrap();
-    assert_eq!(world.act(rest.clone()), nothing, "nothing has the name");
+    assert_eq!(world.act(rest.clone()), nothing, "the path no longer exists");
     world.renamed(rename("new/", "d/")).unwrap();
-    assert_eq!(world.act(rest.clone()), nothing, "another one has it");
+    assert_eq!(world.act(rest.clone()), nothing, "another directory has the path");
     assert_eq!(world.list("d/", true, 0, "").0, ["d/file"]);
     assert_eq!(world.list("keep/", true, 0, "").0.len(), 20);
     world.renamed(rename("d/", "new/")).unwrap();

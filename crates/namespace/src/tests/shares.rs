@@ -8,50 +8,50 @@ use hay_common::ids::ShareId;
 
 use super::*;
 use crate::apply::apply;
-use crate::model::market::{Market, of, share_id, share_of, tenants_share};
-use crate::model::trade::trades;
+use crate::model::multi_tenant::{MultiTenant, check_shares, share_id, share_of, tenant_id};
+use crate::model::sharing_history::run_sharing_history;
 use crate::rows::{Batch, Order, Rows, RowsError, Visit};
 use crate::schema::keys::{Family, Key};
-use crate::schema::shares::{self, Allowed, ImportSums, ShareRow};
+use crate::schema::shares::{self, Allowed, ImportTotals, ShareRow};
 use crate::shares::query::list;
 use crate::shares::{CreateShare, Sharing, SharingChange};
 
-const ALL: u32 = IMPORT_AT_ONCE_MAX;
+const ALL: u32 = IMPORT_BATCH_MAX;
 
-fn one_file(bytes: u64) -> ImportSums {
-    ImportSums { files: 1, directories: 0, bytes, left_out: 0 }
+fn one_file(bytes: u64) -> ImportTotals {
+    ImportTotals { files: 1, directories: 0, bytes, skipped: 0 }
 }
 
 #[test]
-fn what_is_imported_is_the_importers_until_it_is_taken_back() {
-    tenants_share(&mut MemoryRows::new());
+fn share_conformance() {
+    check_shares(&mut MemoryRows::new());
 }
 
 #[test]
-fn a_reference_opens_what_it_says_and_no_more() {
+fn import_enforces_share_restrictions() {
     let mut rows = MemoryRows::new();
-    let mut market = Market::open(&mut rows, 3);
-    market.put(1, "f", with_copy(1, 100));
-    market.put(1, "d/g", with_copy(2, 101));
+    let mut driver = MultiTenant::open(&mut rows, 3);
+    driver.put(1, "f", with_copy(1, 100));
+    driver.put(1, "d/g", with_copy(2, 101));
     for (path, refused) in [
         ("", ErrorCode::InvalidPath),
         ("nothing", ErrorCode::NotFound),
         ("f/", ErrorCode::NotDirectory),
         ("d", ErrorCode::IsDirectory),
     ] {
-        assert_eq!(market.share(1, share_of(path, 9)), Err(refused), "{path:?}");
+        assert_eq!(driver.share(1, share_of(path, 9)), Err(refused), "{path:?}");
     }
-    let soon = market.wall_ms + 5_000;
-    market.share(1, CreateShare { max_imports: Some(2), ..share_of("f", 1) }).unwrap();
-    market.share(1, CreateShare { expires_ms: Some(soon), ..share_of("f", 2) }).unwrap();
-    let named = ["nobody".to_owned(), of(3).to_string()];
-    market.share(1, CreateShare { allowed: named.to_vec(), ..share_of("f", 3) }).unwrap();
-    assert_eq!(market.share(1, share_of("f", 3)), Err(ErrorCode::AlreadyExists), "the reference is in use");
+    let soon = driver.wall_ms + 5_000;
+    driver.share(1, CreateShare { max_imports: Some(2), ..share_of("f", 1) }).unwrap();
+    driver.share(1, CreateShare { expires_ms: Some(soon), ..share_of("f", 2) }).unwrap();
+    let named = ["nobody".to_owned(), tenant_id(3).to_string()];
+    driver.share(1, CreateShare { allowed: named.to_vec(), ..share_of("f", 3) }).unwrap();
+    assert_eq!(driver.share(1, share_of("f", 3)), Err(ErrorCode::AlreadyExists), "the reference is in use");
 
-    assert_eq!(market.import(1, 1, "own"), Err(ErrorCode::InvalidArgument));
-    assert_eq!(market.import(2, 7, "a"), Err(ErrorCode::NotFound));
-    market.put(2, "there", NewContent::Empty);
-    market.put(2, "dir/there", NewContent::Empty);
+    assert_eq!(driver.import(1, 1, "own"), Err(ErrorCode::InvalidArgument));
+    assert_eq!(driver.import(2, 7, "a"), Err(ErrorCode::NotFound));
+    driver.put(2, "there", NewContent::Empty);
+    driver.put(2, "dir/there", NewContent::Empty);
     for (target, refused) in [
         ("there", ErrorCode::AlreadyExists),
         ("dir", ErrorCode::AlreadyExists),
@@ -60,33 +60,33 @@ fn a_reference_opens_what_it_says_and_no_more() {
         ("", ErrorCode::InvalidPath),
         ("a/../b", ErrorCode::InvalidPath),
     ] {
-        assert_eq!(market.import(2, 1, target), Err(refused), "{target:?}");
+        assert_eq!(driver.import(2, 1, target), Err(refused), "{target:?}");
     }
     // Refused imports did not count against the limit.
-    assert_eq!(market.import(2, 1, "a"), Ok((one_file(101), false)));
-    assert_eq!(market.import(3, 1, "a/"), Ok((one_file(101), false)));
-    assert_eq!(market.import(3, 1, "b"), Err(ErrorCode::ShareEnded));
+    assert_eq!(driver.import(2, 1, "a"), Ok((one_file(101), false)));
+    assert_eq!(driver.import(3, 1, "a/"), Ok((one_file(101), false)));
+    assert_eq!(driver.import(3, 1, "b"), Err(ErrorCode::ShareEnded));
 
-    assert_eq!(market.import(2, 2, "b"), Ok((one_file(101), false)));
-    market.wall_ms = soon;
-    assert_eq!(market.import(2, 2, "c"), Err(ErrorCode::ShareEnded));
-    assert!(market.reads(2, "b").is_ok(), "what was imported in time stays");
+    assert_eq!(driver.import(2, 2, "b"), Ok((one_file(101), false)));
+    driver.wall_ms = soon;
+    assert_eq!(driver.import(2, 2, "c"), Err(ErrorCode::ShareEnded));
+    assert!(driver.reads(2, "b").is_ok(), "files imported before the expiry remain");
 
-    assert_eq!(market.import(2, 3, "c"), Err(ErrorCode::Forbidden));
-    assert_eq!(market.import(3, 3, "c"), Ok((one_file(101), false)));
+    assert_eq!(driver.import(2, 3, "c"), Err(ErrorCode::Forbidden));
+    assert_eq!(driver.import(3, 3, "c"), Ok((one_file(101), false)));
     // A recipient name that was unknown does not admit a tenant that takes it later.
-    let (name, tenant) = ("nobody".to_owned(), of(4));
-    market.administer(Change::CreateTenant { name, tenant, root: EntryId::from_random(4) }).unwrap();
+    let (name, tenant) = ("nobody".to_owned(), tenant_id(4));
+    driver.administer(Change::CreateTenant { name, tenant, root: EntryId::from_random(4) }).unwrap();
     let (name, principal) = ("key".to_owned(), PrincipalId::from_random(4));
     let (token, access) = (TokenHash([104; 32]), Access::Write);
-    market.administer(Change::CreateKey { tenant, name, principal, token, access }).unwrap();
-    assert_eq!(market.import(4, 3, "c"), Err(ErrorCode::Forbidden));
+    driver.administer(Change::CreateKey { tenant, name, principal, token, access }).unwrap();
+    assert_eq!(driver.import(4, 3, "c"), Err(ErrorCode::Forbidden));
 
     // A revocable file cannot be shared onward.
-    assert_eq!(market.share(2, share_of("a", 9)), Err(ErrorCode::Forbidden));
+    assert_eq!(driver.share(2, share_of("a", 9)), Err(ErrorCode::Forbidden));
     let caller = Caller { token: TokenHash([101; 32]), tree: None };
     let page = |after, limit| {
-        let (shares, more) = view(market.engine, |rows| list(rows, caller, after, limit).unwrap());
+        let (shares, more) = view(driver.engine, |rows| list(rows, caller, after, limit).unwrap());
         (shares.into_iter().map(|(id, row)| (id, row.imports)).collect::<Vec<_>>(), more)
     };
     assert_eq!(page(None, 2), (vec![(share_id(1), 2), (share_id(2), 1)], true));
@@ -96,23 +96,23 @@ fn a_reference_opens_what_it_says_and_no_more() {
 /// Log time follows the clock in steps, and can lag by weeks after downtime of all filers or a restore from
 /// backup.
 #[test]
-fn a_reference_that_has_expired_does_not_hold_again_after_a_standstill() {
+fn expired_share_stays_expired_after_downtime() {
     let mut rows = MemoryRows::new();
-    let mut market = Market::open(&mut rows, 2);
-    market.put(1, "f", with_copy(1, 100));
+    let mut driver = MultiTenant::open(&mut rows, 2);
+    driver.put(1, "f", with_copy(1, 100));
     let lead_ms = LOG_TIME_LEAD_MAX.as_millis() as u64;
-    let end = Some(market.wall_ms + 2 * lead_ms);
-    market.share(1, CreateShare { expires_ms: end, ..share_of("f", 1) }).unwrap();
-    assert_eq!(market.import(2, 1, "a"), Ok((one_file(101), false)));
-    market.wall_ms += 3 * lead_ms;
-    assert_eq!(market.import(2, 1, "b"), Err(ErrorCode::ShareEnded));
+    let end = Some(driver.wall_ms + 2 * lead_ms);
+    driver.share(1, CreateShare { expires_ms: end, ..share_of("f", 1) }).unwrap();
+    assert_eq!(driver.import(2, 1, "a"), Ok((one_file(101), false)));
+    driver.wall_ms += 3 * lead_ms;
+    assert_eq!(driver.import(2, 1, "b"), Err(ErrorCode::ShareEnded));
 }
 
 /// Creating a share scans all of the tenant's shares while other commands wait.
 #[test]
-fn shares_that_name_many_tenants_are_fewer() {
+fn share_limit_counts_bytes() {
     let mut world = World::new();
-    world.op(Op::AgreeOn { version: STATE_VERSION });
+    world.op(Op::ActivateVersion { version: STATE_VERSION });
     world.put("f", NewContent::Empty).unwrap();
     let share = |world: &mut World, n| {
         let change = SharingChange::Create(share_of("f", n));
@@ -137,22 +137,26 @@ fn shares_that_name_many_tenants_are_fewer() {
 #[test]
 fn wrong_passwords_are_counted() {
     let mut rows = MemoryRows::new();
-    let mut market = Market::open(&mut rows, 2);
-    market.put(1, "f", with_copy(1, 100));
+    let mut driver = MultiTenant::open(&mut rows, 2);
+    driver.put(1, "f", with_copy(1, 100));
     for n in [1, 2] {
-        let password = Some(crate::schema::shares::Hidden([77; 32]));
-        market.share(1, CreateShare { password, ..share_of("f", n) }).unwrap();
+        let password = Some(crate::schema::shares::SecretHash([77; 32]));
+        driver.share(1, CreateShare { password, ..share_of("f", n) }).unwrap();
     }
     let mut attempt = |share, password: Option<u8>, target: &str| {
-        market.import_by(2, share, target, (password, ALL)).map(|(_, sums, _)| sums)
+        driver.import_by(2, share, target, (password, ALL)).map(|(_, totals, _)| totals)
     };
     for _ in 0..2 * SHARE_WRONG_PASSWORDS_MAX {
-        assert_eq!(attempt(1, None, "a"), Err(ErrorCode::Forbidden), "none is no try");
+        assert_eq!(
+            attempt(1, None, "a"),
+            Err(ErrorCode::Forbidden),
+            "a missing password is not counted as an attempt"
+        );
     }
     for _ in 1..SHARE_WRONG_PASSWORDS_MAX {
         assert_eq!(attempt(1, Some(76), "a"), Err(ErrorCode::Forbidden));
     }
-    assert_eq!(attempt(1, Some(77), "a"), Ok(one_file(101)), "the last try");
+    assert_eq!(attempt(1, Some(77), "a"), Ok(one_file(101)), "the last attempt");
     // Only consecutive failures count: the right password resets the counter.
     assert_eq!(attempt(1, Some(76), "b"), Err(ErrorCode::Forbidden));
     assert_eq!(attempt(1, Some(77), "b"), Ok(one_file(101)));
@@ -163,177 +167,181 @@ fn wrong_passwords_are_counted() {
 }
 
 /// A directory with files of all kinds, including one with more chunks than one command imports.
-fn a_folder(market: &mut Market<'_>) {
-    market.put(1, "d/empty", NewContent::Empty);
-    market.put_large(1, "d/large", &(1..=150).collect::<Vec<_>>());
-    market.put(1, "d/sub/one", with_copy(1, 5_001));
-    market.put(1, "d/sub/two", with_copy(200, 5_200));
-    market.put(1, "d0", with_copy(201, 5_201));
+fn sample_directory(driver: &mut MultiTenant<'_>) {
+    driver.put(1, "d/empty", NewContent::Empty);
+    driver.put_large(1, "d/large", &(1..=150).collect::<Vec<_>>());
+    driver.put(1, "d/sub/one", with_copy(1, 5_001));
+    driver.put(1, "d/sub/two", with_copy(200, 5_200));
+    driver.put(1, "d0", with_copy(201, 5_201));
 }
 
 #[test]
-fn a_large_import_comes_in_pieces_and_goes_on_where_it_stood() {
+fn large_import_resumes_in_batches() {
     let mut rows = MemoryRows::new();
-    let mut market = Market::open(&mut rows, 3);
-    a_folder(&mut market);
-    market.share(1, share_of("d/", 1)).unwrap();
-    let (whole, more) = market.import(2, 1, "all").unwrap();
-    assert_eq!((whole.files, whole.directories, whole.left_out, more), (4, 2, 0, false));
-    let (import, sums, more) = market.import_by(3, 1, "all", (None, 1)).unwrap();
-    assert!(more && sums.files == 0, "{sums:?}");
+    let mut driver = MultiTenant::open(&mut rows, 3);
+    sample_directory(&mut driver);
+    driver.share(1, share_of("d/", 1)).unwrap();
+    let (whole, more) = driver.import(2, 1, "all").unwrap();
+    assert_eq!((whole.files, whole.directories, whole.skipped, more), (4, 2, 0, false));
+    let (import, totals, more) = driver.import_by(3, 1, "all", (None, 1)).unwrap();
+    assert!(more && totals.files == 0, "{totals:?}");
     let mut steps = 0;
-    let came = loop {
+    let import_result = loop {
         steps += 1;
-        match market.go_on(3, import, 1).unwrap() {
-            (sums, false) => break sums,
+        match driver.resume(3, import, 1).unwrap() {
+            (totals, false) => break totals,
             // Only complete files are visible.
-            (sums, true) => assert_eq!(
-                market.lists(3).iter().filter(|(path, ..)| !path.ends_with('/')).count(),
-                sums.files as usize
+            (totals, true) => assert_eq!(
+                driver.lists(3).iter().filter(|(path, ..)| !path.ends_with('/')).count(),
+                totals.files as usize
             ),
         }
     };
-    assert_eq!((came, steps > 6), (whole, true));
-    assert_eq!(market.lists(3), market.lists(2));
-    assert_eq!(market.reads(3, "all/large"), market.reads(2, "all/large"));
+    assert_eq!((import_result, steps > 6), (whole, true));
+    assert_eq!(driver.lists(3), driver.lists(2));
+    assert_eq!(driver.reads(3, "all/large"), driver.reads(2, "all/large"));
     // A client that missed the last reply can ask again. Other tenants cannot see the import.
-    assert_eq!(market.go_on(3, import, 1), Ok((whole, false)));
-    assert_eq!(market.go_on(2, import, 1), Err(ErrorCode::NotFound));
+    assert_eq!(driver.resume(3, import, 1), Ok((whole, false)));
+    assert_eq!(driver.resume(2, import, 1), Err(ErrorCode::NotFound));
 
     // The owner keeps making changes. Each file is imported in the state that it has when the import reaches
     // it.
-    let (import, _, _) = market.import_by(3, 1, "later", (None, 2)).unwrap();
-    market.go_on(3, import, 1).unwrap();
-    market.put_large(1, "d/large", &(10..=100).collect::<Vec<_>>());
-    market.act(1, delete("d/sub/one", false)).unwrap();
-    market.put(3, "later/sub/two", without_copy(1));
-    let mut last = market.go_on(3, import, 1).unwrap();
+    let (import, _, _) = driver.import_by(3, 1, "later", (None, 2)).unwrap();
+    driver.resume(3, import, 1).unwrap();
+    driver.put_large(1, "d/large", &(10..=100).collect::<Vec<_>>());
+    driver.act(1, delete("d/sub/one", false)).unwrap();
+    driver.put(3, "later/sub/two", without_copy(1));
+    let mut last = driver.resume(3, import, 1).unwrap();
     while last.1 {
-        last = market.go_on(3, import, 1).unwrap();
+        last = driver.resume(3, import, 1).unwrap();
     }
-    assert_eq!((last.0.files, last.0.left_out), (2, 1), "what was stored there meanwhile stays");
-    assert_eq!(market.reads(3, "later/large"), market.reads(1, "d/large"));
-    assert_eq!(market.reads(3, "later/sub/two").unwrap(), market.reads(3, "all/sub/one").unwrap());
+    assert_eq!(
+        (last.0.files, last.0.skipped),
+        (2, 1),
+        "a file stored at the target during the import is kept"
+    );
+    assert_eq!(driver.reads(3, "later/large"), driver.reads(1, "d/large"));
+    assert_eq!(driver.reads(3, "later/sub/two").unwrap(), driver.reads(3, "all/sub/one").unwrap());
 
     // A revocation midway stops the import and revokes the files imported so far.
-    let (import, _, _) = market.import_by(3, 1, "never", (None, 2)).unwrap();
-    market.revoke(1, 1).unwrap();
-    assert_eq!(market.go_on(3, import, 1), Err(ErrorCode::ShareWithdrawn));
-    assert_eq!(market.reads(3, "never/empty"), Err(ErrorCode::ShareWithdrawn));
-    market.sweep();
+    let (import, _, _) = driver.import_by(3, 1, "never", (None, 2)).unwrap();
+    driver.revoke(1, 1).unwrap();
+    assert_eq!(driver.resume(3, import, 1), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(driver.reads(3, "never/empty"), Err(ErrorCode::ShareWithdrawn));
+    driver.sweep();
 }
 
 #[test]
-fn what_takes_the_place_of_a_shared_folder_does_not_come_with_an_import_of_it() {
+fn import_stops_when_shared_directory_is_replaced() {
     let mut rows = MemoryRows::new();
-    let mut market = Market::open(&mut rows, 2);
-    market.put(1, "d/a", with_copy(1, 100));
-    market.put(1, "d/b", with_copy(2, 101));
-    market.share(1, share_of("d/", 1)).unwrap();
-    let (import, sums, more) = market.import_by(2, 1, "in", (None, 2)).unwrap();
-    assert_eq!((sums.files, more), (1, true));
+    let mut driver = MultiTenant::open(&mut rows, 2);
+    driver.put(1, "d/a", with_copy(1, 100));
+    driver.put(1, "d/b", with_copy(2, 101));
+    driver.share(1, share_of("d/", 1)).unwrap();
+    let (import, totals, more) = driver.import_by(2, 1, "in", (None, 2)).unwrap();
+    assert_eq!((totals.files, more), (1, true));
     // A new directory with the same name, which is not shared.
-    market.act(1, delete("d/", true)).unwrap();
+    driver.act(1, delete("d/", true)).unwrap();
     let (entry_id, directory_seed) = (EntryId::from_random(0x5000), 0x6000);
     let secret = PutFile { entry_id, directory_seed, ..put("d/b", with_copy(3, 102)) };
-    market.act(1, Action::PutFile(secret)).unwrap();
-    assert_eq!(market.go_on(2, import, ALL), Err(ErrorCode::NotFound));
-    assert_eq!(market.reads(2, "in/b"), Err(ErrorCode::NotFound));
-    assert!(market.reads(2, "in/a").is_ok(), "what has come stays");
+    driver.act(1, Action::PutFile(secret)).unwrap();
+    assert_eq!(driver.resume(2, import, ALL), Err(ErrorCode::NotFound));
+    assert_eq!(driver.reads(2, "in/b"), Err(ErrorCode::NotFound));
+    assert!(driver.reads(2, "in/a").is_ok(), "files already imported remain");
 }
 
 #[test]
-fn a_damaged_copy_gives_way_only_to_one_that_may_be_relied_on() {
+fn import_replaces_damaged_copy_only_with_live_one() {
     let mut rows = MemoryRows::new();
-    let mut market = Market::open(&mut rows, 3);
+    let mut driver = MultiTenant::open(&mut rows, 3);
     for (n, id) in [(1, 100), (2, 200), (3, 300)] {
-        market.put(n, "f", with_copy(1, id));
-        market.share(n, share_of("f", n)).unwrap();
+        driver.put(n, "f", with_copy(1, id));
+        driver.share(n, share_of("f", n)).unwrap();
     }
     for (n, id) in [(1, 100), (2, 200)] {
-        market.act(n, report(1, id)).unwrap();
+        driver.act(n, report(1, id)).unwrap();
     }
-    market.import(2, 1, "worse").unwrap();
-    let counters = market.counters();
-    assert_eq!((counters.references, counters.delete_queue), (4, 0), "it may be all there is");
-    market.import(2, 3, "better").unwrap();
-    assert_eq!(market.reads(2, "f"), Ok(vec![copy(300).id]));
-    assert_eq!(market.counters().delete_queue, 1);
+    driver.import(2, 1, "worse").unwrap();
+    let counters = driver.counters();
+    assert_eq!((counters.references, counters.delete_queue), (4, 0), "a damaged copy may be the only one");
+    driver.import(2, 3, "better").unwrap();
+    assert_eq!(driver.reads(2, "f"), Ok(vec![copy(300).id]));
+    assert_eq!(driver.counters().delete_queue, 1);
 }
 
 #[test]
-fn who_is_deleted_leaves_others_what_they_have() {
+fn imports_survive_tenant_deletion() {
     let mut rows = MemoryRows::new();
-    let mut market = Market::open(&mut rows, 3);
-    a_folder(&mut market);
-    market.share(1, share_of("d/", 1)).unwrap();
-    market.share(1, CreateShare { keep: true, ..share_of("d0", 2) }).unwrap();
+    let mut driver = MultiTenant::open(&mut rows, 3);
+    sample_directory(&mut driver);
+    driver.share(1, share_of("d/", 1)).unwrap();
+    driver.share(1, CreateShare { keep: true, ..share_of("d0", 2) }).unwrap();
     for n in [2, 3] {
-        market.import(n, 1, "in").unwrap();
-        market.import(n, 2, "kept").unwrap();
+        driver.import(n, 1, "in").unwrap();
+        driver.import(n, 2, "kept").unwrap();
     }
     // Files imported with `keep` belong to the importer permanently, and can be shared onward.
-    market.share(2, share_of("kept", 3)).unwrap();
-    market.revoke(1, 2).unwrap();
-    assert!(market.reads(2, "kept").is_ok());
-    market.share(1, share_of("d/sub/", 4)).unwrap();
-    let large = market.reads(2, "in/large").unwrap();
-    market.administer(Change::DeleteTenant { tenant: of(1) }).unwrap();
-    assert_eq!(market.import(2, 4, "late"), Err(ErrorCode::NotFound), "over with its owner");
-    market.administer(Change::DeleteTenant { tenant: of(3) }).unwrap();
-    market.sweep();
-    assert_eq!(market.reads(2, "in/large"), Ok(large));
-    assert!(market.reads(2, "kept").is_ok() && market.reads(2, "in/sub/one").is_ok());
+    driver.share(2, share_of("kept", 3)).unwrap();
+    driver.revoke(1, 2).unwrap();
+    assert!(driver.reads(2, "kept").is_ok());
+    driver.share(1, share_of("d/sub/", 4)).unwrap();
+    let large = driver.reads(2, "in/large").unwrap();
+    driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
+    assert_eq!(driver.import(2, 4, "late"), Err(ErrorCode::NotFound), "the share ends with its owner");
+    driver.administer(Change::DeleteTenant { tenant: tenant_id(3) }).unwrap();
+    driver.sweep();
+    assert_eq!(driver.reads(2, "in/large"), Ok(large));
+    assert!(driver.reads(2, "kept").is_ok() && driver.reads(2, "in/sub/one").is_ok());
     // 150 chunks, two small files from the directory, and the kept file.
-    assert_eq!(market.counters().references, 153);
+    assert_eq!(driver.counters().references, 153);
     // Nothing remains of the deleted tenants except audit records, usage records and the index of imports.
-    let told = [Family::AuditChain, Family::AuditRecord, Family::AuditExpiry, Family::UsageDay];
-    let told = [&told[..], &[Family::SharedContent]].concat();
-    let left = dump(market.engine).into_keys().find(|key| {
-        !told.iter().any(|family| *family as u8 == key[0])
-            && [1, 3].iter().any(|n| key.windows(16).any(|part| part == of(*n).as_bytes()))
+    let reported = [Family::AuditChain, Family::AuditRecord, Family::AuditExpiry, Family::UsageDay];
+    let reported = [&reported[..], &[Family::SharedContent]].concat();
+    let left = dump(driver.engine).into_keys().find(|key| {
+        !reported.iter().any(|family| *family as u8 == key[0])
+            && [1, 3].iter().any(|n| key.windows(16).any(|part| part == tenant_id(*n).as_bytes()))
     });
-    assert_eq!(left, None, "something is left of them");
+    assert_eq!(left, None, "rows of the deleted tenants remain");
 }
 
 /// Tenants store, remove, share, link, import, revoke and are deleted in random order, with merges and
 /// garbage collection. Reads and counts must be exact, and only referenced data may remain at the end.
 #[test]
-fn random_shares_agree_with_a_reference() {
+fn random_shares_match_model() {
     for seed in 0..12 {
         println!("seed {seed}");
-        trades(&mut MemoryRows::new(), seed, 150);
+        run_sharing_history(&mut MemoryRows::new(), seed, 150);
     }
 }
 
 /// Simulates a remote database: counts round trips, and caches the rows already fetched.
-struct Asked<'r> {
+struct RemoteRows<'r> {
     rows: &'r MemoryRows,
     known: RefCell<BTreeSet<Key>>,
-    questions: Cell<usize>,
+    round_trips: Cell<usize>,
 }
 
-impl Asked<'_> {
-    fn ask(&self) {
-        self.questions.set(self.questions.get() + 1);
+impl RemoteRows<'_> {
+    fn count_round_trip(&self) {
+        self.round_trips.set(self.round_trips.get() + 1);
     }
 }
 
-impl Rows for Asked<'_> {
+impl Rows for RemoteRows<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
         if self.known.borrow_mut().insert(key.to_vec()) {
-            self.ask();
+            self.count_round_trip();
         }
         Rows::get(self.rows, key)
     }
 
     fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
-        self.ask();
+        self.count_round_trip();
         self.rows.walk(range, order, visit)
     }
 
-    fn look_ahead(&self, keys: Vec<Key>) -> Result<(), RowsError> {
-        self.ask();
+    fn prefetch(&self, keys: Vec<Key>) -> Result<(), RowsError> {
+        self.count_round_trip();
         self.known.borrow_mut().extend(keys);
         Ok(())
     }
@@ -341,23 +349,24 @@ impl Rows for Asked<'_> {
 
 /// An engine that reports the round trips of the last command.
 #[derive(Default)]
-struct Far {
+struct RemoteEngine {
     rows: MemoryRows,
-    questions: usize,
+    round_trips: usize,
 }
 
-impl Engine for Far {
+impl Engine for RemoteEngine {
     fn apply(&mut self, proposals: &[Proposal]) -> Vec<Reply> {
         for proposal in proposals {
-            let asked = Asked { rows: &self.rows, known: RefCell::default(), questions: Cell::default() };
-            apply(&mut Batch::over(&asked), proposal).unwrap();
-            self.questions = asked.questions.get();
+            let remote_rows =
+                RemoteRows { rows: &self.rows, known: RefCell::default(), round_trips: Cell::default() };
+            apply(&mut Batch::over(&remote_rows), proposal).unwrap();
+            self.round_trips = remote_rows.round_trips.get();
         }
         self.rows.apply(proposals)
     }
 
-    fn read(&self, look: &mut dyn FnMut(&dyn Rows)) {
-        look(&self.rows);
+    fn read(&self, inspect: &mut dyn FnMut(&dyn Rows)) {
+        inspect(&self.rows);
     }
 
     fn restart(&mut self, _crash: bool) {}
@@ -365,17 +374,17 @@ impl Engine for Far {
 
 /// On PostgreSQL, all other commands wait for an import.
 #[test]
-fn an_import_asks_no_more_often_however_many_files_come() {
-    let questions = |files: u64| {
-        let mut far = Far::default();
-        let mut market = Market::open(&mut far, 2);
+fn import_round_trips_are_independent_of_file_count() {
+    let round_trips = |files: u64| {
+        let mut remote = RemoteEngine::default();
+        let mut driver = MultiTenant::open(&mut remote, 2);
         for n in 1..=files {
-            market.put(1, &format!("d/{}/{n}", n % 3), with_copy(n, 100 + u128::from(n)));
+            driver.put(1, &format!("d/{}/{n}", n % 3), with_copy(n, 100 + u128::from(n)));
         }
-        market.share(1, share_of("d/", 1)).unwrap();
-        let (sums, more) = market.import(2, 1, "all").unwrap();
-        assert_eq!((sums.files, more), (files, false));
-        far.questions
+        driver.share(1, share_of("d/", 1)).unwrap();
+        let (totals, more) = driver.import(2, 1, "all").unwrap();
+        assert_eq!((totals.files, more), (files, false));
+        remote.round_trips
     };
-    assert_eq!(questions(10), questions(60));
+    assert_eq!(round_trips(10), round_trips(60));
 }

@@ -3,7 +3,7 @@
 use hay_common::model::Location;
 
 use super::*;
-use crate::staging::{Packed, PutStaged, oldest, staged_sums};
+use crate::staging::{Packed, PutStaged, oldest, staging_totals};
 
 impl World {
     fn stage(&mut self, path: &str, n: u64, copy: u128) -> Result<Answer, ErrorCode> {
@@ -12,8 +12,8 @@ impl World {
 
     /// The number and bytes of the staged copies.
     fn staged(&self) -> (u64, u64) {
-        let sums = staged_sums(&self.rows).unwrap();
-        (sums.contents, sums.bytes)
+        let totals = staging_totals(&self.rows).unwrap();
+        (totals.contents, totals.bytes)
     }
 
     /// The needles that the packer would store for all staged copies, with cookies starting at `cookie`.
@@ -31,14 +31,14 @@ impl World {
     pub(super) fn pack(&mut self, packed: &[Packed]) -> u64 {
         let reply = self.op(Op::Pack { packed: packed.to_vec() });
         audit(&self.rows);
-        let Reply::Swept { done, more: false } = reply else { panic!("{reply:?}") };
+        let Reply::Progress { done, more: false } = reply else { panic!("{reply:?}") };
         done
     }
 
     /// The location of a file's first chunk, and whether its bytes were returned inline.
     fn found(&self, path: &str) -> (Location, bool) {
-        let wanted = WantedChunks { count: 1, ..WantedChunks::default() };
-        let (_, chunks) = query::resolve(&self.rows, &TOKEN, path, wanted).unwrap();
+        let request = ChunkRange { count: 1, ..ChunkRange::default() };
+        let (_, chunks) = query::resolve(&self.rows, &TOKEN, path, request).unwrap();
         let staged = chunks[0].staged.clone();
         assert!(staged.is_none() || staged == Some(data(chunks[0].chunk)));
         (chunks[0].copy.location, staged.is_some())
@@ -46,7 +46,7 @@ impl World {
 }
 
 #[test]
-fn the_bytes_come_and_go_with_the_file() {
+fn staged_bytes_follow_file_lifetime() {
     let mut world = World::new();
     world.stage("a", 1, 100).unwrap();
     assert_eq!(world.found("a"), (Location::Staged { group: 0, number: 0 }, true));
@@ -54,7 +54,7 @@ fn the_bytes_come_and_go_with_the_file() {
     assert_eq!(world.staged(), (1, 50), "the tenant owns it");
     world.stage("a", 2, 102).unwrap();
     world.stage("b", 2, 103).unwrap();
-    assert_eq!((world.staged(), world.counters().copies), ((1, 50), 1), "nobody has the first any more");
+    assert_eq!((world.staged(), world.counters().copies), ((1, 50), 1), "the first content is unreferenced");
     assert_eq!(world.found("b"), (Location::Staged { group: 0, number: 1 }, true));
     world.act(delete("a", false)).unwrap();
     world.act(delete("b", false)).unwrap();
@@ -63,7 +63,7 @@ fn the_bytes_come_and_go_with_the_file() {
 }
 
 #[test]
-fn without_room_the_put_goes_on_as_if_no_bytes_had_come() {
+fn full_staging_area_ignores_inline_bytes() {
     let mut world = World::new();
     let full =
         |path: &str, n, copy| Action::PutStaged(PutStaged { staged_bytes_max: 99, ..staged(path, n, copy) });
@@ -81,7 +81,7 @@ fn without_room_the_put_goes_on_as_if_no_bytes_had_come() {
 /// The filer declines to stage the bytes, so the put is retried with a copy in a volume under the same
 /// sequence number.
 #[test]
-fn a_first_try_that_comes_after_its_successor_brings_nothing_back() {
+fn late_first_attempt_has_no_effect() {
     let mut world = World::new();
     let refused = world.command(Action::PutStaged(PutStaged { staged_bytes_max: 0, ..staged("a", 1, 100) }));
     assert_eq!(world.send(&refused), Err(ErrorCode::CopyGone));
@@ -91,22 +91,22 @@ fn a_first_try_that_comes_after_its_successor_brings_nothing_back() {
     // A delayed first attempt, sent while staging still had capacity.
     let late = ClientCommand { action: Action::PutStaged(staged("a", 1, 100)), ..refused };
     assert_eq!(world.send(&late), Ok(answer));
-    assert_eq!(world.resolve("a", WantedChunks::default()), Err(ErrorCode::NotFound));
+    assert_eq!(world.resolve("a", ChunkRange::default()), Err(ErrorCode::NotFound));
     assert_eq!(world.staged(), (0, 0));
 }
 
 #[test]
-fn only_a_file_of_one_chunk_comes_with_its_bytes() {
+fn only_single_chunk_files_are_staged() {
     let mut world = World::new();
     for content in [NewContent::Empty, with_copy(1, 100)] {
-        let wanted = PutStaged { file: put("a", content), ..staged("a", 1, 101) };
-        assert_eq!(world.act(Action::PutStaged(wanted)), Err(ErrorCode::InvalidArgument));
+        let request = PutStaged { file: put("a", content), ..staged("a", 1, 101) };
+        assert_eq!(world.act(Action::PutStaged(request)), Err(ErrorCode::InvalidArgument));
     }
     assert_eq!(world.staged(), (0, 0), "a refusal leaves nothing");
 }
 
 #[test]
-fn packed_copies_are_where_their_needles_are_and_other_needles_are_collected() {
+fn packing_relocates_copies_and_frees_unused_needles() {
     let mut world = World::new();
     for n in 1..=4 {
         world.stage(&format!("f{n}"), n, 100 + u128::from(n)).unwrap();
@@ -117,7 +117,11 @@ fn packed_copies_are_where_their_needles_are_and_other_needles_are_collected() {
     let report = Action::ReportDamaged { hash: chunk(2).hash, copy: CopyId::from_random(102) };
     world.act(report).unwrap();
     assert_eq!(world.pack(&first), 3);
-    assert_eq!((world.staged(), world.counters().delete_queue), ((0, 0), 1), "the needle of what went");
+    assert_eq!(
+        (world.staged(), world.counters().delete_queue),
+        ((0, 0), 1),
+        "the needle of the deleted file"
+    );
     assert_eq!(world.found("f3"), (first[2].copy.location, false));
     let damaged = CopyRow::decode(&world.rows[&keys::copy(&chunk(2).hash, first[1].copy.id)]).unwrap();
     assert_eq!((damaged.copy.state, damaged.copy.location), (CopyState::Damaged, first[1].copy.location));
@@ -130,7 +134,7 @@ fn packed_copies_are_where_their_needles_are_and_other_needles_are_collected() {
 }
 
 #[test]
-fn a_damaged_staged_copy_gives_way_to_the_next_that_comes() {
+fn damaged_staged_copy_is_replaced() {
     let mut world = World::new();
     world.stage("a", 1, 100).unwrap();
     let report = Action::ReportDamaged { hash: chunk(1).hash, copy: CopyId::from_random(100) };
@@ -141,7 +145,7 @@ fn a_damaged_staged_copy_gives_way_to_the_next_that_comes() {
 }
 
 #[test]
-fn a_large_file_may_count_on_a_staged_copy() {
+fn large_file_can_reference_staged_copy() {
     let mut world = World::new();
     world.stage("small", 1, 100).unwrap();
     let manifest = ManifestId::from_random(5);
@@ -149,7 +153,7 @@ fn a_large_file_may_count_on_a_staged_copy() {
         ChunkRef { chunk: chunk(1), new_copy: None },
         ChunkRef { chunk: chunk(2), new_copy: Some(copy(101)) },
     ];
-    let size = chunks.iter().map(|wanted| u64::from(wanted.chunk.size)).sum();
+    let size = chunks.iter().map(|request| u64::from(request.chunk.size)).sum();
     world
         .act(Action::AddReferences(AddReferences { manifest, first_number: 0, first_offset: 0, chunks }))
         .unwrap();

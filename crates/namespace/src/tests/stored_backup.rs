@@ -4,66 +4,69 @@ use hay_common::backup::BackupPart;
 use hay_common::ids::BackupId;
 
 use super::*;
-use crate::collect::{Cursor, condemned};
+use crate::gc::{Cursor, marked_copies};
 use crate::stored_backup::is_in_volumes;
 
 fn store(world: &mut World, id: BackupId, number: u32, copy_id: u128) -> u64 {
     match world.op(Op::StoreBackupPart { id, number, copy: copy(copy_id) }) {
-        Reply::Swept { done, more: false } => done,
+        Reply::Progress { done, more: false } => done,
         other => panic!("{other:?}"),
     }
 }
 
 fn begin(world: &mut World, n: u128) -> BackupId {
     let id = BackupId::from_random(n << 96);
-    assert_eq!(world.op(Op::BeginBackup { id, keep_ms: 1_000_000 }), Reply::Swept { done: 1, more: false });
+    assert_eq!(
+        world.op(Op::BeginBackup { id, keep_ms: 1_000_000 }),
+        Reply::Progress { done: 1, more: false }
+    );
     id
 }
 
 /// Runs expiry, and returns the copies that are marked for deletion.
 fn swept(world: &mut World) -> Vec<CopyId> {
-    while matches!(world.op(Op::Expire), Reply::Swept { more: true, .. }) {}
+    while matches!(world.op(Op::Expire), Reply::Progress { more: true, .. }) {}
     world.counters();
-    let found = condemned(&world.rows, &Cursor::start(), 10_000).unwrap();
+    let found = marked_copies(&world.rows, &Cursor::start(), 10_000).unwrap();
     found.map_or_else(Vec::new, |(copies, _)| copies.iter().map(|copy| copy.copy).collect())
 }
 
 #[test]
-fn parts_stay_as_long_as_their_backup_and_are_deleted_then() {
+fn parts_are_deleted_with_their_backup() {
     let mut world = World::new();
     world.put("a", with_copy(1, 1)).unwrap();
     let (first, second) = (begin(&mut world, 1), begin(&mut world, 2));
     for (id, number, copy_id) in [(first, 1, 100), (first, 1, 101), (second, 1, 200), (first, 2, 102)] {
         assert_eq!(store(&mut world, id, number, copy_id), 1);
     }
-    assert_eq!(store(&mut world, first, 2, 102), 1, "its answer was lost");
+    assert_eq!(store(&mut world, first, 2, 102), 1, "retry after a lost reply");
     assert_eq!(world.counters().copies, 5);
-    assert!(!is_in_volumes(&world.rows, first).unwrap(), "what says what it is comes last");
+    assert!(!is_in_volumes(&world.rows, first).unwrap(), "part 0 is stored last");
     assert_eq!(store(&mut world, first, 0, 103), 1);
     assert!(is_in_volumes(&world.rows, first).unwrap() && !is_in_volumes(&world.rows, second).unwrap());
     assert_eq!(swept(&mut world), []);
 
     world.op(Op::ReleaseBackup { id: first });
-    assert_eq!(store(&mut world, first, 3, 104), 0, "it is not kept any more");
-    let gone: Vec<CopyId> = [103, 100, 101, 102].map(CopyId::from_random).into();
+    assert_eq!(store(&mut world, first, 3, 104), 0, "the backup is no longer retained");
+    let removed: Vec<CopyId> = [103, 100, 101, 102].map(CopyId::from_random).into();
     // The other backup does not pin these parts, although it began before they were marked: only a restore
     // reads them.
     let mut found = swept(&mut world);
     assert_eq!(swept(&mut world).len(), found.len(), "once");
     found.sort();
-    let mut wanted = gone.clone();
-    wanted.sort();
-    assert_eq!(found, wanted);
-    let (copies, _) = condemned(&world.rows, &Cursor::start(), 100).unwrap().unwrap();
-    world.op(Op::Forget { copies });
-    assert_eq!(world.counters().copies, 2, "the file's, and the other backup's");
+    let mut expected = removed.clone();
+    expected.sort();
+    assert_eq!(found, expected);
+    let (copies, _) = marked_copies(&world.rows, &Cursor::start(), 100).unwrap().unwrap();
+    world.op(Op::RemoveCopies { copies });
+    assert_eq!(world.counters().copies, 2, "the copies of the file and the other backup remain");
 
     world.advance(1_000_001);
-    assert_eq!(swept(&mut world), [CopyId::from_random(200)], "its time is over");
+    assert_eq!(swept(&mut world), [CopyId::from_random(200)], "the backup has expired");
 }
 
 #[test]
-fn what_was_stored_long_ago_may_have_been_deleted_as_a_stray() {
+fn late_part_is_refused() {
     let mut world = World::new();
     let id = begin(&mut world, 1);
     world.op(Op::ReleaseBackup { id });
@@ -75,13 +78,13 @@ fn what_was_stored_long_ago_may_have_been_deleted_as_a_stray() {
 
 /// About one content in several billion has a hash with the same prefix as a backup part.
 #[test]
-fn a_content_that_is_called_like_a_part_stays() {
+fn content_with_part_prefix_is_kept() {
     let mut world = World::new();
     let id = begin(&mut world, 1);
     let mut hash = BackupPart::new(id, 7).hash();
     hash.0[20] ^= 1;
-    let wanted = ChunkRef { chunk: Chunk { hash, size: 5 }, new_copy: Some(copy(100)) };
-    world.put("a", NewContent::Chunk(wanted)).unwrap();
+    let expected = ChunkRef { chunk: Chunk { hash, size: 5 }, new_copy: Some(copy(100)) };
+    world.put("a", NewContent::Chunk(expected)).unwrap();
     store(&mut world, id, 8, 101);
     world.op(Op::ReleaseBackup { id });
     assert_eq!(swept(&mut world), [CopyId::from_random(101)]);
@@ -89,7 +92,7 @@ fn a_content_that_is_called_like_a_part_stays() {
 
 /// More parts than one command can process.
 #[test]
-fn many_parts_go_in_bounded_pieces() {
+fn part_expiry_is_batched() {
     let mut world = World::new();
     let id = begin(&mut world, 1);
     let count = EXPIRE_BATCH_MAX as u32 + 10;
@@ -97,6 +100,6 @@ fn many_parts_go_in_bounded_pieces() {
         store(&mut world, id, number, u128::from(number) + 10);
     }
     world.op(Op::ReleaseBackup { id });
-    assert_eq!(world.op(Op::Expire), Reply::Swept { done: EXPIRE_BATCH_MAX as u64, more: true });
+    assert_eq!(world.op(Op::Expire), Reply::Progress { done: EXPIRE_BATCH_MAX as u64, more: true });
     assert_eq!(swept(&mut world).len(), count as usize);
 }

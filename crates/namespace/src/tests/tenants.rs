@@ -6,7 +6,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::tenants::query::{TenantInfo, WhichTenants, tenant_keys, tenants};
+use crate::tenants::query::{TenantInfo, TenantSelector, tenant_keys, tenants};
 
 pub(super) fn id(n: u128) -> TenantId {
     TenantId::from_random(n << 64)
@@ -77,10 +77,10 @@ impl World {
     }
 
     pub(super) fn reads_in(&self, caller: Caller, path: &str) -> Result<u64, ErrorCode> {
-        code(query::resolve(&self.rows, caller, path, WantedChunks::default()).map(|(entry, _)| entry.size))
+        code(query::resolve(&self.rows, caller, path, ChunkRange::default()).map(|(entry, _)| entry.size))
     }
 
-    fn tenants(&self, which: WhichTenants) -> Vec<TenantInfo> {
+    fn tenants(&self, which: TenantSelector) -> Vec<TenantInfo> {
         tenants(&self.rows, &TOKEN, &which).unwrap().0
     }
 
@@ -91,7 +91,7 @@ impl World {
             audit(&self.rows);
             let cleared = self.op(Op::ClearTenants);
             audit(&self.rows);
-            let idle = Reply::Swept { done: 0, more: false };
+            let idle = Reply::Progress { done: 0, more: false };
             if drained == idle && cleared == idle {
                 return count;
             }
@@ -110,7 +110,7 @@ pub(super) fn code<T>(result: Result<T, Refusal>) -> Result<T, ErrorCode> {
 }
 
 #[test]
-fn the_administrators_tenant_stays_also_where_its_key_has_no_name() {
+fn administrator_tenant_is_protected_without_named_key() {
     let mut world = World::with_two();
     assert_eq!(world.act(end(tenant())), Err(ErrorCode::PreconditionFailed));
     // Simulate metadata from before keys had names.
@@ -121,7 +121,7 @@ fn the_administrators_tenant_stays_also_where_its_key_has_no_name() {
 }
 
 #[test]
-fn tenants_never_see_each_others_trees() {
+fn tenant_trees_are_isolated() {
     let mut world = World::with_two();
     world.act_as(token(1), Action::PutFile(put("f", with_copy(1, 100)))).unwrap();
     world.act_as(token(2), Action::PutFile(put("f", with_copy(2, 200)))).unwrap();
@@ -136,7 +136,7 @@ fn tenants_never_see_each_others_trees() {
 }
 
 #[test]
-fn only_an_administrator_changes_who_there_is_and_enters_other_trees() {
+fn tenant_management_requires_administrator() {
     let mut world = World::with_two();
     for action in [
         create("c", 3),
@@ -147,12 +147,12 @@ fn only_an_administrator_changes_who_there_is_and_enters_other_trees() {
     ] {
         assert_eq!(world.act_as(token(1), action), Err(ErrorCode::Forbidden));
     }
-    let all = WhichTenants::All { after: String::new(), limit: 0 };
-    for which in [all, WhichTenants::Named("a".into()), WhichTenants::Deleted] {
+    let all = TenantSelector::All { after: String::new(), limit: 0 };
+    for which in [all, TenantSelector::Named("a".into()), TenantSelector::Deleted] {
         assert_eq!(code(tenants(&world.rows, &token(1), &which)), Err(ErrorCode::Forbidden));
     }
     assert_eq!(code(tenant_keys(&world.rows, &token(1), id(1), "", 0)), Err(ErrorCode::Forbidden));
-    let own = tenants(&world.rows, &token(1), &WhichTenants::Own).unwrap().0;
+    let own = tenants(&world.rows, &token(1), &TenantSelector::Own).unwrap().0;
     assert_eq!(own[0].name, "a");
 
     let file = || Action::PutFile(put("f", with_copy(1, 100)));
@@ -169,11 +169,11 @@ fn only_an_administrator_changes_who_there_is_and_enters_other_trees() {
     assert_eq!(world.act_in(TOKEN, id(7), file()), Err(ErrorCode::NotFound));
     assert_eq!(world.reads(token(2), "f"), Ok(101));
     assert_eq!(world.reads_in(Caller { token: TOKEN, tree: Some(id(2)) }, "f"), Ok(101));
-    assert_eq!(world.tenants(WhichTenants::Named("b".into()))[0].usage.files, 1);
+    assert_eq!(world.tenants(TenantSelector::Named("b".into()))[0].usage.files, 1);
 }
 
 #[test]
-fn keys_may_what_they_say_until_they_are_revoked() {
+fn key_access_holds_until_revoked() {
     let mut world = World::with_two();
     world.act(create_key(id(1), "reader", 3, Access::Read)).unwrap();
     world.act_as(token(1), Action::PutFile(put("f", with_copy(1, 100)))).unwrap();
@@ -188,7 +188,7 @@ fn keys_may_what_they_say_until_they_are_revoked() {
     assert_eq!(names(&world), ["first", "reader"]);
     assert_eq!(tenant_keys(&world.rows, &TOKEN, id(1), "", 1).unwrap().0.len(), 1);
     assert_eq!(tenant_keys(&world.rows, &TOKEN, id(1), "first", 1).unwrap().0[0].name, "reader");
-    for (wanted, refused) in [
+    for (request, refused) in [
         (create_key(id(1), "first", 9, Access::Read), ErrorCode::AlreadyExists),
         (create_key(id(1), "other", 2, Access::Read), ErrorCode::AlreadyExists),
         (create_key(id(1), "a/b", 9, Access::Read), ErrorCode::InvalidArgument),
@@ -196,7 +196,7 @@ fn keys_may_what_they_say_until_they_are_revoked() {
         (revoke(id(1), "nobody"), ErrorCode::NotFound),
         (revoke(id(7), "first"), ErrorCode::NotFound),
     ] {
-        assert_eq!(world.act(wanted), Err(refused));
+        assert_eq!(world.act(request), Err(refused));
     }
     let first = world.command(revoke(id(1), "first"));
     assert_eq!(world.send(&first), Ok(Answer::Done));
@@ -210,7 +210,7 @@ fn keys_may_what_they_say_until_they_are_revoked() {
 }
 
 #[test]
-fn nobody_locks_himself_out() {
+fn administrator_cannot_lock_itself_out() {
     let mut world = World::new();
     let keys = tenant_keys(&world.rows, &TOKEN, tenant(), "", 0).unwrap().0;
     assert!(keys.len() == 1 && keys[0].administrator && keys[0].name.starts_with("administrator-"));
@@ -225,7 +225,7 @@ fn nobody_locks_himself_out() {
 }
 
 #[test]
-fn a_first_key_from_before_keys_had_names_gets_one() {
+fn bootstrap_names_legacy_key() {
     let mut world = World::new();
     let key = world.rows.keys().find(|key| key[0] == keys::Family::TenantKey as u8).cloned().unwrap();
     let row = world.rows.remove(&key).unwrap();
@@ -234,7 +234,7 @@ fn a_first_key_from_before_keys_had_names_gets_one() {
 }
 
 #[test]
-fn names_of_tenants_are_names() {
+fn tenant_names_are_validated() {
     let mut world = World::new();
     let long = "n".repeat(SEGMENT_BYTES_MAX + 1);
     for name in ["", ".", "..", "a/b", "a\nb", " a", "a ", long.as_str()] {
@@ -245,7 +245,7 @@ fn names_of_tenants_are_names() {
         world.act(create(name, n as u128 + 1)).unwrap();
     }
     let page = |after: &str| {
-        let which = WhichTenants::All { after: after.into(), limit: 2 };
+        let which = TenantSelector::All { after: after.into(), limit: 2 };
         let (page, more) = tenants(&world.rows, &TOKEN, &which).unwrap();
         (page.into_iter().map(|t| t.name).collect::<Vec<_>>(), more)
     };
@@ -254,7 +254,7 @@ fn names_of_tenants_are_names() {
 }
 
 #[test]
-fn a_deleted_tenant_is_gone_at_once_and_its_tree_piece_by_piece() {
+fn tenant_deletion_is_immediate_with_batched_cleanup() {
     let mut world = World::with_two();
     let files = DELETE_BATCH_MAX + 30;
     for n in 0..files {
@@ -275,7 +275,7 @@ fn a_deleted_tenant_is_gone_at_once_and_its_tree_piece_by_piece() {
     assert_eq!(world.send(&command), Ok(Answer::Tenant { id: id(1) }));
     assert_eq!(world.reads(token(1), "d1/f1"), Err(ErrorCode::Unauthenticated));
     assert_eq!(world.reads_in(Caller { token: TOKEN, tree: Some(id(1)) }, ""), Err(ErrorCode::NotFound));
-    let left = world.tenants(WhichTenants::Deleted);
+    let left = world.tenants(TenantSelector::Deleted);
     assert_eq!((left[0].name.as_str(), left[0].usage.files), ("a", files as u64));
     // The name can be reused immediately, but only with a new id.
     assert_eq!(world.act(create("a", 1)), Err(ErrorCode::InvalidArgument));
@@ -286,11 +286,11 @@ fn a_deleted_tenant_is_gone_at_once_and_its_tree_piece_by_piece() {
     assert_eq!(world.send(&command), Ok(Answer::Tenant { id: id(1) }));
     assert_eq!(world.act(end(id(1))), Err(ErrorCode::NotFound));
 
-    assert_eq!(world.op(Op::ClearTenants), Reply::Swept { done: DELETE_BATCH_MAX as u64, more: true });
+    assert_eq!(world.op(Op::ClearTenants), Reply::Progress { done: DELETE_BATCH_MAX as u64, more: true });
     assert!(world.sweep() > 3);
-    assert!(world.tenants(WhichTenants::Deleted).is_empty());
-    let of_first = |key: &&Vec<u8>| key.windows(16).any(|part| part == id(1).as_bytes());
-    assert_eq!(world.rows.keys().find(of_first), None, "something is left of it");
+    assert!(world.tenants(TenantSelector::Deleted).is_empty());
+    let first_files = |key: &&Vec<u8>| key.windows(16).any(|part| part == id(1).as_bytes());
+    assert_eq!(world.rows.keys().find(first_files), None, "rows of the deleted tenant remain");
     assert_eq!(world.reads(token(2), "f"), Ok(101));
     assert_eq!(world.reads(token(3), ""), Ok(0));
     assert_eq!(world.counters().references, 1);
@@ -298,19 +298,19 @@ fn a_deleted_tenant_is_gone_at_once_and_its_tree_piece_by_piece() {
 
 /// The reference model's view of one tenant.
 #[derive(Default)]
-struct Known {
+struct Expected {
     id: u128,
     files: BTreeMap<String, u64>,
 }
 
 /// Tenants are created and deleted at random, and each sees only its own files.
 #[test]
-fn random_tenants_never_mix() {
+fn random_tenants_stay_isolated() {
     for seed in 0..12 {
         println!("seed {seed}");
         let mut rng = StdRng::seed_from_u64(seed);
         let mut world = World::new();
-        let mut known: BTreeMap<u8, Known> = BTreeMap::new();
+        let mut known: BTreeMap<u8, Expected> = BTreeMap::new();
         for step in 1..400u128 {
             let n = rng.random_range(1..5u8);
             let action = match rng.random_range(0..12) {
@@ -319,13 +319,13 @@ fn random_tenants_never_mix() {
                     assert_eq!(created.is_ok(), !known.contains_key(&n));
                     if created.is_ok() {
                         world.act(create_key(id(step), "k", n, Access::Write)).unwrap();
-                        known.insert(n, Known { id: step, ..Known::default() });
+                        known.insert(n, Expected { id: step, ..Expected::default() });
                     }
                     continue;
                 }
                 1 if rng.random_range(0..3) == 0 => {
-                    if let Some(gone) = known.remove(&n) {
-                        world.act(end(id(gone.id))).unwrap();
+                    if let Some(removed) = known.remove(&n) {
+                        world.act(end(id(removed.id))).unwrap();
                     }
                     continue;
                 }
@@ -346,17 +346,19 @@ fn random_tenants_never_mix() {
                 continue;
             };
             match action {
-                Action::PutFile(PutFile { path, content: NewContent::Chunk(wanted), .. }) => {
+                Action::PutFile(PutFile { path, content: NewContent::Chunk(request), .. }) => {
                     result.unwrap();
-                    tenant.files.insert(path, u64::from(wanted.chunk.size));
+                    tenant.files.insert(path, u64::from(request.chunk.size));
                 }
-                Action::Delete(gone) => assert_eq!(result.is_ok(), tenant.files.remove(&gone.path).is_some()),
+                Action::Delete(removed) => {
+                    assert_eq!(result.is_ok(), tenant.files.remove(&removed.path).is_some())
+                }
                 other => panic!("{other:?}"),
             }
             for (n, tenant) in &known {
                 let (entries, _) = query::list(&world.rows, &token(*n), &ListQuery::default()).unwrap();
                 let seen: BTreeMap<_, _> = entries.into_iter().map(|e| (e.path, e.size)).collect();
-                assert_eq!(seen, tenant.files, "what tenant {n} sees");
+                assert_eq!(seen, tenant.files, "files visible to tenant {n}");
             }
         }
         for tenant in known.into_values() {
@@ -369,7 +371,7 @@ fn random_tenants_never_mix() {
 
 /// A client that deletes a tenant by name cannot resolve the same id again for a retry.
 #[test]
-fn a_repeated_request_hears_which_tenant_it_ended_whomever_it_names_now() {
+fn retried_delete_returns_original_tenant() {
     let mut world = World::with_two();
     let end_as = |tenant| {
         let idempotency = Some(Idempotency { key: "k".to_owned(), fingerprint: [1; 32] });
@@ -378,5 +380,5 @@ fn a_repeated_request_hears_which_tenant_it_ended_whomever_it_names_now() {
     for named in [id(1), id(7), id(2)] {
         assert_eq!(world.act(end_as(named)), Ok(Answer::Tenant { id: id(1) }));
     }
-    assert_eq!(world.reads(token(2), ""), Ok(0), "another is still there");
+    assert_eq!(world.reads(token(2), ""), Ok(0), "another tenant still exists");
 }

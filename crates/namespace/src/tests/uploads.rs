@@ -5,24 +5,24 @@ use hay_permissions::Relation;
 
 use super::tenants::{code, id as tenant_id, token};
 use super::*;
-use crate::model::uploading::{Uploads, cut, part};
-use crate::permissions::{Grantee, Permit, PermitChange};
-use crate::schema::uploads::Arrival;
-use crate::uploads::query::{Found, find, list, list_all};
-use crate::uploads::{Arrived, BeginUpload, CompleteUpload, Seen, TakeChunks, Uploading};
+use crate::model::upload_history::{UploadHistory, cut, part};
+use crate::permissions::{Grantee, PermissionChange, SetPermission};
+use crate::schema::uploads::UploadMode;
+use crate::uploads::query::{UploadState, find, list, list_all};
+use crate::uploads::{AddChunks, BeginUpload, ChunkSource, CompleteUpload, UploadOp, UploadProgress};
 
 const PIECE: u32 = 256 << 10;
-const PIECES: Arrival = Arrival::Pieces { bytes: PIECE };
+const PIECES: UploadMode = UploadMode::Pieces { bytes: PIECE };
 const HOUR_MS: u64 = 3_600_000;
 
 fn id(n: u128) -> UploadId {
     UploadId::from_random(n)
 }
 
-fn begin(n: u128, path: &str, arrival: Arrival, size: Option<u64>) -> BeginUpload {
+fn begin(n: u128, path: &str, mode: UploadMode, size: Option<u64>) -> BeginUpload {
     let file = put(path, NewContent::Empty);
-    let (note, life_ms) = (String::new(), 8 * HOUR_MS);
-    BeginUpload { upload: id(n), file, size, arrival, digest: None, note, life_ms }
+    let (client_metadata, ttl_ms) = (String::new(), 8 * HOUR_MS);
+    BeginUpload { upload: id(n), file, size, mode, digest: None, client_metadata, ttl_ms }
 }
 
 fn take(n: u128, offset: u64, chunks: Vec<Chunk>) -> Action {
@@ -30,46 +30,51 @@ fn take(n: u128, offset: u64, chunks: Vec<Chunk>) -> Action {
         let (front, _) = chunk.hash.0.split_first_chunk().unwrap();
         ChunkRef { chunk, new_copy: Some(copy(u128::from_be_bytes(*front) ^ u128::from(offset))) }
     });
-    let chunks = Arrived::Here(refs.collect());
-    Action::Upload(Uploading::Take(TakeChunks { upload: id(n), offset, behind: None, chunks }))
+    let chunks = ChunkSource::Inline(refs.collect());
+    Action::Upload(UploadOp::AddChunks(AddChunks { upload: id(n), offset, expected_bytes: None, chunks }))
 }
 
 fn complete(n: u128, path: &str, chunks: &[Chunk]) -> Action {
     let bytes = chunks.iter().map(|chunk| u64::from(chunk.size)).sum();
-    let seen = Seen { chunks: chunks.len() as u32, bytes, replaced: 0 };
+    let progress = UploadProgress { chunks: chunks.len() as u32, bytes, replaced: 0 };
     let root = hay_common::manifest::content_hash(chunks);
-    Action::Upload(Uploading::Complete(CompleteUpload { upload: id(n), path: path.to_owned(), seen, root }))
+    Action::Upload(UploadOp::Complete(CompleteUpload {
+        upload: id(n),
+        path: path.to_owned(),
+        progress,
+        root,
+    }))
 }
 
 impl World {
-    fn begin_upload(&mut self, wanted: BeginUpload) -> Result<(), ErrorCode> {
-        self.act(Action::Upload(Uploading::Begin(wanted))).map(drop)
+    fn begin_upload(&mut self, request: BeginUpload) -> Result<(), ErrorCode> {
+        self.act(Action::Upload(UploadOp::Begin(request))).map(drop)
     }
 
     fn has_upload(&self, token: &TokenHash, n: u128) -> bool {
-        matches!(find(&self.rows, token.into(), id(n)), Ok(Found::Open(_)))
+        matches!(find(&self.rows, token.into(), id(n)), Ok(UploadState::Open(_)))
     }
 }
 
 #[test]
-fn random_histories_of_uploads_agree_with_the_reference() {
+fn random_uploads_match_model() {
     for seed in 0..60 {
-        let run = std::panic::catch_unwind(|| Uploads::new(&mut MemoryRows::new(), seed).run(200));
+        let run = std::panic::catch_unwind(|| UploadHistory::new(&mut MemoryRows::new(), seed).run(200));
         assert!(run.is_ok(), "seed {seed}");
     }
 }
 
 #[test]
-fn what_an_upload_can_be() {
+fn upload_parameters_are_validated() {
     let mut world = World::new();
     world.put("d/x", NewContent::Empty).unwrap();
-    let pieces = |bytes: usize| Arrival::Pieces { bytes: bytes as u32 };
-    for (wanted, expected) in [
+    let pieces = |bytes: usize| UploadMode::Pieces { bytes: bytes as u32 };
+    for (request, expected) in [
         (begin(1, "a", PIECES, None), Ok(())),
         (begin(1, "a", PIECES, None), Err(ErrorCode::InvalidArgument)),
-        (begin(2, "a", Arrival::InOrder, Some(FILE_BYTES_MAX)), Ok(())),
-        (begin(3, "a", Arrival::InOrder, Some(FILE_BYTES_MAX + 1)), Err(ErrorCode::TooLarge)),
-        (begin(4, "a", Arrival::InOrder, Some(u64::MAX)), Err(ErrorCode::TooLarge)),
+        (begin(2, "a", UploadMode::Sequential, Some(FILE_BYTES_MAX)), Ok(())),
+        (begin(3, "a", UploadMode::Sequential, Some(FILE_BYTES_MAX + 1)), Err(ErrorCode::TooLarge)),
+        (begin(4, "a", UploadMode::Sequential, Some(u64::MAX)), Err(ErrorCode::TooLarge)),
         (begin(5, "a", pieces(UPLOAD_PIECE_BYTES_MIN - 1), None), Err(ErrorCode::InvalidArgument)),
         (begin(6, "a", pieces(UPLOAD_PIECE_BYTES_MAX + 1), None), Err(ErrorCode::InvalidArgument)),
         (begin(7, "a", pieces(UPLOAD_PIECE_BYTES_MAX), Some(FILE_BYTES_MAX)), Ok(())),
@@ -77,18 +82,21 @@ fn what_an_upload_can_be() {
         (begin(8, "a", PIECES, Some(1 << 38)), Ok(())),
         (begin(9, "a", PIECES, Some((1 << 38) + 1)), Err(ErrorCode::TooLarge)),
         (begin(10, "", PIECES, None), Err(ErrorCode::InvalidArgument)),
-        (begin(11, "", Arrival::InOrder, None), Ok(())),
+        (begin(11, "", UploadMode::Sequential, None), Ok(())),
         (begin(12, "d", PIECES, None), Err(ErrorCode::IsDirectory)),
         (begin(13, "d/x/y", PIECES, None), Err(ErrorCode::NotDirectory)),
         (begin(14, "../a", PIECES, None), Err(ErrorCode::InvalidPath)),
-        (BeginUpload { life_ms: 0, ..begin(15, "a", PIECES, None) }, Err(ErrorCode::InvalidArgument)),
-        (BeginUpload { life_ms: u64::MAX, ..begin(16, "a", PIECES, None) }, Err(ErrorCode::InvalidArgument)),
+        (BeginUpload { ttl_ms: 0, ..begin(15, "a", PIECES, None) }, Err(ErrorCode::InvalidArgument)),
+        (BeginUpload { ttl_ms: u64::MAX, ..begin(16, "a", PIECES, None) }, Err(ErrorCode::InvalidArgument)),
         (
-            BeginUpload { note: "x".repeat(UPLOAD_NOTE_BYTES_MAX + 1), ..begin(17, "a", PIECES, None) },
+            BeginUpload {
+                client_metadata: "x".repeat(UPLOAD_METADATA_BYTES_MAX + 1),
+                ..begin(17, "a", PIECES, None)
+            },
             Err(ErrorCode::TooLarge),
         ),
     ] {
-        assert_eq!(world.begin_upload(wanted.clone()), expected, "{wanted:?}");
+        assert_eq!(world.begin_upload(request.clone()), expected, "{request:?}");
     }
     for (offset, chunks, expected) in [
         (0, cut(1, u64::from(PIECE)), Ok(Answer::Added)),
@@ -104,7 +112,7 @@ fn what_an_upload_can_be() {
 }
 
 #[test]
-fn an_upload_lives_on_while_something_comes() {
+fn new_data_extends_upload_expiry() {
     let mut world = World::new();
     world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
     world.begin_upload(begin(2, "b", PIECES, None)).unwrap();
@@ -123,7 +131,7 @@ fn an_upload_lives_on_while_something_comes() {
 }
 
 #[test]
-fn what_has_come_counts_against_the_quota_and_stays_when_that_is_full() {
+fn received_data_counts_against_quota() {
     let mut world = World::new();
     let limit = |hard_bytes| {
         let change = Change::SetQuota { tenant: tenant(), quota: Quota { hard_bytes, ..Quota::default() } };
@@ -142,7 +150,7 @@ fn what_has_come_counts_against_the_quota_and_stays_when_that_is_full() {
     // Resending a piece needs no more quota, and the received data can still be completed.
     world.act(take(1, 0, piece(0))).unwrap();
     world.act(complete(1, "a", &[piece(0), piece(1)].concat())).unwrap();
-    assert_eq!(world.resolve("a", WantedChunks::default()).unwrap().1, 2 * u64::from(PIECE));
+    assert_eq!(world.resolve("a", ChunkRange::default()).unwrap().1, 2 * u64::from(PIECE));
     // Completion also works after the limit was lowered, because the bytes already count, whether in one
     // chunk or many.
     world.act(limit(None)).unwrap();
@@ -153,7 +161,7 @@ fn what_has_come_counts_against_the_quota_and_stays_when_that_is_full() {
 }
 
 #[test]
-fn conditions_are_looked_at_when_it_begins_and_when_it_is_complete() {
+fn preconditions_are_checked_at_start_and_completion() {
     let mut world = World::new();
     let condition = Condition { if_none_match_any: true, ..Condition::default() };
     let creates = |n, path| {
@@ -172,7 +180,7 @@ fn conditions_are_looked_at_when_it_begins_and_when_it_is_complete() {
 }
 
 #[test]
-fn an_upload_is_its_principals_alone() {
+fn upload_is_private_to_its_principal() {
     let mut world = World::new();
     world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
     let other = TokenHash([9; 32]);
@@ -181,29 +189,29 @@ fn an_upload_is_its_principals_alone() {
     for action in [
         take(1, 0, cut(1, 9)),
         complete(1, "a", &[]),
-        Action::Upload(Uploading::Abort { upload: id(1), begun_by: None }),
+        Action::Upload(UploadOp::Abort { upload: id(1), started_by: None }),
     ] {
         let command = ClientCommand { token: other, ..world.command(action) };
         assert_eq!(world.send(&command), Err(ErrorCode::NotFound));
     }
     assert!(world.has_upload(&TOKEN, 1) && !world.has_upload(&other, 1));
-    let of = |token: &TokenHash| list(&world.rows, token.into(), None, 9).unwrap().0.len();
-    assert_eq!((of(&TOKEN), of(&other)), (1, 0));
+    let count_for = |token: &TokenHash| list(&world.rows, token.into(), None, 9).unwrap().0.len();
+    assert_eq!((count_for(&TOKEN), count_for(&other)), (1, 0));
     let manifest = ManifestId(id(1).0);
     let reads = |token: &TokenHash| query::read_manifest(&world.rows, token, manifest, 0, 1).is_ok();
     assert!(reads(&TOKEN) && !reads(&other));
     let command = ClientCommand {
         token: READER,
-        ..world.command(Action::Upload(Uploading::Begin(begin(2, "b", PIECES, None))))
+        ..world.command(Action::Upload(UploadOp::Begin(begin(2, "b", PIECES, None))))
     };
     assert_eq!(world.send(&command), Err(ErrorCode::Forbidden));
 }
 
 /// A caller that has lost access can hold the tenant's quota only until a manager aborts its uploads.
 #[test]
-fn who_manages_a_tree_sees_and_gives_up_what_others_send_there() {
+fn manager_lists_and_aborts_other_uploads() {
     let mut world = World::with_two();
-    world.op(Op::AgreeOn { version: STATE_VERSION });
+    world.op(Op::ActivateVersion { version: STATE_VERSION });
     let (a, b, tree) = (token(1), token(2), Some(tenant_id(1)));
     for (n, path) in [(1, "open/x"), (2, "shut/x")] {
         let put = PutFile {
@@ -215,17 +223,17 @@ fn who_manages_a_tree_sees_and_gives_up_what_others_send_there() {
     }
     let permit = |path: &str, change| {
         let to = Grantee::Tenant { name: "b".into() };
-        Action::Permit(Permit { path: path.to_owned(), to, change, idempotency: None })
+        Action::SetPermission(SetPermission { path: path.to_owned(), to, change, idempotency: None })
     };
     for path in ["open/", "shut/"] {
-        let change = PermitChange::Grant { relation: Relation::EDITOR, expires_ms: None };
+        let change = PermissionChange::Grant { relation: Relation::EDITOR, expires_ms: None };
         world.act_as(a, permit(path, change)).unwrap();
     }
-    let begun = Action::Upload(Uploading::Begin(begin(1, "shut/large", PIECES, None)));
+    let begun = Action::Upload(UploadOp::Begin(begin(1, "shut/large", PIECES, None)));
     world.act_in(b, tenant_id(1), begun).unwrap();
     world.act_in(b, tenant_id(1), take(1, 0, cut(1, PIECE.into()))).unwrap();
-    world.act_as(a, permit("shut/", PermitChange::Revoke { relation: None })).unwrap();
-    // Further chunks are refused, although the guest may still write elsewhere in the tree.
+    world.act_as(a, permit("shut/", PermissionChange::Revoke { relation: None })).unwrap();
+    // Further chunks are refused, although the grantee may still write elsewhere in the tree.
     let more = take(1, PIECE.into(), cut(2, PIECE.into()));
     assert_eq!(world.act_in(b, tenant_id(1), more), Err(ErrorCode::NotFound));
 
@@ -236,10 +244,14 @@ fn who_manages_a_tree_sees_and_gives_up_what_others_send_there() {
     let (found, more) = all(&world, a, None, None).unwrap();
     let [upload] = found.as_slice() else { panic!("{found:?}") };
     assert_eq!((upload.id, upload.bytes, more), (id(1), PIECE.into(), false));
-    assert_eq!(all(&world, a, None, Some((upload.begun_by, upload.id))), Ok((Vec::new(), false)));
-    let abort = |begun_by| Action::Upload(Uploading::Abort { upload: id(1), begun_by });
-    assert_eq!(world.act_as(a, abort(None)), Err(ErrorCode::NotFound), "it is not his own");
-    let by_name = abort(Some(upload.begun_by));
+    assert_eq!(all(&world, a, None, Some((upload.started_by, upload.id))), Ok((Vec::new(), false)));
+    let abort = |started_by| Action::Upload(UploadOp::Abort { upload: id(1), started_by });
+    assert_eq!(
+        world.act_as(a, abort(None)),
+        Err(ErrorCode::NotFound),
+        "the upload belongs to another principal"
+    );
+    let by_name = abort(Some(upload.started_by));
     assert_eq!(world.act_in(b, tenant_id(1), by_name.clone()), Err(ErrorCode::NotFound));
     assert_eq!(world.act_as(a, by_name), Ok(Answer::Abandoned));
     assert_eq!(all(&world, a, None, None), Ok((Vec::new(), false)));
@@ -247,7 +259,7 @@ fn who_manages_a_tree_sees_and_gives_up_what_others_send_there() {
 
 /// Otherwise a million one-byte chunks would take a million rows.
 #[test]
-fn only_the_last_chunk_is_short() {
+fn only_last_chunk_may_be_short() {
     let mut world = World::new();
     world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
     let piece = u64::from(PIECE);
@@ -266,40 +278,41 @@ fn only_the_last_chunk_is_short() {
 }
 
 #[test]
-fn uploads_are_listed_in_pages_and_there_are_only_so_many() {
+fn uploads_paginate_and_are_limited() {
     let mut world = World::new();
     for n in 0..UPLOADS_PER_PRINCIPAL_MAX as u128 {
-        let command = world.command(Action::Upload(Uploading::Begin(begin(n, "a", Arrival::InOrder, None))));
+        let command =
+            world.command(Action::Upload(UploadOp::Begin(begin(n, "a", UploadMode::Sequential, None))));
         world.send(&command).unwrap();
     }
-    let one_more = begin(1 << 40, "a", Arrival::InOrder, None);
+    let one_more = begin(1 << 40, "a", UploadMode::Sequential, None);
     assert_eq!(world.begin_upload(one_more.clone()), Err(ErrorCode::TooLarge));
-    let (mut after, mut seen) = (None, 0);
+    let (mut after, mut progress) = (None, 0);
     loop {
         let (page, more) = list(&world.rows, (&TOKEN).into(), after, 300).unwrap();
-        seen += page.len();
+        progress += page.len();
         after = page.last().map(|last| last.id);
         if !more {
             break;
         }
     }
-    assert_eq!(seen, UPLOADS_PER_PRINCIPAL_MAX);
-    world.act(Action::Upload(Uploading::Abort { upload: id(1), begun_by: None })).unwrap();
+    assert_eq!(progress, UPLOADS_PER_PRINCIPAL_MAX);
+    world.act(Action::Upload(UploadOp::Abort { upload: id(1), started_by: None })).unwrap();
     world.begin_upload(one_more).unwrap();
 }
 
 #[test]
-fn a_list_of_uploads_has_no_more_than_fits_an_answer() {
+fn upload_page_is_bounded_by_bytes() {
     let mut world = World::new();
-    let count = LIST_PAGE_BYTES_MAX / UPLOAD_NOTE_BYTES_MAX + 10;
+    let count = LIST_PAGE_BYTES_MAX / UPLOAD_METADATA_BYTES_MAX + 10;
     for n in 0..count as u128 {
-        let note = "n".repeat(UPLOAD_NOTE_BYTES_MAX);
-        let wanted = BeginUpload { note, ..begin(n, "a", Arrival::InOrder, None) };
-        let command = world.command(Action::Upload(Uploading::Begin(wanted)));
+        let client_metadata = "n".repeat(UPLOAD_METADATA_BYTES_MAX);
+        let request = BeginUpload { client_metadata, ..begin(n, "a", UploadMode::Sequential, None) };
+        let command = world.command(Action::Upload(UploadOp::Begin(request)));
         world.send(&command).unwrap();
     }
     let (first, more) = list(&world.rows, (&TOKEN).into(), None, count).unwrap();
-    let bytes: usize = first.iter().map(|upload| upload.row.note.len()).sum();
+    let bytes: usize = first.iter().map(|upload| upload.row.client_metadata.len()).sum();
     assert!(more && bytes <= LIST_PAGE_BYTES_MAX, "{bytes}");
     let after = first.last().map(|last| last.id);
     let (rest, more) = list(&world.rows, (&TOKEN).into(), after, count - first.len()).unwrap();
@@ -307,7 +320,7 @@ fn a_list_of_uploads_has_no_more_than_fits_an_answer() {
 }
 
 #[test]
-fn the_uploads_of_a_deleted_tenant_go_with_it() {
+fn uploads_are_removed_with_tenant() {
     let mut world = World::new();
     let (other, tenant) = (TokenHash([9; 32]), TenantId::from_random(11));
     world.op(Op::Bootstrap(Bootstrap {
@@ -320,16 +333,16 @@ fn the_uploads_of_a_deleted_tenant_go_with_it() {
     // The key must not be an administrator's, or the tenant could not be deleted.
     let row = TokenRow::new(PrincipalId::from_random(13), tenant, Access::Write);
     world.rows.insert(keys::token(&other), row.encode());
-    let keys_of_it: Vec<_> =
+    let tenant_keys: Vec<_> =
         world.rows.range(keys::tenant_keys(tenant)).map(|(key, _)| key.clone()).collect();
-    for key in keys_of_it {
+    for key in tenant_keys {
         let row = KeyRow { administrator: false, ..KeyRow::decode(&world.rows[&key]).unwrap() };
         world.rows.insert(key, row.encode());
     }
     for action in [
-        Action::Upload(Uploading::Begin(begin(1, "a", PIECES, Some(9)))),
+        Action::Upload(UploadOp::Begin(begin(1, "a", PIECES, Some(9)))),
         take(1, 0, cut(1, 9)),
-        Action::Upload(Uploading::Begin(begin(2, "b", PIECES, Some(9)))),
+        Action::Upload(UploadOp::Begin(begin(2, "b", PIECES, Some(9)))),
         take(2, 0, cut(2, 9)),
         complete(2, "b", &cut(2, 9)),
     ] {

@@ -6,87 +6,97 @@ use hay_common::chunking::Chunking;
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
 use hay_common::limits::{
-    FILE_BYTES_MAX, FILE_CHUNKS_MAX, UPLOAD_LIFE_MAX, UPLOAD_PIECE_BYTES_MAX, UPLOAD_PIECE_BYTES_MIN,
+    FILE_BYTES_MAX, FILE_CHUNKS_MAX, UPLOAD_PIECE_BYTES_MAX, UPLOAD_PIECE_BYTES_MIN, UPLOAD_TTL_MAX,
 };
 
-use super::{BeginUpload, chunks_of_piece, count};
-use crate::apply::{Applied, Context, refuse};
+use super::{BeginUpload, chunks_of_piece, store_totals};
+use crate::apply::{Context, OpResult, refuse};
 use crate::command::{NewContent, PutFile};
-use crate::limits::{UPLOAD_NOTE_BYTES_MAX, UPLOADS_PER_PRINCIPAL_MAX};
-use crate::rows::{Order, keys_of};
-use crate::schema::uploads::{self, Arrival, Place, UploadRow};
+use crate::limits::{UPLOAD_METADATA_BYTES_MAX, UPLOADS_PER_PRINCIPAL_MAX};
+use crate::rows::{Order, collect_keys};
+use crate::schema::uploads::{self, UploadKey, UploadMode, UploadRow};
 use crate::schema::values::{Answer, Mark};
 use crate::{put, quota};
 
-pub(super) fn begin(context: &mut Context<'_, '_>, place: &Place, wanted: &BeginUpload) -> Applied<Answer> {
-    if context.exists(&place.upload())? || context.exists(&place.done())? {
-        return refuse(ErrorCode::InvalidArgument, format!("the id {} was used before", place.id));
+pub(super) fn begin(
+    context: &mut Context<'_, '_>,
+    upload_key: &UploadKey,
+    request: &BeginUpload,
+) -> OpResult<Answer> {
+    if context.exists(&upload_key.upload())? || context.exists(&upload_key.done())? {
+        return refuse(ErrorCode::InvalidArgument, format!("id {} has already been used", upload_key.id));
     }
-    check(wanted)?;
+    check(request)?;
     // A part for later concatenation has no path.
-    if wanted.file.path.is_empty() {
-        quota::admit(context.batch, place.tenant, (None, 0), (wanted.size, Chunking::Fixed))?;
+    if request.file.path.is_empty() {
+        quota::admit(context.batch, upload_key.tenant, (None, 0), (request.size, Chunking::Fixed))?;
     } else {
-        let there = put::place(context.batch, place.tenant, &wanted.file)?;
-        let stands = (there.there.as_ref(), there.missing.len());
-        quota::admit(context.batch, place.tenant, stands, (wanted.size, Chunking::Fixed))?;
+        let target = put::check_target(context.batch, upload_key.tenant, &request.file)?;
+        let target_state = (target.existing.as_ref(), target.missing.len());
+        quota::admit(context.batch, upload_key.tenant, target_state, (request.size, Chunking::Fixed))?;
     }
-    let others = uploads::uploads(place.tenant, Some(place.principal));
-    if keys_of(context.batch, &others, Order::Forward, UPLOADS_PER_PRINCIPAL_MAX)?.len()
+    let others = uploads::uploads(upload_key.tenant, Some(upload_key.principal));
+    if collect_keys(context.batch, &others, Order::Forward, UPLOADS_PER_PRINCIPAL_MAX)?.len()
         == UPLOADS_PER_PRINCIPAL_MAX
     {
-        let text =
-            format!("{UPLOADS_PER_PRINCIPAL_MAX} uploads are under way already: complete or abort some");
+        let text = format!(
+            "limit of {UPLOADS_PER_PRINCIPAL_MAX} uploads in progress reached; complete or abort some"
+        );
         return refuse(ErrorCode::TooLarge, text);
     }
-    let expires_ms = context.lives_until(Duration::from_millis(wanted.life_ms));
+    let expires_ms = context.expiry_after(Duration::from_millis(request.ttl_ms));
     let row = UploadRow {
-        file: PutFile { idempotency: None, content: NewContent::Empty, ..wanted.file.clone() },
-        size: wanted.size,
-        arrival: wanted.arrival,
-        digest: wanted.digest,
-        note: wanted.note.clone(),
-        begun_ms: context.wall_ms,
-        life_ms: wanted.life_ms,
+        file: PutFile { idempotency: None, content: NewContent::Empty, ..request.file.clone() },
+        size: request.size,
+        mode: request.mode,
+        digest: request.digest,
+        client_metadata: request.client_metadata.clone(),
+        started_ms: context.wall_ms,
+        ttl_ms: request.ttl_ms,
         expires_ms,
         replaced: 0,
     };
-    context.batch.put(place.upload(), &row);
-    context.batch.put(place.expiry(expires_ms), &Mark);
-    count(context, place, (0, 0, Encryption::None));
-    context.count(|c| c.manifests_unpublished += 1)?;
-    Ok(Answer::Upload { id: place.id })
+    context.batch.put(upload_key.upload(), &row);
+    context.batch.put(upload_key.expiry(expires_ms), &Mark);
+    store_totals(context, upload_key, (0, 0, Encryption::None));
+    context.update_counters(|c| c.manifests_unpublished += 1)?;
+    Ok(Answer::Upload { id: upload_key.id })
 }
 
-fn check(wanted: &BeginUpload) -> Applied<()> {
-    if wanted.size.is_some_and(|size| size > FILE_BYTES_MAX) {
-        return refuse(ErrorCode::TooLarge, format!("a file has at most {FILE_BYTES_MAX} bytes"));
+fn check(request: &BeginUpload) -> OpResult<()> {
+    if request.size.is_some_and(|size| size > FILE_BYTES_MAX) {
+        return refuse(ErrorCode::TooLarge, format!("a file can have at most {FILE_BYTES_MAX} bytes"));
     }
-    if wanted.note.len() > UPLOAD_NOTE_BYTES_MAX {
-        let text = format!("the metadata of an upload have at most {UPLOAD_NOTE_BYTES_MAX} bytes");
+    if request.client_metadata.len() > UPLOAD_METADATA_BYTES_MAX {
+        let text = format!("upload metadata must be at most {UPLOAD_METADATA_BYTES_MAX} bytes");
         return refuse(ErrorCode::TooLarge, text);
     }
-    if wanted.life_ms == 0 || wanted.life_ms > UPLOAD_LIFE_MAX.as_millis() as u64 {
-        let text = format!("an upload is kept for at most {} days", UPLOAD_LIFE_MAX.as_secs() / 86_400);
+    if request.ttl_ms == 0 || request.ttl_ms > UPLOAD_TTL_MAX.as_millis() as u64 {
+        let text = format!(
+            "an upload's lifetime must be positive and at most {} days",
+            UPLOAD_TTL_MAX.as_secs() / 86_400
+        );
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    match wanted.arrival {
-        Arrival::InOrder => Ok(()),
-        Arrival::Pieces { .. } if wanted.file.path.is_empty() => {
-            refuse(ErrorCode::InvalidArgument, "only what comes in order can be a part of a file")
+    match request.mode {
+        UploadMode::Sequential => Ok(()),
+        UploadMode::Pieces { .. } if request.file.path.is_empty() => {
+            refuse(ErrorCode::InvalidArgument, "only a sequential upload can be a part for concatenation")
         }
-        Arrival::Pieces { bytes } => {
+        UploadMode::Pieces { bytes } => {
             if !(UPLOAD_PIECE_BYTES_MIN..=UPLOAD_PIECE_BYTES_MAX).contains(&(bytes as usize)) {
                 let text = format!(
-                    "a chunk has between {UPLOAD_PIECE_BYTES_MIN} and {UPLOAD_PIECE_BYTES_MAX} bytes, not {bytes}"
+                    "chunk size must be between {UPLOAD_PIECE_BYTES_MIN} and {UPLOAD_PIECE_BYTES_MAX} \
+                     bytes, got {bytes}"
                 );
                 return refuse(ErrorCode::InvalidArgument, text);
             }
-            match wanted.size.map(|size| size.div_ceil(u64::from(bytes))) {
+            match request.size.map(|size| size.div_ceil(u64::from(bytes))) {
                 Some(pieces) if pieces * chunks_of_piece(bytes) > u64::from(FILE_CHUNKS_MAX) => refuse(
                     ErrorCode::TooLarge,
                     format!(
-                        "that would be {pieces} chunks, and a file has at most {FILE_CHUNKS_MAX}: take larger ones"
+                        "the upload would have {pieces} chunks, but a file can have at most \
+                         {FILE_CHUNKS_MAX}; use a larger chunk size"
                     ),
                 ),
                 _ => Ok(()),

@@ -6,100 +6,114 @@ use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::model::Chunk;
 
-use super::{CompleteCut, CompleteUpload, Seen, WITH_ITS_UPLOAD, arrived, open};
-use crate::apply::{Applied, Context, refuse};
+use super::{
+    CompleteRechunked, CompleteUpload, EXPIRES_WITH_UPLOAD, UploadProgress, load_open, received_totals,
+};
+use crate::apply::{Context, OpResult, refuse};
 use crate::command::{ChunkRef, NewContent, PutFile};
-use crate::limits::UPLOAD_ANSWER_KEPT;
-use crate::schema::uploads::{Arrival, Place, UploadDoneRow, UploadRow};
+use crate::limits::UPLOAD_RESULT_RETENTION;
+use crate::schema::uploads::{UploadDoneRow, UploadKey, UploadMode, UploadRow};
 use crate::schema::values::{Answer, Mark, RefsRow, TokenRow};
 use crate::{content, encryption, manifest, put, quota};
 
 pub(super) fn complete(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    wanted: &CompleteUpload,
-) -> Applied<Answer> {
-    let place = Place { tenant: who.tenant, principal: who.principal, id: wanted.upload };
-    if let Some(done) = context.read::<UploadDoneRow>(&place.done())? {
+    auth: &TokenRow,
+    request: &CompleteUpload,
+) -> OpResult<Answer> {
+    let upload_key = UploadKey { tenant: auth.tenant, principal: auth.principal, id: request.upload };
+    if let Some(done) = context.read::<UploadDoneRow>(&upload_key.done())? {
         return Ok(done.answer);
     }
-    let Whole { row, last, kept } = whole(context, &place, (&wanted.path, wanted.seen))?;
-    let only = last.and_then(|row| row.chunks.first().copied()).filter(|_| wanted.seen.chunks == 1);
-    let content = content_of(&place, only, &wanted.seen, wanted.root);
-    let answer = appear(context, who, (place.manifest(), &row.file), (&content, kept))?;
-    end(context, &place, row, answer);
+    let CompletedUpload { row, last, min_encryption } =
+        check_complete(context, &upload_key, (&request.path, request.progress))?;
+    let only = last.and_then(|row| row.chunks.first().copied()).filter(|_| request.progress.chunks == 1);
+    let content = content_of(&upload_key, only, &request.progress, request.root);
+    let answer = publish_file(context, auth, (upload_key.manifest(), &row.file), (&content, min_encryption))?;
+    end(context, &upload_key, row, answer);
     Ok(answer)
 }
 
 /// Completes an upload with rechunked content. The original chunks are discarded, and their references are
 /// dropped later.
-pub(super) fn complete_cut(
+pub(super) fn complete_rechunked(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
-    wanted: &CompleteCut,
-) -> Applied<Answer> {
-    let place = Place { tenant: who.tenant, principal: who.principal, id: wanted.upload };
-    if let Some(done) = context.read::<UploadDoneRow>(&place.done())? {
+    auth: &TokenRow,
+    request: &CompleteRechunked,
+) -> OpResult<Answer> {
+    let upload_key = UploadKey { tenant: auth.tenant, principal: auth.principal, id: request.upload };
+    if let Some(done) = context.read::<UploadDoneRow>(&upload_key.done())? {
         // Two gateways both stored the content, so this copy is not needed.
-        if let NewContent::Chunk(chunk) = &wanted.content {
+        if let NewContent::Chunk(chunk) = &request.content {
             let now = context.log_ms;
-            content::spare(context, chunk, now)?;
+            content::queue_unused(context, chunk, now)?;
         }
         return Ok(done.answer);
     }
-    let Whole { row, .. } = whole(context, &place, (&wanted.path, wanted.seen))?;
-    let bytes = match &wanted.content {
+    let CompletedUpload { row, .. } =
+        check_complete(context, &upload_key, (&request.path, request.progress))?;
+    let bytes = match &request.content {
         NewContent::Empty => 0,
         NewContent::Chunk(reference) => u64::from(reference.chunk.size),
         NewContent::Manifest { size, .. } => *size,
     };
-    if bytes != wanted.seen.bytes {
-        return refuse(ErrorCode::InvalidArgument, "the file would have other bytes than have come");
+    if bytes != request.progress.bytes {
+        return refuse(
+            ErrorCode::InvalidArgument,
+            "the file's size differs from the number of bytes uploaded",
+        );
     }
-    let before = quota::usage(context.batch, who.tenant)?;
-    manifest::give_up(context, who.tenant, place.manifest(), WITH_ITS_UPLOAD)?;
-    let answer = put::put_since(context, who, (&row.file, &wanted.content), &before)?;
-    end(context, &place, UploadRow { note: wanted.note.clone(), ..row }, answer);
+    let before = quota::usage(context.batch, auth.tenant)?;
+    manifest::discard_unpublished(context, auth.tenant, upload_key.manifest(), EXPIRES_WITH_UPLOAD)?;
+    let answer = put::put_with_baseline(context, auth, (&row.file, &request.content), &before)?;
+    end(context, &upload_key, UploadRow { client_metadata: request.client_metadata.clone(), ..row }, answer);
     Ok(answer)
 }
 
 /// An upload that has received all its data.
-struct Whole {
+struct CompletedUpload {
     row: UploadRow,
     /// The last row of chunks.
     last: Option<RefsRow>,
-    /// The weakest encryption mode, from [`arrived`].
-    kept: Encryption,
+    /// The weakest encryption mode, from [`received_totals`].
+    min_encryption: Encryption,
 }
 
-/// Checks that all data has arrived, and that it still matches `seen`.
-fn whole(context: &Context<'_, '_>, place: &Place, (path, seen): (&str, Seen)) -> Applied<Whole> {
-    let row = open(context.batch, place)?;
+/// Checks that all data has arrived, and that it still matches `progress`.
+fn check_complete(
+    context: &Context<'_, '_>,
+    upload_key: &UploadKey,
+    (path, progress): (&str, UploadProgress),
+) -> OpResult<CompletedUpload> {
+    let row = load_open(context.batch, upload_key)?;
     if row.file.path != path || path.is_empty() {
-        return refuse(ErrorCode::InvalidArgument, "that is not where the file of the upload is to stand");
+        return refuse(ErrorCode::InvalidArgument, "the path does not match the upload's path");
     }
-    let (chunks, bytes, kept) = arrived(context.batch, place)?;
-    if seen != (Seen { chunks, bytes, replaced: row.replaced }) {
-        return refuse(ErrorCode::UploadConflict, "something came while the upload was being completed");
-    }
-    let last = manifest::row_before(context.batch, place.tenant, place.manifest(), u32::MAX)?;
-    let last = last.map(|(_, row)| row);
-    let last_end = last.as_ref().map_or(0, RefsRow::end_offset);
-    let is_cut_alike = row.arrival != Arrival::InOrder || u64::from(chunks) == chunks_in(bytes);
-    if row.size.is_some_and(|size| size != bytes) || last_end != bytes || !is_cut_alike {
+    let (chunks, bytes, min_encryption) = received_totals(context.batch, upload_key)?;
+    if progress != (UploadProgress { chunks, bytes, replaced: row.replaced }) {
         return refuse(
-            ErrorCode::UploadIncomplete,
-            format!("only {bytes} bytes have come, or there is a hole"),
+            ErrorCode::UploadConflict,
+            "the upload received more data while it was being completed; try again",
         );
     }
-    Ok(Whole { row, last, kept })
+    let last = manifest::row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
+    let last = last.map(|(_, row)| row);
+    let last_end = last.as_ref().map_or(0, RefsRow::end_offset);
+    let is_regularly_chunked = row.mode != UploadMode::Sequential || u64::from(chunks) == chunks_in(bytes);
+    if row.size.is_some_and(|size| size != bytes) || last_end != bytes || !is_regularly_chunked {
+        return refuse(
+            ErrorCode::UploadIncomplete,
+            format!("the upload is incomplete: it has only {bytes} bytes, or there is a gap"),
+        );
+    }
+    Ok(CompletedUpload { row, last, min_encryption })
 }
 
 /// Replaces the upload's row with its result, once the file exists.
-fn end(context: &mut Context<'_, '_>, place: &Place, row: UploadRow, answer: Answer) {
-    context.batch.remove(place.upload());
-    context.batch.remove(place.expiry(row.expires_ms));
-    keep(context, place, (&row.file, row.note), answer);
+fn end(context: &mut Context<'_, '_>, upload_key: &UploadKey, row: UploadRow, answer: Answer) {
+    context.batch.remove(upload_key.upload());
+    context.batch.remove(upload_key.expiry(row.expires_ms));
+    store_result(context, upload_key, (&row.file, row.client_metadata), answer);
 }
 
 /// The number of chunks in a complete sequential upload of this size.
@@ -107,44 +121,55 @@ fn chunks_in(bytes: u64) -> u64 {
     bytes.div_ceil(CHUNK_BYTES_MAX as u64)
 }
 
-pub(super) fn content_of(place: &Place, only: Option<Chunk>, seen: &Seen, root: ContentHash) -> NewContent {
+pub(super) fn content_of(
+    upload_key: &UploadKey,
+    only: Option<Chunk>,
+    progress: &UploadProgress,
+    root: ContentHash,
+) -> NewContent {
     match only {
-        _ if seen.chunks == 0 => NewContent::Empty,
+        _ if progress.chunks == 0 => NewContent::Empty,
         Some(chunk) => NewContent::Chunk(ChunkRef { chunk, new_copy: None }),
-        None => {
-            NewContent::Manifest { id: place.manifest(), root, chunk_count: seen.chunks, size: seen.bytes }
-        }
+        None => NewContent::Manifest {
+            id: upload_key.manifest(),
+            root,
+            chunk_count: progress.chunks,
+            size: progress.bytes,
+        },
     }
 }
 
 /// Commits the file. A file with at most one chunk needs no manifest, so the manifest is abandoned; its
-/// references are dropped later, after the file has its own. `kept` is the encryption mode from [`arrived`].
-pub(super) fn appear(
+/// references are dropped later, after the file has its own. `min_encryption` is the encryption mode from [`received_totals`].
+pub(super) fn publish_file(
     context: &mut Context<'_, '_>,
-    who: &TokenRow,
+    auth: &TokenRow,
     (manifest, file): (ManifestId, &PutFile),
-    (content, kept): (&NewContent, Encryption),
-) -> Applied<Answer> {
-    let before = quota::usage(context.batch, who.tenant)?;
+    (content, min_encryption): (&NewContent, Encryption),
+) -> OpResult<Answer> {
+    let before = quota::usage(context.batch, auth.tenant)?;
     if !matches!(content, NewContent::Manifest { .. }) {
-        manifest::give_up(context, who.tenant, manifest, WITH_ITS_UPLOAD)?;
-    } else if kept < encryption::wanted(context.batch, who.tenant, Some(&file.path))? {
+        manifest::discard_unpublished(context, auth.tenant, manifest, EXPIRES_WITH_UPLOAD)?;
+    } else if min_encryption < encryption::required_mode(context.batch, auth.tenant, Some(&file.path))? {
         // Unlike for a put, retrying cannot help.
-        let text = "some of it came before files there were to be encrypted so: abort the upload, and send the file again";
+        let text = "part of the upload was stored before the directory's current encryption policy \
+             applied; abort the upload and send the file again";
         return refuse(ErrorCode::UploadIncomplete, text);
     }
-    put::put_since(context, who, (file, content), &before)
+    put::put_with_baseline(context, auth, (file, content), &before)
 }
 
 /// Stores an upload's result for a client that missed the reply.
-pub(super) fn keep(
+pub(super) fn store_result(
     context: &mut Context<'_, '_>,
-    place: &Place,
-    (file, note): (&PutFile, String),
+    upload_key: &UploadKey,
+    (file, client_metadata): (&PutFile, String),
     answer: Answer,
 ) {
-    let expires_ms = context.lives_until(UPLOAD_ANSWER_KEPT);
+    let expires_ms = context.expiry_after(UPLOAD_RESULT_RETENTION);
     let (path, content_type) = (file.path.clone(), file.content_type.clone());
-    context.batch.put(place.done(), &UploadDoneRow { answer, path, content_type, note, expires_ms });
-    context.batch.put(place.expiry(expires_ms), &Mark);
+    context
+        .batch
+        .put(upload_key.done(), &UploadDoneRow { answer, path, content_type, client_metadata, expires_ms });
+    context.batch.put(upload_key.expiry(expires_ms), &Mark);
 }

@@ -4,26 +4,27 @@ use std::ops::Range;
 
 use hay_common::ids::{ManifestId, PrincipalId, UploadId};
 use hay_common::limits::LIST_PAGE_MAX;
-use hay_common::model::Chunk;
 use hay_permissions::Relation;
 
-use super::{arrived, open, unknown};
-use crate::apply::Applied;
+use super::{load_open, received_totals, upload_not_found};
+use crate::apply::OpResult;
 use crate::command::Caller;
 use crate::limits::{LIST_PAGE_BYTES_MAX, UPLOAD_PAGE_CHUNKS};
 use crate::manifest::refs_number;
-use crate::permissions::{Need, enter_for};
+use crate::permissions::{RequiredAccess, authorize_for};
 use crate::rows::{Order, Rows, RowsError, Walk, read};
 use crate::schema::keys::{self, Family, Key};
-use crate::schema::uploads::{self, Place, UploadDoneRow, UploadRow};
+use crate::schema::uploads::{self, UploadDoneRow, UploadKey, UploadRow};
 use crate::schema::values::{RefsRow, Row, TokenRow};
+
+pub use hay_metadata::uploads::{ChunksPage, Run};
 
 /// An upload in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Upload {
     pub id: UploadId,
     /// The principal that started the upload.
-    pub begun_by: PrincipalId,
+    pub started_by: PrincipalId,
     pub row: UploadRow,
     /// Chunks received so far.
     pub chunks: u32,
@@ -33,54 +34,30 @@ pub struct Upload {
 
 /// The state of an upload.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum UploadState {
     /// In progress.
     Open(Box<Upload>),
     /// Completed.
     Done(Box<UploadDoneRow>),
 }
 
-/// A run of consecutive chunks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Run {
-    /// The number of the first chunk.
-    pub first: u32,
-    /// Number of chunks.
-    pub chunks: u32,
-    /// The byte offset of the first chunk in the file.
-    pub offset: u64,
-    /// Total size of the chunks.
-    pub bytes: u64,
-}
-
-/// A page of an upload's received chunks.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ChunksPage {
-    /// In file order.
-    pub runs: Vec<Run>,
-    /// The individual chunks, if requested.
-    pub chunks: Vec<Chunk>,
-    /// The chunk number at which the next page starts.
-    pub next: Option<u32>,
-}
-
-fn caller_of(rows: &dyn Rows, caller: Caller) -> Applied<TokenRow> {
-    enter_for(rows, caller, Need::Part(Relation::EDITOR))
+fn caller_of(rows: &dyn Rows, caller: Caller) -> OpResult<TokenRow> {
+    authorize_for(rows, caller, RequiredAccess::Transfer(Relation::EDITOR))
 }
 
 /// Returns one of the caller's uploads.
 ///
 /// # Errors
 /// `not_found`, also if the upload belongs to another principal.
-pub fn find(rows: &dyn Rows, caller: Caller, id: UploadId) -> Applied<Found> {
-    let who = caller_of(rows, caller)?;
-    let place = Place { tenant: who.tenant, principal: who.principal, id };
-    if let Some(row) = read::<UploadRow>(rows, &place.upload())? {
-        return Ok(Found::Open(Box::new(with_sums(rows, &place, row)?)));
+pub fn find(rows: &dyn Rows, caller: Caller, id: UploadId) -> OpResult<UploadState> {
+    let auth = caller_of(rows, caller)?;
+    let upload_key = UploadKey { tenant: auth.tenant, principal: auth.principal, id };
+    if let Some(row) = read::<UploadRow>(rows, &upload_key.upload())? {
+        return Ok(UploadState::Open(Box::new(with_totals(rows, &upload_key, row)?)));
     }
-    match read(rows, &place.done())? {
-        Some(done) => Ok(Found::Done(Box::new(done))),
-        None => unknown(),
+    match read(rows, &upload_key.done())? {
+        Some(done) => Ok(UploadState::Done(Box::new(done))),
+        None => upload_not_found(),
     }
 }
 
@@ -91,10 +68,10 @@ pub fn list(
     caller: Caller,
     after: Option<UploadId>,
     limit: usize,
-) -> Applied<(Vec<Upload>, bool)> {
-    let who = caller_of(rows, caller)?;
-    let after = after.map(|id| Place { tenant: who.tenant, principal: who.principal, id });
-    page(rows, uploads::uploads(who.tenant, Some(who.principal)), after, limit)
+) -> OpResult<(Vec<Upload>, bool)> {
+    let auth = caller_of(rows, caller)?;
+    let after = after.map(|id| UploadKey { tenant: auth.tenant, principal: auth.principal, id });
+    page(rows, uploads::uploads(auth.tenant, Some(auth.principal)), after, limit)
 }
 
 /// Lists all uploads in progress in a tree for its managers, since they count against its quota. `after` is
@@ -107,18 +84,18 @@ pub fn list_all(
     caller: Caller,
     after: Option<(PrincipalId, UploadId)>,
     limit: usize,
-) -> Applied<(Vec<Upload>, bool)> {
-    let tenant = enter_for(rows, caller, Need::Manage)?.tenant;
-    let after = after.map(|(principal, id)| Place { tenant, principal, id });
+) -> OpResult<(Vec<Upload>, bool)> {
+    let tenant = authorize_for(rows, caller, RequiredAccess::Manage)?.tenant;
+    let after = after.map(|(principal, id)| UploadKey { tenant, principal, id });
     page(rows, uploads::uploads(tenant, None), after, limit)
 }
 
 fn page(
     rows: &dyn Rows,
     mut range: Range<Key>,
-    after: Option<Place>,
+    after: Option<UploadKey>,
     limit: usize,
-) -> Applied<(Vec<Upload>, bool)> {
+) -> OpResult<(Vec<Upload>, bool)> {
     let limit = limit.clamp(1, LIST_PAGE_MAX);
     if let Some(last) = after {
         range.start = [last.upload().as_slice(), &[0]].concat();
@@ -130,17 +107,17 @@ fn page(
             return Ok(Walk::Stop);
         }
         bytes += key.len() + value.len();
-        let place = Place::in_key(key).ok_or_else(|| RowsError::cut_short(Family::Upload))?;
-        found.push((place, UploadRow::decode(value)?));
-        Ok(Walk::On)
+        let upload_key = UploadKey::in_key(key).ok_or_else(|| RowsError::truncated_key(Family::Upload))?;
+        found.push((upload_key, UploadRow::decode(value)?));
+        Ok(Walk::Continue)
     })?;
-    let found = found.into_iter().map(|(place, row)| with_sums(rows, &place, row));
+    let found = found.into_iter().map(|(upload_key, row)| with_totals(rows, &upload_key, row));
     Ok((found.collect::<Result<_, _>>()?, more))
 }
 
-fn with_sums(rows: &dyn Rows, place: &Place, row: UploadRow) -> Result<Upload, RowsError> {
-    let (chunks, bytes, _) = arrived(rows, place)?;
-    Ok(Upload { id: place.id, begun_by: place.principal, row, chunks, bytes })
+fn with_totals(rows: &dyn Rows, upload_key: &UploadKey, row: UploadRow) -> Result<Upload, RowsError> {
+    let (chunks, bytes, _) = received_totals(rows, upload_key)?;
+    Ok(Upload { id: upload_key.id, started_by: upload_key.principal, row, chunks, bytes })
 }
 
 /// Returns a page of an upload's received chunks, starting at chunk `from`.
@@ -152,27 +129,27 @@ pub fn chunks(
     caller: Caller,
     (id, from): (UploadId, u32),
     with_chunks: bool,
-) -> Applied<ChunksPage> {
-    let who = caller_of(rows, caller)?;
-    let place = Place { tenant: who.tenant, principal: who.principal, id };
-    open(rows, &place)?;
+) -> OpResult<ChunksPage> {
+    let auth = caller_of(rows, caller)?;
+    let upload_key = UploadKey { tenant: auth.tenant, principal: auth.principal, id };
+    load_open(rows, &upload_key)?;
     let mut page = ChunksPage::default();
-    let mut seen = 0;
-    let range =
-        keys::refs(place.tenant, place.manifest(), from)..keys::all_refs(place.tenant, place.manifest()).end;
+    let mut scanned = 0;
+    let range = keys::refs(upload_key.tenant, upload_key.manifest(), from)
+        ..keys::all_refs(upload_key.tenant, upload_key.manifest()).end;
     rows.walk(&range, Order::Forward, &mut |key, value| {
         let first = refs_number(key)?;
-        if seen >= UPLOAD_PAGE_CHUNKS {
+        if scanned >= UPLOAD_PAGE_CHUNKS {
             page.next = Some(first);
             return Ok(Walk::Stop);
         }
         let row = RefsRow::decode(value)?;
-        seen += row.chunks.len();
+        scanned += row.chunks.len();
         add_run(&mut page.runs, first, &row);
         if with_chunks {
             page.chunks.extend(row.chunks);
         }
-        Ok(Walk::On)
+        Ok(Walk::Continue)
     })?;
     Ok(page)
 }
@@ -190,7 +167,7 @@ fn add_run(runs: &mut Vec<Run>, first: u32, row: &RefsRow) {
 
 /// Whether an unpublished manifest belongs to one of the caller's uploads. A caller may read back what it has
 /// sent.
-pub(crate) fn is_own(rows: &dyn Rows, who: &TokenRow, id: ManifestId) -> Result<bool, RowsError> {
-    let place = Place { tenant: who.tenant, principal: who.principal, id: UploadId(id.0) };
-    Ok(rows.get(&place.upload())?.is_some())
+pub(crate) fn is_own(rows: &dyn Rows, auth: &TokenRow, id: ManifestId) -> Result<bool, RowsError> {
+    let upload_key = UploadKey { tenant: auth.tenant, principal: auth.principal, id: UploadId(id.0) };
+    Ok(rows.get(&upload_key.upload())?.is_some())
 }

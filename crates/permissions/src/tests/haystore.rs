@@ -18,7 +18,7 @@ fn members(kind: Kind, number: u8) -> Subject {
     Subject::Set(set(object(kind, number), Relation::MEMBER))
 }
 
-fn person(number: u8) -> Subject {
+fn principal(number: u8) -> Subject {
     Subject::Principal(id(number))
 }
 
@@ -27,25 +27,26 @@ fn folders(to: u8) -> impl Iterator<Item = (Tuple, Grant)> {
     (2..=to).map(|n| tuple(entry(n), Relation::PARENT, Subject::Object(entry(n - 1))))
 }
 
-/// Returns the relations that `who` has to an entry at `now_ms`.
-fn has_at(memory: &Memory, who: u8, of: Object, now_ms: u64) -> Vec<Relation> {
+/// Returns the relations that `principal_number` has to an entry at `now_ms`.
+fn has_at(memory: &Memory, principal_number: u8, userset: Object, now_ms: u64) -> Vec<Relation> {
     let model = haystore().unwrap();
     let permissions = Permissions { model: &model, tuples: memory, now_ms, limits: LIMITS };
-    let decided = permissions.check_all(id(who), &ALL.map(|relation| set(of, relation))).unwrap();
+    let decided =
+        permissions.check_all(id(principal_number), &ALL.map(|relation| set(userset, relation))).unwrap();
     assert!(!decided.contains(&Decision::Undecided));
     ALL.into_iter().zip(decided).filter(|(_, d)| d.is_allowed()).map(|(relation, _)| relation).collect()
 }
 
-fn has(memory: &Memory, who: u8, of: Object) -> Vec<Relation> {
-    has_at(memory, who, of, 0)
+fn has(memory: &Memory, principal_number: u8, userset: Object) -> Vec<Relation> {
+    has_at(memory, principal_number, userset, 0)
 }
 
 #[test]
-fn an_owner_edits_and_an_editor_views() {
+fn stronger_relations_imply_weaker() {
     let memory: Memory = [
-        tuple(entry(1), Relation::OWNER, person(1)),
-        tuple(entry(1), Relation::EDITOR, person(2)),
-        tuple(entry(1), Relation::VIEWER, person(3)),
+        tuple(entry(1), Relation::OWNER, principal(1)),
+        tuple(entry(1), Relation::EDITOR, principal(2)),
+        tuple(entry(1), Relation::VIEWER, principal(3)),
     ]
     .into_iter()
     .collect();
@@ -57,8 +58,8 @@ fn an_owner_edits_and_an_editor_views() {
 }
 
 #[test]
-fn folders_pass_down_and_never_up() {
-    let shared = tuple(entry(3), Relation::EDITOR, person(1));
+fn grants_are_inherited_only_downwards() {
+    let shared = tuple(entry(3), Relation::EDITOR, principal(1));
     let mut memory: Memory = folders(6).chain([shared]).collect();
     for below in 3..=6 {
         assert_eq!(has(&memory, 1, entry(below)), [Relation::EDITOR, Relation::VIEWER]);
@@ -69,7 +70,7 @@ fn folders_pass_down_and_never_up() {
 }
 
 #[test]
-fn groups_are_in_groups_and_tenants_have_members() {
+fn nested_groups_and_tenants_give_access() {
     let of_group = |group, subject| tuple(object(Kind::Group, group), Relation::MEMBER, subject);
     let memory: Memory = [
         tuple(entry(1), Relation::VIEWER, members(Kind::Group, 1)),
@@ -78,8 +79,8 @@ fn groups_are_in_groups_and_tenants_have_members() {
         of_group(2, members(Kind::Group, 3)),
         // This closes a cycle of groups.
         of_group(3, members(Kind::Group, 1)),
-        of_group(3, person(1)),
-        tuple(object(Kind::Tenant, 1), Relation::MEMBER, person(2)),
+        of_group(3, principal(1)),
+        tuple(object(Kind::Tenant, 1), Relation::MEMBER, principal(2)),
     ]
     .into_iter()
     .collect();
@@ -89,12 +90,12 @@ fn groups_are_in_groups_and_tenants_have_members() {
 }
 
 #[test]
-fn a_grant_ends_when_it_expires_and_so_does_a_membership() {
+fn grants_and_memberships_expire() {
     let until = |end, (tuple, _): (Tuple, Grant)| (tuple, Grant { expires_ms: Some(end) });
     let memory: Memory = [
-        until(100, tuple(entry(1), Relation::VIEWER, person(1))),
+        until(100, tuple(entry(1), Relation::VIEWER, principal(1))),
         until(200, tuple(entry(1), Relation::VIEWER, members(Kind::Group, 1))),
-        until(150, tuple(object(Kind::Group, 1), Relation::MEMBER, person(2))),
+        until(150, tuple(object(Kind::Group, 1), Relation::MEMBER, principal(2))),
     ]
     .into_iter()
     .collect();
@@ -105,20 +106,20 @@ fn a_grant_ends_when_it_expires_and_so_does_a_membership() {
 }
 
 #[test]
-fn everybody_views_what_is_public_and_nothing_else() {
+fn public_grant_allows_only_viewing() {
     let memory: Memory = folders(3).chain([tuple(entry(2), Relation::VIEWER, Subject::Everybody)]).collect();
     assert_eq!(has(&memory, 9, entry(3)), [Relation::VIEWER]);
     assert_eq!(has(&memory, 9, entry(1)), []);
 }
 
 #[test]
-fn it_is_told_who_has_a_file_and_what_somebody_has() {
+fn lists_subjects_and_objects() {
     let group = object(Kind::Group, 1);
     let memory: Memory = folders(4)
         .chain([
             tuple(entry(2), Relation::VIEWER, members(Kind::Group, 1)),
-            tuple(group, Relation::MEMBER, person(7)),
-            tuple(entry(4), Relation::OWNER, person(8)),
+            tuple(group, Relation::MEMBER, principal(7)),
+            tuple(entry(4), Relation::OWNER, principal(8)),
         ])
         .collect();
     let model = haystore().unwrap();
@@ -139,11 +140,11 @@ fn it_is_told_who_has_a_file_and_what_somebody_has() {
 }
 
 #[test]
-fn a_direct_grant_costs_one_look() {
-    let memory: Memory = folders(5).chain([tuple(entry(5), Relation::VIEWER, person(1))]).collect();
+fn direct_grant_costs_one_lookup() {
+    let memory: Memory = folders(5).chain([tuple(entry(5), Relation::VIEWER, principal(1))]).collect();
     let model = haystore().unwrap();
     let permissions = Permissions { model: &model, tuples: &memory, now_ms: 0, limits: LIMITS };
-    let of = Userset { object: entry(5), relation: Relation::VIEWER };
-    assert_eq!(permissions.check(id(1), &of), Ok(Decision::Allowed));
-    assert_eq!(memory.looks.get(), 1);
+    let userset = Userset { object: entry(5), relation: Relation::VIEWER };
+    assert_eq!(permissions.check(id(1), &userset), Ok(Decision::Allowed));
+    assert_eq!(memory.lookups.get(), 1);
 }

@@ -3,7 +3,7 @@
 use super::memory::Memory;
 use super::{id, object, set, tuple};
 use crate::check::{Decision, Limits, Permissions};
-use crate::model::{Definition, Model, Rewrite, Taken};
+use crate::model::{Definition, Model, Rewrite, SubjectType};
 use crate::tuple::{Grant, Kind, Relation, Subject, Tuple};
 
 const WIDE: Limits = Limits { depth: 100, breadth: 1_000, reads: 100_000 };
@@ -11,11 +11,11 @@ const BLOCKED: Relation = Relation(7);
 
 /// A model with group members, and with viewers minus blocked principals.
 fn model() -> Model {
-    let members = Taken::Sets(Kind::Group, Relation::MEMBER);
+    let members = SubjectType::Sets(Kind::Group, Relation::MEMBER);
     let define = |kind, relation, rewrite| Definition {
         kind,
         relation,
-        takes: vec![Taken::Principals, members],
+        accepts: vec![SubjectType::Principals, members],
         rewrite,
     };
     let open = Rewrite::Exclusion(Box::new(Rewrite::Direct), Box::new(Rewrite::Computed(BLOCKED)));
@@ -32,10 +32,10 @@ fn group_in(outer: u8, inner: u8) -> (Tuple, Grant) {
     tuple(object(Kind::Group, outer), Relation::MEMBER, members)
 }
 
-fn view(memory: &Memory, who: u8, limits: Limits) -> Decision {
+fn view(memory: &Memory, principal_number: u8, limits: Limits) -> Decision {
     let model = model();
     let permissions = Permissions { model: &model, tuples: memory, now_ms: 0, limits };
-    permissions.check(id(who), &set(object(Kind::Entry, 1), Relation::VIEWER)).unwrap()
+    permissions.check(id(principal_number), &set(object(Kind::Entry, 1), Relation::VIEWER)).unwrap()
 }
 
 /// Principal 1 is a viewer of entry 1, but is blocked through `depth` nested groups that come after `breadth`
@@ -46,12 +46,13 @@ fn blocked(depth: u8, breadth: u8) -> Memory {
     let chain = (0..depth).map(|n| group_in(100 + n, 101 + n));
     let others = (100 - breadth..=100).map(|n| tuple(entry, BLOCKED, first(n)));
     let last = tuple(object(Kind::Group, 100 + depth), Relation::MEMBER, Subject::Principal(id(1)));
-    let open = [1, 2].map(|who| tuple(entry, Relation::VIEWER, Subject::Principal(id(who))));
+    let open = [1, 2]
+        .map(|principal_number| tuple(entry, Relation::VIEWER, Subject::Principal(id(principal_number))));
     chain.chain(others).chain(open).chain([last]).collect()
 }
 
 #[test]
-fn who_is_excluded_stays_out_under_every_limit() {
+fn exclusion_holds_under_every_limit() {
     let memory = blocked(20, 30);
     assert_eq!(view(&memory, 1, WIDE), Decision::Denied);
     assert_eq!(view(&memory, 2, WIDE), Decision::Allowed);
@@ -71,20 +72,20 @@ fn who_is_excluded_stays_out_under_every_limit() {
 }
 
 #[test]
-fn groups_deeper_or_more_than_the_limits_give_nothing() {
+fn groups_beyond_limits_grant_nothing() {
     let entry = object(Kind::Entry, 1);
     let members = |number| Subject::Set(set(object(Kind::Group, number), Relation::MEMBER));
-    let person = |group| tuple(object(Kind::Group, group), Relation::MEMBER, Subject::Principal(id(1)));
+    let principal = |group| tuple(object(Kind::Group, group), Relation::MEMBER, Subject::Principal(id(1)));
     // Groups 1 to 10 are nested below the entry.
     let deep: Memory = (1..10)
         .map(|n| group_in(n, n + 1))
-        .chain([tuple(entry, Relation::VIEWER, members(1)), person(10)])
+        .chain([tuple(entry, Relation::VIEWER, members(1)), principal(10)])
         .collect();
     assert_eq!(view(&deep, 1, Limits { depth: 10, ..WIDE }), Decision::Allowed);
     assert_eq!(view(&deep, 1, Limits { depth: 9, ..WIDE }), Decision::Undecided);
     // Groups 1 to 10 are all direct viewers.
     let broad: Memory =
-        (1..=10).map(|n| tuple(entry, Relation::VIEWER, members(n))).chain([person(10)]).collect();
+        (1..=10).map(|n| tuple(entry, Relation::VIEWER, members(n))).chain([principal(10)]).collect();
     assert_eq!(view(&broad, 1, Limits { breadth: 10, ..WIDE }), Decision::Allowed);
     assert_eq!(view(&broad, 1, Limits { breadth: 9, ..WIDE }), Decision::Undecided);
     // A principal in no group is `Denied`, not `Undecided`.
@@ -92,7 +93,7 @@ fn groups_deeper_or_more_than_the_limits_give_nothing() {
 }
 
 #[test]
-fn groups_that_all_hold_one_another_cost_no_more_than_their_tuples() {
+fn cyclic_groups_have_linear_cost() {
     // The number of paths is factorial, so a search that followed each one would never finish.
     let all = (0..40).flat_map(|outer| (0..40).map(move |inner| group_in(outer, inner)));
     let entry = tuple(
@@ -102,5 +103,5 @@ fn groups_that_all_hold_one_another_cost_no_more_than_their_tuples() {
     );
     let memory: Memory = all.chain([entry]).collect();
     assert_eq!(view(&memory, 1, WIDE), Decision::Denied);
-    assert!(memory.looks.get() < 100, "{} looks", memory.looks.get());
+    assert!(memory.lookups.get() < 100, "{} lookups", memory.lookups.get());
 }

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-use crate::tuple::{Grant, Held, Id, Kind, Object, Relation, Subject, Tuple, Tuples, Userset, Which};
+use crate::tuple::{
+    Grant, Id, Kind, Object, Relation, ReverseTuples, Subject, Tuple, Tuples, Userset, Which,
+};
 
 #[derive(Default)]
 pub struct Memory {
     forward: BTreeMap<Tuple, Grant>,
     reverse: BTreeSet<(Subject, Userset)>,
     /// Number of lookups so far.
-    pub looks: Cell<u32>,
+    pub lookups: Cell<u32>,
 }
 
 impl FromIterator<(Tuple, Grant)> for Memory {
@@ -20,7 +22,7 @@ impl FromIterator<(Tuple, Grant)> for Memory {
         let mut memory = Self::default();
         for (tuple, grant) in tuples {
             memory.forward.insert(tuple, grant);
-            memory.reverse.insert((tuple.subject, tuple.of));
+            memory.reverse.insert((tuple.subject, tuple.userset));
         }
         memory
     }
@@ -29,11 +31,11 @@ impl FromIterator<(Tuple, Grant)> for Memory {
 impl Memory {
     pub fn remove(&mut self, tuple: &Tuple) {
         assert!(self.forward.remove(tuple).is_some());
-        assert!(self.reverse.remove(&(tuple.subject, tuple.of)));
+        assert!(self.reverse.remove(&(tuple.subject, tuple.userset)));
     }
 
-    fn look(&self) {
-        self.looks.set(self.looks.get() + 1);
+    fn count_lookup(&self) {
+        self.lookups.set(self.lookups.get() + 1);
     }
 }
 
@@ -44,42 +46,42 @@ impl Tuples for Memory {
     type Error = Infallible;
 
     fn find(&self, tuple: &Tuple) -> Result<Option<Grant>, Infallible> {
-        self.look();
+        self.count_lookup();
         Ok(self.forward.get(tuple).copied())
     }
 
     fn subjects(
         &self,
-        of: &Userset,
+        userset: &Userset,
         which: Which,
         after: Option<&Subject>,
         max: usize,
         page: &mut Vec<(Subject, Grant)>,
     ) -> Result<(), Infallible> {
-        self.look();
+        self.count_lookup();
         let from = after.map_or(Included(Subject::Everybody), |after| Excluded(*after));
-        let from = from.map(|subject| Tuple { of: *of, subject });
-        let all = self.forward.range((from, Unbounded)).take_while(|(tuple, _)| tuple.of == *of);
-        let wanted = all
+        let from = from.map(|subject| Tuple { userset: *userset, subject });
+        let all = self.forward.range((from, Unbounded)).take_while(|(tuple, _)| tuple.userset == *userset);
+        let selected = all
             .take_while(|(tuple, _)| which == Which::All || !matches!(tuple.subject, Subject::Principal(_)));
-        page.extend(wanted.take(max).map(|(tuple, grant)| (tuple.subject, *grant)));
+        page.extend(selected.take(max).map(|(tuple, grant)| (tuple.subject, *grant)));
         Ok(())
     }
 }
 
-impl Held for Memory {
-    fn held(
+impl ReverseTuples for Memory {
+    fn usersets_of(
         &self,
         subject: &Subject,
         after: Option<&Userset>,
         max: usize,
         page: &mut Vec<(Userset, Grant)>,
     ) -> Result<(), Infallible> {
-        self.look();
+        self.count_lookup();
         let first = Userset { object: Object { kind: Kind::Entry, id: Id([0; 16]) }, relation: Relation(0) };
-        let from = after.map_or(Included(first), |after| Excluded(*after)).map(|of| (*subject, of));
-        for (subject, of) in self.reverse.range((from, Included((*subject, LAST)))).take(max) {
-            page.push((*of, self.forward[&Tuple { of: *of, subject: *subject }]));
+        let from = after.map_or(Included(first), |after| Excluded(*after)).map(|userset| (*subject, userset));
+        for (subject, userset) in self.reverse.range((from, Included((*subject, LAST)))).take(max) {
+            page.push((*userset, self.forward[&Tuple { userset: *userset, subject: *subject }]));
         }
         Ok(())
     }

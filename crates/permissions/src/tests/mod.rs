@@ -23,5 +23,5 @@ fn set(object: Object, relation: Relation) -> Userset {
 
 /// Returns `object#relation@subject` with no expiry.
 fn tuple(object: Object, relation: Relation, subject: Subject) -> (Tuple, Grant) {
-    (Tuple { of: set(object, relation), subject }, Grant::default())
+    (Tuple { userset: set(object, relation), subject }, Grant::default())
 }

@@ -2,10 +2,10 @@
 //! number of seeds, and `HAY_FIRST_SEED` the first.
 
 use super::memory::Memory;
-use super::reference::{STRANGER, Table, World};
+use super::reference::{Table, UNNAMED, World};
 use super::{id, object, set};
 use crate::check::{Decision, Limits, Permissions};
-use crate::model::{Definition, Model, Rewrite, Taken};
+use crate::model::{Definition, Model, Rewrite, SubjectType};
 use crate::tuple::{Grant, Kind, Object, Relation, Subject, Tuple, Userset};
 
 /// Takes about three seconds in `make test`.
@@ -16,9 +16,9 @@ const RELATIONS: u8 = 4;
 const NO_LIMITS: Limits = Limits { depth: 10_000, breadth: 10_000, reads: 1_000_000 };
 
 /// A SplitMix64 random number generator.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, end: u8) -> u8 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -31,13 +31,13 @@ impl Dice {
         self.below(many) == 0
     }
 
-    fn of<'a, T>(&mut self, all: &'a [T]) -> &'a T {
+    fn pick<'a, T>(&mut self, all: &'a [T]) -> &'a T {
         &all[usize::from(self.below(all.len() as u8))]
     }
 
     fn kind(&mut self) -> Kind {
         // Fewer kinds give a more connected graph.
-        *self.of(&[Kind::Entry, Kind::Entry, Kind::Group, Kind::Group, Kind::Tenant])
+        *self.pick(&[Kind::Entry, Kind::Entry, Kind::Group, Kind::Group, Kind::Tenant])
     }
 
     fn relation(&mut self) -> Relation {
@@ -49,7 +49,7 @@ impl Dice {
         match self.below(deeper) {
             0 | 1 => Rewrite::Direct,
             2 => Rewrite::Computed(self.relation()),
-            3 => Rewrite::Through { by: self.relation(), relation: self.relation() },
+            3 => Rewrite::Through { tupleset: self.relation(), relation: self.relation() },
             4..=6 => {
                 let count = 1 + self.below(3);
                 Rewrite::Union((0..count).map(|_| self.rewrite(depth - 1)).collect())
@@ -59,21 +59,21 @@ impl Dice {
         }
     }
 
-    fn taken(&mut self) -> Vec<Taken> {
-        let mut takes = Vec::new();
+    fn subject_type(&mut self) -> Vec<SubjectType> {
+        let mut accepts = Vec::new();
         if !self.one_in(5) {
-            takes.push(Taken::Principals);
+            accepts.push(SubjectType::Principals);
         }
         if self.one_in(6) {
-            takes.push(Taken::Everybody);
+            accepts.push(SubjectType::Everybody);
         }
         for _ in 0..self.below(3) {
-            takes.push(Taken::Sets(self.kind(), self.relation()));
+            accepts.push(SubjectType::Sets(self.kind(), self.relation()));
         }
         for _ in 0..self.below(3) {
-            takes.push(Taken::Objects(self.kind()));
+            accepts.push(SubjectType::Objects(self.kind()));
         }
-        takes
+        accepts
     }
 
     /// Returns a valid model and the number of invalid ones generated before it.
@@ -83,8 +83,8 @@ impl Dice {
             let mut definitions = Vec::new();
             for kind in [Kind::Entry, Kind::Group, Kind::Tenant] {
                 for relation in 0..RELATIONS {
-                    let (takes, rewrite) = (self.taken(), self.rewrite(2));
-                    definitions.push(Definition { kind, relation: Relation(relation), takes, rewrite });
+                    let (accepts, rewrite) = (self.subject_type(), self.rewrite(2));
+                    definitions.push(Definition { kind, relation: Relation(relation), accepts, rewrite });
                 }
             }
             match Model::new(definitions) {
@@ -95,37 +95,37 @@ impl Dice {
     }
 
     fn tuple(&mut self, model: &Model, objects: &[Object]) -> (Tuple, Grant) {
-        let definition = self.of(model.definitions());
-        let among = |dice: &mut Self, kind| {
+        let definition = self.pick(model.definitions());
+        let among = |rng: &mut Self, kind| {
             let all: Vec<Object> = objects.iter().copied().filter(|o| o.kind == kind).collect();
-            *dice.of(&all)
+            *rng.pick(&all)
         };
         // Include some subjects that the relation does not accept. They must be ignored.
-        let taken = match definition.takes.as_slice() {
-            [] => Taken::Principals,
-            some if some.contains(&Taken::Principals) && self.one_in(2) => Taken::Principals,
-            _ if self.one_in(10) => Taken::Sets(self.kind(), self.relation()),
-            some => *self.of(some),
+        let subject_type = match definition.accepts.as_slice() {
+            [] => SubjectType::Principals,
+            some if some.contains(&SubjectType::Principals) && self.one_in(2) => SubjectType::Principals,
+            _ if self.one_in(10) => SubjectType::Sets(self.kind(), self.relation()),
+            some => *self.pick(some),
         };
-        let subject = match taken {
-            Taken::Principals => Subject::Principal(id(self.below(PRINCIPALS))),
-            Taken::Everybody => Subject::Everybody,
-            Taken::Sets(kind, relation) => Subject::Set(set(among(self, kind), relation)),
-            Taken::Objects(kind) => Subject::Object(among(self, kind)),
+        let subject = match subject_type {
+            SubjectType::Principals => Subject::Principal(id(self.below(PRINCIPALS))),
+            SubjectType::Everybody => Subject::Everybody,
+            SubjectType::Sets(kind, relation) => Subject::Set(set(among(self, kind), relation)),
+            SubjectType::Objects(kind) => Subject::Object(among(self, kind)),
         };
-        let of = set(among(self, definition.kind), definition.relation);
+        let userset = set(among(self, definition.kind), definition.relation);
         let expires_ms = match self.below(8) {
             0 => Some(NOW_MS),
             1 => Some(NOW_MS + 1),
             _ => None,
         };
-        (Tuple { of, subject }, Grant { expires_ms })
+        (Tuple { userset, subject }, Grant { expires_ms })
     }
 }
 
 /// Coverage counters, which show that the random cases are not trivial.
 #[derive(Default, Debug)]
-struct Seen {
+struct Coverage {
     allowed: u64,
     denied: u64,
     undecided: u64,
@@ -138,40 +138,40 @@ fn number(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn whatever_the_model_answers_are_those_of_the_reference() {
+fn random_models_match_reference() {
     let first = number("HAY_FIRST_SEED").unwrap_or(0);
     let count = number("HAY_SEEDS").unwrap_or(if cfg!(debug_assertions) { SEEDS / 50 } else { SEEDS });
     println!("seeds {first} to {}", first + count);
-    let mut seen = Seen::default();
+    let mut seen = Coverage::default();
     for seed in first..first + count {
         one_case(seed, &mut seen);
     }
     println!("{seen:?}");
     if count >= 1_000 {
-        for (what, often) in [
+        for (what, times) in [
             ("allowed", seen.allowed),
             ("denied", seen.denied),
             ("undecided", seen.undecided),
             ("models with exclusions", seen.with_exclusion),
         ] {
-            assert!(often > count / 20, "only {often} {what} in {count} cases");
+            assert!(times > count / 20, "only {times} {what} in {count} cases");
         }
     }
 }
 
-fn one_case(seed: u64, seen: &mut Seen) {
-    let mut dice = Dice(seed.wrapping_mul(0x5851_f42d_4c95_7f2d));
-    let (model, refused) = dice.model();
+fn one_case(seed: u64, seen: &mut Coverage) {
+    let mut rng = Rng(seed.wrapping_mul(0x5851_f42d_4c95_7f2d));
+    let (model, refused) = rng.model();
     seen.refused += u64::from(refused);
     seen.with_exclusion += u64::from(model.definitions().iter().any(|d| excludes(&d.rewrite)));
     let mut objects = Vec::new();
     for kind in [Kind::Entry, Kind::Group, Kind::Tenant] {
-        objects.extend((0..1 + dice.below(3)).map(|number| object(kind, number)));
+        objects.extend((0..1 + rng.below(3)).map(|number| object(kind, number)));
     }
     // Keep tuples unique: a duplicate replaces the earlier grant.
     let mut tuples: Vec<(Tuple, Grant)> = Vec::new();
-    for _ in 0..4 + dice.below(20) {
-        let (tuple, grant) = dice.tuple(&model, &objects);
+    for _ in 0..4 + rng.below(20) {
+        let (tuple, grant) = rng.tuple(&model, &objects);
         tuples.retain(|(other, _)| *other != tuple);
         tuples.push((tuple, grant));
     }
@@ -179,13 +179,13 @@ fn one_case(seed: u64, seen: &mut Seen) {
     let memory: Memory = tuples.iter().copied().collect();
     let permissions = Permissions { model: &model, tuples: &memory, now_ms: NOW_MS, limits: NO_LIMITS };
 
-    let sets: Vec<Userset> = (0..6).map(|_| set(*dice.of(&objects), dice.relation())).collect();
-    checks(seed, &permissions, &table, (&sets, dice.below(PRINCIPALS)), seen);
+    let sets: Vec<Userset> = (0..6).map(|_| set(*rng.pick(&objects), rng.relation())).collect();
+    checks(seed, &permissions, &table, (&sets, rng.below(PRINCIPALS)), seen);
     let limits =
-        Limits { depth: dice.below(5).into(), breadth: dice.below(4).into(), reads: dice.below(20).into() };
-    under_limits(seed, &Permissions { limits, ..permissions }, &table, (&sets, dice.below(PRINCIPALS)), seen);
+        Limits { depth: rng.below(5).into(), breadth: rng.below(4).into(), reads: rng.below(20).into() };
+    under_limits(seed, &Permissions { limits, ..permissions }, &table, (&sets, rng.below(PRINCIPALS)), seen);
     let permissions = Permissions { model: &model, tuples: &memory, now_ms: NOW_MS, limits: NO_LIMITS };
-    lists(seed, &permissions, &table, (&objects, &sets[0], dice.below(PRINCIPALS)));
+    lists(seed, &permissions, &table, (&objects, &sets[0], rng.below(PRINCIPALS)));
 }
 
 fn excludes(rewrite: &Rewrite) -> bool {
@@ -201,15 +201,19 @@ fn checks(
     seed: u64,
     permissions: &Permissions<'_, Memory>,
     table: &Table,
-    (sets, who): (&[Userset], u8),
-    seen: &mut Seen,
+    (sets, principal_number): (&[Userset], u8),
+    seen: &mut Coverage,
 ) {
-    let together = permissions.check_all(id(who), sets).unwrap();
-    for (of, among_others) in sets.iter().zip(together) {
-        let expected = if table.who(of) & (1 << who) != 0 { Decision::Allowed } else { Decision::Denied };
-        let alone = permissions.check(id(who), of).unwrap();
-        assert_eq!(alone, expected, "seed {seed}: {who} in {of:?}");
-        assert_eq!(among_others, expected, "seed {seed}, several at once: {who} in {of:?}");
+    let together = permissions.check_all(id(principal_number), sets).unwrap();
+    for (userset, among_others) in sets.iter().zip(together) {
+        let expected = if table.members(userset) & (1 << principal_number) != 0 {
+            Decision::Allowed
+        } else {
+            Decision::Denied
+        };
+        let alone = permissions.check(id(principal_number), userset).unwrap();
+        assert_eq!(alone, expected, "seed {seed}: {principal_number} in {userset:?}");
+        assert_eq!(among_others, expected, "seed {seed}, batched: {principal_number} in {userset:?}");
         match expected {
             Decision::Allowed => seen.allowed += 1,
             Decision::Denied | Decision::Undecided => seen.denied += 1,
@@ -222,15 +226,19 @@ fn under_limits(
     seed: u64,
     permissions: &Permissions<'_, Memory>,
     table: &Table,
-    (sets, who): (&[Userset], u8),
-    seen: &mut Seen,
+    (sets, principal_number): (&[Userset], u8),
+    seen: &mut Coverage,
 ) {
     let limits = permissions.limits;
-    for (of, decision) in sets.iter().zip(permissions.check_all(id(who), sets).unwrap()) {
-        let has = table.who(of) & (1 << who) != 0;
+    for (userset, decision) in sets.iter().zip(permissions.check_all(id(principal_number), sets).unwrap()) {
+        let has = table.members(userset) & (1 << principal_number) != 0;
         match decision {
-            Decision::Allowed => assert!(has, "seed {seed}, {limits:?}: {who} got into {of:?}"),
-            Decision::Denied => assert!(!has, "seed {seed}, {limits:?}: {who} was kept out of {of:?}"),
+            Decision::Allowed => {
+                assert!(has, "seed {seed}, {limits:?}: {principal_number} wrongly allowed in {userset:?}")
+            }
+            Decision::Denied => {
+                assert!(!has, "seed {seed}, {limits:?}: {principal_number} wrongly denied in {userset:?}")
+            }
             Decision::Undecided => seen.undecided += 1,
         }
     }
@@ -240,24 +248,32 @@ fn lists(
     seed: u64,
     permissions: &Permissions<'_, Memory>,
     table: &Table,
-    (objects, of, who): (&[Object], &Userset, u8),
+    (objects, userset, principal_number): (&[Object], &Userset, u8),
 ) {
-    let (kind, relation) = (of.object.kind, of.relation);
-    let found = permissions.list_objects(id(who), kind, relation).unwrap();
-    let has = |o: &Object| o.kind == kind && table.who(&set(*o, relation)) & (1 << who) != 0;
+    let (kind, relation) = (userset.object.kind, userset.relation);
+    let found = permissions.list_objects(id(principal_number), kind, relation).unwrap();
+    let has = |o: &Object| o.kind == kind && table.members(&set(*o, relation)) & (1 << principal_number) != 0;
     let expected: Vec<Object> = objects.iter().copied().filter(has).collect();
     assert_eq!(
         (found.objects, found.complete),
         (expected, true),
-        "seed {seed}: {relation} of {kind:?} by {who}"
+        "seed {seed}: {relation} of {kind:?} by {principal_number}"
     );
 
-    let found = permissions.list_subjects(of).unwrap();
+    let found = permissions.list_subjects(userset).unwrap();
     assert!(found.complete);
-    assert_eq!(found.everybody, table.who(of) & STRANGER != 0, "seed {seed}: everybody in {of:?}");
-    for who in 0..PRINCIPALS {
-        let is_listed = found.principals.contains(&id(who));
-        let is_in = is_listed || (found.everybody && !found.except.contains(&id(who)));
-        assert_eq!(is_in, table.who(of) & (1 << who) != 0, "seed {seed}: {who} listed in {of:?}");
+    assert_eq!(
+        found.everybody,
+        table.members(userset) & UNNAMED != 0,
+        "seed {seed}: everybody in {userset:?}"
+    );
+    for principal_number in 0..PRINCIPALS {
+        let is_listed = found.principals.contains(&id(principal_number));
+        let is_in = is_listed || (found.everybody && !found.except.contains(&id(principal_number)));
+        assert_eq!(
+            is_in,
+            table.members(userset) & (1 << principal_number) != 0,
+            "seed {seed}: {principal_number} listed in {userset:?}"
+        );
     }
 }

@@ -9,24 +9,24 @@ use crate::tuple::{Grant, Object, Relation, Subject, Tuple, Userset};
 
 /// A bit set of principals. Bits 0 to 6 are the principals with those ids, and the highest bit represents all
 /// others.
-pub type Who = u8;
-pub const STRANGER: Who = 0x80;
+pub type PrincipalSet = u8;
+pub const UNNAMED: PrincipalSet = 0x80;
 
 /// Exclusive upper bound of object ids and relation numbers.
 const NUMBERS: usize = 8;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Table([Who; 4 * NUMBERS * NUMBERS]);
+pub struct Table([PrincipalSet; 4 * NUMBERS * NUMBERS]);
 
-fn place(of: &Userset) -> usize {
-    let (object, relation) = (usize::from(of.object.id.0[15]), usize::from(of.relation.0));
+fn index(userset: &Userset) -> usize {
+    let (object, relation) = (usize::from(userset.object.id.0[15]), usize::from(userset.relation.0));
     assert!(object < NUMBERS && relation < NUMBERS);
-    ((of.object.kind as usize - 1) * NUMBERS + object) * NUMBERS + relation
+    ((userset.object.kind as usize - 1) * NUMBERS + object) * NUMBERS + relation
 }
 
 impl Table {
-    pub fn who(&self, of: &Userset) -> Who {
-        self.0[place(of)]
+    pub fn members(&self, userset: &Userset) -> PrincipalSet {
+        self.0[index(userset)]
     }
 }
 
@@ -40,22 +40,22 @@ pub struct World<'w> {
 impl<'w> World<'w> {
     pub fn new(model: &'w Model, objects: &'w [Object], tuples: &[(Tuple, Grant)], now_ms: u64) -> Self {
         let good = tuples.iter().filter(|(tuple, grant)| {
-            model.takes(tuple) && grant.expires_ms.is_none_or(|expires_ms| expires_ms > now_ms)
+            model.accepts(tuple) && grant.expires_ms.is_none_or(|expires_ms| expires_ms > now_ms)
         });
         Self { model, objects, tuples: good.map(|(tuple, _)| *tuple).collect() }
     }
 
     /// Computes the members of every userset.
     pub fn table(&self) -> Table {
-        let mut too_little = Table([0; 4 * NUMBERS * NUMBERS]);
+        let mut lower_bound = Table([0; 4 * NUMBERS * NUMBERS]);
         loop {
-            let too_much = self.least(&too_little);
-            let next = self.least(&too_much);
-            if next == too_much {
+            let upper_bound = self.least(&lower_bound);
+            let next = self.least(&upper_bound);
+            if next == upper_bound {
                 return next;
             }
-            assert_ne!(next, too_little, "the model leaves open who has what");
-            too_little = next;
+            assert_ne!(next, lower_bound, "the model has no unique solution");
+            lower_bound = next;
         }
     }
 
@@ -66,10 +66,10 @@ impl<'w> World<'w> {
             let mut changed = false;
             for definition in self.model.definitions() {
                 for object in self.objects.iter().filter(|o| o.kind == definition.kind) {
-                    let of = Userset { object: *object, relation: definition.relation };
-                    let who = self.evaluate(&definition.rewrite, &of, &table, other);
-                    changed |= who != table.who(&of);
-                    table.0[place(&of)] = who;
+                    let userset = Userset { object: *object, relation: definition.relation };
+                    let members = self.evaluate(&definition.rewrite, &userset, &table, other);
+                    changed |= members != table.members(&userset);
+                    table.0[index(&userset)] = members;
                 }
             }
             if !changed {
@@ -78,29 +78,35 @@ impl<'w> World<'w> {
         }
     }
 
-    fn evaluate(&self, rewrite: &Rewrite, of: &Userset, table: &Table, other: &Table) -> Who {
+    fn evaluate(&self, rewrite: &Rewrite, userset: &Userset, table: &Table, other: &Table) -> PrincipalSet {
         let named = |relation: Relation| {
-            let wanted = Userset { relation, ..*of };
-            self.tuples.iter().filter(move |tuple| tuple.of == wanted).map(|tuple| tuple.subject)
+            let selected = Userset { relation, ..*userset };
+            self.tuples.iter().filter(move |tuple| tuple.userset == selected).map(|tuple| tuple.subject)
         };
         match rewrite {
-            Rewrite::Direct => named(of.relation).fold(0, |who, subject| match subject {
+            Rewrite::Direct => named(userset.relation).fold(0, |members, subject| match subject {
                 Subject::Everybody => 0xff,
-                Subject::Set(set) => who | table.who(&set),
-                Subject::Object(_) => who,
-                Subject::Principal(id) => who | 1 << id.0[15],
+                Subject::Set(set) => members | table.members(&set),
+                Subject::Object(_) => members,
+                Subject::Principal(id) => members | 1 << id.0[15],
             }),
-            Rewrite::Computed(relation) => table.who(&Userset { relation: *relation, ..*of }),
-            Rewrite::Through { by, relation } => named(*by).fold(0, |who, subject| match subject {
-                Subject::Object(object) => who | table.who(&Userset { object, relation: *relation }),
-                _ => who,
-            }),
-            Rewrite::Union(all) => all.iter().fold(0, |who, one| who | self.evaluate(one, of, table, other)),
+            Rewrite::Computed(relation) => table.members(&Userset { relation: *relation, ..*userset }),
+            Rewrite::Through { tupleset, relation } => {
+                named(*tupleset).fold(0, |members, subject| match subject {
+                    Subject::Object(object) => {
+                        members | table.members(&Userset { object, relation: *relation })
+                    }
+                    _ => members,
+                })
+            }
+            Rewrite::Union(all) => {
+                all.iter().fold(0, |members, one| members | self.evaluate(one, userset, table, other))
+            }
             Rewrite::Intersection(left, right) => {
-                self.evaluate(left, of, table, other) & self.evaluate(right, of, table, other)
+                self.evaluate(left, userset, table, other) & self.evaluate(right, userset, table, other)
             }
             Rewrite::Exclusion(left, right) => {
-                self.evaluate(left, of, table, other) & !self.evaluate(right, of, other, table)
+                self.evaluate(left, userset, table, other) & !self.evaluate(right, userset, other, table)
             }
         }
     }

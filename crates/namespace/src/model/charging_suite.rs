@@ -1,0 +1,229 @@
+//! Engine conformance tests for usage metering and charging.
+
+use hay_common::charging::Charging;
+
+use super::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
+use super::*;
+use crate::charging::apportion::page;
+use crate::charging::contents::content;
+use crate::charging::report::{Period, UsageReport, report};
+use crate::charging::shared::{SharedQuery, contents};
+use crate::charging::{ChargeBatch, Metering, Next, is_due, stale_meters, state};
+use crate::limits::LOG_TIME_JUMP_MAX;
+use crate::schema::charging::{ChargingRow, DailyUsage, ShareType, Side};
+use crate::shares::CreateShare;
+
+pub const DAY_MS: u64 = 24 * 3_600_000;
+
+fn swept(reply: Reply) -> u64 {
+    match reply {
+        Reply::Progress { done, .. } => done,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn charging_state(driver: &MultiTenant<'_>) -> ChargingRow {
+    view(driver.engine, |rows| state(rows).unwrap())
+}
+
+/// Sets the charging mode.
+pub fn charge(driver: &mut MultiTenant<'_>, mode: Charging) {
+    driver.administer(Change::SetCharging { mode }).unwrap();
+}
+
+/// Does the work of the metering job in the smallest steps: pages of `max` references, and one tenant per
+/// command.
+pub fn run_metering(driver: &mut MultiTenant<'_>, max: usize) {
+    loop {
+        let ChargingRow { mode, mut cursor, .. } = charging_state(driver);
+        if mode == Charging::Full {
+            break;
+        }
+        let from = cursor.map_or(ContentHash([0; 32]), |cursor| cursor.from);
+        let found = view(driver.engine, |rows| page(rows, mode, &from, max).unwrap());
+        let end = found.next.map_or(Next::End, Next::From);
+        let mut parts = found.charges.chunks(1).peekable();
+        loop {
+            let found = parts.next().unwrap_or_default().to_vec();
+            let next = if parts.peek().is_some() { Next::Same } else { end };
+            let step = Op::Meter(Metering::Apportion(ChargeBatch { mode, cursor, charges: found, next }));
+            assert_eq!(swept(driver.op(step.clone())), 1);
+            if cursor.is_some() {
+                assert_eq!(swept(driver.op(step)), 0, "a repeated command counts once");
+            }
+            cursor = charging_state(driver).cursor;
+            if next != Next::Same {
+                break;
+            }
+        }
+        if end == Next::End {
+            break;
+        }
+    }
+    let mut after = None;
+    loop {
+        let (tenants, next) = view(driver.engine, |rows| stale_meters(rows, after, 2).unwrap());
+        swept(driver.op(Op::Meter(Metering::Run { tenants })));
+        after = next;
+        if after.is_none() {
+            break;
+        }
+    }
+    assert_eq!(view(driver.engine, |rows| stale_meters(rows, None, 9).unwrap()).0, [], "all meters have run");
+}
+
+/// Advances log time by `ms`, limited to one step.
+pub fn tick(driver: &mut MultiTenant<'_>, ms: u64) {
+    driver.wall_ms += ms.min(LOG_TIME_JUMP_MAX.as_millis() as u64);
+    assert!(matches!(driver.op(Op::Tick), Reply::Ticked { behind_ms: 0, .. }));
+}
+
+/// Completes all pending cleanup without advancing log time.
+pub fn clear(driver: &mut MultiTenant<'_>) {
+    while [Op::Drain, Op::ClearTenants].map(|op| swept(driver.op(op))) != [0, 0] {}
+    audit(driver.engine);
+}
+
+/// Each tenant's chargeable bytes according to its meter. `None` means that it pays for its own files.
+pub fn paid(driver: &MultiTenant<'_>) -> BTreeMap<TenantId, Option<u64>> {
+    let usage = rows_of::<UsageRow>(&dump(driver.engine), Family::Usage);
+    usage.into_iter().filter_map(|(key, row)| Some((tenant_in(&key), row.meter?.chargeable_bytes))).collect()
+}
+
+/// The usage report of tenant `n`, from the day of `from_ms` onwards.
+pub fn usage_report(driver: &MultiTenant<'_>, n: u8, from_ms: u64) -> UsageReport {
+    let period = Period { tenant: Some(tenant_id(n)), from_ms, to_ms: driver.wall_ms };
+    view(driver.engine, |rows| code(report(rows, &TOKEN, period))).unwrap()
+}
+
+fn shared(
+    driver: &MultiTenant<'_>,
+    n: u8,
+    side: Side,
+    hash: Option<u64>,
+) -> Vec<(ContentHash, TenantId, ShareType)> {
+    let (mut all, mut after) = (Vec::new(), Vec::new());
+    loop {
+        let hash = hash.map(|n| chunk(n).hash);
+        let request = SharedQuery { side, hash, after: after.clone(), limit: 1 };
+        let caller = Caller { token: token(n), tree: None };
+        let (found, next) = view(driver.engine, |rows| code(contents(rows, caller, &request))).unwrap();
+        all.extend(found.iter().map(|found| (found.hash, found.other, found.row.share_type)));
+        match next {
+            Some(next) => after = next,
+            None => return all,
+        }
+    }
+}
+
+/// Runs the charging conformance tests on an engine.
+pub fn check_charging(engine: &mut dyn Engine) {
+    let mut driver = MultiTenant::open(engine, 3);
+    let started_ms = driver.wall_ms;
+    for n in 1..=3 {
+        // Each tenant stores its own copy of the same content.
+        driver.wall_ms += 10;
+        driver.put(n, "same", with_copy(7, 100 + u128::from(n)));
+    }
+    driver.put(3, "again", without_copy(7));
+    driver.put(3, "own", with_copy(8, 200));
+    let pays = |driver: &mut MultiTenant<'_>| {
+        run_metering(driver, 2);
+        let paid = paid(driver);
+        [1, 2, 3].map(|n| paid[&tenant_id(n)])
+    };
+    assert_eq!(pays(&mut driver), [None; 3], "a tenant cannot query other tenants' contents");
+    charge(&mut driver, Charging::FirstOwner);
+    assert_eq!(paid(&driver)[&tenant_id(1)], None, "charges are unchanged until a round completes");
+    assert_eq!(pays(&mut driver), [Some(107), Some(0), Some(108)]);
+
+    // Only an administrator can see who has a content.
+    let auth = view(driver.engine, |rows| code(content(rows, &TOKEN, &chunk(7).hash))).unwrap();
+    let refs: Vec<_> = auth.tenants.iter().map(|t| (t.name.clone().unwrap(), t.references, t.pays)).collect();
+    assert_eq!(refs, [("t1".into(), 1, 107), ("t2".into(), 1, 0), ("t3".into(), 2, 0)]);
+    assert_eq!((auth.size, auth.copies.len()), (107, 3));
+    let refused = view(driver.engine, |rows| code(content(rows, &token(1), &chunk(7).hash)));
+    assert_eq!(refused, Err(ErrorCode::Forbidden));
+    let unknown = view(driver.engine, |rows| code(content(rows, &TOKEN, &chunk(99).hash)));
+    assert_eq!(unknown, Err(ErrorCode::NotFound));
+
+    // Merging copies does not change the charges.
+    let merge = Merge { hash: chunk(7).hash, winner: copy(102).id, loser: copy(101).id, max: 9 };
+    assert_eq!(swept(driver.op(Op::Merge(merge))), 1);
+    driver.engine.restart(true);
+    assert_eq!(pays(&mut driver), [Some(107), Some(0), Some(108)]);
+    driver.act(1, delete("same", false)).unwrap();
+    assert_eq!(pays(&mut driver), [Some(0), Some(107), Some(108)], "the next holder pays");
+    driver.wall_ms += 10;
+    driver.put(1, "same", with_copy(7, 300));
+    assert_eq!(pays(&mut driver), [Some(0), Some(107), Some(108)], "a returning holder sorts last");
+    charge(&mut driver, Charging::Split);
+    assert_eq!(pays(&mut driver), [Some(35), Some(36), Some(36 + 108)]);
+
+    // Metering is exact to the millisecond across midnight.
+    tick(&mut driver, 0);
+    let day_ms = started_ms - started_ms % DAY_MS;
+    while driver.wall_ms < day_ms + DAY_MS + 60_000 {
+        tick(&mut driver, 60_000);
+    }
+    let now_ms = driver.wall_ms;
+    let days = usage_report(&driver, 3, started_ms).days;
+    let [(first, before), (second, after)] = days[..] else { panic!("{days:?}") };
+    assert_eq!((first, second), (day_ms, day_ms + DAY_MS));
+    let [until, since] = [day_ms + DAY_MS - started_ms, now_ms - day_ms - DAY_MS].map(u128::from);
+    assert_eq!((before.stored, before.charged), (322 * until, 144 * until));
+    assert_eq!((after.stored, after.charged, after.bytes, after.files), (322 * since, 144 * since, 322, 3));
+    assert_eq!(
+        view(driver.engine, |rows| stale_meters(rows, None, 9).unwrap()).0.len(),
+        4,
+        "the day has ended for all tenants"
+    );
+    run_metering(&mut driver, 9);
+    assert_eq!(
+        usage_report(&driver, 3, started_ms).days,
+        days,
+        "the report is unchanged once the rows are written"
+    );
+    let others = Period { tenant: Some(tenant_id(2)), from_ms: started_ms, to_ms: now_ms };
+    let refused = view(driver.engine, |rows| code(report(rows, &token(1), others)));
+    assert_eq!(refused, Err(ErrorCode::Forbidden));
+    let own = Period { tenant: None, ..others };
+    assert_eq!(view(driver.engine, |rows| code(report(rows, &token(3), own))).unwrap().days, days);
+
+    // An imported content is indexed for both tenants as long as the importer has it.
+    let for_second = CreateShare { allowed: vec!["t2".to_owned()], ..share_of("own", 1) };
+    driver.share(3, for_second).unwrap();
+    driver.import(2, 1, "theirs").unwrap();
+    assert_eq!(usage_report(&driver, 2, now_ms).days[0].1.shared_in, 108);
+    assert_eq!(usage_report(&driver, 3, now_ms).days[0].1.shared_out, 108);
+    let from = (chunk(8).hash, tenant_id(3), ShareType::Explicit);
+    assert_eq!(shared(&driver, 2, Side::From, None), [from]);
+    assert_eq!(shared(&driver, 2, Side::From, Some(7)), []);
+    assert_eq!(shared(&driver, 3, Side::To, Some(8)), [(chunk(8).hash, tenant_id(2), ShareType::Explicit)]);
+    assert!(
+        shared(&driver, 1, Side::From, None).is_empty() && shared(&driver, 3, Side::From, None).is_empty()
+    );
+    driver.act(2, delete("theirs", false)).unwrap();
+    assert!(shared(&driver, 2, Side::From, None).is_empty() && shared(&driver, 3, Side::To, None).is_empty());
+
+    // A deleted tenant's usage records remain for the retention period.
+    driver.administer(Change::DeleteTenant { tenant: tenant_id(3) }).unwrap();
+    clear(&mut driver);
+    let left = usage_report(&driver, 3, started_ms);
+    assert_eq!((left.name, left.days[0], left.days[1].1.bytes), (None, days[0], 0));
+    run_metering(&mut driver, 9);
+    assert_eq!(paid(&driver)[&tenant_id(2)], Some(54), "the remaining holders split the charge");
+    let is_due = |driver: &MultiTenant<'_>| view(driver.engine, |rows| is_due(rows, DAY_MS).unwrap());
+    assert!(!is_due(&driver), "a day is retained for the retention period after it ends");
+    while driver.wall_ms < now_ms + DAY_MS {
+        tick(&mut driver, 60_000);
+    }
+    run_metering(&mut driver, 9);
+    assert!(is_due(&driver));
+    while swept(driver.op(Op::Meter(Metering::Expire { kept_ms: 0, max: 1 }))) > 0 {}
+    assert_eq!(usage_report(&driver, 2, started_ms).days.len(), 1, "only today is left");
+    let nothing = Period { tenant: Some(tenant_id(3)), from_ms: started_ms, to_ms: now_ms };
+    assert_eq!(view(driver.engine, |rows| code(report(rows, &TOKEN, nothing))), Err(ErrorCode::NotFound));
+    let kept = rows_of::<DailyUsage>(&dump(driver.engine), Family::UsageDay);
+    assert!(kept.is_empty(), "{kept:?}");
+}

@@ -1,0 +1,161 @@
+//! Engine conformance tests for content-defined chunking policies, and for uploads that are rechunked at
+//! completion.
+
+use hay_common::chunking::Chunking;
+use hay_common::ids::UploadId;
+use hay_common::limits::{CDC_CHUNK_BYTES_MIN, CHUNK_BYTES_MAX};
+
+use super::multi_tenant::{MultiTenant, code, tenant_id, token};
+use super::upload_history::{cut, part};
+use super::*;
+use crate::chunking::{SetChunking, at_path};
+use crate::query::{ContentHint, check_put};
+use crate::schema::uploads::UploadMode;
+use crate::uploads::query::{UploadState, find};
+use crate::uploads::{AddChunks, BeginUpload, ChunkSource, CompleteRechunked, UploadOp, UploadProgress};
+
+const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
+const CONTENT: Option<Chunking> = Some(Chunking::Content);
+
+impl MultiTenant<'_> {
+    fn set_chunking(&mut self, n: u8, path: &str, chunking: Option<Chunking>) -> Result<(), ErrorCode> {
+        let request = SetChunking { tenant: tenant_id(n), path: path.to_owned(), chunking };
+        self.administer(Change::Chunking(request)).map(drop)
+    }
+
+    /// The chunking policy that `check_put` returns for a file of tenant `n`.
+    fn chunking_for(&self, n: u8, path: &str, size: Option<u64>) -> Chunking {
+        let (request, incoming) = (put(path, NewContent::Empty), ContentHint { known: None, size });
+        view(self.engine, |rows| code(check_put(rows, &token(n), &request, incoming, None))).unwrap().chunking
+    }
+}
+
+/// Runs the chunking conformance tests on an engine.
+pub fn check_chunking(engine: &mut dyn Engine) {
+    let mut driver = MultiTenant::open(engine, 2);
+    check_nearest_policy_applies(&mut driver);
+    check_rechunked_completion(&mut driver);
+}
+
+fn check_nearest_policy_applies(driver: &mut MultiTenant<'_>) {
+    driver.put(1, "a/b/e", NewContent::Empty);
+    assert_eq!(driver.chunking_for(1, "a/b/x", None), Chunking::Fixed);
+    assert_eq!(driver.set_chunking(1, "nowhere/", CONTENT), Err(ErrorCode::NotFound));
+    assert_eq!(driver.set_chunking(9, "", CONTENT), Err(ErrorCode::NotFound));
+    let own = SetChunking { tenant: tenant_id(1), path: String::new(), chunking: CONTENT };
+    let own = Administer { change: Change::Chunking(own), idempotency: None };
+    assert_eq!(
+        driver.act(1, Action::Administer(own)),
+        Err(ErrorCode::Forbidden),
+        "only administrators may set the policy"
+    );
+
+    driver.set_chunking(1, "", CONTENT).unwrap();
+    driver.set_chunking(1, "a/b/", Some(Chunking::Fixed)).unwrap();
+    let at = |driver: &MultiTenant<'_>, path| driver.chunking_for(1, path, None);
+    assert_eq!((at(driver, "x"), at(driver, "a/b/x")), (Chunking::Content, Chunking::Fixed));
+    assert_eq!(driver.chunking_for(2, "x", None), Chunking::Fixed, "the tree belongs to another tenant");
+    // A file that is one chunk under any policy needs no lookup.
+    let least = CDC_CHUNK_BYTES_MIN as u64;
+    assert_eq!(driver.chunking_for(1, "x", Some(least)), Chunking::Fixed);
+    assert_eq!(driver.chunking_for(1, "x", Some(least + 1)), Chunking::Content);
+
+    let rename = Rename {
+        from: "a/".to_owned(),
+        to: "moved/".to_owned(),
+        replace: false,
+        condition: Condition::default(),
+        directory_seed: 0x9000,
+        batch_size: 1,
+        idempotency: None,
+    };
+    driver.act(1, Action::Rename(rename)).unwrap();
+    assert_eq!(at(driver, "moved/b/x"), Chunking::Fixed, "the policy follows the rename");
+    driver.engine.restart(true);
+    let (policy, all) =
+        view(driver.engine, |rows| code(at_path(rows, (&token(1)).into(), "moved/b/x"))).unwrap();
+    assert_eq!(policy.map(|policy| policy.path), Some("moved/b/".to_owned()));
+    assert_eq!(all.len(), 2);
+    while let Reply::Progress { more: true, .. } =
+        driver.op(Op::MoveEntries { tenant: tenant_id(1), entries: 10 })
+    {}
+    assert_eq!(at(driver, "a/b/x"), Chunking::Content);
+    driver.act(1, delete("moved/", true)).unwrap();
+    assert_eq!(at(driver, "moved/b/x"), Chunking::Content, "a new directory at the old path has no policy");
+
+    // The policies are removed with the tenant.
+    let rows = |driver: &MultiTenant<'_>| dump(driver.engine).range(keys::all(Family::Chunking)).count();
+    assert_eq!(rows(driver), 1);
+    driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
+    assert_eq!(rows(driver), 0);
+    driver.set_chunking(2, "", CONTENT).unwrap();
+    driver.set_chunking(2, "", None).unwrap();
+    assert_eq!(rows(driver), 0, "the policy is removed");
+}
+
+fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
+    let upload = UploadId::from_random(0x51);
+    let begin = BeginUpload {
+        upload,
+        file: put("large", NewContent::Empty),
+        size: Some(2 * CHUNK),
+        mode: UploadMode::Sequential,
+        digest: None,
+        client_metadata: "before".to_owned(),
+        ttl_ms: 60_000,
+    };
+    let act = |driver: &mut MultiTenant<'_>, request| driver.act(2, Action::Upload(request));
+    act(driver, UploadOp::Begin(begin)).unwrap();
+    let one = |(nth, chunk): (usize, Chunk)| ChunkRef { chunk, new_copy: Some(copy(5_100 + nth as u128)) };
+    let received = cut(51, 2 * CHUNK).into_iter().enumerate().map(one).collect();
+    let take =
+        AddChunks { upload, offset: 0, expected_bytes: Some(0), chunks: ChunkSource::Inline(received) };
+    act(driver, UploadOp::AddChunks(take)).unwrap();
+
+    // The tenant already has the second chunk.
+    let chunks = [part(61, CHUNK / 2), part(52, CHUNK), part(62, CHUNK / 2)];
+    let manifest = ManifestId::from_random(0x52);
+    let stored = [one((10, chunks[0])), ChunkRef { chunk: chunks[1], new_copy: None }, one((11, chunks[2]))];
+    let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks: stored.to_vec() };
+    driver.act(2, Action::AddReferences(add)).unwrap();
+    let content =
+        |size| NewContent::Manifest { id: manifest, root: content_hash(&chunks), chunk_count: 3, size };
+    let progress = UploadProgress { chunks: 2, bytes: 2 * CHUNK, replaced: 0 };
+    let complete_with = |progress, content| {
+        let (path, client_metadata) = ("large".to_owned(), "after".to_owned());
+        UploadOp::CompleteRechunked(CompleteRechunked { upload, path, progress, content, client_metadata })
+    };
+    let complete = |progress, size| complete_with(progress, content(size));
+    // A single chunk that was stored only for this command.
+    let only = |n: usize| NewContent::Chunk(one((n, part(63, 5))));
+    let queued = |driver: &MultiTenant<'_>| driver.counters().delete_queue;
+    let stale = UploadProgress { replaced: 1, ..progress };
+    assert_eq!(act(driver, complete(stale, 2 * CHUNK)), Err(ErrorCode::UploadConflict));
+    assert_eq!(act(driver, complete(progress, CHUNK)), Err(ErrorCode::InvalidArgument));
+    let before = queued(driver);
+    assert_eq!(act(driver, complete_with(progress, only(20))), Err(ErrorCode::InvalidArgument));
+    assert_eq!(queued(driver), before + 1, "it is collected");
+    let answer = act(driver, complete(progress, 2 * CHUNK)).unwrap();
+    assert_eq!(act(driver, complete(progress, 2 * CHUNK)), Ok(answer), "retry after a lost reply");
+    let before = queued(driver);
+    assert_eq!(act(driver, complete_with(progress, only(21))), Ok(answer), "another gateway was slower");
+    assert_eq!(queued(driver), before + 1, "the slower gateway's copy is collected");
+    let Ok(UploadState::Done(done)) = view(driver.engine, |rows| find(rows, (&token(2)).into(), upload))
+    else {
+        panic!("it is complete")
+    };
+    assert_eq!((done.answer, done.client_metadata.as_str()), (answer, "after"));
+
+    driver.sweep();
+    let counters = driver.counters();
+    assert_eq!(
+        (counters.references, counters.manifests_unpublished),
+        (3, 0),
+        "the original chunks are discarded"
+    );
+    let request = ChunkRange { count: 9, ..ChunkRange::default() };
+    let (entry, located) =
+        view(driver.engine, |rows| code(query::resolve(rows, &token(2), "large", request))).unwrap();
+    assert_eq!(located.iter().map(|one| one.chunk).collect::<Vec<_>>(), chunks);
+    assert_eq!(entry.content_hash, Some(content_hash(&chunks)));
+}

@@ -1,0 +1,188 @@
+//! Engine conformance tests for server-side copies: what they share with their sources, and who may create
+//! them.
+
+use hay_common::limits::COMPOSED_PARTS_MAX;
+use hay_permissions::Relation;
+
+use super::link_suite::{grant, revoke};
+use super::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
+use super::*;
+
+/// Builds the command that copies the current version of a file in the caller's own tree.
+pub fn copy_of(rows: &dyn Rows, token: TokenHash, from: &str, file: PutFile) -> Compose {
+    let request = ChunkRange { count: 1, ..ChunkRange::default() };
+    let (entry, chunks) = code(query::resolve(rows, &token, from, request)).unwrap();
+    let hash = entry.content_hash.unwrap();
+    let content = match (entry.manifest, chunks.first()) {
+        (Some(id), _) => {
+            NewContent::Manifest { id, root: hash, chunk_count: entry.chunk_count, size: entry.size }
+        }
+        (None, Some(only)) => NewContent::Chunk(ChunkRef { chunk: only.chunk, new_copy: None }),
+        (None, None) => NewContent::Empty,
+    };
+    let (entry, modified_ms) = (entry.id, entry.modified_ms);
+    let original = SourceFile { tree: None, path: from.to_owned(), entry, hash, modified_ms };
+    Compose { file: PutFile { content, ..file }, sources: vec![original] }
+}
+
+impl MultiTenant<'_> {
+    fn copy_of(&self, n: u8, from: &str, to: &str) -> Compose {
+        // Ids are never reused.
+        let id = to.bytes().fold(u128::from(n), |id, byte| id.wrapping_mul(257) + u128::from(byte));
+        let file = PutFile { entry_id: EntryId::from_random(id << 30), ..put(to, NewContent::Empty) };
+        view(self.engine, |rows| copy_of(rows, token(n), from, file.clone()))
+    }
+
+    fn copy(&mut self, n: u8, from: &str, to: &str) -> Result<(), ErrorCode> {
+        let compose = self.copy_of(n, from, to);
+        self.act(n, Action::Compose(compose)).map(drop)
+    }
+
+    /// Creates a new manifest with the chunks of a file of tenant `n`, and returns the command that publishes
+    /// it.
+    fn copy_with_new_manifest(&mut self, n: u8, from: &str, to: &str) -> Compose {
+        let request = ChunkRange { count: 64, ..ChunkRange::default() };
+        let (entry, chunks) =
+            view(self.engine, |rows| code(query::resolve(rows, &token(n), from, request))).unwrap();
+        let manifest = ManifestId::from_random(entry.id.0.as_u128() ^ 0xabc);
+        let chunks: Vec<ChunkRef> =
+            chunks.iter().map(|located| ChunkRef { chunk: located.chunk, new_copy: None }).collect();
+        let chunk_count = chunks.len() as u32;
+        let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks };
+        self.act(n, Action::AddReferences(add)).unwrap();
+        let mut compose = self.copy_of(n, from, to);
+        let root = ContentHash([0x77; 32]);
+        compose.file.content = NewContent::Manifest { id: manifest, root, chunk_count, size: entry.size };
+        compose
+    }
+
+    fn manifest_of(&self, n: u8, path: &str) -> ManifestId {
+        let resolve = |rows: &dyn Rows| code(query::resolve(rows, &token(n), path, ChunkRange::default()));
+        view(self.engine, resolve).unwrap().0.manifest.unwrap()
+    }
+}
+
+/// Runs the server-side copy conformance tests on an engine.
+pub fn check_compose(engine: &mut dyn Engine) {
+    let mut driver = MultiTenant::open(engine, 3);
+    check_copies_share_manifest(&mut driver);
+    check_changed_source_refused(&mut driver);
+    check_copy_requires_read_access(&mut driver);
+    check_copies_inherit_share(&mut driver);
+}
+
+fn check_copies_share_manifest(driver: &mut MultiTenant<'_>) {
+    driver.put_large(1, "large", &(1..=70).collect::<Vec<_>>());
+    driver.put(1, "small", with_copy(100, 100));
+    driver.put(1, "empty", NewContent::Empty);
+    let before = driver.counters();
+    driver.copy(1, "large", "copies/large").unwrap();
+    let after = driver.counters();
+    assert_eq!(
+        (after.references, after.copies),
+        (before.references, before.copies),
+        "both files share one manifest"
+    );
+    assert_eq!(after.manifests_published, before.manifests_published);
+    driver.copy(1, "small", "copies/small").unwrap();
+    driver.copy(1, "empty", "copies/empty").unwrap();
+    // Copy a file onto itself, and onto a copy of itself.
+    driver.copy(1, "large", "large").unwrap();
+    driver.copy(1, "copies/large", "large").unwrap();
+    let large = driver.reads(1, "large").unwrap();
+    driver.act(1, delete("large", false)).unwrap();
+    driver.act(1, delete("small", false)).unwrap();
+    driver.sweep();
+    driver.engine.restart(true);
+    assert_eq!(driver.reads(1, "copies/large"), Ok(large));
+    assert_eq!(driver.reads(1, "copies/small"), Ok(vec![copy(100).id]));
+    let mut recreated = driver.copy_of(1, "copies/large", "copies/empty");
+    recreated.file.condition.if_none_match_any = true;
+    assert_eq!(driver.act(1, Action::Compose(recreated)), Err(ErrorCode::PreconditionFailed));
+    driver.act(1, delete("copies/", true)).unwrap();
+    driver.sweep();
+    assert_eq!(driver.counters().references, 0);
+}
+
+fn check_changed_source_refused(driver: &mut MultiTenant<'_>) {
+    driver.put(1, "a", with_copy(1, 1_001));
+    let (before, once) = (driver.copy_of(1, "a", "b"), driver.copy_of(1, "a", "c"));
+    let idempotency = Idempotency { key: "once".to_owned(), fingerprint: [1; 32] };
+    let once = Compose { file: PutFile { idempotency: Some(idempotency), ..once.file }, ..once };
+    let done = driver.act(1, Action::Compose(once.clone())).unwrap();
+    driver.put(1, "a", with_copy(2, 1_002));
+    assert_eq!(driver.act(1, Action::Compose(before.clone())), Err(ErrorCode::SourceChanged));
+    assert_eq!(driver.act(1, Action::Compose(once)), Ok(done), "a retry gets the stored reply");
+    // A different file with the same content now has the name.
+    driver.act(1, delete("a", false)).unwrap();
+    assert_eq!(driver.act(1, Action::Compose(before.clone())), Err(ErrorCode::SourceChanged));
+    driver.put(1, "a", without_copy(1));
+    assert_eq!(driver.act(1, Action::Compose(before)), Err(ErrorCode::SourceChanged));
+    let many = vec![driver.copy_of(1, "a", "b").sources.remove(0); COMPOSED_PARTS_MAX + 1];
+    let many = Compose { sources: many, ..driver.copy_of(1, "a", "b") };
+    assert_eq!(driver.act(1, Action::Compose(many)), Err(ErrorCode::InvalidArgument));
+}
+
+fn check_copy_requires_read_access(driver: &mut MultiTenant<'_>) {
+    driver.put(1, "theirs/f", with_copy(3, 1_003));
+    let mut taken = driver.copy_of(1, "theirs/f", "mine");
+    taken.sources[0].tree = Some(tenant_id(1));
+    // The bytes were uploaded separately: knowing a hash gives no access to them.
+    taken.file.content = with_copy(3, 2_003);
+    let take = |driver: &mut MultiTenant<'_>| driver.act(2, Action::Compose(taken.clone())).map(drop);
+    assert_eq!(take(driver), Err(ErrorCode::NotFound));
+    driver.act(1, grant("theirs", 2, Relation::VIEWER)).unwrap();
+    assert_eq!(take(driver), Ok(()));
+    assert_eq!(driver.reads(2, "mine"), Ok(vec![copy(2_003).id]));
+    // A viewer cannot write there.
+    let mut existing = driver.copy_of(1, "theirs/f", "theirs/g");
+    existing.sources[0].tree = Some(tenant_id(1));
+    assert_eq!(driver.act_in(2, 1, Action::Compose(existing.clone())), Err(ErrorCode::Forbidden));
+    driver.act(1, revoke("theirs", 2)).unwrap();
+    assert_eq!(take(driver), Err(ErrorCode::NotFound), "revoked before the commit");
+    driver.act(1, grant("theirs", 2, Relation::EDITOR)).unwrap();
+    driver.act_in(2, 1, Action::Compose(existing)).unwrap();
+    assert_eq!(driver.reads(1, "theirs/g"), Ok(vec![copy(1_003).id]));
+}
+
+fn check_copies_inherit_share(driver: &mut MultiTenant<'_>) {
+    driver.put_large(1, "shared/large", &[211, 212, 213]);
+    driver.put(1, "shared/small", with_copy(14, 1_014));
+    driver.put(1, "other", with_copy(15, 1_015));
+    driver.share(1, share_of("shared/", 1)).unwrap();
+    driver.share(1, share_of("other", 2)).unwrap();
+    driver.import(2, 1, "in").unwrap();
+    driver.import(2, 2, "other").unwrap();
+
+    driver.copy(2, "in/large", "large").unwrap();
+    driver.copy(2, "in/small", "small").unwrap();
+    let recreated = driver.copy_with_new_manifest(2, "in/large", "anew");
+    driver.act(2, Action::Compose(recreated)).unwrap();
+    assert_eq!(driver.reads(2, "anew"), driver.reads(1, "shared/large"));
+    let mut both = driver.copy_of(2, "in/small", "both");
+    both.sources.push(driver.copy_of(2, "other", "both").sources.remove(0));
+    assert_eq!(
+        driver.act(2, Action::Compose(both)),
+        Err(ErrorCode::Forbidden),
+        "sources from two shares are refused"
+    );
+    // An imported file cannot be copied out, even into a tree that the caller may write to.
+    driver.act(3, grant("", 2, Relation::EDITOR)).unwrap();
+    let mut out = driver.copy_of(2, "in/small", "out");
+    out.file.content = with_copy(14, 2_014);
+    assert_eq!(driver.act_in(2, 3, Action::Compose(out)), Err(ErrorCode::Forbidden));
+
+    let manifest = driver.manifest_of(2, "anew");
+    let pages = |driver: &MultiTenant<'_>| {
+        view(driver.engine, |r| code(query::read_manifest(r, &token(2), manifest, 0, 9)))
+    };
+    assert_eq!(pages(driver).map(|chunks| chunks.len()), Ok(3));
+    let late = driver.copy_of(2, "in/small", "late");
+    driver.revoke(1, 1).unwrap();
+    for path in ["large", "small", "anew"] {
+        assert_eq!(driver.reads(2, path), Err(ErrorCode::ShareWithdrawn), "{path}");
+    }
+    assert_eq!(pages(driver), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(driver.act(2, Action::Compose(late)), Err(ErrorCode::ShareWithdrawn));
+    assert!(driver.reads(2, "other").is_ok(), "imported from another share");
+}

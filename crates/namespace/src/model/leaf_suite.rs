@@ -1,0 +1,260 @@
+//! Engine conformance tests for shared manifest leaves. Reads and reference counts are checked after each
+//! step.
+
+use hay_common::limits::{MANIFEST_FANOUT, REFS_PER_ROW_MAX};
+
+use super::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
+use super::*;
+use crate::leaves::next_to_dedup;
+use crate::schema::leaves::{LeafDedupRow, Part, leaf_id, parse_leaf_dedup};
+
+/// Number of distinct leaves.
+const LEAVES: u64 = 3;
+const FILES: u64 = 4;
+
+/// Checks that every manifest queued for deduplication is published, and that leaf ids match their chunks.
+pub fn audit_leaves(all: &MemoryRows) {
+    let state = |tenant, id| {
+        let row = all.get(&keys::manifest(tenant, id))?;
+        Some(ManifestRow::decode(row).unwrap().state)
+    };
+    for (key, _) in rows_of::<LeafDedupRow>(all, Family::LeafDedup) {
+        let (tenant, id) = parse_leaf_dedup(&key).unwrap();
+        assert!(
+            matches!(state(tenant, id), Some(ManifestState::Published { .. })),
+            "{id} belongs to no file"
+        );
+    }
+    for (key, part) in rows_of::<Part>(all, Family::Refs) {
+        let Part::Leaf(row) = part else { continue };
+        let tenant = tenant_in(&key);
+        let Some(ManifestState::Published { root, chunk_count, size, .. }) = state(tenant, row.leaf) else {
+            panic!("{row:?} is missing");
+        };
+        assert_eq!((leaf_id(&root), chunk_count, size), (row.leaf, row.chunks, row.bytes));
+        let rows = all.range(keys::all_refs(tenant, row.leaf));
+        let chunks: Vec<_> = rows.flat_map(|(_, row)| RefsRow::decode(row).unwrap().chunks).collect();
+        assert_eq!((content_hash(&chunks), chunks.len()), (root, MANIFEST_FANOUT));
+    }
+}
+
+/// The contents of leaf `n`. Few are distinct, so that scanning all rows after each step stays cheap.
+fn leaf(n: u64) -> impl Iterator<Item = u64> {
+    (0..MANIFEST_FANOUT as u64).map(move |nth| 10 * n + nth % 7)
+}
+
+/// A file, described by its leaves and the number of chunks after the last leaf.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct File {
+    leaves: Vec<u64>,
+    tail: u64,
+}
+
+impl File {
+    fn contents(&self) -> Vec<u64> {
+        let tail = (0..self.tail).map(|nth| 900 + nth % 3);
+        self.leaves.iter().flat_map(|n| leaf(*n)).chain(tail).collect()
+    }
+}
+
+/// A test driver for tenants with large files.
+struct LeafHistory<'e> {
+    driver: MultiTenant<'e>,
+    rng: StdRng,
+    ids: u128,
+    last: Option<(TenantId, ManifestId)>,
+    files: BTreeMap<(u8, String), File>,
+}
+
+impl<'e> LeafHistory<'e> {
+    fn new(engine: &'e mut dyn Engine, seed: u64) -> Self {
+        let (driver, rng) = (MultiTenant::open(engine, 2), StdRng::seed_from_u64(seed));
+        Self { driver, rng, ids: 0, last: None, files: BTreeMap::new() }
+    }
+
+    /// Stores a file in batches of `batch_size` chunks.
+    fn store(&mut self, n: u8, path: &str, file: File, batch_size: usize) {
+        self.ids += 1;
+        let id = ManifestId::from_random(self.ids << 70);
+        let (contents, mut number, mut offset) = (file.contents(), 0, 0);
+        let one = |content: &u64| {
+            let new = copy(u128::from(*content) + u128::from(n) * 100_000);
+            ChunkRef { chunk: chunk(*content), new_copy: Some(new) }
+        };
+        for some in contents.chunks(batch_size) {
+            let chunks: Vec<ChunkRef> = some.iter().map(one).collect();
+            let size: u64 = chunks.iter().map(|one| u64::from(one.chunk.size)).sum();
+            let add = AddReferences { manifest: id, first_number: number, first_offset: offset, chunks };
+            let command = self.driver.command(Action::AddReferences(add));
+            let reply = self.driver.op(Op::Client(ClientCommand { token: token(n), ..command }));
+            assert_eq!(reply, Reply::Client(Ok(Answer::Added)));
+            (number, offset) = (number + some.len() as u32, offset + size);
+        }
+        let chunks: Vec<Chunk> = contents.iter().map(|n| chunk(*n)).collect();
+        let root = content_hash(&chunks);
+        self.driver.put(n, path, NewContent::Manifest { id, root, chunk_count: number, size: offset });
+        self.files.insert((n, path.to_owned()), file);
+    }
+
+    fn store_any(&mut self) {
+        let leaves = (0..self.rng.random_range(1..=3)).map(|_| self.rng.random_range(0..LEAVES)).collect();
+        let tail = if self.rng.random() { 0 } else { self.rng.random_range(1..150) };
+        let path = format!("f{}", self.rng.random_range(0..FILES));
+        let batch_size = [REFS_PER_ROW_MAX, 50, 33][self.rng.random_range(0..3)];
+        self.store(1, &path, File { leaves, tail }, batch_size);
+    }
+
+    fn remove(&mut self, n: u8, path: &str) {
+        self.driver.act(n, delete(path, false)).unwrap();
+        self.files.remove(&(n, path.to_owned()));
+    }
+
+    /// Deduplicates one leaf of the next queued file. Returns whether there was one.
+    fn dedup_step(&mut self) -> bool {
+        let last = self.last;
+        let next = view(self.driver.engine, |rows| next_to_dedup(rows, last).unwrap());
+        let Some((tenant, manifest)) = next else { return false };
+        self.last = next;
+        match self.driver.op(Op::DedupLeaf { tenant, manifest }) {
+            // The same leaf is being drained.
+            Reply::Progress { done: 0, more } => {
+                assert!(more && self.driver.counters().manifests_draining > 0);
+                self.drain();
+            }
+            reply => assert!(matches!(reply, Reply::Progress { .. }), "{reply:?}"),
+        }
+        true
+    }
+
+    fn dedup_all(&mut self) {
+        while self.dedup_step() {
+            self.driver.counters();
+        }
+    }
+
+    fn drain(&mut self) {
+        while matches!(self.driver.op(Op::Drain), Reply::Progress { more: true, .. }) {}
+    }
+
+    /// Reads each file at several offsets, including a leaf boundary.
+    fn check(&mut self) {
+        self.driver.counters();
+        for ((n, path), file) in &self.files {
+            let contents = file.contents();
+            let any = self.rng.random_range(0..contents.len());
+            for at in [0, any, MANIFEST_FANOUT - 2, contents.len() - 1] {
+                let size = |some: &[u64]| some.iter().map(|n| u64::from(chunk(*n).size)).sum::<u64>();
+                let offset = size(&contents[..at]);
+                let request = ChunkRange { offset: offset + 3, suffix: None, count: 5 };
+                let inspect = |rows: &dyn Rows| code(query::resolve(rows, &token(*n), path, request));
+                let (entry, located) = view(self.driver.engine, inspect).unwrap();
+                assert_eq!(entry.size, size(&contents));
+                let read: Vec<_> = located.iter().map(|l| (l.number as usize, l.offset, l.chunk)).collect();
+                let positions = at..contents.len().min(at + 5);
+                let expected = positions.map(|at| (at, size(&contents[..at]), chunk(contents[at])));
+                assert_eq!(read, expected.collect::<Vec<_>>(), "{path} of {n} from chunk {at} on");
+            }
+        }
+    }
+
+    /// The expected reference count after deduplication: each distinct leaf once per tenant, plus the
+    /// files' tails.
+    fn references(&self) -> u64 {
+        let leaves: BTreeSet<_> = self
+            .files
+            .iter()
+            .flat_map(|((n, _), file)| file.leaves.iter().map(move |leaf| (n, leaf)))
+            .collect();
+        let tails: u64 = self.files.values().map(|file| file.tail).sum();
+        (leaves.len() * MANIFEST_FANOUT) as u64 + tails
+    }
+
+    /// Deduplicates everything, then deletes everything.
+    fn finish(&mut self) {
+        self.drain();
+        self.dedup_all();
+        self.drain();
+        self.check();
+        assert_eq!(self.driver.counters().references, self.references());
+        for (n, path) in self.files.keys().cloned().collect::<Vec<_>>() {
+            self.remove(n, &path);
+        }
+        self.driver.sweep();
+        let left = self.driver.counters();
+        assert_eq!((left.references, left.manifests_published, left.manifests_draining), (0, 0, 0));
+    }
+}
+
+/// Random histories of large files. Whatever happens between deduplication steps, reads and reference counts
+/// stay correct.
+pub fn run_leaf_history(engine: &mut dyn Engine, seed: u64, steps: usize) {
+    let mut leaf_history = LeafHistory::new(engine, seed);
+    for _ in 0..steps {
+        match leaf_history.rng.random_range(0..12) {
+            0..3 => leaf_history.store_any(),
+            3 => {
+                let some = leaf_history.files.keys().next().cloned();
+                some.into_iter().for_each(|(n, path)| leaf_history.remove(n, &path));
+            }
+            4..9 => {
+                leaf_history.dedup_step();
+            }
+            9 | 10 => {
+                leaf_history.driver.op(Op::Drain);
+            }
+            _ => {
+                let crash = leaf_history.rng.random();
+                leaf_history.driver.engine.restart(crash);
+            }
+        }
+        leaf_history.check();
+    }
+    leaf_history.finish();
+}
+
+/// An imported file shares leaves with one of the tenant's own files. Revoking or deleting one does not
+/// affect the other.
+pub fn check_revoked_leaves(engine: &mut dyn Engine) {
+    let mut leaf_history = LeafHistory::new(engine, 7);
+    let file = File { leaves: vec![0, 1], tail: 70 };
+    leaf_history.store(1, "theirs", file.clone(), 50);
+    leaf_history.store(2, "own", file, REFS_PER_ROW_MAX);
+    leaf_history.driver.share(1, share_of("theirs", 1)).unwrap();
+    // The owner's manifest is deduplicated during the import.
+    let (import, _, mut more) = leaf_history.driver.import_by(2, 1, "came", (None, 300)).unwrap();
+    while more {
+        leaf_history.dedup_step();
+        more = leaf_history.driver.resume(2, import, 300).unwrap().1;
+    }
+    let read = leaf_history.driver.reads(2, "came").unwrap();
+    leaf_history.dedup_all();
+    assert_eq!(leaf_history.driver.reads(2, "came").as_ref(), Ok(&read));
+    assert_eq!(
+        leaf_history.driver.counters().references,
+        leaf_history.references() + 70,
+        "imported manifests are deduplicated too"
+    );
+
+    leaf_history.driver.revoke(1, 1).unwrap();
+    assert_eq!(leaf_history.driver.reads(2, "came"), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(leaf_history.driver.reads(2, "own").as_ref(), Ok(&read));
+    leaf_history.remove(2, "own");
+    leaf_history.drain();
+    assert_eq!(
+        leaf_history.driver.reads(2, "came"),
+        Err(ErrorCode::ShareWithdrawn),
+        "the import stays revoked"
+    );
+    // The leaf cannot be read directly either.
+    let leaf = leaf_id(&content_hash(&leaf(0).map(chunk).collect::<Vec<_>>()));
+    let inspect = |rows: &dyn Rows| code(query::read_manifest(rows, &token(2), leaf, 0, 1));
+    assert_eq!(view(leaf_history.driver.engine, inspect), Err(ErrorCode::NotFound));
+    leaf_history.driver.act(2, delete("came", false)).unwrap();
+    // Nothing remains of a tenant that is deleted during leaf deduplication.
+    leaf_history.store(2, "last", File { leaves: vec![0, 0, 1], tail: 1 }, REFS_PER_ROW_MAX);
+    assert!(leaf_history.dedup_step() && leaf_history.dedup_step());
+    leaf_history.driver.administer(Change::DeleteTenant { tenant: tenant_id(2) }).unwrap();
+    leaf_history.files.retain(|(n, _), _| *n == 1);
+    leaf_history.driver.sweep();
+    leaf_history.finish();
+}

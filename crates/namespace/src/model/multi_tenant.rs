@@ -1,0 +1,329 @@
+//! A multi-tenant test driver, and the engine conformance tests for shares. All counts are checked after each
+//! step.
+
+use hay_common::audit::{Action as AuditAction, Chain, Stream};
+use hay_common::ids::{ImportId, ShareId};
+use hay_common::limits::REFS_PER_ROW_MAX;
+
+use super::audit_suite::verified;
+use super::*;
+use crate::apply::{OpResult, Refusal};
+use crate::limits::IMPORT_BATCH_MAX;
+use crate::schema::shares::{ImportTotals, SecretHash, SharingAnswer};
+use crate::shares::{CreateShare, ImportShared, Sharing, SharingChange};
+
+/// A test driver with tenants `t1`, `t2` and so on, each with one key that may write.
+pub struct MultiTenant<'e> {
+    pub engine: &'e mut dyn Engine,
+    sequence: u64,
+    pub wall_ms: u64,
+}
+
+pub fn tenant_id(n: u8) -> TenantId {
+    TenantId::from_random(u128::from(n) << 64)
+}
+
+pub fn token(n: u8) -> TokenHash {
+    TokenHash([n + 100; 32])
+}
+
+pub fn code<T>(result: OpResult<T>) -> Result<T, ErrorCode> {
+    match result {
+        Ok(value) => Ok(value),
+        Err(Refusal::Failure(failure)) => Err(failure.code),
+        Err(Refusal::Rows(error)) => panic!("{error}"),
+    }
+}
+
+fn reference(n: u8) -> SecretHash {
+    SecretHash([n; 32])
+}
+
+/// Share `n` has reference `n`.
+pub fn share_id(n: u8) -> ShareId {
+    ShareId::from_random(u128::from(n) << 80)
+}
+
+/// A share of `path` that any holder of the reference may import.
+pub fn share_of(path: &str, n: u8) -> CreateShare {
+    CreateShare {
+        share: share_id(n),
+        path: path.to_owned(),
+        reference: reference(n),
+        expires_ms: None,
+        allowed: Vec::new(),
+        max_imports: None,
+        password: None,
+        keep: false,
+    }
+}
+
+/// The result of an import: its totals, and whether more steps remain.
+pub type ImportResult = Result<(ImportTotals, bool), ErrorCode>;
+
+impl<'e> MultiTenant<'e> {
+    pub fn open(engine: &'e mut dyn Engine, tenants: u8) -> Self {
+        engine.apply(&[bootstrap()]);
+        let mut driver = Self { engine, sequence: 0, wall_ms: START_MS };
+        driver.op(Op::OpenSessions { sessions: vec![SessionId::from_random(9)] });
+        driver.op(Op::ActivateVersion { version: STATE_VERSION });
+        (1..=tenants).for_each(|n| driver.add_tenant(n));
+        driver
+    }
+
+    /// Creates tenant `n` and its key.
+    pub fn add_tenant(&mut self, n: u8) {
+        let (name, root) = (format!("t{n}"), EntryId::from_random(u128::from(n) << 8));
+        self.administer(Change::CreateTenant { name, tenant: tenant_id(n), root }).unwrap();
+        let principal = PrincipalId::from_random(u128::from(n) << 8);
+        let (name, access) = ("key".to_owned(), Access::Write);
+        let key = Change::CreateKey { tenant: tenant_id(n), name, principal, token: token(n), access };
+        self.administer(key).unwrap();
+    }
+
+    pub fn op(&mut self, op: Op) -> Reply {
+        self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]).remove(0)
+    }
+
+    /// The administrator's next command.
+    pub fn command(&mut self, action: Action) -> ClientCommand {
+        self.sequence += 1;
+        ClientCommand { token: TOKEN, session: SessionId::from_random(9), sequence: self.sequence, action }
+    }
+
+    /// Applies an action with `token`, then checks all rows.
+    pub fn act_as(&mut self, token: TokenHash, action: Action) -> Result<Answer, ErrorCode> {
+        self.act_as_in(token, None, action)
+    }
+
+    fn act_as_in(&mut self, token: TokenHash, tree: Option<u8>, action: Action) -> Result<Answer, ErrorCode> {
+        let command = ClientCommand { token, ..self.command(action) };
+        let op = Box::new(match tree {
+            None => Op::Client(command),
+            Some(tree) => Op::ClientIn { tree: tenant_id(tree), command },
+        });
+        let reply = self.op(Op::Audited(Audited { token: token, request: None, op }));
+        audit(self.engine);
+        match reply {
+            Reply::Client(result) => result.map_err(|failure| failure.code),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub fn administer(&mut self, change: Change) -> Result<Answer, ErrorCode> {
+        self.act_as(TOKEN, Action::Administer(Administer { change, idempotency: None }))
+    }
+
+    /// Applies an action as tenant `n`, then checks all rows.
+    pub fn act(&mut self, n: u8, action: Action) -> Result<Answer, ErrorCode> {
+        self.act_as(token(n), action)
+    }
+
+    /// Applies an action as tenant `n` in another tenant's tree.
+    pub fn act_in(&mut self, n: u8, tree: u8, action: Action) -> Result<Answer, ErrorCode> {
+        self.act_as_in(token(n), Some(tree), action)
+    }
+
+    pub fn put(&mut self, n: u8, path: &str, content: NewContent) {
+        // Ids are never reused.
+        let entry_id = EntryId::from_random(u128::from(self.sequence + 1) << 90);
+        self.act(n, Action::PutFile(PutFile { entry_id, ..put(path, content) })).unwrap();
+    }
+
+    /// Stores a file of several chunks, each with a new copy.
+    pub fn put_large(&mut self, n: u8, path: &str, chunks: &[u64]) {
+        let one = |n: &u64| ChunkRef { chunk: chunk(*n), new_copy: Some(copy(u128::from(*n) + 5_000)) };
+        self.put_chunks(n, path, &chunks.iter().map(one).collect::<Vec<_>>());
+    }
+
+    /// Stores a file of these chunks.
+    pub fn put_chunks(&mut self, n: u8, path: &str, chunks: &[ChunkRef]) {
+        let id = ManifestId::from_random(u128::from(self.sequence + 1) << 90);
+        let (mut number, mut offset) = (0, 0);
+        for some in chunks.chunks(REFS_PER_ROW_MAX) {
+            let chunks = some.to_vec();
+            let add = AddReferences { manifest: id, first_number: number, first_offset: offset, chunks };
+            self.act(n, Action::AddReferences(add)).unwrap();
+            number += some.len() as u32;
+            offset += some.iter().map(|one| u64::from(one.chunk.size)).sum::<u64>();
+        }
+        let root = ContentHash([9; 32]);
+        self.put(n, path, NewContent::Manifest { id, root, chunk_count: number, size: offset });
+    }
+
+    pub fn sharing(&mut self, n: u8, change: SharingChange) -> Result<SharingAnswer, ErrorCode> {
+        match self.act(n, Action::Sharing(Sharing { change, idempotency: None }))? {
+            Answer::Sharing(answer) => Ok(answer),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub fn share(&mut self, n: u8, request: CreateShare) -> Result<(), ErrorCode> {
+        let made = SharingAnswer::Created(request.share);
+        assert_eq!(self.sharing(n, SharingChange::Create(request))?, made);
+        Ok(())
+    }
+
+    pub fn revoke(&mut self, n: u8, share: u8) -> Result<(), ErrorCode> {
+        self.sharing(n, SharingChange::Revoke(share_id(share))).map(drop)
+    }
+
+    pub fn import(&mut self, n: u8, share: u8, target: &str) -> ImportResult {
+        self.import_by(n, share, target, (None, IMPORT_BATCH_MAX)).map(|(_, totals, more)| (totals, more))
+    }
+
+    /// Like `import`, with a password and a limit on the files, directories and chunks per commit.
+    pub fn import_by(
+        &mut self,
+        n: u8,
+        share: u8,
+        target: &str,
+        (password, batch_size): (Option<u8>, u32),
+    ) -> Result<(ImportId, ImportTotals, bool), ErrorCode> {
+        let import = ImportId::from_random(u128::from(self.sequence + 1) << 90);
+        let (reference, password) = (reference(share), password.map(reference));
+        let request = ImportShared { import, reference, password, target: target.to_owned(), batch_size };
+        self.import_step(n, SharingChange::Import(request))
+    }
+
+    pub fn resume(&mut self, n: u8, import: ImportId, batch_size: u32) -> ImportResult {
+        self.import_step(n, SharingChange::ContinueImport { import, batch_size })
+            .map(|(_, totals, more)| (totals, more))
+    }
+
+    fn import_step(
+        &mut self,
+        n: u8,
+        change: SharingChange,
+    ) -> Result<(ImportId, ImportTotals, bool), ErrorCode> {
+        match self.sharing(n, change)? {
+            SharingAnswer::Imported { import, totals, more, .. } => Ok((import, totals, more)),
+            SharingAnswer::WrongPassword(_) => Err(ErrorCode::Forbidden),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Returns the copies of a file of tenant `n`, and asserts that all are live.
+    pub fn reads(&self, n: u8, path: &str) -> Result<Vec<CopyId>, ErrorCode> {
+        let request = ChunkRange { count: 64, ..ChunkRange::default() };
+        let (_, chunks) = view(self.engine, |rows| code(query::resolve(rows, &token(n), path, request)))?;
+        assert!(chunks.iter().all(|chunk| chunk.copy.state == CopyState::Live), "{path} is unreadable");
+        Ok(chunks.iter().map(|chunk| chunk.copy.id).collect())
+    }
+
+    /// Lists the entries of tenant `n`: path, size, and whether the content hash is shown.
+    pub fn lists(&self, n: u8) -> Vec<(String, u64, bool)> {
+        let query = ListQuery { recursive: true, ..ListQuery::default() };
+        let (entries, more) = view(self.engine, |rows| code(query::list(rows, &token(n), &query))).unwrap();
+        assert!(!more);
+        entries.into_iter().map(|e| (e.path, e.size, e.content_hash.is_some())).collect()
+    }
+
+    /// Runs the background cleanup until no work is left.
+    pub fn sweep(&mut self) {
+        loop {
+            // The delete queue is processed by log time.
+            self.wall_ms += 1_000;
+            let idle = [Op::Tick, Op::Drain, Op::ClearTenants, Op::MarkGarbage { grace_ms: 0, max: 100 }]
+                .map(|op| {
+                    matches!(self.op(op), Reply::Ticked { .. } | Reply::Progress { done: 0, more: false })
+                });
+            audit(self.engine);
+            if idle == [true; 4] {
+                return;
+            }
+        }
+    }
+
+    pub fn counters(&self) -> Counters {
+        audit(self.engine)
+    }
+
+    /// The actions and objects in the shares stream of tenant `n`'s audit log.
+    pub fn share_events(&self, n: u8) -> Vec<(AuditAction, String)> {
+        let log = view(self.engine, |rows| verified(rows, 0));
+        let chain = Chain { tenant: tenant_id(n), stream: Stream::Shares };
+        let records = log.get(&chain).map(|records| records.as_ref().unwrap().clone()).unwrap_or_default();
+        records.into_iter().map(|record| (record.event.action, record.event.object)).collect()
+    }
+}
+
+/// Runs the share conformance tests on an engine.
+pub fn check_shares(engine: &mut dyn Engine) {
+    let mut driver = MultiTenant::open(engine, 3);
+    driver.put(1, "d/e", NewContent::Empty);
+    driver.put(1, "d/f", with_copy(1, 100));
+    driver.put_large(1, "d/sub/large", &[2, 3, 4]);
+    // The importer already has its own copy of one of the contents.
+    driver.put(2, "same", with_copy(1, 200));
+    let large = driver.reads(1, "d/sub/large").unwrap();
+    assert_eq!(large.len(), 3);
+    let before = driver.counters();
+
+    let for_second = CreateShare { allowed: vec!["t2".to_owned()], ..share_of("d/", 1) };
+    driver.share(1, for_second).unwrap();
+    assert_eq!(driver.import(3, 1, "in"), Err(ErrorCode::Forbidden));
+    let totals = ImportTotals { files: 3, directories: 2, bytes: 101 + 102 + 103 + 104, skipped: 0 };
+    assert_eq!(driver.import(2, 1, "in/theirs"), Ok((totals, false)));
+    let after = driver.counters();
+    assert_eq!(after.copies, before.copies, "no bytes are copied");
+    assert_eq!((after.references, after.contents_owned), (before.references + 4, before.contents_owned + 3));
+    assert_eq!(driver.reads(2, "in/theirs/f"), Ok(vec![copy(200).id]), "the importer keeps its own copy");
+    assert_eq!(driver.reads(2, "in/theirs/sub/large"), Ok(large.clone()));
+
+    // Deleting the owner's files does not affect the importer.
+    driver.act(1, delete("d/", true)).unwrap();
+    driver.sweep();
+    driver.engine.restart(true);
+    assert_eq!(driver.reads(1, "d/f"), Err(ErrorCode::NotFound));
+    assert_eq!(driver.reads(2, "in/theirs/sub/large"), Ok(large));
+    assert_eq!(driver.import(2, 1, "more"), Err(ErrorCode::NotFound), "the share no longer exists");
+
+    // One row revokes the files, even after the importer has renamed them.
+    let rename = Rename {
+        from: "in/theirs/sub/".to_owned(),
+        to: "mine/".to_owned(),
+        replace: false,
+        condition: Condition::default(),
+        directory_seed: 0x7000,
+        batch_size: 100,
+        idempotency: None,
+    };
+    driver.act(2, Action::Rename(rename)).unwrap();
+    let resolve =
+        |rows: &dyn Rows| code(query::resolve(rows, &token(2), "mine/large", ChunkRange::default()));
+    let manifest = view(driver.engine, resolve).unwrap().0.manifest.unwrap();
+    let pages = |driver: &MultiTenant<'_>| {
+        view(driver.engine, |r| code(query::read_manifest(r, &token(2), manifest, 1, 9)))
+    };
+    assert_eq!(pages(&driver).map(|chunks| chunks.len()), Ok(2));
+    assert_eq!(driver.revoke(2, 1), Err(ErrorCode::NotFound), "the share belongs to another tenant");
+    driver.revoke(1, 1).unwrap();
+    for path in ["in/theirs/e", "in/theirs/f", "mine/large"] {
+        assert_eq!(driver.reads(2, path), Err(ErrorCode::ShareWithdrawn), "{path}");
+    }
+    assert_eq!(pages(&driver), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(driver.reads(2, "same"), Ok(vec![copy(200).id]));
+    assert_eq!(driver.import(2, 1, "more"), Err(ErrorCode::NotFound));
+    assert_eq!(driver.revoke(1, 1), Err(ErrorCode::NotFound));
+    let listed = driver.lists(2);
+    assert!(listed.contains(&("in/theirs/f".to_owned(), 101, false)), "{listed:?}");
+    assert!(listed.contains(&("same".to_owned(), 101, true)), "{listed:?}");
+    // Revoked files can be overwritten and deleted.
+    driver.put(2, "in/theirs/f", without_copy(1));
+    assert_eq!(driver.reads(2, "in/theirs/f"), Ok(vec![copy(200).id]));
+    for path in ["in/", "mine/"] {
+        driver.act(2, delete(path, true)).unwrap();
+    }
+    driver.act(2, delete("same", false)).unwrap();
+    driver.sweep();
+    let left = driver.counters();
+    assert_eq!((left.references, left.contents_owned, left.delete_queue), (0, 0, 0));
+
+    let (made, import_result) =
+        ((AuditAction::CreateShare, "d/".to_owned()), (AuditAction::ImportShare, "d/".to_owned()));
+    let reported = driver.share_events(1);
+    assert_eq!(reported, [made, import_result, (AuditAction::RevokeShare, "d/".to_owned())]);
+    assert_eq!(driver.share_events(2), [(AuditAction::ImportShare, "in/theirs/".to_owned())]);
+    assert!(driver.share_events(3).is_empty());
+}

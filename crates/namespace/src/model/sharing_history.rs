@@ -1,0 +1,275 @@
+//! Random multi-tenant histories for any engine. Tenants store, share, link, import, revoke and are deleted,
+//! interleaved with merges, garbage collection and crashes. A simple reference model predicts each tenant's
+//! files after every step.
+
+use hay_permissions::Relation;
+
+use super::link_suite::{grant, link};
+use super::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
+use super::*;
+use crate::gc::{Cursor, marked_copies};
+use crate::merge::duplicates;
+use crate::rows::read;
+use crate::shares::CreateShare;
+
+/// Number of distinct contents. It is small, so that tenants often store the same one.
+const CONTENTS: u64 = 6;
+const NAMES: u8 = 4;
+
+/// The reference model's view of a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct File {
+    contents: Vec<u64>,
+    /// The revocable share that the file came from.
+    source_share: Option<u8>,
+    /// Distinguishes files that have had the same name.
+    stamp: u128,
+}
+
+impl File {
+    fn size(&self) -> u64 {
+        self.contents.iter().map(|content| u64::from(chunk(*content).size)).sum()
+    }
+}
+
+/// A share, and whether importers keep their files after it is revoked.
+struct Shared {
+    owner: u8,
+    path: String,
+    stamp: u128,
+    keep: bool,
+}
+
+struct SharingHistory<'e> {
+    driver: MultiTenant<'e>,
+    rng: StdRng,
+    /// The live tenants. The newest has the highest number.
+    tenants: Vec<u8>,
+    files: BTreeMap<(u8, String), File>,
+    /// Each link counts as an empty file.
+    links: BTreeSet<(u8, String)>,
+    shares: BTreeMap<u8, Shared>,
+    last_share: u8,
+    revoked_share: BTreeSet<u8>,
+    /// Copies whose needles were deleted.
+    deleted: BTreeSet<CopyId>,
+    drawn: u128,
+}
+
+/// Runs one history, then deletes what is left.
+pub fn run_sharing_history(engine: &mut dyn Engine, seed: u64, steps: usize) {
+    let mut sharing_history = SharingHistory {
+        driver: MultiTenant::open(engine, 3),
+        rng: StdRng::seed_from_u64(seed),
+        tenants: vec![1, 2, 3],
+        files: BTreeMap::new(),
+        links: BTreeSet::new(),
+        shares: BTreeMap::new(),
+        last_share: 0,
+        revoked_share: BTreeSet::new(),
+        deleted: BTreeSet::new(),
+        drawn: 1_000_000,
+    };
+    for _ in 0..steps {
+        sharing_history.step();
+        sharing_history.check();
+    }
+    sharing_history.finish();
+}
+
+impl SharingHistory<'_> {
+    fn draw(&mut self) -> u128 {
+        self.drawn += 1;
+        self.drawn
+    }
+
+    fn content(&mut self) -> (u64, ChunkRef) {
+        let (content, id) = (self.rng.random_range(0..CONTENTS), self.draw());
+        (content, ChunkRef { chunk: chunk(content), new_copy: Some(copy(id)) })
+    }
+
+    fn step(&mut self) {
+        let n = self.tenants[self.rng.random_range(0..self.tenants.len())];
+        let at = (n, format!("f{}", self.rng.random_range(0..NAMES)));
+        match self.rng.random_range(0..18) {
+            0..5 => self.put(at),
+            5 => {
+                let deleted = self.driver.act(n, delete(&at.1, false));
+                assert_eq!(deleted.is_ok(), self.files.remove(&at).is_some(), "{at:?}");
+            }
+            6 | 7 => self.share(at),
+            8..11 => self.import(at),
+            11 => self.revoke(),
+            12 => self.link(n),
+            13 => _ = self.join(1),
+            14 => self.collect(true),
+            15 => self.driver.sweep(),
+            16 => {
+                let crash = self.rng.random();
+                self.driver.engine.restart(crash);
+            }
+            _ if self.rng.random_range(0..4) == 0 => self.replace(n),
+            _ => {}
+        }
+    }
+
+    /// Stores a file of one or several chunks, possibly replacing another.
+    fn put(&mut self, at: (u8, String)) {
+        let count = if self.rng.random() { 1 } else { self.rng.random_range(2..5) };
+        let (contents, chunks): (Vec<u64>, Vec<ChunkRef>) = (0..count).map(|_| self.content()).unzip();
+        match chunks.as_slice() {
+            [one] => self.driver.put(at.0, &at.1, NewContent::Chunk(*one)),
+            several => self.driver.put_chunks(at.0, &at.1, several),
+        }
+        let stamp = self.files.get(&at).map(|file| file.stamp).unwrap_or_else(|| self.draw());
+        self.files.insert(at, File { contents, source_share: None, stamp });
+    }
+
+    fn share(&mut self, (owner, path): (u8, String)) {
+        let (share, keep) = (self.last_share + 1, self.rng.random());
+        let made = self.driver.share(owner, CreateShare { keep, ..share_of(&path, share) });
+        let own = self.files.get(&(owner, path.clone())).filter(|file| file.source_share.is_none());
+        assert_eq!(made.is_ok(), own.is_some(), "{owner} shares {path}");
+        if let Some(File { stamp, .. }) = own {
+            self.shares.insert(share, Shared { owner, path, stamp: *stamp, keep });
+            self.last_share = share;
+        }
+    }
+
+    fn import(&mut self, at: (u8, String)) {
+        let Some(place) = self.shares.len().checked_sub(1) else { return };
+        let share = *self.shares.keys().nth(self.rng.random_range(0..=place)).unwrap();
+        let Shared { owner, path, stamp, keep } = &self.shares[&share];
+        let theirs = self.files.get(&(*owner, path.clone())).filter(|file| file.stamp == *stamp);
+        let theirs = theirs.filter(|_| *owner != at.0 && !self.files.contains_key(&at)).cloned();
+        let source_share = (!keep).then_some(share);
+        let import_result = self.driver.import(at.0, share, &at.1);
+        assert_eq!(import_result.is_ok(), theirs.is_some(), "{at:?} by share {share}: {import_result:?}");
+        if let Some(file) = theirs {
+            let stamp = self.draw();
+            self.files.insert(at, File { source_share, stamp, ..file });
+        }
+    }
+
+    fn revoke(&mut self) {
+        if let Some((share, Shared { owner, keep, .. })) = self.shares.pop_first() {
+            self.driver.revoke(owner, share).unwrap();
+            self.revoked_share.extend((!keep).then_some(share));
+        }
+    }
+
+    /// Creates a link to another tenant's file, or removes the existing link.
+    fn link(&mut self, n: u8) {
+        let at = (n, "l".to_owned());
+        if self.links.remove(&at) {
+            self.driver.act(n, delete(&at.1, false)).unwrap();
+            return;
+        }
+        let theirs = self.files.iter().find(|((owner, _), file)| *owner != n && file.source_share.is_none());
+        let Some((owner, path)) = theirs.map(|(existing, _)| existing.clone()) else { return };
+        self.driver.act(owner, grant(&path, n, Relation::VIEWER)).unwrap();
+        let ids = self.draw() as u64;
+        self.driver.act(n, link(owner, &path, &at.1, ids)).unwrap();
+        self.links.insert(at);
+    }
+
+    /// Deletes a tenant and creates another. Importers keep what they imported from it.
+    fn replace(&mut self, n: u8) {
+        self.driver.administer(Change::DeleteTenant { tenant: tenant_id(n) }).unwrap();
+        self.files.retain(|(owner, _), _| *owner != n);
+        self.links.retain(|(owner, _)| *owner != n);
+        self.shares.retain(|_, shared| shared.owner != n);
+        let next = self.tenants.iter().max().unwrap() + 1;
+        self.driver.add_tenant(next);
+        self.tenants.retain(|one| *one != n);
+        self.tenants.push(next);
+    }
+
+    /// Merges two copies of a content. Returns whether any content had several.
+    fn join(&mut self, max: u32) -> bool {
+        let scan = view(self.driver.engine, |rows| duplicates(rows, None, 10_000).unwrap());
+        let Some(found) = scan.found else { return false };
+        let (winner, loser) = (found.copies[0].id, found.copies[1].id);
+        let reply = self.driver.op(Op::Merge(Merge { hash: found.chunk.hash, winner, loser, max }));
+        assert!(matches!(reply, Reply::Progress { done: 1.., .. }), "{reply:?}");
+        true
+    }
+
+    /// Deletes the needles of unreferenced copies. With `may_crash`, it may crash before recording that.
+    fn collect(&mut self, may_crash: bool) {
+        self.driver.wall_ms += 1_000;
+        self.driver.op(Op::Tick);
+        self.driver.op(Op::MarkGarbage { grace_ms: 0, max: if may_crash { 5 } else { 10_000 } });
+        let mut from = Cursor::start();
+        while let Some((copies, next)) =
+            view(self.driver.engine, |rows| marked_copies(rows, &from, 3).unwrap())
+        {
+            from = next;
+            self.deleted.extend(copies.iter().map(|copy| copy.copy));
+            if may_crash && self.rng.random_range(0..4) == 0 {
+                self.driver.engine.restart(true);
+                return;
+            }
+            self.driver.op(Op::RemoveCopies { copies });
+        }
+    }
+
+    fn is_revoked(&self, file: &File) -> bool {
+        file.source_share.is_some_and(|share| self.revoked_share.contains(&share))
+    }
+
+    fn check(&self) {
+        audit(self.driver.engine);
+        for ((n, path), file) in &self.files {
+            let request = ChunkRange { count: 64, ..ChunkRange::default() };
+            let inspect = |rows: &dyn Rows| code(query::resolve(rows, &token(*n), path, request));
+            let found = view(self.driver.engine, inspect).map(|(_, chunks)| chunks);
+            if self.is_revoked(file) {
+                assert_eq!(found, Err(ErrorCode::ShareWithdrawn), "{n} {path}");
+                continue;
+            }
+            let found = found.unwrap_or_else(|refused| panic!("{n} {path}: {refused:?}"));
+            let expected: Vec<Chunk> = file.contents.iter().map(|content| chunk(*content)).collect();
+            assert_eq!(found.iter().map(|located| located.chunk).collect::<Vec<_>>(), expected, "{n} {path}");
+            let removed = found.iter().find(|located| self.deleted.contains(&located.copy.id));
+            assert_eq!(removed, None, "{n} {path}: a referenced needle was deleted");
+        }
+        for n in &self.tenants {
+            let own = self.files.iter().filter(|((owner, _), _)| owner == n);
+            let links = self.links.iter().filter(|(owner, _)| owner == n);
+            let mut listed: Vec<_> =
+                own.map(|((_, path), file)| (path.clone(), file.size(), !self.is_revoked(file))).collect();
+            listed.extend(links.map(|(_, path)| (path.clone(), 0, false)));
+            assert_eq!(self.driver.lists(*n), listed, "tenant {n}");
+            let used: Option<UsageRow> =
+                view(self.driver.engine, |rows| read(rows, &keys::usage(tenant_id(*n))).unwrap());
+            let used = used.unwrap_or_default();
+            let bytes = listed.iter().map(|(_, size, _)| size).sum::<u64>();
+            assert_eq!((used.logical_bytes, used.files), (bytes, listed.len() as u64), "tenant {n}");
+        }
+    }
+
+    /// Checks that each referenced content has exactly one copy, and that no other copies remain.
+    fn finish(mut self) {
+        self.driver.sweep();
+        while self.join(100) {}
+        self.collect(false);
+        self.check();
+        let existing: Vec<ContentHash> = rows_of::<CopyRow>(&dump(self.driver.engine), Family::Copy)
+            .iter()
+            .map(|(key, _)| hash_in(key, 1))
+            .collect();
+        let had: BTreeSet<ContentHash> =
+            self.files.values().flat_map(|file| &file.contents).map(|content| chunk(*content).hash).collect();
+        assert_eq!(existing, had.into_iter().collect::<Vec<_>>());
+
+        let all: Vec<_> = self.files.keys().chain(&self.links).cloned().collect();
+        for (n, path) in all {
+            self.driver.act(n, delete(&path, false)).unwrap();
+        }
+        self.driver.sweep();
+        self.collect(false);
+        let left = self.driver.counters();
+        assert_eq!((left.references, left.contents_owned, left.copies, left.copy_bytes), (0, 0, 0, 0));
+    }
+}

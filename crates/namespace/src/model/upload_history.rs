@@ -1,0 +1,419 @@
+//! Random histories of resumable uploads, with every reply checked against a simple reference model.
+
+use hay_common::ids::UploadId;
+use hay_common::limits::{CHUNK_BYTES_MAX, REFS_PER_ROW_MAX};
+
+use super::*;
+use crate::limits::LOG_TIME_JUMP_MAX;
+use crate::schema::uploads::UploadMode;
+use crate::uploads::query::{UploadState, chunks as reported, find};
+use crate::uploads::{
+    AddChunks, BeginUpload, ChunkSource, CompleteUpload, ConcatPart, JoinUploads, UploadOp, UploadProgress,
+};
+
+const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
+const LIFE_MS: u64 = 600_000;
+
+/// Content number `n` with the given size.
+pub fn part(n: u64, size: u64) -> Chunk {
+    let mut hash = [0x7a; 32];
+    hash[..8].copy_from_slice(&n.to_be_bytes());
+    hash[8..16].copy_from_slice(&size.to_be_bytes());
+    Chunk { hash: ContentHash(hash), size: size as u32 }
+}
+
+fn bytes_of(chunks: &[Chunk]) -> u64 {
+    chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
+}
+
+/// Splits `bytes` into chunks. All but the last are full.
+pub fn cut(n: u64, bytes: u64) -> Vec<Chunk> {
+    (0..bytes.div_ceil(CHUNK)).map(|nth| part(n + nth, CHUNK.min(bytes - nth * CHUNK))).collect()
+}
+
+/// The reference model's view of an upload.
+#[derive(Debug, Clone)]
+struct UploadModel {
+    path: String,
+    mode: UploadMode,
+    size: Option<u64>,
+    /// The chunks by file offset: one numbered piece, or one chunk. The last chunk may consist of several
+    /// parts.
+    rows: BTreeMap<u64, Vec<Chunk>>,
+    replaced: u64,
+}
+
+impl UploadModel {
+    fn chunks(&self) -> Vec<Chunk> {
+        self.rows.values().flatten().copied().collect()
+    }
+
+    fn bytes(&self) -> u64 {
+        bytes_of(&self.chunks())
+    }
+
+    fn progress(&self) -> UploadProgress {
+        let chunks = self.chunks();
+        UploadProgress { chunks: chunks.len() as u32, bytes: bytes_of(&chunks), replaced: self.replaced }
+    }
+
+    /// Whether a piece of this size is accepted. Only the last piece may be short.
+    fn takes(&self, offset: u64, bytes: u64) -> bool {
+        let UploadMode::Pieces { bytes: piece } = self.mode else { return true };
+        let is_full = |bytes| bytes == u64::from(piece);
+        self.size.is_some()
+            || match self.rows.last_key_value() {
+                Some((last, chunks)) if *last < offset => is_full(bytes_of(chunks)),
+                Some((last, _)) if *last > offset => is_full(bytes),
+                _ => true,
+            }
+    }
+
+    fn is_complete(&self) -> bool {
+        let mut end = 0;
+        for (offset, chunks) in &self.rows {
+            if *offset != end || (self.mode == UploadMode::Sequential && chunks.len() > 1) {
+                return false;
+            }
+            end += bytes_of(chunks);
+        }
+        self.size.is_none_or(|size| size == end)
+    }
+}
+
+/// One random history.
+pub struct UploadHistory<'e> {
+    engine: &'e mut dyn Engine,
+    rng: StdRng,
+    session: SessionId,
+    sequence: u64,
+    wall_ms: u64,
+    open: BTreeMap<u128, UploadModel>,
+    files: BTreeMap<String, Vec<Chunk>>,
+    /// Completed uploads, with their replies.
+    done: Vec<(UploadId, CompleteUpload, Answer)>,
+}
+
+impl<'e> UploadHistory<'e> {
+    pub fn new(engine: &'e mut dyn Engine, seed: u64) -> Self {
+        let session = SessionId::from_random(9);
+        let op = |op| Proposal { wall_ms: START_MS, op };
+        engine.apply(&[
+            bootstrap(),
+            op(Op::OpenSessions { sessions: vec![session] }),
+            op(Op::ActivateVersion { version: STATE_VERSION }),
+        ]);
+        let rng = StdRng::seed_from_u64(seed);
+        let (open, files) = (BTreeMap::new(), BTreeMap::new());
+        Self { engine, rng, session, sequence: 0, wall_ms: START_MS, open, files, done: Vec::new() }
+    }
+
+    fn op(&mut self, op: Op) -> Reply {
+        self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]).remove(0)
+    }
+
+    fn act(&mut self, action: Action) -> Result<Answer, ErrorCode> {
+        self.sequence += 1;
+        let command = ClientCommand { token: TOKEN, session: self.session, sequence: self.sequence, action };
+        let Reply::Client(result) = self.op(Op::Client(command.clone())) else { panic!() };
+        if let Ok(answer) = result
+            && self.rng.random_range(0..5) == 0
+        {
+            // Simulate a retry after a lost reply.
+            assert_eq!(self.op(Op::Client(command)), Reply::Client(Ok(answer)));
+        }
+        result.map_err(|failure| failure.code)
+    }
+
+    fn upload(&mut self, request: UploadOp) -> Result<Answer, ErrorCode> {
+        self.act(Action::Upload(request))
+    }
+
+    fn begin(&mut self) {
+        let mode = match self.rng.random_range(0..5) {
+            0 => UploadMode::Pieces { bytes: 256 << 10 },
+            1 => UploadMode::Pieces { bytes: 10 << 20 },
+            2 => UploadMode::Pieces { bytes: 16 << 20 },
+            _ => UploadMode::Sequential,
+        };
+        let is_part = mode == UploadMode::Sequential && self.rng.random_range(0..3) == 0;
+        let path = if is_part { String::new() } else { format!("f{}", self.rng.random_range(0..4)) };
+        let size = self.rng.random_range(0..3 * CHUNK);
+        let size = (is_part || self.rng.random()).then_some(size);
+        let id: u128 = self.rng.random();
+        let file =
+            PutFile { entry_id: EntryId::from_random(self.rng.random()), ..put(&path, NewContent::Empty) };
+        let upload = UploadId::from_random(id);
+        let (client_metadata, digest) = (String::new(), None);
+        let begin = BeginUpload { upload, file, size, mode, digest, client_metadata, ttl_ms: LIFE_MS };
+        assert_eq!(self.upload(UploadOp::Begin(begin)), Ok(Answer::Upload { id: upload }));
+        self.open.insert(id, UploadModel { path, mode, size, rows: BTreeMap::new(), replaced: 0 });
+    }
+
+    fn any(&mut self) -> Option<(u128, UploadModel)> {
+        let at = self.rng.random_range(0..self.open.len().max(1));
+        self.open.iter().nth(at).map(|(id, sent)| (*id, sent.clone()))
+    }
+
+    /// Sends the chunks inline, or collects them in a temporary manifest first. The tenant already has some
+    /// of them.
+    fn arrived(&mut self, chunks: &[Chunk]) -> ChunkSource {
+        let refs: Vec<ChunkRef> = chunks
+            .iter()
+            .map(|chunk| ChunkRef { chunk: *chunk, new_copy: Some(copy(self.rng.random())) })
+            .collect();
+        if self.rng.random() {
+            return ChunkSource::Inline(refs);
+        }
+        let manifest = ManifestId::from_random(self.rng.random());
+        let (mut first_number, mut first_offset) = (0, 0);
+        for some in refs.chunks(2) {
+            let add = AddReferences { manifest, first_number, first_offset, chunks: some.to_vec() };
+            assert_eq!(self.act(Action::AddReferences(add)), Ok(Answer::Added));
+            first_number += some.len() as u32;
+            first_offset += some.iter().map(|one| u64::from(one.chunk.size)).sum::<u64>();
+        }
+        ChunkSource::Manifest(manifest)
+    }
+
+    fn send(&mut self) {
+        let Some((id, mut sent)) = self.any() else { return self.begin() };
+        let n = self.rng.random_range(0..6);
+        let (offset, expected_bytes, chunks) = match sent.mode {
+            UploadMode::Pieces { bytes } => {
+                let piece = u64::from(bytes);
+                let offset = self.rng.random_range(0..4) * piece;
+                let length = match sent.size {
+                    Some(size) if offset >= size => return,
+                    Some(size) => piece.min(size - offset),
+                    None if self.rng.random() => piece,
+                    None => self.rng.random_range(1..=piece),
+                };
+                (offset, None, cut(n, length))
+            }
+            UploadMode::Sequential => {
+                let had = sent.bytes();
+                let most = sent.size.unwrap_or(3 * CHUNK).saturating_sub(had);
+                if most == 0 {
+                    return;
+                }
+                let more = if self.rng.random() { most } else { self.rng.random_range(1..=most) };
+                let full = had - had % CHUNK;
+                let parts = sent.rows.get(&full).map_or(0, Vec::len);
+                let is_small = had > full && had - full + more < CHUNK && parts < REFS_PER_ROW_MAX;
+                match is_small && self.rng.random() {
+                    true => (had, Some(had), vec![part(n, more)]),
+                    false => (full, Some(had), cut(n, had - full + more)),
+                }
+            }
+        };
+        if !sent.takes(offset, bytes_of(&chunks)) {
+            let refs = chunks.into_iter().map(|chunk| ChunkRef { chunk, new_copy: Some(copy(1)) });
+            let chunks = ChunkSource::Inline(refs.collect());
+            let take = AddChunks { upload: UploadId::from_random(id), offset, expected_bytes, chunks };
+            let before = dump_without_copies(self.engine);
+            assert_eq!(self.upload(UploadOp::AddChunks(take)), Err(ErrorCode::InvalidArgument), "{sent:?}");
+            assert_eq!(dump_without_copies(self.engine), before);
+            return;
+        }
+        let chunks_here = self.arrived(&chunks);
+        let take =
+            AddChunks { upload: UploadId::from_random(id), offset, expected_bytes, chunks: chunks_here };
+        assert_eq!(self.upload(UploadOp::AddChunks(take)), Ok(Answer::Added), "{sent:?}");
+        match sent.mode {
+            UploadMode::Pieces { .. } => {
+                let before = sent.rows.insert(offset, chunks.clone());
+                sent.replaced += u64::from(before.is_some_and(|before| before != chunks));
+            }
+            UploadMode::Sequential if offset % CHUNK != 0 => {
+                sent.rows.entry(offset - offset % CHUNK).or_default().extend(chunks);
+            }
+            UploadMode::Sequential => {
+                sent.replaced += u64::from(sent.rows.remove(&offset).is_some());
+                let rows = chunks.iter().enumerate();
+                sent.rows.extend(rows.map(|(nth, chunk)| (offset + nth as u64 * CHUNK, vec![*chunk])));
+            }
+        }
+        self.open.insert(id, sent);
+    }
+
+    /// Sends an invalid request, which must leave no trace.
+    fn send_invalid(&mut self) {
+        let Some((id, sent)) = self.any() else { return };
+        let (upload, had) = (UploadId::from_random(id), sent.bytes());
+        let here = |chunks: Vec<Chunk>| {
+            ChunkSource::Inline(
+                chunks.into_iter().map(|chunk| ChunkRef { chunk, new_copy: Some(copy(1)) }).collect(),
+            )
+        };
+        let take = |offset, expected_bytes, chunks| {
+            UploadOp::AddChunks(AddChunks { upload, offset, expected_bytes, chunks: here(chunks) })
+        };
+        let (request, code) = match sent.mode {
+            UploadMode::Pieces { bytes } => {
+                (take(u64::from(bytes) / 2, None, cut(1, 1_000)), ErrorCode::InvalidArgument)
+            }
+            UploadMode::Sequential if self.rng.random() => {
+                (take(had, Some(had + 1), vec![part(1, 5)]), ErrorCode::UploadConflict)
+            }
+            UploadMode::Sequential => {
+                (take(had + 1, Some(had), vec![part(1, 5)]), ErrorCode::InvalidArgument)
+            }
+        };
+        let before = dump_without_copies(self.engine);
+        assert_eq!(self.upload(request), Err(code), "{sent:?}");
+        assert_eq!(dump_without_copies(self.engine), before);
+    }
+
+    fn complete(&mut self) {
+        let Some((id, sent)) = self.any().filter(|(_, sent)| !sent.path.is_empty()) else { return };
+        let (upload, progress) = (UploadId::from_random(id), sent.progress());
+        let stale = UploadProgress { replaced: sent.replaced + 1, ..progress };
+        let complete = |progress| CompleteUpload {
+            upload,
+            path: sent.path.clone(),
+            progress,
+            root: content_hash(&sent.chunks()),
+        };
+        assert_eq!(self.upload(UploadOp::Complete(complete(stale))), Err(ErrorCode::UploadConflict));
+        let result = self.upload(UploadOp::Complete(complete(progress)));
+        if !sent.is_complete() {
+            assert_eq!(result, Err(ErrorCode::UploadIncomplete), "{sent:?}");
+            return;
+        }
+        let answer = result.unwrap_or_else(|code| panic!("{code}: {sent:?}"));
+        self.files.insert(sent.path.clone(), sent.chunks());
+        self.done.push((upload, complete(progress), answer));
+        self.open.remove(&id);
+    }
+
+    /// A completed upload cannot be changed.
+    fn retry_completed(&mut self) {
+        if self.done.is_empty() {
+            return;
+        }
+        let (upload, complete, answer) = self.done[self.rng.random_range(0..self.done.len())].clone();
+        assert_eq!(self.upload(UploadOp::Complete(complete)), Ok(answer));
+        assert_eq!(self.upload(UploadOp::Abort { upload, started_by: None }), Err(ErrorCode::UploadConflict));
+        let chunks = ChunkSource::Inline(vec![ChunkRef { chunk: part(1, 5), new_copy: Some(copy(1)) }]);
+        let take = AddChunks { upload, offset: 0, expected_bytes: None, chunks };
+        assert_eq!(self.upload(UploadOp::AddChunks(take)), Err(ErrorCode::UploadConflict));
+    }
+
+    /// Concatenates the complete parts into a file.
+    fn join(&mut self) {
+        let whole = |sent: &UploadModel| sent.path.is_empty() && sent.size == Some(sent.bytes());
+        let parts: Vec<(u128, UploadModel)> =
+            self.open.iter().filter(|(_, sent)| whole(sent)).map(|(id, sent)| (*id, sent.clone())).collect();
+        if parts.is_empty() {
+            return;
+        }
+        let upload = UploadId::from_random(self.rng.random());
+        let chunks: Vec<Chunk> = parts.iter().flat_map(|(_, sent)| sent.chunks()).collect();
+        let part = |(id, sent): &(u128, UploadModel)| ConcatPart {
+            upload: UploadId::from_random(*id),
+            progress: sent.progress(),
+        };
+        let join = JoinUploads {
+            upload,
+            file: put("joined", NewContent::Empty),
+            client_metadata: String::new(),
+            parts: parts.iter().map(part).collect(),
+            root: content_hash(&chunks),
+        };
+        assert!(matches!(self.upload(UploadOp::Join(join)), Ok(Answer::Put { .. })));
+        self.files.insert("joined".into(), chunks);
+        parts.iter().for_each(|(id, _)| drop(self.open.remove(id)));
+    }
+
+    fn abort(&mut self) {
+        let Some((id, _)) = self.any() else { return };
+        let upload = UploadId::from_random(id);
+        assert_eq!(self.upload(UploadOp::Abort { upload, started_by: None }), Ok(Answer::Abandoned));
+        assert_eq!(self.upload(UploadOp::Abort { upload, started_by: None }), Err(ErrorCode::NotFound));
+        self.open.remove(&id);
+    }
+
+    /// Waits until all open uploads have expired.
+    fn wait(&mut self) {
+        let until = self.wall_ms + LIFE_MS + 1;
+        while self.wall_ms < until {
+            self.wall_ms = until.min(self.wall_ms + LOG_TIME_JUMP_MAX.as_millis() as u64);
+            self.op(Op::Tick);
+        }
+        while matches!(self.op(Op::Expire), Reply::Progress { more: true, .. }) {}
+        self.open.clear();
+    }
+
+    pub fn run(&mut self, steps: usize) {
+        for step in 0..steps {
+            match self.rng.random_range(0..40) {
+                0..4 => self.begin(),
+                4..24 => self.send(),
+                24..27 => self.send_invalid(),
+                27..32 => self.complete(),
+                32..34 => self.retry_completed(),
+                34 => self.join(),
+                35 => self.abort(),
+                36 => self.wait(),
+                _ => {
+                    let crash = self.rng.random();
+                    self.engine.restart(crash);
+                }
+            }
+            if step % 8 == 0 {
+                self.check();
+            }
+        }
+        self.finish();
+    }
+
+    /// Checks the reference counts and the reported state of each upload.
+    fn check(&mut self) {
+        while matches!(self.op(Op::Drain), Reply::Progress { more: true, .. }) {}
+        audit(self.engine);
+        let mut request: BTreeMap<ContentHash, u64> = BTreeMap::new();
+        let files = self.files.values().flatten().copied();
+        for chunk in files.chain(self.open.values().flat_map(UploadModel::chunks)) {
+            *request.entry(chunk.hash).or_default() += 1;
+        }
+        let owned = rows_of::<ContentRefRow>(&dump(self.engine), Family::ContentRef);
+        let owned = owned.into_iter().map(|(key, own)| (hash_in(&key, 17), own.references));
+        assert_eq!(owned.collect::<BTreeMap<_, _>>(), request, "references");
+        let open = &self.open;
+        view(self.engine, |rows| {
+            for (id, sent) in open {
+                let id = UploadId::from_random(*id);
+                let Ok(UploadState::Open(found)) = find(rows, (&TOKEN).into(), id) else {
+                    panic!("{sent:?}")
+                };
+                assert_eq!((found.chunks, found.bytes), (sent.chunks().len() as u32, sent.bytes()));
+                let page = reported(rows, (&TOKEN).into(), (id, 0), true).unwrap();
+                assert_eq!((page.chunks, page.next), (sent.chunks(), None));
+            }
+        });
+        for (path, chunks) in &self.files {
+            view(self.engine, |rows| {
+                let request = ChunkRange { count: 64, ..ChunkRange::default() };
+                let (entry, located) = query::resolve(rows, &TOKEN, path, request).unwrap();
+                assert_eq!(entry.size, bytes_of(chunks), "{path}");
+                assert_eq!(located.iter().map(|l| l.chunk).collect::<Vec<_>>(), *chunks, "{path}");
+            });
+        }
+    }
+
+    /// Deletes everything. Only garbage awaiting collection may remain.
+    fn finish(&mut self) {
+        self.check();
+        self.wait();
+        for path in std::mem::take(&mut self.files).into_keys() {
+            self.act(delete(&path, false)).unwrap();
+        }
+        self.check();
+        let counters = audit(self.engine);
+        assert_eq!(
+            (counters.references, counters.manifests_unpublished, counters.manifests_draining),
+            (0, 0, 0)
+        );
+    }
+}

@@ -1,0 +1,146 @@
+//! Keys and values of a tenant's users and groups. Group membership is stored as tuples: see
+//! [`super::grants`].
+
+use std::ops::Range;
+
+use hay_common::identity::Identity;
+use hay_common::ids::{PrincipalId, TenantId};
+use serde::{Deserialize, Serialize};
+
+use super::hot_rows::hot_row;
+use super::keys::{Family, Key, key, under};
+use super::values::{Access, DecodeRowError, Row, TokenRow, decode_current};
+use crate::command::TokenHash;
+
+pub use hay_metadata::principals::{PrincipalKind, Role};
+
+/// A user or a group.
+pub fn principal(tenant: TenantId, id: PrincipalId) -> Key {
+    key(Family::Principal, &[tenant.as_bytes(), id.as_bytes()])
+}
+
+/// All users and groups of a tenant.
+pub fn principals(tenant: TenantId) -> Range<Key> {
+    under(key(Family::Principal, &[tenant.as_bytes()]))
+}
+
+/// The index key for the name of a user or group.
+pub fn principal_name(tenant: TenantId, is_group: bool, name: &str) -> Key {
+    key(Family::PrincipalName, &[tenant.as_bytes(), &[is_group.into()], name.as_bytes()])
+}
+
+/// All users, or all groups, of a tenant, ordered by name.
+pub fn principal_names(tenant: TenantId, is_group: bool) -> Range<Key> {
+    under(principal_name(tenant, is_group, ""))
+}
+
+/// An identity of a user. `token` is the hash under which its token row is stored.
+pub fn identity(tenant: TenantId, user: PrincipalId, token: &TokenHash) -> Key {
+    key(Family::Identity, &[tenant.as_bytes(), user.as_bytes(), &token.0])
+}
+
+/// All identities of a user, or of all users of a tenant.
+pub fn identities(tenant: TenantId, user: Option<PrincipalId>) -> Range<Key> {
+    let user = user.as_ref().map_or(&[][..], |user| user.as_bytes());
+    under(key(Family::Identity, &[tenant.as_bytes(), user]))
+}
+
+/// A user or a group of a tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrincipalRow {
+    /// Unique among the tenant's users, or among its groups.
+    pub name: String,
+    /// The creation time, in ms.
+    pub created_ms: u64,
+    pub kind: PrincipalKind,
+}
+
+impl PrincipalRow {
+    pub fn is_group(&self) -> bool {
+        self.kind == PrincipalKind::Group
+    }
+}
+
+/// Maps a name to its principal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrincipalNameRow {
+    pub principal: PrincipalId,
+}
+
+/// An OpenID Connect identity of a user.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdentityRow {
+    pub user: PrincipalId,
+    /// The issuer and subject.
+    pub identity: Identity,
+    /// When the identity was added, in ms.
+    pub created_ms: u64,
+}
+
+impl TokenRow {
+    /// The row for one of a tenant's own keys, without an expiry.
+    pub fn new(principal: PrincipalId, tenant: TenantId, access: Access) -> Self {
+        Self {
+            principal,
+            tenant,
+            administrator: false,
+            access,
+            user: None,
+            ends_ms: None,
+            is_suspended: false,
+        }
+    }
+
+    /// Whether the token belongs to an ordinary user, who needs grants even in its own tenant's tree.
+    pub fn is_ordinary_user(&self) -> bool {
+        self.user == Some(Role::Member)
+    }
+
+    /// Whether the token may manage the users of `tenant` and their roles.
+    pub fn manages(&self, tenant: TenantId) -> bool {
+        let is_manager = self.user == Some(Role::Manager) && self.access == Access::Write;
+        self.administrator || (is_manager && self.tenant == tenant)
+    }
+}
+
+impl Row for TokenRow {
+    const NAME: &'static str = "token";
+    const VERSION: u8 = 2;
+    hot_row!(Token);
+
+    /// A row without the newer fields is still encoded as version 1, so that older filers in the same group
+    /// write identical bytes.
+    fn encode(&self) -> Vec<u8> {
+        let Self { principal, tenant, administrator, access, user, ends_ms, is_suspended } = *self;
+        let encoded = match (user, ends_ms, is_suspended) {
+            (None, None, false) => postcard::to_extend(&(principal, tenant, administrator, access), vec![1]),
+            _ => postcard::to_extend(self, vec![Self::VERSION]),
+        };
+        // Growing a `Vec` cannot fail, and postcard supports all of these types.
+        encoded.unwrap_or_default()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, DecodeRowError> {
+        match bytes.split_first() {
+            Some((1, rest)) => match postcard::take_from_bytes(rest) {
+                Ok(((principal, tenant, administrator, access), [])) => {
+                    Ok(Self { administrator, ..Self::new(principal, tenant, access) })
+                }
+                Ok(_) | Err(_) => Err(DecodeRowError::Damaged { row: Self::NAME }),
+            },
+            _ => decode_current(bytes),
+        }
+    }
+}
+
+impl Row for PrincipalRow {
+    const NAME: &'static str = "principal";
+}
+
+impl Row for PrincipalNameRow {
+    const NAME: &'static str = "principal-name";
+}
+
+impl Row for IdentityRow {
+    const NAME: &'static str = "identity";
+}

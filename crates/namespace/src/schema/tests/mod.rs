@@ -1,0 +1,117 @@
+//! Golden bytes. These encodings exist on users' disks and must not change.
+
+use hay_common::audit::{Action as AuditAction, Chain, Denied, Head, Outcome, Sealed, Stream};
+use hay_common::encryption::Encryption;
+use hay_common::error::ErrorCode;
+use hay_common::identity::Identity;
+use hay_common::ids::{
+    BackupId, ContentHash, Cookie, CopyId, EntryId, ImportId, KeyId, ManifestId, PrincipalId, SessionId,
+    ShareId, TenantId, UploadId, VolumeId,
+};
+use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
+use hay_common::staged::StagedData;
+use hay_permissions::Relation;
+use hay_simulated_disk::{damage, each_seed};
+use proptest::prelude::*;
+
+use super::charging::{DailyUsage, PartialCharge};
+use super::keys::{self, Family};
+use super::leaves::{self, LeafDedupRow, LeafRow, Part};
+use super::links::StoredTarget;
+use super::principals;
+use super::shares::{self, *};
+use super::tenants::access_key;
+use super::uploads::{UploadDoneRow, UploadKey, UploadMode, UploadRow};
+use super::values::*;
+use crate::audit::{Attempt, AuditedRead, CrossTenantRead, Denial, DenialGroup, DenialLog, Target};
+use crate::command::*;
+use crate::compose::{Compose, SourceFile};
+use crate::links::CreateLink;
+use crate::model::put;
+use crate::principals::{PrincipalChange, PrincipalRef};
+use crate::refused::Discard;
+use crate::shares::{Sharing, SharingChange};
+use crate::staging::{Packed, PutStaged};
+use crate::tenants::{NewKey, NewSecret};
+use crate::uploads::*;
+
+mod commands;
+mod features;
+mod key_layouts;
+mod rows;
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|b| format!("{b:02x}")).collect()
+}
+
+const T: &str = "11111111111141119111111111111111";
+const M: &str = "2222222222224222a222222222222222";
+
+fn tenant() -> TenantId {
+    TenantId::from_random(0x1111_1111_1111_1111_1111_1111_1111_1111)
+}
+
+fn denials() -> Chain {
+    Chain { tenant: tenant(), stream: Stream::Denials }
+}
+
+fn manifest() -> ManifestId {
+    ManifestId::from_random(0x2222_2222_2222_2222_2222_2222_2222_2222)
+}
+
+fn bits<T>(from: impl Fn(u128) -> T) -> T {
+    from(0x2222_2222_2222_2222_2222_2222_2222_2222)
+}
+
+fn upload() -> UploadKey {
+    UploadKey { tenant: tenant(), principal: bits(PrincipalId::from_random), id: bits(UploadId::from_random) }
+}
+
+fn sample_copy() -> Copy {
+    Copy {
+        id: bits(CopyId::from_random),
+        location: Location::Volume { volume: VolumeId(3), cookie: Cookie(0xdead_beef) },
+        codec: Codec::PLAIN,
+        stored_bytes: 300,
+        state: CopyState::Live,
+    }
+}
+
+fn sample_entry() -> EntryRow {
+    EntryRow {
+        id: bits(EntryId::from_random),
+        version: None,
+        delete_marker: false,
+        content: Content::Chunk(Chunk { hash: ContentHash([0xab; 32]), size: 300 }),
+        modified_ms: 1_700_000_000_000,
+        attributes: vec![
+            Attribute::ContentType("text/plain".into()),
+            Attribute::UserMetadata(vec![("k".into(), "v".into())]),
+            Attribute::EntityTag { protocol: "s3".into(), value: "e".into() },
+            Attribute::Checksum { algorithm: "crc32c".into(), digest: vec![1, 2, 3, 4] },
+        ],
+    }
+}
+
+fn check<R: Row + PartialEq + std::fmt::Debug>(row: R, expected: &str) {
+    let bytes = row.encode();
+    assert_eq!(hex(&bytes), expected, "{}", R::NAME);
+    assert_eq!(R::decode(&bytes).unwrap(), row);
+    for cut in 0..bytes.len() {
+        assert!(R::decode(&bytes[..cut]).is_err(), "{} cut at {cut}", R::NAME);
+    }
+    let mut newer = bytes.clone();
+    newer[0] = R::VERSION + 1;
+    let error = DecodeRowError::NewerVersion { row: R::NAME, found: R::VERSION + 1, known: R::VERSION };
+    assert_eq!(R::decode(&newer), Err(error));
+    let mut longer = bytes.clone();
+    longer.push(0);
+    assert!(R::decode(&longer).is_err(), "{} with trailing bytes", R::NAME);
+    each_seed(200, |choices| {
+        let mut damaged = bytes.clone();
+        damage(&mut damaged, choices);
+        if let Ok(row) = R::decode(&damaged) {
+            assert_eq!(R::decode(&row.encode()), Ok(row), "{} of {}", R::NAME, hex(&damaged));
+        }
+    });
+}

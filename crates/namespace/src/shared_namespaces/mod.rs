@@ -1,0 +1,425 @@
+//! Shared namespaces: trees that several tenants use together (docs/design/sharing.md).
+//!
+//! A shared namespace is a tree like a tenant's, without keys of its own. All members are restricted callers
+//! there, and a tuple on the root defines each tenant's access. Each member has a mount in its own tree, so a
+//! tenant becomes a member only by joining or by an administrator's action.
+
+use std::collections::BTreeSet;
+
+use hay_common::encryption::Encryption;
+use hay_common::error::ErrorCode;
+use hay_common::ids::TenantId;
+use hay_permissions::Relation;
+
+use super::apply::{Context, OpResult, refuse};
+use super::encryption::SetEncryption;
+use super::permissions::{find_tenant, revoke_member, set_member_relation};
+use super::rows::{Order, Rows, RowsError, Walk, collect_keys, read};
+use super::tenants::{check_name, insert_tree};
+use super::{chunking, encryption, quota};
+use crate::limits::{INVITATIONS_PER_INVITER_MAX, NAMESPACE_MEMBERS_MAX, NAMESPACES_PER_TENANT_MAX};
+use crate::schema::keys::{self, Family};
+use crate::schema::shared_namespaces::{
+    MemberRow, SharedNamespaceRow, last_id, member, members, membership, memberships, mount_path,
+    namespace_key,
+};
+use crate::schema::values::{Answer, DeletedTenantRow, Mark, Row, TenantRow, TokenRow};
+
+mod grants;
+mod invitation;
+mod mount;
+pub mod query;
+
+pub(super) use grants::check_grant_allowed;
+pub use invitation::RESERVED_SINCE;
+pub(super) use invitation::{check_not_reserved, destination, invited_at, not_joined};
+pub(super) use mount::check_removable;
+pub use mount::mounted;
+
+pub use hay_metadata::namespaces::{ChangeNamespace, NamespaceOp, NewMember, NewNamespace};
+
+/// First state-machine version with shared namespaces.
+pub const SINCE: u8 = 4;
+
+/// An existing shared namespace.
+struct Namespace<'n> {
+    name: &'n str,
+    row: SharedNamespaceRow,
+}
+
+/// Whether a tenant id belongs to a shared namespace.
+pub(super) fn is_shared_namespace(rows: &dyn Rows, tenant: TenantId) -> Result<bool, RowsError> {
+    Ok(read::<TenantRow>(rows, &keys::tenant(tenant))?.is_some_and(|row| row.is_shared_namespace()))
+}
+
+/// Returns a tenant's membership or invitation.
+fn member_of(rows: &dyn Rows, namespace: TenantId, tenant: TenantId) -> Result<Option<MemberRow>, RowsError> {
+    read(rows, &member(namespace, tenant))
+}
+
+/// Whether a tenant owns a shared namespace.
+pub(super) fn is_owner(rows: &dyn Rows, namespace: TenantId, tenant: TenantId) -> Result<bool, RowsError> {
+    let row = member_of(rows, namespace, tenant)?;
+    Ok(row.is_some_and(|row| row.has_joined && row.relation == Relation::OWNER))
+}
+
+/// Looks up a namespace by name. Only administrators, members and invitees can see it.
+fn visible_namespace(
+    rows: &dyn Rows,
+    auth: &TokenRow,
+    name: &str,
+) -> Result<Option<SharedNamespaceRow>, RowsError> {
+    let Some(row) = read::<SharedNamespaceRow>(rows, &namespace_key(name))? else { return Ok(None) };
+    let is_known = auth.administrator || member_of(rows, row.id, auth.tenant)?.is_some();
+    Ok(is_known.then_some(row))
+}
+
+/// Like `visible_namespace`, but fails with `not_found`.
+fn find<'n>(rows: &dyn Rows, auth: &TokenRow, name: &'n str) -> OpResult<Namespace<'n>> {
+    match visible_namespace(rows, auth, name)? {
+        Some(row) => Ok(Namespace { name, row }),
+        None => refuse(
+            ErrorCode::NotFound,
+            format!("shared namespace {name:?} not found, or your tenant is not a member"),
+        ),
+    }
+}
+
+/// Creates or changes a namespace. `auth` is already known to act for its tenant and to have write access.
+pub(super) fn change(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    request: &ChangeNamespace,
+) -> OpResult<Answer> {
+    let name = request.name.as_str();
+    if let NamespaceOp::Create(new) = &request.op {
+        return create(context, auth, name, new);
+    }
+    // Leaving also declines a new invitation. An administrator sees all namespaces, so test for actual
+    // membership.
+    let as_member = TokenRow { administrator: false, ..*auth };
+    if request.op == NamespaceOp::Leave
+        && mount::remove_closed(context, auth, name)?
+        && visible_namespace(context.batch, &as_member, name)?.is_none()
+    {
+        return Ok(Answer::Done);
+    }
+    let namespace = find(context.batch, auth, name)?;
+    let (id, require_manager) =
+        (namespace.row.id, auth.administrator || is_owner(context.batch, namespace.row.id, auth.tenant)?);
+    if !require_manager && !matches!(request.op, NamespaceOp::Join { .. } | NamespaceOp::Leave) {
+        let text = "this operation requires an owner of the shared namespace or a cluster administrator";
+        return refuse(ErrorCode::Forbidden, text);
+    }
+    match &request.op {
+        NamespaceOp::Delete => return delete(context, auth, &namespace),
+        NamespaceOp::Create(_) => {}
+        NamespaceOp::AddMember { member, seed } => {
+            let (tenant, relation) = resolve_member(context.batch, member, namespace.row.default)?;
+            // An administrator adds the tenant directly, without an invitation.
+            add_member(context, auth, &namespace, (tenant, relation, auth.administrator), *seed)?;
+        }
+        NamespaceOp::Join { seed } => {
+            let Some(invited) = member_of(context.batch, id, auth.tenant)? else {
+                return refuse(
+                    ErrorCode::NotFound,
+                    format!("your tenant is not invited to shared namespace {name:?}"),
+                );
+            };
+            add_member(context, auth, &namespace, (auth.tenant, invited.relation, true), *seed)?;
+        }
+        NamespaceOp::RemoveMember { member } => {
+            let tenant = find_tenant(context.batch, member)?;
+            remove_member(context, auth, &namespace, tenant, &format!("tenant {member:?}"))?;
+        }
+        NamespaceOp::Leave => remove_member(context, auth, &namespace, Some(auth.tenant), "your tenant")?,
+    }
+    Ok(Answer::Done)
+}
+
+/// Resolves a new member to its tenant id and relation.
+fn resolve_member(rows: &dyn Rows, request: &NewMember, default: Relation) -> OpResult<(TenantId, Relation)> {
+    let relation = request.relation.unwrap_or(default);
+    if ![Relation::OWNER, Relation::EDITOR, Relation::VIEWER].contains(&relation) {
+        return refuse(
+            ErrorCode::InvalidArgument,
+            "a member's relation must be `owner`, `editor` or `viewer`",
+        );
+    }
+    match find_tenant(rows, &request.tenant)? {
+        Some(tenant) => Ok((tenant, relation)),
+        None => refuse(ErrorCode::NotFound, format!("tenant {:?} not found", request.tenant)),
+    }
+}
+
+fn create(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    name: &str,
+    new: &NewNamespace,
+) -> OpResult<Answer> {
+    check_name("shared namespace", name)?;
+    if new.default != Relation::VIEWER && new.default != Relation::EDITOR {
+        let text = "the default relation for members must be `viewer` or `editor`";
+        return refuse(ErrorCode::InvalidArgument, text);
+    }
+    // Check this before looking up each member, because all other commands wait.
+    if new.members.len() > NAMESPACE_MEMBERS_MAX {
+        let text = format!("a shared namespace can have at most {NAMESPACE_MEMBERS_MAX} members");
+        return refuse(ErrorCode::TooLarge, text);
+    }
+    if context.exists(&namespace_key(name))? {
+        return refuse(ErrorCode::AlreadyExists, format!("shared namespace {name:?} already exists"));
+    }
+    if context.exists(&keys::tenant(new.id))? || context.exists(&keys::deleted_tenant(new.id))? {
+        return refuse(ErrorCode::InvalidArgument, format!("id {} has already been used", new.id));
+    }
+    let owner = match &new.owner {
+        None => auth.tenant,
+        Some(tenant) => {
+            resolve_member(context.batch, &NewMember { tenant: tenant.clone(), relation: None }, new.default)?
+                .0
+        }
+    };
+    if owner != auth.tenant && !auth.administrator {
+        return refuse(
+            ErrorCode::Forbidden,
+            "only a cluster administrator can create a shared namespace for another tenant",
+        );
+    }
+    // Otherwise a tenant could bypass its quota by creating namespaces.
+    if !auth.administrator && quota::usage(context.batch, owner)?.quota.is_hard() {
+        let text = "a tenant with a hard quota cannot create a shared namespace, which would bypass the \
+             quota; ask a cluster administrator to create it and set its quota";
+        return refuse(ErrorCode::Forbidden, text);
+    }
+    let row = SharedNamespaceRow { id: new.id, default: new.default };
+    insert_tree(context, &mount_path(name), new.id, new.root);
+    inherit_encryption(context, auth, owner, new)?;
+    context.batch.put(namespace_key(name), &row);
+    let namespace = Namespace { name, row };
+    add_member(context, auth, &namespace, (owner, Relation::OWNER, true), new.seed)?;
+    for (nth, member) in new.members.iter().enumerate() {
+        let (tenant, relation) = resolve_member(context.batch, member, new.default)?;
+        if tenant != owner {
+            // Each member's mount uses two ids.
+            let seed = new.seed.wrapping_add(2 * (nth as u128 + 1));
+            add_member(context, auth, &namespace, (tenant, relation, auth.administrator), seed)?;
+        }
+    }
+    Ok(Answer::Tenant { id: new.id })
+}
+
+/// Gives a new namespace the encryption policy of its owner's root directory.
+fn inherit_encryption(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    owner: TenantId,
+    new: &NewNamespace,
+) -> OpResult<()> {
+    let mode = encryption::required_mode(context.batch, owner, Some(""))?;
+    if mode == Encryption::None {
+        return Ok(());
+    }
+    let (path, key) = (String::new(), new.key.clone());
+    let request = SetEncryption { tenant: new.id, path, encryption: Some(mode), key };
+    encryption::set(context, auth, &request).map(drop)
+}
+
+/// Makes a tenant a member with one relation to the root. Without `joins`, a non-member is only invited.
+fn add_member(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    namespace: &Namespace<'_>,
+    (tenant, relation, joins): (TenantId, Relation, bool),
+    seed: u128,
+) -> OpResult<()> {
+    let id = namespace.row.id;
+    let before = member_of(context.batch, id, tenant)?;
+    let was_member = before.is_some_and(|row| row.has_joined);
+    let has_joined = joins || was_member;
+    if relation != Relation::OWNER && is_last_owner(context.batch, id, tenant)? && !auth.administrator {
+        return last_owner_error();
+    }
+    if before.is_none() && is_full(context.batch, &members(id), NAMESPACE_MEMBERS_MAX)? {
+        let text = format!(
+            "a shared namespace can have at most {NAMESPACE_MEMBERS_MAX} members, including invitees"
+        );
+        return refuse(ErrorCode::TooLarge, text);
+    }
+    if before.is_none_or(|row| row.has_joined != has_joined)
+        && is_full(context.batch, &memberships(tenant, has_joined), NAMESPACES_PER_TENANT_MAX)?
+    {
+        let kind = if has_joined { "memberships in" } else { "invitations to" };
+        let text = format!(
+            "the tenant has reached the limit of {NAMESPACES_PER_TENANT_MAX} {kind} shared namespaces"
+        );
+        return refuse(ErrorCode::TooLarge, text);
+    }
+    if before.is_none() && !has_joined && is_at_invitation_limit(context.batch, auth.tenant, tenant)? {
+        let text = format!(
+            "your tenant already has {INVITATIONS_PER_INVITER_MAX} open invitations to that \
+             tenant; wait for a response or withdraw some"
+        );
+        return refuse(ErrorCode::TooLarge, text);
+    }
+    let since_ms =
+        before.filter(|_| was_member == has_joined).map_or(context.timestamp_ms(), |row| row.since_ms);
+    context.batch.remove(membership(tenant, !has_joined, id));
+    context.batch.put(membership(tenant, has_joined, id), &Mark);
+    context.batch.put(member(id, tenant), &MemberRow { relation, since_ms, has_joined });
+    if has_joined {
+        set_member_relation(context, auth.principal, id, (tenant, relation))?;
+    }
+    match has_joined && !was_member {
+        true => mount::create(context, auth, namespace, tenant, seed),
+        false => Ok(()),
+    }
+}
+
+/// Whether a range has at least `max` rows.
+fn is_full(rows: &dyn Rows, range: &std::ops::Range<keys::Key>, max: usize) -> Result<bool, RowsError> {
+    Ok(collect_keys(rows, range, Order::Forward, max)?.len() >= max)
+}
+
+/// Whether `tenant` has reached the limit on open invitations to namespaces that `inviter` owns.
+fn is_at_invitation_limit(rows: &dyn Rows, inviter: TenantId, tenant: TenantId) -> Result<bool, RowsError> {
+    let ids = |of_tenant, has_joined| -> Result<BTreeSet<TenantId>, RowsError> {
+        let keys = collect_keys(
+            rows,
+            &memberships(of_tenant, has_joined),
+            Order::Forward,
+            NAMESPACES_PER_TENANT_MAX,
+        )?;
+        keys.iter()
+            .map(|key| last_id(key).ok_or_else(|| RowsError::truncated_key(Family::Membership)))
+            .collect()
+    };
+    let invited = ids(tenant, false)?;
+    if invited.len() < INVITATIONS_PER_INVITER_MAX {
+        return Ok(false);
+    }
+    let mut count = 0;
+    for namespace in ids(inviter, true)?.intersection(&invited) {
+        count += usize::from(is_owner(rows, *namespace, inviter)?);
+    }
+    Ok(count >= INVITATIONS_PER_INVITER_MAX)
+}
+
+/// Whether a tenant is the namespace's only remaining owner.
+fn is_last_owner(rows: &dyn Rows, namespace: TenantId, tenant: TenantId) -> Result<bool, RowsError> {
+    if !is_owner(rows, namespace, tenant)? {
+        return Ok(false);
+    }
+    let others = members_of(rows, namespace)?.into_iter().filter(|(other, _)| *other != tenant);
+    Ok(!others.into_iter().any(|(_, row)| row.has_joined && row.relation == Relation::OWNER))
+}
+
+fn last_owner_error<T>() -> OpResult<T> {
+    let text = "the tenant is the last owner of the shared namespace; make another member an owner \
+         first, or delete the namespace";
+    refuse(ErrorCode::PreconditionFailed, text)
+}
+
+/// Returns a namespace's members and invitees. Skips deleted tenants, whose rows are removed later.
+fn members_of(rows: &dyn Rows, namespace: TenantId) -> Result<Vec<(TenantId, MemberRow)>, RowsError> {
+    let mut all = Vec::new();
+    rows.walk(&members(namespace), Order::Forward, &mut |key, value| {
+        let tenant = last_id(key).ok_or_else(|| RowsError::truncated_key(Family::NamespaceMember))?;
+        all.push((tenant, MemberRow::decode(value)?));
+        Ok(Walk::Continue)
+    })?;
+    let mut existing = Vec::with_capacity(all.len());
+    for entry in all {
+        if rows.get(&keys::tenant(entry.0))?.is_some() {
+            existing.push(entry);
+        }
+    }
+    Ok(existing)
+}
+
+/// Removes a member or withdraws an invitation.
+fn remove_member(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    namespace: &Namespace<'_>,
+    tenant: Option<TenantId>,
+    description: &str,
+) -> OpResult<()> {
+    let id = namespace.row.id;
+    let existing = match tenant {
+        Some(tenant) => member_of(context.batch, id, tenant)?.map(|row| (tenant, row)),
+        None => None,
+    };
+    let Some((tenant, row)) = existing else {
+        return refuse(
+            ErrorCode::NotFound,
+            format!("{description} is not a member of shared namespace {:?}", namespace.name),
+        );
+    };
+    if is_last_owner(context.batch, id, tenant)? && !auth.administrator {
+        return last_owner_error();
+    }
+    remove_membership(context, auth, namespace, (tenant, row))
+}
+
+/// Removes the rows of a membership or invitation, and a member's grants. Closes its mount.
+fn remove_membership(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    namespace: &Namespace<'_>,
+    (tenant, row): (TenantId, MemberRow),
+) -> OpResult<()> {
+    let id = namespace.row.id;
+    context.batch.remove(member(id, tenant));
+    context.batch.remove(membership(tenant, row.has_joined, id));
+    if row.has_joined {
+        revoke_member(context, id, tenant)?;
+        mount::close(context, auth, namespace, tenant)?;
+    }
+    Ok(())
+}
+
+/// Deletes a namespace. Its tree is removed like a deleted tenant's: see [`super::tenants::clear`].
+fn delete(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Namespace<'_>) -> OpResult<Answer> {
+    let id = request.row.id;
+    for entry in members_of(context.batch, id)? {
+        remove_membership(context, auth, request, entry)?;
+    }
+    let Some(existing) = context.read::<TenantRow>(&keys::tenant(id))? else {
+        return Err(
+            RowsError::Contradiction(format!("name index refers to missing shared namespace {id}")).into()
+        );
+    };
+    encryption::on_tenant_deleted(context, id, &existing)?;
+    chunking::on_tenant_deleted(context, id);
+    let TenantRow { name, created_ms, .. } = existing;
+    context.batch.remove(namespace_key(request.name));
+    context.batch.remove(keys::tenant(id));
+    context.batch.remove(keys::pending_renames(id));
+    let row = DeletedTenantRow { name, created_ms, deleted_ms: context.wall_ms };
+    context.batch.put(keys::deleted_tenant(id), &row);
+    Ok(Answer::Tenant { id })
+}
+
+/// Removes up to `max` membership rows of a deleted tenant or namespace. Returns the number removed.
+pub(super) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize) -> Result<usize, RowsError> {
+    let mut removed = Vec::new();
+    for has_joined in [false, true] {
+        for key in collect_keys(
+            context.batch,
+            &memberships(tenant, has_joined),
+            Order::Forward,
+            max - removed.len(),
+        )? {
+            let id = last_id(&key).ok_or_else(|| RowsError::truncated_key(Family::Membership))?;
+            context.batch.remove(member(id, tenant));
+            removed.push(key);
+        }
+    }
+    // Only the rows of members that were deleted before the namespace remain.
+    removed.extend(collect_keys(context.batch, &members(tenant), Order::Forward, max - removed.len())?);
+    let done = removed.len();
+    removed.into_iter().for_each(|key| context.batch.remove(key));
+    Ok(done)
+}

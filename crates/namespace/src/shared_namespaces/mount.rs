@@ -1,0 +1,217 @@
+//! Mounts of shared namespaces: the entry at `shared/NAME` that each member gets in its own tree.
+//!
+//! A tenant that leaves loses its mount. An expelled tenant keeps it, because its users' writes to that path
+//! would otherwise silently land in its own tree. The mount is then *closed*: reads, writes and deletes treat
+//! it as a dead link.
+
+use hay_common::audit::Action as AuditAction;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{EntryId, TenantId};
+
+use super::{Namespace, member_of};
+use crate::apply::{Context, OpResult, Refusal, refuse};
+use crate::command::{Caller, Condition, NewContent, PutFile};
+use crate::delete::remove_all;
+use crate::directory::{check_unused_name, entry_at};
+use crate::feed::append_changes;
+use crate::limits::AUDIT_SHARES_KEPT_MAX;
+use crate::path::EntryPath;
+use crate::pending_renames::{RenameOverlay, TreeView};
+use crate::permissions::{RequiredAccess, identify, name_of};
+use crate::rows::{Order, Rows, RowsError, first, read};
+use crate::schema::keys;
+use crate::schema::links::StoredTarget;
+use crate::schema::shared_namespaces::{MOUNT_DIRECTORY, memberships, mount_path};
+use crate::schema::values::{Attribute, Content, EntryRow, TenantRow, TokenRow, TreeChange};
+use crate::{audit, put, quota};
+
+/// Mounts a shared namespace in a member's tree.
+pub(super) fn create(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    namespace: &Namespace<'_>,
+    tenant: TenantId,
+    seed: u128,
+) -> OpResult<()> {
+    let overlay = RenameOverlay::load(context.batch, tenant)?;
+    context.batch.set_overlay(overlay);
+    match write_mount(context, auth, namespace, tenant, seed) {
+        // Name the tenant if the conflict is not in the caller's own tree.
+        Err(Refusal::Failure(Failure { code, message })) if tenant != auth.tenant => {
+            let name = name_of(context.batch, tenant)?;
+            refuse(code, format!("cannot mount the shared namespace in tenant {name:?}: {message}"))
+        }
+        result => result,
+    }
+}
+
+fn write_mount(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    namespace: &Namespace<'_>,
+    tenant: TenantId,
+    seed: u128,
+) -> OpResult<()> {
+    let target = mount_path(namespace.name);
+    if let Some(closed) = mount_at(context.batch, tenant, &target)? {
+        // Reuse a closed mount of this namespace. Replace one of an earlier namespace with the same name.
+        if closed.link_target().is_some_and(|to| to.tenant == namespace.row.id) {
+            return audit_mount(context, auth, namespace, (tenant, AuditAction::JoinNamespace), closed.id);
+        }
+        remove_mount(context, tenant, target.clone(), closed)?;
+    }
+    let path = match check_unused_name(context.batch, tenant, &target) {
+        Err(Refusal::Failure(Failure { code: code @ ErrorCode::AlreadyExists, .. })) => {
+            let text = format!(
+                "\"/{target}\" already exists in the tenant's own tree; as that tenant, move it away with \
+                 `hay mv /{target} /{target}.own`, then try again"
+            );
+            return refuse(code, text);
+        }
+        free => free?.to_owned(),
+    };
+    let file = PutFile {
+        path,
+        condition: Condition::default(),
+        content_type: None,
+        user_metadata: Vec::new(),
+        entry_id: EntryId::from_random(seed),
+        directory_seed: seed.wrapping_add(1),
+        content: NewContent::Empty,
+        idempotency: None,
+    };
+    let before = quota::usage(context.batch, tenant)?;
+    let target_state = put::check_target(context.batch, tenant, &file)?;
+    let Some(root) = entry_at(context.batch, namespace.row.id, "")? else {
+        return refuse(ErrorCode::Internal, "internal error: the shared namespace has no root directory");
+    };
+    let link_target = StoredTarget { tenant: namespace.row.id, path: String::new(), entry: root.id };
+    let attributes = vec![Attribute::StoredTarget(link_target)];
+    put::write_entry(context, tenant, (&file, target_state), (Content::Mount, attributes), &before)?;
+    audit_mount(context, auth, namespace, (tenant, AuditAction::JoinNamespace), file.entry_id)
+}
+
+fn mount_at(rows: &dyn Rows, tenant: TenantId, path: &str) -> Result<Option<EntryRow>, RowsError> {
+    Ok(entry_at(rows, tenant, path)?.filter(EntryRow::is_mount))
+}
+
+fn remove_mount(
+    context: &mut Context<'_, '_>,
+    tenant: TenantId,
+    path: String,
+    mount: EntryRow,
+) -> Result<(), RowsError> {
+    let key = keys::entry(tenant, path.as_bytes());
+    append_changes(context, tenant, [TreeChange::Removed { id: mount.id, path }])?;
+    remove_all(context, tenant, vec![(key, mount)])
+}
+
+/// Closes a former member's mount, or removes it if that tenant is the caller.
+pub(super) fn close(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    namespace: &Namespace<'_>,
+    tenant: TenantId,
+) -> OpResult<()> {
+    let overlay = RenameOverlay::load(context.batch, tenant)?;
+    context.batch.set_overlay(overlay);
+    let path = mount_path(namespace.name);
+    let Some(row) = mount_at(context.batch, tenant, &path)? else { return Ok(()) };
+    let id = row.id;
+    if tenant == auth.tenant {
+        remove_mount(context, tenant, path, row)?;
+    }
+    audit_mount(context, auth, namespace, (tenant, AuditAction::LeaveNamespace), id)
+}
+
+/// Removes a closed mount from the caller's tree. Returns whether there was one.
+pub(super) fn remove_closed(context: &mut Context<'_, '_>, auth: &TokenRow, name: &str) -> OpResult<bool> {
+    let (tenant, path) = (auth.tenant, mount_path(name));
+    let overlay = RenameOverlay::load(context.batch, tenant)?;
+    context.batch.set_overlay(overlay);
+    match mount_at(context.batch, tenant, &path)? {
+        Some(row) if !is_active(context.batch, (tenant, &path), &row)? => {
+            remove_mount(context, tenant, path, row)?;
+            Ok(true)
+        }
+        Some(_) | None => Ok(false),
+    }
+}
+
+/// Whether an entry is the active mount of a namespace that the tenant belongs to.
+fn is_active(
+    rows: &dyn Rows,
+    (tenant, path): (TenantId, &str),
+    existing: &EntryRow,
+) -> Result<bool, RowsError> {
+    let Some(to) = existing.link_target().filter(|_| existing.is_mount()) else { return Ok(false) };
+    // A closed mount may have been renamed before the tenant joined again.
+    let is_at_mount_path =
+        read::<TenantRow>(rows, &keys::tenant(to.tenant))?.is_some_and(|row| row.name == path);
+    Ok(is_at_mount_path && member_of(rows, to.tenant, tenant)?.is_some_and(|row| row.has_joined))
+}
+
+/// Records the change in the audit log of the tenant that has the mount.
+fn audit_mount(
+    context: &mut Context<'_, '_>,
+    auth: &TokenRow,
+    namespace: &Namespace<'_>,
+    (tenant, action): (TenantId, AuditAction),
+    entry: EntryId,
+) -> OpResult<()> {
+    let subject = (mount_path(namespace.name), Some(entry), String::new());
+    let event = audit::share_event(context, auth, (tenant, Some(namespace.row.id)), (action, subject));
+    Ok(audit::record_bounded(context, event, AUDIT_SHARES_KEPT_MAX)?)
+}
+
+/// Checks that an entry may be removed, renamed or replaced. An active mount and its parent directory may
+/// not.
+///
+/// # Errors
+/// `invalid_path`, `directory_not_empty`.
+pub(crate) fn check_removable(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    path: EntryPath<'_>,
+    existing: &EntryRow,
+) -> OpResult<()> {
+    if is_active(rows, (tenant, path.as_str()), existing)? {
+        let text = "the mount of a shared namespace cannot be deleted or renamed; use `hay namespace \
+             leave` to remove it";
+        return refuse(ErrorCode::InvalidPath, text);
+    }
+    if path.as_str() == MOUNT_DIRECTORY && first(rows, &memberships(tenant, true), Order::Forward)?.is_some()
+    {
+        let text = "this directory contains mounts of shared namespaces and cannot be deleted or \
+             renamed; leave the namespaces first, or name its other entries individually";
+        return refuse(ErrorCode::DirectoryNotEmpty, text);
+    }
+    Ok(())
+}
+
+/// Resolves a path through an active mount to the namespace's id and the path within it. Returns `None` if
+/// the path contains no active mount.
+///
+/// # Errors
+/// `not_found` if the caller may not read the target.
+pub fn mounted(rows: &dyn Rows, caller: Caller, path: &str) -> OpResult<Option<(TenantId, String)>> {
+    let requester = identify(rows, caller)?;
+    let tenant = requester.auth.tenant;
+    let Some(below) = path.strip_prefix(MOUNT_DIRECTORY).filter(|below| !below.is_empty()) else {
+        return Ok(None);
+    };
+    let (name, rest) = below.split_once('/').unwrap_or((below, ""));
+    // A caller from another tenant must use its own mount, if it has one.
+    if requester.is_foreign() {
+        return Ok(None);
+    }
+    let path = mount_path(name);
+    let Some(row) = mount_at(&TreeView::new(rows, tenant)?, tenant, &path)? else { return Ok(None) };
+    let Some(to) = row.link_target() else { return Ok(None) };
+    if !is_active(rows, (tenant, &path), &row)? {
+        return Ok(None);
+    }
+    identify(rows, Caller { tree: Some(to.tenant), ..caller })?
+        .authorize_now(rows, RequiredAccess::Read(rest))?;
+    Ok(Some((to.tenant, rest.to_owned())))
+}

@@ -1,0 +1,116 @@
+//! Tests of suspending and renaming tenants.
+
+use hay_permissions::Relation;
+
+use super::*;
+use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token as own};
+use crate::model::principal_suite::{create, give_key, key, permit, secret, user_token};
+use crate::permissions::Grantee;
+
+fn tenant_grantee(name: &str) -> Grantee {
+    Grantee::Tenant { name: name.to_owned() }
+}
+
+fn rename(n: u8, name: &str) -> Change {
+    Change::RenameTenant { tenant: tenant_id(n), name: name.to_owned() }
+}
+
+#[test]
+fn suspended_tenant_admits_only_administrators() {
+    let mut rows = MemoryRows::new();
+    let mut driver = MultiTenant::open(&mut rows, 2);
+    driver.change_principals(TOKEN, create(1, "ann", PrincipalKind::User(Role::Manager))).unwrap();
+    driver.change_principals(TOKEN, give_key(1, "ann", Access::Write)).unwrap();
+    driver.stores(own(1), "d/f", 1).unwrap();
+    driver.stores(own(1), "d/g", 2).unwrap();
+    driver.stores(own(2), "theirs", 3).unwrap();
+    driver.act(1, permit("d", tenant_grantee("t2"), Relation::VIEWER)).unwrap();
+    driver.act(2, permit("theirs", tenant_grantee("t1"), Relation::VIEWER)).unwrap();
+    driver.share(1, share_of("d/", 1)).unwrap();
+    driver.import(2, 1, "first").unwrap();
+    let (pending, _, more) = driver.import_by(2, 1, "second", (None, 1)).unwrap();
+    assert!(more);
+
+    let suspend = Change::SuspendTenant { tenant: tenant_id(1) };
+    assert_eq!(driver.change_principals(user_token(1), suspend.clone()), Err(ErrorCode::Forbidden));
+    let done = Ok(Answer::Tenant { id: tenant_id(1) });
+    assert_eq!(driver.administer(suspend.clone()), done);
+    // Repeating the command changes nothing.
+    assert_eq!(driver.administer(suspend), done);
+    let refused = Err(ErrorCode::Forbidden);
+    for token in [own(1), user_token(1)] {
+        assert_eq!(
+            (driver.visible_size(token, 1, "d/f"), driver.visible_size(token, 2, "theirs")),
+            (refused, refused)
+        );
+        assert_eq!(driver.stores(token, "new", 4), Err(ErrorCode::Forbidden));
+    }
+    // Secrets created during the suspension are refused too, whether new or rotated.
+    driver.administer(Change::MakeKey(key(2, None, Access::Read))).unwrap();
+    let name = "card 1".to_owned();
+    let rotate = Change::RotateKey { tenant: tenant_id(1), name, secret: secret(3), overlap_ms: 1_000 };
+    driver.administer(rotate).unwrap();
+    for n in 1..=3 {
+        assert_eq!(driver.visible_size(user_token(n), 1, "d/f"), refused);
+    }
+    assert_eq!(driver.visible_size(own(2), 1, "d/f"), Err(ErrorCode::NotFound));
+    assert_eq!(driver.import(2, 1, "third"), Err(ErrorCode::NotFound));
+    assert_eq!(driver.resume(2, pending, 100), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(driver.reads(2, "first/f").map(|copies| copies.len()), Ok(1));
+    assert_eq!(driver.visible_size(TOKEN, 1, "d/f"), Ok(101));
+
+    driver.administer(Change::ResumeTenant { tenant: tenant_id(1) }).unwrap();
+    for token in [own(1), user_token(1), user_token(2), user_token(3), own(2)] {
+        assert_eq!(driver.visible_size(token, 1, "d/f"), Ok(101));
+    }
+    assert_eq!(driver.visible_size(own(1), 2, "theirs"), Ok(103));
+    driver.resume(2, pending, 100).unwrap();
+    driver.administer(Change::SuspendTenant { tenant: tenant_id(1) }).unwrap();
+    driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
+    driver.sweep();
+}
+
+#[test]
+fn reused_tenant_name_inherits_nothing() {
+    let mut rows = MemoryRows::new();
+    let mut driver = MultiTenant::open(&mut rows, 3);
+    driver.stores(own(1), "f", 1).unwrap();
+    driver.stores(own(2), "g", 2).unwrap();
+    driver.act(2, permit("g", tenant_grantee("t1"), Relation::VIEWER)).unwrap();
+    let for_first = crate::shares::CreateShare { allowed: vec!["t1".to_owned()], ..share_of("g", 1) };
+    driver.share(2, for_first).unwrap();
+
+    for (name, refused) in [("t2", ErrorCode::AlreadyExists), ("a/b", ErrorCode::InvalidArgument)] {
+        assert_eq!(driver.administer(rename(1, name)), Err(refused));
+    }
+    assert_eq!(driver.change_principals(own(1), rename(1, "new")), Err(ErrorCode::Forbidden));
+    assert_eq!(driver.administer(rename(1, "new")), Ok(Answer::Tenant { id: tenant_id(1) }));
+    assert_eq!(driver.administer(rename(1, "new")), Ok(Answer::Tenant { id: tenant_id(1) }));
+    // Another tenant takes the old name.
+    driver.administer(rename(3, "t1")).unwrap();
+    assert_eq!(
+        (driver.visible_size(own(1), 1, "f"), driver.visible_size(own(1), 2, "g")),
+        (Ok(101), Ok(102))
+    );
+    assert_eq!(driver.visible_size(own(3), 2, "g"), Err(ErrorCode::NotFound));
+    assert_eq!(driver.visible_size(own(3), 3, "f"), Err(ErrorCode::NotFound));
+    assert_eq!(driver.import(3, 1, "in"), Err(ErrorCode::Forbidden));
+    driver.import(1, 1, "in").unwrap();
+    // A new grant by name goes to the name's current holder.
+    driver.act(1, permit("f", tenant_grantee("t1"), Relation::VIEWER)).unwrap();
+    assert_eq!(driver.visible_size(own(3), 1, "f"), Ok(101));
+}
+
+#[test]
+fn administrator_tenant_cannot_be_suspended_or_renamed() {
+    let mut rows = MemoryRows::new();
+    let mut driver = MultiTenant::open(&mut rows, 0);
+    let tenant = tenant();
+    for change in [
+        Change::SuspendTenant { tenant },
+        Change::ResumeTenant { tenant },
+        Change::RenameTenant { tenant, name: "new".to_owned() },
+    ] {
+        assert_eq!(driver.administer(change), Err(ErrorCode::PreconditionFailed));
+    }
+}

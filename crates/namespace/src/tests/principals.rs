@@ -1,0 +1,418 @@
+//! Tests of users and groups: management, access and deletion.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+use hay_common::audit::{Action as AuditAction, Chain, Stream};
+use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::permissions::CountingRows;
+use super::tenants::{code, create_key, end, id, revoke};
+use super::*;
+use crate::apply::apply;
+use crate::audit::query::{AuditQuery, audit as log_of};
+use crate::feed::query::{ChangesQuery, Since, changes};
+use crate::model::audit_suite::verified;
+use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token as own};
+use crate::model::principal_suite::{
+    add, check_principals, create, delete_principal, give_key, group, permit, principal_id, remove, set_role,
+    user, user_token,
+};
+use crate::permissions::query::{GrantSelector, check, list};
+use crate::permissions::{Grantee, PermissionChange, SetPermission, subject_of};
+use crate::principals::query::{PrincipalSelector, list_principals};
+use crate::rows::Batch;
+use crate::schema::grants;
+use crate::schema::keys::Family;
+use crate::schema::principals::principal;
+use crate::shares::query::list as shares;
+use crate::shares::{Sharing, SharingChange};
+use crate::tenants::query::{TenantSelector, tenant_keys, tenants};
+
+const MEMBER: PrincipalKind = PrincipalKind::User(Role::Member);
+const MANAGER: PrincipalKind = PrincipalKind::User(Role::Manager);
+
+#[test]
+fn principal_conformance() {
+    check_principals(&mut MemoryRows::new());
+}
+
+/// The first tenant with its manager `eve`, who has the token `user_token(2)`.
+fn managed(rows: &mut MemoryRows) -> MultiTenant<'_> {
+    let mut driver = MultiTenant::open(rows, 2);
+    driver.change_principals(TOKEN, create(2, "eve", MANAGER)).unwrap();
+    driver.change_principals(TOKEN, give_key(2, "eve", Access::Write)).unwrap();
+    driver
+}
+
+#[test]
+fn managers_administer_only_users() {
+    let mut rows = MemoryRows::new();
+    let mut driver = managed(&mut rows);
+    driver.change_principals(user_token(2), create(1, "ann", MEMBER)).unwrap();
+    driver.change_principals(user_token(2), give_key(1, "ann", Access::Read)).unwrap();
+    for (request, refused) in [
+        (create(1, "other", MEMBER), ErrorCode::InvalidArgument),
+        (create(3, "ann", MEMBER), ErrorCode::AlreadyExists),
+        (create(3, "a/b", PrincipalKind::Group), ErrorCode::InvalidArgument),
+        (create(3, &id(3).to_string(), MEMBER), ErrorCode::InvalidArgument),
+        (give_key(1, "ann", Access::Read), ErrorCode::AlreadyExists),
+        (give_key(9, "nobody", Access::Read), ErrorCode::NotFound),
+        (add("ann", user("ann")), ErrorCode::NotFound),
+        (remove("nobody", user("ann")), ErrorCode::NotFound),
+        (delete_principal(group("ann")), ErrorCode::NotFound),
+        (set_role("nobody", Role::Manager), ErrorCode::NotFound),
+    ] {
+        let before = dump(driver.engine);
+        assert_eq!(driver.change_principals(user_token(2), request.clone()), Err(refused), "{request:?}");
+        assert_eq!(dump(driver.engine), before);
+    }
+    // A group may have the same name as a user, but cannot contain itself.
+    driver.change_principals(user_token(2), create(3, "ann", PrincipalKind::Group)).unwrap();
+    assert_eq!(
+        driver.change_principals(user_token(2), add("ann", group("ann"))),
+        Err(ErrorCode::InvalidArgument)
+    );
+    assert_eq!(driver.change_principals(user_token(2), remove("ann", user("ann"))), Err(ErrorCode::NotFound));
+
+    let Change::Principals { change, .. } = create(7, "x", MEMBER) else { panic!("a user") };
+    let elsewhere = super::tenants::change(Change::Principals { tenant: tenant_id(2), change });
+    for action in [
+        elsewhere,
+        super::tenants::create("more", 77),
+        create_key(tenant_id(1), "more", 99, Access::Write),
+        revoke(tenant_id(1), "key"),
+        end(tenant_id(2)),
+    ] {
+        assert_eq!(driver.act_as(user_token(2), action.clone()), Err(ErrorCode::Forbidden), "{action:?}");
+    }
+    assert_eq!(driver.act_as(user_token(2), revoke(tenant_id(1), "card 1")), Ok(Answer::Done));
+    assert_eq!(driver.visible_size(user_token(1), 1, ""), Err(ErrorCode::Unauthenticated));
+
+    // A manager's read-only key cannot manage users.
+    driver.change_principals(user_token(2), give_key(4, "eve", Access::Read)).unwrap();
+    assert_eq!(driver.change_principals(user_token(4), create(9, "x", MEMBER)), Err(ErrorCode::Forbidden));
+    assert_eq!(driver.visible_size(user_token(4), 1, ""), Ok(0));
+}
+
+#[test]
+fn ordinary_users_cannot_query_tenant() {
+    let mut rows = MemoryRows::new();
+    let mut driver = managed(&mut rows);
+    driver.change_principals(user_token(2), create(1, "ann", MEMBER)).unwrap();
+    driver.change_principals(user_token(2), give_key(1, "ann", Access::Write)).unwrap();
+    driver.stores(own(1), "d/a", 1).unwrap();
+    // This holds even if the user may read the whole tree.
+    for granted in [false, true] {
+        if granted {
+            driver.act(1, permit("", Grantee::Named(user("ann")), Relation::OWNER)).unwrap();
+        }
+        let all = AuditQuery::default();
+        let since = ChangesQuery { since: Since::Oldest, prefix: String::new(), limit: 0 };
+        for (n, expected) in [(1, Err(ErrorCode::Forbidden)), (2, Ok(()))] {
+            let caller = Caller { token: user_token(n), tree: None };
+            view(driver.engine, |rows| {
+                let reported = [
+                    code(tenants(rows, &user_token(n), &TenantSelector::Own)).map(drop),
+                    code(tenant_keys(rows, &user_token(n), tenant_id(1), "", 0)).map(drop),
+                    code(list_principals(
+                        rows,
+                        &user_token(n),
+                        tenant_id(1),
+                        &PrincipalSelector::Users,
+                        (&[], 0),
+                    ))
+                    .map(drop),
+                    code(log_of(rows, &user_token(n), &all)).map(drop),
+                    code(changes(rows, caller, &since)).map(drop),
+                    code(shares(rows, caller, None, 0)).map(drop),
+                ];
+                assert_eq!(reported, [expected; 6], "{granted}, token {n}");
+            });
+        }
+    }
+    // A user who is an owner can still grant access, but cannot create shares.
+    driver.act_as(user_token(1), permit("d", Grantee::Everybody, Relation::VIEWER)).unwrap();
+    let change = SharingChange::Create(share_of("d/a", 1));
+    let share = Action::Sharing(Sharing { change, idempotency: None });
+    assert_eq!(driver.act_as(user_token(1), share), Err(ErrorCode::Forbidden));
+}
+
+#[test]
+fn other_tenants_must_use_principal_ids() {
+    let mut rows = MemoryRows::new();
+    let mut driver = managed(&mut rows);
+    driver.change_principals(user_token(2), create(1, "ann", MEMBER)).unwrap();
+    driver.change_principals(user_token(2), create(3, "staff", PrincipalKind::Group)).unwrap();
+    driver.stores(own(1), "d/a", 1).unwrap();
+    let (ann, staff) = (Grantee::Named(user("ann")), Grantee::Named(group("staff")));
+    for to in [&ann, &staff, &Grantee::Tenant { name: "t2".into() }] {
+        driver.act(1, permit("d", to.clone(), Relation::OWNER)).unwrap();
+    }
+    let caller = Caller { token: own(2), tree: Some(tenant_id(1)) };
+    // Another tenant must not learn whether a user name exists.
+    let named = driver.in_tree(caller, permit("d/a", ann.clone(), Relation::VIEWER));
+    assert_eq!(named, Err(ErrorCode::Forbidden));
+    let by_id = |n| Grantee::Key { tenant: "t1".into(), principal: principal_id(n) };
+    driver.in_tree(caller, permit("d/a", by_id(3), Relation::VIEWER)).unwrap();
+
+    let listed_grants = |driver: &MultiTenant<'_>, caller| {
+        view(driver.engine, |rows| {
+            let (grants, _) = list(rows, caller, &GrantSelector::At("d".into())).unwrap();
+            grants.into_iter().map(|grant| grant.to).collect::<Vec<_>>()
+        })
+    };
+    let second = Grantee::Tenant { name: "t2".into() };
+    assert_eq!(
+        listed_grants(&driver, Caller { token: own(1), tree: None }),
+        [second.clone(), staff, ann.clone()]
+    );
+    assert_eq!(listed_grants(&driver, caller), [second, by_id(3), by_id(1)]);
+    view(driver.engine, |rows| {
+        let queried = code(check(rows, caller, "d", Relation::VIEWER, Some(&ann)));
+        assert_eq!(queried, Err(ErrorCode::Forbidden));
+        assert_eq!(code(check(rows, caller, "d", Relation::OWNER, Some(&by_id(1)))), Ok(true));
+        let own = Caller { token: own(1), tree: None };
+        assert_eq!(code(check(rows, own, "", Relation::VIEWER, Some(&ann))), Ok(false));
+        let eve = Grantee::Named(user("eve"));
+        assert_eq!(code(check(rows, own, "", Relation::OWNER, Some(&eve))), Ok(true));
+    });
+    // A deleted group's grants in its own tree went with it. Those in other trees can be revoked by its id.
+    driver.stores(own(2), "e", 2).unwrap();
+    driver.act(2, permit("e", by_id(3), Relation::VIEWER)).unwrap();
+    driver.change_principals(user_token(2), delete_principal(group("staff"))).unwrap();
+    let revocation = |path: &str| {
+        let change = PermissionChange::Revoke { relation: None };
+        Action::SetPermission(SetPermission { path: path.into(), to: by_id(3), change, idempotency: None })
+    };
+    assert_eq!(driver.act(1, revocation("d/a")), Err(ErrorCode::NotFound));
+    assert_eq!(driver.act(2, revocation("e")), Ok(Answer::Done));
+}
+
+#[test]
+fn principal_changes_are_audited() {
+    let mut rows = MemoryRows::new();
+    let mut driver = managed(&mut rows);
+    for change in [
+        create(1, "ann", MEMBER),
+        create(3, "staff", PrincipalKind::Group),
+        add("staff", user("ann")),
+        give_key(1, "ann", Access::Read),
+        remove("staff", user("ann")),
+        set_role("ann", Role::Manager),
+        delete_principal(group("staff")),
+    ] {
+        driver.change_principals(user_token(2), change).unwrap();
+    }
+    driver.act_as(user_token(2), revoke(tenant_id(1), "card 1")).unwrap();
+    driver.change_principals(user_token(2), delete_principal(user("ann"))).unwrap();
+    let log = verified(&rows, 0);
+    let reported = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
+    let reported: Vec<_> =
+        reported.iter().map(|record| (record.event.action, &*record.event.object)).skip(2).collect();
+    let expected = [
+        (AuditAction::CreateUser, "ann"),
+        (AuditAction::CreateGroup, "staff"),
+        (AuditAction::AddMember, "staff"),
+        (AuditAction::CreateKey, "card 1"),
+        (AuditAction::RemoveMember, "staff"),
+        (AuditAction::SetRole, "ann"),
+        (AuditAction::DeleteGroup, "staff"),
+        (AuditAction::RevokeKey, "card 1"),
+        (AuditAction::DeleteUser, "ann"),
+    ];
+    assert_eq!(reported, expected);
+}
+
+/// Arbitrarily nested groups, checked against a naive transitive closure.
+#[test]
+fn random_groups_match_transitive_closure() {
+    const USERS: u8 = 4;
+    const GROUPS: u8 = 5;
+    let mut allowed = 0;
+    for seed in 0..12 {
+        println!("seed {seed}");
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut rows = MemoryRows::new();
+        let mut driver = managed(&mut rows);
+        for n in 10..10 + USERS {
+            driver.change_principals(TOKEN, create(n, &format!("u{n}"), MEMBER)).unwrap();
+            driver.change_principals(TOKEN, give_key(n, &format!("u{n}"), Access::Write)).unwrap();
+        }
+        for n in 0..GROUPS {
+            driver.change_principals(TOKEN, create(n + 50, &format!("g{n}"), PrincipalKind::Group)).unwrap();
+            driver.stores(own(1), &format!("f{n}"), u64::from(n) + 1).unwrap();
+            let to = Grantee::Named(group(&format!("g{n}")));
+            driver.act(1, permit(&format!("f{n}"), to, Relation::VIEWER)).unwrap();
+        }
+        // (group, whether the member is a group, member)
+        let mut held: BTreeSet<(u8, bool, u8)> = BTreeSet::new();
+        for _ in 0..60 {
+            let (into, is_group) = (rng.random_range(0..GROUPS), rng.random());
+            let member =
+                if is_group { rng.random_range(0..GROUPS) } else { rng.random_range(10..10 + USERS) };
+            if is_group && member == into {
+                continue;
+            }
+            let named = if is_group { group(&format!("g{member}")) } else { user(&format!("u{member}")) };
+            let (place, into) = ((into, is_group, member), format!("g{into}"));
+            if rng.random() {
+                driver.change_principals(user_token(2), add(&into, named)).unwrap();
+                held.insert(place);
+            } else {
+                assert_eq!(
+                    driver.change_principals(user_token(2), remove(&into, named)).is_ok(),
+                    held.remove(&place)
+                );
+            }
+            for n in 10..10 + USERS {
+                let mut groups: BTreeSet<u8> = BTreeSet::new();
+                for _ in 0..=GROUPS {
+                    let is_in = |(_, is_group, member): &&(u8, bool, u8)| {
+                        if *is_group { groups.contains(member) } else { *member == n }
+                    };
+                    groups = held.iter().filter(is_in).map(|(group, ..)| *group).collect();
+                }
+                for g in 0..GROUPS {
+                    let sees = driver.visible_size(user_token(n), 1, &format!("f{g}")).is_ok();
+                    assert_eq!(sees, groups.contains(&g), "u{n} and g{g} of {held:?}");
+                    allowed += u32::from(sees);
+                }
+            }
+        }
+        let tuples = rows_of::<GrantRow>(&dump(&rows), Family::Grant);
+        assert_eq!(tuples.len(), held.len() + usize::from(GROUPS));
+    }
+    assert!(allowed > 1_000, "{allowed}");
+}
+
+/// Adds `ann` to `groups` groups. With `is_cyclic`, the groups and `staff` instead all contain each
+/// other. Writes rows directly, because commands would be slow.
+fn join_many(rows: &mut MemoryRows, groups: u128, is_cyclic: bool) {
+    let all = (1..=groups).map(|n| PrincipalId::from_random(n << 32));
+    let all: Vec<_> = all.chain([principal_id(3)]).collect();
+    for id in &all {
+        let row = PrincipalRow { name: id.to_string(), created_ms: 0, kind: PrincipalKind::Group };
+        rows.insert(principal(tenant_id(1), *id), row.encode());
+        let members: Vec<_> = match is_cyclic {
+            true => all.iter().filter(|other| *other != id).map(|other| (*other, true)).collect(),
+            false => vec![(principal_id(1), false)],
+        };
+        let Subject::Set(held) = subject_of((*id, true)) else { panic!("a group") };
+        for member in members {
+            let tuple = Tuple { userset: held, subject: subject_of(member) };
+            rows.insert(
+                grants::subject_index(tenant_id(1), tenant_id(1), &tuple),
+                GrantIndexRow { expires_ms: None }.encode(),
+            );
+        }
+    }
+}
+
+/// Sets the active state-machine version.
+fn use_version(rows: &mut MemoryRows, version: u8) {
+    let time = LogTimeRow::decode(&rows[&keys::log_time()]).unwrap();
+    rows.insert(keys::log_time(), LogTimeRow { version, ..time }.encode());
+}
+
+/// Commands of all tenants are checked serially, so the group lookup is bounded. Grants to the user directly,
+/// or to everybody, must still be found.
+#[test]
+fn group_lookup_is_bounded() {
+    let (directory, ids) = ("d/".repeat(20), 77u128 << 100);
+    let file = put(&format!("{directory}new"), with_copy(2, 9_002));
+    let file = PutFile { entry_id: EntryId::from_random(ids), directory_seed: ids + 1, ..file };
+    let (everybody, others) = (Grantee::Everybody, Grantee::Tenant { name: "t2".to_owned() });
+    let (ann, staff) = (Grantee::Named(user("ann")), Grantee::Named(group("staff")));
+    // The viewer of every directory, the editor of the outermost, and the expected result for `ann`.
+    let cases = [
+        (&everybody, &staff, Err(ErrorCode::Forbidden)),
+        (&everybody, &ann, Ok(())),
+        // This is the first of the user's grants to be found, so no search is needed.
+        (&others, &staff, Ok(())),
+    ];
+    let sizes = [(400, false), (110, true)];
+    for ((groups, is_cyclic), (viewer, editor, reported)) in
+        sizes.into_iter().flat_map(|size| cases.map(|case| (size, case)))
+    {
+        let mut rows = MemoryRows::new();
+        let mut driver = managed(&mut rows);
+        for change in [
+            create(1, "ann", MEMBER),
+            give_key(1, "ann", Access::Write),
+            create(3, "staff", PrincipalKind::Group),
+            add("staff", user("ann")),
+        ] {
+            driver.change_principals(user_token(2), change).unwrap();
+        }
+        driver.stores(own(1), &format!("{directory}old"), 1).unwrap();
+        for depth in 1..=20 {
+            driver.act(1, permit(&"d/".repeat(depth), viewer.clone(), Relation::VIEWER)).unwrap();
+        }
+        driver.act(1, permit("d/", editor.clone(), Relation::EDITOR)).unwrap();
+        let command = ClientCommand { token: user_token(1), ..driver.command(Action::PutFile(file.clone())) };
+        join_many(&mut rows, groups, is_cyclic);
+        for (version, expected) in [(4, Ok(())), (5, reported)] {
+            use_version(&mut rows, version);
+            let counted = CountingRows(&rows, Cell::default());
+            let caller = Caller { token: user_token(1), tree: None };
+            let queried = code(query::check_put(&counted, caller, &file, None, None)).map(drop);
+            let lookups = counted.1.take();
+            let proposal = Proposal { wall_ms: START_MS, op: Op::Client(command.clone()) };
+            let done = match apply(&mut Batch::over(&counted), &proposal).unwrap() {
+                Reply::Client(done) => done.map(drop).map_err(|failure| failure.code),
+                other => panic!("{other:?}"),
+            };
+            let case = format!("{groups} groups, {viewer} and {editor}, version {version}");
+            assert_eq!((queried, done), (expected, expected), "{case}");
+            let may = code(check(&rows, caller, &directory, Relation::EDITOR, None));
+            assert_eq!(may, Ok(expected.is_ok()), "{case}");
+            for lookups in [lookups, counted.1.take()] {
+                let is_bounded = lookups < PERMISSION_READS_MAX as usize + 1_500;
+                assert!(is_bounded || version < 5, "{lookups} rows: {case}");
+            }
+        }
+    }
+}
+
+/// Under an older version the reply must match that of older filers, because each of them stores it.
+#[test]
+fn viewer_gets_forbidden_despite_expired_grants() {
+    const GROUPS: u128 = 600;
+    let mut rows = MemoryRows::new();
+    let mut driver = managed(&mut rows);
+    driver.change_principals(user_token(2), create(1, "ann", MEMBER)).unwrap();
+    driver.change_principals(user_token(2), give_key(1, "ann", Access::Write)).unwrap();
+    let directories: Vec<_> = (1..=20).map(|depth| "d/".repeat(depth)).collect();
+    driver.stores(own(1), &format!("{}old", directories[19]), 1).unwrap();
+    for directory in &directories {
+        let others = Grantee::Tenant { name: "t2".to_owned() };
+        driver.act(1, permit(directory, others, Relation::VIEWER)).unwrap();
+    }
+    driver.act(1, permit("d/", Grantee::Named(user("ann")), Relation::VIEWER)).unwrap();
+    let file = put(&format!("{}new", directories[19]), with_copy(2, 9_002));
+    let command = ClientCommand { token: user_token(1), ..driver.command(Action::PutFile(file)) };
+    join_many(&mut rows, GROUPS, false);
+    let (by, path) = (principal_id(2), String::new());
+    let over =
+        GrantRow { expires_ms: Some(1), created_ms: 0, granted_by: by, holder: tenant_id(1), path }.encode();
+    for directory in &directories {
+        let entry = EntryRow::decode(&rows[&keys::entry(tenant_id(1), directory.as_bytes())]).unwrap();
+        let object = Object { kind: Kind::Entry, id: Id(*entry.id.as_bytes()) };
+        for n in 1..=GROUPS {
+            let subject = subject_of((PrincipalId::from_random(n << 32), true));
+            let tuple = Tuple { userset: Userset { object, relation: Relation::VIEWER }, subject };
+            rows.insert(grants::grant(tenant_id(1), &tuple), over.clone());
+        }
+    }
+    for (version, expected) in [(4, ErrorCode::NotFound), (5, ErrorCode::Forbidden)] {
+        use_version(&mut rows, version);
+        let proposal = Proposal { wall_ms: START_MS, op: Op::Client(command.clone()) };
+        match apply(&mut Batch::over(&rows), &proposal).unwrap() {
+            Reply::Client(Err(refused)) => assert_eq!(refused.code, expected, "version {version}"),
+            other => panic!("{other:?}"),
+        }
+    }
+}
