@@ -7,9 +7,10 @@ use hay_common::limits::PROPOSAL_COMMANDS_MAX;
 
 use crate::core::MasterCore;
 use crate::error::ChangeError;
-use crate::limits::{STATUS_VOLUMES_MAX, VOLUMES_ADOPTED_AT_ONCE};
-use crate::plan::{Adoption, AdoptionPlan, View, adoptions, merges, pass_over};
-use crate::state::{Command, Refusal};
+use crate::format::comma_list;
+use crate::limits::{ADOPTION_VOLUMES_MAX, STATUS_VOLUMES_MAX};
+use crate::plan::{Adoption, AdoptionPlan, View, adoptions, merges, skip_ids};
+use crate::state::{Command, Rejection};
 
 /// The result of an adoption or of its dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,30 +24,30 @@ pub struct Adopted {
     /// Total size, counting one replica of each volume.
     pub size_bytes: u64,
     /// Number of adopted volumes that are under-replicated.
-    pub lacking: usize,
+    pub under_replicated: usize,
     /// Number of volumes skipped.
-    pub left: usize,
+    pub skipped: usize,
     /// The first skipped volumes, each with a human-readable reason.
-    pub left_first: Vec<(VolumeId, String)>,
+    pub skipped_first: Vec<(VolumeId, String)>,
     /// Whether more volumes remain than one call adopts. Repeat the call to adopt them.
     pub more: bool,
     /// Number of volume servers that have reported their volumes.
     pub servers: usize,
     /// Addresses of known volume servers that are not reporting now.
-    pub silent: Vec<String>,
+    pub unreported_servers: Vec<String>,
 }
 
 /// Why an adoption failed or was incomplete.
 #[derive(Debug, thiserror::Error)]
 pub enum AdoptError {
     /// This master is not the leader.
-    #[error("this master does not lead; the leader hears the volume servers")]
+    #[error("this master is not the leader; only the leader adopts volumes")]
     NotLeader,
     /// Another adoption is in progress.
-    #[error("volumes are being entered in the map already: ask again when that is done")]
+    #[error("another adoption is in progress; try again when it has finished")]
     Busy,
     /// A map change failed. Volumes adopted before it stay in the map, and the call can be repeated.
-    #[error("the volumes could not be entered in the map")]
+    #[error("cannot add the volumes to the volume map")]
     Change(#[from] ChangeError),
 }
 
@@ -58,27 +59,36 @@ impl From<AdoptError> for Failure {
             AdoptError::Busy => ErrorCode::Overloaded,
             AdoptError::Change(_) => ErrorCode::Unavailable,
         };
-        let why = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
-        Self::new(code, format!("{error}{why}"))
+        let reason =
+            std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
+        Self::new(code, format!("{error}{reason}"))
     }
 }
 
 fn summary(view: &View<'_>, plan: &AdoptionPlan) -> Adopted {
-    let AdoptionPlan { adopted, left } = plan;
-    let at_once = || adopted.iter().take(VOLUMES_ADOPTED_AT_ONCE);
-    let (speaking, silent): (Vec<_>, Vec<_>) =
-        view.state.nodes.iter().partition(|(node, _)| view.live.speaks(**node, view.now));
+    let AdoptionPlan { adopted, skipped } = plan;
+    let batch = || adopted.iter().take(ADOPTION_VOLUMES_MAX);
+    let (reporting, unreported_servers): (Vec<_>, Vec<_>) =
+        view.state.nodes.iter().partition(|(node, _)| view.live.is_reporting(**node, view.now));
     Adopted {
-        volumes: at_once().count(),
-        first: at_once().map(|adoption| adoption.volume).take(STATUS_VOLUMES_MAX).collect(),
-        needles: at_once().map(|adoption| adoption.needles).sum(),
-        size_bytes: at_once().map(|adoption| adoption.size_bytes).sum(),
-        lacking: at_once().filter(|adoption| adoption.lacks_copies).count(),
-        left: left.len(),
-        left_first: left.iter().take(STATUS_VOLUMES_MAX).map(|(id, why)| (*id, why.to_string())).collect(),
-        more: adopted.len() > VOLUMES_ADOPTED_AT_ONCE,
-        servers: speaking.len(),
-        silent: silent.into_iter().map(|(_, info)| info.address.clone()).take(STATUS_VOLUMES_MAX).collect(),
+        volumes: batch().count(),
+        first: batch().map(|adoption| adoption.volume).take(STATUS_VOLUMES_MAX).collect(),
+        needles: batch().map(|adoption| adoption.needles).sum(),
+        size_bytes: batch().map(|adoption| adoption.size_bytes).sum(),
+        under_replicated: batch().filter(|adoption| adoption.is_under_replicated).count(),
+        skipped: skipped.len(),
+        skipped_first: skipped
+            .iter()
+            .take(STATUS_VOLUMES_MAX)
+            .map(|(id, reason)| (*id, reason.to_string()))
+            .collect(),
+        more: adopted.len() > ADOPTION_VOLUMES_MAX,
+        servers: reporting.len(),
+        unreported_servers: unreported_servers
+            .into_iter()
+            .map(|(_, info)| info.address.clone())
+            .take(STATUS_VOLUMES_MAX)
+            .collect(),
     }
 }
 
@@ -90,48 +100,48 @@ impl MasterCore {
     /// # Errors
     /// See [`AdoptError`].
     pub async fn adopt_volumes(&self, dry_run: bool, merge: bool) -> Result<Adopted, AdoptError> {
-        let (_, summary, passed_over) = self.adoptable(merge)?;
+        let (_, summary, skip_command) = self.plan_adoption(merge)?;
         if dry_run {
             return Ok(summary);
         }
         // Two concurrent adoptions could each add a different replica of the same id as if it were the
         // complete volume. The second replica might belong to another volume, but would not be marked as
         // mixed.
-        let _one_at_a_time = self.adopting.try_lock().map_err(|_| AdoptError::Busy)?;
+        let _guard = self.adopting.try_lock().map_err(|_| AdoptError::Busy)?;
         // Skip past the reported ids first, so that an adopted id can never be assigned again. This usually
         // happened when the server connected. The command is proposed anyway as a barrier: afterwards the map
         // reflects all earlier log entries, including those of a cancelled adoption.
-        let passed_over = passed_over.unwrap_or(Command::PassOver { upto: VolumeId(0) });
-        self.change_unless_passed(&passed_over).await?;
-        let (plan, summary, _) = self.adoptable(merge)?;
-        let adopted: Vec<Adoption> = plan.adopted.into_iter().take(VOLUMES_ADOPTED_AT_ONCE).collect();
-        for some in adopted.chunks(PROPOSAL_COMMANDS_MAX) {
-            let changes = some.iter().map(|adoption| self.change_unless_passed(&adoption.command));
+        let skip_command = skip_command.unwrap_or(Command::SkipIds { upto: VolumeId(0) });
+        self.change_unless_stale(&skip_command).await?;
+        let (plan, summary, _) = self.plan_adoption(merge)?;
+        let adopted: Vec<Adoption> = plan.adopted.into_iter().take(ADOPTION_VOLUMES_MAX).collect();
+        for chunk in adopted.chunks(PROPOSAL_COMMANDS_MAX) {
+            let changes = chunk.iter().map(|adoption| self.change_unless_stale(&adoption.command));
             join_all(changes).await.into_iter().collect::<Result<Vec<()>, _>>()?;
         }
-        tracing::info!(volumes = summary.volumes, first = ?summary.first, "an operator has volumes entered that servers had");
-        self.tell();
+        tracing::info!(volumes = summary.volumes, first = comma_list(&summary.first), "volumes adopted");
+        self.notify();
         Ok(summary)
     }
 
     /// Returns the current adoption plan, its summary, and the command that skips past the reported ids, if
     /// one is needed.
-    fn adoptable(&self, merge: bool) -> Result<(AdoptionPlan, Adopted, Option<Command>), AdoptError> {
-        if !self.leads() {
+    fn plan_adoption(&self, merge: bool) -> Result<(AdoptionPlan, Adopted, Option<Command>), AdoptError> {
+        if !self.is_leader() {
             return Err(AdoptError::NotLeader);
         }
         let (state, live) = (self.shared.state.read(), self.live.lock());
         let view = self.view(&state, &live);
         let plan = if merge { merges(&view) } else { adoptions(&view) };
         let summary = summary(&view, &plan);
-        Ok((plan, summary, pass_over(&view)))
+        Ok((plan, summary, skip_ids(&view)))
     }
 
     /// Applies `command`, ignoring refusals caused by a concurrent change or a just-forgotten server, so that
     /// the other volumes are still adopted.
-    async fn change_unless_passed(&self, command: &Command) -> Result<(), ChangeError> {
+    async fn change_unless_stale(&self, command: &Command) -> Result<(), ChangeError> {
         match self.change(command).await {
-            Ok(_) | Err(ChangeError::Refused(Refusal::Passed | Refusal::UnknownNode)) => Ok(()),
+            Ok(_) | Err(ChangeError::Refused(Rejection::Stale | Rejection::UnknownNode)) => Ok(()),
             Err(error) => Err(error),
         }
     }

@@ -38,7 +38,7 @@ pub struct MasterConfig {
 
 impl MasterConfig {
     /// Configures a standalone master in `dir`.
-    pub fn sole(dir: impl Into<PathBuf>) -> Self {
+    pub fn standalone(dir: impl Into<PathBuf>) -> Self {
         Self {
             dir: dir.into(),
             address: String::new(),

@@ -1,141 +1,39 @@
-//! Master startup, and the state shared by request handlers and the background task.
+//! The running master: the state shared by request handlers and the background job.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use futures::future::BoxFuture;
 use hay_common::clock::SharedClock;
 use hay_common::ids::{Epoch, VolumeId};
 use hay_common::limits::{RPC_BATCH_ITEMS_MAX, VOLUME_MAP_PAGE_MAX, VOLUMES_AVOIDED_MAX};
 use hay_common::model::{Durability, VolumeState};
 use hay_common::tiers::Tier;
-use hay_consensus::{Group, GroupConfig, GroupDeps};
+use hay_consensus::Group;
+use hay_jobs::JobBoard;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::lease::LeaseToken;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::config::{MasterConfig, MasterDeps, MasterNetwork};
-use crate::duties;
-use crate::error::{ChangeError, LeaseError, MapError, RepairError, StartError};
+use crate::config::{MasterConfig, MasterDeps};
+use crate::error::{ChangeError, LeaseError, MapError, RepairError};
 use crate::info::{MapPage, MemberInfo, VolumeInfo, WriteLease};
 use crate::limits::{LEASE_GRANT_WAIT, WRITE_LEASE_TTL};
-use crate::live::{Live, VolumeReport};
-use crate::machine::{Machine, SharedState};
-use crate::moves::STATE_VERSION;
+use crate::live::{LiveState, VolumeReport};
+use crate::machine::SharedState;
 use crate::plan::{
-    Cancelled, Irreparable, Lacking, Policy, Repair, Selection, Shortage, View, covers_all, differing,
+    Cancelled, HealthTracker, Irreparable, Policy, Repair, Selection, Shortage, View, covers_all, divergent,
     select_with_fallback, shortage,
 };
-use crate::state::{Command, Configuration, Member, Outcome, Part, State, Volume};
-
-/// Starts masters.
-pub struct Master;
-
-impl Master {
-    /// Opens or creates a standalone master in `config.dir`, and waits until it is the leader.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub fn start(
-        config: MasterConfig,
-        deps: MasterDeps,
-    ) -> BoxFuture<'static, Result<Arc<MasterCore>, StartError>> {
-        // Box the future, so that it is compiled once in this crate instead of in every crate that calls it.
-        Box::pin(Self::lead(config, deps))
-    }
-
-    async fn lead(config: MasterConfig, deps: MasterDeps) -> Result<Arc<MasterCore>, StartError> {
-        let (machine, shared) = Machine::new(deps.disk.clone());
-        let group_config = GroupConfig {
-            address: config.address.clone(),
-            ..sized(&config, GroupConfig::sole("master", &config.dir, deps.key.cluster()))
-        };
-        let group = Group::start(group_config, Box::new(machine), deps.disk.clone()).await?;
-        let core = assemble(&config, deps, shared, group);
-        if let Err(error) = core.configure().await {
-            core.shutdown().await;
-            return Err(error.into());
-        }
-        *core.duties.lock() = Some(tokio::spawn(duties::run(core.clone())));
-        Ok(core)
-    }
-
-    /// Opens or creates a master that other masters can reach. Without other peers, it bootstraps a group
-    /// alone and returns once it is the leader. With peers, it returns immediately. Add [`MasterCore::group`]
-    /// to the process's [`hay_consensus::RaftEndpoint`] so that the masters can find each other.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub fn join(
-        config: MasterConfig,
-        deps: MasterDeps,
-        network: MasterNetwork,
-    ) -> BoxFuture<'static, Result<Arc<MasterCore>, StartError>> {
-        Box::pin(Self::belong(config, deps, network))
-    }
-
-    async fn belong(
-        config: MasterConfig,
-        deps: MasterDeps,
-        network: MasterNetwork,
-    ) -> Result<Arc<MasterCore>, StartError> {
-        let (machine, shared) = Machine::new(deps.disk.clone());
-        let MasterNetwork { peers, random, transport } = network;
-        let cluster = deps.key.cluster();
-        let group_config = GroupConfig::member_of("master", &config.dir, cluster, &config.address, &peers);
-        let group_deps = GroupDeps { disk: deps.disk.clone(), random, clock: deps.clock.clone(), transport };
-        let group = Group::open(sized(&config, group_config), Box::new(machine), group_deps).await?;
-        let core = assemble(&config, deps, shared, group);
-        *core.duties.lock() = Some(tokio::spawn(duties::run(core.clone())));
-        Ok(core)
-    }
-}
-
-fn sized(config: &MasterConfig, group: GroupConfig) -> GroupConfig {
-    let snapshot_every_entries = config.snapshot_every_entries;
-    let (election_min, election_max) = config.election.unwrap_or((group.election_min, group.election_max));
-    let durability = config.durability;
-    GroupConfig {
-        durability,
-        snapshot_every_entries,
-        election_min,
-        election_max,
-        state_version: STATE_VERSION,
-        ..group
-    }
-}
-
-fn assemble(config: &MasterConfig, deps: MasterDeps, shared: SharedState, group: Group) -> Arc<MasterCore> {
-    let core = Arc::new_cyclic(|this| MasterCore {
-        this: this.clone(),
-        group,
-        shared,
-        live: Mutex::new(Live::default()),
-        led: Mutex::new(None),
-        news: watch::Sender::new(0),
-        closing: watch::Sender::new(false),
-        clock: deps.clock,
-        key: deps.key,
-        policy: Policy { tiering: config.tiering.or(config.policy.tiering), ..config.policy },
-        replicas: config.replicas,
-        replaced: Mutex::new(None),
-        durability: config.durability,
-        lacking: Mutex::default(),
-        adopting: tokio::sync::Mutex::default(),
-        turn: AtomicUsize::new(0),
-        duties: Mutex::new(None),
-    });
-    core.live.lock().begin(core.clock.monotonic());
-    core
-}
+use crate::state::{Command, Configuration, Member, MemberRole, Outcome, State, Volume};
 
 /// The problem text shown for each replica of a mixed volume.
-const MIXED: &str = "it may hold what no other has: it stays until all hold the same";
+const MIXED_PROBLEM: &str =
+    "the replica may hold needles that no other has, and is kept until all replicas match";
 
 /// The problem text shown for a replica that its server does not report.
-const MISSING: &str = "the server has lost this volume or cannot open it; see its log";
+const MISSING_PROBLEM: &str = "the server has lost this volume or cannot open it; see its log";
 
 /// Describes a replica's problem for operators, if it has one.
 fn problem(report: &VolumeReport, volume: &Volume) -> Option<String> {
@@ -144,11 +42,11 @@ fn problem(report: &VolumeReport, volume: &Volume) -> Option<String> {
             1 => "1 needle is".to_owned(),
             count => format!("{count} needles are"),
         };
-        let what = match volume.members.len() {
-            0 | 1 => "no other server has the volume: nothing is dropped, and what is whole is read",
-            _ => "its server writes the volume anew, with what other copies have of them",
+        let outlook = match volume.members.len() {
+            0 | 1 => "there is no other replica, so the file is kept and its intact needles stay readable",
+            _ => "its server is rebuilding the volume from the other replicas",
         };
-        format!("{needles} damaged, the first at offset {} of its file; {what}", report.first_damaged)
+        format!("{needles} corrupt, the first at file offset {}; {outlook}", report.first_damaged)
     });
     let in_bucket = || report.tiering.bucket.as_ref()?.problem.clone();
     report.fill_problem.clone().or_else(|| report.read_only_reason.clone()).or(damage).or_else(in_bucket)
@@ -156,7 +54,7 @@ fn problem(report: &VolumeReport, volume: &Volume) -> Option<String> {
 
 /// The name under which users know the tier with this label.
 pub(crate) fn tier_name(label: &str) -> String {
-    Tier::of_label(label).map_or(label, |tier| tier.name()).to_owned()
+    Tier::from_label(label).map_or(label, |tier| tier.name()).to_owned()
 }
 
 fn page_size(limit: usize) -> usize {
@@ -169,11 +67,11 @@ pub struct MasterCore {
     pub(crate) this: Weak<MasterCore>,
     pub(crate) group: Group,
     pub(crate) shared: SharedState,
-    pub(crate) live: Mutex<Live>,
+    pub(crate) live: Mutex<LiveState>,
     /// The term in which `live` was collected. Lock this before any other lock.
-    pub(crate) led: Mutex<Option<u64>>,
+    pub(crate) live_term: Mutex<Option<u64>>,
     /// Incremented on every event that may change a plan or a lease, to wake waiting tasks.
-    pub(crate) news: watch::Sender<u64>,
+    pub(crate) events: watch::Sender<u64>,
     pub(crate) closing: watch::Sender<bool>,
     pub(crate) clock: SharedClock,
     pub(crate) key: Arc<ClusterKey>,
@@ -181,18 +79,49 @@ pub struct MasterCore {
     /// The configured replica count. This master records it in the map when it becomes the leader.
     replicas: Option<u8>,
     /// The cluster's previous replica count, if this master changed it on becoming the leader.
-    pub(crate) replaced: Mutex<Option<u8>>,
+    pub(crate) previous_replicas: Mutex<Option<u8>>,
     pub(crate) durability: Durability,
     /// Lock this after the state and `live`.
-    pub(crate) lacking: Mutex<Lacking>,
+    pub(crate) health: Mutex<HealthTracker>,
     /// Serializes adoptions. Held from planning until the last command.
     pub(crate) adopting: tokio::sync::Mutex<()>,
-    turn: AtomicUsize,
-    duties: Mutex<Option<JoinHandle<()>>>,
+    lease_rotation: AtomicUsize,
+    pub(crate) job_board: JobBoard,
+    pub(crate) planner_task: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl MasterCore {
-    pub(crate) fn view<'a>(&'a self, state: &'a State, live: &'a Live) -> View<'a> {
+    pub(crate) fn new(
+        config: &MasterConfig,
+        deps: MasterDeps,
+        shared: SharedState,
+        group: Group,
+    ) -> Arc<Self> {
+        let core = Arc::new_cyclic(|this| Self {
+            this: this.clone(),
+            group,
+            shared,
+            live: Mutex::new(LiveState::default()),
+            live_term: Mutex::new(None),
+            events: watch::Sender::new(0),
+            closing: watch::Sender::new(false),
+            job_board: JobBoard::new(deps.clock.clone()),
+            clock: deps.clock,
+            key: deps.key,
+            policy: Policy { tiering: config.tiering.or(config.policy.tiering), ..config.policy },
+            replicas: config.replicas,
+            previous_replicas: Mutex::new(None),
+            durability: config.durability,
+            health: Mutex::default(),
+            adopting: tokio::sync::Mutex::default(),
+            lease_rotation: AtomicUsize::new(0),
+            planner_task: Mutex::new(None),
+        });
+        core.live.lock().reset(core.clock.monotonic());
+        core
+    }
+
+    pub(crate) fn view<'a>(&'a self, state: &'a State, live: &'a LiveState) -> View<'a> {
         View { state, live, now: self.clock.monotonic(), policy: &self.policy }
     }
 
@@ -214,13 +143,13 @@ impl MasterCore {
                 tracing::warn!(
                     replicas,
                     before,
-                    "a new volume is kept on another number of servers now: if nobody changed --replicas, it is not the same for \
-                     all masters"
+                    "replica count for new volumes changed; if unintended, check that all masters have the \
+                     same --replicas"
                 );
-                *self.replaced.lock() = Some(before);
+                *self.previous_replicas.lock() = Some(before);
             }
         }
-        self.warn_of_replicas();
+        self.warn_if_unreplicated();
         Ok(())
     }
 
@@ -229,16 +158,16 @@ impl MasterCore {
     /// The first call in a new term discards the soft state of earlier terms. Doing it here ensures that the
     /// reset happens before the first new report, not after. The caller must not hold the state lock or the
     /// `live` lock.
-    pub fn leads(&self) -> bool {
-        let mut led = self.led.lock();
+    pub fn is_leader(&self) -> bool {
+        let mut live_term = self.live_term.lock();
         let term = *self.group.leading().borrow();
-        if std::mem::replace(&mut *led, term) != term && term.is_some() {
+        if std::mem::replace(&mut *live_term, term) != term && term.is_some() {
             let version = self.shared.state.read().version;
             let mut live = self.live.lock();
-            live.begin(self.clock.monotonic());
+            live.reset(self.clock.monotonic());
             // Each server receives the current map when it reports, so earlier changes need not be sent.
-            live.tell(version);
-            *self.lacking.lock() = Lacking::default();
+            live.mark_confirmed(version);
+            *self.health.lock() = HealthTracker::default();
         }
         term.is_some()
     }
@@ -248,15 +177,15 @@ impl MasterCore {
     /// # Errors
     /// See [`ChangeError`].
     pub async fn change(&self, command: &Command) -> Result<Outcome, ChangeError> {
-        let answer = self.group.propose(command.encode()?).await?;
-        match Outcome::decode(&answer)? {
+        let reply = self.group.propose(command.encode()?).await?;
+        match Outcome::decode(&reply)? {
             Outcome::Refused(refusal) => Err(refusal.into()),
             outcome => Ok(outcome),
         }
     }
 
-    pub(crate) fn tell(&self) {
-        self.news.send_modify(|count| *count = count.wrapping_add(1));
+    pub(crate) fn notify(&self) {
+        self.events.send_modify(|count| *count = count.wrapping_add(1));
     }
 
     /// Issues a write lease: a short list of writable volumes with a signed token. Excludes the volumes in
@@ -269,59 +198,60 @@ impl MasterCore {
         if avoid.len() > VOLUMES_AVOIDED_MAX {
             return Err(LeaseError::TooMany(avoid.len()));
         }
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let mut news = self.news.subscribe();
+        let lease_rotation = self.lease_rotation.fetch_add(1, Ordering::Relaxed);
+        let mut events = self.events.subscribe();
         let mut leading = self.group.leading();
         let waited = tokio::time::timeout(LEASE_GRANT_WAIT, async {
-            let mut told = false;
+            let mut has_avoided = false;
             loop {
-                if !self.leads() {
+                if !self.is_leader() {
                     return Err(LeaseError::NotLeader);
                 }
-                news.mark_unchanged();
+                events.mark_unchanged();
                 leading.mark_unchanged();
-                let volumes = self.leasable(avoid, turn);
+                let volumes = self.leasable(avoid, lease_rotation);
                 if covers_all(&volumes.volumes) {
                     return Ok(volumes);
                 }
-                if !std::mem::replace(&mut told, true) {
-                    self.suspect(avoid);
+                if !std::mem::replace(&mut has_avoided, true) {
+                    self.avoid_volumes(avoid);
                 }
                 tokio::select! {
                     // Cannot fail, because the sender lives as long as `self`.
-                    _ = news.changed() => {}
+                    _ = events.changed() => {}
                     changed = leading.changed() => if changed.is_err() { return Err(LeaseError::NotLeader) },
                 }
             }
         });
         let volumes = match waited.await {
             Ok(volumes) => volumes?,
-            Err(_) => self.leasable(avoid, turn),
+            Err(_) => self.leasable(avoid, lease_rotation),
         };
         // Leadership may have changed during the wait, which would make the selection stale.
-        if !self.leads() {
+        if !self.is_leader() {
             return Err(LeaseError::NotLeader);
         }
-        let short = {
+        let shortfall = {
             let (state, live) = (self.shared.state.read(), self.live.lock());
             shortage(&self.view(&state, &live), &volumes.volumes)
         };
         // With a lease for only one size class, writers of the other would not learn that the disks are full.
-        let is_final =
-            |short: &Shortage| volumes.volumes.is_empty() || matches!(short, Shortage::NoRoom { .. });
-        if let Some(short) = short.filter(is_final) {
-            return Err(LeaseError::Short(short));
+        let is_final = |shortfall: &Shortage| {
+            volumes.volumes.is_empty() || matches!(shortfall, Shortage::NoSpace { .. })
+        };
+        if let Some(shortfall) = shortfall.filter(is_final) {
+            return Err(LeaseError::Short(shortfall));
         }
         Ok(self.grant(volumes))
     }
 
-    fn leasable(&self, avoid: &[VolumeId], turn: usize) -> Selection {
+    fn leasable(&self, avoid: &[VolumeId], lease_rotation: usize) -> Selection {
         let (state, live) = (self.shared.state.read(), self.live.lock());
-        select_with_fallback(&self.view(&state, &live), avoid, turn)
+        select_with_fallback(&self.view(&state, &live), avoid, lease_rotation)
     }
 
     /// Temporarily stops counting the volumes in `avoid` as ready, so that replacements are created.
-    fn suspect(&self, avoid: &[VolumeId]) {
+    fn avoid_volumes(&self, avoid: &[VolumeId]) {
         let now = self.clock.monotonic();
         let known: Vec<VolumeId> = {
             let state = self.shared.state.read();
@@ -329,10 +259,10 @@ impl MasterCore {
         };
         {
             let mut live = self.live.lock();
-            known.iter().for_each(|id| live.suspect(*id, now));
+            known.iter().for_each(|id| live.avoid(*id, now));
         }
         if !known.is_empty() {
-            self.tell();
+            self.notify();
         }
     }
 
@@ -359,11 +289,11 @@ impl MasterCore {
         let (state, live) = (self.shared.state.read(), self.live.lock());
         let found = ids.iter().filter_map(|id| state.volumes.get(id).map(|volume| (*id, volume)));
         let volumes = found.map(|(id, volume)| self.describe(&state, &live, id, volume)).collect();
-        // Clients treat a missing volume with an id up to `last_given` as dropped, so return 0 unless that is
+        // Clients treat a missing volume with an id up to `last_assigned` as dropped, so return 0 unless that is
         // certain.
-        let are_known = ids.iter().all(|id| state.volumes.contains_key(id) || state.is_gone(*id));
-        let last_given = VolumeId(if are_known { state.last_volume } else { 0 });
-        Ok(MapPage { volumes, version: state.version, more: false, last_given })
+        let all_known = ids.iter().all(|id| state.volumes.contains_key(id) || state.is_dropped(*id));
+        let last_assigned = VolumeId(if all_known { state.last_volume } else { 0 });
+        Ok(MapPage { volumes, version: state.version, more: false, last_assigned })
     }
 
     /// Returns a page of the volume map in id order. A `limit` of 0 selects the default page size.
@@ -379,11 +309,11 @@ impl MasterCore {
     /// no quorum, because stale locations are harmless to them.
     ///
     /// # Errors
-    /// Returns `Nothing` if the local map is empty. A master that has just joined may not know any volume
+    /// Returns `Empty` if the local map is empty. A master that has just joined may not know any volume
     /// yet.
-    pub fn map_as_it_stands(&self, after: VolumeId, limit: usize) -> Result<MapPage, MapError> {
+    pub fn local_map(&self, after: VolumeId, limit: usize) -> Result<MapPage, MapError> {
         let page = self.page(after, limit);
-        if page.version == 0 { Err(MapError::Nothing) } else { Ok(page) }
+        if page.version == 0 { Err(MapError::Empty) } else { Ok(page) }
     }
 
     /// Returns a page of the under-replicated, unreadable or divergent volumes, in id order. A `limit` of
@@ -391,18 +321,18 @@ impl MasterCore {
     ///
     /// # Errors
     /// Returns `NotLeader` on a follower, because only the leader receives heartbeats.
-    pub fn map_of_lacking(&self, after: VolumeId, limit: usize) -> Result<MapPage, MapError> {
-        if !self.leads() {
+    pub fn volumes_needing_repair(&self, after: VolumeId, limit: usize) -> Result<MapPage, MapError> {
+        if !self.is_leader() {
             return Err(MapError::NotLeader);
         }
         let (state, mut live) = (self.shared.state.read(), self.live.lock());
-        let lacking = self.lacking(&state, &mut live);
-        let found = lacking.repairable(&self.view(&state, &live), after, page_size(limit) + 1);
+        let health = self.advance_survey(&state, &mut live);
+        let found = health.repairable(&self.view(&state, &live), after, page_size(limit) + 1);
         let page = found.iter().take(page_size(limit));
         let page = page.filter_map(|id| state.volumes.get(id).map(|volume| (*id, volume)));
         let volumes = page.map(|(id, volume)| self.describe(&state, &live, id, volume)).collect();
-        let (more, last_given) = (found.len() > page_size(limit), VolumeId(state.last_volume));
-        Ok(MapPage { volumes, version: state.version, more, last_given })
+        let (more, last_assigned) = (found.len() > page_size(limit), VolumeId(state.last_volume));
+        Ok(MapPage { volumes, version: state.version, more, last_assigned })
     }
 
     fn page(&self, after: VolumeId, limit: usize) -> MapPage {
@@ -411,8 +341,8 @@ impl MasterCore {
         let mut rest = state.volumes.range(later);
         let page = rest.by_ref().take(page_size(limit));
         let volumes = page.map(|(id, volume)| self.describe(&state, &live, *id, volume)).collect();
-        let (more, last_given) = (rest.next().is_some(), VolumeId(state.last_volume));
-        MapPage { volumes, version: state.version, more, last_given }
+        let (more, last_assigned) = (rest.next().is_some(), VolumeId(state.last_volume));
+        MapPage { volumes, version: state.version, more, last_assigned }
     }
 
     /// Returns up to one page of the volumes changed after `version`, oldest change first. The page contains
@@ -428,10 +358,10 @@ impl MasterCore {
             _ => state.version.max(version),
         };
         let volumes = page.into_iter().map(|(id, volume)| self.describe(&state, &live, id, volume)).collect();
-        MapPage { volumes, version, more, last_given: VolumeId(state.last_volume) }
+        MapPage { volumes, version, more, last_assigned: VolumeId(state.last_volume) }
     }
 
-    /// Runs `plan` ([`crate::plan::repair`] or [`crate::plan::give_up`]) for a sealed volume and commits the
+    /// Runs `plan` ([`crate::plan::repair`] or [`crate::plan::cancel_repair`]) for a sealed volume and commits the
     /// result. With `dry_run`, only returns the plan.
     ///
     /// # Errors
@@ -442,7 +372,7 @@ impl MasterCore {
         plan: fn(&View<'_>, VolumeId) -> Result<Repair, Irreparable>,
         dry_run: bool,
     ) -> Result<Repair, RepairError> {
-        if !self.leads() {
+        if !self.is_leader() {
             return Err(RepairError::NotLeader);
         }
         let planned = |core: &Self| {
@@ -456,14 +386,14 @@ impl MasterCore {
             return Ok(plan);
         }
         for Cancelled { target, reason, .. } in &plan.cancel {
-            tracing::info!(volume = %id, %target, reason, "a fill is given up");
+            tracing::info!(volume = %id, %target, reason, "repair cancelled");
             self.change(&Command::CancelFill { volume: id, target: *target }).await?;
         }
         let mut epoch = epoch;
         for step in plan.steps.iter().filter(|step| !step.running) {
             let (target, replaces) = (step.target, step.replaces);
             let command = match step.in_place {
-                true => Command::Complete { volume: id, epoch, target },
+                true => Command::RepairInPlace { volume: id, epoch, target },
                 false => Command::Fill { volume: id, epoch, target, replaces },
             };
             self.change(&command).await?;
@@ -471,14 +401,20 @@ impl MasterCore {
             // must then repeat the repair.
             epoch = Epoch(epoch.0.saturating_add(1));
         }
-        self.tell();
+        self.notify();
         Ok(plan)
     }
 
-    pub(crate) fn describe(&self, state: &State, live: &Live, id: VolumeId, volume: &Volume) -> VolumeInfo {
+    pub(crate) fn describe(
+        &self,
+        state: &State,
+        live: &LiveState,
+        id: VolumeId,
+        volume: &Volume,
+    ) -> VolumeInfo {
         let now = self.clock.monotonic();
         // Only the leader receives heartbeats, so a follower reports every server as alive.
-        let leads = self.group.leading().borrow().is_some();
+        let is_leader = self.group.leading().borrow().is_some();
         let reports = || volume.members.iter().filter_map(|member| live.report(member.node, id, now));
         let sizes = || {
             reports().map(|report| match &report.tiering.bucket {
@@ -487,29 +423,29 @@ impl MasterCore {
             })
         };
         let view = self.view(state, live);
-        let differing = differing(&view, id, volume);
+        let divergent = divergent(&view, id, volume);
         let is_mixed = state.mixed.contains(&id);
         let is_missing = |member: &Member| {
-            let is_expected = volume.state != VolumeState::Creating && member.part == Part::Replica;
-            is_expected && live.speaks(member.node, now) && !live.holds(member.node, id)
+            let is_expected = volume.state != VolumeState::Creating && member.role == MemberRole::Replica;
+            is_expected && live.is_reporting(member.node, now) && !live.holds(member.node, id)
         };
         let members = volume.members.iter().map(|member| MemberInfo {
             node: member.node,
             address: state.nodes.get(&member.node).map(|node| node.address.clone()).unwrap_or_default(),
-            filling: member.part == Part::Filling,
-            completing: member.part == Part::Completing,
-            alive: !leads || live.alive(member.node, now),
+            filling: member.role == MemberRole::Filling,
+            repairing_in_place: member.role == MemberRole::RepairingInPlace,
+            alive: !is_leader || live.alive(member.node, now),
             incomplete: is_mixed
-                || view.is_set_back(member.node, id)
+                || view.is_rolled_back(member.node, id)
                 || live.report(member.node, id, now).is_some_and(|report| report.incomplete),
             problem: live
                 .report(member.node, id, now)
                 .and_then(|report| problem(report, volume))
-                .or_else(|| is_missing(member).then(|| MISSING.to_owned()))
-                .or_else(|| is_mixed.then(|| MIXED.to_owned())),
+                .or_else(|| is_missing(member).then(|| MISSING_PROBLEM.to_owned()))
+                .or_else(|| is_mixed.then(|| MIXED_PROBLEM.to_owned())),
             damaged: live.report(member.node, id, now).map_or(0, |report| report.damaged),
             scrubbed_ms: live.report(member.node, id, now).map_or(0, |report| report.scrubbed_ms),
-            differs: differing.contains(&member.node),
+            diverges: divergent.contains(&member.node),
         });
         VolumeInfo {
             id,
@@ -533,17 +469,17 @@ impl MasterCore {
         self.shared.state.clone()
     }
 
-    /// Ends the streams and the background task, finishes pending proposals and closes the directory.
+    /// Ends the streams and the background job, finishes pending proposals and closes the directory.
     pub async fn shutdown(&self) {
         self.closing.send_replace(true);
-        let duties = self.duties.lock().take();
-        if let Some(duties) = duties
-            && let Err(error) = duties.await
+        let planner_task = self.planner_task.lock().take();
+        if let Some(planner_task) = planner_task
+            && let Err(error) = planner_task.await
         {
-            tracing::error!(%error, "the master's duties failed");
+            tracing::error!(%error, "planner task failed");
         }
         if let Err(error) = self.group.shutdown().await {
-            tracing::error!(%error, "the masters' group did not end cleanly");
+            tracing::error!(%error, "Raft shutdown failed");
         }
     }
 }

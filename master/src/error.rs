@@ -3,21 +3,21 @@
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, NodeId, VolumeId};
 use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, RPC_BATCH_ITEMS_MAX, VOLUMES_AVOIDED_MAX};
-use hay_common::model::SizeClass;
 use hay_common::space::describe_full;
 use hay_consensus::{ProposeError, ReadError};
 
+use crate::format::size_class_name;
 use crate::plan::{Irreparable, Shortage};
-use crate::state::{DecodeError, Refusal};
+use crate::state::{DecodeError, Rejection};
 
 /// Why a master failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The Raft group failed to start.
-    #[error("the masters' group did not start")]
+    #[error("cannot start the masters' Raft group")]
     Group(#[from] hay_consensus::StartError),
     /// The initial configuration could not be recorded.
-    #[error("the masters' configuration could not be set")]
+    #[error("cannot record the cluster configuration")]
     Configure(#[from] ChangeError),
 }
 
@@ -31,51 +31,52 @@ pub enum ChangeError {
     #[error("the command could not be encoded")]
     Encode(#[from] postcard::Error),
     /// The state machine's reply could not be decoded.
-    #[error("the answer of the masters' state can't be read")]
+    #[error("cannot decode the reply of the masters' state machine")]
     Answer(#[from] DecodeError),
     /// The state machine rejected the command.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] Rejection),
 }
 
 /// Why a heartbeat stream was closed.
 #[derive(Debug, thiserror::Error)]
 pub enum HeartbeatError {
     /// This master is not the leader.
-    #[error("this master does not lead; the leader takes the heartbeats")]
+    #[error("this master is not the leader; only the leader accepts heartbeats")]
     NotLeader,
     /// The server belongs to another cluster.
     #[error(
-        "the volume server belongs to cluster {0}, this master to another: give it the right address or directory"
+        "the volume server belongs to cluster {0}, which is not this master's; check its master addresses \
+         and its directory"
     )]
-    OtherCluster(ClusterId),
+    WrongCluster(ClusterId),
     /// The report's node id differs from the caller's credential.
-    #[error("the caller is {peer}, but reports as {node}")]
-    OtherNode {
+    #[error("the caller authenticated as {peer} but reports as {node}")]
+    WrongNode {
         /// The id in the credential.
         peer: NodeId,
         /// The id in the report.
         node: NodeId,
     },
     /// The server changed its id within one stream.
-    #[error("a heartbeat stream speaks for one volume server; open another for {0}")]
+    #[error("a heartbeat stream serves one volume server; open another for {0}")]
     SecondNode(NodeId),
     /// Another process with the same id is already reporting.
     #[error(
-        "volume server {node} reports already, from {address}: two processes have one id; is a directory a copy of another's? \
-         Stop one of them, and give it a directory of its own"
+        "volume server {node} is already reporting from {address}, so two processes have the same id; if \
+         one directory is a copy of the other, stop that process and give it an empty directory"
     )]
-    Twin {
+    DuplicateId {
         /// The duplicate id.
         node: NodeId,
         /// The address of the process that connected first.
         address: String,
     },
     /// The report lists too many volumes.
-    #[error("{0} volumes in one report; at most {HEARTBEAT_VOLUMES_MAX}")]
+    #[error("the report lists {0} volumes; the limit is {HEARTBEAT_VOLUMES_MAX}")]
     TooMany(usize),
     /// A newer stream from the same server has replaced this one.
-    #[error("another stream speaks for this volume server now")]
+    #[error("a newer heartbeat stream from this volume server has replaced this one")]
     Replaced,
     /// The server could not be registered.
     #[error("the volume server could not be registered")]
@@ -86,16 +87,17 @@ impl From<HeartbeatError> for Failure {
     fn from(error: HeartbeatError) -> Self {
         let code = match &error {
             HeartbeatError::NotLeader => ErrorCode::NotLeader,
-            HeartbeatError::OtherNode { .. } | HeartbeatError::Twin { .. } => ErrorCode::Forbidden,
-            HeartbeatError::OtherCluster(_) | HeartbeatError::SecondNode(_) | HeartbeatError::TooMany(_) => {
+            HeartbeatError::WrongNode { .. } | HeartbeatError::DuplicateId { .. } => ErrorCode::Forbidden,
+            HeartbeatError::WrongCluster(_) | HeartbeatError::SecondNode(_) | HeartbeatError::TooMany(_) => {
                 ErrorCode::InvalidArgument
             }
             HeartbeatError::Replaced => ErrorCode::Unavailable,
             HeartbeatError::Register(ChangeError::Refused(_)) => ErrorCode::InvalidArgument,
             HeartbeatError::Register(_) => ErrorCode::Unavailable,
         };
-        let why = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
-        Failure::new(code, format!("{error}{why}"))
+        let reason =
+            std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
+        Failure::new(code, format!("{error}{reason}"))
     }
 }
 
@@ -103,10 +105,10 @@ impl From<HeartbeatError> for Failure {
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseError {
     /// This master is not the leader.
-    #[error("this master does not lead; the leader grants write leases")]
+    #[error("this master is not the leader; only the leader grants write leases")]
     NotLeader,
     /// The `avoid` list is too long.
-    #[error("{0} volumes to avoid; at most {VOLUMES_AVOIDED_MAX}")]
+    #[error("the request lists {0} volumes to avoid; the limit is {VOLUMES_AVOIDED_MAX}")]
     TooMany(usize),
     /// No volume is writable.
     #[error("{}", describe(.0))]
@@ -117,36 +119,33 @@ pub enum LeaseError {
 pub(crate) fn describe(shortage: &Shortage) -> String {
     match shortage {
         Shortage::NoServers => "no volume server has reported yet".to_owned(),
-        Shortage::TooFew { tier, there, wanted } => {
+        Shortage::TooFew { tier, available, wanted } => {
             let tier = if tier.is_empty() { String::new() } else { format!(" of tier {tier}") };
             format!(
-                "a new volume needs {wanted} volume servers{tier}, and {there} can take one: start more (`hay cluster status` \
-                 says why others get none), or give the masters a lower --replicas"
+                "a new volume needs {wanted} volume servers{tier}, but only {available} can take one; start \
+                 more servers or lower --replicas on the masters (`hay cluster status` shows why a server \
+                 gets no new volumes)"
             )
         }
-        Shortage::NoRoom { roomy, wanted, server, free_bytes, reserve_bytes } => {
+        Shortage::NoSpace { with_space, wanted, server, free_bytes, reserve_bytes } => {
             let full = describe_full(&format!("volume server {server}"), *free_bytes, *reserve_bytes);
-            format!("too few volume servers have space for a new volume ({roomy} of {wanted}); {full}")
+            format!("too few volume servers have space for a new volume ({with_space} of {wanted}); {full}")
         }
         Shortage::Demoting => {
             "the hot and warm tiers are full; writes resume as volumes move to the cold tier".to_owned()
         }
         Shortage::Failing { size, wait, reason } => format!(
-            "no volume for {} contents can be written to: volume servers fail each other; {reason}. The next ones are made in \
-             {} s",
-            called(*size),
+            "no volume for {} contents is writable because replication between volume servers fails; \
+             {reason}. New volumes will be created in {} s",
+            size_class_name(*size),
             wait.as_secs() + 1
         ),
-        Shortage::NotYet(size) => {
-            format!("no volume for {} contents can be written to; others are being made", called(*size))
+        Shortage::Pending(size) => {
+            format!(
+                "no volume for {} contents is writable yet; new volumes are being created",
+                size_class_name(*size)
+            )
         }
-    }
-}
-
-fn called(size: SizeClass) -> &'static str {
-    match size {
-        SizeClass::Small => "small",
-        SizeClass::Large => "large",
     }
 }
 
@@ -155,7 +154,7 @@ impl From<LeaseError> for Failure {
         let code = match &error {
             LeaseError::NotLeader => ErrorCode::NotLeader,
             LeaseError::TooMany(_) => ErrorCode::InvalidArgument,
-            LeaseError::Short(Shortage::NoRoom { .. }) => ErrorCode::StorageFull,
+            LeaseError::Short(Shortage::NoSpace { .. }) => ErrorCode::StorageFull,
             LeaseError::Short(_) => ErrorCode::Unavailable,
         };
         Failure::new(code, error.to_string())
@@ -166,13 +165,13 @@ impl From<LeaseError> for Failure {
 #[derive(Debug, thiserror::Error)]
 pub enum RepairError {
     /// This master is not the leader.
-    #[error("this master does not lead; the leader repairs volumes")]
+    #[error("this master is not the leader; only the leader repairs volumes")]
     NotLeader,
     /// The volume cannot be repaired in its current state.
-    #[error("volume {0} can't be repaired: {1}")]
+    #[error("volume {0} cannot be repaired: {1}")]
     Irreparable(VolumeId, Irreparable),
     /// The map change that starts the repair failed.
-    #[error("the repair could not be begun")]
+    #[error("cannot start the repair")]
     Change(#[from] ChangeError),
 }
 
@@ -186,14 +185,15 @@ impl From<RepairError> for Failure {
                 _,
                 Irreparable::NotSealed
                 | Irreparable::NotOpened
-                | Irreparable::NoServer
-                | Irreparable::Needed
-                | Irreparable::Several,
+                | Irreparable::UnknownServer
+                | Irreparable::ReplicaAvailable
+                | Irreparable::AmbiguousAddress,
             ) => ErrorCode::PreconditionFailed,
             RepairError::Irreparable(..) | RepairError::Change(_) => ErrorCode::Unavailable,
         };
-        let why = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
-        Failure::new(code, format!("{error}{why}"))
+        let reason =
+            std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
+        Failure::new(code, format!("{error}{reason}"))
     }
 }
 
@@ -204,13 +204,13 @@ pub enum MapError {
     #[error(transparent)]
     Read(#[from] ReadError),
     /// Only the leader can answer this query.
-    #[error("this master does not lead; the leader knows which volumes lack copies")]
+    #[error("this master is not the leader; only the leader tracks under-replicated volumes")]
     NotLeader,
     /// This master's map is still empty.
-    #[error("this master knows of no volume yet")]
-    Nothing,
+    #[error("this master's volume map is still empty")]
+    Empty,
     /// The request names too many volumes.
-    #[error("{0} volumes asked for; at most {RPC_BATCH_ITEMS_MAX}")]
+    #[error("the request lists {0} volumes; the limit is {RPC_BATCH_ITEMS_MAX}")]
     TooMany(usize),
 }
 
@@ -219,7 +219,7 @@ impl From<MapError> for Failure {
         match error {
             MapError::Read(error) => error.into(),
             MapError::NotLeader => Failure::new(ErrorCode::NotLeader, error.to_string()),
-            MapError::Nothing => Failure::new(ErrorCode::Unavailable, error.to_string()),
+            MapError::Empty => Failure::new(ErrorCode::Unavailable, error.to_string()),
             MapError::TooMany(_) => Failure::new(ErrorCode::InvalidArgument, error.to_string()),
         }
     }

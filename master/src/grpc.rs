@@ -10,7 +10,7 @@ use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, HEARTBEAT_VOLUMES_MAX};
 use hay_common::model::Durability;
 use hay_common::tiers::VolumeTiering;
-use hay_consensus::grpc::{changed_out, members_out, wanted_change};
+use hay_consensus::grpc::{decode_members_change, encode_members, encode_members_changed};
 use hay_proto::convert::{ConvertError, WireId, job_action, optional, size_class, volume_state};
 use hay_proto::rpc::{self, BoxStream, to_status, with_leader};
 use hay_proto::v1::{self, heartbeat_command, master_server};
@@ -21,9 +21,9 @@ use crate::adopt::Adopted;
 use crate::core::MasterCore;
 use crate::heartbeat::Session;
 use crate::info::{ClusterStatus, MapPage, NodeInfo, VolumeInfo, WriteLease};
-use crate::live::{Confirmed, Down, Report, VolumeReport};
-use crate::plan::{Repair, give_up, repair};
-use crate::state::{Node, Part, Peer, State};
+use crate::live::{Confirmed, Report, ServerCommand, VolumeReport};
+use crate::plan::{Repair, cancel_repair, repair};
+use crate::state::{MemberRole, Node, Peer, State};
 
 #[tonic::async_trait]
 impl master_server::Master for MasterCore {
@@ -34,9 +34,9 @@ impl master_server::Master for MasterCore {
         &self,
         request: Request<Streaming<v1::HeartbeatReport>>,
     ) -> Result<Response<Self::HeartbeatStream>, Status> {
-        if !self.leads() {
-            let text = "this master does not lead; the leader takes the heartbeats";
-            return Err(self.refuse(Failure::new(ErrorCode::NotLeader, text)));
+        if !self.is_leader() {
+            let text = "this master is not the leader; only the leader accepts heartbeats";
+            return Err(self.to_error_status(Failure::new(ErrorCode::NotLeader, text)));
         }
         let peer = request.extensions().get::<rpc::Peer>().copied();
         let core = self.shared_self()?;
@@ -44,7 +44,7 @@ impl master_server::Master for MasterCore {
         let (failures, failed) = mpsc::channel(1);
         // Use a separate task, because the stream outlives this call. In a single process it would otherwise
         // run on the caller's task.
-        tokio::spawn(listen(core, session, request.into_inner(), failures));
+        tokio::spawn(process_reports(core, session, request.into_inner(), failures));
         Ok(Response::new(Box::pin(command_stream(self, commands, failed))))
     }
 
@@ -53,8 +53,8 @@ impl master_server::Master for MasterCore {
         request: Request<v1::LeaseWriteRequest>,
     ) -> Result<Response<v1::WriteLease>, Status> {
         let avoid: Vec<VolumeId> = request.into_inner().avoid.into_iter().map(VolumeId).collect();
-        let lease = self.lease_write(&avoid).await.map_err(|e| self.refuse(e.into()))?;
-        Ok(Response::new(wire_lease(lease)))
+        let lease = self.lease_write(&avoid).await.map_err(|e| self.to_error_status(e.into()))?;
+        Ok(Response::new(encode_lease(lease)))
     }
 
     async fn volume_map(
@@ -63,17 +63,17 @@ impl master_server::Master for MasterCore {
     ) -> Result<Response<v1::VolumeMapReply>, Status> {
         let request = request.into_inner();
         let page = if request.lacking {
-            self.look_through().await;
-            self.map_of_lacking(VolumeId(request.after), request.limit as usize)
+            self.finish_survey().await;
+            self.volumes_needing_repair(VolumeId(request.after), request.limit as usize)
         } else if request.as_it_stands {
-            self.map_as_it_stands(VolumeId(request.after), request.limit as usize)
+            self.local_map(VolumeId(request.after), request.limit as usize)
         } else if request.volumes.is_empty() {
             self.map(VolumeId(request.after), request.limit as usize).await
         } else {
             let ids: Vec<VolumeId> = request.volumes.into_iter().map(VolumeId).collect();
             self.volumes(&ids).await
         };
-        page.map(|page| Response::new(wire_page(page))).map_err(|e| self.refuse(e.into()))
+        page.map(|page| Response::new(encode_page(page))).map_err(|e| self.to_error_status(e.into()))
     }
 
     async fn watch_volume_map(
@@ -81,15 +81,15 @@ impl master_server::Master for MasterCore {
         request: Request<v1::WatchVolumeMapRequest>,
     ) -> Result<Response<Self::WatchVolumeMapStream>, Status> {
         // A follower has no information about the servers.
-        if !self.leads() {
-            let text = "this master does not lead; the leader tells of the map's changes";
-            return Err(self.refuse(Failure::new(ErrorCode::NotLeader, text)));
+        if !self.is_leader() {
+            let text = "this master is not the leader; only the leader streams volume map changes";
+            return Err(self.to_error_status(Failure::new(ErrorCode::NotLeader, text)));
         }
-        let asked = request.into_inner().after_version;
+        let requested = request.into_inner().after_version;
         let now = *self.shared.version.borrow();
         // 0 means changes from now on. A version ahead of this map came from another master or cluster, and
         // is treated the same way.
-        let from = if asked == 0 || asked > now { now } else { asked };
+        let from = if requested == 0 || requested > now { now } else { requested };
         Ok(Response::new(Box::pin(changes(self.shared_self()?, from))))
     }
 
@@ -100,12 +100,12 @@ impl master_server::Master for MasterCore {
         let request = request.into_inner();
         let volume = VolumeId(request.volume);
         let plan = match request.without.as_str() {
-            _ if request.give_up => self.repair(volume, give_up, request.dry_run).await,
+            _ if request.give_up => self.repair(volume, cancel_repair, request.dry_run).await,
             "" => self.repair(volume, repair, request.dry_run).await,
             server => self.repair_without(volume, server, request.dry_run).await,
         };
-        let plan = plan.map_err(|error| self.refuse(error.into()))?;
-        Ok(Response::new(wire_repair(plan, &self.shared.state.read())))
+        let plan = plan.map_err(|error| self.to_error_status(error.into()))?;
+        Ok(Response::new(encode_repair(plan, &self.shared.state.read())))
     }
 
     async fn change_masters(
@@ -113,9 +113,11 @@ impl master_server::Master for MasterCore {
         request: Request<v1::ChangeMembersRequest>,
     ) -> Result<Response<v1::ChangeMembersReply>, Status> {
         let request = request.into_inner();
-        let change = wanted_change(&request)?;
+        let change = decode_members_change(&request)?;
         let changed = self.group.change_members(&request.member, change, request.dry_run).await;
-        Ok(Response::new(changed_out(changed.map_err(|error| self.refuse(error.into()))?)))
+        Ok(Response::new(encode_members_changed(
+            changed.map_err(|error| self.to_error_status(error.into()))?,
+        )))
     }
 
     async fn forget_server(
@@ -124,7 +126,7 @@ impl master_server::Master for MasterCore {
     ) -> Result<Response<v1::ForgetServerReply>, Status> {
         let request = request.into_inner();
         let server = self.forget_server(&request.server, request.dry_run).await;
-        let Peer { node, address } = server.map_err(|error| self.refuse(error.into()))?;
+        let Peer { node, address } = server.map_err(|error| self.to_error_status(error.into()))?;
         Ok(Response::new(v1::ForgetServerReply { node: node.to_wire(), address }))
     }
 
@@ -134,7 +136,7 @@ impl master_server::Master for MasterCore {
     ) -> Result<Response<v1::AdoptVolumesReply>, Status> {
         let v1::AdoptVolumesRequest { dry_run, merge } = request.into_inner();
         let adopted = self.adopt_volumes(dry_run, merge).await;
-        Ok(Response::new(wire_adopted(adopted.map_err(|error| self.refuse(error.into()))?)))
+        Ok(Response::new(encode_adopted(adopted.map_err(|error| self.to_error_status(error.into()))?)))
     }
 
     async fn create_volumes(
@@ -143,9 +145,11 @@ impl master_server::Master for MasterCore {
     ) -> Result<Response<v1::CreateVolumesReply>, Status> {
         let request = request.into_inner();
         let class = size_class("create_volumes_request.class", request.class)?;
-        let made = self.create_volumes(class, request.count as usize).await;
-        let made = made.map_err(|error| self.refuse(error.into()))?;
-        Ok(Response::new(v1::CreateVolumesReply { volumes: made.into_iter().map(wire_volume).collect() }))
+        let created = self.create_volumes(class, request.count as usize).await;
+        let created = created.map_err(|error| self.to_error_status(error.into()))?;
+        Ok(Response::new(v1::CreateVolumesReply {
+            volumes: created.into_iter().map(encode_volume).collect(),
+        }))
     }
 
     async fn seal_volume(
@@ -154,8 +158,8 @@ impl master_server::Master for MasterCore {
     ) -> Result<Response<v1::SealVolumeReply>, Status> {
         let request = request.into_inner();
         let sealed = self.seal_volume(VolumeId(request.volume), request.dry_run).await;
-        let sealed = sealed.map_err(|error| self.refuse(error.into()))?;
-        Ok(Response::new(v1::SealVolumeReply { volume: Some(wire_volume(sealed)) }))
+        let sealed = sealed.map_err(|error| self.to_error_status(error.into()))?;
+        Ok(Response::new(v1::SealVolumeReply { volume: Some(encode_volume(sealed)) }))
     }
 
     async fn move_volume(
@@ -189,18 +193,18 @@ impl master_server::Master for MasterCore {
         &self,
         _request: Request<v1::ClusterStatusRequest>,
     ) -> Result<Response<v1::ClusterStatusReply>, Status> {
-        if self.is_led_by_another() {
-            let text = "this master does not lead; the leader knows how the cluster is";
-            return Err(self.refuse(Failure::new(ErrorCode::NotLeader, text)));
+        if self.has_other_leader() {
+            let text = "this master is not the leader; only the leader reports the cluster status";
+            return Err(self.to_error_status(Failure::new(ErrorCode::NotLeader, text)));
         }
-        self.look_through().await;
-        Ok(Response::new(wire_status(self.status())))
+        self.finish_survey().await;
+        Ok(Response::new(encode_status(self.status())))
     }
 }
 
 impl MasterCore {
     /// Converts a failure to a gRPC status. A "not leader" status includes the leader's address, if known.
-    fn refuse(&self, failure: Failure) -> Status {
+    fn to_error_status(&self, failure: Failure) -> Status {
         let leader = (failure.code == ErrorCode::NotLeader).then(|| self.group.leader_address()).flatten();
         let status = to_status(failure);
         match leader {
@@ -210,17 +214,18 @@ impl MasterCore {
     }
 
     fn reply<T>(&self, result: Result<impl Into<T>, impl Into<Failure>>) -> Result<Response<T>, Status> {
-        result.map(|value| Response::new(value.into())).map_err(|error| self.refuse(error.into()))
+        result.map(|value| Response::new(value.into())).map_err(|error| self.to_error_status(error.into()))
     }
 
     fn shared_self(&self) -> Result<Arc<Self>, Status> {
-        let gone = || to_status(Failure::new(ErrorCode::Unavailable, "this master is closing"));
-        self.this.upgrade().ok_or_else(gone)
+        let shutting_down =
+            || to_status(Failure::new(ErrorCode::Unavailable, "this master is shutting down"));
+        self.this.upgrade().ok_or_else(shutting_down)
     }
 }
 
 /// Processes reports until the stream ends, an error occurs or the master shuts down.
-async fn listen(
+async fn process_reports(
     core: Arc<MasterCore>,
     mut session: Session,
     mut reports: Streaming<v1::HeartbeatReport>,
@@ -234,20 +239,20 @@ async fn listen(
             _ = closing.wait_for(|closing| *closing) => return,
             // The client has dropped the command stream.
             () = failures.closed() => return,
-            _ = leading.wait_for(Option::is_none) => Err(core.refuse(Failure::new(ErrorCode::NotLeader, "this master leads no more"))),
+            _ = leading.wait_for(Option::is_none) => Err(core.to_error_status(Failure::new(ErrorCode::NotLeader, "this master is no longer the leader"))),
         };
-        let heard = match report {
+        let processed = match report {
             Ok(None) => return,
-            Ok(Some(report)) => match read_report(report) {
+            Ok(Some(report)) => match decode_report(report) {
                 Ok((cluster, report)) => {
-                    session.hear(cluster, report).await.map_err(|e| core.refuse(e.into()))
+                    session.handle_report(cluster, report).await.map_err(|e| core.to_error_status(e.into()))
                 }
                 Err(error) => Err(error.into()),
             },
             Err(status) => Err(status),
         };
-        if let Err(status) = heard {
-            tracing::info!(message = status.message(), "a heartbeat stream ends");
+        if let Err(status) = processed {
+            tracing::info!(reason = status.message(), "heartbeat stream closed");
             // The command stream may already be closed.
             let _ = failures.try_send(status);
             return;
@@ -255,10 +260,10 @@ async fn listen(
     }
 }
 
-/// The stream of commands to a volume server. It ends when `listen` fails or the master shuts down.
+/// The stream of commands to a volume server. It ends when `process_reports` fails or the master shuts down.
 fn command_stream(
     core: &MasterCore,
-    commands: mpsc::Receiver<Down>,
+    commands: mpsc::Receiver<ServerCommand>,
     failed: mpsc::Receiver<Status>,
 ) -> impl futures::Stream<Item = Result<v1::HeartbeatCommand, Status>> + Send + use<> {
     let lease_key = Bytes::copy_from_slice(&core.key.public().0);
@@ -271,13 +276,13 @@ fn command_stream(
                 biased;
                 _ = closing.wait_for(|closing| *closing) => return None,
                 status = failed.recv() => Err(status),
-                down = commands.recv() => Ok(down),
+                server_command = commands.recv() => Ok(server_command),
             };
             match next {
-                Ok(Some(down)) => {
-                    Some((Ok(wire_command(down, lease_key)), (commands, Some(failed), closing)))
+                Ok(Some(server_command)) => {
+                    Some((Ok(encode_command(server_command, lease_key)), (commands, Some(failed), closing)))
                 }
-                // `listen` has ended, either with an error or because the server closed its side.
+                // `process_reports` has ended, either with an error or because the server closed its side.
                 Ok(None) => {
                     let status = failed.recv().await?;
                     Some((Err(status), (commands, None, closing)))
@@ -311,15 +316,15 @@ fn changes(
             }
         }
     });
-    pages.map(|page| Ok(wire_page(page)))
+    pages.map(|page| Ok(encode_page(page)))
 }
 
-fn read_report(report: v1::HeartbeatReport) -> Result<(ClusterId, Report), ConvertError> {
+fn decode_report(report: v1::HeartbeatReport) -> Result<(ClusterId, Report), ConvertError> {
     let cluster = ClusterId::from_wire("heartbeat_report.cluster", &report.cluster)?;
     let partial = report.volumes.len() == HEARTBEAT_VOLUMES_MAX;
     let node = NodeId::from_wire("heartbeat_report.node", &report.node)?;
     let info = Node { address: report.address, rack: report.rack, zone: report.zone, tier: report.tier };
-    let volumes = report.volumes.into_iter().map(read_volume).collect::<Result<_, _>>()?;
+    let volumes = report.volumes.into_iter().map(decode_volume).collect::<Result<_, _>>()?;
     let report = Report {
         full: report.full,
         node,
@@ -339,7 +344,7 @@ fn read_report(report: v1::HeartbeatReport) -> Result<(ClusterId, Report), Conve
     Ok((cluster, report))
 }
 
-fn read_volume(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError> {
+fn decode_volume(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError> {
     Ok(VolumeReport {
         id: VolumeId(report.id),
         epoch: Epoch(report.epoch),
@@ -357,8 +362,8 @@ fn read_volume(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError> {
         damaged: report.damaged,
         first_damaged: report.first_damaged,
         scrubbed_ms: report.scrubbed_ms,
-        names: report.names,
-        names_since: Duration::ZERO,
+        names_digest: report.names,
+        digest_since: Duration::ZERO,
         tiering: VolumeTiering {
             heat: report.heat.unwrap_or_default().into(),
             bucket: report.bucket.map(Into::into),
@@ -366,41 +371,45 @@ fn read_volume(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError> {
     })
 }
 
-fn wire_command(down: Down, lease_key: Bytes) -> v1::HeartbeatCommand {
+fn encode_command(server_command: ServerCommand, lease_key: Bytes) -> v1::HeartbeatCommand {
     use heartbeat_command::Command;
-    let command = match down {
-        Down::Create { volume, epoch, class, members } => Command::Create(v1::CreateVolume {
+    let command = match server_command {
+        ServerCommand::Create { volume, epoch, class, members } => Command::Create(v1::CreateVolume {
             volume: volume.0,
             epoch: epoch.0,
             class: v1::SizeClass::from(class).into(),
             replicas: members.iter().map(|peer| peer.address.clone()).collect(),
-            members: wire_peers(members),
+            members: encode_peers(members),
         }),
-        Down::Confirm(volumes) => Command::Confirm(v1::ConfirmVolumes {
-            volumes: volumes.into_iter().map(wire_confirmed).collect(),
+        ServerCommand::Confirm(volumes) => Command::Confirm(v1::ConfirmVolumes {
+            volumes: volumes.into_iter().map(encode_confirmed).collect(),
         }),
-        Down::Fill { volume, epoch, class, sources, members, size_bytes, mixed, move_options } => {
+        ServerCommand::Fill { volume, epoch, class, sources, members, size_bytes, mixed, move_options } => {
             Command::Fill(v1::FillVolume {
                 volume: volume.0,
                 epoch: epoch.0,
                 class: v1::SizeClass::from(class).into(),
-                sources: wire_peers(sources),
-                members: wire_peers(members),
+                sources: encode_peers(sources),
+                members: encode_peers(members),
                 size_bytes,
                 mixed,
                 move_options: move_options.map(Into::into),
             })
         }
-        Down::Seal { volume, epoch } => Command::Seal(v1::SealVolume { volume: volume.0, epoch: epoch.0 }),
-        Down::Release { volume, epoch, members } => Command::Release(v1::ReleaseVolume {
+        ServerCommand::Seal { volume, epoch } => {
+            Command::Seal(v1::SealVolume { volume: volume.0, epoch: epoch.0 })
+        }
+        ServerCommand::Release { volume, epoch, members } => Command::Release(v1::ReleaseVolume {
             volume: volume.0,
             epoch: epoch.0,
             dropped: members.is_none(),
-            members: wire_peers(members.unwrap_or_default()),
+            members: encode_peers(members.unwrap_or_default()),
         }),
-        Down::Purge { volume, epoch } => Command::Purge(v1::PurgeVolume { volume: volume.0, epoch: epoch.0 }),
-        Down::FullReport => Command::FullReport(v1::FullReport {}),
-        Down::Acknowledge { sequence, heat_settings } => Command::Acknowledge(v1::Acknowledge {
+        ServerCommand::Purge { volume, epoch } => {
+            Command::Purge(v1::PurgeVolume { volume: volume.0, epoch: epoch.0 })
+        }
+        ServerCommand::FullReport => Command::FullReport(v1::FullReport {}),
+        ServerCommand::Acknowledge { sequence, heat_settings } => Command::Acknowledge(v1::Acknowledge {
             sequence,
             lease_key,
             heat_settings: heat_settings.map(Into::into),
@@ -409,26 +418,26 @@ fn wire_command(down: Down, lease_key: Bytes) -> v1::HeartbeatCommand {
     v1::HeartbeatCommand { command: Some(command) }
 }
 
-fn wire_peers(peers: Vec<Peer>) -> Vec<v1::VolumePeer> {
+fn encode_peers(peers: Vec<Peer>) -> Vec<v1::VolumePeer> {
     peers
         .into_iter()
         .map(|peer| v1::VolumePeer { node: peer.node.to_wire(), address: peer.address })
         .collect()
 }
 
-fn wire_confirmed(confirmed: Confirmed) -> v1::ConfirmedVolume {
+fn encode_confirmed(confirmed: Confirmed) -> v1::ConfirmedVolume {
     v1::ConfirmedVolume {
         volume: confirmed.volume.0,
         epoch: confirmed.epoch.0,
         state: v1::VolumeState::from(confirmed.state).into(),
-        stranger: confirmed.part.is_none(),
-        filling: matches!(confirmed.part, Some(Part::Filling | Part::Completing)),
-        members: wire_peers(confirmed.members),
-        gone: confirmed.gone,
+        stranger: confirmed.role.is_none(),
+        filling: matches!(confirmed.role, Some(MemberRole::Filling | MemberRole::RepairingInPlace)),
+        members: encode_peers(confirmed.members),
+        gone: confirmed.dropped,
     }
 }
 
-fn wire_repair(plan: Repair, state: &State) -> v1::RepairVolumeReply {
+fn encode_repair(plan: Repair, state: &State) -> v1::RepairVolumeReply {
     let steps = plan.steps.into_iter().map(|step| v1::RepairStep {
         target: step.target.to_wire(),
         target_address: state.peer(step.target).address,
@@ -441,35 +450,35 @@ fn wire_repair(plan: Repair, state: &State) -> v1::RepairVolumeReply {
         target: cancelled.target.to_wire(),
         target_address: state.peer(cancelled.target).address,
         reason: cancelled.reason,
-        stays: cancelled.stays,
+        stays: cancelled.remains_member,
     });
     v1::RepairVolumeReply {
         steps: steps.collect(),
         cancelled: cancelled.collect(),
-        whole: u32::try_from(plan.whole).unwrap_or(u32::MAX),
+        whole: u32::try_from(plan.complete).unwrap_or(u32::MAX),
         wanted: u32::try_from(plan.wanted).unwrap_or(u32::MAX),
-        unsure: plan.unsure,
+        unsure: plan.all_incomplete,
     }
 }
 
-fn wire_adopted(adopted: Adopted) -> v1::AdoptVolumesReply {
+fn encode_adopted(adopted: Adopted) -> v1::AdoptVolumesReply {
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-    let left = |(id, reason): (VolumeId, String)| v1::VolumeLeftAlone { volume: id.0, reason };
+    let skipped = |(id, reason): (VolumeId, String)| v1::VolumeLeftAlone { volume: id.0, reason };
     v1::AdoptVolumesReply {
         volumes: count(adopted.volumes),
         first: adopted.first.into_iter().map(|id| id.0).collect(),
         needles: adopted.needles,
         size_bytes: adopted.size_bytes,
-        lacking: count(adopted.lacking),
-        left: count(adopted.left),
-        left_first: adopted.left_first.into_iter().map(left).collect(),
+        lacking: count(adopted.under_replicated),
+        left: count(adopted.skipped),
+        left_first: adopted.skipped_first.into_iter().map(skipped).collect(),
         more: adopted.more,
         servers: count(adopted.servers),
-        silent: adopted.silent,
+        silent: adopted.unreported_servers,
     }
 }
 
-fn wire_lease(lease: WriteLease) -> v1::WriteLease {
+fn encode_lease(lease: WriteLease) -> v1::WriteLease {
     v1::WriteLease {
         volumes: lease.volumes.into_iter().map(Into::into).collect(),
         fallback: lease.fallback.into_iter().map(Into::into).collect(),
@@ -479,23 +488,23 @@ fn wire_lease(lease: WriteLease) -> v1::WriteLease {
     }
 }
 
-fn wire_page(page: MapPage) -> v1::VolumeMapReply {
-    let volumes = page.volumes.into_iter().map(wire_volume).collect();
-    v1::VolumeMapReply { volumes, version: page.version, more: page.more, last_given: page.last_given.0 }
+fn encode_page(page: MapPage) -> v1::VolumeMapReply {
+    let volumes = page.volumes.into_iter().map(encode_volume).collect();
+    v1::VolumeMapReply { volumes, version: page.version, more: page.more, last_given: page.last_assigned.0 }
 }
 
-fn wire_volume(volume: VolumeInfo) -> v1::VolumeRecord {
+fn encode_volume(volume: VolumeInfo) -> v1::VolumeRecord {
     let members = volume.members.into_iter().map(|member| v1::VolumeMember {
         node: member.node.to_wire(),
         address: member.address,
         filling: member.filling,
         alive: member.alive,
         incomplete: member.incomplete,
-        completing: member.completing,
+        completing: member.repairing_in_place,
         problem: member.problem.unwrap_or_default(),
         damaged: member.damaged,
         scrubbed_ms: member.scrubbed_ms,
-        differs: member.differs,
+        differs: member.diverges,
     });
     v1::VolumeRecord {
         id: volume.id.0,
@@ -512,15 +521,15 @@ fn wire_volume(volume: VolumeInfo) -> v1::VolumeRecord {
     }
 }
 
-fn wire_status(status: ClusterStatus) -> v1::ClusterStatusReply {
+fn encode_status(status: ClusterStatus) -> v1::ClusterStatusReply {
     let masters_problem = status.group.problem().unwrap_or_default();
     let (raft_term, raft_applied) = (status.group.term, status.group.applied.map_or(0, |at| at.index));
-    let masters = members_out(status.group);
+    let masters = encode_members(status.group);
     let (creating, writable, sealed) = status.volumes;
     v1::ClusterStatusReply {
         cluster: status.cluster.to_wire(),
         masters,
-        nodes: status.nodes.into_iter().map(wire_node).collect(),
+        nodes: status.nodes.into_iter().map(encode_node).collect(),
         volumes_writable: writable,
         volumes_sealed: sealed,
         volumes_creating: creating,
@@ -536,16 +545,18 @@ fn wire_status(status: ClusterStatus) -> v1::ClusterStatusReply {
         masters_problem,
         servers_unknown: status.servers_unknown,
         replicas: status.replicas.into(),
-        volumes_lacking: u32::try_from(status.survey.lacking).unwrap_or(u32::MAX),
-        lacking: status.survey.lacking_first.into_iter().map(|id| id.0).collect(),
+        volumes_lacking: u32::try_from(status.survey.under_replicated).unwrap_or(u32::MAX),
+        lacking: status.survey.under_replicated_first.into_iter().map(|id| id.0).collect(),
         warnings: status.warnings,
         degraded: status.degraded,
         unmapped_data: status.unmapped_data,
+        background_jobs: status.background_jobs.into_iter().map(Into::into).collect(),
     }
 }
 
-fn wire_node(node: NodeInfo) -> v1::NodeStatus {
-    let ago = node.heard_ago.map_or(u64::MAX, |ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX));
+fn encode_node(node: NodeInfo) -> v1::NodeStatus {
+    let ago =
+        node.since_last_contact.map_or(u64::MAX, |ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX));
     v1::NodeStatus {
         node: node.id.to_wire(),
         address: node.info.address,

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use hay_common::ids::{ClusterId, NodeId, VolumeId};
-use hay_common::limits::{HEARTBEAT_COMMANDS_WAITING_MAX, HEARTBEAT_VOLUMES_MAX};
+use hay_common::limits::{HEARTBEAT_COMMANDS_QUEUED_MAX, HEARTBEAT_VOLUMES_MAX};
 use hay_proto::rpc::Peer;
 use tokio::sync::mpsc;
 
 use crate::core::MasterCore;
 use crate::error::HeartbeatError;
-use crate::live::{Down, Heard, Report};
+use crate::live::{Report, ReportOutcome, ServerCommand};
 use crate::plan::confirm;
 use crate::state::{Command, Node};
 
@@ -17,44 +17,48 @@ use crate::state::{Command, Node};
 pub(crate) struct Session {
     core: Arc<MasterCore>,
     peer: Option<Peer>,
-    commands: mpsc::Sender<Down>,
-    speaking: Option<(NodeId, u64)>,
+    commands: mpsc::Sender<ServerCommand>,
+    connected: Option<(NodeId, u64)>,
 }
 
 impl Session {
     /// Creates a session and the receiver for its commands. The first report identifies the server.
-    pub(crate) fn new(core: Arc<MasterCore>, peer: Option<Peer>) -> (Self, mpsc::Receiver<Down>) {
-        let (commands, out) = mpsc::channel(HEARTBEAT_COMMANDS_WAITING_MAX);
-        (Self { core, peer, commands, speaking: None }, out)
+    pub(crate) fn new(core: Arc<MasterCore>, peer: Option<Peer>) -> (Self, mpsc::Receiver<ServerCommand>) {
+        let (commands, out) = mpsc::channel(HEARTBEAT_COMMANDS_QUEUED_MAX);
+        (Self { core, peer, commands, connected: None }, out)
     }
 
     /// Processes a report and wakes the background task.
-    pub(crate) async fn hear(&mut self, cluster: ClusterId, report: Report) -> Result<(), HeartbeatError> {
+    pub(crate) async fn handle_report(
+        &mut self,
+        cluster: ClusterId,
+        report: Report,
+    ) -> Result<(), HeartbeatError> {
         let core = &self.core;
-        if !core.leads() {
+        if !core.is_leader() {
             return Err(HeartbeatError::NotLeader);
         }
-        let term = *core.led.lock();
+        let term = *core.live_term.lock();
         let node = report.node;
         self.check(cluster, &report)?;
         let is_new = !core.shared.state.read().nodes.contains_key(&node);
         let now = core.clock.monotonic();
-        let session = match self.speaking {
+        let session = match self.connected {
             Some((_, session)) => session,
             None => {
                 if core.live.lock().is_taken(node, report.instance, now) {
                     let address =
                         core.shared.state.read().nodes.get(&node).map(|known| known.address.clone());
-                    return Err(HeartbeatError::Twin { node, address: address.unwrap_or_default() });
+                    return Err(HeartbeatError::DuplicateId { node, address: address.unwrap_or_default() });
                 }
                 self.register(node, &report.info).await?;
                 // The term in which this report arrived may have ended during registration.
-                if !core.leads() || *core.led.lock() != term {
+                if !core.is_leader() || *core.live_term.lock() != term {
                     return Err(HeartbeatError::NotLeader);
                 }
                 let session = core.live.lock().connect(node, self.commands.clone(), now);
-                self.speaking = Some((node, session));
-                tracing::info!(%node, address = report.info.address, "a volume server reports");
+                self.connected = Some((node, session));
+                tracing::info!(%node, address = report.info.address, "volume server connected");
                 session
             }
         };
@@ -64,38 +68,40 @@ impl Session {
         }
         let sequence = report.sequence;
         let reported: Vec<VolumeId> = report.volumes.iter().map(|volume| volume.id).collect();
-        let heard = {
+        let outcome = {
             let state = core.shared.state.read();
             let mut live = core.live.lock();
-            let heard = live.hear(session, report, now);
+            let outcome = live.process_report(session, report, now);
             let heat_settings = core.view(&state, &live).tiering().map(|policy| policy.heat_settings());
-            match heard {
-                Heard::Known => live.send(node, Down::Acknowledge { sequence, heat_settings }, now),
-                Heard::AskFull => live.send(node, Down::FullReport, now),
-                Heard::Replaced => return Err(HeartbeatError::Replaced),
+            match outcome {
+                ReportOutcome::Accepted => {
+                    live.send(node, ServerCommand::Acknowledge { sequence, heat_settings }, now)
+                }
+                ReportOutcome::NeedFullReport => live.send(node, ServerCommand::FullReport, now),
+                ReportOutcome::Replaced => return Err(HeartbeatError::Replaced),
             }
-            let news = confirm(&core.view(&state, &live), node, reported);
-            if !news.is_empty() {
-                live.send(node, Down::Confirm(news), now);
+            let confirmations = confirm(&core.view(&state, &live), node, reported);
+            if !confirmations.is_empty() {
+                live.send(node, ServerCommand::Confirm(confirmations), now);
             }
-            heard
+            outcome
         };
         if is_new {
-            core.warn_of_replicas();
+            core.warn_if_unreplicated();
         }
-        tracing::trace!(%node, sequence, ?heard, "heartbeat");
-        core.tell();
+        tracing::trace!(%node, sequence, accepted = outcome == ReportOutcome::Accepted, "heartbeat");
+        core.notify();
         Ok(())
     }
 
     fn check(&self, cluster: ClusterId, report: &Report) -> Result<(), HeartbeatError> {
         if cluster != self.core.key.cluster() {
-            return Err(HeartbeatError::OtherCluster(cluster));
+            return Err(HeartbeatError::WrongCluster(cluster));
         }
         if let Some(peer) = self.peer.filter(|peer| peer.node != report.node) {
-            return Err(HeartbeatError::OtherNode { peer: peer.node, node: report.node });
+            return Err(HeartbeatError::WrongNode { peer: peer.node, node: report.node });
         }
-        if self.speaking.is_some_and(|(node, _)| node != report.node) {
+        if self.connected.is_some_and(|(node, _)| node != report.node) {
             return Err(HeartbeatError::SecondNode(report.node));
         }
         let volumes = report.volumes.len().max(report.removed.len()).max(report.cleaned.len());
@@ -114,7 +120,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        if let Some((node, session)) = self.speaking {
+        if let Some((node, session)) = self.connected {
             self.core.live.lock().disconnect(node, session);
         }
     }

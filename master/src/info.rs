@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
+use hay_common::jobs::BackgroundJob;
 use hay_common::model::{Durability, LeasedVolume, SizeClass, VolumeState};
 use hay_consensus::GroupStatus;
 
@@ -39,7 +40,7 @@ pub struct MemberInfo {
     pub incomplete: bool,
     /// Whether it is an existing member that is catching up or being rebuilt. It keeps serving reads
     /// meanwhile.
-    pub completing: bool,
+    pub repairing_in_place: bool,
     /// Human-readable description of the replica's problem.
     pub problem: Option<String>,
     /// Number of corrupt needles, excluding deleted ones.
@@ -48,7 +49,7 @@ pub struct MemberInfo {
     pub scrubbed_ms: u64,
     /// Whether its needles have differed from the largest replica's for longer than deletes in progress can
     /// explain.
-    pub differs: bool,
+    pub diverges: bool,
 }
 
 /// The status of a volume.
@@ -87,7 +88,7 @@ pub struct MapPage {
     pub more: bool,
     /// The highest volume id ever assigned. 0 if a lookup by id included a volume that is unknown to these
     /// masters.
-    pub last_given: VolumeId,
+    pub last_assigned: VolumeId,
 }
 
 /// The status of a volume server.
@@ -99,7 +100,7 @@ pub struct NodeInfo {
     /// Whether it has sent a heartbeat recently.
     pub alive: bool,
     /// Time since its last heartbeat. `None` if there has been none in this term.
-    pub heard_ago: Option<Duration>,
+    pub since_last_contact: Option<Duration>,
     /// Free disk space, including the reserve.
     pub free_bytes: u64,
     /// The free-space reserve.
@@ -138,4 +139,5 @@ pub struct ClusterStatus {
     pub degraded: bool,
     /// Volume servers hold needles in volumes that are not in the map.
     pub unmapped_data: bool,
+    pub background_jobs: Vec<BackgroundJob>,
 }

@@ -11,7 +11,7 @@ use hay_common::limits::NEEDLE_BYTES_MAX;
 pub const VOLUMES_PER_DISK_MIN: u64 = 64;
 /// Above this many volumes on a server, the volume size limit grows proportionally, because even a nearly
 /// empty volume keeps files open.
-pub const VOLUMES_PER_DISK_MANY: u64 = 4_096;
+pub const VOLUMES_PER_DISK_TARGET: u64 = 4_096;
 /// Free space above the reserve that a server needs to get a volume when writers have no other.
 pub const LAST_RESORT_SPARE_BYTES: u64 = 2 * NEEDLE_BYTES_MAX as u64;
 
@@ -31,12 +31,12 @@ pub const NODES_MAX: usize = 4_096;
 pub const VOLUMES_MAX: usize = 1 << 20;
 /// Volume ids skipped beyond the highest one seen when masters find volumes from earlier masters. Absent
 /// servers may hold higher ids.
-pub const VOLUME_IDS_PASSED_OVER: u32 = 10_000;
+pub const VOLUME_IDS_SKIPPED: u32 = 10_000;
 /// Epochs skipped for a volume that earlier masters created, or that may have changed without these masters'
 /// knowledge.
-pub const VOLUME_EPOCHS_PASSED_OVER: u64 = 1_000;
+pub const VOLUME_EPOCHS_SKIPPED: u64 = 1_000;
 /// Maximum volumes adopted in one call.
-pub const VOLUMES_ADOPTED_AT_ONCE: usize = 16_384;
+pub const ADOPTION_VOLUMES_MAX: usize = 16_384;
 
 // ---- replication ----
 
@@ -47,29 +47,29 @@ pub const NODE_FAILED_VOLUMES_MAX: usize = 16;
 /// A move's copy is abandoned if the target has not created its file within this time.
 pub const COPY_START_TIMEOUT: Duration = Duration::from_mins(2);
 /// A volume is abandoned if a live server has not created it within this time.
-pub const VOLUME_CREATE_PATIENCE: Duration = Duration::from_secs(600);
+pub const VOLUME_CREATE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Replicas of a sealed volume that differ for this long copy missing needles from each other. A shorter
 /// difference may be a delete in progress.
-pub const COPIES_EVENED_AFTER: Duration = Duration::from_secs(3600);
+pub const REPLICA_CATCH_UP_AFTER: Duration = Duration::from_secs(3600);
 /// Replicas that still differ after this long are reported to operators.
-pub const COPIES_DIFFER_AFTER: Duration = Duration::from_secs(2 * 3600);
+pub const DIVERGENCE_WARN_AFTER: Duration = Duration::from_secs(2 * 3600);
 
 // ---- volume creation on suspected servers ----
 
 /// Maximum volumes that the leader tracks as created on suspected servers.
-pub const DOUBTFUL_VOLUMES_MAX: usize = 4_096;
+pub const AT_RISK_VOLUMES_MAX: usize = 4_096;
 /// Initial delay before creating more volumes on suspected servers, after one has failed.
-pub const GROWTH_PAUSE: Duration = Duration::from_secs(1);
+pub const GROWTH_BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// Maximum for that delay, which doubles with each failure.
-pub const GROWTH_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
+pub const GROWTH_BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 /// The delay halves after each failure-free period as long as the delay itself. This is the minimum length of
 /// such a period.
-pub const GROWTH_CALM: Duration = Duration::from_secs(60);
+pub const GROWTH_BACKOFF_DECAY_MIN: Duration = Duration::from_secs(60);
 /// Interval at which the leader counts the volumes that need attention.
 pub const SURVEY_EVERY: Duration = Duration::from_secs(10);
 /// Volumes examined in one survey step, so that a map of a million volumes does not delay heartbeats.
-pub const SURVEY_VOLUMES_AT_ONCE: usize = 16 * 1024;
+pub const SURVEY_STEP_VOLUMES: usize = 16 * 1024;
 /// Maximum volumes listed in the cluster status.
 pub const STATUS_VOLUMES_MAX: usize = 16;
 
@@ -92,6 +92,6 @@ pub const URGENT_PLAN_EVERY: Duration = Duration::from_millis(500);
 /// Time limit for asking the other masters whether they support moves.
 pub const VERSION_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the leader remembers that a server finished a release or purge.
-pub const CLEANUP_REMEMBERED: Duration = Duration::from_secs(60);
+pub const CLEANUP_RETENTION: Duration = Duration::from_secs(60);
 /// Maximum jobs in a listing.
 pub const JOBS_LISTED_MAX: usize = 1_000;

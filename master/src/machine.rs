@@ -19,7 +19,7 @@ use crate::state::{COMMAND_FORMAT, Command, DecodeError, Moves, State};
 
 const MAGIC: &[u8; 8] = b"hayMastr";
 const FORMAT: u32 = 4;
-const HEAD_BYTES: usize = 16;
+const HEADER_BYTES: usize = 16;
 const FILE: &str = "state";
 
 /// Shared read access to the state. Only the state machine writes it.
@@ -55,7 +55,7 @@ impl StateMachine for Machine {
 
     fn apply(&mut self, commands: Vec<Bytes>, applied: Bytes) -> Result<Vec<Bytes>, StateError> {
         let commands: Vec<Command> =
-            commands.iter().map(|c| Command::decode(c)).collect::<Result<_, _>>().map_err(unreadable)?;
+            commands.iter().map(|c| Command::decode(c)).collect::<Result<_, _>>().map_err(decode_error)?;
         let version = {
             let mut state = self.state.write();
             let outcomes: Vec<_> = commands.into_iter().map(|command| state.apply(command)).collect();
@@ -72,27 +72,27 @@ impl StateMachine for Machine {
         let (mut body, format) = {
             let state = self.state.read();
             let body = postcard::to_stdvec(&*state).map_err(|e| StateError::Engine(Box::new(e)))?;
-            (body, format_of(&state))
+            (body, oldest_format(&state))
         };
-        body.truncate(body.len().saturating_sub(left_out(format).len()));
-        let mut bytes = Vec::with_capacity(HEAD_BYTES + body.len());
+        body.truncate(body.len().saturating_sub(omitted_suffix(format).len()));
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
         bytes.extend_from_slice(MAGIC);
         bytes.extend_from_slice(&format.to_le_bytes());
         bytes.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());
         bytes.extend_from_slice(&body);
         let path = dir.join(FILE);
         atomic_publish(self.disk.as_ref(), &path, &bytes)
-            .map_err(|source| StateError::Io { what: format!("can't write {}", path.display()), source })
+            .map_err(|source| StateError::Io { what: format!("cannot write {}", path.display()), source })
     }
 
     fn install(&mut self, dir: &Path, applied: Bytes) -> Result<(), StateError> {
         let path = dir.join(FILE);
-        let io = |source| StateError::Io { what: format!("can't read {}", path.display()), source };
+        let io = |source| StateError::Io { what: format!("cannot read {}", path.display()), source };
         let file = self.disk.open(&path, OpenMode::Read).map_err(io)?;
         let mut bytes = vec![0; usize::try_from(file.len().map_err(io)?).unwrap_or(usize::MAX)];
         read_exact_at(file.as_ref(), &mut bytes, 0).map_err(io)?;
         let mut state = decode(&path, &bytes)?;
-        state.index();
+        state.rebuild_index();
         let version = state.version;
         *self.state.write() = state;
         self.applied = Some(applied);
@@ -101,8 +101,8 @@ impl StateMachine for Machine {
     }
 }
 
-fn format_of(state: &State) -> u32 {
-    match (state.passed_over.is_empty(), state.mixed.is_empty()) {
+fn oldest_format(state: &State) -> u32 {
+    match (state.skipped_ids.is_empty(), state.mixed.is_empty()) {
         _ if state.moves != Moves::default() => FORMAT,
         (true, true) => 1,
         (false, true) => 2,
@@ -111,7 +111,7 @@ fn format_of(state: &State) -> u32 {
 }
 
 /// The trailing bytes that `format` omits: the encodings of the empty fields added by later formats.
-fn left_out(format: u32) -> &'static [u8] {
+fn omitted_suffix(format: u32) -> &'static [u8] {
     match format {
         1 => &[0; 7],
         2 => &[0; 5],
@@ -122,11 +122,11 @@ fn left_out(format: u32) -> &'static [u8] {
 
 fn decode(path: &Path, bytes: &[u8]) -> Result<State, StateError> {
     let corrupt = |what: &str| StateError::Corrupt(format!("{} {what}", path.display()));
-    let (head, body) = bytes.split_at_checked(HEAD_BYTES).ok_or_else(|| corrupt("is too short"))?;
+    let (head, body) = bytes.split_at_checked(HEADER_BYTES).ok_or_else(|| corrupt("is too short"))?;
     let number =
         |at: usize| head.get(at..at + 4).and_then(|b| b.try_into().ok()).map_or(0, u32::from_le_bytes);
     if !head.starts_with(MAGIC) {
-        return Err(corrupt("does not begin as the masters' state does"));
+        return Err(corrupt("has the wrong magic number"));
     }
     if number(8) > FORMAT {
         let what = path.display().to_string();
@@ -135,10 +135,11 @@ fn decode(path: &Path, bytes: &[u8]) -> Result<State, StateError> {
     if number(12) != crc32c::crc32c(body) {
         return Err(corrupt("does not match its checksum"));
     }
-    postcard::from_bytes(&[body, left_out(number(8))].concat()).map_err(|_| corrupt("can't be read"))
+    postcard::from_bytes(&[body, omitted_suffix(number(8))].concat())
+        .map_err(|_| corrupt("cannot be decoded"))
 }
 
-fn unreadable(error: DecodeError) -> StateError {
+fn decode_error(error: DecodeError) -> StateError {
     match error {
         DecodeError::NewerVersion(format) => StateError::NewerVersion {
             what: "a command in the masters' log".to_owned(),
@@ -146,7 +147,7 @@ fn unreadable(error: DecodeError) -> StateError {
             known: COMMAND_FORMAT.into(),
         },
         DecodeError::Malformed => {
-            StateError::Corrupt("a command in the masters' log can't be read".to_owned())
+            StateError::Corrupt("a command in the masters' log cannot be decoded".to_owned())
         }
     }
 }

@@ -9,72 +9,77 @@ use hay_common::limits::PROPOSAL_COMMANDS_MAX;
 
 use crate::core::MasterCore;
 use crate::error::{ChangeError, RepairError};
-use crate::limits::{COPIES_EVENED_AFTER, SURVEY_VOLUMES_AT_ONCE};
-use crate::plan::{Cancelled, Held, Mixed, Repair, even_out, lose, mixed, repair};
-use crate::state::{Command, Refusal};
+use crate::format::comma_list;
+use crate::limits::{REPLICA_CATCH_UP_AFTER, SURVEY_STEP_VOLUMES};
+use crate::plan::{Cancelled, MemberDigests, MixedScan, Repair, catch_up, mixed, plan_member_loss, repair};
+use crate::state::{Command, Rejection};
 
 /// Progress of reconciliation in the current term.
 #[derive(Default)]
-pub(crate) struct Tended {
+pub(crate) struct ReconcileState {
     /// Cursor: the next scan starts after this volume.
     after: VolumeId,
     /// For each volume, its members' contents at the last repair and the time of that repair. Repeating the
     /// repair is pointless while the contents are unchanged.
-    turns: BTreeMap<VolumeId, (Held, Duration)>,
+    last_repairs: BTreeMap<VolumeId, (MemberDigests, Duration)>,
 }
 
-impl Tended {
-    fn is_due(&self, id: VolumeId, held: &Held, now: Duration) -> bool {
-        let is_over = |at: Duration| now.saturating_sub(at) >= COPIES_EVENED_AFTER;
-        self.turns.get(&id).is_none_or(|(before, at)| before != held || is_over(*at))
+impl ReconcileState {
+    fn is_due(&self, id: VolumeId, digests: &MemberDigests, now: Duration) -> bool {
+        let has_expired = |at: Duration| now.saturating_sub(at) >= REPLICA_CATCH_UP_AFTER;
+        self.last_repairs.get(&id).is_none_or(|(before, at)| before != digests || has_expired(*at))
     }
 }
 
 impl MasterCore {
     /// Starts repairs among the members of mixed volumes, and clears the mark of volumes whose replicas now
     /// match.
-    pub(crate) async fn tend_mixed(&self, tended: &mut Tended) {
-        let Mixed { alike, uneven, last } = {
+    pub(crate) async fn reconcile_mixed(&self, progress: &mut ReconcileState) {
+        let MixedScan { matching, due_for_catch_up, last } = {
             let (state, live) = (self.shared.state.read(), self.live.lock());
-            mixed(&self.view(&state, &live), tended.after, SURVEY_VOLUMES_AT_ONCE)
+            mixed(&self.view(&state, &live), progress.after, SURVEY_STEP_VOLUMES)
         };
-        tended.after = last.unwrap_or_default();
-        for (id, _) in &alike {
-            tended.turns.remove(id);
+        progress.after = last.unwrap_or_default();
+        for (id, _) in &matching {
+            progress.last_repairs.remove(id);
         }
-        for some in alike.chunks(PROPOSAL_COMMANDS_MAX) {
-            if let Err(error) = self.count_again(some).await {
-                tracing::warn!(%error, "that copies hold the same could not be recorded; it is tried again");
+        for chunk in matching.chunks(PROPOSAL_COMMANDS_MAX) {
+            if let Err(error) = self.clear_mixed(chunk).await {
+                tracing::warn!(%error, "cannot clear the mixed mark, will retry");
                 return;
             }
         }
-        for (id, held) in uneven {
+        for (id, digests) in due_for_catch_up {
             let now = self.clock.monotonic();
-            if !tended.is_due(id, &held, now) {
+            if !progress.is_due(id, &digests, now) {
                 continue;
             }
-            match self.repair(id, even_out, false).await {
+            match self.repair(id, catch_up, false).await {
                 Ok(plan) if plan.steps.is_empty() => {}
                 Ok(plan) => {
-                    let target = plan.steps.first().map(|step| step.target);
-                    tracing::info!(volume = %id, ?target, "each copy may hold what no other has; one gets what it lacks");
-                    tended.turns.insert(id, (held, now));
+                    for step in &plan.steps {
+                        tracing::info!(volume = %id, target = %step.target, "mixed volume catch-up started");
+                    }
+                    progress.last_repairs.insert(id, (digests, now));
                 }
                 Err(error) => {
-                    tracing::warn!(volume = %id, %error, "copies could not be completed from each other");
+                    tracing::warn!(volume = %id, %error, "cannot start mixed volume catch-up");
                     return;
                 }
             }
         }
     }
 
-    async fn count_again(&self, volumes: &[(VolumeId, Epoch)]) -> Result<(), ChangeError> {
-        match self.change(&Command::Alike(volumes.to_vec())).await {
-            Ok(_) => tracing::info!(?volumes, "all copies hold the same"),
-            Err(ChangeError::Refused(Refusal::Passed)) => {}
+    async fn clear_mixed(&self, volumes: &[(VolumeId, Epoch)]) -> Result<(), ChangeError> {
+        match self.change(&Command::ClearMixed(volumes.to_vec())).await {
+            Ok(_) => {
+                let ids = comma_list(volumes.iter().map(|(id, _)| id));
+                tracing::info!(ids, "mixed volumes reconciled");
+            }
+            Err(ChangeError::Refused(Rejection::Stale)) => {}
             Err(error) => return Err(error),
         }
-        self.tell();
+        self.notify();
         Ok(())
     }
 
@@ -90,12 +95,12 @@ impl MasterCore {
         server: &str,
         dry_run: bool,
     ) -> Result<Repair, RepairError> {
-        if !self.leads() {
+        if !self.is_leader() {
             return Err(RepairError::NotLeader);
         }
         let lost = {
             let (state, live) = (self.shared.state.read(), self.live.lock());
-            lose(&self.view(&state, &live), id, server)
+            plan_member_loss(&self.view(&state, &live), id, server)
         };
         let lost = lost.map_err(|error| RepairError::Irreparable(id, error))?;
         let Some((command, mut cancelled)) = lost else { return self.repair(id, repair, dry_run).await };
@@ -104,14 +109,14 @@ impl MasterCore {
         }
         let Cancelled { target, reason, .. } = &cancelled;
         self.change(&command).await?;
-        tracing::warn!(volume = %id, %target, reason, "an operator has a copy given up that may have had what no other has");
+        tracing::warn!(volume = %id, %target, reason, "lost replica of a mixed volume abandoned");
         let mut plan = match self.repair(id, repair, false).await {
             Err(RepairError::Irreparable(_, error)) => {
                 // The replica has been abandoned regardless, and the reply must report that.
-                cancelled.reason = format!("{}. No further copy is made now: {error}", cancelled.reason);
+                cancelled.reason = format!("{}. No new replica is created now: {error}", cancelled.reason);
                 Repair::default()
             }
-            begun => begun?,
+            result => result?,
         };
         plan.cancel.insert(0, cancelled);
         Ok(plan)

@@ -11,9 +11,9 @@ use crate::core::MasterCore;
 use crate::error::ChangeError;
 use crate::limits::{JOBS_LISTED_MAX, MOVES_MAX, MOVES_PER_SERVER, URGENT_PLAN_EVERY, VERSION_CHECK_TIMEOUT};
 use crate::plan::{
-    MoveRefusal, Scope, View, describe_job, goal_of, jobs, plan_tiers, planned_job, pressured, tier_status,
+    MoveRejection, Scope, View, describe_job, goal_of, jobs, plan_tiers, planned_job, pressured, tier_status,
 };
-use crate::state::{Command, Goal, MoveStep, Refusal};
+use crate::state::{Command, Goal, MoveStep, Rejection};
 
 /// The version that this master announces to the others. Version 2 supports moves.
 pub(crate) const STATE_VERSION: u8 = 2;
@@ -24,7 +24,7 @@ pub enum MoveError {
     #[error("this master is not the leader; the leader manages moves")]
     NotLeader,
     #[error("volume {0} cannot be moved: {1}")]
-    Refused(VolumeId, MoveRefusal),
+    Refused(VolumeId, MoveRejection),
     #[error("there is no job {0}, or it has finished; see `hay job list`")]
     UnknownJob(u64),
     #[error("job {0} is committed and is only deleting old data, which cannot be stopped")]
@@ -39,14 +39,14 @@ impl From<MoveError> for Failure {
     fn from(error: MoveError) -> Self {
         let code = match &error {
             MoveError::NotLeader => ErrorCode::NotLeader,
-            MoveError::Refused(_, MoveRefusal::UnknownVolume) | MoveError::UnknownJob(_) => {
+            MoveError::Refused(_, MoveRejection::UnknownVolume) | MoveError::UnknownJob(_) => {
                 ErrorCode::NotFound
             }
-            MoveError::Refused(_, MoveRefusal::UnknownTarget(_)) => ErrorCode::InvalidArgument,
+            MoveError::Refused(_, MoveRejection::UnknownTarget(_)) => ErrorCode::InvalidArgument,
             MoveError::Refused(..)
             | MoveError::Committed(_)
             | MoveError::Unsupported(_)
-            | MoveError::Change(ChangeError::Refused(Refusal::Limit)) => ErrorCode::PreconditionFailed,
+            | MoveError::Change(ChangeError::Refused(Rejection::Limit)) => ErrorCode::PreconditionFailed,
             MoveError::Change(_) => ErrorCode::Unavailable,
         };
         Self::new(code, error.to_string())
@@ -64,7 +64,7 @@ pub(crate) struct Schedule {
 
 impl MasterCore {
     fn with_view<T>(&self, read: impl FnOnce(&View<'_>) -> T) -> Result<T, MoveError> {
-        if !self.leads() {
+        if !self.is_leader() {
             return Err(MoveError::NotLeader);
         }
         let (state, live) = (self.shared.state.read(), self.live.lock());
@@ -76,7 +76,7 @@ impl MasterCore {
         let (goal, planned) = self
             .with_view(|view| {
                 let goal = goal_of(view, id, to)?;
-                let volume = view.state.volumes.get(&id).ok_or(MoveRefusal::UnknownVolume)?;
+                let volume = view.state.volumes.get(&id).ok_or(MoveRejection::UnknownVolume)?;
                 let job = running_job(view, id).unwrap_or_else(|| planned_job(view, id, volume, &goal));
                 Ok((goal, job))
             })?
@@ -92,12 +92,12 @@ impl MasterCore {
         self.begin_move(id, goal).await?;
         let started =
             self.with_view(|view| running_job(view, id).or_else(|| jobs(view).find(|job| job.volume == id)))?;
-        self.tell();
+        self.notify();
         Ok(started.unwrap_or(planned))
     }
 
     async fn begin_move(&self, volume: VolumeId, goal: Goal) -> Result<(), ChangeError> {
-        let (to, reason) = (Tier::of_label(&goal.tier).map(Tier::name), goal.reason.name());
+        let (to, reason) = (Tier::from_label(&goal.tier).map(Tier::name), goal.reason.name());
         self.change(&Command::Move { volume, step: MoveStep::Begin(goal) }).await?;
         tracing::info!(%volume, to, reason, "move started");
         Ok(())
@@ -108,13 +108,13 @@ impl MasterCore {
         if self.shared.state.read().moves.in_use {
             return Ok(());
         }
-        let checked =
-            match tokio::time::timeout(VERSION_CHECK_TIMEOUT, self.group.state_version_of_all()).await {
-                Ok(Ok(version)) if version >= STATE_VERSION => Ok(()),
-                Ok(Ok(_)) => Err("one is older; upgrade it".to_owned()),
-                Ok(Err(reason)) => Err(reason),
-                Err(_) => Err("one does not respond; see `hay cluster members`".to_owned()),
-            };
+        let checked = match tokio::time::timeout(VERSION_CHECK_TIMEOUT, self.group.min_state_version()).await
+        {
+            Ok(Ok(version)) if version >= STATE_VERSION => Ok(()),
+            Ok(Ok(_)) => Err("one is older; upgrade it".to_owned()),
+            Ok(Err(reason)) => Err(reason),
+            Err(_) => Err("one does not respond; see `hay cluster members`".to_owned()),
+        };
         let checked = checked.map_err(MoveError::Unsupported);
         self.live.lock().moves.version_problem = checked.as_ref().err().map(ToString::to_string);
         checked
@@ -158,11 +158,11 @@ impl MasterCore {
                 JobAction::Pause => {}
             }
             match self.change(&Command::Move { volume, step }).await {
-                Err(ChangeError::Refused(Refusal::Passed)) => return Err(MoveError::UnknownJob(job)),
+                Err(ChangeError::Refused(Rejection::Stale)) => return Err(MoveError::UnknownJob(job)),
                 changed => drop(changed?),
             }
             tracing::info!(job, %volume, action = action.name(), "job changed by an operator");
-            self.tell();
+            self.notify();
         }
         Ok(Job { state, problem: None, ..found })
     }
@@ -215,7 +215,7 @@ impl MasterCore {
     }
 
     /// Logs and counts a step that the leader has recorded.
-    pub(crate) fn note_move_step(&self, volume: VolumeId, step: &MoveStep) {
+    pub(crate) fn record_move_step(&self, volume: VolumeId, step: &MoveStep) {
         if let MoveStep::Commit { epoch } = step {
             self.live.lock().moves.clear(volume);
             counter!("hay_master_moves_committed_total").increment(1);

@@ -6,21 +6,22 @@ use hay_common::limits::HEARTBEAT_TIMEOUT;
 
 use crate::core::MasterCore;
 use crate::error::ChangeError;
+use crate::format::comma_list;
 use crate::plan::View;
-use crate::state::{Command, Peer, Refusal};
+use crate::state::{Command, Peer, Rejection};
 
 /// Why a volume server was not removed.
 #[derive(Debug, thiserror::Error)]
 pub enum ForgetError {
     /// This master is not the leader.
-    #[error("this master does not lead; the leader keeps the registry of volume servers")]
+    #[error("this master is not the leader; only the leader removes volume servers")]
     NotLeader,
     /// No server has this id or address.
-    #[error("no volume server is {0:?}, by its id or its address: see `hay cluster status`")]
+    #[error("no volume server has the id or address {0:?}; see `hay cluster status`")]
     Unknown(String),
     /// Several servers have this address.
-    #[error("{} volume servers are at {address}: {}. Name one by its id", ids.len(), list(ids))]
-    Several {
+    #[error("{} volume servers have the address {address}: {}; specify one by its id", ids.len(), comma_list(ids))]
+    Ambiguous {
         /// The ambiguous address.
         address: String,
         /// The servers at that address.
@@ -28,26 +29,23 @@ pub enum ForgetError {
     },
     /// The server may be alive, and its next report would register it again.
     #[error(
-        "volume server {0} was heard of in the last {wait} s, or may have been: stop it first, and wait as long",
+        "volume server {0} may have sent a heartbeat in the last {wait} s; stop it and wait that long",
         wait = HEARTBEAT_TIMEOUT.as_secs()
     )]
     Alive(NodeId),
     /// The server is still a member of some volumes, so its data may be needed.
     #[error(
-        "volume server {node} has a part of {volumes} volumes: bring it back, or repair them first (`hay volume repair --all`)"
+        "volume server {node} still holds replicas of {volumes} volumes; restart it, or run `hay volume \
+         repair --all` first"
     )]
-    Holds {
+    HasReplicas {
         node: NodeId,
         /// Number of those volumes.
         volumes: usize,
     },
     /// The change could not be committed.
-    #[error("the volume server could not be taken out of the registry")]
+    #[error("cannot remove the volume server from the registry")]
     Change(#[from] ChangeError),
-}
-
-fn list(ids: &[NodeId]) -> String {
-    ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 impl From<ForgetError> for Failure {
@@ -55,33 +53,34 @@ impl From<ForgetError> for Failure {
         let code = match &error {
             ForgetError::NotLeader => ErrorCode::NotLeader,
             ForgetError::Unknown(_) => ErrorCode::NotFound,
-            ForgetError::Several { .. } => ErrorCode::InvalidArgument,
+            ForgetError::Ambiguous { .. } => ErrorCode::InvalidArgument,
             ForgetError::Alive(_)
-            | ForgetError::Holds { .. }
-            | ForgetError::Change(ChangeError::Refused(Refusal::InUse)) => ErrorCode::PreconditionFailed,
+            | ForgetError::HasReplicas { .. }
+            | ForgetError::Change(ChangeError::Refused(Rejection::InUse)) => ErrorCode::PreconditionFailed,
             ForgetError::Change(_) => ErrorCode::Unavailable,
         };
-        let why = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
-        Self::new(code, format!("{error}{why}"))
+        let reason =
+            std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
+        Self::new(code, format!("{error}{reason}"))
     }
 }
 
 /// Finds the server whose id or address is `name`, and checks that it may be removed.
-fn forgettable(view: &View<'_>, name: &str) -> Result<Peer, ForgetError> {
-    let is_called = |node: &NodeId, address: &str| node.to_string() == name || address == name;
-    let there = view.state.nodes.iter().filter(|(node, info)| is_called(node, &info.address));
-    let there: Vec<NodeId> = there.map(|(node, _)| *node).collect();
-    let node = match there.as_slice() {
+fn find_removable(view: &View<'_>, name: &str) -> Result<Peer, ForgetError> {
+    let is_named = |node: &NodeId, address: &str| node.to_string() == name || address == name;
+    let matching = view.state.nodes.iter().filter(|(node, info)| is_named(node, &info.address));
+    let matching: Vec<NodeId> = matching.map(|(node, _)| *node).collect();
+    let node = match matching.as_slice() {
         [] => return Err(ForgetError::Unknown(name.to_owned())),
         [only] => *only,
-        _ => return Err(ForgetError::Several { address: name.to_owned(), ids: there }),
+        _ => return Err(ForgetError::Ambiguous { address: name.to_owned(), ids: matching }),
     };
     if view.live.alive(node, view.now) {
         return Err(ForgetError::Alive(node));
     }
-    match view.state.held(node).count() {
+    match view.state.volumes_on(node).count() {
         0 => Ok(view.state.peer(node)),
-        volumes => Err(ForgetError::Holds { node, volumes }),
+        volumes => Err(ForgetError::HasReplicas { node, volumes }),
     }
 }
 
@@ -92,16 +91,16 @@ impl MasterCore {
     /// # Errors
     /// See [`ForgetError`].
     pub async fn forget_server(&self, name: &str, dry_run: bool) -> Result<Peer, ForgetError> {
-        if !self.leads() {
+        if !self.is_leader() {
             return Err(ForgetError::NotLeader);
         }
         let server = {
             let (state, live) = (self.shared.state.read(), self.live.lock());
-            forgettable(&self.view(&state, &live), name)?
+            find_removable(&self.view(&state, &live), name)?
         };
         if !dry_run {
             self.change(&Command::Forget { node: server.node }).await?;
-            tracing::info!(node = %server.node, address = server.address, "a volume server is forgotten");
+            tracing::info!(node = %server.node, address = server.address, "volume server removed");
         }
         Ok(server)
     }
@@ -110,14 +109,14 @@ impl MasterCore {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::live::Live;
+    use crate::live::LiveState;
     use crate::plan::Policy;
     use crate::state::{Class, NewVolume, Node, State};
     use hay_common::model::SizeClass;
 
     #[test]
-    fn only_a_server_that_is_away_and_has_no_volume_is_forgotten() {
-        let (mut state, live, policy) = (State::default(), Live::default(), Policy::default());
+    fn only_dead_server_without_volumes_is_removed() {
+        let (mut state, live, policy) = (State::default(), LiveState::default(), Policy::default());
         let node = |n: u128| NodeId::from_random(n);
         for (n, address) in [(1, "a:1"), (2, "b:1"), (3, "b:1")] {
             let info = Node { address: address.to_owned(), ..Node::default() };
@@ -126,23 +125,25 @@ mod tests {
         let class =
             Class { size: SizeClass::Small, replicas: 1, tier: String::new(), collection: String::new() };
         state.apply(Command::Create(vec![NewVolume { class, nodes: vec![node(1)] }]));
-        let ask = |state: &State, name: &str, now| {
-            forgettable(&View { state, live: &live, now, policy: &policy }, name)
+        let request = |state: &State, name: &str, now| {
+            find_removable(&View { state, live: &live, now, policy: &policy }, name)
         };
         let late = HEARTBEAT_TIMEOUT;
-        assert!(matches!(ask(&state, "c:1", late), Err(ForgetError::Unknown(_))));
-        assert!(matches!(ask(&state, "b:1", late), Err(ForgetError::Several { ids, .. }) if ids.len() == 2));
+        assert!(matches!(request(&state, "c:1", late), Err(ForgetError::Unknown(_))));
+        assert!(
+            matches!(request(&state, "b:1", late), Err(ForgetError::Ambiguous { ids, .. }) if ids.len() == 2)
+        );
         let id = node(2).to_string();
         assert!(
-            matches!(ask(&state, &id, late / 2), Err(ForgetError::Alive(_))),
-            "nobody was waited for yet"
+            matches!(request(&state, &id, late / 2), Err(ForgetError::Alive(_))),
+            "the timeout has not passed yet"
         );
-        assert_eq!(ask(&state, &id, late).unwrap().node, node(2));
-        assert!(matches!(ask(&state, "a:1", late), Err(ForgetError::Holds { volumes: 1, .. })));
+        assert_eq!(request(&state, &id, late).unwrap().node, node(2));
+        assert!(matches!(request(&state, "a:1", late), Err(ForgetError::HasReplicas { volumes: 1, .. })));
         // The state machine enforces this too, regardless of the planner.
-        let in_use = crate::state::Outcome::Refused(Refusal::InUse);
+        let in_use = crate::state::Outcome::Refused(Rejection::InUse);
         assert_eq!(state.apply(Command::Forget { node: node(1) }), in_use);
         assert_eq!(state.apply(Command::Forget { node: node(2) }), crate::state::Outcome::Done);
-        assert_eq!(ask(&state, "b:1", late).unwrap().node, node(3));
+        assert_eq!(request(&state, "b:1", late).unwrap().node, node(3));
     }
 }

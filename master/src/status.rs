@@ -1,7 +1,7 @@
 //! Cluster status, readiness checks and operator warnings, as seen by one master.
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::HEARTBEAT_GONE;
+use hay_common::limits::HEARTBEAT_DISCONNECT_GRACE;
 use hay_common::model::VolumeState;
 use hay_common::units::counted;
 use hay_consensus::GroupStatus;
@@ -9,12 +9,13 @@ use parking_lot::MutexGuard;
 
 use crate::core::{MasterCore, tier_name};
 use crate::error::describe;
+use crate::format::comma_list;
 use crate::info::{ClusterStatus, NodeInfo};
-use crate::limits::{STATUS_VOLUMES_MAX, SURVEY_VOLUMES_AT_ONCE};
-use crate::live::Live;
+use crate::limits::{STATUS_VOLUMES_MAX, SURVEY_STEP_VOLUMES};
+use crate::live::LiveState;
 use crate::plan::{
-    Excluded, Lacking, Strays, Survey, View, awaited, bucket_problems, excluded, gone, select, shortage,
-    strays, survey, unknown,
+    Excluded, HealthTracker, StaleReplicas, Survey, View, awaited, bucket_problems, dead_empty_servers,
+    excluded, select, shortage, stale_replicas, survey, unknown,
 };
 use crate::state::{Node, State};
 
@@ -24,15 +25,15 @@ impl MasterCore {
     ///
     /// # Errors
     /// Returns a human-readable reason.
-    pub fn serves(&self) -> Result<(), String> {
+    pub fn check_health(&self) -> Result<(), String> {
         let status = self.group.status();
         if let Some(problem) = status.problem() {
             return Err(problem);
         }
-        if status.leading || status.is_led_by_another() {
+        if status.leading || status.has_other_leader() {
             return Ok(());
         }
-        Err(without_leader(&status))
+        Err(no_leader_reason(&status))
     }
 
     /// Checks that this master is the leader and can lease a volume of every size class.
@@ -40,12 +41,12 @@ impl MasterCore {
     /// # Errors
     /// Returns a human-readable reason.
     pub fn ready(&self) -> Result<(), String> {
-        if !self.leads() {
+        if !self.is_leader() {
             let status = self.group.status();
             return Err(match status.problem() {
-                Some(problem) => format!("this master does not lead: {problem}"),
-                None if status.is_led_by_another() => "this master does not lead".to_owned(),
-                None => without_leader(&status),
+                Some(problem) => format!("this master is not the leader: {problem}"),
+                None if status.has_other_leader() => "this master is not the leader".to_owned(),
+                None => no_leader_reason(&status),
             });
         }
         let (state, live) = (self.shared.state.read(), self.live.lock());
@@ -58,34 +59,34 @@ impl MasterCore {
 
     /// Whether status requests should go to another master. If no leader is known, this master answers with
     /// what it has.
-    pub(crate) fn is_led_by_another(&self) -> bool {
-        !self.leads() && self.group.status().is_led_by_another()
+    pub(crate) fn has_other_leader(&self) -> bool {
+        !self.is_leader() && self.group.status().has_other_leader()
     }
 
     /// The cluster's status, as seen by this master.
     pub fn status(&self) -> ClusterStatus {
         let not_ready = self.ready().err();
         let group = self.group.status();
-        let replaced = *self.replaced.lock();
+        let previous_replicas = *self.previous_replicas.lock();
         // A follower's information about servers is stale or empty.
         let servers_unknown = !group.leading;
         let (state, mut live) = (self.shared.state.read(), self.live.lock());
-        let lacking = (!servers_unknown).then(|| self.lacking(&state, &mut live));
+        let health = (!servers_unknown).then(|| self.advance_survey(&state, &mut live));
         let view = self.view(&state, &live);
         let nodes = state.nodes.iter().map(|(id, info)| {
-            let known = live.node(*id).filter(|_| !servers_unknown);
+            let live_node = live.node(*id).filter(|_| !servers_unknown);
             NodeInfo {
                 id: *id,
                 info: Node { tier: tier_name(&info.tier), ..info.clone() },
                 alive: !servers_unknown && live.alive(*id, view.now),
-                heard_ago: known.map(|node| view.now.saturating_sub(node.heard)),
-                free_bytes: known.map_or(0, |node| node.disk_free_bytes),
-                reserve_bytes: known.map_or(0, |node| node.reserve_bytes),
-                total_bytes: known.map_or(0, |node| node.total_bytes),
-                volumes: known.map_or(0, |node| node.volumes.count()),
+                since_last_contact: live_node.map(|node| view.now.saturating_sub(node.last_heartbeat)),
+                free_bytes: live_node.map_or(0, |node| node.disk_free_bytes),
+                reserve_bytes: live_node.map_or(0, |node| node.reserve_bytes),
+                total_bytes: live_node.map_or(0, |node| node.total_bytes),
+                volumes: live_node.map_or(0, |node| node.volumes.count()),
                 no_new_volumes: excluded(&view, *id)
                     .filter(|_| !servers_unknown)
-                    .map(|why| in_words(&view, *id, why)),
+                    .map(|reason| exclusion_reason(&view, *id, reason)),
             }
         });
         let (mut creating, mut writable) = (0, 0);
@@ -96,12 +97,13 @@ impl MasterCore {
             }
         }
         let all = u32::try_from(state.volumes.len()).unwrap_or(u32::MAX);
-        let survey = lacking.map(|lacking| survey(&view, &lacking)).unwrap_or_default();
+        let survey = health.map(|health| survey(&view, &health)).unwrap_or_default();
         let unmapped_data = !servers_unknown && has_unmapped_data(&view);
         let degraded = survey.unreadable > 0 || unmapped_data || !servers_unknown && cold_tier_fails(&view);
         ClusterStatus {
             degraded,
             unmapped_data,
+            background_jobs: self.job_board.status(),
             cluster: self.key.cluster(),
             nodes: nodes.collect(),
             volumes: (creating, writable, all - creating - writable),
@@ -109,104 +111,108 @@ impl MasterCore {
             not_ready,
             servers_unknown,
             replicas: state.configuration.replicas,
-            warnings: warnings(&view, &group, replaced, &survey),
+            warnings: warnings(&view, &group, previous_replicas, &survey),
             survey,
             group,
         }
     }
 
     /// Advances the survey by one step and returns its state, which may be incomplete; see
-    /// [`MasterCore::look_through`].
-    pub(crate) fn lacking(&self, state: &State, live: &mut Live) -> MutexGuard<'_, Lacking> {
-        let mut lacking = self.lacking.lock();
-        let news = live.take_news();
-        let looked_at = lacking.look(&self.view(state, live), news, SURVEY_VOLUMES_AT_ONCE);
-        metrics::counter!("hay_master_volumes_surveyed_total").increment(looked_at as u64);
-        lacking
+    /// [`MasterCore::finish_survey`].
+    pub(crate) fn advance_survey(
+        &self,
+        state: &State,
+        live: &mut LiveState,
+    ) -> MutexGuard<'_, HealthTracker> {
+        let mut health = self.health.lock();
+        let changed = live.take_changed_volumes();
+        let checked = health.update(&self.view(state, live), changed, SURVEY_STEP_VOLUMES);
+        metrics::counter!("hay_master_volumes_surveyed_total").increment(checked as u64);
+        health
     }
 
     /// Runs the survey to completion. It yields between steps so that heartbeats and leases are served,
     /// because a new term or a returning server can require rechecking a million volumes.
-    pub(crate) async fn look_through(&self) {
-        while self.leads() && !self.look_on() {
+    pub(crate) async fn finish_survey(&self) {
+        while self.is_leader() && !self.step_survey() {
             tokio::task::yield_now().await;
         }
     }
 
-    fn look_on(&self) -> bool {
+    fn step_survey(&self) -> bool {
         let (state, mut live) = (self.shared.state.read(), self.live.lock());
-        let lacking = self.lacking(&state, &mut live);
-        lacking.is_through(&self.view(&state, &live))
+        let health = self.advance_survey(&state, &mut live);
+        health.is_complete(&self.view(&state, &live))
     }
 
     /// Advances the survey and, if it is complete, updates the metrics and returns the volumes due for a
     /// catch-up repair. Otherwise returns `None`.
-    pub(crate) fn measure(&self) -> Option<Vec<VolumeId>> {
+    pub(crate) fn publish_survey(&self) -> Option<Vec<VolumeId>> {
         let (state, mut live) = (self.shared.state.read(), self.live.lock());
-        let mut lacking = self.lacking(&state, &mut live);
+        let mut health = self.advance_survey(&state, &mut live);
         let view = self.view(&state, &live);
-        if !lacking.is_through(&view) {
+        if !health.is_complete(&view) {
             return None;
         }
-        let seen = survey(&view, &lacking);
-        tell(seen.lacking as f64, seen.differing as f64);
-        if std::mem::replace(&mut lacking.unreadable_logged, seen.unreadable) != seen.unreadable {
-            match seen.unreadable {
+        let summary = survey(&view, &health);
+        set_volume_gauges(summary.under_replicated as f64, summary.divergent as f64);
+        if std::mem::replace(&mut health.unreadable_logged, summary.unreadable) != summary.unreadable {
+            match summary.unreadable {
                 0 => tracing::info!("all volumes are readable again"),
-                count => tracing::error!(count, first = listed(&seen), "volumes are unreadable"),
+                count => tracing::error!(count, first = unreadable_ids(&summary), "volumes are unreadable"),
             }
         }
-        Some(lacking.uneven(&view))
+        Some(health.due_for_catch_up(&view))
     }
 
     /// Resets the volume gauges, which only the leader reports.
-    pub(crate) fn forget_figures() {
-        tell(0.0, 0.0);
+    pub(crate) fn reset_volume_gauges() {
+        set_volume_gauges(0.0, 0.0);
     }
 
     /// Logs a warning if new volumes get only one replica although several servers are registered.
-    pub(crate) fn warn_of_replicas(&self) {
+    pub(crate) fn warn_if_unreplicated(&self) {
         let (state, live) = (self.shared.state.read(), self.live.lock());
         // Only servers that have reported can be told apart from further directories of one process.
         let processes = live.nodes().count() - live.extra_directories();
-        if let Some(warning) = one_copy(state.configuration.replicas, processes) {
+        if let Some(warning) = single_replica_warning(state.configuration.replicas, processes) {
             tracing::warn!("{warning}");
         }
     }
 }
 
-fn tell(lacking: f64, differing: f64) {
-    metrics::gauge!("hay_master_volumes_lacking").set(lacking);
-    metrics::gauge!("hay_master_volumes_differing").set(differing);
+fn set_volume_gauges(under_replicated: f64, divergent: f64) {
+    metrics::gauge!("hay_master_volumes_under_replicated").set(under_replicated);
+    metrics::gauge!("hay_master_volumes_divergent").set(divergent);
 }
 
 /// Explains why there is no leader, as far as this master knows.
-fn without_leader(status: &GroupStatus) -> String {
-    let (answering, all) = status.voters_heard(HEARTBEAT_GONE);
-    if answering * 2 > all {
-        return format!("no master leads yet: {answering} of {all} masters answer");
+fn no_leader_reason(status: &GroupStatus) -> String {
+    let (responding, all) = status.responsive_voters(HEARTBEAT_DISCONNECT_GRACE);
+    if responding * 2 > all {
+        return format!("no leader has been elected yet: {responding} of {all} masters respond");
     }
     format!(
-        "no majority: {answering} of {all} masters answer. What is stored is read, and written to volumes that are leased; \
-         nothing new is made until more masters are back"
+        "no quorum: {responding} of {all} masters respond. Reads and writes to leased volumes continue, but \
+         no volumes are created until more masters are back"
     )
 }
 
-fn in_words(view: &View<'_>, node: NodeId, why: Excluded) -> String {
-    match why {
-        Excluded::Silent => "it is not heard".to_owned(),
+fn exclusion_reason(view: &View<'_>, node: NodeId, reason: Excluded) -> String {
+    match reason {
+        Excluded::Unresponsive => "it is not sending heartbeats".to_owned(),
         Excluded::Draining => {
             "it is a retired directory, and its volumes move to other directories".to_owned()
         }
-        Excluded::NoRoom => "its disk is full up to its free-space reserve, or nearly".to_owned(),
+        Excluded::NoSpace => "its free space is at or near the reserve".to_owned(),
         Excluded::Broken(volumes) => format!(
-            "{volumes} volumes have failed there by its own fault: look at its log and its disk, and start it again; what \
-             is damaged then too, repair (`hay volume repair`)"
+            "{volumes} of its volumes have failed because of local faults; check its log and disk, restart \
+             it, and run `hay volume repair` for volumes that are still damaged"
         ),
-        Excluded::Suspected => match view.live.accusation(node) {
-            Some(said) => {
-                let ago = view.now.saturating_sub(said.at).as_secs();
-                format!("{ago} s ago {} said: {}", view.state.peer(said.by).address, said.reason)
+        Excluded::Suspected => match view.live.last_failure_report(node) {
+            Some(report) => {
+                let ago = view.now.saturating_sub(report.at).as_secs();
+                format!("{} reported {ago} s ago: {}", view.state.peer(report.by).address, report.reason)
             }
             None => "it failed as a replica".to_owned(),
         },
@@ -219,146 +225,159 @@ fn servers_in_use(view: &View<'_>) -> usize {
     view.state.nodes.keys().filter(|node| is_used(**node)).count()
 }
 
-fn one_copy(replicas: u8, servers: usize) -> Option<String> {
+fn single_replica_warning(replicas: u8, servers: usize) -> Option<String> {
     (replicas == 1 && servers > 1).then(|| {
         format!(
-            "a new volume is kept on one server only, of {servers}: what a disk loses is lost. Give all masters --replicas 2"
+            "new volumes have only one replica although there are {servers} servers, so a disk failure \
+             loses data; start all masters with --replicas 2"
         )
     })
 }
 
 /// Conditions that need an operator's attention even though the cluster may be working.
-fn warnings(view: &View<'_>, group: &GroupStatus, replaced: Option<u8>, survey: &Survey) -> Vec<String> {
+fn warnings(
+    view: &View<'_>,
+    group: &GroupStatus,
+    previous_replicas: Option<u8>,
+    survey: &Survey,
+) -> Vec<String> {
     let replicas = view.state.configuration.replicas;
     let problem = group.problem().filter(|_| group.leading);
-    let replaced = replaced.filter(|before| *before != replicas);
-    let crowded = (survey.crowded > 0).then(|| {
+    let previous_replicas = previous_replicas.filter(|before| *before != replicas);
+    let poorly_spread = (survey.poorly_spread > 0).then(|| {
         format!(
-            "{} volumes have copies that share a zone or a rack though there are servers elsewhere",
-            survey.crowded
+            "{} volumes have replicas in the same zone or rack although servers are available elsewhere",
+            survey.poorly_spread
         )
     });
-    let differing = survey.differing_first.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    let differing = (survey.differing > 0).then(|| {
+    let divergent = comma_list(&survey.divergent_first);
+    let divergent = (survey.divergent > 0).then(|| {
         format!(
-            "the copies of {} sealed volumes hold different needles, the first: {differing}. They should have completed each other by \
-             now: `hay volume repair` of each does it where its servers have room; what differs after that, look into",
-            survey.differing
+            "the replicas of {} sealed volumes still hold different needles after automatic catch-up, \
+             starting with: {divergent}. Run `hay volume repair` for each, with enough free space on its \
+             servers, and investigate any that still differ",
+            survey.divergent
         )
     });
     // Only the leader receives heartbeats.
-    let (gone, strays) = if group.leading { (gone(view), strays(view)) } else { Default::default() };
+    let (dead_empty_servers, stale_replicas) =
+        if group.leading { (dead_empty_servers(view), stale_replicas(view)) } else { Default::default() };
     let unknown = if group.leading { unknown(view) } else { Vec::new() };
-    let gone = (!gone.is_empty()).then(|| {
+    let dead_empty_servers = (!dead_empty_servers.is_empty()).then(|| {
         format!(
-            "not heard, and without any volume: {}. Start them again, or take them out of the list: `hay cluster forget-server`",
-            gone.join(", ")
+            "these volume servers are down and hold no volumes: {}. Restart them, or remove them with `hay \
+             cluster forget-server`",
+            dead_empty_servers.join(", ")
         )
     });
     let first = [
-        (survey.unreadable > 0).then(|| unreadable(survey)),
-        (!unknown.is_empty()).then(|| never_made(&unknown)),
-        problem.map(|problem| format!("the leading master: {problem}")),
-        one_copy(replicas, servers_in_use(view).saturating_sub(view.live.extra_directories())),
-        replaced.map(|before| {
+        (survey.unreadable > 0).then(|| unreadable_warning(survey)),
+        (!unknown.is_empty()).then(|| unknown_volumes_warning(&unknown)),
+        problem.map(|problem| format!("master leader: {problem}")),
+        single_replica_warning(replicas, servers_in_use(view).saturating_sub(view.live.extra_directories())),
+        previous_replicas.map(|before| {
             format!(
-                "a new volume is kept on {replicas} servers since this master leads, and was on {before} before: if nobody \
-                 changed that, --replicas is not the same for all masters"
+                "the replica count for new volumes changed from {before} to {replicas} when this master \
+                 became the leader; if unintended, check that all masters have the same --replicas"
             )
         }),
-        crowded,
-        differing,
-        merged(view).filter(|_| group.leading),
-        gone,
+        poorly_spread,
+        divergent,
+        mixed_warning(view).filter(|_| group.leading),
+        dead_empty_servers,
     ];
     let in_bucket = if group.leading { bucket_problems(view) } else { Vec::new() };
     first
         .into_iter()
         .flatten()
         .chain(in_bucket)
-        .chain(strays.iter().map(|strays| left_over(view, strays)))
+        .chain(stale_replicas.iter().map(|stale_replicas| stale_replicas_warning(view, stale_replicas)))
         .collect()
 }
 
 /// Whether a server holds needles in a volume that is not in the map.
 fn has_unmapped_data(view: &View<'_>) -> bool {
     let has_needles = |id: VolumeId| {
-        view.live.nodes().any(|(_, known)| known.volumes.get(id).is_some_and(|report| report.needles > 0))
+        view.live
+            .nodes()
+            .any(|(_, live_node)| live_node.volumes.get(id).is_some_and(|report| report.needles > 0))
     };
     unknown(view).into_iter().any(has_needles)
 }
 
 /// Whether the cold tier holds volumes, and its bucket fails or has lost objects.
 fn cold_tier_fails(view: &View<'_>) -> bool {
-    let is_used = |node: NodeId| view.state.is_bucket_server(node) && view.state.held_count(node) > 0;
+    let is_used = |node: NodeId| view.state.is_bucket_server(node) && view.state.volume_count_on(node) > 0;
     view.live.nodes().any(|(node, _)| is_used(node)) && !bucket_problems(view).is_empty()
 }
 
 /// The ids of the first unreadable volumes.
-fn listed(survey: &Survey) -> String {
+fn unreadable_ids(survey: &Survey) -> String {
     let first: Vec<String> = survey.unreadable_first.iter().map(ToString::to_string).collect();
     let more = if survey.unreadable > first.len() { ", …" } else { "" };
     format!("{}{more}", first.join(", "))
 }
 
-fn unreadable(survey: &Survey) -> String {
+fn unreadable_warning(survey: &Survey) -> String {
     format!(
         "no intact replica is available for {}: {}. Files stored there may be unreadable. `hay volume show ID` gives the \
          cause; bring back the missing servers or disks. `hay fsck --cluster` lists the affected contents",
         counted(survey.unreadable as u64, "volume", "volumes"),
-        listed(survey)
+        unreadable_ids(survey)
     )
 }
 
 /// The warning about mixed volumes. Lists them, and any absent members that they are waiting for.
-fn merged(view: &View<'_>) -> Option<String> {
+fn mixed_warning(view: &View<'_>) -> Option<String> {
     let mixed = &view.state.mixed;
     let first: Vec<String> = mixed.iter().take(STATUS_VOLUMES_MAX).map(ToString::to_string).collect();
     let more = if mixed.len() > first.len() { ", …" } else { "" };
-    let awaited: Vec<String> = awaited(view, SURVEY_VOLUMES_AT_ONCE).into_iter().collect();
+    let awaited: Vec<String> = awaited(view, SURVEY_STEP_VOLUMES).into_iter().collect();
     let wait = match awaited.is_empty() {
         true => String::new(),
         false => format!(
-            ". They wait for {}: bring back what is missing there. Only if it is lost for good: `hay volume repair --all --without SERVER`",
+            ". Waiting for {}: restore the missing servers or files, or, if they are permanently lost, run \
+             `hay volume repair --all --lost-server SERVER`",
             awaited.join(", ")
         ),
     };
     (!mixed.is_empty()).then(|| {
         format!(
-            "the copies of {} volumes that were adopted or merged may each hold what no other has: {}{more}. They complete each \
-             other by themselves, and none gives way to another before{wait}",
+            "{} adopted or merged volumes are mixed, so each replica may hold needles that no other has: \
+             {}{more}. Their replicas are reconciled automatically, and none is replaced until then{wait}",
             mixed.len(),
             first.join(", ")
         )
     })
 }
 
-fn never_made(unknown: &[VolumeId]) -> String {
+fn unknown_volumes_warning(unknown: &[VolumeId]) -> String {
     let first: Vec<String> = unknown.iter().take(STATUS_VOLUMES_MAX).map(ToString::to_string).collect();
     let more = if unknown.len() > first.len() { ", …" } else { "" };
     format!(
-        "volume servers have volumes that these masters know nothing of, {} in all: {}{more}. What is stored there can't be read. If the masters \
-         that made them are lost for good, have them entered: `hay cluster adopt-volumes --dry-run`. If not, start those masters with \
-         their own directories in the place of these",
+        "volume servers hold {} volumes that are not in the volume map: {}{more}. Their data is unreadable. \
+         If the masters that created them are permanently lost, start with `hay cluster adopt-volumes \
+         --dry-run`. Otherwise start those masters with their original directories instead of these",
         unknown.len(),
         first.join(", ")
     )
 }
 
-fn left_over(view: &View<'_>, strays: &Strays) -> String {
-    let Strays { node, count, first, bytes } = strays;
+fn stale_replicas_warning(view: &View<'_>, stale_replicas: &StaleReplicas) -> String {
+    let StaleReplicas { node, count, first, bytes } = stale_replicas;
     let first: Vec<String> = first.iter().map(ToString::to_string).collect();
     let more = if *count > first.len() { ", …" } else { "" };
-    let why = match view.state.passed_over.is_empty() {
-        true => "They are what repairs gave up or replaced, and are never deleted by themselves",
+    let reason = match view.state.skipped_ids.is_empty() {
+        true => "They were left by cancelled or completed repairs, and are never deleted automatically",
         // Two volumes with the same id may both hold data, and readers can reach only one.
         false => {
-            "They are what repairs gave up or replaced, or OTHER VOLUMES of the masters before these, whose numbers were given again: what \
-             is in those can't be read. `hay cluster adopt-volumes --merge --dry-run` says how they become readable. Delete none before"
+            "They were either left by repairs, or are DIFFERENT VOLUMES from earlier masters whose ids were \
+             reused, and whose data is unreadable. Do not delete them before running `hay cluster \
+             adopt-volumes --merge --dry-run`"
         }
     };
     format!(
-        "{} keeps files of {count} volumes that are no copies of them any more, {} MiB: {}{more}. {why}",
+        "{} holds stale replica files of {count} volumes ({} MiB): {}{more}. {reason}",
         view.state.peer(*node).address,
         bytes >> 20,
         first.join(", ")
@@ -376,14 +395,14 @@ mod tests {
     use crate::plan::Policy;
     use crate::state::Node;
 
-    /// The status of member 1 of three. `heard` gives the seconds since each other member answered.
-    fn group(leader: Option<u64>, heard: [Option<u64>; 2]) -> GroupStatus {
+    /// The status of member 1 of three. `silence` gives the seconds since each other member answered.
+    fn group(leader: Option<u64>, silence: [Option<u64>; 2]) -> GroupStatus {
         let member = |(at, ago): (usize, Option<u64>)| GroupMember {
             id: MemberId(at as u64 + 1),
             address: format!("master-{at}"),
             voter: true,
             lag: None,
-            heard_ago: ago.map(Duration::from_secs),
+            since_last_contact: ago.map(Duration::from_secs),
             problem: None,
         };
         let address = leader.map(|id| format!("master-{}", id - 1));
@@ -393,56 +412,70 @@ mod tests {
             leader: leader.map(MemberId),
             leader_address: address.unwrap_or_default(),
             formation: None,
-            forming: None,
-            full: false,
+            bootstrap_wait: None,
+            disk_full: false,
             term: 3,
             applied: None,
             last_log_index: None,
             snapshot: None,
-            members: [None, heard[0], heard[1]].into_iter().enumerate().map(member).collect(),
+            members: [None, silence[0], silence[1]].into_iter().enumerate().map(member).collect(),
             stopped: None,
             counters: GroupCounters::default(),
         }
     }
 
     #[test]
-    fn a_leader_that_is_left_alone_does_not_send_to_itself_and_says_what_is_missing() {
+    fn isolated_leader_reports_lost_quorum() {
         let alone = group(Some(1), [Some(60), None]);
-        assert!(!alone.is_led_by_another(), "it still names itself");
-        assert!(without_leader(&alone).starts_with("no majority: 1 of 3 masters answer"));
-        assert!(group(Some(2), [Some(0), None]).is_led_by_another());
-        assert!(!group(None, [None, None]).is_led_by_another());
+        assert!(!alone.has_other_leader(), "it still reports itself as the leader");
+        assert!(no_leader_reason(&alone).starts_with("no quorum: 1 of 3 masters respond"));
+        assert!(group(Some(2), [Some(0), None]).has_other_leader());
+        assert!(!group(None, [None, None]).has_other_leader());
         assert_eq!(
-            without_leader(&group(None, [Some(1), None])),
-            "no master leads yet: 2 of 3 masters answer"
+            no_leader_reason(&group(None, [Some(1), None])),
+            "no leader has been elected yet: 2 of 3 masters respond"
         );
     }
 
     #[test]
-    fn what_an_operator_should_look_at_is_said_though_it_works() {
-        fn told(state: &State, group: &GroupStatus, replaced: Option<u8>, survey: &Survey) -> Vec<String> {
-            let (live, policy) = (Live::default(), Policy::default());
+    fn status_lists_operator_warnings() {
+        fn warnings_for(
+            state: &State,
+            group: &GroupStatus,
+            previous_replicas: Option<u8>,
+            survey: &Survey,
+        ) -> Vec<String> {
+            let (live, policy) = (LiveState::default(), Policy::default());
             warnings(
                 &View { state, live: &live, now: Duration::ZERO, policy: &policy },
                 group,
-                replaced,
+                previous_replicas,
                 survey,
             )
         }
         let mut state = State::default();
         let leading = GroupStatus { leading: true, ..group(Some(1), [Some(0), Some(0)]) };
-        assert_eq!(told(&state, &leading, None, &Survey::default()), Vec::<String>::new());
+        assert_eq!(warnings_for(&state, &leading, None, &Survey::default()), Vec::<String>::new());
         for n in 0..2 {
             let info = Node { address: format!("server-{n}"), ..Node::default() };
             state.nodes.insert(NodeId::from_random(n), info);
         }
-        let full = GroupStatus { full: true, ..leading };
-        let survey =
-            Survey { crowded: 3, differing: 1, differing_first: vec![VolumeId(7)], ..Survey::default() };
-        let told = told(&state, &full, Some(2), &survey);
-        let expected =
-            ["its disk is full", "--replicas 2", "was on 2 before", "3 volumes have copies", "the first: 7"];
-        assert_eq!(told.len(), expected.len());
-        assert!(told.iter().zip(expected).all(|(told, part)| told.contains(part)), "{told:?}");
+        let full = GroupStatus { disk_full: true, ..leading };
+        let survey = Survey {
+            poorly_spread: 3,
+            divergent: 1,
+            divergent_first: vec![VolumeId(7)],
+            ..Survey::default()
+        };
+        let found = warnings_for(&state, &full, Some(2), &survey);
+        let expected = [
+            "the disk is full",
+            "--replicas 2",
+            "changed from 2",
+            "3 volumes have replicas",
+            "starting with: 7",
+        ];
+        assert_eq!(found.len(), expected.len());
+        assert!(found.iter().zip(expected).all(|(warning, part)| warning.contains(part)), "{found:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of a complete master through its service trait. Volume servers are simulated as heartbeat streams.
 
-mod adopting;
+mod adoption;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use hay_proto::v1::{self, heartbeat_command::Command};
 use tokio::sync::mpsc;
 use tonic::{Request, Status};
 
-use crate::limits::{COPIES_EVENED_AFTER, SURVEY_EVERY};
+use crate::limits::{REPLICA_CATCH_UP_AFTER, SURVEY_EVERY};
 use crate::state::{self, Class, NewVolume, Node, Outcome};
 use crate::{Master, MasterConfig, MasterCore, MasterDeps, MasterNetwork};
 
@@ -51,7 +51,7 @@ impl Rig {
         let clock = ManualClock::at(1_000_000);
         let shared: SharedClock = clock.clone();
         let deps = MasterDeps { disk: RealDisk::shared(), clock: shared, key: key() };
-        let config = MasterConfig { replicas, ..MasterConfig::sole(dir) };
+        let config = MasterConfig { replicas, ..MasterConfig::standalone(dir) };
         let core = Master::start(config, deps).await.unwrap();
         Self { core, clock }
     }
@@ -124,7 +124,7 @@ impl Server {
     }
 
     /// The next command, skipping acknowledgements and confirmations.
-    async fn told(&mut self) -> Result<Command, Status> {
+    async fn next_command(&mut self) -> Result<Command, Status> {
         loop {
             match self.commands.next().await.unwrap()?.command.unwrap() {
                 Command::Acknowledge(acknowledge) => {
@@ -137,10 +137,10 @@ impl Server {
     }
 
     /// Executes the next `count` commands, then sends a full report.
-    async fn obey(&mut self, count: usize) {
+    async fn execute_commands(&mut self, count: usize) {
         for _ in 0..count {
-            let command = self.told().await.unwrap();
-            assert_eq!(self.carry_out(command), None);
+            let command = self.next_command().await.unwrap();
+            assert_eq!(self.execute(command), None);
         }
         self.report(true).await;
     }
@@ -148,8 +148,8 @@ impl Server {
     /// Executes commands and reports until a fill command arrives. Returns its volume id.
     async fn until_filling(&mut self) -> u32 {
         loop {
-            if let Ok(command) = tokio::time::timeout(Duration::from_millis(20), self.told()).await
-                && let Some(volume) = self.carry_out(command.unwrap())
+            if let Ok(command) = tokio::time::timeout(Duration::from_millis(20), self.next_command()).await
+                && let Some(volume) = self.execute(command.unwrap())
             {
                 return volume;
             }
@@ -158,7 +158,7 @@ impl Server {
     }
 
     /// Executes a command. A fill is not executed; its volume id is returned instead.
-    fn carry_out(&mut self, command: Command) -> Option<u32> {
+    fn execute(&mut self, command: Command) -> Option<u32> {
         match command {
             Command::Create(create) => {
                 assert!(create.replicas.contains(&format!("server-{}", self.n)));
@@ -187,7 +187,7 @@ impl Server {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_cluster_is_ready_after_the_first_heartbeats() {
+async fn new_cluster_is_ready_after_first_heartbeats() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     assert_eq!(rig.core.ready().unwrap_err(), "no volume server has reported yet");
@@ -197,7 +197,7 @@ async fn an_empty_cluster_is_ready_after_the_first_heartbeats() {
         async move { gateway.lease_write(Request::new(v1::LeaseWriteRequest::default())).await }
     });
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
-    server.obey(4).await;
+    server.execute_commands(4).await;
     let lease = early.await.unwrap().unwrap().into_inner();
     rig.core.ready().unwrap();
     assert_eq!(lease.volumes.len(), 4);
@@ -231,19 +231,19 @@ async fn an_empty_cluster_is_ready_after_the_first_heartbeats() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_writer_avoids_is_left_out_and_replaced() {
+async fn avoided_volumes_are_excluded_and_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
-    server.obey(4).await;
+    server.execute_commands(4).await;
     let first = rig.lease(&[]).await.unwrap();
     let small = first.volumes[0].volume;
     let without = rig.lease(&[small]).await.unwrap();
     assert_eq!(without.volumes.len(), 3);
-    assert_eq!(rig.core.state().read().volumes.len(), 4, "one of two is enough");
+    assert_eq!(rig.core.state().read().volumes.len(), 4, "one remaining volume of the class is enough");
 
     let all: Vec<u32> = first.volumes.iter().map(|v| v.volume).collect();
-    let (others, ()) = tokio::join!(rig.lease(&all), server.obey(4));
+    let (others, ()) = tokio::join!(rig.lease(&all), server.execute_commands(4));
     let others = others.unwrap();
     assert!(others.volumes.iter().all(|volume| !all.contains(&volume.volume)));
     assert_eq!(others.volumes.len(), 4);
@@ -253,41 +253,44 @@ async fn what_a_writer_avoids_is_left_out_and_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_master_knows_the_map_and_learns_the_rest() {
+async fn restarted_master_keeps_map_and_relearns_servers() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
-    server.obey(4).await;
+    server.execute_commands(4).await;
     rig.lease(&[]).await.unwrap();
     rig.core.shutdown().await;
     assert!(rig.lease(&[]).await.is_err());
-    assert!(server.commands.next().await.is_none_or(|command| command.is_ok()), "the stream ends well");
+    assert!(
+        server.commands.next().await.is_none_or(|command| command.is_ok()),
+        "the stream ends without an error"
+    );
 
     let rig = Rig::start(dir.path()).await;
     assert_eq!(rig.core.state().read().volumes.len(), 4);
-    assert!(rig.core.ready().is_err(), "what servers hold is not known yet");
-    assert_eq!(rig.core.status().nodes[0].heard_ago, None);
+    assert!(rig.core.ready().is_err(), "no server has reported yet");
+    assert_eq!(rig.core.status().nodes[0].since_last_contact, None);
     let mut server = Server::connect(&rig, 1, server.volumes).await;
     let lease = rig.lease(&[]).await.unwrap();
-    assert_eq!(lease.volumes.len(), 4, "one report tells of all");
+    assert_eq!(lease.volumes.len(), 4, "one full report is enough");
 
     // Id assignment continues where it stopped.
     let all: Vec<u32> = lease.volumes.iter().map(|v| v.volume).collect();
-    let (others, ()) = tokio::join!(rig.lease(&all), server.obey(4));
+    let (others, ()) = tokio::join!(rig.lease(&all), server.execute_commands(4));
     assert!(others.unwrap().volumes.iter().all(|volume| volume.volume > 4));
     rig.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leadership_forgets_the_servers_before_it_hears_one_and_never_again() {
+async fn new_term_resets_soft_state_once() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
-    server.obey(4).await;
+    server.execute_commands(4).await;
     rig.lease(&[]).await.unwrap();
     // Pretend that the soft state is from an earlier term.
-    *rig.core.led.lock() = Some(0);
-    assert!(rig.core.ready().is_err(), "what servers hold is not known yet");
+    *rig.core.live_term.lock() = Some(0);
+    assert!(rig.core.ready().is_err(), "no server has reported yet");
     let _server = Server::connect(&rig, 1, server.volumes).await;
     assert_eq!(rig.lease(&[]).await.unwrap().volumes.len(), 4);
     rig.core.ready().unwrap();
@@ -295,11 +298,11 @@ async fn a_new_leadership_forgets_the_servers_before_it_hears_one_and_never_agai
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watchers_hear_the_newest_state_of_what_changed() {
+async fn watchers_receive_latest_changes() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
-    server.obey(4).await;
+    server.execute_commands(4).await;
     rig.lease(&[]).await.unwrap();
     let gateway = rig.as_role(Role::Gateway, 200);
     let request = Request::new(v1::WatchVolumeMapRequest { after_version: 0 });
@@ -309,7 +312,7 @@ async fn watchers_hear_the_newest_state_of_what_changed() {
     server.volumes[0].state = v1::VolumeState::Sealed.into();
     let sealed = server.volumes[0].id;
     server.report(true).await;
-    server.obey(2).await;
+    server.execute_commands(2).await;
     let mut seen = 0;
     let last = loop {
         let page = watching.next().await.unwrap().unwrap();
@@ -332,7 +335,7 @@ async fn watchers_hear_the_newest_state_of_what_changed() {
 
 /// A watcher's version must advance past the change of a dropped volume, or it would loop forever.
 #[tokio::test]
-async fn a_change_of_a_volume_that_is_gone_is_looked_at_once() {
+async fn watch_version_advances_past_dropped_volume() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     let text = |text: &str| text.to_owned();
@@ -352,18 +355,18 @@ async fn a_change_of_a_volume_that_is_gone_is_looked_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_report_that_does_not_agree_is_asked_for_in_full() {
+async fn digest_mismatch_requests_full_report() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
-    server.obey(4).await;
+    server.execute_commands(4).await;
     rig.lease(&[]).await.unwrap();
     // The server lost a volume, and the report of that loss never arrived.
     let lost = server.volumes.pop().unwrap().id;
     server.report(false).await;
-    assert_eq!(server.told().await.unwrap(), Command::FullReport(v1::FullReport {}));
+    assert_eq!(server.next_command().await.unwrap(), Command::FullReport(v1::FullReport {}));
     server.report(true).await;
-    server.obey(1).await;
+    server.execute_commands(1).await;
     rig.until(|core| (core.status().volumes == (0, 5, 0)).then_some(())).await;
     let lease = rig.lease(&[]).await.unwrap();
     assert!(lease.volumes.iter().all(|volume| volume.volume != lost));
@@ -375,16 +378,16 @@ async fn a_report_that_does_not_agree_is_asked_for_in_full() {
         rig.as_role(Role::VolumeServer, 1).heartbeat(Request::new(stream)).await.unwrap().into_inner();
     let mut second = Server { n: 1, reports, commands, volumes: server.volumes.clone(), sequence: 0 };
     second.report(false).await;
-    assert_eq!(second.told().await.unwrap(), Command::FullReport(v1::FullReport {}));
+    assert_eq!(second.next_command().await.unwrap(), Command::FullReport(v1::FullReport {}));
     // The earlier stream has been replaced.
     server.report(true).await;
-    let refused = server.told().await.unwrap_err();
-    assert!(refused.message().contains("another stream"), "{refused}");
+    let refused = server.next_command().await.unwrap_err();
+    assert!(refused.message().contains("newer heartbeat stream"), "{refused}");
     rig.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_are_refused() {
+async fn invalid_or_unauthorized_heartbeats_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     type Change = fn(&mut v1::HeartbeatReport);
@@ -403,7 +406,7 @@ async fn strangers_are_refused() {
         let mut message = server.message(true);
         change(&mut message);
         server.reports.send(Ok(message)).await.unwrap();
-        assert_eq!(to_failure(&server.told().await.unwrap_err()).code, code, "case {number}");
+        assert_eq!(to_failure(&server.next_command().await.unwrap_err()).code, code, "case {number}");
     }
     assert!(rig.core.state().read().nodes.is_empty());
     let gateway = rig.as_role(Role::Gateway, 1);
@@ -414,11 +417,11 @@ async fn strangers_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_falls_silent_is_dead_after_its_time_and_back_with_its_next_report() {
+async fn server_times_out_and_recovers_on_next_report() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
-    server.obey(4).await;
+    server.execute_commands(4).await;
     rig.lease(&[]).await.unwrap();
     rig.clock.advance(Duration::from_secs(9));
     rig.core.ready().unwrap();
@@ -434,7 +437,7 @@ async fn a_server_that_falls_silent_is_dead_after_its_time_and_back_with_its_nex
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_that_can_confirm_nothing_tells_readers_what_it_has() {
+async fn master_without_quorum_serves_local_map() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     let gateway = rig.as_role(Role::Gateway, 200);
@@ -448,7 +451,7 @@ async fn a_master_that_can_confirm_nothing_tells_readers_what_it_has() {
     assert!(map(false).await.unwrap().into_inner().volumes.is_empty());
 
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
-    server.obey(4).await;
+    server.execute_commands(4).await;
     rig.lease(&[]).await.unwrap();
     rig.core.group.shutdown().await.unwrap();
     rig.clock.advance(Duration::from_secs(3600));
@@ -461,17 +464,17 @@ async fn a_master_that_can_confirm_nothing_tells_readers_what_it_has() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_with_less_free_than_its_own_reserve_gets_nothing_and_it_is_said() {
+async fn server_below_reserve_is_excluded_with_reason() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
-    server.obey(4).await;
+    server.execute_commands(4).await;
     rig.until(|core| core.ready().ok()).await;
-    assert_eq!(rig.core.status().nodes[0].reserve_bytes, GIB, "an older server has the usual one");
+    assert_eq!(rig.core.status().nodes[0].reserve_bytes, GIB, "an older server gets the default reserve");
     let message = v1::HeartbeatReport { free_space_reserve_bytes: Some(150 * GIB), ..server.message(false) };
     server.reports.send(Ok(message)).await.unwrap();
     let reason = rig.until(|core| core.status().nodes[0].no_new_volumes.clone()).await;
-    assert!(reason.contains("free-space reserve"), "{reason}");
+    assert!(reason.contains("near the reserve"), "{reason}");
     assert_eq!(rig.core.status().nodes[0].free_bytes, 100 * GIB);
     let refused = to_failure(&rig.lease(&[1, 2, 3, 4]).await.unwrap_err());
     assert_eq!(refused.code, ErrorCode::StorageFull, "{refused}");
@@ -479,33 +482,34 @@ async fn a_server_with_less_free_than_its_own_reserve_gets_nothing_and_it_is_sai
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_number_of_replicas_that_another_master_had_set_otherwise_is_told() {
+async fn changed_replica_count_raises_warning() {
     let dir = tempfile::tempdir().unwrap();
-    let warned = |rig: &Rig| rig.core.status().warnings.iter().any(|text| text.contains("was on 2 before"));
+    let warned = |rig: &Rig| rig.core.status().warnings.iter().any(|text| text.contains("changed from 2"));
     let rig = Rig::start_with(dir.path(), Some(2)).await;
     let _server = Server::connect(&rig, 1, Vec::new()).await;
     rig.until(|core| (!core.status().nodes.is_empty()).then_some(())).await;
-    assert!(!warned(&rig), "the first to say so");
+    assert!(!warned(&rig), "a new cluster gets no warning");
     rig.core.shutdown().await;
     let rig = Rig::start_with(dir.path(), Some(3)).await;
     assert_eq!(rig.core.status().replicas, 3);
     assert!(warned(&rig), "{:?}", rig.core.status().warnings);
     rig.core.shutdown().await;
     let rig = Rig::start_with(dir.path(), None).await;
-    assert_eq!((rig.core.status().replicas, warned(&rig)), (3, false), "what is set stays");
+    assert_eq!((rig.core.status().replicas, warned(&rig)), (3, false), "the recorded count is kept");
     rig.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn volumes_are_made_and_sealed_when_an_operator_asks() {
+async fn operator_creates_and_seals_volumes() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
-    server.obey(4).await;
+    server.execute_commands(4).await;
     rig.lease(&[]).await.unwrap();
     let gateway = rig.as_role(Role::Gateway, 200);
     let create = |count| v1::CreateVolumesRequest { class: v1::SizeClass::Small.into(), count };
-    let (made, ()) = tokio::join!(gateway.create_volumes(Request::new(create(2))), server.obey(2));
+    let (made, ()) =
+        tokio::join!(gateway.create_volumes(Request::new(create(2))), server.execute_commands(2));
     let made = made.unwrap().into_inner().volumes;
     let seen: Vec<_> = made.iter().map(|volume| (volume.id, volume.state())).collect();
     assert_eq!(seen, [(5, v1::VolumeState::Writable), (6, v1::VolumeState::Writable)]);
@@ -519,23 +523,23 @@ async fn volumes_are_made_and_sealed_when_an_operator_asks() {
     let seal = |volume, dry_run| gateway.seal_volume(Request::new(v1::SealVolumeRequest { volume, dry_run }));
     let found = seal(5, true).await.unwrap().into_inner().volume.unwrap();
     assert_eq!((found.id, found.state()), (5, v1::VolumeState::Writable));
-    let (sealed, ()) = tokio::join!(seal(5, false), server.obey(1));
+    let (sealed, ()) = tokio::join!(seal(5, false), server.execute_commands(1));
     let sealed = sealed.unwrap().into_inner().volume.unwrap();
     assert_eq!((sealed.state(), sealed.epoch), (v1::VolumeState::Sealed, 2));
     let again = seal(5, false).await.unwrap().into_inner().volume.unwrap();
-    assert_eq!(again.epoch, 2, "once is enough");
+    assert_eq!(again.epoch, 2, "sealing again changes nothing");
     assert_eq!(to_failure(&seal(99, false).await.unwrap_err()).code, ErrorCode::NotFound);
 
-    let stranger = rig.as_role(Role::VolumeServer, 1);
-    let refused = stranger.seal_volume(Request::new(v1::SealVolumeRequest::default())).await.unwrap_err();
+    let unauthorized = rig.as_role(Role::VolumeServer, 1);
+    let refused = unauthorized.seal_volume(Request::new(v1::SealVolumeRequest::default())).await.unwrap_err();
     assert_eq!(to_failure(&refused).code, ErrorCode::Forbidden);
     rig.core.shutdown().await;
 }
 
 /// A transport on which every call times out.
-struct Nobody;
+struct UnreachableTransport;
 
-impl Transport for Nobody {
+impl Transport for UnreachableTransport {
     fn call(
         &self,
         _address: &str,
@@ -552,15 +556,18 @@ impl Transport for Nobody {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_master_that_is_its_own_only_peer_records_its_configuration() {
+async fn single_peer_master_records_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let clock: SharedClock = ManualClock::at(1_000_000);
     let address = "alone:1".to_owned();
     let config =
-        MasterConfig { address: address.clone(), replicas: Some(3), ..MasterConfig::sole(dir.path()) };
+        MasterConfig { address: address.clone(), replicas: Some(3), ..MasterConfig::standalone(dir.path()) };
     let deps = MasterDeps { disk: RealDisk::shared(), clock, key: key() };
-    let network =
-        MasterNetwork { peers: vec![address], random: SeededRandom::shared(1), transport: Arc::new(Nobody) };
+    let network = MasterNetwork {
+        peers: vec![address],
+        random: SeededRandom::shared(1),
+        transport: Arc::new(UnreachableTransport),
+    };
     let core = Master::join(config, deps, network).await.unwrap();
     while core.state().read().configuration.replicas != 3 {
         tokio::task::yield_now().await;
@@ -569,11 +576,11 @@ async fn a_master_that_is_its_own_only_peer_records_its_configuration() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_that_is_waited_for_is_not_granted_once_another_leads() {
+async fn pending_lease_fails_when_leadership_is_lost() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start(dir.path()).await;
     let mut server = Server::connect(&rig, 1, Vec::new()).await;
-    server.obey(4).await;
+    server.execute_commands(4).await;
     let first = rig.lease(&[]).await.unwrap();
     // Avoid all volumes but one, so that the request waits for replacements but could still be granted.
     let avoid: Vec<u32> = first.volumes.iter().skip(1).map(|v| v.volume).collect();
@@ -582,19 +589,19 @@ async fn a_lease_that_is_waited_for_is_not_granted_once_another_leads() {
         async move { gateway.lease_write(Request::new(v1::LeaseWriteRequest { avoid })).await }
     });
     // The create command shows that the request has started waiting.
-    assert!(matches!(server.told().await.unwrap(), Command::Create(_)));
+    assert!(matches!(server.next_command().await.unwrap(), Command::Create(_)));
     rig.core.group.shutdown().await.unwrap();
     let refused = to_failure(&waiting.await.unwrap().unwrap_err());
     assert_eq!(refused.code, ErrorCode::NotLeader, "{refused}");
-    assert!(!rig.core.leads());
+    assert!(!rig.core.is_leader());
     let reason = rig.core.status().not_ready.unwrap();
-    assert!(reason.contains("it has stopped"), "{reason}");
-    assert!(rig.core.status().servers_unknown, "it hears nobody");
+    assert!(reason.contains("stopped until the next restart"), "{reason}");
+    assert!(rig.core.status().servers_unknown, "a former leader receives no heartbeats");
     rig.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copies_that_hold_different_needles_for_long_complete_each_other_unasked() {
+async fn divergent_replicas_catch_up_automatically() {
     let dir = tempfile::tempdir().unwrap();
     let rig = Rig::start_with(dir.path(), Some(2)).await;
     let (mut one, mut other) =
@@ -608,13 +615,13 @@ async fn copies_that_hold_different_needles_for_long_complete_each_other_unasked
     let time_passes = async {
         let volume = *sealed.insert(rig.until(writable).await);
         rig.core.seal_volume(volume, false).await.unwrap();
-        let are_heard = |core: &MasterCore| {
+        let both_reported = |core: &MasterCore| {
             let (now, live) = (core.clock.monotonic(), core.live.lock());
-            let names = |n| live.report(node(n), volume, now).and_then(|report| report.names);
+            let names = |n| live.report(node(n), volume, now).and_then(|report| report.names_digest);
             (names(1).is_some() && names(2).is_some()).then_some(())
         };
-        rig.until(are_heard).await;
-        rig.clock.advance(COPIES_EVENED_AFTER);
+        rig.until(both_reported).await;
+        rig.clock.advance(REPLICA_CATCH_UP_AFTER);
         // Advance in steps shorter than the heartbeat timeout, and often enough for the survey to run again.
         for _ in 0..200 {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -624,9 +631,9 @@ async fn copies_that_hold_different_needles_for_long_complete_each_other_unasked
     let filled = tokio::select! {
         volume = one.until_filling() => volume,
         volume = other.until_filling() => volume,
-        () = time_passes => panic!("nobody is told to complete anything"),
+        () = time_passes => panic!("no catch-up repair was started"),
     };
     assert_eq!(sealed, Some(VolumeId(filled)));
-    assert_eq!(rig.core.status().survey.differing, 0, "nobody is alarmed for that");
+    assert_eq!(rig.core.status().survey.divergent, 0, "no warning is due yet");
     rig.core.shutdown().await;
 }

@@ -2,31 +2,32 @@
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{VOLUME_CHANGE_WAIT, VOLUMES_CREATED_AT_ONCE};
+use hay_common::limits::{VOLUME_CHANGE_WAIT, VOLUMES_PER_CREATE_MAX};
 use hay_common::model::{SizeClass, VolumeState};
 use hay_consensus::ProposeError;
 
 use crate::core::MasterCore;
 use crate::error::{ChangeError, MapError};
+use crate::format::{comma_list, size_class_name};
 use crate::info::VolumeInfo;
 use crate::limits::ACTIVE_VOLUMES_PER_CLASS_MAX;
-use crate::plan::{Unsealable, further, seal_now};
-use crate::state::{Command, Outcome, Refusal, State};
+use crate::plan::{Unsealable, extra_volumes, seal_now};
+use crate::state::{Command, Outcome, Rejection, State};
 
 /// Why creating volumes failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CreateError {
     /// This master is not the leader.
-    #[error("this master does not lead; the leader makes volumes")]
+    #[error("this master is not the leader; only the leader creates volumes")]
     NotLeader,
     /// The count is zero or too large.
-    #[error("{0} volumes asked for; from 1 to {VOLUMES_CREATED_AT_ONCE} are made at once")]
+    #[error("cannot create {0} volumes; the count must be between 1 and {VOLUMES_PER_CREATE_MAX}")]
     Count(usize),
     /// The servers cannot take that many more volumes.
     #[error(
-        "{possible} of {wanted} volumes could be made, so none was: each server has up to {ACTIVE_VOLUMES_PER_CLASS_MAX} of a class \
-         that take writes, needs room for each, and must not have failed in the last minutes; `hay cluster status` says which \
-         get no new volumes, and why"
+        "only {possible} of {wanted} volumes could be placed, so none was created. A server takes at most \
+         {ACTIVE_VOLUMES_PER_CLASS_MAX} writable volumes of a class, needs free space for each, and must \
+         not have failed recently; `hay cluster status` shows why a server gets no new volumes"
     )]
     TooFew {
         /// Number of volumes that could be created.
@@ -35,10 +36,10 @@ pub enum CreateError {
         wanted: usize,
     },
     /// The change could not be committed.
-    #[error("the volumes could not be entered in the map")]
+    #[error("cannot add the volumes to the volume map")]
     Change(#[from] ChangeError),
     /// Creation has started, but the result could not be read.
-    #[error("the volumes are being made, and what became of them is not known")]
+    #[error("the volumes are being created, but their state could not be read")]
     Map(#[from] MapError),
 }
 
@@ -62,16 +63,16 @@ impl From<CreateError> for Failure {
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
     /// This master is not the leader.
-    #[error("this master does not lead; the leader seals volumes")]
+    #[error("this master is not the leader; only the leader seals volumes")]
     NotLeader,
     /// The volume cannot be sealed in its current state.
-    #[error("volume {0} can't be sealed: {1}")]
+    #[error("volume {0} cannot be sealed: {1}")]
     Unsealable(VolumeId, Unsealable),
     /// The map change that starts the seal failed.
-    #[error("the seal could not be begun")]
+    #[error("cannot start sealing the volume")]
     Change(#[from] ChangeError),
     /// The seal has started, but the result could not be read.
-    #[error("the volume is being sealed, and what became of it is not known")]
+    #[error("the volume is being sealed, but its state could not be read")]
     Map(#[from] MapError),
 }
 
@@ -90,8 +91,8 @@ impl From<SealError> for Failure {
 }
 
 fn with_cause(code: ErrorCode, error: &dyn std::error::Error) -> Failure {
-    let why = error.source().map(|source| format!(": {source}")).unwrap_or_default();
-    Failure::new(code, format!("{error}{why}"))
+    let reason = error.source().map(|source| format!(": {source}")).unwrap_or_default();
+    Failure::new(code, format!("{error}{reason}"))
 }
 
 impl MasterCore {
@@ -105,26 +106,30 @@ impl MasterCore {
         size: SizeClass,
         count: usize,
     ) -> Result<Vec<VolumeInfo>, CreateError> {
-        if !self.leads() {
+        if !self.is_leader() {
             return Err(CreateError::NotLeader);
         }
-        if !(1..=VOLUMES_CREATED_AT_ONCE).contains(&count) {
+        if !(1..=VOLUMES_PER_CREATE_MAX).contains(&count) {
             return Err(CreateError::Count(count));
         }
         let new = {
             let (state, live) = (self.shared.state.read(), self.live.lock());
-            further(&self.view(&state, &live), size, count)
+            extra_volumes(&self.view(&state, &live), size, count)
         };
         if new.len() < count {
             return Err(CreateError::TooFew { possible: new.len(), wanted: count });
         }
         let Outcome::Created(ids) = self.change(&Command::Create(new)).await? else { return Ok(Vec::new()) };
-        tracing::info!(volumes = ?ids, class = ?size, "an operator has volumes made");
-        self.tell();
-        let is_made = |state: &State, id: &VolumeId| {
+        tracing::info!(
+            ids = comma_list(&ids),
+            class = size_class_name(size),
+            "volumes created by an operator"
+        );
+        self.notify();
+        let is_created = |state: &State, id: &VolumeId| {
             state.volumes.get(id).is_none_or(|volume| volume.state != VolumeState::Creating)
         };
-        self.settled(|state| ids.iter().all(|id| is_made(state, id))).await;
+        self.wait_for_state(|state| ids.iter().all(|id| is_created(state, id))).await;
         Ok(self.volumes(&ids).await?.volumes)
     }
 
@@ -135,12 +140,12 @@ impl MasterCore {
     /// # Errors
     /// See [`SealError`].
     pub async fn seal_volume(&self, id: VolumeId, dry_run: bool) -> Result<VolumeInfo, SealError> {
-        if !self.leads() {
+        if !self.is_leader() {
             return Err(SealError::NotLeader);
         }
         let (command, volume) = {
             let (state, live) = (self.shared.state.read(), self.live.lock());
-            let unsealable = |why| SealError::Unsealable(id, why);
+            let unsealable = |reason| SealError::Unsealable(id, reason);
             let command = seal_now(&self.view(&state, &live), id).map_err(unsealable)?;
             let volume = state.volumes.get(&id).ok_or_else(|| unsealable(Unsealable::Unknown))?;
             (command, self.describe(&state, &live, id, volume))
@@ -150,26 +155,26 @@ impl MasterCore {
         }
         if let Some(command) = command {
             match self.change(&command).await {
-                // `Passed` means that a concurrent seal came first.
-                Ok(_) | Err(ChangeError::Refused(Refusal::Passed)) => {}
+                // `Stale` means that a concurrent seal came first.
+                Ok(_) | Err(ChangeError::Refused(Rejection::Stale)) => {}
                 Err(error) => return Err(error.into()),
             }
-            tracing::info!(volume = %id, "an operator has a volume sealed");
-            self.tell();
+            tracing::info!(volume = %id, "volume seal requested by an operator");
+            self.notify();
         }
         let is_sealed =
             |state: &State| state.volumes.get(&id).is_none_or(|volume| volume.state == VolumeState::Sealed);
-        self.settled(is_sealed).await;
+        self.wait_for_state(is_sealed).await;
         let found = self.volumes(&[id]).await?.volumes.pop();
         // An empty volume is dropped from the map as soon as it is sealed.
         Ok(found.unwrap_or(VolumeInfo { state: VolumeState::Sealed, ..volume }))
     }
 
-    /// Waits until `is_so` holds for the state, for at most `VOLUME_CHANGE_WAIT`.
-    async fn settled(&self, is_so: impl Fn(&State) -> bool) {
+    /// Waits until `condition` holds for the state, for at most `VOLUME_CHANGE_WAIT`.
+    async fn wait_for_state(&self, condition: impl Fn(&State) -> bool) {
         let mut version = self.shared.version.clone();
-        let wished = async {
-            while !is_so(&self.shared.state.read()) {
+        let wait = async {
+            while !condition(&self.shared.state.read()) {
                 // The sender is dropped when this master shuts down.
                 if version.changed().await.is_err() {
                     return;
@@ -177,6 +182,6 @@ impl MasterCore {
             }
         };
         // A timeout is not an error. The caller gets the current state.
-        let _ = tokio::time::timeout(VOLUME_CHANGE_WAIT, wished).await;
+        let _ = tokio::time::timeout(VOLUME_CHANGE_WAIT, wait).await;
     }
 }

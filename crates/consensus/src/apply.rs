@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_blocking::Orders;
+use hay_blocking::Actor;
 use hay_common::disk::is_full;
 use openraft::storage::{RaftStateMachine, Snapshot};
 use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
@@ -13,11 +13,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
-use crate::limits::{ENTRIES_APPLIED_AT_ONCE, LOG_ROOM_CHECK, SNAPSHOT_ROOM_CHECK};
+use crate::disk_space::DiskSpace;
+use crate::limits::{APPLY_BATCH_ENTRIES_MAX, LOG_DISK_FULL_RETRY, SNAPSHOT_DISK_FULL_RETRY};
 use crate::machine::{StateError, StateMachine};
-use crate::room::Room;
 use crate::snapshot::{PublishError, Published, SnapshotDir, Snapshots};
-use crate::types::{Batch, Entry, LogId, Membership, Replies, SnapshotMeta, StorageError, Tie, Types};
+use crate::types::{
+    Batch, Entry, LogId, Membership, ProposerLink, Replies, SnapshotMeta, StorageError, Types,
+};
 
 /// The last applied log id and membership. The state machine stores the encoded value as `applied`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,11 +39,10 @@ impl Applied {
 
     pub(crate) fn read(machine: &dyn StateMachine) -> Result<Self, StateError> {
         let Some(bytes) = machine.applied()? else { return Ok(Self::default()) };
-        let what = "the applied position in the state";
+        let what = "the applied log position";
         match bytes.split_first() {
-            Some((&APPLIED_FORMAT, body)) => {
-                postcard::from_bytes(body).map_err(|_| StateError::Corrupt(format!("{what} can't be read")))
-            }
+            Some((&APPLIED_FORMAT, body)) => postcard::from_bytes(body)
+                .map_err(|_| StateError::Corrupt(format!("{what} cannot be decoded"))),
             Some((format, _)) => Err(StateError::NewerVersion {
                 what: what.to_owned(),
                 found: (*format).into(),
@@ -54,7 +55,7 @@ impl Applied {
 
 /// Apply progress, published to tasks that wait for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reached {
+pub(crate) enum ApplyProgress {
     At(Option<LogId>),
     /// The state machine failed and will make no more progress.
     Failed,
@@ -69,16 +70,16 @@ enum Work {
 
 #[derive(Debug, thiserror::Error)]
 enum InstallError {
-    #[error("the snapshot could not be kept")]
-    Keep(#[from] PublishError<io::Error>),
-    #[error("the state machine could not take the snapshot")]
+    #[error("cannot store the snapshot")]
+    Store(#[from] PublishError<io::Error>),
+    #[error("the state machine cannot install the snapshot")]
     State(#[from] StateError),
 }
 
 impl InstallError {
     fn is_full(&self) -> bool {
         match self {
-            Self::Keep(error) => error.is_full(is_full),
+            Self::Store(error) => error.is_full(is_full),
             Self::State(error) => error.is_full(),
         }
     }
@@ -87,11 +88,11 @@ impl InstallError {
 /// Handle to the apply thread, the snapshots and the apply progress. openraft makes one call at a time.
 #[derive(Clone)]
 pub(crate) struct Applier {
-    orders: Orders<Work>,
+    orders: Actor<Work>,
     applied: Arc<Mutex<Applied>>,
-    reached: Arc<watch::Sender<Reached>>,
+    progress: Arc<watch::Sender<ApplyProgress>>,
     snapshots: Arc<Snapshots>,
-    room: Arc<Room>,
+    disk_space: Arc<DiskSpace>,
 }
 
 impl Applier {
@@ -101,42 +102,43 @@ impl Applier {
         machine: Box<dyn StateMachine>,
         applied: Applied,
         snapshots: Arc<Snapshots>,
-        room: Arc<Room>,
+        disk_space: Arc<DiskSpace>,
     ) -> io::Result<Self> {
-        let reached = Arc::new(watch::Sender::new(Reached::At(applied.last)));
+        let progress = Arc::new(watch::Sender::new(ApplyProgress::At(applied.last)));
         let applied = Arc::new(Mutex::new(applied));
-        let (shared, told) = (applied.clone(), reached.clone());
-        let mut owner = Owner { machine, applied: shared, reached: told, snapshots: snapshots.clone() };
-        let carry = move |work| owner.carry_out(work);
-        let orders = Orders::to(snapshots.disk(), format!("{name}-apply"), || Work::Stop, carry)?;
-        Ok(Self { orders, applied, reached, snapshots, room })
+        let (shared, notifier) = (applied.clone(), progress.clone());
+        let mut worker =
+            ApplyWorker { machine, applied: shared, progress: notifier, snapshots: snapshots.clone() };
+        let handler = move |work| worker.handle(work);
+        let orders = Actor::spawn(snapshots.disk(), format!("{name}-apply"), || Work::Stop, handler)?;
+        Ok(Self { orders, applied, progress, snapshots, disk_space })
     }
 
     /// Stops the apply thread after its queued work and drops the state machine. Blocks.
     pub(crate) fn stop(&self) {
-        if self.orders.end(Work::Stop).is_err() {
-            tracing::error!("the thread of a state machine panicked");
+        if self.orders.stop(Work::Stop).is_err() {
+            tracing::error!("apply thread panicked");
         }
     }
 
     /// Subscribes to the apply progress.
-    pub(crate) fn reached(&self) -> watch::Receiver<Reached> {
-        self.reached.subscribe()
+    pub(crate) fn progress(&self) -> watch::Receiver<ApplyProgress> {
+        self.progress.subscribe()
     }
 
     /// If `result` is an error, notifies waiting tasks that no more entries will be applied.
-    fn or_fail<T>(&self, result: Result<T, AnyError>) -> Result<T, AnyError> {
+    fn mark_failed_on_error<T>(&self, result: Result<T, AnyError>) -> Result<T, AnyError> {
         if result.is_err() {
-            self.reached.send_replace(Reached::Failed);
+            self.progress.send_replace(ApplyProgress::Failed);
         }
         result
     }
 
-    async fn ask<T>(&self, work: impl FnOnce(oneshot::Sender<T>) -> Work) -> Result<T, AnyError> {
-        let gone = || AnyError::error("the thread of the state machine has stopped");
-        let (reply, answer) = oneshot::channel();
-        self.orders.give(work(reply)).map_err(|_| gone())?;
-        answer.await.map_err(|_| gone())
+    async fn call<T>(&self, work: impl FnOnce(oneshot::Sender<T>) -> Work) -> Result<T, AnyError> {
+        let stopped = || AnyError::error("the apply thread has stopped");
+        let (reply, response) = oneshot::channel();
+        self.orders.send(work(reply)).map_err(|_| stopped())?;
+        response.await.map_err(|_| stopped())
     }
 }
 
@@ -146,7 +148,7 @@ pub(crate) fn catch_up(machine: &mut dyn StateMachine, snapshots: &Snapshots) ->
     let applied = Applied::read(machine)?;
     match snapshots.current() {
         Some(snapshot) if snapshot.meta.last_log_id > applied.last => {
-            let applied = of_snapshot(&snapshot.meta);
+            let applied = applied_at_snapshot(&snapshot.meta);
             machine.install(&snapshot.state_dir(), applied.encode()?)?;
             Ok(applied)
         }
@@ -154,24 +156,24 @@ pub(crate) fn catch_up(machine: &mut dyn StateMachine, snapshots: &Snapshots) ->
     }
 }
 
-fn of_snapshot(meta: &SnapshotMeta) -> Applied {
+fn applied_at_snapshot(meta: &SnapshotMeta) -> Applied {
     Applied { last: meta.last_log_id, membership: meta.last_membership.clone() }
 }
 
-struct Owner {
+struct ApplyWorker {
     machine: Box<dyn StateMachine>,
     applied: Arc<Mutex<Applied>>,
-    reached: Arc<watch::Sender<Reached>>,
+    progress: Arc<watch::Sender<ApplyProgress>>,
     snapshots: Arc<Snapshots>,
 }
 
-impl Owner {
-    fn carry_out(&mut self, work: Work) -> ControlFlow<()> {
+impl ApplyWorker {
+    fn handle(&mut self, work: Work) -> ControlFlow<()> {
         // The work takes effect even if the caller no longer waits for the reply.
         match work {
             Work::Apply(entries, reply) => {
                 drop(reply.send(self.apply(entries)));
-                self.machine.rest();
+                self.machine.after_apply();
             }
             Work::Build(reply) => drop(reply.send(self.build())),
             Work::Install(meta, from, reply) => drop(reply.send(self.install(&meta, &from))),
@@ -183,21 +185,21 @@ impl Owner {
     /// Applies the entries and returns the replies, grouped by entry.
     fn apply(&mut self, entries: Vec<Entry>) -> Result<Vec<Replies>, StateError> {
         let mut replies = Vec::with_capacity(entries.len());
-        let mut left = entries.into_iter();
-        while !left.as_slice().is_empty() {
-            replies.append(&mut self.apply_at_once(left.by_ref().take(ENTRIES_APPLIED_AT_ONCE))?);
+        let mut remaining = entries.into_iter();
+        while !remaining.as_slice().is_empty() {
+            replies.append(&mut self.apply_batch(remaining.by_ref().take(APPLY_BATCH_ENTRIES_MAX))?);
         }
         Ok(replies)
     }
 
     /// Applies the commands of all entries in one call, then groups the replies by entry.
-    fn apply_at_once(&mut self, entries: impl Iterator<Item = Entry>) -> Result<Vec<Replies>, StateError> {
+    fn apply_batch(&mut self, entries: impl Iterator<Item = Entry>) -> Result<Vec<Replies>, StateError> {
         let mut next = self.applied.lock().clone();
         let mut commands = Vec::new();
-        let mut proposed: Vec<(usize, Tie)> = Vec::with_capacity(ENTRIES_APPLIED_AT_ONCE);
+        let mut proposed: Vec<(usize, ProposerLink)> = Vec::with_capacity(APPLY_BATCH_ENTRIES_MAX);
         for entry in entries {
             next.last = Some(entry.log_id);
-            let Batch(added, tie) = match entry.payload {
+            let Batch(added, link) = match entry.payload {
                 EntryPayload::Blank => Batch::default(),
                 EntryPayload::Normal(batch) => batch,
                 EntryPayload::Membership(membership) => {
@@ -205,27 +207,28 @@ impl Owner {
                     Batch::default()
                 }
             };
-            proposed.push((added.len(), tie));
+            proposed.push((added.len(), link));
             commands.extend(added);
         }
-        let wanted = commands.len();
+        let expected = commands.len();
         let replies = self.machine.apply(commands, next.encode()?)?;
-        if replies.len() != wanted {
-            let what = format!("the state machine gave {} replies to {wanted} commands", replies.len());
+        if replies.len() != expected {
+            let what =
+                format!("the state machine returned {} replies for {expected} commands", replies.len());
             return Err(StateError::Corrupt(what));
         }
-        self.has_applied(next);
+        self.set_applied(next);
         let mut replies = replies.into_iter();
         Ok(proposed
             .into_iter()
-            .map(|(count, tie)| tie.reply(replies.by_ref().take(count).collect()))
+            .map(|(count, link)| link.reply(replies.by_ref().take(count).collect()))
             .collect())
     }
 
-    fn has_applied(&self, applied: Applied) {
+    fn set_applied(&self, applied: Applied) {
         let last = applied.last;
         *self.applied.lock() = applied;
-        self.reached.send_replace(Reached::At(last));
+        self.progress.send_replace(ApplyProgress::At(last));
     }
 
     fn build(&mut self) -> Result<Arc<Published>, PublishError<StateError>> {
@@ -242,28 +245,28 @@ impl Owner {
     /// below the snapshot.
     fn install(&mut self, meta: &SnapshotMeta, from: &SnapshotDir) -> Result<(), InstallError> {
         // The snapshot is already stored if an earlier attempt failed on a full disk during the install.
-        let kept = match self.snapshots.current() {
+        let stored = match self.snapshots.current() {
             Some(current) if current.meta == *meta => current,
             Some(_) | None => self.snapshots.adopt(meta, from)?,
         };
-        let applied = of_snapshot(meta);
-        self.machine.install(&kept.state_dir(), applied.encode()?)?;
-        self.has_applied(applied);
+        let applied = applied_at_snapshot(meta);
+        self.machine.install(&stored.state_dir(), applied.encode()?)?;
+        self.set_applied(applied);
         Ok(())
     }
 }
 
 /// Joins the messages of an error and its sources, and logs the result.
-fn chain(error: &(dyn std::error::Error + 'static)) -> AnyError {
-    let mut words = error.to_string();
+fn log_error_chain(error: &(dyn std::error::Error + 'static)) -> AnyError {
+    let mut message = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
-        words.push_str(": ");
-        words.push_str(&cause.to_string());
+        message.push_str(": ");
+        message.push_str(&cause.to_string());
         source = cause.source();
     }
-    tracing::error!(error = %words, "the state machine failed; this member stops");
-    AnyError::error(words)
+    tracing::error!(error = %message, "state machine failed, stopping this member");
+    AnyError::error(message)
 }
 
 impl RaftStateMachine<Types> for Applier {
@@ -280,8 +283,9 @@ impl RaftStateMachine<Types> for Applier {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let result = self.ask(|reply| Work::Apply(entries, reply)).await;
-        let result = self.or_fail(result.and_then(|applied| applied.map_err(|e| chain(&e))));
+        let result = self.call(|reply| Work::Apply(entries, reply)).await;
+        let result =
+            self.mark_failed_on_error(result.and_then(|applied| applied.map_err(|e| log_error_chain(&e))));
         result.map_err(|e| StorageIOError::write_state_machine(e).into())
     }
 
@@ -291,10 +295,12 @@ impl RaftStateMachine<Types> for Applier {
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotDir>, StorageError> {
         let snapshots = self.snapshots.clone();
-        let on = snapshots.disk().clone();
-        let made = hay_blocking::blocking(on.as_ref(), move || snapshots.incoming()).await;
-        let made = made.map_err(|e| AnyError::new(&e)).and_then(|made| made.map_err(|e| AnyError::new(&e)));
-        made.map(|dir| Box::new(SnapshotDir::Incoming(Arc::new(dir))))
+        let disk = snapshots.disk().clone();
+        let created = hay_blocking::blocking(disk.as_ref(), move || snapshots.incoming()).await;
+        let created =
+            created.map_err(|e| AnyError::new(&e)).and_then(|created| created.map_err(|e| AnyError::new(&e)));
+        created
+            .map(|dir| Box::new(SnapshotDir::Incoming(Arc::new(dir))))
             .map_err(|e| StorageIOError::write_snapshot(None, e).into())
     }
 
@@ -307,16 +313,17 @@ impl RaftStateMachine<Types> for Applier {
         // on this member meanwhile.
         let mut waiting = None;
         let result = loop {
-            match self.ask(|reply| Work::Install(meta.clone(), (*snapshot).clone(), reply)).await {
-                Ok(Err(error)) if error.is_full() && !self.room.is_closing() => {
-                    waiting.get_or_insert_with(|| self.room.wait(self.snapshots.dir()));
-                    tokio::time::sleep(LOG_ROOM_CHECK).await;
+            match self.call(|reply| Work::Install(meta.clone(), (*snapshot).clone(), reply)).await {
+                Ok(Err(error)) if error.is_full() && !self.disk_space.is_closing() => {
+                    waiting.get_or_insert_with(|| self.disk_space.wait(self.snapshots.dir()));
+                    tokio::time::sleep(LOG_DISK_FULL_RETRY).await;
                 }
                 other => break other,
             }
         };
         drop(waiting);
-        let result = self.or_fail(result.and_then(|installed| installed.map_err(|e| chain(&e))));
+        let result = self
+            .mark_failed_on_error(result.and_then(|installed| installed.map_err(|e| log_error_chain(&e))));
         result.map_err(|e| StorageIOError::write_snapshot(Some(meta.signature()), e).into())
     }
 
@@ -329,20 +336,20 @@ impl RaftSnapshotBuilder<Types> for Applier {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
         // Retry from here instead of waiting on the apply thread, which must keep applying committed entries.
         // Otherwise a leader whose log still has space would answer no requests.
-        let mut told = false;
+        let mut logged = false;
         let result = loop {
-            match self.ask(Work::Build).await {
-                Ok(Err(error)) if error.is_full(StateError::is_full) && !self.room.is_closing() => {
-                    if !std::mem::replace(&mut told, true) {
+            match self.call(Work::Build).await {
+                Ok(Err(error)) if error.is_full(StateError::is_full) && !self.disk_space.is_closing() => {
+                    if !std::mem::replace(&mut logged, true) {
                         let dir = self.snapshots.dir().display();
-                        tracing::error!(%dir, "the disk has no room for a snapshot: the log grows until there is");
+                        tracing::error!(%dir, "disk full, snapshot postponed; the log grows until space is freed");
                     }
-                    tokio::time::sleep(SNAPSHOT_ROOM_CHECK).await;
+                    tokio::time::sleep(SNAPSHOT_DISK_FULL_RETRY).await;
                 }
                 other => break other,
             }
         };
-        let result = result.and_then(|built| built.map_err(|e| chain(&e)));
+        let result = result.and_then(|built| built.map_err(|e| log_error_chain(&e)));
         result.map(as_snapshot).map_err(|e| StorageIOError::write_snapshot(None, e).into())
     }
 }

@@ -12,7 +12,7 @@ use crate::types::Raft;
 pub(crate) type WaitingRead = oneshot::Sender<Result<(), ReadError>>;
 
 /// Delay between attempts, for example while a follower is busy or a connection is being established.
-const AGAIN_AFTER: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Confirms leadership for queued reads until the queue closes. A read is only answered by a confirmation
 /// that started after the read arrived. The leader records its read index, confirms its leadership with a
@@ -33,7 +33,7 @@ pub(crate) async fn confirm_reads(
         let confirmed = match tokio::time::timeout(READ_CONFIRM_TIMEOUT, confirm(&group, &raft, &ready)).await
         {
             Ok(confirmed) => confirmed,
-            Err(_) => Err(ReadError::NoMajority(group.clone())),
+            Err(_) => Err(ReadError::NoQuorum(group.clone())),
         };
         for read in waiting {
             // The reader may have been cancelled.
@@ -49,25 +49,28 @@ async fn confirm(group: &str, raft: &Raft, ready: &watch::Receiver<Option<u64>>)
         let confirmed = match raft.ensure_linearizable().await {
             Ok(_) if caught_up => return Ok(()),
             Ok(_) => None,
-            Err(error) => Some(explain(group, &error)),
+            Err(error) => Some(convert_error(group, &error)),
         };
         match confirmed {
             // A call times out after one heartbeat, including the follower's sync, so retry in case the
             // follower was busy.
-            None | Some(ReadError::NoMajority(_)) => tokio::time::sleep(AGAIN_AFTER).await,
+            None | Some(ReadError::NoQuorum(_)) => tokio::time::sleep(RETRY_DELAY).await,
             Some(error) => return Err(error),
         }
     }
 }
 
-fn explain(group: &str, error: &RaftError<u64, CheckIsLeaderError<u64, openraft::BasicNode>>) -> ReadError {
+fn convert_error(
+    group: &str,
+    error: &RaftError<u64, CheckIsLeaderError<u64, openraft::BasicNode>>,
+) -> ReadError {
     let group = group.to_owned();
     match error {
         RaftError::APIError(CheckIsLeaderError::ForwardToLeader(forward)) => {
             let leader = Leader::of(forward.leader_id, forward.leader_node.as_ref());
             ReadError::NotLeader { group, leader }
         }
-        RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)) => ReadError::NoMajority(group),
-        RaftError::Fatal(fatal) => ReadError::Stopped { group, why: fatal.to_string() },
+        RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)) => ReadError::NoQuorum(group),
+        RaftError::Fatal(fatal) => ReadError::Stopped { group, reason: fatal.to_string() },
     }
 }

@@ -7,13 +7,13 @@ use hay_common::ids::{ClusterId, MemberId};
 use hay_common::limits::{LOG_SEGMENT_BYTES, SNAPSHOT_EVERY_ENTRIES};
 use hay_common::model::Durability;
 
-use crate::formation::BootstrapCheck;
+use crate::bootstrap::BootstrapCheck;
 use crate::limits::SNAPSHOT_EVERY_LOG_BYTES;
 
 /// Number of distinct election timeout ranges.
 const ELECTION_SLOTS: usize = 8;
 
-/// Configuration of one group member. [`GroupConfig::sole`] supplies the defaults.
+/// Configuration of one group member. [`GroupConfig::standalone`] supplies the defaults.
 #[derive(Debug, Clone)]
 pub struct GroupConfig {
     /// The group's directory, created if missing. It must not contain anything else.
@@ -33,7 +33,7 @@ pub struct GroupConfig {
     /// The group's name in messages, metrics and the identity file: `master` or `filer`.
     pub name: String,
     /// The newest command version that this member's state machine supports. Other members can query it; see
-    /// [`Group::state_version_of_all`](crate::Group::state_version_of_all).
+    /// [`Group::min_state_version`](crate::Group::state_version_of_all).
     pub state_version: u8,
     /// Whether the log is synced before an entry is acknowledged.
     pub durability: Durability,
@@ -66,8 +66,9 @@ impl GroupConfig {
         sorted.sort();
         sorted.dedup();
         let slot = sorted.iter().position(|peer| *peer == address).unwrap_or(sorted.len());
-        let sole = Self::sole(name, dir, cluster);
-        Self { member: None, address: address.to_owned(), peers: peers.to_vec(), ..sole }.with_slot(slot)
+        let standalone = Self::standalone(name, dir, cluster);
+        Self { member: None, address: address.to_owned(), peers: peers.to_vec(), ..standalone }
+            .with_slot(slot)
     }
 
     /// Sets the election timeout range for position `slot`. Consecutive ranges are more than one tick apart.
@@ -80,7 +81,7 @@ impl GroupConfig {
     }
 
     /// Configures the only member of group `name` in `dir`, with a synced log.
-    pub fn sole(name: &str, dir: impl Into<PathBuf>, cluster: ClusterId) -> Self {
+    pub fn standalone(name: &str, dir: impl Into<PathBuf>, cluster: ClusterId) -> Self {
         Self {
             dir: dir.into(),
             cluster,

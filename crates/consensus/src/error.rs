@@ -1,16 +1,19 @@
 //! Error types for the operations of a group.
 
-mod between;
+mod leader;
+mod peer;
 
 use std::io;
 use std::path::PathBuf;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::MemberId;
 
 use crate::machine::StateError;
 
-pub use between::{MembersError, Refusal};
+pub use leader::Leader;
+use leader::leader_hint_suffix;
+pub(crate) use peer::Malformed;
+pub use peer::{MembersError, Rejection};
 
 /// Why a group failed to start.
 #[derive(Debug, thiserror::Error)]
@@ -25,17 +28,17 @@ pub enum StartError {
         source: io::Error,
     },
     /// The directory belongs to another cluster, group or member.
-    #[error("{path} belongs to {found}, not to {wanted}: give this server the right directory", path = path.display())]
+    #[error("{path} belongs to {found}, not to {expected}; start this server with its own directory", path = path.display())]
     Foreign {
         /// The identity file.
         path: PathBuf,
         /// The owner recorded in the file.
         found: String,
         /// The expected owner.
-        wanted: String,
+        expected: String,
     },
     /// A newer release wrote the file.
-    #[error("{path} has format {found}; this program knows formats up to {known}: use the newer program", path = path.display())]
+    #[error("{path} has format {found}, but this release supports formats up to {known}; upgrade this server", path = path.display())]
     NewerVersion {
         path: PathBuf,
         /// The file's format version.
@@ -45,9 +48,9 @@ pub enum StartError {
     },
     /// Stored data is inconsistent in a way that a crash cannot cause.
     #[error(
-        "{path} is damaged: {what}. Nothing was changed. In a group of several, remove this member and let it join anew with an \
-         empty directory: an older copy of this one would not know what it has acknowledged to the others. Where it is the only \
-         member, restore the directory from a backup", path = path.display()
+        "{path} is corrupt: {what}. Nothing was changed. If the group has other members, remove this member \
+         and let it rejoin with an empty directory; do not restore an older copy, which would lack entries \
+         that it has acknowledged. If it is the only member, restore the directory from a backup", path = path.display()
     )]
     Corrupt {
         path: PathBuf,
@@ -55,7 +58,7 @@ pub enum StartError {
         what: String,
     },
     /// The state machine could not be opened or brought up to date.
-    #[error("the state machine of group {group}")]
+    #[error("cannot load the state machine of group {group}")]
     State {
         group: String,
         #[source]
@@ -65,7 +68,7 @@ pub enum StartError {
     #[error("{0}")]
     Config(String),
     /// Raft failed to start.
-    #[error("group {group} did not start: {what}")]
+    #[error("group {group} failed to start: {what}")]
     Raft {
         group: String,
         /// The error message from openraft.
@@ -73,45 +76,21 @@ pub enum StartError {
     },
 }
 
-/// The leader of a group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leader {
-    pub member: MemberId,
-    /// The leader's address, or empty if none is recorded.
-    pub address: String,
-}
-
-impl Leader {
-    pub(crate) fn of(id: Option<u64>, node: Option<&openraft::BasicNode>) -> Option<Self> {
-        let address = node.map(|node| node.addr.clone()).unwrap_or_default();
-        id.map(|id| Self { member: MemberId(id), address })
-    }
-}
-
-/// Formats the leader as a suffix for "not leader" errors.
-fn who_leads(leader: Option<&Leader>) -> String {
-    match leader {
-        None => String::new(),
-        Some(Leader { member, address }) if address.is_empty() => format!("; member {member} does"),
-        Some(Leader { member, address }) => format!("; member {member} at {address} does"),
-    }
-}
-
 /// Why a proposed command got no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// This member is not the leader. The command was not applied.
-    #[error("this member does not lead group {group}{}", who_leads(leader.as_ref()))]
+    #[error("this member is not the leader of group {group}{}", leader_hint_suffix(leader.as_ref()))]
     NotLeader {
         group: String,
         /// The current leader, if known.
         leader: Option<Leader>,
     },
     /// Too many commands are queued. The command was not applied.
-    #[error("group {0} has too many commands waiting")]
+    #[error("group {0} has too many queued commands; try again later")]
     Overloaded(String),
     /// The command exceeds the maximum size of a log record. It was not applied.
-    #[error("a command of {bytes} bytes; at most {max} fit")]
+    #[error("the command has {bytes} bytes; the limit is {max}")]
     TooLarge {
         /// Size of the command.
         bytes: usize,
@@ -120,17 +99,17 @@ pub enum ProposeError {
     },
     /// No quorum acknowledged the command in time, or this member lost leadership. The outcome is unknown:
     /// the command may still be committed.
-    #[error("whether group {0} took the command is not known: no majority answered in time")]
+    #[error("no quorum of group {0} responded in time; the command may or may not have been applied")]
     Unknown(String),
     /// The log's disk is full. The command was not applied.
-    #[error("the disk that holds the log of group {0} is full: make room there; it goes on by itself")]
+    #[error("the disk that holds the log of group {0} is full; writes resume when space is freed")]
     Full(String),
     /// The group stopped. The outcome is unknown until the next start.
-    #[error("group {group} has stopped: {why}")]
+    #[error("group {group} has stopped: {reason}")]
     Stopped {
         group: String,
         /// The reason for the stop.
-        why: String,
+        reason: String,
     },
 }
 
@@ -152,24 +131,24 @@ impl From<ProposeError> for Failure {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// This member is not the leader.
-    #[error("this member does not lead group {group}{}", who_leads(leader.as_ref()))]
+    #[error("this member is not the leader of group {group}{}", leader_hint_suffix(leader.as_ref()))]
     NotLeader {
         group: String,
         /// The current leader, if known.
         leader: Option<Leader>,
     },
     /// No quorum answered in time.
-    #[error("group {0} has no majority that answers")]
-    NoMajority(String),
+    #[error("group {0} has no quorum")]
+    NoQuorum(String),
     /// Too many reads are queued.
-    #[error("group {0} has too many reads waiting")]
+    #[error("group {0} has too many queued reads; try again later")]
     Overloaded(String),
     /// The group stopped.
-    #[error("group {group} has stopped: {why}")]
+    #[error("group {group} has stopped: {reason}")]
     Stopped {
         group: String,
         /// The reason for the stop.
-        why: String,
+        reason: String,
     },
 }
 
@@ -177,7 +156,7 @@ impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
         let code = match &error {
             ReadError::NotLeader { .. } => ErrorCode::NotLeader,
-            ReadError::NoMajority(_) | ReadError::Stopped { .. } => ErrorCode::Unavailable,
+            ReadError::NoQuorum(_) | ReadError::Stopped { .. } => ErrorCode::Unavailable,
             ReadError::Overloaded(_) => ErrorCode::Overloaded,
         };
         Failure::new(code, error.to_string())
@@ -186,7 +165,7 @@ impl From<ReadError> for Failure {
 
 /// A failure during shutdown. The group has stopped regardless.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("group {group} did not end cleanly: {what}")]
+#[error("group {group} did not shut down cleanly: {what}")]
 pub struct ShutdownError {
     pub group: String,
     pub what: String,

@@ -11,23 +11,23 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-use crate::apply::{Applier, Reached};
+use crate::apply::{Applier, ApplyProgress};
 use crate::barrier::WaitingRead;
-use crate::error::{Leader, MembersError, ProposeError, ReadError, Refusal, ShutdownError};
+use crate::error::{Leader, MembersError, ProposeError, ReadError, Rejection, ShutdownError};
 use crate::limits::{COMMAND_BYTES_MAX, LOG_ASYNC_SYNC_EVERY};
 use crate::log::{LogHandle, Request};
 use crate::members::Members;
 use crate::network::{Contacts, Network};
-use crate::proposer::{Company, ProposalCounters, Waiting};
+use crate::proposer::{BatchDelay, ProposalCounters, QueuedCommand};
 use crate::receive::Receiver;
-use crate::snapshot::HeldSnapshot;
-use crate::transport::{Acks, ArrivingParts, CallKind, Envelope};
+use crate::snapshot::PinnedSnapshot;
+use crate::transport::{Acks, CallKind, Envelope, IncomingParts};
 use crate::types::Raft;
 
 /// How long a shutdown waits for queued commands to finish.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(3);
 /// Polling interval while waiting for a snapshot.
-const SNAPSHOT_LOOK: Duration = Duration::from_millis(50);
+const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Handle to a Raft group. Cheap to clone. Stop the group with [`Group::shutdown`].
 #[derive(Clone)]
@@ -44,17 +44,17 @@ pub(crate) struct Inner {
     pub(crate) counters: Arc<ProposalCounters>,
     pub(crate) ready: watch::Receiver<Option<u64>>,
     /// Why this member is still waiting to bootstrap or join the group.
-    pub(crate) news: watch::Receiver<Option<String>>,
+    pub(crate) wait_reason: watch::Receiver<Option<String>>,
     pub(crate) members: Members,
     pub(crate) contacts: Contacts,
     pub(crate) network: Network,
     pub(crate) receiver: Arc<Receiver>,
     /// `None` once the group shuts down.
-    pub(crate) proposals: Mutex<Option<mpsc::Sender<Waiting>>>,
+    pub(crate) proposals: Mutex<Option<mpsc::Sender<QueuedCommand>>>,
     pub(crate) reads: Mutex<Option<mpsc::Sender<WaitingRead>>>,
-    pub(crate) company: Arc<Company>,
+    pub(crate) batch_delay: Arc<BatchDelay>,
     pub(crate) proposer: Mutex<Option<JoinHandle<()>>>,
-    pub(crate) helpers: Vec<JoinHandle<()>>,
+    pub(crate) tasks: Vec<JoinHandle<()>>,
     pub(crate) lock: Mutex<Option<Box<dyn DirLock>>>,
 }
 
@@ -70,25 +70,25 @@ impl Group {
             return Err(ProposeError::TooLarge { bytes: command.len(), max: COMMAND_BYTES_MAX });
         }
         let stopped = || {
-            let why = self.stopped().unwrap_or_else(|| "it was shut down".to_owned());
-            ProposeError::Stopped { group: group(), why }
+            let reason = self.stopped().unwrap_or_else(|| "it was shut down".to_owned());
+            ProposeError::Stopped { group: group(), reason }
         };
         let Some(queue) = self.inner.proposals.lock().clone() else { return Err(stopped()) };
-        if self.inner.log.shared.room.is_full() {
+        if self.inner.log.shared.disk_space.is_full() {
             return Err(ProposeError::Full(group()));
         }
         if !self.inner.raft.server_metrics().borrow().state.is_leader() && self.stopped().is_none() {
             // Fail now instead of queuing after proposals that are still in flight from an earlier term.
             return Err(ProposeError::NotLeader { group: group(), leader: self.leader() });
         }
-        let (reply, answer) = oneshot::channel();
-        queue.try_send(Waiting { command, reply }).map_err(|error| match error {
+        let (reply, response) = oneshot::channel();
+        queue.try_send(QueuedCommand { command, reply }).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded(group()),
             mpsc::error::TrySendError::Closed(_) => stopped(),
         })?;
-        self.inner.company.joined(queue.max_capacity() - queue.capacity());
+        self.inner.batch_delay.on_enqueue(queue.max_capacity() - queue.capacity());
         drop(queue);
-        answer.await.map_err(|_| stopped())?
+        response.await.map_err(|_| stopped())?
     }
 
     /// Waits until the local state contains every write acknowledged before the call, which makes a following
@@ -100,30 +100,30 @@ impl Group {
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
         let group = || self.inner.name.clone();
         let stopped = || {
-            let why = self.stopped().unwrap_or_else(|| "it was shut down".to_owned());
-            ReadError::Stopped { group: group(), why }
+            let reason = self.stopped().unwrap_or_else(|| "it was shut down".to_owned());
+            ReadError::Stopped { group: group(), reason }
         };
-        if self.leads_alone() {
+        if self.is_only_voter_and_leader() {
             // No other member can have committed anything, and replies are sent only after their commands are
             // applied.
             return Ok(());
         }
         let Some(queue) = self.inner.reads.lock().clone() else { return Err(stopped()) };
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         queue.try_send(reply).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => ReadError::Overloaded(group()),
             mpsc::error::TrySendError::Closed(_) => stopped(),
         })?;
-        answer.await.map_err(|_| stopped())?
+        response.await.map_err(|_| stopped())?
     }
 
-    fn leads_alone(&self) -> bool {
+    fn is_only_voter_and_leader(&self) -> bool {
         let ready = *self.inner.ready.borrow();
         let metrics = self.inner.raft.server_metrics();
-        let now = metrics.borrow();
-        let mut voters = now.membership_config.voter_ids();
+        let current = metrics.borrow();
+        let mut voters = current.membership_config.voter_ids();
         ready.is_some()
-            && now.state.is_leader()
+            && current.state.is_leader()
             && voters.next() == Some(self.inner.member.0)
             && voters.next().is_none()
             && self.inner.proposals.lock().is_some()
@@ -138,9 +138,9 @@ impl Group {
     /// The current leader, if known.
     pub fn leader(&self) -> Option<Leader> {
         let metrics = self.inner.raft.server_metrics();
-        let now = metrics.borrow();
-        let node = now.current_leader.and_then(|id| now.membership_config.membership().get_node(&id));
-        Leader::of(now.current_leader, node)
+        let current = metrics.borrow();
+        let node = current.current_leader.and_then(|id| current.membership_config.membership().get_node(&id));
+        Leader::of(current.current_leader, node)
     }
 
     /// The leader's address, if known.
@@ -171,16 +171,16 @@ impl Group {
     ///
     /// # Errors
     /// See [`MembersError`].
-    pub fn may_promote(&self, member: MemberId) -> Result<(), MembersError> {
-        self.inner.members.may_promote(member)
+    pub fn check_promote(&self, member: MemberId) -> Result<(), MembersError> {
+        self.inner.members.check_promote(member)
     }
 
     /// Checks the preconditions of [`Group::remove_member`] without changing anything.
     ///
     /// # Errors
     /// See [`MembersError`].
-    pub fn may_remove(&self, member: MemberId) -> Result<(), MembersError> {
-        self.inner.members.may_remove(member).map(drop)
+    pub fn check_remove(&self, member: MemberId) -> Result<(), MembersError> {
+        self.inner.members.check_remove(member).map(drop)
     }
 
     /// Promotes a learner that has caught up to voter.
@@ -204,35 +204,37 @@ impl Group {
     ///
     /// # Errors
     /// Names the member that did not answer, and the cause.
-    pub async fn state_version_of_all(&self) -> Result<u8, String> {
+    pub async fn min_state_version(&self) -> Result<u8, String> {
         let inner = &self.inner;
         let others: Vec<(MemberId, String)> = {
             let metrics = inner.raft.server_metrics();
-            let now = metrics.borrow();
-            let all = now.membership_config.nodes().map(|(id, node)| (MemberId(*id), node.addr.clone()));
+            let current = metrics.borrow();
+            let all = current.membership_config.nodes().map(|(id, node)| (MemberId(*id), node.addr.clone()));
             all.filter(|(id, _)| *id != inner.member).collect()
         };
-        let asked = others.iter().map(|(id, address)| async move {
-            let said = inner.network.describe(address, Some(*id)).await;
-            said.map(|said| said.state_version).map_err(|why| format!("{address} does not say: {why}"))
+        let requests = others.iter().map(|(id, address)| async move {
+            let reply = inner.network.describe(address, Some(*id)).await;
+            reply
+                .map(|reply| reply.state_version)
+                .map_err(|reason| format!("{address} did not report its version: {reason}"))
         });
-        let known = try_join_all(asked).await?;
-        Ok(known.into_iter().fold(inner.receiver.state_version, u8::min))
+        let versions = try_join_all(requests).await?;
+        Ok(versions.into_iter().fold(inner.receiver.state_version, u8::min))
     }
 
     /// Handles a message from another member and returns the encoded reply.
     ///
     /// # Errors
-    /// See [`Refusal`].
-    pub async fn receive(&self, kind: CallKind, envelope: Envelope) -> Result<Bytes, Refusal> {
+    /// See [`Rejection`].
+    pub async fn receive(&self, kind: CallKind, envelope: Envelope) -> Result<Bytes, Rejection> {
         self.inner.receiver.call(kind, envelope).await
     }
 
     /// Receives a snapshot from another member as a stream of parts.
     ///
     /// # Errors
-    /// See [`Refusal`]. Later failures are reported in the returned stream.
-    pub async fn receive_snapshot(&self, parts: ArrivingParts) -> Result<Acks, Refusal> {
+    /// See [`Rejection`]. Later failures are reported in the returned stream.
+    pub async fn receive_snapshot(&self, parts: IncomingParts) -> Result<Acks, Rejection> {
         self.inner.receiver.clone().snapshot(parts).await
     }
 
@@ -241,8 +243,8 @@ impl Group {
     /// # Errors
     /// Fails if the group has stopped.
     pub async fn snapshot(&self) -> Result<(), ProposeError> {
-        let asked = self.inner.raft.trigger().snapshot().await;
-        asked.map_err(|e| ProposeError::Stopped { group: self.inner.name.clone(), why: e.to_string() })
+        let requested = self.inner.raft.trigger().snapshot().await;
+        requested.map_err(|e| ProposeError::Stopped { group: self.inner.name.clone(), reason: e.to_string() })
     }
 
     /// Returns a snapshot that contains everything this member applied before the call, building one if
@@ -250,19 +252,19 @@ impl Group {
     ///
     /// # Errors
     /// Fails if the group has stopped.
-    pub async fn snapshot_of_now(&self) -> Result<HeldSnapshot, ProposeError> {
-        let Reached::At(wanted) = *self.inner.applier.reached().borrow() else {
-            let why = "its state comes no further".to_owned();
-            return Err(ProposeError::Stopped { group: self.inner.name.clone(), why });
+    pub async fn fresh_snapshot(&self) -> Result<PinnedSnapshot, ProposeError> {
+        let ApplyProgress::At(applied) = *self.inner.applier.progress().borrow() else {
+            let reason = "the state machine has failed".to_owned();
+            return Err(ProposeError::Stopped { group: self.inner.name.clone(), reason });
         };
         loop {
             let current = self.inner.receiver.snapshots.current();
-            if let Some(current) = current.filter(|current| current.meta.last_log_id >= wanted) {
-                return Ok(HeldSnapshot(current));
+            if let Some(current) = current.filter(|current| current.meta.last_log_id >= applied) {
+                return Ok(PinnedSnapshot(current));
             }
             // A snapshot already in progress may be too old, so request one on every iteration.
             self.snapshot().await?;
-            tokio::time::sleep(SNAPSHOT_LOOK).await;
+            tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
         }
     }
 
@@ -271,11 +273,11 @@ impl Group {
     }
 
     /// Waits until the group has stopped, for any reason. A stopped group does nothing until the next start.
-    pub async fn gone(&self) {
+    pub async fn wait_stopped(&self) {
         // This is the openraft channel that changes least often, so the waiter does not wake for every entry.
         // It closes when openraft stops, even after a panic.
-        let mut part = self.inner.raft.server_metrics();
-        while part.changed().await.is_ok() {}
+        let mut metrics = self.inner.raft.server_metrics();
+        while metrics.changed().await.is_ok() {}
     }
 
     /// Finishes queued commands, stops the threads, closes the files and releases the directory lock. Drops
@@ -294,23 +296,23 @@ impl Group {
 
     pub(crate) async fn end(&self) {
         let inner = &self.inner;
-        inner.log.shared.room.close();
+        inner.log.shared.disk_space.close();
         drop(inner.proposals.lock().take());
         let proposer = inner.proposer.lock().take();
         if let Some(mut proposer) = proposer {
             match tokio::time::timeout(SHUTDOWN_WAIT, &mut proposer).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::error!(group = inner.name, %error, "the proposer failed"),
+                Ok(Err(error)) => tracing::error!(group = inner.name, %error, "proposer task failed"),
                 // No quorum. The callers get `Stopped`, which means that their commands may still be applied.
                 Err(_) => proposer.abort(),
             }
         }
         drop(inner.reads.lock().take());
         if let Err(error) = inner.raft.shutdown().await {
-            tracing::error!(group = inner.name, %error, "the consensus did not end cleanly");
+            tracing::error!(group = inner.name, %error, "Raft shutdown failed");
         }
-        inner.helpers.iter().for_each(JoinHandle::abort);
-        stop_owners(inner.log.clone(), inner.applier.clone()).await;
+        inner.tasks.iter().for_each(JoinHandle::abort);
+        stop_threads(inner.log.clone(), inner.applier.clone()).await;
         drop(inner.lock.lock().take());
     }
 }
@@ -322,23 +324,23 @@ impl Group {
         if let Some(proposer) = self.inner.proposer.lock().take() {
             proposer.abort();
         }
-        self.inner.helpers.iter().for_each(JoinHandle::abort);
+        self.inner.tasks.iter().for_each(JoinHandle::abort);
         self.end().await;
     }
 }
 
-pub(crate) async fn stop_owners(log: LogHandle, applier: Applier) {
+pub(crate) async fn stop_threads(log: LogHandle, applier: Applier) {
     let disk = log.disk.clone();
     let stopped = hay_blocking::blocking(disk.as_ref(), move || {
         applier.stop();
         log.stop();
     });
     if let Err(error) = stopped.await {
-        tracing::error!(%error, "a thread of the group could not be stopped");
+        tracing::error!(%error, "cannot stop the group's threads");
     }
 }
 
-pub(crate) async fn sync_now_and_then(log: LogHandle) {
+pub(crate) async fn sync_periodically(log: LogHandle) {
     let mut ticks = tokio::time::interval(LOG_ASYNC_SYNC_EVERY);
     loop {
         ticks.tick().await;

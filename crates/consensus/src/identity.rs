@@ -7,11 +7,11 @@ use hay_common::disk::Disk;
 use hay_common::ids::{ClusterId, MemberId};
 use serde::{Deserialize, Serialize};
 
+use crate::checked_file::FileFormat;
 use crate::config::GroupConfig;
-use crate::envelope::Kind;
 use crate::error::StartError;
 
-const KIND: Kind = Kind { magic: *b"hayGroup", version: 1 };
+const FILE_FORMAT: FileFormat = FileFormat { magic: *b"hayGroup", version: 1 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Identity {
@@ -28,7 +28,7 @@ impl Identity {
 
 /// The cluster id in the directory's identity file, or `None` if there is no such file.
 pub(crate) fn cluster(disk: &dyn Disk, dir: &Path) -> Result<Option<ClusterId>, StartError> {
-    Ok(KIND.read::<Identity>(disk, &dir.join("identity"))?.map(|identity| identity.cluster))
+    Ok(FILE_FORMAT.read::<Identity>(disk, &dir.join("identity"))?.map(|identity| identity.cluster))
 }
 
 /// Checks the directory's identity against `config` and returns the member id. A new directory gets the
@@ -39,16 +39,18 @@ pub(crate) fn check(
     draw: impl FnOnce() -> MemberId,
 ) -> Result<MemberId, StartError> {
     let path = config.dir.join("identity");
-    let found = KIND.read::<Identity>(disk, &path)?;
+    let found = FILE_FORMAT.read::<Identity>(disk, &path)?;
     let member = config.member.or(found.as_ref().map(|found| found.member)).unwrap_or_else(draw);
-    let wanted = Identity { cluster: config.cluster, group: config.name.clone(), member };
+    let expected = Identity { cluster: config.cluster, group: config.name.clone(), member };
     match found {
-        Some(found) if found == wanted => Ok(member),
-        Some(found) => Err(StartError::Foreign { path, found: found.describe(), wanted: wanted.describe() }),
+        Some(found) if found == expected => Ok(member),
+        Some(found) => {
+            Err(StartError::Foreign { path, found: found.describe(), expected: expected.describe() })
+        }
         None => {
             refuse_foreign_files(disk, &config.dir)?;
-            KIND.publish(disk, &path, &wanted).map_err(|source| StartError::Io {
-                what: "can't write",
+            FILE_FORMAT.publish(disk, &path, &expected).map_err(|source| StartError::Io {
+                what: "cannot write",
                 path,
                 source,
             })?;
@@ -61,7 +63,7 @@ pub(crate) fn check(
 /// for a new one.
 fn refuse_foreign_files(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
     let names = disk.read_dir(dir).map_err(|source: io::Error| StartError::Io {
-        what: "can't list",
+        what: "cannot list",
         path: dir.to_owned(),
         source,
     })?;
@@ -70,7 +72,7 @@ fn refuse_foreign_files(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
         None => Ok(()),
         Some(name) => Err(StartError::Corrupt {
             path: dir.to_owned(),
-            what: format!("it holds {} but no identity file", name.display()),
+            what: format!("the directory contains {} but no identity file", name.display()),
         }),
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct Leadership {
 /// Clears `ready` however the task ends, so that no caller keeps acting as the leader.
 impl Drop for Leadership {
     fn drop(&mut self) {
-        self.show(None);
+        self.publish(None);
     }
 }
 
@@ -38,31 +38,36 @@ impl Leadership {
         let mut metrics = self.raft.metrics();
         let mut caught_up = None;
         loop {
-            let (term, alone, heard, stopped) = {
-                let now = metrics.borrow_and_update();
-                let leads = now.state.is_leader().then_some(now.current_term);
-                let alone = now.membership_config.voter_ids().all(|id| id == now.id);
-                (leads, alone, alone || self.is_heard(&now), now.running_state.is_err())
+            let (term, alone, has_quorum, stopped) = {
+                let current = metrics.borrow_and_update();
+                let leader_term = current.state.is_leader().then_some(current.current_term);
+                let alone = current.membership_config.voter_ids().all(|id| id == current.id);
+                (
+                    leader_term,
+                    alone,
+                    alone || self.has_quorum_contact(&current),
+                    current.running_state.is_err(),
+                )
             };
             if stopped {
                 break;
             }
             if term.is_some() && term != caught_up {
-                self.show(None);
+                self.publish(None);
                 caught_up = self.catch_up(&mut metrics, term).await;
                 if caught_up.is_some() {
-                    self.set_right();
+                    self.reconcile();
                     continue;
                 }
             }
-            self.show(caught_up.filter(|_| term == caught_up && heard));
+            self.publish(caught_up.filter(|_| term == caught_up && has_quorum));
             let changed = match tokio::time::timeout(self.silence_max, metrics.changed()).await {
                 Ok(changed) => changed,
                 Err(_) => {
                     // openraft does nothing while it is blocked on the disk: it sends no heartbeats, and its
                     // metrics are stale. Other voters may elect a new leader meanwhile.
                     if !alone {
-                        self.show(None);
+                        self.publish(None);
                     }
                     metrics.changed().await
                 }
@@ -73,18 +78,18 @@ impl Leadership {
         }
     }
 
-    fn show(&self, term: Option<u64>) {
-        let changed = self.ready.send_if_modified(|now| std::mem::replace(now, term) != term);
+    fn publish(&self, term: Option<u64>) {
+        let changed = self.ready.send_if_modified(|current| std::mem::replace(current, term) != term);
         if changed && let Some(term) = term {
-            tracing::info!(group = self.group, term, "leads and has caught up");
+            tracing::info!(group = self.group, term, "became leader");
         }
     }
 
     /// Whether a quorum has answered recently. openraft does not make an isolated leader step down, although
     /// that leader can neither commit entries nor confirm reads.
-    fn is_heard(&self, now: &RaftMetrics<u64, openraft::BasicNode>) -> bool {
-        let silent = now.millis_since_quorum_ack.map(Duration::from_millis);
-        silent.is_some_and(|silent| silent <= self.silence_max)
+    fn has_quorum_contact(&self, current: &RaftMetrics<u64, openraft::BasicNode>) -> bool {
+        let silence = current.millis_since_quorum_ack.map(Duration::from_millis);
+        silence.is_some_and(|silence| silence <= self.silence_max)
     }
 
     /// Commits an empty entry, because openraft does not report when its own first entry of the term is
@@ -102,15 +107,15 @@ impl Leadership {
                     Ok(written) if Some(written.log_id.leader_id.term) == term => term,
                     Ok(_) => None,
                     Err(error) => {
-                        tracing::debug!(group = self.group, %error, "lost the leadership before catching up");
+                        tracing::debug!(group = self.group, %error, "leadership lost before catching up");
                         None
                     }
                 },
                 changed = metrics.changed() => {
-                    let now = metrics.borrow();
-                    let leads = now.state.is_leader().then_some(now.current_term);
+                    let current = metrics.borrow();
+                    let leader_term = current.state.is_leader().then_some(current.current_term);
                     // A write from a term that has ended may never be answered.
-                    if changed.is_err() || leads != term || now.running_state.is_err() {
+                    if changed.is_err() || leader_term != term || current.running_state.is_err() {
                         return None;
                     }
                 }
@@ -120,11 +125,11 @@ impl Leadership {
 
     /// Completes any membership change that the previous leader left unfinished, and updates this member's
     /// recorded address.
-    fn set_right(&self) {
+    fn reconcile(&self) {
         let (members, address) = (self.members.clone(), self.address.clone());
         tokio::spawn(async move {
-            while let Err(error) = members.set_right(&address).await {
-                tracing::debug!(%error, "the members could not be set right");
+            while let Err(error) = members.reconcile(&address).await {
+                tracing::debug!(%error, "membership reconciliation failed");
                 // A member that was waiting for a leader may have just asked to join. Retry in that case.
                 if !matches!(error, MembersError::InProgress) {
                     return;

@@ -4,17 +4,19 @@
 //! so that they share a sync, applies them in order on one thread, takes snapshots and purges the log below
 //! them. It does not interpret the commands.
 
-mod alone;
 mod apply;
 mod barrier;
-mod begin;
-mod by_name;
+mod bootstrap;
 mod candidacy;
+mod change_members;
+mod checked_file;
+mod compaction;
 mod config;
-mod due;
-mod envelope;
+mod disk_space;
 mod error;
+mod forced_recovery;
 mod formation;
+mod from_state;
 mod group;
 pub mod grpc;
 mod identity;
@@ -23,15 +25,14 @@ mod limits;
 mod log;
 mod machine;
 mod members;
+pub mod memory_network;
 mod network;
 mod open;
 mod proposer;
 mod receive;
-mod room;
 mod snapshot;
 mod start;
 mod status;
-pub mod switchboard;
 mod transfer;
 pub mod transport;
 mod types;
@@ -40,15 +41,16 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
-pub use alone::{GoingOn, Survivor, go_on_alone};
-pub use begin::begin_with;
-pub use by_name::{ChangeMembersError, MembersChange, MembersChanged};
+pub use bootstrap::{BootstrapCheck, Verdict};
+pub use change_members::{ChangeMembersError, MembersChange, MembersChanged};
 pub use config::GroupConfig;
-pub use error::{Leader, MembersError, ProposeError, ReadError, Refusal, ShutdownError, StartError};
-pub use formation::{BootstrapCheck, FormationId, Verdict};
+pub use error::{Leader, MembersError, ProposeError, ReadError, Rejection, ShutdownError, StartError};
+pub use forced_recovery::{ForcedRecovery, Survivor, force_single_node};
+pub use formation::FormationId;
+pub use from_state::create_from_state;
 pub use group::Group;
 pub use grpc::{GrpcTransport, RaftEndpoint};
 pub use machine::{Position, StateError, StateMachine};
-pub use snapshot::HeldSnapshot;
+pub use snapshot::PinnedSnapshot;
 pub use start::GroupDeps;
 pub use status::{GroupCounters, GroupMember, GroupStatus};

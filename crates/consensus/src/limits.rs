@@ -13,7 +13,7 @@ pub const PROPOSAL_BYTES_MAX: usize = MIB;
 pub const PROPOSALS_IN_FLIGHT: usize = 2;
 /// Maximum log entries applied in one write. A returning member has many entries to apply, and their changes
 /// stay in memory until the write.
-pub const ENTRIES_APPLIED_AT_ONCE: usize = 16;
+pub const APPLY_BATCH_ENTRIES_MAX: usize = 16;
 /// Maximum size of one log record.
 pub const LOG_RECORD_BYTES_MAX: usize = 4 * MIB;
 /// Log bytes after which a snapshot is taken, unless the entry count triggers one first.
@@ -24,13 +24,13 @@ pub const LOG_ENTRIES_KEPT: u64 = 1_000;
 pub const LOG_ENTRIES_PURGED_MIN: u64 = 256;
 /// Maximum log size that the leader retains for a responsive member that lags by more than
 /// [`LOG_ENTRIES_KEPT`].
-pub const LOG_HELD_BYTES_MAX: u64 = 4 * GIB;
+pub const LOG_RETAINED_BYTES_MAX: u64 = 4 * GIB;
 /// Maximum log entries that the leader retains for a lagging member. Each takes about 60 bytes of memory.
-pub const LOG_HELD_ENTRIES_MAX: u64 = 1_000_000;
+pub const LOG_RETAINED_ENTRIES_MAX: u64 = 1_000_000;
 /// Size of the in-memory cache of the newest log entries.
 pub const LOG_CACHE_BYTES: usize = 16 * MIB;
 /// Maximum size of the log entries in one replication message.
-pub const LOG_ENTRIES_SENT_BYTES: usize = 2 * MIB;
+pub const REPLICATION_MESSAGE_BYTES_MAX: usize = 2 * MIB;
 /// Size of the first log segment. Each later one is four times larger, up to `LOG_SEGMENT_BYTES`.
 pub const LOG_SEGMENT_BYTES_FIRST: u64 = MIB as u64;
 /// Maximum empty log segments kept for reuse.
@@ -57,17 +57,17 @@ pub const RAFT_BACKOFF_FIRST: Duration = Duration::from_millis(25);
 /// Maximum retry delay for an unreachable member.
 pub const RAFT_BACKOFF_MAX: Duration = Duration::from_millis(400);
 /// Interval at which a new member polls its peers until it belongs to a group.
-pub const RAFT_FORMATION_EVERY: Duration = Duration::from_millis(250);
+pub const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout of a new member's call to a peer.
-pub const RAFT_FORMATION_TIMEOUT: Duration = Duration::from_secs(2);
+pub const BOOTSTRAP_CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Consecutive unanswered calls after which the connection is replaced.
 pub const RAFT_REDIAL_AFTER: u32 = 5;
 /// A snapshot transfer is aborted after this long without progress.
-pub const RAFT_SNAPSHOT_STALL: Duration = Duration::from_secs(30);
+pub const RAFT_SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between keepalive messages from a receiver that is installing a snapshot.
-pub const RAFT_SNAPSHOT_ALIVE: Duration = Duration::from_secs(1);
+pub const RAFT_SNAPSHOT_KEEPALIVE: Duration = Duration::from_secs(1);
 /// Maximum messages with entries that a member has in progress or queued, each up to
-/// [`LOG_ENTRIES_SENT_BYTES`]. Further ones are rejected, so that a member with a stalled disk does not
+/// [`REPLICATION_MESSAGE_BYTES_MAX`]. Further ones are rejected, so that a member with a stalled disk does not
 /// accumulate the leader's retries in memory.
 pub const RAFT_APPENDS_WAITING_MAX: usize = 2;
 /// Maximum heartbeats and vote requests that a member has in progress or queued.
@@ -77,6 +77,6 @@ pub const RAFT_SNAPSHOT_FILES_MAX: u64 = 1 << 20;
 /// Maximum length of a file's path relative to the snapshot directory.
 pub const RAFT_SNAPSHOT_NAME_BYTES_MAX: usize = 1024;
 /// Interval at which the log retries while the disk is full.
-pub const LOG_ROOM_CHECK: Duration = Duration::from_millis(200);
+pub const LOG_DISK_FULL_RETRY: Duration = Duration::from_millis(200);
 /// Interval at which a snapshot is retried while the disk is full.
-pub const SNAPSHOT_ROOM_CHECK: Duration = Duration::from_secs(2);
+pub const SNAPSHOT_DISK_FULL_RETRY: Duration = Duration::from_secs(2);

@@ -31,7 +31,9 @@ pub enum StateError {
     #[error("{0}")]
     Corrupt(String),
     /// A newer release wrote the stored state.
-    #[error("{what} has format {found}; this program knows formats up to {known}: use the newer program")]
+    #[error(
+        "{what} has format {found}, but this release supports formats up to {known}; upgrade this server"
+    )]
     NewerVersion {
         /// The data that was read, including the path.
         what: String,
@@ -76,7 +78,7 @@ pub trait StateMachine: Send + 'static {
 
     /// Called after the replies have been sent, for deferred work that callers should not wait for. The
     /// machine must also work if this is never called.
-    fn rest(&mut self) {}
+    fn after_apply(&mut self) {}
 
     /// Makes all applied changes durable and writes a self-contained copy into the empty directory `dir`. The
     /// files and the directory must be synced. The log is purged only below such a snapshot.

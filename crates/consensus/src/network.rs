@@ -25,13 +25,14 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use crate::candidacy::{is_blocked, without_log};
-use crate::formation::{Description, Formed};
-use crate::limits::{RAFT_BACKOFF_FIRST, RAFT_BACKOFF_MAX, RAFT_FORMATION_TIMEOUT};
+use crate::candidacy::{hide_log_position, is_blocked};
+use crate::error::Malformed;
+use crate::formation::{FormationStore, PeerState};
+use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, RAFT_BACKOFF_FIRST, RAFT_BACKOFF_MAX};
 use crate::transfer;
 use crate::transport::{CallKind, Envelope, SharedTransport, TransportError};
 use crate::types::{LogId, Types, Vote};
-use crate::wire::{self, Malformed, SnapshotHead};
+use crate::wire::{self, SnapshotHeader};
 
 type CallError = RPCError<u64, BasicNode, RaftError<u64>>;
 
@@ -39,7 +40,7 @@ type CallError = RPCError<u64, BasicNode, RaftError<u64>>;
 #[derive(Debug, Clone)]
 pub(crate) struct Contact {
     /// When it last answered, on the monotonic clock.
-    pub(crate) heard: Option<Duration>,
+    pub(crate) last_contact: Option<Duration>,
     /// The error of the last call, if that call failed.
     pub(crate) problem: Option<String>,
 }
@@ -54,7 +55,7 @@ pub(crate) struct Network {
     pub(crate) cluster: ClusterId,
     pub(crate) group: String,
     pub(crate) member: MemberId,
-    pub(crate) formed: Arc<Formed>,
+    pub(crate) formation_store: Arc<FormationStore>,
     pub(crate) transport: SharedTransport,
     pub(crate) random: SharedRandom,
     pub(crate) clock: SharedClock,
@@ -68,7 +69,7 @@ impl Network {
         Envelope {
             cluster: self.cluster,
             group: self.group.clone(),
-            formation: self.formed.id(),
+            formation: self.formation_store.id(),
             from: self.member,
             to,
             body,
@@ -76,7 +77,7 @@ impl Network {
     }
 
     /// Sends a request that is not part of Raft itself, such as a bootstrap call, to the server at `address`.
-    pub(crate) async fn ask(
+    pub(crate) async fn call(
         &self,
         address: &str,
         kind: CallKind,
@@ -84,85 +85,85 @@ impl Network {
         body: Bytes,
     ) -> Result<Bytes, String> {
         let envelope = self.envelope(to, body);
-        let call = self.transport.call(address, kind, envelope, RAFT_FORMATION_TIMEOUT);
+        let call = self.transport.call(address, kind, envelope, BOOTSTRAP_CALL_TIMEOUT);
         // Enforce the timeout here as well as in the transport, so that a hung peer cannot delay the others.
-        match tokio::time::timeout(RAFT_FORMATION_TIMEOUT, call).await {
-            Ok(answer) => answer.map_err(|e| e.to_string()),
-            Err(_) => Err("no answer in time".to_owned()),
+        match tokio::time::timeout(BOOTSTRAP_CALL_TIMEOUT, call).await {
+            Ok(response) => response.map_err(|e| e.to_string()),
+            Err(_) => Err("request timed out".to_owned()),
         }
     }
 
     /// Asks the server at `address` to describe its state.
-    pub(crate) async fn describe(&self, address: &str, to: Option<MemberId>) -> Result<Description, String> {
-        let said = self.ask(address, CallKind::Describe, to, Bytes::new()).await?;
-        wire::decode(&said).map_err(|e| e.to_string())
+    pub(crate) async fn describe(&self, address: &str, to: Option<MemberId>) -> Result<PeerState, String> {
+        let reply = self.call(address, CallKind::Describe, to, Bytes::new()).await?;
+        wire::decode(&reply).map_err(|e| e.to_string())
     }
 
     /// Capped exponential backoff with jitter, so that members that failed together do not retry together.
-    pub(crate) fn pauses(&self) -> impl Iterator<Item = Duration> + Send + use<> {
+    pub(crate) fn backoff_delays(&self) -> impl Iterator<Item = Duration> + Send + use<> {
         let random = self.random.clone();
         let policy = RetryPolicy {
             attempts_max: u32::MAX,
-            pause_first: RAFT_BACKOFF_FIRST,
-            pause_max: RAFT_BACKOFF_MAX,
+            initial_delay: RAFT_BACKOFF_FIRST,
+            max_delay: RAFT_BACKOFF_MAX,
         };
         (1..u32::MAX).map(move |attempt| policy.pause(attempt, random.as_ref()).unwrap_or(RAFT_BACKOFF_MAX))
     }
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Way;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Way {
-        Way { network: self.clone(), target, address: node.addr.clone(), under_way: None }
+    async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
+        PeerClient { network: self.clone(), target, address: node.addr.clone(), pending: None }
     }
 }
 
 /// openraft's client for one member. Cheap to create, because the transport owns the connections.
-pub(crate) struct Way {
+pub(crate) struct PeerClient {
     network: Network,
     target: u64,
     address: String,
-    under_way: Option<UnderWay>,
+    pending: Option<PendingAppend>,
 }
 
 /// An `AppendEntries` call in flight. openraft abandons a call after one heartbeat, so a large call over a
 /// slow link or to a slow disk would restart forever. Instead the call keeps running, and the retry waits for
 /// its response.
-struct UnderWay {
+struct PendingAppend {
     vote: Vote,
     previous: Option<LogId>,
     last: Option<LogId>,
-    answer: JoinHandle<Result<AppendEntriesResponse<u64>, CallError>>,
+    response: JoinHandle<Result<AppendEntriesResponse<u64>, CallError>>,
 }
 
-impl Drop for UnderWay {
+impl Drop for PendingAppend {
     fn drop(&mut self) {
-        self.answer.abort();
+        self.response.abort();
     }
 }
 
-impl Way {
-    fn again(&self) -> Self {
+impl PeerClient {
+    fn detached_clone(&self) -> Self {
         Self {
             network: self.network.clone(),
             target: self.target,
             address: self.address.clone(),
-            under_way: None,
+            pending: None,
         }
     }
 
     /// Waits for the call in flight. Returns its response and the id of the last entry that it sent.
-    async fn answered(&mut self) -> Result<(AppendEntriesResponse<u64>, Option<LogId>), CallError> {
-        let gone = || CallError::Unreachable(Unreachable::new(&Malformed));
-        let under_way = self.under_way.as_mut().ok_or_else(gone)?;
-        let answer = (&mut under_way.answer).await;
-        let last = under_way.last;
-        self.under_way = None;
-        Ok((answer.map_err(|_| gone())??, last))
+    async fn await_pending(&mut self) -> Result<(AppendEntriesResponse<u64>, Option<LogId>), CallError> {
+        let disconnected = || CallError::Unreachable(Unreachable::new(&Malformed));
+        let pending = self.pending.as_mut().ok_or_else(disconnected)?;
+        let response = (&mut pending.response).await;
+        let last = pending.last;
+        self.pending = None;
+        Ok((response.map_err(|_| disconnected())??, last))
     }
 
-    async fn ask<T: DeserializeOwned>(
+    async fn call<T: DeserializeOwned>(
         &self,
         kind: CallKind,
         body: Result<Bytes, Malformed>,
@@ -170,25 +171,32 @@ impl Way {
     ) -> Result<T, CallError> {
         let body = body.map_err(|e| CallError::Unreachable(Unreachable::new(&e)))?;
         let envelope = self.network.envelope(Some(MemberId(self.target)), body);
-        let answer = self.network.transport.call(&self.address, kind, envelope, timeout).await;
-        let answer = answer
-            .and_then(|answer| wire::decode(&answer).map_err(|e| TransportError::Unreachable(e.to_string())));
-        self.note(answer.as_ref().err());
-        answer.map_err(|e| CallError::Unreachable(Unreachable::new(&e)))
+        let response = self.network.transport.call(&self.address, kind, envelope, timeout).await;
+        let response = response.and_then(|response| {
+            wire::decode(&response).map_err(|e| TransportError::Unreachable(e.to_string()))
+        });
+        self.record_result(response.as_ref().err());
+        response.map_err(|e| CallError::Unreachable(Unreachable::new(&e)))
     }
 
     /// Records the result of a call. A rejection is logged once, when it first occurs. An unresponsive peer
     /// is not logged here; its own log has the cause.
-    fn note(&self, error: Option<&TransportError>) {
+    fn record_result(&self, error: Option<&TransportError>) {
         let mut contacts = self.network.contacts.lock();
-        let contact = contacts.entry(self.target).or_insert(Contact { heard: None, problem: None });
+        let contact = contacts.entry(self.target).or_insert(Contact { last_contact: None, problem: None });
         match error {
-            None => *contact = Contact { heard: Some(self.network.clock.monotonic()), problem: None },
+            None => *contact = Contact { last_contact: Some(self.network.clock.monotonic()), problem: None },
             Some(error) => {
                 let problem = error.to_string();
                 if matches!(error, TransportError::Refused(_)) && contact.problem.as_ref() != Some(&problem) {
                     let (group, member) = (&self.network.group, self.target);
-                    tracing::warn!(group, member, address = self.address, problem, "a member refuses");
+                    tracing::warn!(
+                        group,
+                        member,
+                        address = self.address,
+                        problem,
+                        "request rejected by member"
+                    );
                 }
                 contact.problem = Some(problem);
             }
@@ -200,40 +208,41 @@ impl Way {
         vote: Vote,
         snapshot: Snapshot<Types>,
     ) -> Result<SnapshotResponse<u64>, TransportError> {
-        let unreadable = |e: Malformed| TransportError::Unreachable(e.to_string());
-        let head = wire::encode(&SnapshotHead { vote, meta: snapshot.meta.clone() }).map_err(unreadable)?;
+        let malformed = |e: Malformed| TransportError::Unreachable(e.to_string());
+        let head = wire::encode(&SnapshotHeader { vote, meta: snapshot.meta.clone() }).map_err(malformed)?;
         let begin = self.network.envelope(Some(MemberId(self.target)), head);
         let parts = transfer::read_parts(begin, *snapshot.snapshot);
         let acks = self.network.transport.snapshot(&self.address, parts).await?;
-        let answer = transfer::await_done(acks, |_| self.note(None)).await?;
-        wire::decode(&answer).map_err(unreadable)
+        let response = transfer::await_done(acks, |_| self.record_result(None)).await?;
+        wire::decode(&response).map_err(malformed)
     }
 }
 
-impl RaftNetwork<Types> for Way {
+impl RaftNetwork<Types> for PeerClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
         if rpc.entries.is_empty() {
-            return self.ask(CallKind::Append, wire::encode_append(&rpc), option.hard_ttl()).await;
+            return self.call(CallKind::Append, wire::encode_append(&rpc), option.hard_ttl()).await;
         }
         let (vote, previous) = (rpc.vote, rpc.prev_log_id);
         let last = rpc.entries.last().map(|entry| entry.log_id);
-        let same = |way: &UnderWay| way.vote == vote && way.previous == previous;
-        if self.under_way.as_ref().is_none_or(|under_way| !same(under_way)) {
-            let way = self.again();
+        let same = |client: &PendingAppend| client.vote == vote && client.previous == previous;
+        if self.pending.as_ref().is_none_or(|pending| !same(pending)) {
+            let client = self.detached_clone();
             let body = wire::encode_append(&rpc);
-            let answer = tokio::spawn(async move { way.ask(CallKind::Append, body, RPC_TIMEOUT).await });
-            self.under_way = Some(UnderWay { vote, previous, last, answer });
+            let response =
+                tokio::spawn(async move { client.call(CallKind::Append, body, RPC_TIMEOUT).await });
+            self.pending = Some(PendingAppend { vote, previous, last, response });
         }
-        match self.answered().await? {
+        match self.await_pending().await? {
             // The retry may contain more entries than the original call sent.
             (AppendEntriesResponse::Success, sent) if sent < last => {
                 Ok(AppendEntriesResponse::PartialSuccess(sent))
             }
-            (answer, _) => Ok(answer),
+            (response, _) => Ok(response),
         }
     }
 
@@ -242,11 +251,11 @@ impl RaftNetwork<Types> for Way {
         rpc: VoteRequest<u64>,
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, CallError> {
-        let answer = self.ask(CallKind::Vote, wire::encode_vote(&rpc), option.hard_ttl()).await?;
-        if is_blocked(&rpc, &answer, self.target) {
+        let response = self.call(CallKind::Vote, wire::encode_vote(&rpc), option.hard_ttl()).await?;
+        if is_blocked(&rpc, &response, self.target) {
             self.network.blocked.notify_one();
         }
-        Ok(without_log(answer))
+        Ok(hide_log_position(response))
     }
 
     async fn full_snapshot(
@@ -257,19 +266,19 @@ impl RaftNetwork<Types> for Way {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
         let (group, member) = (self.network.group.clone(), self.target);
-        tracing::info!(group, member, snapshot = %snapshot.meta.snapshot_id, "sending a snapshot");
+        tracing::info!(group, member, snapshot = %snapshot.meta.snapshot_id, "sending snapshot");
         let sent = tokio::select! {
             closed = cancel => return Err(closed.into()),
             sent = self.send_snapshot(vote, snapshot) => sent,
         };
-        self.note(sent.as_ref().err());
+        self.record_result(sent.as_ref().err());
         sent.map_err(|error| {
-            tracing::warn!(group, member, %error, "a snapshot was not taken; it will be sent again");
+            tracing::warn!(group, member, %error, "snapshot transfer failed, will retry");
             StreamingError::Unreachable(Unreachable::new(&error))
         })
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(self.network.pauses())
+        Backoff::new(self.network.backoff_delays())
     }
 }

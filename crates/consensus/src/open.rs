@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::apply::{Applied, Applier, catch_up};
 use crate::config::GroupConfig;
 use crate::error::StartError;
-use crate::formation::Formed;
+use crate::formation::FormationStore;
 use crate::identity;
 use crate::log::{self, LogConfig, LogHandle, Request};
 use crate::machine::{StateError, StateMachine};
@@ -27,7 +27,7 @@ pub(crate) struct Opened {
     pub(crate) log: LogHandle,
     pub(crate) applier: Applier,
     pub(crate) member: MemberId,
-    pub(crate) formed: Formed,
+    pub(crate) formation_store: FormationStore,
     pub(crate) snapshots: Arc<Snapshots>,
     /// Whether the member has never belonged to a group.
     pub(crate) empty: bool,
@@ -45,14 +45,15 @@ pub(crate) fn open(
         let path = path.to_owned();
         move |source: io::Error| StartError::Io { what, path, source }
     };
-    disk.create_dir_all(dir).map_err(io_at("can't create", dir))?;
+    disk.create_dir_all(dir).map_err(io_at("cannot create", dir))?;
     // The directory entry must survive a power loss too, because a member without its directory looks new.
     if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-        disk.sync_dir(parent).map_err(io_at("can't sync", parent))?;
+        disk.sync_dir(parent).map_err(io_at("cannot sync", parent))?;
     }
-    let lock =
-        disk.lock(&dir.join("lock")).map_err(io_at("another process uses, or this one can't lock,", dir))?;
-    let member = identity::check(disk.as_ref(), config, || draw_member(random.as_ref()))?;
+    let lock = disk
+        .lock(&dir.join("lock"))
+        .map_err(io_at("another process may be using the directory: cannot lock", dir))?;
+    let member = identity::check(disk.as_ref(), config, || random_member_id(random.as_ref()))?;
 
     let snapshots = Arc::new(Snapshots::open(dir.join("snapshots"), disk.clone())?);
     let state_failed = |source: StateError| StartError::State { group: config.name.clone(), source };
@@ -67,14 +68,16 @@ pub(crate) fn open(
         random,
     };
     let log = log::open(log_config, disk.clone())?;
-    lead_no_more(&log, member);
-    let parts = check_together(config, &log, &applied, &snapshots).and_then(|empty| {
-        finish_purge(&log, applied.last).map_err(io_at("can't purge the log in", dir))?;
-        let formed = Formed::open(disk, dir, log.clone())?;
-        Ok((empty, formed, start_applier(config, machine, applied, snapshots.clone(), &log)?))
+    clear_own_leadership(&log, member);
+    let parts = check_consistency(config, &log, &applied, &snapshots).and_then(|empty| {
+        finish_purge(&log, applied.last).map_err(io_at("cannot purge the log in", dir))?;
+        let formation_store = FormationStore::open(disk, dir, log.clone())?;
+        Ok((empty, formation_store, start_applier(config, machine, applied, snapshots.clone(), &log)?))
     });
     match parts {
-        Ok((empty, formed, applier)) => Ok(Opened { lock, log, applier, member, formed, snapshots, empty }),
+        Ok((empty, formation_store, applier)) => {
+            Ok(Opened { lock, log, applier, member, formation_store, snapshots, empty })
+        }
         Err(error) => {
             log.stop();
             Err(error)
@@ -84,7 +87,7 @@ pub(crate) fn open(
 
 /// Picks a random 52-bit id: large enough to avoid collisions, and small enough for any JSON parser. Ids up
 /// to 2^16 are reserved for manual assignment and tests.
-fn draw_member(random: &dyn Random) -> MemberId {
+fn random_member_id(random: &dyn Random) -> MemberId {
     loop {
         let id = random.u64() >> 12;
         if id > 1 << 16 {
@@ -96,7 +99,7 @@ fn draw_member(random: &dyn Random) -> MemberId {
 /// Forces a former leader to win a new election in a later term. openraft would let it resume its old term.
 /// If its log had lost entries that others hold, as was possible with `async` in older releases, it would
 /// reuse their ids. The change is not persisted; every start repeats it.
-fn lead_no_more(log: &LogHandle, member: MemberId) {
+fn clear_own_leadership(log: &LogHandle, member: MemberId) {
     let mut vote = log.shared.vote.lock();
     if let Some(own) = vote.as_mut().filter(|vote| vote.leader_id.node_id == member.0) {
         own.committed = false;
@@ -110,9 +113,9 @@ fn start_applier(
     snapshots: Arc<Snapshots>,
     log: &LogHandle,
 ) -> Result<Applier, StartError> {
-    Applier::start(&config.name, machine, applied, snapshots, log.shared.room.clone()).map_err(|source| {
-        StartError::Io { what: "can't start a thread for", path: config.dir.clone(), source }
-    })
+    Applier::start(&config.name, machine, applied, snapshots, log.shared.disk_space.clone()).map_err(
+        |source| StartError::Io { what: "cannot start a thread for", path: config.dir.clone(), source },
+    )
 }
 
 /// Purges a log that ends below the applied state, which happens after a crash between storing a received
@@ -122,12 +125,12 @@ fn finish_purge(log: &LogHandle, applied: Option<LogId>) -> io::Result<()> {
     let last = log.shared.index.lock().last();
     match applied {
         Some(applied) if last.is_none_or(|last| last.index < applied.index) => {
-            let (done, mut answer) = oneshot::channel();
+            let (done, mut response) = oneshot::channel();
             log.send(Request::Purge(applied, done))?;
             log.catch_up();
-            match answer.try_recv() {
+            match response.try_recv() {
                 Ok(purged) => purged,
-                Err(_) => answer.blocking_recv().map_err(io::Error::other)?,
+                Err(_) => response.blocking_recv().map_err(io::Error::other)?,
             }
         }
         Some(_) | None => Ok(()),
@@ -135,7 +138,7 @@ fn finish_purge(log: &LogHandle, applied: Option<LogId>) -> io::Result<()> {
 }
 
 /// Checks that the log and the state are consistent, and returns whether the member is new.
-fn check_together(
+fn check_consistency(
     config: &GroupConfig,
     log: &LogHandle,
     applied: &Applied,
@@ -149,14 +152,16 @@ fn check_together(
     if purged > applied.last {
         let entry = purged.map_or(0, |id| id.index);
         return Err(corrupt(format!(
-            "the log begins after entry {entry}, but the state does not hold what came before"
+            "the log starts after entry {entry}, but the state machine lacks earlier entries"
         )));
     }
     let snapshot = snapshots.current().and_then(|snapshot| snapshot.meta.last_log_id);
     // With `async`, a power loss can leave the log shorter than the state. With `sync` it cannot.
     if applied.last > last && applied.last > snapshot && config.durability == Durability::Sync {
         let (state, log) = (applied.last.map_or(0, |id| id.index), last.map_or(0, |id| id.index));
-        return Err(corrupt(format!("the state holds entry {state}, but the log ends at {log}")));
+        return Err(corrupt(format!(
+            "the state machine has applied entry {state}, but the log ends at {log}"
+        )));
     }
     let voted = log.shared.vote.lock().is_some();
     Ok(last.is_none() && !voted && applied.last.is_none() && snapshot.is_none())

@@ -15,14 +15,14 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::error::{Leader, ProposeError};
 use crate::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_LOST_GRACE, PROPOSALS_IN_FLIGHT};
-use crate::types::{Batch, Raft, Tie, Types};
+use crate::types::{Batch, ProposerLink, Raft, Types};
 
 type WriteError = RaftError<u64, ClientWriteError<u64, openraft::BasicNode>>;
 
 type Caller = oneshot::Sender<Result<Bytes, ProposeError>>;
 
 /// A queued command and its reply channel. It is proposed even if the caller stops waiting.
-pub(crate) struct Waiting {
+pub(crate) struct QueuedCommand {
     pub(crate) command: Bytes,
     pub(crate) reply: Caller,
 }
@@ -35,12 +35,12 @@ pub(crate) struct ProposalCounters {
 }
 
 /// Metric handles, cached because a lookup by name costs more than the increment.
-struct Counted {
+struct MetricHandles {
     proposals: Counter,
     commands: Counter,
 }
 
-impl Counted {
+impl MetricHandles {
     fn of(group: &str) -> Self {
         Self {
             proposals: metrics::counter!("hay_raft_proposals_total", "group" => group.to_owned()),
@@ -54,47 +54,47 @@ impl Counted {
 /// Callers that were just answered send their next commands soon, one after another. If the first were
 /// proposed immediately, the others would wait for two commits, with first the disk and then the state
 /// machine idle.
-pub(crate) struct Company {
+pub(crate) struct BatchDelay {
     /// The queue length that ends the delay.
-    enough: AtomicUsize,
-    there: Notify,
+    threshold: AtomicUsize,
+    threshold_reached: Notify,
 }
 
-impl Company {
+impl BatchDelay {
     pub(crate) fn new() -> Self {
-        Self { enough: AtomicUsize::new(usize::MAX), there: Notify::new() }
+        Self { threshold: AtomicUsize::new(usize::MAX), threshold_reached: Notify::new() }
     }
 
     /// Must be called after queuing a command. `waiting` is the new queue length.
-    pub(crate) fn joined(&self, waiting: usize) {
-        if waiting >= self.enough.load(Ordering::Relaxed) {
-            self.there.notify_one();
+    pub(crate) fn on_enqueue(&self, waiting: usize) {
+        if waiting >= self.threshold.load(Ordering::Relaxed) {
+            self.threshold_reached.notify_one();
         }
     }
 
-    /// Waits until `wanted` commands are queued. A missed wakeup is harmless, because the proposer also
+    /// Waits until `target` commands are queued. A missed wakeup is harmless, because the proposer also
     /// continues when the previous proposal completes.
-    async fn wait(&self, queue: &mpsc::Receiver<Waiting>, wanted: usize) {
-        self.enough.store(wanted, Ordering::Relaxed);
-        while queue.len() < wanted && !queue.is_closed() {
-            self.there.notified().await;
+    async fn wait(&self, queue: &mpsc::Receiver<QueuedCommand>, target: usize) {
+        self.threshold.store(target, Ordering::Relaxed);
+        while queue.len() < target && !queue.is_closed() {
+            self.threshold_reached.notified().await;
         }
     }
 }
 
 /// The number of active commands, queued or in flight, at each of the last four proposals.
 #[derive(Default)]
-struct UnderWay([usize; 4]);
+struct RecentLoad([usize; 4]);
 
-impl UnderWay {
-    fn note(&mut self, commands: usize) {
+impl RecentLoad {
+    fn record(&mut self, commands: usize) {
         self.0.rotate_right(1);
         self.0[0] = commands;
     }
 
     /// Target batch size: half of the active commands, so that one half is written while the other is
     /// applied.
-    fn half(&self) -> usize {
+    fn target_batch_size(&self) -> usize {
         self.0.into_iter().max().unwrap_or_default() / 2
     }
 }
@@ -103,7 +103,7 @@ pub(crate) struct Proposer {
     pub(crate) group: String,
     pub(crate) raft: Raft,
     pub(crate) counters: Arc<ProposalCounters>,
-    pub(crate) company: Arc<Company>,
+    pub(crate) batch_delay: Arc<BatchDelay>,
 }
 
 impl Proposer {
@@ -111,19 +111,19 @@ impl Proposer {
     ///
     /// The next proposal is written and synced while the previous one is applied and answered. Proposals
     /// reach the log in order, because each is polled here before the next is created.
-    pub(crate) async fn run(self, mut queue: mpsc::Receiver<Waiting>) {
-        let counted = Counted::of(&self.group);
-        let mut left_over: Option<Waiting> = None;
+    pub(crate) async fn run(self, mut queue: mpsc::Receiver<QueuedCommand>) {
+        let handles = MetricHandles::of(&self.group);
+        let mut carried_over: Option<QueuedCommand> = None;
         let mut in_flight = FuturesUnordered::new();
-        let (mut unanswered, mut under_way, mut fits) = (0, UnderWay::default(), PROPOSAL_COMMANDS_MAX);
+        let (mut pending, mut load, mut batch_capacity) = (0, RecentLoad::default(), PROPOSAL_COMMANDS_MAX);
         loop {
             let first = tokio::select! {
                 biased;
-                Some(answered) = in_flight.next() => {
-                    unanswered -= answered;
+                Some(completed) = in_flight.next() => {
+                    pending -= completed;
                     continue;
                 }
-                first = next(&mut left_over, &mut queue), if in_flight.len() < PROPOSALS_IN_FLIGHT => first,
+                first = next(&mut carried_over, &mut queue), if in_flight.len() < PROPOSALS_IN_FLIGHT => first,
             };
             let Some(first) = first else { break };
             // Let callers that were just answered queue their next command before this batch is sent.
@@ -131,16 +131,16 @@ impl Proposer {
             if !in_flight.is_empty() {
                 tokio::select! {
                     biased;
-                    () = self.company.wait(&queue, under_way.half().min(fits).saturating_sub(1)) => {}
-                    Some(answered) = in_flight.next() => unanswered -= answered,
+                    () = self.batch_delay.wait(&queue, load.target_batch_size().min(batch_capacity).saturating_sub(1)) => {}
+                    Some(completed) = in_flight.next() => pending -= completed,
                 }
             }
-            let gathered = gather(first, &mut queue, &mut left_over);
+            let batch = take_batch(first, &mut queue, &mut carried_over);
             // Large commands fill a proposal sooner, so do not wait for more than will fit.
-            fits = if left_over.is_some() { gathered.len() } else { PROPOSAL_COMMANDS_MAX };
-            unanswered += gathered.len();
-            under_way.note(unanswered + queue.len());
-            in_flight.push(self.propose(gathered, &counted));
+            batch_capacity = if carried_over.is_some() { batch.len() } else { PROPOSAL_COMMANDS_MAX };
+            pending += batch.len();
+            load.record(pending + queue.len());
+            in_flight.push(self.propose(batch, &handles));
         }
         while in_flight.next().await.is_some() {}
     }
@@ -148,32 +148,31 @@ impl Proposer {
     /// Proposes one batch, replies to its callers and returns the number of commands. It returns only when
     /// openraft completes the write, which is after the replies are sent. The next batch therefore includes
     /// the callers that were just answered.
-    async fn propose(&self, gathered: Vec<Waiting>, counted: &Counted) -> usize {
-        let (commands, callers): (Vec<_>, Vec<_>) =
-            gathered.into_iter().map(|w| (w.command, w.reply)).unzip();
+    async fn propose(&self, batch: Vec<QueuedCommand>, handles: &MetricHandles) -> usize {
+        let (commands, callers): (Vec<_>, Vec<_>) = batch.into_iter().map(|w| (w.command, w.reply)).unzip();
         let count = commands.len();
         self.counters.proposals.fetch_add(1, Ordering::Relaxed);
         self.counters.commands.fetch_add(count as u64, Ordering::Relaxed);
-        counted.proposals.increment(1);
-        counted.commands.increment(count as u64);
-        let (tie, mut given) = Tie::new();
-        let written = self.write(Batch(commands, tie.clone()));
+        handles.proposals.increment(1);
+        handles.commands.increment(count as u64);
+        let (link, mut replies_rx) = ProposerLink::new();
+        let written = self.write(Batch(commands, link.clone()));
         tokio::pin!(written);
-        let ended = tokio::select! {
+        let result = tokio::select! {
             biased;
-            Ok(replies) = &mut given => {
-                answer(callers, replies);
+            Ok(replies) = &mut replies_rx => {
+                send_replies(callers, replies);
                 let _ = written.await;
                 return count;
             }
-            ended = &mut written => ended,
+            result = &mut written => result,
         };
-        match (given.try_recv(), ended) {
+        match (replies_rx.try_recv(), result) {
             // Replies exist, so the batch was applied regardless of openraft's result.
-            (Ok(replies), _) => answer(callers, replies),
-            (Err(_), Ok(response)) => answer(callers, response.data.0),
+            (Ok(replies), _) => send_replies(callers, replies),
+            (Err(_), Ok(response)) => send_replies(callers, response.data.0),
             (Err(_), Err(error)) => {
-                let error = self.explain(error.as_ref(), &tie);
+                let error = self.convert_error(error.as_ref(), &link);
                 for caller in callers {
                     let _ = caller.send(Err(error.clone()));
                 }
@@ -187,9 +186,9 @@ impl Proposer {
         let written = self.raft.client_write(batch);
         tokio::pin!(written);
         let lost = async {
-            let mut now = self.raft.server_metrics();
+            let mut current = self.raft.server_metrics();
             // A former leader's write may be completed under the next leader, or never.
-            if now.wait_for(|now| !now.state.is_leader()).await.is_ok() {
+            if current.wait_for(|current| !current.state.is_leader()).await.is_ok() {
                 tokio::time::sleep(PROPOSAL_LOST_GRACE).await;
             }
         };
@@ -200,60 +199,63 @@ impl Proposer {
         }
     }
 
-    fn explain(&self, error: Option<&WriteError>, tie: &Tie) -> ProposeError {
+    fn convert_error(&self, error: Option<&WriteError>, link: &ProposerLink) -> ProposeError {
         let group = self.group.clone();
         match error {
             None => match &self.raft.metrics().borrow().running_state {
                 Ok(()) => ProposeError::Unknown(group),
-                Err(fatal) => ProposeError::Stopped { group, why: fatal.to_string() },
+                Err(fatal) => ProposeError::Stopped { group, reason: fatal.to_string() },
             },
             // The entry was appended here and then overwritten. Another member that has it may still become
             // leader and commit it.
-            Some(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) if tie.is_appended() => {
+            Some(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) if link.is_appended() => {
                 ProposeError::Unknown(group)
             }
             Some(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
                 let leader = Leader::of(forward.leader_id, forward.leader_node.as_ref());
                 ProposeError::NotLeader { group, leader }
             }
-            Some(other) => ProposeError::Stopped { group, why: other.to_string() },
+            Some(other) => ProposeError::Stopped { group, reason: other.to_string() },
         }
     }
 }
 
 /// Sends each caller its reply, ignoring callers that stopped waiting.
-fn answer(callers: Vec<Caller>, replies: Vec<Bytes>) {
+fn send_replies(callers: Vec<Caller>, replies: Vec<Bytes>) {
     for (caller, reply) in callers.into_iter().zip(replies) {
         let _ = caller.send(Ok(reply));
     }
 }
 
-async fn next(left_over: &mut Option<Waiting>, queue: &mut mpsc::Receiver<Waiting>) -> Option<Waiting> {
-    match left_over.take() {
+async fn next(
+    carried_over: &mut Option<QueuedCommand>,
+    queue: &mut mpsc::Receiver<QueuedCommand>,
+) -> Option<QueuedCommand> {
+    match carried_over.take() {
         Some(waiting) => Some(waiting),
         None => queue.recv().await,
     }
 }
 
 /// Takes queued commands, up to the count and size limits of one proposal.
-fn gather(
-    first: Waiting,
-    queue: &mut mpsc::Receiver<Waiting>,
-    left_over: &mut Option<Waiting>,
-) -> Vec<Waiting> {
+fn take_batch(
+    first: QueuedCommand,
+    queue: &mut mpsc::Receiver<QueuedCommand>,
+    carried_over: &mut Option<QueuedCommand>,
+) -> Vec<QueuedCommand> {
     let mut bytes = first.command.len();
-    let mut gathered = vec![first];
-    while gathered.len() < PROPOSAL_COMMANDS_MAX
+    let mut batch = vec![first];
+    while batch.len() < PROPOSAL_COMMANDS_MAX
         && let Ok(next) = queue.try_recv()
     {
         bytes += next.command.len();
         if bytes > PROPOSAL_BYTES_MAX {
-            *left_over = Some(next);
+            *carried_over = Some(next);
             break;
         }
-        gathered.push(next);
+        batch.push(next);
     }
-    gathered
+    batch
 }
 
 #[cfg(test)]
@@ -264,23 +266,23 @@ mod tests {
 
     use super::*;
 
-    fn waiting(bytes: usize) -> Waiting {
-        Waiting { command: Bytes::from(vec![0; bytes]), reply: oneshot::channel().0 }
+    fn waiting(bytes: usize) -> QueuedCommand {
+        QueuedCommand { command: Bytes::from(vec![0; bytes]), reply: oneshot::channel().0 }
     }
 
     #[tokio::test]
-    async fn a_proposal_keeps_its_bounds_and_loses_nothing() {
+    async fn batches_respect_limits_and_lose_nothing() {
         let (tx, mut queue) = mpsc::channel(10_000);
         for n in 0..3000usize {
             tx.try_send(waiting(if n % 700 == 0 { PROPOSAL_BYTES_MAX - 10 } else { 100 })).unwrap();
         }
         drop(tx);
-        let (mut left_over, mut seen, mut proposals) = (None, 0, 0);
-        while let Some(first) = left_over.take().or_else(|| queue.try_recv().ok()) {
-            let gathered = gather(first, &mut queue, &mut left_over);
-            let bytes: usize = gathered.iter().map(|w| w.command.len()).sum();
-            assert!(gathered.len() <= PROPOSAL_COMMANDS_MAX && bytes <= PROPOSAL_BYTES_MAX);
-            seen += gathered.len();
+        let (mut carried_over, mut seen, mut proposals) = (None, 0, 0);
+        while let Some(first) = carried_over.take().or_else(|| queue.try_recv().ok()) {
+            let batch = take_batch(first, &mut queue, &mut carried_over);
+            let bytes: usize = batch.iter().map(|w| w.command.len()).sum();
+            assert!(batch.len() <= PROPOSAL_COMMANDS_MAX && bytes <= PROPOSAL_BYTES_MAX);
+            seen += batch.len();
             proposals += 1;
         }
         assert_eq!(seen, 3000);
@@ -288,14 +290,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_proposal_waits_until_enough_others_are_there() {
+    async fn batch_delay_ends_at_threshold() {
         let (tx, queue) = mpsc::channel(10);
-        let company = Company::new();
+        let batch_delay = BatchDelay::new();
         let join = || {
             tx.try_send(waiting(1)).unwrap();
-            company.joined(tx.max_capacity() - tx.capacity());
+            batch_delay.on_enqueue(tx.max_capacity() - tx.capacity());
         };
-        let mut wait = std::pin::pin!(company.wait(&queue, 3));
+        let mut wait = std::pin::pin!(batch_delay.wait(&queue, 3));
         for _ in 0..2 {
             assert_eq!(poll!(&mut wait), Poll::Pending);
             join();
@@ -304,16 +306,16 @@ mod tests {
         join();
         assert_eq!(poll!(&mut wait), Poll::Ready(()));
         // A lone caller does not wait.
-        assert_eq!(poll!(std::pin::pin!(company.wait(&queue, 0))), Poll::Ready(()));
+        assert_eq!(poll!(std::pin::pin!(batch_delay.wait(&queue, 0))), Poll::Ready(()));
     }
 
     #[test]
-    fn half_of_what_is_under_way_is_enough_and_soon_less() {
-        let mut under_way = UnderWay::default();
-        assert_eq!(under_way.half(), 0);
-        for (commands, half) in [(1, 0), (64, 32), (40, 32), (2, 32), (2, 32), (2, 20), (2, 1)] {
-            under_way.note(commands);
-            assert_eq!(under_way.half(), half);
+    fn target_batch_size_is_half_of_recent_load() {
+        let mut load = RecentLoad::default();
+        assert_eq!(load.target_batch_size(), 0);
+        for (commands, target_batch_size) in [(1, 0), (64, 32), (40, 32), (2, 32), (2, 32), (2, 20), (2, 1)] {
+            load.record(commands);
+            assert_eq!(load.target_batch_size(), target_batch_size);
         }
     }
 }

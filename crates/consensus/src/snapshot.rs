@@ -23,14 +23,15 @@ use hay_common::disk::{SharedDisk, is_full};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::envelope::Kind;
+use crate::checked_file::FileFormat;
 use crate::error::StartError;
-use crate::types::SnapshotMeta;
 
-const KIND: Kind = Kind { magic: *b"haySnapD", version: 1 };
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, openraft::BasicNode>;
+
+const FILE_FORMAT: FileFormat = FileFormat { magic: *b"haySnapD", version: 1 };
 
 #[derive(Serialize, Deserialize)]
-struct Description {
+struct MetaFile {
     meta: SnapshotMeta,
 }
 
@@ -51,9 +52,9 @@ impl Published {
 
 /// A snapshot handle for use outside the group. The snapshot stays on disk while the handle exists.
 #[derive(Debug, Clone)]
-pub struct HeldSnapshot(pub(crate) Arc<Published>);
+pub struct PinnedSnapshot(pub(crate) Arc<Published>);
 
-impl HeldSnapshot {
+impl PinnedSnapshot {
     /// The directory written by [`StateMachine::snapshot`](crate::StateMachine::snapshot).
     pub fn dir(&self) -> PathBuf {
         self.0.state_dir()
@@ -65,7 +66,7 @@ impl Drop for Published {
         if self.superseded.load(Ordering::Acquire)
             && let Err(error) = retire(&self.path)
         {
-            tracing::warn!(path = %self.path.display(), %error, "an old snapshot could not be removed");
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove old snapshot");
         }
     }
 }
@@ -103,7 +104,7 @@ impl IncomingDir {
 impl Drop for IncomingDir {
     fn drop(&mut self) {
         if let Err(error) = remove(&self.path) {
-            tracing::warn!(path = %self.path.display(), %error, "a broken-off snapshot could not be removed");
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove partly received snapshot");
         }
     }
 }
@@ -119,10 +120,10 @@ pub(crate) struct Snapshots {
 impl Snapshots {
     /// Finds the newest snapshot and removes anything left over from crashes.
     pub(crate) fn open(dir: PathBuf, disk: SharedDisk) -> Result<Self, StartError> {
-        let io = |source| StartError::Io { what: "can't open the snapshots in", path: dir.clone(), source };
+        let io = |source| StartError::Io { what: "cannot open the snapshots in", path: dir.clone(), source };
         disk.create_dir_all(&dir).map_err(io)?;
         let mut newest: Option<Published> = None;
-        let mut without_description = Vec::new();
+        let mut without_meta = Vec::new();
         for name in disk.read_dir(&dir).map_err(io)? {
             let path = dir.join(&name);
             if !name.to_string_lossy().starts_with("snap-") {
@@ -130,9 +131,9 @@ impl Snapshots {
                 continue;
             }
             let meta_path = path.join("meta");
-            let description: Option<Description> = KIND.read(disk.as_ref(), &meta_path)?;
-            let Some(Description { meta }) = description else {
-                without_description.push(path);
+            let meta_file: Option<MetaFile> = FILE_FORMAT.read(disk.as_ref(), &meta_path)?;
+            let Some(MetaFile { meta }) = meta_file else {
+                without_meta.push(path);
                 continue;
             };
             let found = Published { meta, path, superseded: AtomicBool::new(false) };
@@ -145,11 +146,11 @@ impl Snapshots {
             }
             newest = Some(keep);
         }
-        for path in without_description {
+        for path in without_meta {
             // Older releases deleted snapshots in place. If a newer complete snapshot exists, this is the
             // remainder of such a deletion.
             if newest.as_ref().is_none_or(|newest| position(&newest.path) <= position(&path)) {
-                let what = "a snapshot has no description".to_owned();
+                let what = "the snapshot's metadata file is missing".to_owned();
                 return Err(StartError::Corrupt { path: path.join("meta"), what });
             }
             retire(&path).map_err(io)?;
@@ -193,7 +194,7 @@ impl Snapshots {
         self.disk.create_dir_all(&state)?;
         // Write the metadata first, so that a received state has not been moved yet if this fails on a full
         // disk.
-        KIND.publish(self.disk.as_ref(), &building.join("meta"), &Description { meta: meta.clone() })?;
+        FILE_FORMAT.publish(self.disk.as_ref(), &building.join("meta"), &MetaFile { meta: meta.clone() })?;
         fill(&state).map_err(PublishError::Fill)?;
         self.disk.sync_dir(&building)?;
         let path = self.free_name(meta)?;
@@ -211,7 +212,7 @@ impl Snapshots {
     pub(crate) fn discard(&self) {
         let building = self.dir.join("building");
         if let Err(error) = remove(&building) {
-            tracing::warn!(path = %building.display(), %error, "an unfinished snapshot could not be removed");
+            tracing::warn!(path = %building.display(), %error, "cannot remove unfinished snapshot");
         }
     }
 
@@ -247,9 +248,9 @@ impl Snapshots {
 /// Why a snapshot was not published.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PublishError<E> {
-    #[error("the disk failed while a snapshot was written")]
+    #[error("cannot write the snapshot")]
     Io(#[from] io::Error),
-    #[error("the state could not be copied")]
+    #[error("cannot copy the state")]
     Fill(#[source] E),
 }
 
@@ -266,11 +267,11 @@ impl<E> PublishError<E> {
 /// Deletes a snapshot. It is durably renamed first, so that a crash cannot leave a partial `snap-` directory.
 fn retire(path: &Path) -> io::Result<()> {
     let (Some(dir), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
-    let gone = dir.join(format!("gone-{}", name.to_string_lossy().trim_start_matches("snap-")));
-    remove(&gone)?;
-    fs::rename(path, &gone)?;
+    let deleting = dir.join(format!("gone-{}", name.to_string_lossy().trim_start_matches("snap-")));
+    remove(&deleting)?;
+    fs::rename(path, &deleting)?;
     fs::File::open(dir)?.sync_all()?;
-    remove(&gone)
+    remove(&deleting)
 }
 
 /// Parses the index, term and number from a snapshot's directory name.
@@ -333,26 +334,26 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_while_an_old_snapshot_is_removed_leaves_a_directory_that_opens() {
-        for whole in ["snap-00000000000000000007-1-0", "gone-00000000000000000007-1-0"] {
+    fn crash_during_snapshot_removal_is_recovered() {
+        for dir_name in ["snap-00000000000000000007-1-0", "gone-00000000000000000007-1-0"] {
             let dir = tempfile::tempdir().unwrap();
             let snapshots = open(dir.path()).unwrap();
             publish(&snapshots, 7);
             let old = snapshots.current().unwrap();
             publish(&snapshots, 9);
             // Simulate a crash after the first file was deleted.
-            fs::rename(&old.path, dir.path().join(whole)).unwrap();
-            fs::remove_file(dir.path().join(whole).join("meta")).unwrap();
+            fs::rename(&old.path, dir.path().join(dir_name)).unwrap();
+            fs::remove_file(dir.path().join(dir_name).join("meta")).unwrap();
             std::mem::forget(old);
             drop(snapshots);
             let snapshots = open(dir.path()).unwrap();
             assert_eq!(snapshots.current().unwrap().meta, meta(9));
-            assert_eq!(names(dir.path()), ["snap-00000000000000000009-1-0"], "{whole}");
+            assert_eq!(names(dir.path()), ["snap-00000000000000000009-1-0"], "{dir_name}");
         }
     }
 
     #[test]
-    fn the_only_or_newest_snapshot_without_its_description_is_damage() {
+    fn newest_snapshot_without_metadata_is_corrupt() {
         let dir = tempfile::tempdir().unwrap();
         let snapshots = open(dir.path()).unwrap();
         let first = publish(&snapshots, 7);
@@ -365,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_snapshot_loses_its_name_first_and_goes_when_nobody_reads_it() {
+    fn superseded_snapshot_is_removed_after_last_reader() {
         let dir = tempfile::tempdir().unwrap();
         let snapshots = open(dir.path()).unwrap();
         let reading = publish(&snapshots, 7);

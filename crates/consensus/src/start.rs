@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use hay_common::clock::{SharedClock, SystemClock};
 use hay_common::disk::{DirLock, SharedDisk};
 use hay_common::ids::MemberId;
-use hay_common::limits::PROPOSALS_WAITING_MAX;
+use hay_common::limits::PROPOSALS_QUEUED_MAX;
 use hay_common::model::Durability;
 use hay_common::random::{SharedRandom, SystemRandom};
 use openraft::{BasicNode, RaftSnapshotBuilder};
@@ -20,12 +20,13 @@ use tokio::sync::{mpsc, watch};
 
 use crate::apply::Applier;
 use crate::barrier::confirm_reads;
-use crate::candidacy::stand_again;
+use crate::bootstrap::Bootstrapper;
+use crate::candidacy::restart_blocked_elections;
+use crate::compaction::LogCompactor;
 use crate::config::GroupConfig;
-use crate::due::Due;
 use crate::error::StartError;
-use crate::formation::{Formation, FormationId, Formed, Forming};
-use crate::group::{Group, Inner, stop_owners, sync_now_and_then};
+use crate::formation::{Formation, FormationId, FormationStore};
+use crate::group::{Group, Inner, stop_threads, sync_periodically};
 use crate::leadership::Leadership;
 use crate::limits::{LOG_ENTRIES_KEPT, LOG_ENTRIES_PURGED_MIN, RAFT_PEERS_MAX, READS_WAITING_MAX};
 use crate::log::{LogHandle, LogStore};
@@ -33,8 +34,8 @@ use crate::machine::StateMachine;
 use crate::members::Members;
 use crate::network::{Contacts, Network};
 use crate::open::{Opened, open};
-use crate::proposer::{Company, ProposalCounters, Proposer};
-use crate::receive::{Places, Receiver};
+use crate::proposer::{BatchDelay, ProposalCounters, Proposer};
+use crate::receive::{Permits, Receiver};
 use crate::snapshot::Snapshots;
 use crate::transport::{Acks, CallKind, Envelope, Parts, SharedTransport, Transport, TransportError};
 use crate::types::{Raft, StorageError};
@@ -53,71 +54,71 @@ pub struct GroupDeps {
 }
 
 /// A member's components, before they are assembled into a `Group`.
-struct Foundations {
+struct Components {
     member: MemberId,
     raft: Raft,
     log: LogHandle,
     applier: Applier,
     lock: Box<dyn DirLock>,
-    formed: Arc<Formed>,
+    formation_store: Arc<FormationStore>,
     snapshots: Arc<Snapshots>,
     network: Network,
     contacts: Contacts,
     empty: bool,
-    /// As in [`Forming`].
-    begins: bool,
+    /// As in [`Bootstrapper`].
+    has_unclaimed_state: bool,
 }
 
 /// Opens the directory and starts Raft. Does not bootstrap a group.
-async fn bring_up(
+async fn start_raft(
     config: &GroupConfig,
     machine: Box<dyn StateMachine>,
     deps: &GroupDeps,
-) -> Result<Foundations, StartError> {
+) -> Result<Components, StartError> {
     let raft_config = raft_config(config)?;
     let opened = {
         let (config, disk, random) = (config.clone(), deps.disk.clone(), deps.random.clone());
-        let on = disk.clone();
-        hay_blocking::blocking(on.as_ref(), move || open(&config, machine, disk, random)).await
+        let blocking_disk = disk.clone();
+        hay_blocking::blocking(blocking_disk.as_ref(), move || open(&config, machine, disk, random)).await
     };
     let opened = opened.map_err(|e| raft_failed(&config.name, &e))??;
-    let Opened { lock, log, applier, member, formed, snapshots, empty } = opened;
+    let Opened { lock, log, applier, member, formation_store, snapshots, empty } = opened;
     let has_peers = config.peers.iter().any(|peer| *peer != config.address);
-    let begins = has_peers && !empty && formed.id().is_none();
-    let raft_config = Arc::new(openraft::Config { enable_elect: !begins, ..raft_config });
-    let (formed, contacts) = (Arc::new(formed), Contacts::default());
+    let has_unclaimed_state = has_peers && !empty && formation_store.id().is_none();
+    let raft_config = Arc::new(openraft::Config { enable_elect: !has_unclaimed_state, ..raft_config });
+    let (formation_store, contacts) = (Arc::new(formation_store), Contacts::default());
     let network = Network {
         cluster: config.cluster,
         group: config.name.clone(),
         member,
-        formed: formed.clone(),
+        formation_store: formation_store.clone(),
         transport: deps.transport.clone(),
         random: deps.random.clone(),
         clock: deps.clock.clone(),
         contacts: contacts.clone(),
         blocked: Arc::default(),
     };
-    let store = LogStore { log: log.clone(), reached: Some(applier.reached()) };
-    let raft = match cover_purged(&log, &snapshots, &applier).await {
+    let store = LogStore { log: log.clone(), progress: Some(applier.progress()) };
+    let raft = match snapshot_purged_entries(&log, &snapshots, &applier).await {
         Ok(()) => Raft::new(member.0, raft_config, network.clone(), store, applier.clone()).await,
         Err(error) => Err(error.into()),
     };
     match raft {
-        Ok(raft) => Ok(Foundations {
+        Ok(raft) => Ok(Components {
             member,
             raft,
             log,
             applier,
             lock,
-            formed,
+            formation_store,
             snapshots,
             network,
             contacts,
             empty,
-            begins,
+            has_unclaimed_state,
         }),
         Err(error) => {
-            stop_owners(log, applier).await;
+            stop_threads(log, applier).await;
             Err(raft_failed(&config.name, &error))
         }
     }
@@ -126,7 +127,11 @@ async fn bring_up(
 /// Builds a snapshot if the log starts after the newest one, because a joining member could not otherwise get
 /// the entries in between. openraft does this only if there is no snapshot at all. The gap arises if a
 /// snapshot is lost, or if a power loss under `async` leaves the log shorter than the state.
-async fn cover_purged(log: &LogHandle, snapshots: &Snapshots, applier: &Applier) -> Result<(), StorageError> {
+async fn snapshot_purged_entries(
+    log: &LogHandle,
+    snapshots: &Snapshots,
+    applier: &Applier,
+) -> Result<(), StorageError> {
     let purged = log.shared.index.lock().purged;
     if purged > snapshots.current().and_then(|snapshot| snapshot.meta.last_log_id) {
         applier.clone().build_snapshot().await?;
@@ -137,7 +142,7 @@ async fn cover_purged(log: &LogHandle, snapshots: &Snapshots, applier: &Applier)
 /// The system's random source. `dir` is only used in the error.
 pub(crate) fn system_random(dir: &Path) -> Result<SharedRandom, StartError> {
     SystemRandom::shared().map_err(|source| StartError::Io {
-        what: "no randomness for",
+        what: "cannot open the system's random source for",
         path: dir.to_owned(),
         source,
     })
@@ -157,25 +162,26 @@ impl Group {
         disk: SharedDisk,
     ) -> BoxFuture<'static, Result<Group, StartError>> {
         // Box the future, so that it is compiled once in this crate instead of in every crate that calls it.
-        Box::pin(Self::lead(config, machine, disk))
+        Box::pin(Self::start_standalone(config, machine, disk))
     }
 
-    async fn lead(
+    async fn start_standalone(
         config: GroupConfig,
         machine: Box<dyn StateMachine>,
         disk: SharedDisk,
     ) -> Result<Group, StartError> {
         let random = system_random(&config.dir)?;
-        let deps = GroupDeps { disk, random, clock: SystemClock::shared(), transport: Arc::new(Alone) };
-        let parts = bring_up(&config, machine, &deps).await?;
+        let deps = GroupDeps { disk, random, clock: SystemClock::shared(), transport: Arc::new(NoTransport) };
+        let parts = start_raft(&config, machine, &deps).await?;
         let empty = parts.empty;
         let group = assemble(&config, parts, watch::channel(None).1, None);
-        let begun = if empty { group.form_alone(&config).await } else { group.check_alone().await };
-        let begun = match begun {
-            Ok(()) => group.lead_alone().await,
+        let result =
+            if empty { group.bootstrap_alone(&config).await } else { group.require_only_voter().await };
+        let result = match result {
+            Ok(()) => group.become_leader().await,
             Err(error) => Err(error),
         };
-        group.or_end(begun).await
+        group.shut_down_on_error(result).await
     }
 
     /// Opens a member that other members can reach.
@@ -196,106 +202,112 @@ impl Group {
         machine: Box<dyn StateMachine>,
         deps: GroupDeps,
     ) -> BoxFuture<'static, Result<Group, StartError>> {
-        Box::pin(Self::belong(config, machine, deps))
+        Box::pin(Self::open_member(config, machine, deps))
     }
 
-    async fn belong(
+    async fn open_member(
         config: GroupConfig,
         machine: Box<dyn StateMachine>,
         deps: GroupDeps,
     ) -> Result<Group, StartError> {
         check_peers(&config)?;
-        let parts = bring_up(&config, machine, &deps).await?;
+        let parts = start_raft(&config, machine, &deps).await?;
         let peers: Vec<String> =
             config.peers.iter().filter(|peer| **peer != config.address).cloned().collect();
-        let (news_tx, news) = watch::channel(None);
-        let forming = Forming {
+        let (wait_reason_tx, wait_reason) = watch::channel(None);
+        let bootstrapper = Bootstrapper {
             me: parts.member,
             address: config.address.clone(),
             listed: config.peers.contains(&config.address),
-            begins: parts.begins,
+            has_unclaimed_state: parts.has_unclaimed_state,
             check: config.bootstrap_check.clone(),
-            formed: parts.formed.clone(),
+            formation_store: parts.formation_store.clone(),
             network: parts.network.clone(),
             raft: parts.raft.clone(),
             random: deps.random.clone(),
-            news: news_tx,
+            wait_reason: wait_reason_tx,
             peers,
         };
-        let (formed, empty, begins) = (parts.formed.clone(), parts.empty, parts.begins);
-        let alone = forming.peers.is_empty();
+        let (formation_store, empty, has_unclaimed_state) =
+            (parts.formation_store.clone(), parts.empty, parts.has_unclaimed_state);
+        let alone = bootstrapper.peers.is_empty();
         // A new or restored member without peers records its formation immediately.
-        let settle = alone && (empty || formed.id().is_none());
-        let forming = (!alone).then_some(forming);
-        let group = assemble(&config, parts, news, forming);
-        if settle {
+        let needs_formation = alone && (empty || formation_store.id().is_none());
+        let bootstrapper = (!alone).then_some(bootstrapper);
+        let group = assemble(&config, parts, wait_reason, bootstrapper);
+        if needs_formation {
             let members = BTreeMap::from([(group.inner.member.0, config.address.clone())]);
             let formation = Formation { id: FormationId(deps.random.u128()), members };
-            let mut record = formed.lock().await;
-            let kept = formed.keep(&mut record, formation).await;
+            let mut record = formation_store.lock().await;
+            let persisted = formation_store.persist(&mut record, formation).await;
             drop(record);
-            let kept = kept.map_err(|e| raft_failed(&config.name, &e));
-            group.clone().or_end(kept).await?;
+            let persisted = persisted.map_err(|e| raft_failed(&config.name, &e));
+            group.clone().shut_down_on_error(persisted).await?;
         }
-        let begun = async {
+        let result = async {
             if alone && empty {
-                group.form_alone(&config).await?;
+                group.bootstrap_alone(&config).await?;
             }
-            if !begins && group.is_only_voter().await? { group.lead_alone().await } else { Ok(()) }
+            if !has_unclaimed_state && group.is_only_voter().await? {
+                group.become_leader().await
+            } else {
+                Ok(())
+            }
         };
-        let begun = begun.await;
-        group.or_end(begun).await
+        let result = result.await;
+        group.shut_down_on_error(result).await
     }
 
-    async fn form_alone(&self, config: &GroupConfig) -> Result<(), StartError> {
+    async fn bootstrap_alone(&self, config: &GroupConfig) -> Result<(), StartError> {
         config.bootstrap_check.wait().await.map_err(StartError::Config)?;
         let node = BasicNode::new(&config.address);
-        let made = self.inner.raft.initialize(BTreeMap::from([(self.inner.member.0, node)])).await;
-        made.map_err(|error| raft_failed(&self.inner.name, &error))
+        let initialized = self.inner.raft.initialize(BTreeMap::from([(self.inner.member.0, node)])).await;
+        initialized.map_err(|error| raft_failed(&self.inner.name, &error))
     }
 
     /// Queries Raft's state directly, because the metrics may not be published yet.
     async fn is_only_voter(&self) -> Result<bool, StartError> {
         let me = self.inner.member.0;
-        let asked = self.inner.raft.with_raft_state(move |state| {
+        let query = self.inner.raft.with_raft_state(move |state| {
             let mut voters = state.membership_state.effective().voter_ids();
             voters.next() == Some(me) && voters.next().is_none()
         });
-        asked.await.map_err(|error| raft_failed(&self.inner.name, &error))
+        query.await.map_err(|error| raft_failed(&self.inner.name, &error))
     }
 
-    async fn check_alone(&self) -> Result<(), StartError> {
+    async fn require_only_voter(&self) -> Result<(), StartError> {
         if self.is_only_voter().await? {
             return Ok(());
         }
-        let text = "this member belongs to a group of several: start it with the addresses of the others";
+        let text =
+            "this member belongs to a group with other members; start it with their addresses in --peers";
         Err(StartError::Config(format!("group {}: {text}", self.inner.name)))
     }
 
     /// Starts an election immediately, since a sole voter need not wait for the timeout, and waits until it
     /// has caught up.
-    async fn lead_alone(&self) -> Result<(), StartError> {
+    async fn become_leader(&self) -> Result<(), StartError> {
         let inner = &self.inner;
         if !inner.raft.server_metrics().borrow().state.is_leader() {
             inner.raft.trigger().elect().await.map_err(|error| raft_failed(&inner.name, &error))?;
         }
         let mut ready = inner.ready.clone();
         if ready.wait_for(Option::is_some).await.is_err() || self.stopped().is_some() {
-            let why = self.stopped().unwrap_or_else(|| "it ended".to_owned());
-            return Err(raft_failed(&inner.name, &why));
+            let reason = self.stopped().unwrap_or_else(|| "it stopped during startup".to_owned());
+            return Err(raft_failed(&inner.name, &reason));
         }
         // Run this on the Raft task that appends entries, so that it cannot race with an entry that adds
         // members.
         let (me, log) = (inner.member.0, inner.log.clone());
-        let told = inner.raft.with_raft_state(move |state| {
+        let updated = inner.raft.with_raft_state(move |state| {
             let is_alone = state.membership_state.effective().nodes().all(|(id, _)| *id == me);
             log.shared.is_alone.store(is_alone, Ordering::Relaxed);
         });
-        told.await.map_err(|error| raft_failed(&inner.name, &error))
+        updated.await.map_err(|error| raft_failed(&inner.name, &error))
     }
 
-    async fn or_end(self, begun: Result<(), StartError>) -> Result<Self, StartError> {
-        match begun {
+    async fn shut_down_on_error(self, result: Result<(), StartError>) -> Result<Self, StartError> {
+        match result {
             Ok(()) => Ok(self),
             Err(error) => {
                 self.end().await;
@@ -315,7 +327,7 @@ fn check_peers(config: &GroupConfig) -> Result<(), StartError> {
         return Err(StartError::Config(text));
     }
     if !config.peers.is_empty() && config.address.is_empty() {
-        let text = format!("group {}: a member with peers needs an address of its own", config.name);
+        let text = format!("group {}: a member with peers needs an advertised address", config.name);
         return Err(StartError::Config(text));
     }
     Ok(())
@@ -323,15 +335,17 @@ fn check_peers(config: &GroupConfig) -> Result<(), StartError> {
 
 fn assemble(
     config: &GroupConfig,
-    parts: Foundations,
-    news: watch::Receiver<Option<String>>,
-    forming: Option<Forming>,
+    parts: Components,
+    wait_reason: watch::Receiver<Option<String>>,
+    bootstrapper: Option<Bootstrapper>,
 ) -> Group {
-    let Foundations { member, raft, log, applier, lock, formed, snapshots, contacts, network, .. } = parts;
+    let Components {
+        member, raft, log, applier, lock, formation_store, snapshots, contacts, network, ..
+    } = parts;
     let name = config.name.clone();
     let counters = Arc::new(ProposalCounters::default());
     let (ready_tx, ready) = watch::channel(None);
-    let (proposals, proposal_queue) = mpsc::channel(PROPOSALS_WAITING_MAX);
+    let (proposals, proposal_queue) = mpsc::channel(PROPOSALS_QUEUED_MAX);
     let (reads, read_queue) = mpsc::channel(READS_WAITING_MAX);
     let members = Members {
         group: name.clone(),
@@ -341,20 +355,20 @@ fn assemble(
         clock: network.clock.clone(),
         election_max: config.election_max,
     };
-    let company = Arc::new(Company::new());
+    let batch_delay = Arc::new(BatchDelay::new());
     let proposer = Proposer {
         group: name.clone(),
         raft: raft.clone(),
         counters: counters.clone(),
-        company: company.clone(),
+        batch_delay: batch_delay.clone(),
     };
-    let due = Due {
+    let compactor = LogCompactor {
         group: name.clone(),
         raft: raft.clone(),
         members: members.clone(),
         log: log.clone(),
         every_bytes: config.snapshot_every_bytes,
-        kept: LOG_ENTRIES_KEPT.min(config.snapshot_every_entries),
+        retained: LOG_ENTRIES_KEPT.min(config.snapshot_every_entries),
         purged_min: LOG_ENTRIES_PURGED_MIN.min(config.snapshot_every_entries),
     };
     let leadership = Leadership {
@@ -374,22 +388,22 @@ fn assemble(
         address: config.address.clone(),
         state_version: config.state_version,
         peers: config.peers.iter().cloned().collect(),
-        formed,
+        formation_store,
         raft: raft.clone(),
         members: members.clone(),
         snapshots,
-        places: Places::default(),
+        permits: Permits::default(),
     };
     let proposer = tokio::spawn(proposer.run(proposal_queue));
-    let mut helpers = vec![
+    let mut tasks = vec![
         tokio::spawn(confirm_reads(name.clone(), raft.clone(), ready.clone(), read_queue)),
         tokio::spawn(leadership.watch()),
-        tokio::spawn(stand_again(name.clone(), raft.clone(), network.blocked.clone())),
-        tokio::spawn(due.watch()),
+        tokio::spawn(restart_blocked_elections(name.clone(), raft.clone(), network.blocked.clone())),
+        tokio::spawn(compactor.watch()),
     ];
-    helpers.extend(forming.map(|forming| tokio::spawn(forming.run())));
+    tasks.extend(bootstrapper.map(|bootstrapper| tokio::spawn(bootstrapper.run())));
     if config.durability == Durability::Async {
-        helpers.push(tokio::spawn(sync_now_and_then(log.clone())));
+        tasks.push(tokio::spawn(sync_periodically(log.clone())));
     }
     let inner = Inner {
         name,
@@ -399,16 +413,16 @@ fn assemble(
         applier,
         counters,
         ready,
-        news,
+        wait_reason,
         members,
         contacts,
         network,
         receiver: Arc::new(receiver),
         proposals: Mutex::new(Some(proposals)),
-        company,
+        batch_delay,
         reads: Mutex::new(Some(reads)),
         proposer: Mutex::new(Some(proposer)),
-        helpers,
+        tasks,
         lock: Mutex::new(Some(lock)),
     };
     Group { inner: Arc::new(inner) }
@@ -426,7 +440,7 @@ fn raft_config(config: &GroupConfig) -> Result<openraft::Config, StartError> {
         election_timeout_min: ms(config.election_min),
         election_timeout_max: ms(config.election_max),
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshot_every_entries),
-        // Disable openraft's own purging. `Due` decides what to purge.
+        // Disable openraft's own purging. `LogCompactor` decides what to purge.
         max_in_snapshot_log_to_keep: u64::MAX,
         ..openraft::Config::default()
     };
@@ -434,9 +448,9 @@ fn raft_config(config: &GroupConfig) -> Result<openraft::Config, StartError> {
 }
 
 /// Transport for a single-member group. Every call fails.
-struct Alone;
+struct NoTransport;
 
-impl Transport for Alone {
+impl Transport for NoTransport {
     fn call(
         &self,
         address: &str,
@@ -444,12 +458,12 @@ impl Transport for Alone {
         _envelope: Envelope,
         _timeout: Duration,
     ) -> BoxFuture<'static, Result<bytes::Bytes, TransportError>> {
-        let why = format!("{address:?} can't be reached: this server keeps its group alone");
-        std::future::ready(Err(TransportError::Unreachable(why))).boxed()
+        let reason = format!("cannot reach {address:?}: this server runs a single-member group");
+        std::future::ready(Err(TransportError::Unreachable(reason))).boxed()
     }
 
     fn snapshot(&self, address: &str, _parts: Parts) -> BoxFuture<'static, Result<Acks, TransportError>> {
-        let why = format!("{address:?} can't be reached: this server keeps its group alone");
-        std::future::ready(Err(TransportError::Unreachable(why))).boxed()
+        let reason = format!("cannot reach {address:?}: this server runs a single-member group");
+        std::future::ready(Err(TransportError::Unreachable(reason))).boxed()
     }
 }

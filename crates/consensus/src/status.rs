@@ -25,9 +25,9 @@ pub struct GroupStatus {
     /// The id of the bootstrap that created this member's group.
     pub formation: Option<FormationId>,
     /// Human-readable reason why this member is still waiting to join a group. `None` once it has joined.
-    pub forming: Option<String>,
+    pub bootstrap_wait: Option<String>,
     /// Whether the disk is full. Commands are rejected until there is free space.
-    pub full: bool,
+    pub disk_full: bool,
     pub term: u64,
     /// The last applied entry.
     pub applied: Option<Position>,
@@ -53,7 +53,7 @@ pub struct GroupMember {
     /// How many entries it is missing, as far as the leader knows. 0 for the leader itself.
     pub lag: Option<u64>,
     /// Time since it last answered this member. `None` if it has not answered since this member started.
-    pub heard_ago: Option<Duration>,
+    pub since_last_contact: Option<Duration>,
     /// The error of the last call to it, if that call failed.
     pub problem: Option<String>,
 }
@@ -74,44 +74,45 @@ pub struct GroupCounters {
 impl GroupCounters {
     /// Average number of commands per sync.
     pub fn commands_per_sync(&self) -> f64 {
-        per(self.commands, self.syncs)
+        per_sync(self.commands, self.syncs)
     }
 
     /// Average number of log bytes per sync.
     pub fn bytes_per_sync(&self) -> f64 {
-        per(self.log_bytes, self.syncs)
+        per_sync(self.log_bytes, self.syncs)
     }
 }
 
-fn per(what: u64, syncs: u64) -> f64 {
-    if syncs == 0 { 0.0 } else { what as f64 / syncs as f64 }
+fn per_sync(total: u64, syncs: u64) -> f64 {
+    if syncs == 0 { 0.0 } else { total as f64 / syncs as f64 }
 }
 
 impl GroupStatus {
     /// Describes the most severe problem that keeps this member from working. Not being the leader does not
     /// count.
     pub fn problem(&self) -> Option<String> {
-        let stopped =
-            self.stopped.as_ref().map(|why| format!("it has stopped, until it is started again: {why}"));
-        let full = || self.full.then(|| "its disk is full: make room there; it goes on by itself".to_owned());
-        let forming = || self.forming.as_ref().map(|why| format!("it belongs to no group yet: {why}"));
-        stopped.or_else(full).or_else(forming)
+        let stopped = self.stopped.as_ref().map(|reason| format!("stopped until the next restart: {reason}"));
+        let full =
+            || self.disk_full.then(|| "the disk is full; writes resume when space is freed".to_owned());
+        let waiting =
+            || self.bootstrap_wait.as_ref().map(|reason| format!("not yet a member of a group: {reason}"));
+        stopped.or_else(full).or_else(waiting)
     }
 
     /// Whether another member is known to be the leader. A leader that has lost its quorum still reports
     /// itself as the leader.
-    pub fn is_led_by_another(&self) -> bool {
+    pub fn has_other_leader(&self) -> bool {
         self.leader.is_some_and(|leader| leader != self.member) && !self.leader_address.is_empty()
     }
 
     /// Returns the number of voters that answered within `within`, counting this member, and the total number
     /// of voters.
-    pub fn voters_heard(&self, within: Duration) -> (usize, usize) {
+    pub fn responsive_voters(&self, within: Duration) -> (usize, usize) {
         let voters = || self.members.iter().filter(|member| member.voter);
-        let heard = |member: &&GroupMember| {
-            member.id == self.member || member.heard_ago.is_some_and(|ago| ago < within)
+        let is_responsive = |member: &&GroupMember| {
+            member.id == self.member || member.since_last_contact.is_some_and(|ago| ago < within)
         };
-        (voters().filter(heard).count(), voters().count())
+        (voters().filter(is_responsive).count(), voters().count())
     }
 }
 
@@ -123,22 +124,22 @@ impl Group {
         let leader = self.leader();
         let members = self.members();
         let metrics = inner.raft.metrics();
-        let now = metrics.borrow();
+        let current = metrics.borrow();
         let log = &inner.log.shared;
         GroupStatus {
             member: inner.member,
             leading: inner.ready.borrow().is_some(),
-            leader: now.current_leader.map(MemberId),
+            leader: current.current_leader.map(MemberId),
             leader_address: leader.map(|leader| leader.address).unwrap_or_default(),
-            formation: inner.receiver.formed.id(),
-            forming: inner.news.borrow().clone(),
-            full: log.room.is_full(),
-            term: now.current_term,
-            applied: now.last_applied.map(position),
-            last_log_index: now.last_log_index,
-            snapshot: now.snapshot.map(position),
+            formation: inner.receiver.formation_store.id(),
+            bootstrap_wait: inner.wait_reason.borrow().clone(),
+            disk_full: log.disk_space.is_full(),
+            term: current.current_term,
+            applied: current.last_applied.map(position),
+            last_log_index: current.last_log_index,
+            snapshot: current.snapshot.map(position),
             members,
-            stopped: now.running_state.as_ref().err().map(ToString::to_string),
+            stopped: current.running_state.as_ref().err().map(ToString::to_string),
             counters: GroupCounters {
                 proposals: inner.counters.proposals.load(Ordering::Relaxed),
                 commands: inner.counters.commands.load(Ordering::Relaxed),
@@ -151,11 +152,11 @@ impl Group {
     /// The group's members, as seen by this member.
     fn members(&self) -> Vec<GroupMember> {
         let lags = self.inner.members.lags();
-        let now_at = self.inner.members.clock.monotonic();
+        let monotonic_now = self.inner.members.clock.monotonic();
         let contacts = self.inner.contacts.lock().clone();
         let metrics = self.inner.raft.server_metrics();
-        let now = metrics.borrow();
-        let voters: Vec<u64> = now.membership_config.voter_ids().collect();
+        let current = metrics.borrow();
+        let voters: Vec<u64> = current.membership_config.voter_ids().collect();
         let member = |(id, node): (&u64, &openraft::BasicNode)| {
             let contact = contacts.get(id);
             GroupMember {
@@ -163,12 +164,12 @@ impl Group {
                 address: node.addr.clone(),
                 voter: voters.contains(id),
                 lag: lags.get(id).copied().flatten(),
-                heard_ago: contact
-                    .and_then(|contact| contact.heard)
-                    .map(|heard| now_at.saturating_sub(heard)),
+                since_last_contact: contact
+                    .and_then(|contact| contact.last_contact)
+                    .map(|last_contact| monotonic_now.saturating_sub(last_contact)),
                 problem: contact.and_then(|contact| contact.problem.clone()),
             }
         };
-        now.membership_config.nodes().map(member).collect()
+        current.membership_config.nodes().map(member).collect()
     }
 }

@@ -1,5 +1,5 @@
 //! The transport interface for messages between members. Processes use gRPC ([`crate::grpc`]); tests and
-//! simulations use a [`crate::switchboard`].
+//! simulations use a [`crate::memory_network`].
 
 use std::io;
 use std::sync::Arc;
@@ -96,7 +96,7 @@ pub enum TransportError {
     #[error("{0}")]
     Unreachable(String),
     /// No response arrived in time. The request may or may not have arrived.
-    #[error("no answer in time")]
+    #[error("request timed out")]
     TimedOut,
     /// The request arrived and was rejected.
     #[error("{0}")]
@@ -116,7 +116,7 @@ impl From<Failure> for TransportError {
 /// The outgoing parts of a snapshot. An error aborts the transfer.
 pub type Parts = BoxStream<'static, io::Result<SnapshotPart>>;
 /// The incoming parts of a snapshot.
-pub type ArrivingParts = BoxStream<'static, Result<SnapshotPart, TransportError>>;
+pub type IncomingParts = BoxStream<'static, Result<SnapshotPart, TransportError>>;
 /// The stream of acknowledgements from a snapshot's receiver.
 pub type Acks = BoxStream<'static, Result<SnapshotAck, TransportError>>;
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use crate::snapshot::SnapshotDir;
+pub(crate) use crate::snapshot::SnapshotMeta;
 
 openraft::declare_raft_types!(
     /// Each entry carries a batch of commands and produces a batch of replies.
@@ -23,17 +24,19 @@ pub(crate) type LogId = openraft::LogId<u64>;
 pub(crate) type Vote = openraft::Vote<u64>;
 pub(crate) type Entry = openraft::Entry<Types>;
 pub(crate) type Membership = openraft::StoredMembership<u64, openraft::BasicNode>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, openraft::BasicNode>;
 pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) type Raft = openraft::Raft<Types>;
 
 /// The commands of one log entry, in order.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Batch(#[serde(with = "byte_strings")] pub(crate) Vec<Bytes>, #[serde(skip)] pub(crate) Tie);
+pub(crate) struct Batch(
+    #[serde(with = "byte_strings")] pub(crate) Vec<Bytes>,
+    #[serde(skip)] pub(crate) ProposerLink,
+);
 
 impl Batch {
     pub(crate) fn new(commands: Vec<Bytes>) -> Self {
-        Self(commands, Tie::default())
+        Self(commands, ProposerLink::default())
     }
 }
 
@@ -45,35 +48,35 @@ impl Batch {
 /// - It delivers the replies as soon as they exist. openraft also delivers them, but not while it waits for a
 ///   sync, and the next sync has usually started by then (docs/design/metadata.md).
 #[derive(Clone, Default)]
-pub(crate) struct Tie(Option<Arc<Ends>>);
+pub(crate) struct ProposerLink(Option<Arc<LinkState>>);
 
-struct Ends {
+struct LinkState {
     appended: AtomicBool,
     replies: Mutex<Option<oneshot::Sender<Vec<Bytes>>>>,
 }
 
-impl Tie {
+impl ProposerLink {
     /// Creates a link and the receiver for its replies.
     pub(crate) fn new() -> (Self, oneshot::Receiver<Vec<Bytes>>) {
-        let (replies, given) = oneshot::channel();
-        let ends = Ends { appended: AtomicBool::new(false), replies: Mutex::new(Some(replies)) };
-        (Self(Some(Arc::new(ends))), given)
+        let (replies, receiver) = oneshot::channel();
+        let state = LinkState { appended: AtomicBool::new(false), replies: Mutex::new(Some(replies)) };
+        (Self(Some(Arc::new(state))), receiver)
     }
 
-    pub(crate) fn note_appended(&self) {
-        if let Some(ends) = &self.0 {
-            ends.appended.store(true, Ordering::Release);
+    pub(crate) fn mark_appended(&self) {
+        if let Some(state) = &self.0 {
+            state.appended.store(true, Ordering::Release);
         }
     }
 
     pub(crate) fn is_appended(&self) -> bool {
-        self.0.as_ref().is_some_and(|ends| ends.appended.load(Ordering::Acquire))
+        self.0.as_ref().is_some_and(|state| state.appended.load(Ordering::Acquire))
     }
 
     /// Sends an applied entry's replies to its proposer. If no proposer is waiting, returns them for openraft
     /// instead.
     pub(crate) fn reply(&self, replies: Vec<Bytes>) -> Replies {
-        let proposer = self.0.as_ref().and_then(|ends| ends.replies.lock().take());
+        let proposer = self.0.as_ref().and_then(|state| state.replies.lock().take());
         Replies(match proposer {
             Some(proposer) => proposer.send(replies).err().unwrap_or_default(),
             None => replies,
@@ -82,13 +85,13 @@ impl Tie {
 }
 
 /// Always equal, because the link is not part of a batch's value.
-impl PartialEq for Tie {
+impl PartialEq for ProposerLink {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Tie {}
+impl Eq for ProposerLink {}
 
 /// One reply per command of the entry. Empty if the entry has no commands or its proposer already has the
 /// replies.

@@ -10,17 +10,13 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::error::Malformed;
 use crate::limits::LOG_RECORD_BYTES_MAX;
 use crate::log::payload;
 use crate::types::{Entry, LogId, SnapshotMeta, Types, Vote};
 
-/// The bytes are not a valid message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the message can't be read")]
-pub(crate) struct Malformed;
-
 #[derive(Serialize, Deserialize)]
-struct AppendHead {
+struct AppendHeader {
     vote: Vote,
     previous: Option<LogId>,
     committed: Option<LogId>,
@@ -30,7 +26,7 @@ struct AppendHead {
 
 /// The header that precedes a snapshot's files.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SnapshotHead {
+pub(crate) struct SnapshotHeader {
     pub(crate) vote: Vote,
     pub(crate) meta: SnapshotMeta,
 }
@@ -61,7 +57,7 @@ pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>) -> Result<Byt
         entries.push((entry.log_id, u32::try_from(payload.len()).map_err(|_| Malformed)?));
         data.push(payload);
     }
-    let head = AppendHead {
+    let head = AppendHeader {
         vote: request.vote,
         previous: request.prev_log_id,
         committed: request.leader_commit,
@@ -81,7 +77,7 @@ pub(crate) fn decode_append(mut body: Bytes) -> Result<AppendEntriesRequest<Type
     if body.len() < length {
         return Err(Malformed);
     }
-    let head: AppendHead = decode(&body.split_to(length))?;
+    let head: AppendHeader = decode(&body.split_to(length))?;
     let mut entries: Vec<Entry> = Vec::with_capacity(head.entries.len());
     for (log_id, length) in head.entries {
         let length = length as usize;
@@ -130,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_read_back_and_no_cut_of_them() {
+    fn append_round_trips_and_truncation_fails() {
         let body = encode_append(&request()).unwrap();
         let read = decode_append(body.clone()).unwrap();
         assert_eq!(read.entries, request().entries);
@@ -143,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_between_entries_is_refused() {
+    fn gap_between_entries_is_rejected() {
         let mut gap = request();
         gap.entries.remove(1);
         assert_eq!(decode_append(encode_append(&gap).unwrap()).err(), Some(Malformed));
@@ -154,7 +150,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_bytes_make_it_panic(bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..200)) {
+        fn decoding_never_panics(bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..200)) {
             let _ = decode_append(bytes.into());
         }
     }

@@ -6,7 +6,7 @@ use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
 use hay_common::tiers::{Cleanup, HeatSettings, MoveOptions, ServerTiering, VolumeTiering};
 
-use crate::state::{Node, Part, Peer};
+use crate::state::{MemberRole, Node, Peer};
 
 /// One server's report of one volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,9 +43,9 @@ pub struct VolumeReport {
     /// Time of the last complete scrub, in Unix milliseconds. 0 if never.
     pub scrubbed_ms: u64,
     /// Order-independent digest of the needle names. Only for sealed volumes.
-    pub names: Option<u64>,
-    /// When `names` last changed, on the leader's clock. The leader sets this on receiving the report.
-    pub names_since: Duration,
+    pub names_digest: Option<u64>,
+    /// When `names_digest` last changed, on the leader's clock. The leader sets this on receiving the report.
+    pub digest_since: Duration,
     pub tiering: VolumeTiering,
 }
 
@@ -89,9 +89,9 @@ pub struct Confirmed {
     /// Whether the volume is being created, writable or sealed.
     pub state: VolumeState,
     /// The server's role in the volume, or `None` if it is not a member.
-    pub part: Option<Part>,
+    pub role: Option<MemberRole>,
     /// Whether the volume was dropped from the map. A dropped volume has no acknowledged data.
-    pub gone: bool,
+    pub dropped: bool,
     /// The complete replicas, primary first.
     pub members: Vec<Peer>,
     /// The map version of this entry.
@@ -100,7 +100,7 @@ pub struct Confirmed {
 
 /// A command from the master to a volume server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Down {
+pub enum ServerCommand {
     /// Create a volume durably, then report it.
     Create {
         volume: VolumeId,

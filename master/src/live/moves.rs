@@ -1,16 +1,11 @@
-//! The leader's soft state about moves and tier directories.
+//! The leader's soft state about moves.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
-use hay_common::tiers::{Cleanup, ServerTiering};
 
-use super::Live;
 use crate::limits::{MOVE_RETRY, MOVE_RETRY_MAX};
-
-/// Purge orders are tracked under this epoch, because a release order may have the same one as they do.
-pub(super) const PURGE_EPOCH: Epoch = Epoch(0);
 
 /// What the leader remembers of recent moves.
 #[derive(Debug, Default)]
@@ -68,41 +63,5 @@ impl MoveHistory {
     /// Why the volume must not be copied yet.
     pub fn delayed(&self, volume: VolumeId, now: Duration) -> Option<&str> {
         self.delays.get(&volume).filter(|delay| now < delay.until).map(|delay| delay.reason.as_str())
-    }
-}
-
-impl Live {
-    /// A server's report about tiers. `None` if it has not reported or does not support moves.
-    pub fn tiering(&self, node: NodeId) -> Option<&ServerTiering> {
-        self.nodes.get(&node)?.tiering.as_ref()
-    }
-
-    pub fn is_draining(&self, node: NodeId) -> bool {
-        self.tiering(node).is_some_and(|tiering| tiering.draining)
-    }
-
-    /// Whether two servers are directories of one process, and so fail together.
-    pub fn share_process(&self, one: NodeId, other: NodeId) -> bool {
-        let process =
-            |node| self.tiering(node).map(|tiering| tiering.process).filter(|process| *process != 0);
-        process(one).is_some() && process(one) == process(other)
-    }
-
-    /// Number of reporting servers that are further directories of some process.
-    pub fn extra_directories(&self) -> usize {
-        let tierings = self.nodes.values().filter_map(|known| known.tiering.as_ref());
-        let processes: Vec<u128> =
-            tierings.map(|tiering| tiering.process).filter(|process| *process != 0).collect();
-        processes.len() - processes.iter().collect::<BTreeSet<_>>().len()
-    }
-
-    /// Whether the server recently reported this order as finished.
-    pub fn has_cleaned(&self, node: NodeId, cleanup: Cleanup) -> bool {
-        self.nodes.get(&node).is_some_and(|known| known.cleaned.contains_key(&cleanup))
-    }
-
-    /// Whether a purge order may be sent, or resent, to a server.
-    pub fn is_purge_due(&self, node: NodeId, volume: VolumeId, now: Duration) -> bool {
-        self.due(node, volume, PURGE_EPOCH, now)
     }
 }

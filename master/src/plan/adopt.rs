@@ -11,27 +11,28 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::{SizeClass, VolumeState};
 
-use super::View;
-use super::copies::{Copy, copies};
+use super::replicas::{ReplicaState, replica_states};
+use super::view::View;
 use crate::live::VolumeReport;
 use crate::state::{Command, State, Volume};
 
 /// Why a volume is skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Left {
+pub enum SkipReason {
     /// The replicas have different size classes, so they belong to different volumes.
     #[error(
-        "volume servers have different volumes under this number: one takes small contents, the other large ones"
+        "volume servers hold different volumes with this id: one for small contents and one for large \
+         contents"
     )]
-    Differ,
+    ClassMismatch,
     /// The volume must be sealed before it can be merged.
-    #[error("it takes what is stored now: seal it (`hay volume seal`), and ask again")]
+    #[error("the volume is writable; seal it with `hay volume seal` and try again")]
     Open,
     /// A repair is about to change its members.
-    #[error("it is being repaired: ask again when that is done")]
-    Repaired,
+    #[error("the volume is being repaired; try again when the repair has finished")]
+    Repairing,
     /// It already has the maximum number of members.
-    #[error("it has as many copies as a volume can have")]
+    #[error("the volume already has the maximum number of replicas")]
     Full,
 }
 
@@ -46,7 +47,7 @@ pub struct Adoption {
     /// Size of the largest replica.
     pub size_bytes: u64,
     /// Whether it will be under-replicated.
-    pub lacks_copies: bool,
+    pub is_under_replicated: bool,
 }
 
 /// The volumes to adopt and the volumes to skip.
@@ -55,7 +56,7 @@ pub struct Plan {
     /// Volumes to adopt, in id order.
     pub adopted: Vec<Adoption>,
     /// Skipped volumes, in id order.
-    pub left: Vec<(VolumeId, Left)>,
+    pub skipped: Vec<(VolumeId, SkipReason)>,
 }
 
 /// The command that skips past reported volume ids that these masters never assigned. No volume may be
@@ -63,36 +64,37 @@ pub struct Plan {
 ///
 /// If these masters heard from an empty server first, they may already have assigned all reported ids
 /// themselves. A duplicate id then triggers the skip instead.
-pub fn pass_over(view: &View<'_>) -> Option<Command> {
-    let upto = view.live.nodes().map(|(_, known)| known.volumes.highest()).max()?;
+pub fn skip_ids(view: &View<'_>) -> Option<Command> {
+    let upto = view.live.nodes().map(|(_, live_node)| live_node.volumes.highest()).max()?;
     let last = view.state.last_volume;
-    let is_twice = || view.state.passed_over.is_empty() && !given_twice(view).is_empty();
-    if upto.0 <= last && !is_twice() {
+    let has_duplicate_id = || view.state.skipped_ids.is_empty() && !duplicate_ids(view).is_empty();
+    if upto.0 <= last && !has_duplicate_id() {
         return None;
     }
-    Some(Command::PassOver { upto: upto.max(VolumeId(last.saturating_add(1))) })
+    Some(Command::SkipIds { upto: upto.max(VolumeId(last.saturating_add(1))) })
 }
 
 /// Whether volume ids may be assigned now. Masters with an empty map may be new masters of an existing
 /// cluster, so they wait until every connected server has finished its full report.
-pub(super) fn may_make(view: &View<'_>) -> bool {
-    let is_speaking = |node| view.live.alive(node, view.now) && !view.live.speaks(node, view.now);
-    pass_over(view).is_none()
-        && !(view.state.volumes.is_empty() && view.live.nodes().any(|(node, _)| is_speaking(node)))
+pub(super) fn may_assign_ids(view: &View<'_>) -> bool {
+    let is_awaiting_report =
+        |node| view.live.alive(node, view.now) && !view.live.is_reporting(node, view.now);
+    skip_ids(view).is_none()
+        && !(view.state.volumes.is_empty() && view.live.nodes().any(|(node, _)| is_awaiting_report(node)))
 }
 
 /// Open volumes whose id a non-member also holds with data. Members change only while a volume is sealed, so
 /// that replica belongs to a different volume, created by earlier masters.
-fn given_twice<'a>(view: &View<'a>) -> BTreeMap<VolumeId, &'a Volume> {
+fn duplicate_ids<'a>(view: &View<'a>) -> BTreeMap<VolumeId, &'a Volume> {
     let mut found = BTreeMap::new();
-    for (node, known) in view.live.nodes().filter(|(node, _)| view.live.speaks(*node, view.now)) {
-        // Fast path, as in `strays`: this runs on every plan, and most servers hold no extra volumes.
-        if known.volumes.count() <= view.state.held_count(node) {
+    for (node, live_node) in view.live.nodes().filter(|(node, _)| view.live.is_reporting(*node, view.now)) {
+        // Fast path, as in `stale_replicas`: this runs on every plan, and most servers hold no extra volumes.
+        if live_node.volumes.count() <= view.state.volume_count_on(node) {
             continue;
         }
         found.extend(view.state.open_volumes().filter(|(id, volume)| {
             volume.members.iter().all(|member| member.node != node)
-                && known.volumes.get(*id).is_some_and(|report| report.needles > 0)
+                && live_node.volumes.get(*id).is_some_and(|report| report.needles > 0)
         }));
     }
     found
@@ -105,49 +107,51 @@ fn given_twice<'a>(view: &View<'a>) -> BTreeMap<VolumeId, &'a Volume> {
 /// be left over from a dropped volume.
 pub(super) fn is_unknown(state: &State, report: &VolumeReport) -> bool {
     !state.volumes.contains_key(&report.id)
-        && (!state.is_gone(report.id) || !state.passed_over.is_empty() && report.needles > 0)
+        && (!state.is_dropped(report.id) || !state.skipped_ids.is_empty() && report.needles > 0)
 }
 
-type Held<'a> = BTreeMap<VolumeId, Vec<(NodeId, &'a VolumeReport)>>;
+type Holders<'a> = BTreeMap<VolumeId, Vec<(NodeId, &'a VolumeReport)>>;
 
-fn held<'a>(view: &View<'a>, is_wanted: impl Fn(NodeId, &VolumeReport) -> bool) -> Held<'a> {
-    let mut held = Held::new();
+fn holders<'a>(view: &View<'a>, is_wanted: impl Fn(NodeId, &VolumeReport) -> bool) -> Holders<'a> {
+    let mut holders = Holders::new();
     let live = view.live;
-    for (node, known) in live.nodes().filter(|(node, _)| live.speaks(*node, view.now)) {
-        for report in known.volumes.all().filter(|report| is_wanted(node, report)) {
-            held.entry(report.id).or_default().push((node, report));
+    for (node, live_node) in live.nodes().filter(|(node, _)| live.is_reporting(*node, view.now)) {
+        for report in live_node.volumes.all().filter(|report| is_wanted(node, report)) {
+            holders.entry(report.id).or_default().push((node, report));
         }
     }
-    held
+    holders
 }
 
 /// The reported volumes that are unknown to these masters.
 pub fn unknown(view: &View<'_>) -> Vec<VolumeId> {
     // Avoid the scan on every status request, because servers may hold hundreds of thousands of volumes.
-    if view.state.passed_over.is_empty() && pass_over(view).is_none() {
+    if view.state.skipped_ids.is_empty() && skip_ids(view).is_none() {
         return Vec::new();
     }
-    held(view, |_, report| is_unknown(view.state, report)).into_keys().collect()
+    holders(view, |_, report| is_unknown(view.state, report)).into_keys().collect()
 }
 
 /// Whether a non-member's replica should be added to a volume that is already in the map. Either the volume
 /// was adopted before this server reported, or the lost masters had made the server a member. If a complete
 /// replica exists and another member is merely absent, a repair is the better choice.
-fn is_late(view: &View<'_>, node: NodeId, report: &VolumeReport) -> bool {
+fn is_missing_member(view: &View<'_>, node: NodeId, report: &VolumeReport) -> bool {
     let is_needed = |volume: &Volume| {
-        let copies = copies(view, report.id, volume);
-        let is_sound = copies.iter().any(Copy::is_sound);
+        let replica_states = replica_states(view, report.id, volume);
+        let is_sound = replica_states.iter().any(ReplicaState::is_sound);
         match volume.state {
             VolumeState::Sealed => {
                 view.state.fills(report.id).next().is_none()
                     && (!is_sound || volume.members.len() < usize::from(volume.class.replicas))
             }
             // No member is left to seal it, and this replica shows that it was already sealed.
-            VolumeState::Writable => !copies.iter().any(Copy::is_there) && has_seen_seal(report),
+            VolumeState::Writable => {
+                !replica_states.iter().any(ReplicaState::is_present) && has_seen_seal(report)
+            }
             VolumeState::Creating => false,
         }
     };
-    view.state.is_passed_over(report.id)
+    view.state.is_skipped_id(report.id)
         && report.needles > 0
         && view.state.volumes.get(&report.id).is_some_and(|volume| {
             volume.members.len() < REPLICAS_MAX
@@ -165,11 +169,12 @@ fn has_seen_seal(report: &VolumeReport) -> bool {
 /// Plans the adoption of all reported volumes and replicas that are missing from the map.
 pub fn adoptions(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
-    let wanted = |node, report: &VolumeReport| is_unknown(view.state, report) || is_late(view, node, report);
-    for (id, held) in held(view, wanted) {
-        match adoption(view, id, held) {
+    let wanted =
+        |node, report: &VolumeReport| is_unknown(view.state, report) || is_missing_member(view, node, report);
+    for (id, holders) in holders(view, wanted) {
+        match adoption(view, id, holders) {
             Ok(adoption) => plan.adopted.push(adoption),
-            Err(why) => plan.left.push((id, why)),
+            Err(reason) => plan.skipped.push((id, reason)),
         }
     }
     plan
@@ -182,49 +187,49 @@ pub fn adoptions(view: &View<'_>) -> Plan {
 /// extra replica is harmless, but needles deleted since come back as garbage.
 pub fn merges(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
-    let is_left_over = |node, report: &VolumeReport| {
+    let is_non_member_replica = |node, report: &VolumeReport| {
         let volume = view.state.volumes.get(&report.id);
         report.needles > 0
             && volume.is_some_and(|volume| volume.members.iter().all(|member| member.node != node))
     };
-    for (id, held) in held(view, is_left_over) {
-        match merge(view, id, &held) {
+    for (id, holders) in holders(view, is_non_member_replica) {
+        match merge(view, id, &holders) {
             Ok(adoption) => plan.adopted.push(adoption),
-            Err(why) => plan.left.push((id, why)),
+            Err(reason) => plan.skipped.push((id, reason)),
         }
     }
     plan
 }
 
-fn merge(view: &View<'_>, id: VolumeId, held: &[(NodeId, &VolumeReport)]) -> Result<Adoption, Left> {
-    let volume = view.state.volumes.get(&id).ok_or(Left::Repaired)?;
-    if held.iter().any(|(_, report)| report.class != volume.class.size) {
-        return Err(Left::Differ);
+fn merge(view: &View<'_>, id: VolumeId, holders: &[(NodeId, &VolumeReport)]) -> Result<Adoption, SkipReason> {
+    let volume = view.state.volumes.get(&id).ok_or(SkipReason::Repairing)?;
+    if holders.iter().any(|(_, report)| report.class != volume.class.size) {
+        return Err(SkipReason::ClassMismatch);
     }
     if volume.state != VolumeState::Sealed {
-        return Err(Left::Open);
+        return Err(SkipReason::Open);
     }
     if view.state.fills(id).next().is_some() {
-        return Err(Left::Repaired);
+        return Err(SkipReason::Repairing);
     }
-    let room = REPLICAS_MAX.saturating_sub(volume.members.len());
-    if room == 0 {
-        return Err(Left::Full);
+    let free_slots = REPLICAS_MAX.saturating_sub(volume.members.len());
+    if free_slots == 0 {
+        return Err(SkipReason::Full);
     }
-    let command = Command::Mix {
+    let command = Command::AdoptMixed {
         volume: id,
         size: volume.class.size,
         replicas: volume.class.replicas,
-        epoch: held.iter().map(|(_, report)| report.epoch).max().unwrap_or_default(),
+        epoch: holders.iter().map(|(_, report)| report.epoch).max().unwrap_or_default(),
         is_sealed: true,
-        nodes: held.iter().map(|(node, _)| *node).take(room).collect(),
+        nodes: holders.iter().map(|(node, _)| *node).take(free_slots).collect(),
     };
     Ok(Adoption {
         volume: id,
         command,
-        needles: held.iter().map(|(_, report)| report.needles).max().unwrap_or(0),
-        size_bytes: held.iter().map(|(_, report)| report.size_bytes).max().unwrap_or(0),
-        lacks_copies: false,
+        needles: holders.iter().map(|(_, report)| report.needles).max().unwrap_or(0),
+        size_bytes: holders.iter().map(|(_, report)| report.size_bytes).max().unwrap_or(0),
+        is_under_replicated: false,
     })
 }
 
@@ -232,59 +237,70 @@ fn merge(view: &View<'_>, id: VolumeId, held: &[(NodeId, &VolumeReport)]) -> Res
 /// membership change raises it and former members never saw the new one. Other holders are added only if
 /// there are too few members or none is known to be complete; an extra replica is harmless. An unfinished
 /// repair target comes last. As a member it abandons the repair and counts as incomplete.
-fn adoption(view: &View<'_>, id: VolumeId, mut held: Vec<(NodeId, &VolumeReport)>) -> Result<Adoption, Left> {
-    if held.iter().any(|(_, report)| report.needles > 0) {
+fn adoption(
+    view: &View<'_>,
+    id: VolumeId,
+    mut holders: Vec<(NodeId, &VolumeReport)>,
+) -> Result<Adoption, SkipReason> {
+    if holders.iter().any(|(_, report)| report.needles > 0) {
         // Every replica holds all acknowledged needles, so an empty one beside non-empty ones is a different
         // volume or has lost its data.
-        held.retain(|(_, report)| report.needles > 0);
+        holders.retain(|(_, report)| report.needles > 0);
     }
-    held.sort_by_key(|(node, report)| (report.filling, Reverse(report.epoch), !report.is_well(), *node));
-    let classes: BTreeSet<SizeClass> = held.iter().map(|(_, report)| report.class).collect();
-    let (Some(size), 1) = (classes.first().copied(), classes.len()) else { return Err(Left::Differ) };
-    let first = held.first().map(|(_, report)| (report.filling, report.epoch));
+    holders
+        .sort_by_key(|(node, report)| (report.filling, Reverse(report.epoch), !report.is_healthy(), *node));
+    let classes: BTreeSet<SizeClass> = holders.iter().map(|(_, report)| report.class).collect();
+    let (Some(size), 1) = (classes.first().copied(), classes.len()) else {
+        return Err(SkipReason::ClassMismatch);
+    };
+    let first = holders.first().map(|(_, report)| (report.filling, report.epoch));
     let is_current = |report: &VolumeReport| Some((report.filling, report.epoch)) == first;
-    let highest = held.iter().filter(|(_, report)| is_current(report)).count();
+    let highest = holders.iter().filter(|(_, report)| is_current(report)).count();
     let replicas = highest.clamp(usize::from(view.state.configuration.replicas).max(1), REPLICAS_MAX);
     let mut chosen: Vec<(NodeId, &VolumeReport)> = Vec::new();
-    for (node, report) in &held {
-        let is_sure = chosen.iter().any(|(_, report)| report.is_well());
-        if is_current(report) || chosen.len() < replicas || !is_sure {
+    for (node, report) in &holders {
+        let has_healthy = chosen.iter().any(|(_, report)| report.is_healthy());
+        if is_current(report) || chosen.len() < replicas || !has_healthy {
             chosen.push((*node, report));
         }
     }
     chosen.truncate(REPLICAS_MAX);
     let wanted = u8::try_from(replicas).unwrap_or(u8::MAX);
-    let epoch = held.iter().map(|(_, report)| report.epoch).max().unwrap_or_default();
-    let is_sealed = held.iter().any(|(_, report)| has_seen_seal(report));
+    let epoch = holders.iter().map(|(_, report)| report.epoch).max().unwrap_or_default();
+    let is_sealed = holders.iter().any(|(_, report)| has_seen_seal(report));
     let nodes = chosen.iter().map(|(node, _)| *node).collect();
-    let known = view.state.volumes.get(&id);
+    let existing = view.state.volumes.get(&id);
     // Replicas that differ could be two volumes with the same id, so mark the volume as mixed.
-    let command = match known.is_none() && hold_the_same(&chosen) {
+    let command = match existing.is_none() && have_same_needles(&chosen) {
         true => Command::Adopt { volume: id, size, replicas: wanted, epoch, is_sealed, nodes },
-        false => Command::Mix { volume: id, size, replicas: wanted, epoch, is_sealed, nodes },
+        false => Command::AdoptMixed { volume: id, size, replicas: wanted, epoch, is_sealed, nodes },
     };
-    let there =
-        known.map_or(0, |volume| copies(view, id, volume).iter().filter(|copy| copy.counts()).count());
+    let present = existing.map_or(0, |volume| {
+        replica_states(view, id, volume).iter().filter(|replica| replica.counts()).count()
+    });
     Ok(Adoption {
         volume: id,
         command,
-        needles: held.iter().map(|(_, report)| report.needles).max().unwrap_or(0),
-        size_bytes: held.iter().map(|(_, report)| report.size_bytes).max().unwrap_or(0),
-        lacks_copies: there + chosen.iter().filter(|(_, report)| report.is_well()).count() < replicas,
+        needles: holders.iter().map(|(_, report)| report.needles).max().unwrap_or(0),
+        size_bytes: holders.iter().map(|(_, report)| report.size_bytes).max().unwrap_or(0),
+        is_under_replicated: present + chosen.iter().filter(|(_, report)| report.is_healthy()).count()
+            < replicas,
     })
 }
 
 /// Whether all replicas report the same needle digest and count. True for a single replica.
-fn hold_the_same(copies: &[(NodeId, &VolumeReport)]) -> bool {
-    let names = |(_, report): &(NodeId, &VolumeReport)| report.names.map(|names| (names, report.needles));
-    let all: BTreeSet<_> = copies.iter().map(names).collect();
-    copies.len() == 1 || all.len() == 1 && !all.contains(&None)
+fn have_same_needles(replica_states: &[(NodeId, &VolumeReport)]) -> bool {
+    let names_digest = |(_, report): &(NodeId, &VolumeReport)| {
+        report.names_digest.map(|names_digest| (names_digest, report.needles))
+    };
+    let all: BTreeSet<_> = replica_states.iter().map(names_digest).collect();
+    replica_states.len() == 1 || all.len() == 1 && !all.contains(&None)
 }
 
 /// Empty volumes whose id another server holds with data. These masters assigned the id before hearing from
 /// that server. Such volumes are sealed and then dropped like any empty volume.
 pub(super) fn disputed<'a>(view: &View<'a>) -> impl Iterator<Item = (VolumeId, &'a Volume)> {
-    let is_useless =
-        |(id, volume): &(VolumeId, &Volume)| view.writable(*id, volume) && view.is_blank(*id, volume);
-    given_twice(view).into_iter().filter(is_useless)
+    let is_droppable =
+        |(id, volume): &(VolumeId, &Volume)| view.writable(*id, volume) && view.is_empty(*id, volume);
+    duplicate_ids(view).into_iter().filter(is_droppable)
 }

@@ -3,10 +3,11 @@
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::tiers::{BUCKET_LABEL, Cleanup, CleanupKind};
 
-use super::decide::has_sealed;
+use super::actions::Plan;
 use super::moves::is_in;
-use super::{Plan, View};
-use crate::live::Down;
+use super::replicas::has_sealed;
+use super::view::View;
+use crate::live::ServerCommand;
 use crate::state::{Command, MoveStep, Pending};
 
 pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
@@ -17,9 +18,11 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
             || view.live.has_cleaned(node, Cleanup { kind: CleanupKind::Release, volume: id, epoch })
         {
             plan.commands.push(Command::Move { volume: id, step: MoveStep::Released { node, epoch } });
-        } else if release_obstacle(view, id, node).is_none() && view.live.due(node, id, epoch, view.now) {
+        } else if release_obstacle(view, id, node).is_none()
+            && view.live.is_command_due(node, id, epoch, view.now)
+        {
             let members = volume.map(|volume| view.state.peers(volume));
-            plan.down.push((node, Down::Release { volume: id, epoch, members }));
+            plan.server_commands.push((node, ServerCommand::Release { volume: id, epoch, members }));
         }
     }
     for (&id, &Pending { epoch, .. }) in &view.state.moves.purges {
@@ -29,20 +32,20 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
         } else if let Ok(node) = purger(view, id)
             && view.live.is_purge_due(node, id, view.now)
         {
-            plan.down.push((node, Down::Purge { volume: id, epoch }));
+            plan.server_commands.push((node, ServerCommand::Purge { volume: id, epoch }));
         }
     }
 }
 
 /// Why a former member must keep its replica for now.
 pub(super) fn release_obstacle(view: &View<'_>, id: VolumeId, node: NodeId) -> Option<&'static str> {
-    if !view.live.speaks(node, view.now) {
+    if !view.live.is_reporting(node, view.now) {
         return Some("the server does not respond; start it, or run `hay cluster forget-server`");
     }
     let is_incomplete = |node| view.live.report(node, id, view.now).map(|report| report.incomplete);
     let mut members = view.state.volumes.get(&id).into_iter().flat_map(|volume| &volume.members);
     if is_incomplete(node) == Some(false)
-        && members.any(|m| m.part.is_copy() && is_incomplete(m.node) == Some(true))
+        && members.any(|m| m.role.serves_reads() && is_incomplete(m.node) == Some(true))
     {
         return Some(
             "a replica may lack needles that this old one has; see `hay volume repair` and `hay cluster adopt-volumes`",
@@ -58,12 +61,12 @@ fn members_obstacle(view: &View<'_>, id: VolumeId) -> Option<&'static str> {
         view.live.report(node, id, view.now).is_some_and(|report| {
             let has_objects = report.tiering.bucket.as_ref().is_none_or(|bucket| bucket.problem.is_none());
             has_sealed(report, volume.epoch)
-                && !report.is_unfit()
+                && !report.needs_rebuild()
                 && has_objects
-                && !view.is_set_back(node, id)
+                && !view.is_rolled_back(node, id)
         })
     };
-    let mut replicas = volume.members.iter().filter(|member| member.part.is_copy());
+    let mut replicas = volume.members.iter().filter(|member| member.role.serves_reads());
     let is_safe = !view.state.mixed.contains(&id) && replicas.all(|member| is_healthy(member.node));
     (!is_safe).then_some("old data is kept until all replicas of the volume are healthy")
 }
@@ -73,16 +76,16 @@ pub(super) fn purger(view: &View<'_>, id: VolumeId) -> Result<NodeId, &'static s
     let mut servers = view.state.nodes.keys().copied().filter(|node| is_in(view, *node, BUCKET_LABEL));
     let is_pending = |node: NodeId| view.state.moves.releases.contains_key(&(id, node));
     // After a loss of the masters, a file that is not in the map may be another volume with this id.
-    let is_unknown = |node: NodeId| !view.state.passed_over.is_empty() && view.live.holds(node, id);
+    let is_unknown = |node: NodeId| !view.state.skipped_ids.is_empty() && view.live.holds(node, id);
     if servers.clone().any(|node| is_pending(node) || is_unknown(node)) {
         return Err("objects are kept while a server still has their index");
     }
     if let Some(obstacle) = members_obstacle(view, id) {
         return Err(obstacle);
     }
-    let works = |node: &NodeId| {
-        view.live.stands(*node, view.now)
+    let can_reach_bucket = |node: &NodeId| {
+        view.live.is_responsive(*node, view.now)
             && view.live.tiering(*node).is_some_and(|t| t.bucket_problem.is_none())
     };
-    servers.find(works).ok_or("no server can reach the bucket; see `hay tier status`")
+    servers.find(can_reach_bucket).ok_or("no server can reach the bucket; see `hay tier status`")
 }

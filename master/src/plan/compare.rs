@@ -15,67 +15,72 @@ use std::time::Duration;
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 
-use super::View;
-use super::mixed::may_lack;
-use crate::limits::{COPIES_DIFFER_AFTER, COPIES_EVENED_AFTER};
+use super::mixed::may_miss_needles;
+use super::view::View;
+use crate::limits::{DIVERGENCE_WARN_AFTER, REPLICA_CATCH_UP_AFTER};
 use crate::live::VolumeReport;
-use crate::state::{Part, Volume};
+use crate::state::{MemberRole, Volume};
 
 /// The servers whose replica has differed from the largest one for long enough to warn operators, smallest
 /// first.
-pub fn differing(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> {
-    differing_since(view, id, volume, COPIES_DIFFER_AFTER)
+pub fn divergent(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> {
+    divergent_for(view, id, volume, DIVERGENCE_WARN_AFTER)
 }
 
 /// The servers that need a catch-up repair: those whose replica was rolled back, or else those that have
 /// differed for longer than deletes in progress can explain.
-pub(super) fn uneven(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> {
-    let set_back = set_back(view, id, volume);
-    if set_back.is_empty() { differing_since(view, id, volume, COPIES_EVENED_AFTER) } else { set_back }
+pub(super) fn due_for_catch_up(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> {
+    let rolled_back = rolled_back(view, id, volume);
+    if rolled_back.is_empty() { divergent_for(view, id, volume, REPLICA_CATCH_UP_AFTER) } else { rolled_back }
 }
 
 /// Whether the replicas differ now, however briefly.
-pub(super) fn differ_now(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
-    !differing_since(view, id, volume, Duration::ZERO).is_empty() || !set_back(view, id, volume).is_empty()
+pub(super) fn is_divergent_now(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+    !divergent_for(view, id, volume, Duration::ZERO).is_empty() || !rolled_back(view, id, volume).is_empty()
 }
 
 /// The servers whose replica was rolled back, provided that another replica can supply data. If all replicas
 /// are empty, none is returned, because a repair would copy nothing and then mark the target complete.
-fn set_back(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> {
-    let copies = comparable(view, id, volume);
-    let has_another = copies.len() > 1 && copies.last().is_some_and(|(_, most)| most.needles > 0);
-    let nodes = copies.into_iter().map(|(node, _)| node);
-    nodes.filter(|node| has_another && view.is_set_back(*node, id)).collect()
+fn rolled_back(view: &View<'_>, id: VolumeId, volume: &Volume) -> Vec<NodeId> {
+    let replicas_by_size = comparable(view, id, volume);
+    let has_another =
+        replicas_by_size.len() > 1 && replicas_by_size.last().is_some_and(|(_, largest)| largest.needles > 0);
+    let nodes = replicas_by_size.into_iter().map(|(node, _)| node);
+    nodes.filter(|node| has_another && view.is_rolled_back(*node, id)).collect()
 }
 
 /// Whether a repair target that reports itself complete still needs the repair, because it was rolled back or
 /// differs from another healthy replica.
-pub(super) fn holds_others(view: &View<'_>, id: VolumeId, volume: &Volume, node: NodeId) -> bool {
+pub(super) fn still_needs_repair(view: &View<'_>, id: VolumeId, volume: &Volume, node: NodeId) -> bool {
     if view.state.mixed.contains(&id) {
-        return may_lack(view, id, volume, node);
+        return may_miss_needles(view, id, volume, node);
     }
-    if view.is_set_back(node, id) {
+    if view.is_rolled_back(node, id) {
         return true;
     }
-    let names = |node: NodeId| {
+    let names_digest = |node: NodeId| {
         let report = view.live.report(node, id, view.now)?;
-        report.names.filter(|_| report.is_well() && report.state == VolumeState::Sealed)
+        report.names_digest.filter(|_| report.is_healthy() && report.state == VolumeState::Sealed)
     };
-    let replicas = volume.members.iter().filter(|member| member.part == Part::Replica);
-    let mut others = replicas.filter_map(|member| names(member.node));
-    names(node).is_some_and(|own| others.any(|names| names != own))
+    let replicas = volume.members.iter().filter(|member| member.role == MemberRole::Replica);
+    let mut others = replicas.filter_map(|member| names_digest(member.node));
+    names_digest(node).is_some_and(|own| others.any(|names_digest| names_digest != own))
 }
 
-/// The servers whose digest differs from the largest replica's. Only digests unchanged for `patience` are
+/// The servers whose digest differs from the largest replica's. Only digests unchanged for `min_age` are
 /// compared.
-fn differing_since(view: &View<'_>, id: VolumeId, volume: &Volume, patience: Duration) -> Vec<NodeId> {
-    let is_settled = |report: &VolumeReport| view.now.saturating_sub(report.names_since) >= patience;
-    let copies = comparable(view, id, volume).into_iter();
-    let names = |report: &VolumeReport| report.names.filter(|_| is_settled(report));
-    let copies: Vec<(NodeId, u64)> =
-        copies.filter_map(|(node, report)| Some((node, names(report)?))).collect();
-    let Some((_, largest)) = copies.last().copied() else { return Vec::new() };
-    copies.into_iter().filter(|(_, names)| *names != largest).map(|(node, _)| node).collect()
+fn divergent_for(view: &View<'_>, id: VolumeId, volume: &Volume, min_age: Duration) -> Vec<NodeId> {
+    let is_settled = |report: &VolumeReport| view.now.saturating_sub(report.digest_since) >= min_age;
+    let replicas_by_size = comparable(view, id, volume).into_iter();
+    let names_digest = |report: &VolumeReport| report.names_digest.filter(|_| is_settled(report));
+    let replicas_by_size: Vec<(NodeId, u64)> =
+        replicas_by_size.filter_map(|(node, report)| Some((node, names_digest(report)?))).collect();
+    let Some((_, largest)) = replicas_by_size.last().copied() else { return Vec::new() };
+    replicas_by_size
+        .into_iter()
+        .filter(|(_, names_digest)| *names_digest != largest)
+        .map(|(node, _)| node)
+        .collect()
 }
 
 /// The healthy replicas that are sealed in the current epoch, smallest first. Empty during a repair and for
@@ -86,13 +91,14 @@ fn comparable<'a>(view: &View<'a>, id: VolumeId, volume: &Volume) -> Vec<(NodeId
         return Vec::new();
     }
     let (live, now) = (view.live, view.now);
-    let is_whole = |report: &&VolumeReport| {
-        report.is_well() && report.state == VolumeState::Sealed && report.epoch == volume.epoch
+    let is_comparable = |report: &&VolumeReport| {
+        report.is_healthy() && report.state == VolumeState::Sealed && report.epoch == volume.epoch
     };
-    let replicas = volume.members.iter().filter(|member| member.part == Part::Replica);
-    let copies = replicas
-        .filter_map(move |member| Some((member.node, live.report(member.node, id, now).filter(is_whole)?)));
-    let mut copies: Vec<(NodeId, &VolumeReport)> = copies.collect();
-    copies.sort_unstable_by_key(|(node, report)| (report.needles, *node));
-    copies
+    let replicas = volume.members.iter().filter(|member| member.role == MemberRole::Replica);
+    let replicas_by_size = replicas.filter_map(move |member| {
+        Some((member.node, live.report(member.node, id, now).filter(is_comparable)?))
+    });
+    let mut replicas_by_size: Vec<(NodeId, &VolumeReport)> = replicas_by_size.collect();
+    replicas_by_size.sort_unstable_by_key(|(node, report)| (report.needles, *node));
+    replicas_by_size
 }

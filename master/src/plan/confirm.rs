@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 
-use super::View;
+use super::view::View;
 use crate::live::Confirmed;
 
 /// The confirmations for volumes that `node` has reported, excluding those already sent.
@@ -16,34 +16,37 @@ pub fn confirm(view: &View<'_>, node: NodeId, volumes: impl IntoIterator<Item = 
 
 /// Sentinel map version for a dropped volume. Its entry never changes again, unless a replica turns up and is
 /// adopted.
-const FOR_GOOD: u64 = u64::MAX;
+const DROPPED_VERSION: u64 = u64::MAX;
 
 fn confirmed(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Confirmed> {
     let Some(volume) = view.state.volumes.get(&id) else {
         // An unassigned id may still be assigned, and a later map version is then sent.
-        let gone = view.state.is_gone(id);
-        let (told, changed) = if gone { (FOR_GOOD, FOR_GOOD) } else { (0, view.state.version) };
+        let dropped = view.state.is_dropped(id);
+        let (required_version, changed) =
+            if dropped { (DROPPED_VERSION, DROPPED_VERSION) } else { (0, view.state.version) };
         let unknown = Confirmed {
             volume: id,
             epoch: hay_common::ids::Epoch(0),
             state: VolumeState::Sealed,
-            part: None,
+            role: None,
             // These masters never report a volume as dropped unless they created it.
-            gone,
+            dropped,
             members: Vec::new(),
             changed,
         };
-        return (!view.live.was_told(node, id, told)).then_some(unknown);
+        return (!view.live.was_confirmed(node, id, required_version)).then_some(unknown);
     };
-    if view.live.was_told(node, id, volume.changed) && !view.live.was_told(node, id, FOR_GOOD) {
+    if view.live.was_confirmed(node, id, volume.changed)
+        && !view.live.was_confirmed(node, id, DROPPED_VERSION)
+    {
         return None;
     }
     Some(Confirmed {
         volume: id,
         epoch: volume.epoch,
         state: volume.state,
-        part: volume.members.iter().find(|member| member.node == node).map(|member| member.part),
-        gone: false,
+        role: volume.members.iter().find(|member| member.node == node).map(|member| member.role),
+        dropped: false,
         members: view.state.peers(volume),
         changed: volume.changed,
     })
@@ -53,17 +56,17 @@ fn confirmed(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Confirmed> {
 /// empty replicas of volumes that are no longer in the map.
 pub(super) fn changes(view: &View<'_>) -> Vec<(NodeId, Vec<Confirmed>)> {
     let mut due = Vec::new();
-    for (id, _) in view.state.changed_after(view.live.told()) {
+    for (id, _) in view.state.changed_after(view.live.confirmed_version()) {
         // Include unresponsive servers. One may only be paused, and would otherwise never get the change.
         let holders = view.live.nodes().filter(|(node, _)| view.live.holds(*node, id));
         due.extend(holders.map(|(node, _)| (node, id)));
     }
-    due.extend(view.live.blank_volumes().filter(|(_, id)| !view.state.volumes.contains_key(id)));
-    let mut news: BTreeMap<NodeId, Vec<Confirmed>> = BTreeMap::new();
+    due.extend(view.live.empty_replicas().filter(|(_, id)| !view.state.volumes.contains_key(id)));
+    let mut by_server: BTreeMap<NodeId, Vec<Confirmed>> = BTreeMap::new();
     for (node, id) in due {
         if let Some(confirmed) = confirmed(view, node, id) {
-            news.entry(node).or_default().push(confirmed);
+            by_server.entry(node).or_default().push(confirmed);
         }
     }
-    news.into_iter().collect()
+    by_server.into_iter().collect()
 }

@@ -6,63 +6,55 @@ use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, PROPOSAL_COMMANDS_MAX};
 use hay_common::model::VolumeState;
 
-use super::adopt::{disputed, may_make, pass_over};
-use super::compare::holds_others;
-use super::copies::is_completing;
-use super::garbage::littered;
+use super::actions::Plan;
+use super::adopt::{disputed, may_assign_ids, skip_ids};
+use super::compare::still_needs_repair;
+use super::garbage::due_for_seal;
 use super::growth::{growth, superseded};
 use super::last_resort::last_resort;
-use super::leftovers::succeeded;
-use super::{Fill, View, cleanup, confirm, moves};
-use crate::limits::VOLUME_CREATE_PATIENCE;
-use crate::live::{Down, VolumeReport};
-use crate::state::{Command, Job, Part, Peer, Volume};
-
-/// The leader's next actions. Planning again after they have taken effect yields nothing new.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Plan {
-    /// Commands to propose to the Raft group.
-    pub commands: Vec<Command>,
-    /// Commands to send to volume servers.
-    pub down: Vec<(NodeId, Down)>,
-    /// Copies that `commands` abort, each with the reason.
-    pub aborted: Vec<(VolumeId, String)>,
-}
+use super::leftovers::forget_replaced;
+use super::replicas::{has_sealed, is_repairing_in_place, reports, sources};
+use super::view::{FillLevel, View};
+use super::{cleanup, confirm, moves};
+use crate::limits::VOLUME_CREATE_TIMEOUT;
+use crate::live::{ServerCommand, VolumeReport};
+use crate::state::{Command, Job, MemberRole, Volume};
 
 /// Computes the leader's next actions.
 pub fn decide(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
-    plan.commands.extend(pass_over(view));
-    let littered = littered(view);
+    plan.commands.extend(skip_ids(view));
+    let due_for_seal = due_for_seal(view);
     for (id, volume) in view.state.open_volumes() {
         match volume.state {
-            VolumeState::Creating => creating(view, id, volume, &mut plan),
-            VolumeState::Writable => writable(view, id, volume, littered.contains(&id), &mut plan),
+            VolumeState::Creating => plan_creation(view, id, volume, &mut plan),
+            VolumeState::Writable => plan_writable(view, id, volume, due_for_seal.contains(&id), &mut plan),
             VolumeState::Sealed => {}
         }
     }
     for job in view.state.jobs.values() {
         match job {
-            Job::Seal { volume, epoch } => sealing(view, *volume, *epoch, &mut plan),
-            Job::Fill { volume, target, replaces } => filling(view, *volume, *target, *replaces, &mut plan),
+            Job::Seal { volume, epoch } => plan_seal(view, *volume, *epoch, &mut plan),
+            Job::Fill { volume, target, replaces } => plan_fill(view, *volume, *target, *replaces, &mut plan),
         }
     }
-    let useless: BTreeMap<VolumeId, &Volume> = superseded(view).into_iter().chain(disputed(view)).collect();
-    for (id, volume) in useless.into_iter().filter(|(id, _)| !littered.contains(id)) {
+    let obsolete: BTreeMap<VolumeId, &Volume> = superseded(view).into_iter().chain(disputed(view)).collect();
+    for (id, volume) in obsolete.into_iter().filter(|(id, _)| !due_for_seal.contains(id)) {
         plan.commands.push(seal(view, id, volume));
     }
     moves::advance(view, &mut plan);
     cleanup::advance(view, &mut plan);
-    plan.commands.extend(emptied(view));
-    plan.commands.extend(succeeded(view));
-    for (node, mut news) in confirm::changes(view) {
-        while !news.is_empty() {
-            let rest = news.split_off(news.len().min(HEARTBEAT_VOLUMES_MAX));
-            plan.down.push((node, Down::Confirm(std::mem::replace(&mut news, rest))));
+    plan.commands.extend(remove_empty(view));
+    plan.commands.extend(forget_replaced(view));
+    for (node, mut confirmations) in confirm::changes(view) {
+        while !confirmations.is_empty() {
+            let rest = confirmations.split_off(confirmations.len().min(HEARTBEAT_VOLUMES_MAX));
+            plan.server_commands
+                .push((node, ServerCommand::Confirm(std::mem::replace(&mut confirmations, rest))));
         }
     }
     // Create nothing while a new id could collide with a volume that a server holds.
-    let new = if may_make(view) { [growth(view), last_resort(view)].concat() } else { Vec::new() };
+    let new = if may_assign_ids(view) { [growth(view), last_resort(view)].concat() } else { Vec::new() };
     if !new.is_empty() {
         plan.commands.push(Command::Create(new));
     }
@@ -72,10 +64,10 @@ pub fn decide(view: &View<'_>) -> Plan {
 /// Opens a new volume once every member has created it, and resends the command to those that have not.
 /// Abandons it if a member is dead or fails to create it in time. That is safe because no writer knows the
 /// volume yet, and a replacement is cheap.
-fn creating(view: &View<'_>, id: VolumeId, volume: &Volume, plan: &mut Plan) {
+fn plan_creation(view: &View<'_>, id: VolumeId, volume: &Volume, plan: &mut Plan) {
     let was_opened =
         |r: &VolumeReport| r.needles > 0 || r.epoch > volume.epoch || r.state == VolumeState::Sealed;
-    if !view.state.passed_over.is_empty() && reports(view, id, volume).any(was_opened) {
+    if !view.state.skipped_ids.is_empty() && reports(view, id, volume).any(was_opened) {
         // Lost masters with a newer log already opened it, so it may hold data.
         plan.commands.push(Command::Opened { volume: id, epoch: volume.epoch });
         return;
@@ -84,62 +76,56 @@ fn creating(view: &View<'_>, id: VolumeId, volume: &Volume, plan: &mut Plan) {
         plan.commands.push(Command::Abandon { volume: id, epoch: volume.epoch });
         return;
     }
-    let mut everywhere = true;
+    let mut all_created = true;
     for member in &volume.members {
         let report = view.live.report(member.node, id, view.now);
         if report.is_some_and(|r| r.epoch == volume.epoch && r.state == VolumeState::Writable) {
             continue;
         }
-        everywhere = false;
-        if report.is_none() && view.live.due(member.node, id, volume.epoch, view.now) {
+        all_created = false;
+        if report.is_none() && view.live.is_command_due(member.node, id, volume.epoch, view.now) {
             let members = view.state.peers(volume);
             let class = volume.class.size;
-            plan.down.push((member.node, Down::Create { volume: id, epoch: volume.epoch, class, members }));
+            plan.server_commands.push((
+                member.node,
+                ServerCommand::Create { volume: id, epoch: volume.epoch, class, members },
+            ));
         }
     }
-    if everywhere {
+    if all_created {
         plan.commands.push(Command::Opened { volume: id, epoch: volume.epoch });
     }
 }
 
 fn cannot_create(view: &View<'_>, id: VolumeId, node: NodeId) -> bool {
-    let asked = view.live.asked_to_create(node, id);
-    let is_late = asked.is_some_and(|at| view.now.saturating_sub(at) >= VOLUME_CREATE_PATIENCE);
+    let requested = view.live.create_requested_at(node, id);
+    let is_late = requested.is_some_and(|at| view.now.saturating_sub(at) >= VOLUME_CREATE_TIMEOUT);
     view.live.report(node, id, view.now).is_none() && (!view.live.alive(node, view.now) || is_late)
 }
 
 /// Seals a writable volume if it is full, has too much garbage, or was already sealed by a member. Also seals
 /// it if a replica is lost or unwritable (even the only one), or if one of several replicas has lost data,
 /// knowingly or not. Only sealed volumes can be compared and repaired.
-fn writable(view: &View<'_>, id: VolumeId, volume: &Volume, is_littered: bool, plan: &mut Plan) {
+fn plan_writable(view: &View<'_>, id: VolumeId, volume: &Volume, is_due_for_seal: bool, plan: &mut Plan) {
     if view.state.sealing(id).is_some() {
         return;
     }
-    let passed = reports(view, id, volume)
+    let is_already_sealed = reports(view, id, volume)
         .any(|report| report.state == VolumeState::Sealed || report.epoch > volume.epoch);
-    let lacks = volume.members.len() > 1
+    let has_lost_data = volume.members.len() > 1
         && (reports(view, id, volume).any(|report| report.incomplete)
-            || volume.members.iter().any(|member| view.is_set_back(member.node, id)));
-    let is_full = is_littered || view.fill(id, volume) == Fill::Full;
+            || volume.members.iter().any(|member| view.is_rolled_back(member.node, id)));
+    let is_full = is_due_for_seal || view.fill_level(id, volume) == FillLevel::Full;
     let must_move = view.state.moves.jobs.get(&id).is_some_and(|job| !job.paused)
         || volume.members.iter().any(|member| view.live.is_draining(member.node));
-    if passed
-        || lacks
+    if is_already_sealed
+        || has_lost_data
         || is_full
         || must_move && reports(view, id, volume).next().is_some()
-        || has_lost_a_replica(view, id, volume)
+        || has_lost_replica(view, id, volume)
     {
         plan.commands.push(seal(view, id, volume));
     }
-}
-
-pub(super) fn reports<'a>(
-    view: &View<'a>,
-    id: VolumeId,
-    volume: &'a Volume,
-) -> impl Iterator<Item = &'a VolumeReport> {
-    let (live, now) = (view.live, view.now);
-    volume.members.iter().filter_map(move |member| live.report(member.node, id, now))
 }
 
 pub(super) fn seal(view: &View<'_>, id: VolumeId, volume: &Volume) -> Command {
@@ -150,38 +136,33 @@ pub(super) fn seal(view: &View<'_>, id: VolumeId, volume: &Volume) -> Command {
 /// Removes sealed volumes that are empty. An append needs every member, and each has durably refused appends
 /// since the seal, so nothing was acknowledged, even if leases remain. All members must report the volume
 /// empty, because a disk can lose synced writes.
-fn emptied(view: &View<'_>) -> impl Iterator<Item = Command> {
-    let is_useless = |node: NodeId, id: VolumeId, volume: &Volume| {
+fn remove_empty(view: &View<'_>) -> impl Iterator<Item = Command> {
+    let is_removable = |node: NodeId, id: VolumeId, volume: &Volume| {
         // A volume appears once per member, so consider only the primary's entry.
         volume.members.first().is_some_and(|member| member.node == node)
             && volume.state == VolumeState::Sealed
-            && volume.members.iter().all(|member| member.part == Part::Replica)
+            && volume.members.iter().all(|member| member.role == MemberRole::Replica)
             && view.state.fills(id).next().is_none()
-            && view.is_blank(id, volume)
+            && view.is_empty(id, volume)
             && reports(view, id, volume).all(|report| has_sealed(report, volume.epoch))
     };
-    let found = view.live.blank_volumes().filter_map(move |(node, id)| {
-        let volume = view.state.volumes.get(&id).filter(|volume| is_useless(node, id, volume))?;
+    let found = view.live.empty_replicas().filter_map(move |(node, id)| {
+        let volume = view.state.volumes.get(&id).filter(|volume| is_removable(node, id, volume))?;
         Some(Command::Remove { volume: id, epoch: volume.epoch })
     });
     // The next plan handles the rest.
     found.take(PROPOSAL_COMMANDS_MAX)
 }
 
-fn has_lost_a_replica(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+fn has_lost_replica(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
     let report = |node| view.live.report(node, id, view.now);
     let is_lost = |node| match report(node) {
         Some(report) => report.read_only_reason.is_some(),
-        None => !view.live.alive(node, view.now) || view.live.speaks(node, view.now),
+        None => !view.live.alive(node, view.now) || view.live.is_reporting(node, view.now),
     };
     // Without a survivor the volume can be neither fenced nor written to, and all members may still return.
     let has_survivor = volume.members.iter().any(|member| report(member.node).is_some());
     has_survivor && volume.members.iter().any(|member| is_lost(member.node))
-}
-
-/// Whether a member has persisted the seal for `epoch`.
-pub(super) fn has_sealed(report: &VolumeReport, epoch: Epoch) -> bool {
-    report.epoch >= epoch && report.state == VolumeState::Sealed && !report.filling
 }
 
 /// Completes a seal once a member has persisted the higher epoch. An append needs every member, so exactly
@@ -190,79 +171,77 @@ pub(super) fn has_sealed(report: &VolumeReport, epoch: Epoch) -> bool {
 /// It also waits for the other live members, so that the map is not behind what they know. It does not wait
 /// for a member that others could not reach, which learns of the seal on its return, or for one whose disk
 /// has failed, which may never answer.
-fn sealing(view: &View<'_>, id: VolumeId, epoch: Epoch, plan: &mut Plan) {
+fn plan_seal(view: &View<'_>, id: VolumeId, epoch: Epoch, plan: &mut Plan) {
     let Some(volume) = view.state.volumes.get(&id) else { return };
-    let (mut answered, mut waited_for) = (0, 0);
+    let (mut acknowledged, mut awaited) = (0, 0);
     for member in &volume.members {
         match view.live.report(member.node, id, view.now) {
-            Some(report) if has_sealed(report, epoch) => answered += 1,
+            Some(report) if has_sealed(report, epoch) => acknowledged += 1,
             Some(report) => {
                 let has_failed = report.read_only_reason.is_some() && report.failed_replica.is_none();
-                waited_for += usize::from(!has_failed && !view.live.failed(member.node, view.now));
-                if view.live.due(member.node, id, epoch, view.now) {
-                    plan.down.push((member.node, Down::Seal { volume: id, epoch }));
+                awaited += usize::from(!has_failed && !view.live.is_suspected(member.node, view.now));
+                if view.live.is_command_due(member.node, id, epoch, view.now) {
+                    plan.server_commands.push((member.node, ServerCommand::Seal { volume: id, epoch }));
                 }
             }
             // The member is dead or has lost the volume, so it cannot acknowledge appends either.
             None => {}
         }
     }
-    if answered > 0 && waited_for == 0 {
+    if acknowledged > 0 && awaited == 0 {
         plan.commands.push(Command::Sealed { volume: id, epoch });
     }
 }
 
 /// Drives one repair. The command is resent until the target reports the volume sealed in the repair's epoch.
 /// The target replaces another member only if its copy is complete.
-fn filling(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option<NodeId>, plan: &mut Plan) {
+fn plan_fill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option<NodeId>, plan: &mut Plan) {
     let Some(volume) = view.state.volumes.get(&id) else { return };
     let report = view.live.report(target, id, view.now);
     if let Some(report) = report.filter(|r| has_sealed(r, volume.epoch) && r.read_only_reason.is_none()) {
         let epoch = volume.epoch;
         plan.commands.push(match report.incomplete {
             false => Command::Filled { volume: id, epoch, target },
-            true => Command::FilledInPart { volume: id, epoch, target },
+            true => Command::PartlyFilled { volume: id, epoch, target },
         });
         return;
     }
-    if is_completing(volume, target)
-        && report.is_some_and(|report| report.state == VolumeState::Sealed && report.is_well())
-        && !holds_others(view, id, volume, target)
+    if is_repairing_in_place(volume, target)
+        && report.is_some_and(|report| report.state == VolumeState::Sealed && report.is_healthy())
+        && !still_needs_repair(view, id, volume, target)
     {
         // The target finished while another repair raised the epoch, so just send it the new epoch. The other
         // repair may be waiting for this replica, and there may be no other source.
-        if view.live.due(target, id, volume.epoch, view.now) {
-            plan.down.push((target, Down::Seal { volume: id, epoch: volume.epoch }));
+        if view.live.is_command_due(target, id, volume.epoch, view.now) {
+            plan.server_commands.push((target, ServerCommand::Seal { volume: id, epoch: volume.epoch }));
         }
         return;
     }
     let mixed = view.state.mixed.contains(&id);
-    if mixed && is_completing(volume, target) && report.is_none() {
+    if mixed && is_repairing_in_place(volume, target) && report.is_none() {
         // A new file would be mistaken for the one that the target has lost or cannot open.
         return;
     }
     let sources = sources(view, id, volume, target);
     // A corrupt or unwritable replica is rebuilt, from its own readable needles if there is no other source.
-    let has_own = report.is_some_and(VolumeReport::is_unfit);
-    if sources.is_empty() && !has_own || !view.live.due(target, id, volume.epoch, view.now) {
+    let can_rebuild_locally = report.is_some_and(VolumeReport::needs_rebuild);
+    if sources.is_empty() && !can_rebuild_locally
+        || !view.live.is_command_due(target, id, volume.epoch, view.now)
+    {
         return;
     }
     let members = volume.members.iter().filter(|member| Some(member.node) != replaces);
     let members = members.map(|member| view.state.peer(member.node)).collect();
     let (epoch, class, size_bytes) = (volume.epoch, volume.class.size, view.size(id, volume));
-    let fill =
-        Down::Fill { volume: id, epoch, class, sources, members, size_bytes, mixed, move_options: None };
-    plan.down.push((target, fill));
-}
-
-/// The reporting replicas from which `target` copies, those of its own kind first. Stubs need no upload, and
-/// reading from a disk needs no requests to the bucket.
-pub(super) fn sources(view: &View<'_>, id: VolumeId, volume: &Volume, target: NodeId) -> Vec<Peer> {
-    let replicas =
-        volume.members.iter().filter(|member| member.part == Part::Replica).map(|member| member.node);
-    let mut nodes: Vec<NodeId> =
-        replicas.filter(|node| *node != target && view.live.report(*node, id, view.now).is_some()).collect();
-    let has_stubs = |node: &NodeId| view.state.is_bucket_server(*node);
-    nodes.sort_by_key(|node| has_stubs(node) != has_stubs(&target));
-    nodes.into_iter().map(|node| view.state.peer(node)).collect()
+    let fill = ServerCommand::Fill {
+        volume: id,
+        epoch,
+        class,
+        sources,
+        members,
+        size_bytes,
+        mixed,
+        move_options: None,
+    };
+    plan.server_commands.push((target, fill));
 }

@@ -3,96 +3,13 @@
 use std::collections::BTreeMap;
 
 use hay_common::ids::{NodeId, VolumeId};
-use hay_common::model::{SizeClass, VolumeState};
+use hay_common::model::SizeClass;
 
+use super::census::Census;
+use super::placement::{domains, is_poorly_spread, placement};
+use super::view::{SIZES, View};
 use crate::limits::NODE_FAILED_VOLUMES_MAX;
-
-pub(super) use super::placement::shares;
-use super::placement::{are_crowded, placement, places};
-use super::{Fill, SIZES, View};
 use crate::state::{Class, NewVolume, Volume};
-
-/// Numbers of ready volumes and of all active volumes, for one size class on one primary.
-#[derive(Default, Clone, Copy)]
-pub(super) struct Count {
-    pub ready: usize,
-    pub all: usize,
-}
-
-/// Counts of the open volumes by server, including those still being created.
-#[derive(Default)]
-pub(super) struct Census {
-    counts: BTreeMap<(NodeId, SizeClass), Count>,
-    /// The servers of each ready volume, primary first.
-    ready: Vec<(SizeClass, Vec<NodeId>)>,
-}
-
-impl Census {
-    /// Counts the open volumes. A volume is ready only if `stands` accepts all of its servers.
-    pub fn of(view: &View<'_>, stands: impl Fn(NodeId) -> bool) -> Self {
-        let mut census = Self::default();
-        for (id, volume) in view.state.open_volumes() {
-            let Some(primary) = volume.members.first() else { continue };
-            let nodes: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
-            let fill = view.fill(id, volume);
-            let are_alive = nodes.iter().all(|node| view.live.alive(*node, view.now));
-            let are_there = nodes.iter().all(|node| stands(*node));
-            let is_there = match volume.state {
-                VolumeState::Creating => are_there,
-                VolumeState::Writable | VolumeState::Sealed => view.writable(id, volume) && are_there,
-            };
-            // One full member makes appends fail, even if the others have space.
-            let has_room = fill == Fill::Roomy && nodes.iter().all(|node| view.has_room(*node));
-            let is_ready = is_there && has_room && !view.live.suspected(id, view.now);
-            let count = census.counts.entry((primary.node, volume.class.size)).or_default();
-            count.ready += usize::from(is_ready);
-            // A volume with a dead member may become writable again, but must not block the creation of
-            // others meanwhile.
-            count.all += usize::from(fill != Fill::Full && view.state.sealing(id).is_none() && are_alive);
-            if is_ready {
-                census.ready.push((volume.class.size, nodes));
-            }
-        }
-        census
-    }
-
-    pub fn add(&mut self, size: SizeClass, nodes: &[NodeId]) {
-        if let Some(primary) = nodes.first() {
-            let count = self.counts.entry((*primary, size)).or_default();
-            count.ready += 1;
-            count.all += 1;
-        }
-        self.ready.push((size, nodes.to_vec()));
-    }
-
-    pub fn count(&self, node: NodeId, size: SizeClass) -> Count {
-        self.counts.get(&(node, size)).copied().unwrap_or_default()
-    }
-
-    /// Number of ready volumes of a class that have `primary` as their primary and `other` as a member.
-    pub fn pairs(&self, primary: NodeId, other: NodeId, size: SizeClass) -> usize {
-        let shared = |(_, nodes): &&(SizeClass, Vec<NodeId>)| {
-            nodes.first() == Some(&primary) && nodes.contains(&other)
-        };
-        self.ready.iter().filter(|(class, _)| *class == size).filter(shared).count()
-    }
-
-    /// Number of ready volumes of a class on a server.
-    pub fn load(&self, node: NodeId, size: SizeClass) -> usize {
-        self.ready.iter().filter(|(class, nodes)| *class == size && nodes.contains(&node)).count()
-    }
-
-    /// Whether some ready volume of the class does not involve `node`.
-    fn can_do_without(&self, node: NodeId, size: SizeClass) -> bool {
-        self.ready.iter().any(|(class, nodes)| *class == size && !nodes.contains(&node))
-    }
-
-    /// Whether some ready volume of the class has its primary among `servers`.
-    fn has_any(&self, size: SizeClass, servers: &[NodeId]) -> bool {
-        let is_there = |nodes: &[NodeId]| nodes.first().is_some_and(|primary| servers.contains(primary));
-        self.ready.iter().any(|(class, nodes)| *class == size && is_there(nodes))
-    }
-}
 
 /// Plans new volumes ahead of demand, in each tier. Every server with free space gets ready volumes of each
 /// class, including successors for those that are nearly full or unusable. Given enough servers, each class
@@ -102,7 +19,7 @@ impl Census {
 /// volumes all writes fail. Only the volumes that writers need are created then, with a growing backoff after
 /// failures: if the servers really cannot work together, every new volume fails its first append.
 pub(super) fn growth(view: &View<'_>) -> Vec<NewVolume> {
-    tiers(view).iter().flat_map(|(tier, there)| in_tier(view, tier, there)).collect()
+    tiers(view).iter().flat_map(|(tier, servers)| grow_tier(view, tier, servers)).collect()
 }
 
 /// The servers that may get new volumes, by tier.
@@ -121,16 +38,16 @@ pub(super) fn tiers<'a>(view: &View<'a>) -> BTreeMap<&'a str, Vec<NodeId>> {
 /// `growth` would no longer create them.
 pub(super) fn superseded<'a>(view: &View<'a>) -> Vec<(VolumeId, &'a Volume)> {
     let mut found = Vec::new();
-    for (tier, there) in tiers(view) {
-        let places = places(view, &there);
-        if places.are_one() {
+    for (tier, servers) in tiers(view) {
+        let domains = domains(view, &servers);
+        if domains.is_single() {
             continue;
         }
-        let census = Census::of(view, |node| view.live.is_well(node, view.now));
+        let census = Census::of(view, |node| view.live.is_healthy(node, view.now));
         let has_better = |size: SizeClass| {
             let is_good = |nodes: &[NodeId]| {
-                nodes.first().is_some_and(|primary| there.contains(primary))
-                    && !are_crowded(view, nodes, places)
+                nodes.first().is_some_and(|primary| servers.contains(primary))
+                    && !is_poorly_spread(view, nodes, domains)
             };
             census.ready.iter().any(|(class, nodes)| *class == size && is_good(nodes))
         };
@@ -138,34 +55,35 @@ pub(super) fn superseded<'a>(view: &View<'a>) -> Vec<(VolumeId, &'a Volume)> {
             let nodes: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
             volume.class.tier == tier
                 && view.writable(*id, volume)
-                && view.is_blank(*id, volume)
-                && are_crowded(view, &nodes, places)
+                && view.is_empty(*id, volume)
+                && is_poorly_spread(view, &nodes, domains)
                 && has_better(volume.class.size)
         }));
     }
     found
 }
 
-fn in_tier(view: &View<'_>, tier: &str, there: &[NodeId]) -> Vec<NewVolume> {
-    let well: Vec<NodeId> = there.iter().copied().filter(|node| view.live.is_well(*node, view.now)).collect();
-    let is_enough = well.len() >= usize::from(view.state.configuration.replicas);
+fn grow_tier(view: &View<'_>, tier: &str, servers: &[NodeId]) -> Vec<NewVolume> {
+    let healthy: Vec<NodeId> =
+        servers.iter().copied().filter(|node| view.live.is_healthy(*node, view.now)).collect();
+    let is_enough = healthy.len() >= usize::from(view.state.configuration.replicas);
     let mut census = Census::of(view, |node| match is_enough {
-        true => view.live.is_well(node, view.now),
-        false => view.live.stands(node, view.now),
+        true => view.live.is_healthy(node, view.now),
+        false => view.live.is_responsive(node, view.now),
     });
     let mut new = Vec::new();
     for size in SIZES {
         if is_enough {
-            grow(view, &mut census, size, (&well, there), &mut new);
+            grow(view, &mut census, size, (&healthy, servers), &mut new);
         }
-        tide_over(view, &mut census, (tier, size), there, &mut new);
+        grow_fallback(view, &mut census, (tier, size), servers, &mut new);
     }
-    in_turn(new)
+    interleave_classes(new)
 }
 
 /// Interleaves the size classes. Servers create volumes one at a time in this order, and a writer without a
 /// lease waits for both classes.
-fn in_turn(new: Vec<NewVolume>) -> Vec<NewVolume> {
+fn interleave_classes(new: Vec<NewVolume>) -> Vec<NewVolume> {
     let mut counts: BTreeMap<SizeClass, usize> = BTreeMap::new();
     let numbered = new.into_iter().map(|volume| {
         let count = counts.entry(volume.class.size).or_default();
@@ -177,37 +95,37 @@ fn in_turn(new: Vec<NewVolume>) -> Vec<NewVolume> {
     numbered.into_iter().map(|(_, volume)| volume).collect()
 }
 
-/// Plans volumes on the healthy servers, `well`, which are a subset of the candidates, `there`. A placement
+/// Plans volumes on the healthy servers, `healthy`, which are a subset of the candidates, `servers`. A placement
 /// that shares a zone or rack only because a server is suspected is used only if writers have no other
 /// volume, since placement is permanent.
 fn grow(
     view: &View<'_>,
     census: &mut Census,
     size: SizeClass,
-    (well, there): (&[NodeId], &[NodeId]),
+    (healthy, servers): (&[NodeId], &[NodeId]),
     new: &mut Vec<NewVolume>,
 ) {
-    let places = places(view, there);
-    let is_good = |nodes: &Vec<NodeId>| !view.live.any_apart(nodes, view.now);
-    for node in well {
+    let domains = domains(view, servers);
+    let is_good = |nodes: &Vec<NodeId>| !view.live.has_blocked_pair(nodes, view.now);
+    for node in healthy {
         let count = census.count(*node, size);
         let wanted = view.policy.active_per_class.saturating_sub(count.ready);
         let allowed = view.policy.active_per_class_max.saturating_sub(count.all);
         for _ in 0..wanted.min(allowed) {
-            let Some(nodes) = placement(view, census, *node, size, well).filter(is_good) else { break };
-            if are_crowded(view, &nodes, places) && census.has_any(size, there) {
+            let Some(nodes) = placement(view, census, *node, size, healthy).filter(is_good) else { break };
+            if is_poorly_spread(view, &nodes, domains) && census.has_any(size, servers) {
                 break;
             }
             census.add(size, &nodes);
             new.push(new_volume(view, size, nodes));
         }
     }
-    for node in well {
-        if census.can_do_without(*node, size) {
+    for node in healthy {
+        if census.has_volume_avoiding(*node, size) {
             continue;
         }
-        let nodes = without(view, census, *node, size, well).filter(is_good);
-        if let Some(nodes) = nodes.filter(|nodes| !are_crowded(view, nodes, places)) {
+        let nodes = placement_avoiding(view, census, *node, size, healthy).filter(is_good);
+        if let Some(nodes) = nodes.filter(|nodes| !is_poorly_spread(view, nodes, domains)) {
             census.add(size, &nodes);
             new.push(new_volume(view, size, nodes));
         }
@@ -215,7 +133,7 @@ fn grow(
 }
 
 /// Chooses servers for a volume that avoids `node`.
-fn without(
+fn placement_avoiding(
     view: &View<'_>,
     census: &Census,
     node: NodeId,
@@ -230,21 +148,21 @@ fn without(
 
 /// Fallback if writers have no volume of this class: plans one volume per candidate server, including
 /// suspected ones, since some of them may work.
-fn tide_over(
+fn grow_fallback(
     view: &View<'_>,
     census: &mut Census,
     (tier, size): (&str, SizeClass),
-    there: &[NodeId],
+    servers: &[NodeId],
     new: &mut Vec<NewVolume>,
 ) {
-    if census.has_any(size, there) {
+    if census.has_any(size, servers) {
         return;
     }
-    let is_paused = view.live.growth_pause(tier, size, view.now).is_some();
-    let may_be = |nodes: &Vec<NodeId>| !is_paused || !view.live.is_doubtful(nodes, view.now);
-    for node in there {
+    let is_paused = view.live.growth_backoff(tier, size, view.now).is_some();
+    let is_allowed = |nodes: &Vec<NodeId>| !is_paused || !view.live.is_at_risk(nodes, view.now);
+    for node in servers {
         if census.count(*node, size).all < view.policy.active_per_class_max
-            && let Some(nodes) = placement(view, census, *node, size, there).filter(may_be)
+            && let Some(nodes) = placement(view, census, *node, size, servers).filter(is_allowed)
         {
             census.add(size, &nodes);
             new.push(new_volume(view, size, nodes));
@@ -265,11 +183,11 @@ pub(super) fn new_volume(view: &View<'_>, size: SizeClass, nodes: Vec<NodeId>) -
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Excluded {
     /// It is unresponsive or has not finished its full report.
-    Silent,
+    Unresponsive,
     /// It is a retired directory that is being emptied.
     Draining,
     /// Its free space is at or near the reserve.
-    NoRoom,
+    NoSpace,
     /// This many of its volumes have failed because of local faults.
     Broken(usize),
     /// Other servers recently reported it as failing.
@@ -278,8 +196,8 @@ pub enum Excluded {
 
 /// Why a server gets no new volumes, or `None` if it is eligible.
 pub fn excluded(view: &View<'_>, node: NodeId) -> Option<Excluded> {
-    if !view.live.stands(node, view.now) {
-        return Some(Excluded::Silent);
+    if !view.live.is_responsive(node, view.now) {
+        return Some(Excluded::Unresponsive);
     }
     if view.live.is_draining(node) {
         return Some(Excluded::Draining);
@@ -292,10 +210,10 @@ pub fn excluded(view: &View<'_>, node: NodeId) -> Option<Excluded> {
     let failed = view.live.failed_volumes(node).filter(is_member).count();
     if failed >= NODE_FAILED_VOLUMES_MAX {
         Some(Excluded::Broken(failed))
-    } else if !view.has_room(node) {
-        Some(Excluded::NoRoom)
+    } else if !view.has_space(node) {
+        Some(Excluded::NoSpace)
     } else {
-        view.live.failed(node, view.now).then_some(Excluded::Suspected)
+        view.live.is_suspected(node, view.now).then_some(Excluded::Suspected)
     }
 }
 
@@ -307,6 +225,6 @@ pub(super) fn usable(view: &View<'_>, node: NodeId) -> bool {
 
 /// The servers that are usable, or that would be if they were not suspected.
 pub(super) fn candidates(view: &View<'_>) -> impl Iterator<Item = NodeId> {
-    let does = |node: &NodeId| matches!(excluded(view, *node), None | Some(Excluded::Suspected));
-    view.state.nodes.keys().copied().filter(does)
+    let is_candidate = |node: &NodeId| matches!(excluded(view, *node), None | Some(Excluded::Suspected));
+    view.state.nodes.keys().copied().filter(is_candidate)
 }

@@ -4,17 +4,17 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 use hay_common::tiers::{Job, JobState, MoveReason, Tier};
 
-use super::View;
 use super::cleanup::{purger, release_obstacle};
 use super::moves::{
     Next, busy_targets, bytes_in, data_bytes, misplaced, next, obstacle, spare_bytes, transfers,
 };
 use super::tiers::label;
+use super::view::View;
 use crate::state::{Goal, Move, Volume};
 
 /// Why a requested move does not start.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum MoveRefusal {
+pub enum MoveRejection {
     #[error("there is no such volume; see `hay volume list`")]
     UnknownVolume,
     #[error(
@@ -30,31 +30,31 @@ pub enum MoveRefusal {
 }
 
 fn tier_of(view: &View<'_>, node: NodeId) -> Tier {
-    view.state.nodes.get(&node).and_then(|info| Tier::of_label(&info.tier)).unwrap_or(Tier::Hot)
+    view.state.nodes.get(&node).and_then(|info| Tier::from_label(&info.tier)).unwrap_or(Tier::Hot)
 }
 
 /// Translates a request into a goal. `to` is a tier, or the id or address of a server. The goal equals the
 /// running job's if that already does what was requested.
-pub fn goal_of(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, MoveRefusal> {
-    let volume = view.state.volumes.get(&id).ok_or(MoveRefusal::UnknownVolume)?;
+pub fn goal_of(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, MoveRejection> {
+    let volume = view.state.volumes.get(&id).ok_or(MoveRejection::UnknownVolume)?;
     let mut named =
         view.state.nodes.iter().filter(|(node, info)| node.to_string() == to || info.address == to);
-    let (tier, target) = match (Tier::of_label(&to.to_ascii_lowercase()), named.next(), named.next()) {
+    let (tier, target) = match (Tier::from_label(&to.to_ascii_lowercase()), named.next(), named.next()) {
         (Some(tier), ..) => (label(view.state, tier).to_owned(), None),
         (None, Some((node, info)), None) => (info.tier.clone(), Some(*node)),
-        _ => return Err(MoveRefusal::UnknownTarget(to.chars().take(80).collect())),
+        _ => return Err(MoveRejection::UnknownTarget(to.chars().take(80).collect())),
     };
     if let Some(job) = view.state.moves.jobs.get(&id) {
         let is_same = job.goal.tier == tier && job.goal.target == target;
-        return if is_same { Ok(job.goal.clone()) } else { Err(MoveRefusal::Moving(job.job)) };
+        return if is_same { Ok(job.goal.clone()) } else { Err(MoveRejection::Moving(job.job)) };
     }
     let mut goal = Goal { tier, source: None, target, reason: MoveReason::Operator };
     let mut leaving = misplaced(view, volume, &goal);
     if target.map_or(leaving.is_empty(), |target| volume.has_member(target)) {
-        return Err(MoveRefusal::AlreadyThere);
+        return Err(MoveRejection::AlreadyThere);
     }
     if let Some(reason) = obstacle(view, id, volume) {
-        return Err(MoveRefusal::Blocked(reason));
+        return Err(MoveRejection::Blocked(reason));
     }
     let is_within_tier = leaving.is_empty();
     if is_within_tier {
@@ -67,7 +67,7 @@ pub fn goal_of(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, MoveRefu
         Ok(found) => goal.source = found.first().filter(|_| is_within_tier).map(|transfer| transfer.source),
         // The target may be about to delete its old replica. The job then waits for that.
         Err(_) if is_releasing && !is_within_tier => {}
-        Err(reason) => return Err(MoveRefusal::Blocked(reason)),
+        Err(reason) => return Err(MoveRejection::Blocked(reason)),
     }
     Ok(goal)
 }
@@ -75,10 +75,13 @@ pub fn goal_of(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, MoveRefu
 /// Describes a move that has not started.
 pub fn planned_job(view: &View<'_>, id: VolumeId, volume: &Volume, goal: &Goal) -> Job {
     let leaving = misplaced(view, volume, goal);
-    let replicas =
-        if goal.source.is_some() { 1 } else { volume.members.iter().filter(|m| m.part.is_copy()).count() };
+    let replicas = if goal.source.is_some() {
+        1
+    } else {
+        volume.members.iter().filter(|m| m.role.serves_reads()).count()
+    };
     let bytes = data_bytes(view, id, volume);
-    let to = Tier::of_label(&goal.tier).unwrap_or(Tier::Hot);
+    let to = Tier::from_label(&goal.tier).unwrap_or(Tier::Hot);
     Job {
         id: None,
         volume: id,
@@ -126,22 +129,24 @@ pub fn describe_job(view: &View<'_>, id: VolumeId, volume: &Volume, job: &Move) 
 /// Lists the moves in progress, and then the deletions that moves still owe.
 pub fn jobs<'a>(view: &'a View<'_>) -> impl Iterator<Item = Job> + 'a {
     let moves = &view.state.moves;
-    let releasing = move |job: u64,
-                          id: VolumeId,
-                          from: Tier,
-                          server: Option<NodeId>,
-                          problem: Option<&str>| Job {
-        id: Some(job),
-        volume: id,
-        from,
-        to: view.state.volumes.get(&id).and_then(|volume| Tier::of_label(&volume.class.tier)).unwrap_or(from),
-        server: server.map(|node| view.state.peer(node).address),
-        reason: None,
-        state: JobState::Releasing,
-        done_bytes: 0,
-        total_bytes: 0,
-        problem: problem.map(str::to_owned),
-    };
+    let releasing =
+        move |job: u64, id: VolumeId, from: Tier, server: Option<NodeId>, problem: Option<&str>| Job {
+            id: Some(job),
+            volume: id,
+            from,
+            to: view
+                .state
+                .volumes
+                .get(&id)
+                .and_then(|volume| Tier::from_label(&volume.class.tier))
+                .unwrap_or(from),
+            server: server.map(|node| view.state.peer(node).address),
+            reason: None,
+            state: JobState::Releasing,
+            done_bytes: 0,
+            total_bytes: 0,
+            problem: problem.map(str::to_owned),
+        };
     let running = moves
         .jobs
         .iter()

@@ -6,10 +6,11 @@
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
 
-use super::growth::{Census, Excluded, excluded, new_volume, tiers};
+use super::census::Census;
+use super::growth::{Excluded, excluded, new_volume, tiers};
 use super::placement::placement;
 use super::tiers::is_demoting;
-use super::{Fill, SIZES, View};
+use super::view::{FillLevel, SIZES, View};
 use crate::limits::LAST_RESORT_SPARE_BYTES;
 use crate::state::{NewVolume, Volume};
 
@@ -20,8 +21,8 @@ pub(super) fn last_resort(view: &View<'_>) -> Vec<NewVolume> {
         return Vec::new();
     }
     let is_eligible = |node: &NodeId| {
-        matches!(excluded(view, *node), None | Some(Excluded::NoRoom))
-            && view.live.is_well(*node, view.now)
+        matches!(excluded(view, *node), None | Some(Excluded::NoSpace))
+            && view.live.is_healthy(*node, view.now)
             && !view.state.is_bucket_server(*node)
             && has_some_space(view, *node)
     };
@@ -31,8 +32,8 @@ pub(super) fn last_resort(view: &View<'_>) -> Vec<NewVolume> {
         let is_usable = |(id, volume): (VolumeId, &Volume)| {
             volume.class.size == size
                 && (volume.state == VolumeState::Creating || view.writable(id, volume))
-                && view.fill(id, volume) != Fill::Full
-                && !view.live.suspected(id, view.now)
+                && view.fill_level(id, volume) != FillLevel::Full
+                && !view.live.is_avoided(id, view.now)
                 && volume.members.iter().all(|member| servers.contains(&member.node))
         };
         if view.state.open_volumes().any(is_usable) {
@@ -42,7 +43,7 @@ pub(super) fn last_resort(view: &View<'_>) -> Vec<NewVolume> {
             servers.iter().filter(|node| census.count(**node, size).all < view.policy.active_per_class_max);
         let mut placements = primaries.filter_map(|node| placement(view, &census, *node, size, &servers));
         placements
-            .find(|nodes| !view.live.any_apart(nodes, view.now))
+            .find(|nodes| !view.live.has_blocked_pair(nodes, view.now))
             .map(|nodes| new_volume(view, size, nodes))
     };
     SIZES.into_iter().filter_map(plan).collect()

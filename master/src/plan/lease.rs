@@ -10,10 +10,10 @@ use hay_common::tiers::Tier as StorageTier;
 
 use super::growth::{Excluded, excluded};
 use super::last_resort::has_some_space;
-use super::placement::{are_crowded, places_by_tier};
+use super::placement::{domains_by_tier, is_poorly_spread};
 use super::tiers::is_demoting;
-use super::{Fill, SIZES, View};
-use crate::state::{Places, Volume};
+use super::view::{FillLevel, SIZES, View};
+use crate::state::{FailureDomains, Volume};
 
 /// Why a lease does not cover every size class.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,14 +25,14 @@ pub enum Shortage {
         /// The tier with the most servers.
         tier: String,
         /// Number of its servers that could take a volume, ignoring free space.
-        there: usize,
+        available: usize,
         /// Number of servers required.
         wanted: usize,
     },
     /// There are enough servers, but too few have free space above their reserve.
-    NoRoom {
+    NoSpace {
         /// Number of servers with free space.
-        roomy: usize,
+        with_space: usize,
         /// Number of servers required.
         wanted: usize,
         /// The address of the full server that has the most space above its reserve.
@@ -53,16 +53,16 @@ pub enum Shortage {
         reason: String,
     },
     /// Volumes of this class are still being created, or the writer avoids all of them.
-    NotYet(SizeClass),
+    Pending(SizeClass),
 }
 
 /// Selects up to [`WRITE_LEASE_VOLUMES_MAX`] writable volumes, with an equal share for each size class,
-/// spread over primaries. `turn` rotates the starting point so that writers use different volumes.
+/// spread over primaries. `rotation` rotates the starting point so that writers use different volumes.
 ///
 /// For every server, the lease includes a volume of each class that avoids it, if the cluster has one. Such
 /// volumes are listed as early as possible, because writers fail over in list order.
-pub fn select(view: &View<'_>, avoid: &[VolumeId], turn: usize) -> Vec<LeasedVolume> {
-    select_with_fallback(view, avoid, turn).volumes
+pub fn select(view: &View<'_>, avoid: &[VolumeId], rotation: usize) -> Vec<LeasedVolume> {
+    select_with_fallback(view, avoid, rotation).volumes
 }
 
 /// The contents of a write lease.
@@ -76,10 +76,10 @@ pub struct Selection {
 }
 
 /// Like [`select`]. If tiering is automatic, `volumes` are in the fastest tier that has space.
-pub fn select_with_fallback(view: &View<'_>, avoid: &[VolumeId], turn: usize) -> Selection {
+pub fn select_with_fallback(view: &View<'_>, avoid: &[VolumeId], rotation: usize) -> Selection {
     let mut chosen = Selection { demoting: is_demoting(view), ..Selection::default() };
     let is_tiered = view.tiering().is_some();
-    let places = places_by_tier(view);
+    let domains = domains_by_tier(view);
     for size in SIZES {
         let mut by_primary: BTreeMap<NodeId, Vec<Candidate>> = BTreeMap::new();
         for (id, volume) in view.state.open_volumes() {
@@ -88,19 +88,19 @@ pub fn select_with_fallback(view: &View<'_>, avoid: &[VolumeId], turn: usize) ->
                 let replicas = view.state.addresses(volume);
                 let leased = LeasedVolume { volume: id, epoch: volume.epoch, class: size, replicas };
                 let nodes = volume.members.iter().map(|member| member.node).collect();
-                let tier = StorageTier::of_label(&volume.class.tier).filter(|_| is_tiered);
-                let rank = (rank(view, &places, volume), tier);
+                let tier = StorageTier::from_label(&volume.class.tier).filter(|_| is_tiered);
+                let rank = (rank(view, &domains, volume), tier);
                 by_primary.entry(primary.node).or_default().push(Candidate { leased, nodes, rank });
             }
         }
-        let mut candidates = spread(by_primary, turn);
+        let mut candidates = round_robin(by_primary, rotation);
         let best = candidates.iter().map(|candidate| candidate.rank).min();
         let is_slower = |candidate: &&Candidate| best.is_some_and(|(_, tier)| candidate.rank.1 > tier);
         let fallback = candidates.iter().filter(is_slower).min_by_key(|candidate| candidate.rank);
-        let most = WRITE_LEASE_VOLUMES_MAX / SIZES.len() - usize::from(fallback.is_some());
+        let count_max = WRITE_LEASE_VOLUMES_MAX / SIZES.len() - usize::from(fallback.is_some());
         chosen.fallback.extend(fallback.map(|candidate| candidate.leased.clone()));
         candidates.retain(|candidate| Some(candidate.rank) == best);
-        chosen.volumes.extend(covering(candidates, most));
+        chosen.volumes.extend(covering(candidates, count_max));
     }
     chosen
 }
@@ -112,7 +112,7 @@ struct Candidate {
 }
 
 fn is_leasable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
-    view.writable(id, volume) && view.fill(id, volume) != Fill::Full
+    view.writable(id, volume) && view.fill_level(id, volume) != FillLevel::Full
 }
 
 /// A volume's preference in leases. Only volumes of the best available rank are leased.
@@ -121,31 +121,31 @@ enum Rank {
     Good,
     /// Its replicas share a zone or rack unnecessarily, because another server was suspected when it was
     /// created.
-    Crowded,
+    PoorlySpread,
     /// One of its servers is full, unresponsive or suspected.
-    Doubtful,
+    AtRisk,
 }
 
-fn rank(view: &View<'_>, places: &BTreeMap<&str, Places>, volume: &Volume) -> Rank {
-    let takes_more = |node: NodeId| {
-        view.live.is_well(node, view.now) && view.has_room(node) && !view.live.is_draining(node)
+fn rank(view: &View<'_>, domains: &BTreeMap<&str, FailureDomains>, volume: &Volume) -> Rank {
+    let accepts_appends = |node: NodeId| {
+        view.live.is_healthy(node, view.now) && view.has_space(node) && !view.live.is_draining(node)
     };
     let nodes: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
-    let there = places.get(volume.class.tier.as_str());
-    if !nodes.iter().all(|node| takes_more(*node)) {
-        Rank::Doubtful
-    } else if there.is_some_and(|there| are_crowded(view, &nodes, *there)) {
-        Rank::Crowded
+    let available = domains.get(volume.class.tier.as_str());
+    if !nodes.iter().all(|node| accepts_appends(*node)) {
+        Rank::AtRisk
+    } else if available.is_some_and(|available| is_poorly_spread(view, &nodes, *available)) {
+        Rank::PoorlySpread
     } else {
         Rank::Good
     }
 }
 
 /// Orders the candidates round-robin by primary.
-fn spread(by_primary: BTreeMap<NodeId, Vec<Candidate>>, turn: usize) -> Vec<Candidate> {
+fn round_robin(by_primary: BTreeMap<NodeId, Vec<Candidate>>, rotation: usize) -> Vec<Candidate> {
     let mut lists: Vec<_> = by_primary.into_values().map(Vec::into_iter).collect();
     let count = lists.len().max(1);
-    lists.rotate_left(turn.checked_rem(count).unwrap_or(0));
+    lists.rotate_left(rotation.checked_rem(count).unwrap_or(0));
     let mut all = Vec::new();
     loop {
         let before = all.len();
@@ -158,22 +158,22 @@ fn spread(by_primary: BTreeMap<NodeId, Vec<Candidate>>, turn: usize) -> Vec<Cand
 
 /// Picks the first candidate, then repeatedly the one that leaves the fewest servers common to all picked
 /// volumes. Ties keep the input order.
-fn covering(mut candidates: Vec<Candidate>, most: usize) -> Vec<LeasedVolume> {
+fn covering(mut candidates: Vec<Candidate>, count_max: usize) -> Vec<LeasedVolume> {
     let mut chosen = Vec::new();
-    let mut needed: Option<Vec<NodeId>> = None;
-    while chosen.len() < most && !candidates.is_empty() {
-        let still = |c: &Candidate| {
-            needed.as_ref().map_or(0, |needed| needed.iter().filter(|node| c.nodes.contains(node)).count())
+    let mut common: Option<Vec<NodeId>> = None;
+    while chosen.len() < count_max && !candidates.is_empty() {
+        let common_servers = |c: &Candidate| {
+            common.as_ref().map_or(0, |common| common.iter().filter(|node| c.nodes.contains(node)).count())
         };
-        let Some(place) =
-            (0..candidates.len()).min_by_key(|at| candidates.get(*at).map_or(usize::MAX, still))
+        let Some(position) =
+            (0..candidates.len()).min_by_key(|at| candidates.get(*at).map_or(usize::MAX, common_servers))
         else {
             break;
         };
-        let next = candidates.remove(place);
-        needed = Some(match needed {
+        let next = candidates.remove(position);
+        common = Some(match common {
             None => next.nodes,
-            Some(needed) => needed.into_iter().filter(|node| next.nodes.contains(node)).collect(),
+            Some(common) => common.into_iter().filter(|node| next.nodes.contains(node)).collect(),
         });
         chosen.push(next.leased);
     }
@@ -189,54 +189,54 @@ pub fn covers_all(volumes: &[LeasedVolume]) -> bool {
 pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
     let missing = SIZES.into_iter().find(|size| volumes.iter().all(|volume| volume.class != *size))?;
     let wanted = usize::from(view.state.configuration.replicas);
-    let mut tiers: BTreeMap<&str, Tier> = BTreeMap::new();
+    let mut tiers: BTreeMap<&str, TierCounts> = BTreeMap::new();
     let (is_demoting, mut full) = (is_demoting(view), Vec::new());
-    for (node, info) in view.state.nodes.iter().filter(|(node, _)| view.live.speaks(**node, view.now)) {
-        let why = excluded(view, *node);
-        if why == Some(Excluded::Draining) || view.state.is_bucket_server(*node) {
+    for (node, info) in view.state.nodes.iter().filter(|(node, _)| view.live.is_reporting(**node, view.now)) {
+        let reason = excluded(view, *node);
+        if reason == Some(Excluded::Draining) || view.state.is_bucket_server(*node) {
             continue;
         }
         let tier = tiers.entry(&info.tier).or_default();
-        let is_broken = matches!(why, Some(Excluded::Broken(_)));
-        let is_full = why == Some(Excluded::NoRoom) && (is_demoting || !has_some_space(view, *node));
-        tier.there += usize::from(!is_broken);
-        tier.roomy += usize::from(!is_broken && !is_full);
+        let is_broken = matches!(reason, Some(Excluded::Broken(_)));
+        let is_full = reason == Some(Excluded::NoSpace) && (is_demoting || !has_some_space(view, *node));
+        tier.available += usize::from(!is_broken);
+        tier.with_space += usize::from(!is_broken && !is_full);
         full.extend(view.live.node(*node).filter(|_| is_full).map(|live| (*node, live)));
     }
-    let Some((name, most)) = tiers.iter().max_by_key(|(_, tier)| tier.there) else {
+    let Some((name, largest)) = tiers.iter().max_by_key(|(_, tier)| tier.available) else {
         return Some(Shortage::NoServers);
     };
-    if most.there < wanted {
-        return Some(Shortage::TooFew { tier: (*name).to_owned(), there: most.there, wanted });
+    if largest.available < wanted {
+        return Some(Shortage::TooFew { tier: (*name).to_owned(), available: largest.available, wanted });
     }
-    let roomy = tiers.values().map(|tier| tier.roomy).max().unwrap_or(0);
-    if roomy < wanted
+    let with_space = tiers.values().map(|tier| tier.with_space).max().unwrap_or(0);
+    if with_space < wanted
         && let Some((node, live)) = full.into_iter().max_by_key(|(_, live)| live.free_bytes)
     {
         let (server, free_bytes, reserve_bytes) =
             (view.state.peer(node).address, live.disk_free_bytes, live.reserve_bytes);
-        let no_room = Shortage::NoRoom { roomy, wanted, server, free_bytes, reserve_bytes };
-        return Some(if is_demoting { Shortage::Demoting } else { no_room });
+        let no_space = Shortage::NoSpace { with_space, wanted, server, free_bytes, reserve_bytes };
+        return Some(if is_demoting { Shortage::Demoting } else { no_space });
     }
-    let paused = tiers.iter().filter(|(_, tier)| tier.roomy >= wanted);
-    match paused.map(|(name, _)| view.live.growth_pause(name, missing, view.now)).min().flatten() {
+    let paused = tiers.iter().filter(|(_, tier)| tier.with_space >= wanted);
+    match paused.map(|(name, _)| view.live.growth_backoff(name, missing, view.now)).min().flatten() {
         Some(wait) => Some(Shortage::Failing { size: missing, wait, reason: last_failure(view) }),
-        None => Some(Shortage::NotYet(missing)),
+        None => Some(Shortage::Pending(missing)),
     }
 }
 
 /// Server counts for one tier: those that could take volumes if they had free space, and those that also have
 /// it.
 #[derive(Default)]
-struct Tier {
-    there: usize,
-    roomy: usize,
+struct TierCounts {
+    available: usize,
+    with_space: usize,
 }
 
 /// The most recent failure report, with the address of the server that sent it.
 fn last_failure(view: &View<'_>) -> String {
-    let said = view.state.nodes.keys().filter_map(|node| view.live.accusation(*node));
-    let last = said.max_by_key(|accusation| accusation.at);
+    let reports = view.state.nodes.keys().filter_map(|node| view.live.last_failure_report(*node));
+    let last = reports.max_by_key(|report| report.at);
     let by = |node: NodeId| view.state.peer(node).address;
-    last.map(|said| format!("{} says: {}", by(said.by), said.reason)).unwrap_or_default()
+    last.map(|report| format!("{} reported: {}", by(report.by), report.reason)).unwrap_or_default()
 }

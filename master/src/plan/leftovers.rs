@@ -2,39 +2,40 @@
 
 use hay_common::ids::{NodeId, VolumeId};
 
-use super::View;
 use super::adopt::is_unknown;
+use super::view::View;
 use crate::limits::STATUS_VOLUMES_MAX;
 use crate::live::VolumeReport;
 use crate::state::Command;
 
 /// Whether a server is dead and a member of no volume, so that removing it from the registry loses nothing.
-fn is_gone(view: &View<'_>, node: NodeId) -> bool {
-    view.state.held_count(node) == 0 && !view.live.alive(node, view.now)
+fn is_dead_and_empty(view: &View<'_>, node: NodeId) -> bool {
+    view.state.volume_count_on(node) == 0 && !view.live.alive(node, view.now)
 }
 
 /// Forgets dead servers without volumes whose address a new server now uses, as after a restart with an empty
 /// directory. If the old server returns elsewhere, it is registered again.
-pub(super) fn succeeded(view: &View<'_>) -> impl Iterator<Item = Command> {
+pub(super) fn forget_replaced(view: &View<'_>) -> impl Iterator<Item = Command> {
     let is_taken = |own: NodeId, address: &str| {
         let mut others =
             view.state.nodes.iter().filter(|(node, info)| **node != own && info.address == address);
-        others.any(|(node, _)| view.live.stands(*node, view.now))
+        others.any(|(node, _)| view.live.is_responsive(*node, view.now))
     };
-    let gone = view.state.nodes.iter().filter(|(node, _)| is_gone(view, **node));
-    gone.filter(move |(node, info)| is_taken(**node, &info.address))
+    let dead_empty_servers = view.state.nodes.iter().filter(|(node, _)| is_dead_and_empty(view, **node));
+    dead_empty_servers
+        .filter(move |(node, info)| is_taken(**node, &info.address))
         .map(|(node, _)| Command::Forget { node: *node })
 }
 
 /// The addresses of dead servers without volumes. Only an operator knows whether they will return.
-pub fn gone(view: &View<'_>) -> Vec<String> {
-    let gone = view.state.nodes.iter().filter(|(node, _)| is_gone(view, **node));
-    gone.map(|(_, info)| info.address.clone()).take(STATUS_VOLUMES_MAX).collect()
+pub fn dead_empty_servers(view: &View<'_>) -> Vec<String> {
+    let dead_empty_servers = view.state.nodes.iter().filter(|(node, _)| is_dead_and_empty(view, **node));
+    dead_empty_servers.map(|(_, info)| info.address.clone()).take(STATUS_VOLUMES_MAX).collect()
 }
 
 /// The stale replica files on one server, left by repairs that were cancelled or that replaced them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Strays {
+pub struct StaleReplicas {
     pub node: NodeId,
     /// Number of stale replicas.
     pub count: usize,
@@ -46,30 +47,30 @@ pub struct Strays {
 
 /// The stale replicas on all reporting servers. They are never deleted automatically, because they may hold
 /// needles that every member has lost (docs/design/replication.md).
-pub fn strays(view: &View<'_>) -> Vec<Strays> {
+pub fn stale_replicas(view: &View<'_>) -> Vec<StaleReplicas> {
     let mut found = Vec::new();
-    for (node, known) in view.live.nodes().filter(|(node, _)| view.live.speaks(*node, view.now)) {
+    for (node, live_node) in view.live.nodes().filter(|(node, _)| view.live.is_reporting(*node, view.now)) {
         // Scan only servers that hold more volumes than the map assigns them, because a server can have
         // 100,000. A lost volume can mask a stale one in this count until it is repaired.
-        if known.volumes.count() <= view.state.held_count(node) {
+        if live_node.volumes.count() <= view.state.volume_count_on(node) {
             continue;
         }
         let is_member = |id: VolumeId| {
             let volume = view.state.volumes.get(&id);
             volume.is_some_and(|volume| volume.members.iter().any(|member| member.node == node))
         };
-        let is_stray = |report: &&VolumeReport| {
+        let is_stale = |report: &&VolumeReport| {
             let is_released = view.state.moves.releases.contains_key(&(report.id, node));
             !is_member(report.id) && !is_released && !is_unknown(view.state, report)
         };
-        let mut strays: Vec<_> = known.volumes.all().filter(is_stray).collect();
-        strays.sort_unstable_by_key(|report| report.id);
-        if !strays.is_empty() {
-            found.push(Strays {
+        let mut stale_replicas: Vec<_> = live_node.volumes.all().filter(is_stale).collect();
+        stale_replicas.sort_unstable_by_key(|report| report.id);
+        if !stale_replicas.is_empty() {
+            found.push(StaleReplicas {
                 node,
-                count: strays.len(),
-                first: strays.iter().map(|report| report.id).take(STATUS_VOLUMES_MAX).collect(),
-                bytes: strays.iter().map(|report| report.size_bytes).sum(),
+                count: stale_replicas.len(),
+                first: stale_replicas.iter().map(|report| report.id).take(STATUS_VOLUMES_MAX).collect(),
+                bytes: stale_replicas.iter().map(|report| report.size_bytes).sum(),
             });
         }
     }

@@ -3,22 +3,24 @@
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
 
-use super::View;
-use super::adopt::may_make;
-use super::decide::{reports, seal};
-use super::growth::{Census, new_volume, tiers};
-use super::placement::{are_crowded, placement, places};
+use super::adopt::may_assign_ids;
+use super::census::Census;
+use super::decide::seal;
+use super::growth::{new_volume, tiers};
+use super::placement::{domains, is_poorly_spread, placement};
+use super::replicas::reports;
+use super::view::View;
 use crate::state::{Command, NewVolume};
 
 /// Plans up to `count` extra volumes of a class, each on the primary with the fewest. Uses only healthy
 /// servers with space for all planned volumes, and never shares a zone or rack unnecessarily. Returns fewer
 /// if no server may take more.
-pub fn further(view: &View<'_>, size: SizeClass, count: usize) -> Vec<NewVolume> {
-    if !may_make(view) {
+pub fn extra_volumes(view: &View<'_>, size: SizeClass, count: usize) -> Vec<NewVolume> {
+    if !may_assign_ids(view) {
         // Collision-free ids will be available shortly.
         return Vec::new();
     }
-    let mut census = Census::of(view, |node| view.live.is_well(node, view.now));
+    let mut census = Census::of(view, |node| view.live.is_healthy(node, view.now));
     let tiers: Vec<Vec<NodeId>> = tiers(view).into_values().collect();
     let mut new = Vec::new();
     while new.len() < count {
@@ -37,27 +39,28 @@ fn next(
     tiers: &[Vec<NodeId>],
     new: &[NewVolume],
 ) -> Option<Vec<NodeId>> {
-    let takes_one =
-        |node: &NodeId| view.live.is_well(*node, view.now) && has_room_for_another(view, new, *node);
+    let is_eligible =
+        |node: &NodeId| view.live.is_healthy(*node, view.now) && has_space_for_another(view, new, *node);
     let mut primaries = Vec::new();
-    for there in tiers {
-        let well: Vec<NodeId> = there.iter().copied().filter(takes_one).collect();
+    for servers in tiers {
+        let healthy: Vec<NodeId> = servers.iter().copied().filter(is_eligible).collect();
         let allowed =
-            well.iter().filter(|node| census.count(**node, size).all < view.policy.active_per_class_max);
-        primaries.extend(allowed.map(|node| (census.count(*node, size).ready, *node, there)));
+            healthy.iter().filter(|node| census.count(**node, size).all < view.policy.active_per_class_max);
+        primaries.extend(allowed.map(|node| (census.count(*node, size).ready, *node, servers)));
     }
     primaries.sort_unstable_by_key(|(ready, node, _)| (*ready, *node));
-    primaries.into_iter().find_map(|(_, primary, there)| {
-        let well: Vec<NodeId> = there.iter().copied().filter(takes_one).collect();
+    primaries.into_iter().find_map(|(_, primary, servers)| {
+        let healthy: Vec<NodeId> = servers.iter().copied().filter(is_eligible).collect();
         let is_good = |nodes: &Vec<NodeId>| {
-            !view.live.any_apart(nodes, view.now) && !are_crowded(view, nodes, places(view, there))
+            !view.live.has_blocked_pair(nodes, view.now)
+                && !is_poorly_spread(view, nodes, domains(view, servers))
         };
-        placement(view, census, primary, size, &well).filter(is_good)
+        placement(view, census, primary, size, &healthy).filter(is_good)
     })
 }
 
 /// Whether a server has space for one volume more than those already planned for it.
-fn has_room_for_another(view: &View<'_>, new: &[NewVolume], node: NodeId) -> bool {
+fn has_space_for_another(view: &View<'_>, new: &[NewVolume], node: NodeId) -> bool {
     let planned = new.iter().filter(|volume| volume.nodes.contains(&node)).count() as u64;
     view.live
         .node(node)
@@ -71,10 +74,10 @@ pub enum Unsealable {
     #[error("there is no such volume")]
     Unknown,
     /// Some members have not created it yet.
-    #[error("the volume is still being made; nothing was written to it")]
+    #[error("the volume is still being created and holds no data")]
     NotOpened,
     /// No member is available to fence it.
-    #[error("no server that holds the volume is there, and only they can seal it: bring one back first")]
+    #[error("no server that holds the volume is available to seal it; restart one first")]
     NoServer,
 }
 

@@ -1,11 +1,12 @@
 //! Planning: pure functions of the replicated state and the heartbeat reports that decide the leader's next
 //! actions and the volumes to lease.
 
+mod actions;
 mod adopt;
+mod census;
 mod cleanup;
 mod compare;
 mod confirm;
-mod copies;
 mod decide;
 mod garbage;
 mod growth;
@@ -18,204 +19,30 @@ mod mixed;
 mod moves;
 mod placement;
 mod repair;
+mod repair_plan;
+mod replicas;
 mod survey;
+mod tiers;
+mod usage;
+mod view;
 
 #[cfg(test)]
 mod tests;
-mod tiers;
-mod usage;
 
-pub use adopt::{Adoption, Left, Plan as AdoptionPlan, adoptions, merges, pass_over, unknown};
-pub use compare::differing;
+pub use actions::Plan;
+pub use adopt::{Adoption, Plan as AdoptionPlan, SkipReason, adoptions, merges, skip_ids, unknown};
+pub use compare::divergent;
 pub use confirm::confirm;
-pub use decide::{Plan, decide};
+pub use decide::decide;
 pub use growth::{Excluded, excluded};
-pub use jobs::{MoveRefusal, describe_job, goal_of, jobs, planned_job};
+pub use jobs::{MoveRejection, describe_job, goal_of, jobs, planned_job};
 pub use lease::{Selection, Shortage, covers_all, select, select_with_fallback, shortage};
-pub use leftovers::{Strays, gone, strays};
-pub use manual::{Unsealable, further, seal_now};
-pub use mixed::{Held, Mixed, awaited, lose, mixed};
-pub use repair::{Cancelled, Irreparable, Repair, RepairStep, even_out, give_up, repair};
-pub use survey::{Lacking, Survey, survey};
+pub use leftovers::{StaleReplicas, dead_empty_servers, stale_replicas};
+pub use manual::{Unsealable, extra_volumes, seal_now};
+pub use mixed::{MemberDigests, MixedScan, awaited, mixed, plan_member_loss};
+pub use repair::{cancel_repair, catch_up, repair};
+pub use repair_plan::{Cancelled, Irreparable, Repair, RepairStep};
+pub use survey::{HealthTracker, Survey, survey};
 pub use tiers::{Scope, TierPlan, plan_tiers, pressured};
 pub use usage::{bucket_problems, tier_status};
-
-use std::time::Duration;
-
-use hay_common::ids::{NodeId, VolumeId};
-use hay_common::limits::{
-    ACTIVE_VOLUMES_PER_CLASS, COMPACT_GARBAGE_PERCENT, VOLUME_BYTES_MAX, VOLUME_FULL_PERCENT,
-    VOLUME_ROOM_BYTES,
-};
-use hay_common::model::{SizeClass, VolumeState};
-use hay_common::tiers::TieringPolicy;
-
-use crate::limits::{
-    ACTIVE_VOLUMES_PER_CLASS_MAX, VOLUME_GROW_PERCENT, VOLUMES_PER_DISK_MANY, VOLUMES_PER_DISK_MIN,
-};
-use crate::live::{Live, LiveNode, VolumeReport};
-use crate::state::{State, Volume};
-
-/// The size classes that must always have a writable volume.
-pub const SIZES: [SizeClass; 2] = [SizeClass::Small, SizeClass::Large];
-
-/// Planning parameters. [`Policy::default`] takes them from the limits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Policy {
-    /// Target number of ready volumes per size class on each server.
-    pub active_per_class: usize,
-    /// Maximum active volumes per size class on each server, including unwritable ones.
-    pub active_per_class_max: usize,
-    /// Maximum size of a volume.
-    pub volume_bytes_max: u64,
-    /// Fill level, in percent, above which a volume gets a successor.
-    pub grow_percent: u64,
-    /// Fill level, in percent, above which a volume is full.
-    pub full_percent: u64,
-    /// Free space above its reserve that a server needs to get a new volume.
-    pub free_bytes_min: u64,
-    /// The tiering settings, if this master was given any.
-    pub tiering: Option<TieringPolicy>,
-}
-
-impl Default for Policy {
-    fn default() -> Self {
-        Self {
-            active_per_class: ACTIVE_VOLUMES_PER_CLASS,
-            active_per_class_max: ACTIVE_VOLUMES_PER_CLASS_MAX,
-            volume_bytes_max: VOLUME_BYTES_MAX,
-            grow_percent: VOLUME_GROW_PERCENT,
-            full_percent: VOLUME_FULL_PERCENT,
-            free_bytes_min: VOLUME_ROOM_BYTES,
-            tiering: None,
-        }
-    }
-}
-
-/// All inputs to a plan.
-#[derive(Clone, Copy)]
-pub struct View<'a> {
-    /// The replicated state.
-    pub state: &'a State,
-    /// The soft state from heartbeats.
-    pub live: &'a Live,
-    /// The leader's monotonic time.
-    pub now: Duration,
-    pub policy: &'a Policy,
-}
-
-/// How full a volume is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fill {
-    Roomy,
-    NearlyFull,
-    Full,
-}
-
-fn is_share(bytes: u64, of: u64, percent: u64) -> bool {
-    u128::from(bytes) * 100 >= u128::from(of) * u128::from(percent)
-}
-
-impl View<'_> {
-    /// The tiering policy, if tiering is automatic: this master or some volume server has tier settings.
-    pub fn tiering(&self) -> Option<TieringPolicy> {
-        let is_configured =
-            |known: &LiveNode| known.tiering.as_ref().is_some_and(|tiering| tiering.configured);
-        let by_servers =
-            || self.live.nodes().any(|(_, known)| is_configured(known)).then(TieringPolicy::default);
-        self.policy.tiering.or_else(by_servers)
-    }
-
-    /// Free space above its reserve that a server needs to get a new volume.
-    fn room_bytes(&self, known: &LiveNode) -> u64 {
-        known.tiering.as_ref().and_then(|tiering| tiering.room_bytes).unwrap_or(self.policy.free_bytes_min)
-    }
-
-    /// Whether all members report the volume as writable in the map's epoch.
-    fn writable(&self, id: VolumeId, volume: &Volume) -> bool {
-        volume.state == VolumeState::Writable
-            && self.state.sealing(id).is_none()
-            && volume.members.iter().all(|member| {
-                self.live.report(member.node, id, self.now).is_some_and(|report| {
-                    report.state == VolumeState::Writable
-                        && !report.filling
-                        && report.epoch == volume.epoch
-                        && report.read_only_reason.is_none()
-                })
-            })
-    }
-
-    /// Whether all members report the volume as empty and none was rolled back. Dropping a rolled-back volume
-    /// would lose its data permanently, even if the right directory were restored later.
-    fn is_blank(&self, id: VolumeId, volume: &Volume) -> bool {
-        let mut reports = volume.members.iter().map(|member| self.live.report(member.node, id, self.now));
-        reports.all(|report| report.is_some_and(VolumeReport::is_blank))
-            && !volume.members.iter().any(|member| self.is_set_back(member.node, id))
-    }
-
-    /// Whether a replica was rolled back: it is shorter than previously reported. The server is unaware of
-    /// this and reports it as complete.
-    pub(crate) fn is_set_back(&self, node: NodeId, id: VolumeId) -> bool {
-        let is_there = self.live.report(node, id, self.now).is_some();
-        is_there && self.live.node(node).is_some_and(|known| known.volumes.is_set_back(id))
-    }
-
-    /// Whether a server has enough free space above its reserve. A server that has only just run out rejects
-    /// appends itself.
-    fn has_room(&self, node: NodeId) -> bool {
-        self.live.node(node).is_some_and(|live| live.free_bytes >= self.room_bytes(live))
-    }
-
-    /// Size of the largest reported replica.
-    fn size(&self, id: VolumeId, volume: &Volume) -> u64 {
-        let reports = volume.members.iter().filter_map(|member| self.live.report(member.node, id, self.now));
-        reports.map(|report| report.size_bytes).max().unwrap_or(0)
-    }
-
-    /// A volume's target size, which can be below the maximum. If a member has no space for a successor, the
-    /// target is the maximum, because writers have no alternative there.
-    fn bytes_wanted(&self, volume: &Volume) -> u64 {
-        let most = self.policy.volume_bytes_max;
-        if !volume.members.iter().all(|member| self.has_room(member.node)) {
-            return most;
-        }
-        let disks = volume.members.iter().filter_map(|member| self.live.node(member.node));
-        disks.map(|live| self.bytes_wanted_on(live)).min().map_or(most, |bytes| bytes.min(most))
-    }
-
-    /// The target volume size on one server. On a full disk, compaction has three quarters of the reserve for
-    /// a volume's live data. Volumes must be small enough for that, so that space can be reclaimed however
-    /// the deletes are spread.
-    ///
-    /// With very many volumes the target grows anyway, and more of each must be deleted before it can be
-    /// compacted. Every volume may keep a little live data forever, and the server would otherwise run out of
-    /// file descriptors.
-    fn bytes_wanted_on(&self, live: &LiveNode) -> u64 {
-        if live.total_bytes == 0 {
-            // Some servers do not report their disk size.
-            return self.policy.volume_bytes_max;
-        }
-        let left = live.reserve_bytes / 2;
-        let bytes = left.saturating_mul(100) / (100 - COMPACT_GARBAGE_PERCENT);
-        let count = (live.volumes.count() as u64).max(VOLUMES_PER_DISK_MANY);
-        let bytes = bytes.max(self.room_bytes(live)).saturating_mul(count) / VOLUMES_PER_DISK_MANY;
-        bytes.min(live.total_bytes / VOLUMES_PER_DISK_MIN).max(self.room_bytes(live))
-    }
-
-    /// Whether a volume has reached `percent` of its target size.
-    fn has_share(&self, id: VolumeId, volume: &Volume, percent: u64) -> bool {
-        is_share(self.size(id, volume), self.bytes_wanted(volume), percent)
-    }
-
-    /// A volume's fill level. It is full only near the maximum size. Above its target size it keeps accepting
-    /// appends, and is [sealed](garbage) once writers have other volumes.
-    fn fill(&self, id: VolumeId, volume: &Volume) -> Fill {
-        if is_share(self.size(id, volume), self.policy.volume_bytes_max, self.policy.full_percent) {
-            Fill::Full
-        } else if self.has_share(id, volume, self.policy.grow_percent) {
-            Fill::NearlyFull
-        } else {
-            Fill::Roomy
-        }
-    }
-}
+pub use view::{Policy, SIZES, View};

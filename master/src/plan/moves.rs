@@ -8,13 +8,14 @@ use hay_common::limits::FILL_FAILURES_MAX;
 use hay_common::model::VolumeState;
 use hay_common::tiers::{BUCKET_LABEL, Heat, MoveOptions, MoveReason, Tier};
 
-use super::decide::{has_sealed, reports, sources};
-use super::growth::{shares, usable};
-use super::placement::places;
-use super::{Plan, View};
+use super::actions::Plan;
+use super::growth::usable;
+use super::placement::{domains, shares};
+use super::replicas::{has_sealed, reports, sources};
+use super::view::View;
 use crate::limits::COPY_START_TIMEOUT;
-use crate::live::{Down, VolumeReport};
-use crate::state::{Command, Goal, Job, MoveStep, Part, Transfer, Volume};
+use crate::live::{ServerCommand, VolumeReport};
+use crate::state::{Command, Goal, Job, MemberRole, MoveStep, Transfer, Volume};
 
 /// Upper bound on the bytes that a needle occupies in a file beside its data, or as a stub.
 const NEEDLE_OVERHEAD_BYTES: u64 = 128;
@@ -79,7 +80,7 @@ pub(super) fn misplaced(view: &View<'_>, volume: &Volume, goal: &Goal) -> Vec<No
     let must_leave = |node: &NodeId| {
         !is_in(view, *node, &goal.tier) || view.live.is_draining(*node) || goal.source == Some(*node)
     };
-    let replicas = volume.members.iter().filter(|member| member.part.is_copy());
+    let replicas = volume.members.iter().filter(|member| member.role.serves_reads());
     replicas.map(|member| member.node).filter(must_leave).collect()
 }
 
@@ -93,7 +94,10 @@ pub(super) fn next(
     if leaving.is_empty() {
         return Next::Finish;
     }
-    if volume.members.iter().any(|m| view.live.alive(m.node, view.now) && !view.live.speaks(m.node, view.now))
+    if volume
+        .members
+        .iter()
+        .any(|m| view.live.alive(m.node, view.now) && !view.live.is_reporting(m.node, view.now))
     {
         return Next::Wait("a server has not reported its volumes yet");
     }
@@ -106,7 +110,7 @@ pub(super) fn next(
     if awaits_audit(view, id, volume) {
         return Next::Wait("the volume has not been compared with the bucket yet");
     }
-    if volume.state != VolumeState::Sealed || view.is_blank(id, volume) {
+    if volume.state != VolumeState::Sealed || view.is_empty(id, volume) {
         return Next::Wait("the volume is being sealed");
     }
     let has_releases = view.state.moves.releases.keys().any(|(other, node)| {
@@ -142,7 +146,7 @@ pub(super) fn obstacle(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option
     if view.state.mixed.contains(&id) || view.state.fills(id).next().is_some() {
         return Some("the volume is being repaired".to_owned());
     }
-    volume.members.iter().filter(|member| member.part.is_copy()).find_map(|member| {
+    volume.members.iter().filter(|member| member.role.serves_reads()).find_map(|member| {
         let node = member.node;
         let problem = match view.live.report(node, id, view.now) {
             None => "is unavailable; start that server, or run `hay volume repair`",
@@ -150,10 +154,10 @@ pub(super) fn obstacle(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option
                 "is on a server without support for moves; upgrade it"
             }
             // A writable replica that a failed append has stopped is healthy again once it is sealed.
-            Some(report) if report.is_unfit() && report.failed_replica.is_none() => {
+            Some(report) if report.needs_rebuild() && report.failed_replica.is_none() => {
                 "is damaged; run `hay volume repair`"
             }
-            Some(report) if report.filling || view.is_set_back(node, id) => {
+            Some(report) if report.filling || view.is_rolled_back(node, id) => {
                 "is incomplete; run `hay volume repair`"
             }
             Some(_) if view.live.tiering(node).is_some_and(|tiering| tiering.bucket_problem.is_some()) => {
@@ -167,11 +171,11 @@ pub(super) fn obstacle(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option
 
 /// The size of the volume's live data in an ordinary file.
 pub(super) fn data_bytes(view: &View<'_>, id: VolumeId, volume: &Volume) -> u64 {
-    let of = |report: &VolumeReport| match &report.tiering.bucket {
+    let live_bytes = |report: &VolumeReport| match &report.tiering.bucket {
         Some(bucket) => bucket.live_bytes + report.needles * NEEDLE_OVERHEAD_BYTES,
         None => report.size_bytes.saturating_sub(report.garbage_bytes),
     };
-    reports(view, id, volume).map(of).max().unwrap_or(0)
+    reports(view, id, volume).map(live_bytes).max().unwrap_or(0)
 }
 
 /// The disk space that one replica needs in a tier.
@@ -187,7 +191,9 @@ pub(super) fn bytes_in(view: &View<'_>, id: VolumeId, volume: &Volume, tier: &st
 
 /// The free space that a copy may use on a server.
 pub(super) fn spare_bytes(view: &View<'_>, node: NodeId) -> u64 {
-    view.live.node(node).map_or(0, |known| known.free_bytes.saturating_sub(view.room_bytes(known)))
+    view.live
+        .node(node)
+        .map_or(0, |live_node| live_node.free_bytes.saturating_sub(view.room_bytes(live_node)))
 }
 
 /// The servers of a tier that can receive volumes now.
@@ -227,13 +233,13 @@ pub(super) fn transfers(
             let shared = shares(info, after.iter().filter_map(|node| view.state.nodes.get(node)));
             after.push(target);
             // Placement comes first. A target in the source's process needs no network.
-            let rank = (Reverse(places(view, &after)), shared, !view.live.share_process(source, target));
+            let rank = (Reverse(domains(view, &after)), shared, !view.live.share_process(source, target));
             found.push((rank, Reverse(spare_bytes(view, target)), Transfer { source, target }));
         }
     }
     found.sort_by_key(|(rank, spare, _)| (*rank, *spare));
     let Some(best) = found.first().map(|(rank, ..)| *rank) else {
-        let tier = Tier::of_label(&goal.tier).map_or("target", Tier::name);
+        let tier = Tier::from_label(&goal.tier).map_or("target", Tier::name);
         return Err(format!(
             "no server of the {tier} tier can take it: one must be healthy, have {} MiB free, and hold no file of \
              this volume; see `hay tier status`",
@@ -262,20 +268,20 @@ fn copying(
         return (!copy.incomplete || report(source).is_some()).then_some(MoveStep::Commit { epoch });
     }
     // A replica is a source only once it has persisted the epoch.
-    let mut replicas = volume.members.iter().filter(|member| member.part.is_copy());
+    let mut replicas = volume.members.iter().filter(|member| member.role.serves_reads());
     let are_ready =
         replicas.all(|member| report(member.node).is_some_and(|report| has_sealed(report, epoch)));
-    if are_ready && view.live.due(target, id, epoch, view.now) {
+    if are_ready && view.live.is_command_due(target, id, epoch, view.now) {
         let members = volume.members.iter().filter(|member| member.node != source);
         let mut heat = report(source).map_or(Heat::default(), |report| report.tiering.heat);
         // A volume that has moved up stays there for a full idle period, unless it is only being compacted.
-        if Tier::of_label(&goal.tier) < Tier::of_label(&volume.class.tier)
+        if Tier::from_label(&goal.tier) < Tier::from_label(&volume.class.tier)
             && goal.reason != MoveReason::Garbage
         {
             heat.written_ms = 0;
         }
         let bytes_per_s = view.tiering().unwrap_or_default().move_bytes_per_s;
-        let fill = Down::Fill {
+        let fill = ServerCommand::Fill {
             volume: id,
             epoch,
             class: volume.class.size,
@@ -285,7 +291,7 @@ fn copying(
             mixed: false,
             move_options: Some(MoveOptions { bytes_per_s, heat }),
         };
-        plan.down.push((target, fill));
+        plan.server_commands.push((target, fill));
     }
     None
 }
@@ -300,33 +306,34 @@ fn failure(
     let report = |node: NodeId| view.live.report(node, id, view.now);
     let address = |node: NodeId| view.state.peer(node).address;
     // A verified, complete copy no longer needs its sources, and may be all that is left of them.
-    let is_whole = report(target).is_some_and(|copy| has_sealed(copy, volume.epoch) && !copy.incomplete);
-    for member in volume.members.iter().filter(|member| member.part == Part::Replica && !is_whole) {
-        let is_lost = !view.live.alive(member.node, view.now) || view.live.speaks(member.node, view.now);
-        if report(member.node).map_or(is_lost, VolumeReport::is_unfit) {
+    let is_complete = report(target).is_some_and(|copy| has_sealed(copy, volume.epoch) && !copy.incomplete);
+    for member in volume.members.iter().filter(|member| member.role == MemberRole::Replica && !is_complete) {
+        let is_lost =
+            !view.live.alive(member.node, view.now) || view.live.is_reporting(member.node, view.now);
+        if report(member.node).map_or(is_lost, VolumeReport::needs_rebuild) {
             return Some(format!("the replica at {} is unavailable or damaged", address(member.node)));
         }
     }
     if !view.live.alive(target, view.now) {
         return Some(format!("the target {} does not respond", address(target)));
     }
-    if !view.live.speaks(target, view.now) {
+    if !view.live.is_reporting(target, view.now) {
         return None;
     }
     // A server of an older release would not verify the copy.
     let Some(tiering) = view.live.tiering(target) else {
         return Some(format!("the target {} does not support moves", address(target)));
     };
-    let held = report(target).map_or(0, |copy| copy.size_bytes);
-    let is_full = spare_bytes(view, target) + held < bytes_in(view, id, volume, &goal.tier);
+    let copied_bytes = report(target).map_or(0, |copy| copy.size_bytes);
+    let is_full = spare_bytes(view, target) + copied_bytes < bytes_in(view, id, volume, &goal.tier);
     let Some(copy) = report(target) else {
         let ordered = view.live.moves.first_ordered(id, volume.epoch);
         let is_late = ordered.is_some_and(|at| view.now.saturating_sub(at) >= COPY_START_TIMEOUT);
         let problem = if is_full { "is full" } else { "cannot create the file; see its log" };
         return (is_full || is_late).then(|| format!("the target {} {problem}", address(target)));
     };
-    let is_hopeless = is_full || tiering.bucket_problem.is_some();
-    if copy.is_unfit() || copy.fill_failures >= if is_hopeless { 1 } else { FILL_FAILURES_MAX } {
+    let is_permanent = is_full || tiering.bucket_problem.is_some();
+    if copy.needs_rebuild() || copy.fill_failures >= if is_permanent { 1 } else { FILL_FAILURES_MAX } {
         let problem = copy.fill_problem.as_ref().or(copy.read_only_reason.as_ref());
         return Some(format!(
             "at {}: {}",

@@ -6,9 +6,9 @@ use hay_common::ids::NodeId;
 use hay_common::limits::GIB;
 use hay_common::model::SizeClass;
 
-use super::View;
-use super::growth::Census;
-use crate::state::{Node, Places};
+use super::census::Census;
+use super::view::View;
+use crate::state::{FailureDomains, Node};
 
 /// Whether a server shares its zone, and whether it shares its rack, with any of `others`. Rack names are
 /// scoped to a zone.
@@ -18,22 +18,22 @@ pub(super) fn shares<'a>(info: &Node, others: impl Iterator<Item = &'a Node> + C
 }
 
 /// The zones and racks that these servers occupy.
-pub(super) fn places(view: &View<'_>, servers: &[NodeId]) -> Places {
-    Places::of(servers.iter().filter_map(|node| view.state.nodes.get(node)))
+pub(super) fn domains(view: &View<'_>, servers: &[NodeId]) -> FailureDomains {
+    FailureDomains::of(servers.iter().filter_map(|node| view.state.nodes.get(node)))
 }
 
 /// The zones and racks that each tier's responsive servers occupy.
-pub(super) fn places_by_tier<'a>(view: &View<'a>) -> BTreeMap<&'a str, Places> {
+pub(super) fn domains_by_tier<'a>(view: &View<'a>) -> BTreeMap<&'a str, FailureDomains> {
     let mut tiers: BTreeMap<&str, Vec<&Node>> = BTreeMap::new();
-    for (_, info) in view.state.nodes.iter().filter(|(node, _)| view.live.stands(**node, view.now)) {
+    for (_, info) in view.state.nodes.iter().filter(|(node, _)| view.live.is_responsive(**node, view.now)) {
         tiers.entry(&info.tier).or_default().push(info);
     }
-    tiers.into_iter().map(|(tier, infos)| (tier, Places::of(infos.into_iter()))).collect()
+    tiers.into_iter().map(|(tier, infos)| (tier, FailureDomains::of(infos.into_iter()))).collect()
 }
 
-/// Whether `nodes` share zones or racks more than necessary, given the available ones in `there`.
-pub(super) fn are_crowded(view: &View<'_>, nodes: &[NodeId], there: Places) -> bool {
-    !there.are_one() && there.crowd(places(view, nodes), nodes.len())
+/// Whether `nodes` share zones or racks more than necessary, given the available ones in `available`.
+pub(super) fn is_poorly_spread(view: &View<'_>, nodes: &[NodeId], available: FailureDomains) -> bool {
+    !available.is_single() && available.allows_better_spread(domains(view, nodes), nodes.len())
 }
 
 /// Chooses the servers for a volume, starting with `primary`. Returns `None` if there are too few. All are in
@@ -59,12 +59,13 @@ pub(super) fn placement(
         let chosen = placed.iter().filter_map(|node| nodes.get(node));
         let candidates = usable.iter().filter(|node| !placed.contains(*node)).filter_map(|node| {
             let info = nodes.get(node).filter(|info| info.tier == *tier)?;
-            let room = view.live.node(*node).map_or(0, |live| live.free_bytes / GIB);
+            let free_gib = view.live.node(*node).map_or(0, |live| live.free_bytes / GIB);
             let shared = shares(info, chosen.clone());
             let (pairs, load) = (census.pairs(primary, *node, size), census.load(*node, size));
-            let apart = placed.iter().filter(|chosen| view.live.are_apart(**chosen, *node, view.now)).count();
-            let doubts = (apart, doubt(view, *node));
-            Some((doubts, shared, pairs, load, std::cmp::Reverse(room), *node))
+            let blocked_pairs =
+                placed.iter().filter(|chosen| view.live.is_pair_blocked(**chosen, *node, view.now)).count();
+            let risk = (blocked_pairs, suspicion_score(view, *node));
+            Some((risk, shared, pairs, load, std::cmp::Reverse(free_gib), *node))
         });
         let (_, _, _, _, _, next) = candidates.min()?;
         placed.push(next);
@@ -74,6 +75,6 @@ pub(super) fn placement(
 
 /// A server's suspicion score; lower is better. Reports against a server that still counts as healthy are
 /// ignored.
-fn doubt(view: &View<'_>, node: NodeId) -> usize {
-    if view.live.is_well(node, view.now) { 0 } else { 1 + view.live.suspicion(node, view.now) }
+fn suspicion_score(view: &View<'_>, node: NodeId) -> usize {
+    if view.live.is_healthy(node, view.now) { 0 } else { 1 + view.live.accuser_count(node, view.now) }
 }

@@ -7,12 +7,12 @@ use std::ops::Bound;
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 
-use super::View;
-use super::compare::{differ_now, differing, uneven};
-use super::placement::places_by_tier;
+use super::compare::{divergent, due_for_catch_up, is_divergent_now};
+use super::placement::domains_by_tier;
+use super::view::View;
 use crate::limits::STATUS_VOLUMES_MAX;
 use crate::live::VolumeReport;
-use crate::state::{Part, Spread, Volume};
+use crate::state::{MemberRole, Spread, Volume};
 
 /// Summary of the volumes that need attention.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,102 +22,107 @@ pub struct Survey {
     /// Their ids, up to `STATUS_VOLUMES_MAX`.
     pub unreadable_first: Vec<VolumeId>,
     /// Number of under-replicated sealed volumes, and of unreadable ones.
-    pub lacking: usize,
+    pub under_replicated: usize,
     /// Their ids, up to `STATUS_VOLUMES_MAX`.
-    pub lacking_first: Vec<VolumeId>,
+    pub under_replicated_first: Vec<VolumeId>,
     /// Number of volumes whose replicas share zones or racks unnecessarily, given the available servers.
-    pub crowded: usize,
+    pub poorly_spread: usize,
     /// Number of sealed volumes whose replicas still differ after catch-up repairs should have run.
-    pub differing: usize,
+    pub divergent: usize,
     /// Their ids, up to `STATUS_VOLUMES_MAX`.
-    pub differing_first: Vec<VolumeId>,
+    pub divergent_first: Vec<VolumeId>,
 }
 
 /// Summarizes the health of all volumes.
-pub fn survey(view: &View<'_>, lacking: &Lacking) -> Survey {
-    let places = places_by_tier(view);
-    let crowd = |spread: &Spread| {
-        let there = places.get(spread.tier.as_str());
-        there.is_some_and(|there| there.crowd(spread.places, spread.servers))
+pub fn survey(view: &View<'_>, health: &HealthTracker) -> Survey {
+    let domains = domains_by_tier(view);
+    let is_poor = |spread: &Spread| {
+        let available = domains.get(spread.tier.as_str());
+        available.is_some_and(|available| available.allows_better_spread(spread.domains, spread.servers))
     };
     Survey {
-        unreadable: lacking.unreadable.len(),
-        unreadable_first: lacking.unreadable.iter().copied().take(STATUS_VOLUMES_MAX).collect(),
-        lacking: lacking.volumes.len(),
-        lacking_first: lacking.volumes.iter().copied().take(STATUS_VOLUMES_MAX).collect(),
-        crowded: view.state.spreads().filter(|(spread, _)| crowd(spread)).map(|(_, count)| count).sum(),
-        differing: lacking.differing(view).count(),
-        differing_first: lacking.differing(view).take(STATUS_VOLUMES_MAX).collect(),
+        unreadable: health.unreadable.len(),
+        unreadable_first: health.unreadable.iter().copied().take(STATUS_VOLUMES_MAX).collect(),
+        under_replicated: health.volumes.len(),
+        under_replicated_first: health.volumes.iter().copied().take(STATUS_VOLUMES_MAX).collect(),
+        poorly_spread: view
+            .state
+            .spreads()
+            .filter(|(spread, _)| is_poor(spread))
+            .map(|(_, count)| count)
+            .sum(),
+        divergent: health.divergent(view).count(),
+        divergent_first: health.divergent(view).take(STATUS_VOLUMES_MAX).collect(),
     }
 }
 
 /// Incrementally maintained sets of the under-replicated, unreadable and divergent volumes.
 #[derive(Debug, Default)]
-pub struct Lacking {
+pub struct HealthTracker {
     volumes: BTreeSet<VolumeId>,
     /// The subset of `volumes` that has no intact replica on a live server.
     unreadable: BTreeSet<VolumeId>,
     /// The number of unreadable volumes that the log last reported.
     pub(crate) unreadable_logged: usize,
     /// Volumes whose replicas currently differ, however briefly.
-    uneven: BTreeSet<VolumeId>,
+    diverging: BTreeSet<VolumeId>,
     /// The map version of the last change examined.
     version: u64,
     /// The map's count of removed volumes at the last scan.
     removed: usize,
     /// Each server's status at the last scan.
-    standings: BTreeMap<NodeId, Standing>,
+    statuses: BTreeMap<NodeId, ServerStatus>,
     /// Servers that connected, died or reconnected, each with a cursor to the last of its volumes rechecked
     /// since.
-    turned: BTreeMap<NodeId, VolumeId>,
+    recheck_cursors: BTreeMap<NodeId, VolumeId>,
 }
 
 /// A server's reporting status, which determines what a missing volume report means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Standing {
+enum ServerStatus {
     /// It has sent a full report in this session.
-    Speaks(u64),
+    Reporting(u64),
     /// It is alive but has not finished its full report. Its replicas are assumed healthy.
-    Quiet,
+    AwaitingReport,
     Dead,
 }
 
-impl Standing {
+impl ServerStatus {
     fn of(view: &View<'_>, node: NodeId) -> Self {
         match view.live.node(node) {
-            Some(known) if view.live.speaks(node, view.now) => Self::Speaks(known.session),
-            _ if view.live.alive(node, view.now) => Self::Quiet,
+            Some(live_node) if view.live.is_reporting(node, view.now) => Self::Reporting(live_node.session),
+            _ if view.live.alive(node, view.now) => Self::AwaitingReport,
             _ => Self::Dead,
         }
     }
 }
 
-impl Lacking {
-    /// Rechecks the volumes in `news`, those changed in the map since the last call, and those on servers
-    /// whose status changed. Apart from `news`, it checks at most `at_once` and leaves the rest for later
+impl HealthTracker {
+    /// Rechecks the volumes in `changed_reports`, those changed in the map since the last call, and those on servers
+    /// whose status changed. Apart from `changed_reports`, it checks at most `limit` and leaves the rest for later
     /// calls, so that a large map does not block other work. Returns the number checked.
-    pub fn look(&mut self, view: &View<'_>, news: BTreeSet<VolumeId>, at_once: usize) -> usize {
-        let (mut due, before) = (news, self.version);
+    pub fn update(&mut self, view: &View<'_>, changed_reports: BTreeSet<VolumeId>, limit: usize) -> usize {
+        let (mut due, before) = (changed_reports, self.version);
         for node in view.state.nodes.keys() {
-            let now = Standing::of(view, *node);
+            let now = ServerStatus::of(view, *node);
             // On the first call, all volumes count as changed anyway.
-            if self.standings.insert(*node, now) != Some(now) && before > 0 {
-                self.turned.insert(*node, VolumeId(0));
+            if self.statuses.insert(*node, now) != Some(now) && before > 0 {
+                self.recheck_cursors.insert(*node, VolumeId(0));
             }
         }
-        let changed = view.state.changed_after(before).take(at_once);
+        let changed = view.state.changed_after(before).take(limit);
         let changed: Vec<_> = changed.map(|(id, volume)| (id, volume.changed)).collect();
         self.version = match changed.last() {
-            Some((_, last)) if changed.len() == at_once => *last,
+            Some((_, last)) if changed.len() == limit => *last,
             _ => view.state.version,
         };
-        let mut room = at_once - changed.len();
+        let mut budget = limit - changed.len();
         due.extend(changed.into_iter().map(|(id, _)| id));
-        self.turned.retain(|node, upto| {
-            let mut held = view.state.held_after(*node, *upto);
-            for id in held.by_ref().take(room) {
+        self.recheck_cursors.retain(|node, upto| {
+            let mut held = view.state.volumes_on_after(*node, *upto);
+            for id in held.by_ref().take(budget) {
                 *upto = id;
-                room -= 1;
+                budget -= 1;
                 due.insert(id);
             }
             held.next().is_some()
@@ -130,7 +135,7 @@ impl Lacking {
             self.removed = removed;
             self.volumes.retain(|id| view.state.volumes.contains_key(id));
             self.unreadable.retain(|id| view.state.volumes.contains_key(id));
-            self.uneven.retain(|id| view.state.volumes.contains_key(id));
+            self.diverging.retain(|id| view.state.volumes.contains_key(id));
         }
         for id in &due {
             match view.state.volumes.get(id) {
@@ -138,43 +143,44 @@ impl Lacking {
                 _ => drop(self.unreadable.remove(id)),
             }
             match view.state.volumes.get(id) {
-                Some(volume) if self.unreadable.contains(id) || lacks_copies(view, *id, volume) => {
+                Some(volume) if self.unreadable.contains(id) || is_under_replicated(view, *id, volume) => {
                     self.volumes.insert(*id);
                 }
                 _ => drop(self.volumes.remove(id)),
             }
             match view.state.volumes.get(id) {
-                Some(volume) if differ_now(view, *id, volume) => drop(self.uneven.insert(*id)),
-                _ => drop(self.uneven.remove(id)),
+                Some(volume) if is_divergent_now(view, *id, volume) => drop(self.diverging.insert(*id)),
+                _ => drop(self.diverging.remove(id)),
             }
         }
         due.len()
     }
 
     /// Whether no volumes remain to be rechecked.
-    pub fn is_through(&self, view: &View<'_>) -> bool {
-        self.turned.is_empty() && self.version == view.state.version
+    pub fn is_complete(&self, view: &View<'_>) -> bool {
+        self.recheck_cursors.is_empty() && self.version == view.state.version
     }
 
     /// The volumes that are due for a catch-up repair.
-    pub fn uneven(&self, view: &View<'_>) -> Vec<VolumeId> {
-        let is_due =
-            |id: &VolumeId| view.state.volumes.get(id).is_some_and(|v| !uneven(view, *id, v).is_empty());
-        self.uneven.iter().copied().filter(is_due).collect()
+    pub fn due_for_catch_up(&self, view: &View<'_>) -> Vec<VolumeId> {
+        let is_due = |id: &VolumeId| {
+            view.state.volumes.get(id).is_some_and(|v| !due_for_catch_up(view, *id, v).is_empty())
+        };
+        self.diverging.iter().copied().filter(is_due).collect()
     }
 
     /// The volumes whose replicas have differed for long enough to warn operators.
-    fn differing(&self, view: &View<'_>) -> impl Iterator<Item = VolumeId> {
-        self.uneven.iter().copied().filter(|id| differs(view, *id))
+    fn divergent(&self, view: &View<'_>) -> impl Iterator<Item = VolumeId> {
+        self.diverging.iter().copied().filter(|id| is_divergent(view, *id))
     }
 
     /// Up to `count_max` volumes with ids above `after` that a repair would change: under-replicated,
     /// divergent or mixed ones.
     pub fn repairable(&self, view: &View<'_>, after: VolumeId, count_max: usize) -> Vec<VolumeId> {
         let later = (Bound::Excluded(after), Bound::Unbounded);
-        let differing = self.uneven.range(later).copied().filter(|id| differs(view, *id));
+        let divergent = self.diverging.range(later).copied().filter(|id| is_divergent(view, *id));
         let mut found: Vec<_> = self.volumes.range(later).copied().take(count_max).collect();
-        found.extend(differing.take(count_max));
+        found.extend(divergent.take(count_max));
         found.extend(view.state.mixed.range(later).copied().take(count_max));
         found.sort_unstable();
         found.dedup();
@@ -183,35 +189,36 @@ impl Lacking {
     }
 }
 
-fn differs(view: &View<'_>, id: VolumeId) -> bool {
-    view.state.volumes.get(&id).is_some_and(|volume| !differing(view, id, volume).is_empty())
+fn is_divergent(view: &View<'_>, id: VolumeId) -> bool {
+    view.state.volumes.get(&id).is_some_and(|volume| !divergent(view, id, volume).is_empty())
 }
 
 /// Whether every replica is on a dead server, is missing, was rolled back or has corrupt needles. This includes
 /// writable volumes, because a volume without a surviving replica is never sealed.
 fn is_unreadable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
-    let is_intact = |node: NodeId| match Standing::of(view, node) {
-        Standing::Speaks(_) => {
+    let is_intact = |node: NodeId| match ServerStatus::of(view, node) {
+        ServerStatus::Reporting(_) => {
             let report = view.live.report(node, id, view.now);
-            report.is_some_and(|report| !report.has_corrupt_needles()) && !view.is_set_back(node, id)
+            report.is_some_and(|report| !report.has_corrupt_needles()) && !view.is_rolled_back(node, id)
         }
-        Standing::Quiet => true,
-        Standing::Dead => false,
+        ServerStatus::AwaitingReport => true,
+        ServerStatus::Dead => false,
     };
     volume.state != VolumeState::Creating
-        && !volume.members.iter().any(|member| member.part.is_copy() && is_intact(member.node))
+        && !volume.members.iter().any(|member| member.role.serves_reads() && is_intact(member.node))
 }
 
-fn lacks_copies(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
-    let is_good = |node: NodeId| match Standing::of(view, node) {
-        Standing::Speaks(_) => {
-            let is_well = view.live.report(node, id, view.now).is_some_and(VolumeReport::is_well);
-            is_well && !view.is_set_back(node, id)
+fn is_under_replicated(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+    let is_good = |node: NodeId| match ServerStatus::of(view, node) {
+        ServerStatus::Reporting(_) => {
+            let is_healthy = view.live.report(node, id, view.now).is_some_and(VolumeReport::is_healthy);
+            is_healthy && !view.is_rolled_back(node, id)
         }
-        Standing::Quiet => true,
-        Standing::Dead => false,
+        ServerStatus::AwaitingReport => true,
+        ServerStatus::Dead => false,
     };
-    let good = volume.members.iter().filter(|member| member.part == Part::Replica && is_good(member.node));
+    let good =
+        volume.members.iter().filter(|member| member.role == MemberRole::Replica && is_good(member.node));
     // Every member of a mixed volume is needed, because each may hold needles that no other has.
     let wanted = match view.state.mixed.contains(&id) {
         true => volume.members.len().max(volume.class.replicas.into()),

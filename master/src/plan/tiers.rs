@@ -7,11 +7,11 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::GIB;
 use hay_common::tiers::{BUCKET_LABEL, Heat, MoveReason, Tier, TieringPolicy};
 
-use super::View;
-use super::decide::reports;
 use super::moves::{
     awaits_audit, bytes_in, data_bytes, is_in, misplaced, obstacle, receivers, spare_bytes, transfers,
 };
+use super::replicas::reports;
+use super::view::View;
 use crate::limits::{HEAT_VOLUME_BYTES_MIN, MOVE_UP_AFTER};
 use crate::live::VolumeReport;
 use crate::state::{Goal, State, Volume};
@@ -34,21 +34,23 @@ pub struct TierPlan {
 
 /// A directory's use, and the most that volumes can use of it, in bytes.
 fn usage(view: &View<'_>, node: NodeId) -> (u64, u64) {
-    let Some(known) = view.live.node(node).filter(|known| known.total_bytes > 0) else {
+    let Some(live_node) = view.live.node(node).filter(|live_node| live_node.total_bytes > 0) else {
         return (0, u64::MAX / 100);
     };
-    let usable = known.total_bytes.saturating_sub(known.reserve_bytes.saturating_add(view.room_bytes(known)));
-    (known.total_bytes.saturating_sub(known.disk_free_bytes), usable)
+    let usable = live_node
+        .total_bytes
+        .saturating_sub(live_node.reserve_bytes.saturating_add(view.room_bytes(live_node)));
+    (live_node.total_bytes.saturating_sub(live_node.disk_free_bytes), usable)
 }
 
 /// The directories that must demote volumes. One enters this set above `pressure_percent` and leaves it at
 /// `relief_percent`.
 pub fn pressured(view: &View<'_>, policy: &TieringPolicy) -> BTreeSet<NodeId> {
     let is_pressured = |node: &NodeId| {
-        let was = view.live.moves.pressured.contains(node);
+        let was_pressured = view.live.moves.pressured.contains(node);
         let (used, usable) = usage(view, *node);
-        let percent = if was { policy.relief_percent } else { policy.pressure_percent };
-        view.live.speaks(*node, view.now)
+        let percent = if was_pressured { policy.relief_percent } else { policy.pressure_percent };
+        view.live.is_reporting(*node, view.now)
             && !view.state.is_bucket_server(*node)
             && used > usable / 100 * percent
     };
@@ -84,7 +86,7 @@ pub fn plan_tiers(view: &View<'_>, wall_ms: u64, scope: Scope, per_server: usize
             .keys()
             .copied()
             .filter(is_urgent)
-            .flat_map(|node| view.state.held(node))
+            .flat_map(|node| view.state.volumes_on(node))
             .collect(),
     };
     let mut candidates: Vec<Candidate<'_>> =
@@ -133,7 +135,7 @@ struct Candidate<'a> {
 impl<'a> Candidate<'a> {
     fn of(view: &View<'a>, id: VolumeId, wall_ms: u64) -> Option<Self> {
         let volume = view.state.volumes.get(&id)?;
-        let tier = Tier::of_label(&volume.class.tier)?;
+        let tier = Tier::from_label(&volume.class.tier)?;
         let is_taken =
             view.state.moves.jobs.contains_key(&id) || view.live.moves.delayed(id, view.now).is_some();
         let is_empty = |report: &VolumeReport| {
@@ -141,7 +143,7 @@ impl<'a> Candidate<'a> {
                 && report.tiering.bucket.as_ref().is_none_or(|bucket| bucket.stored_bytes == 0)
         };
         if is_taken
-            || view.is_blank(id, volume)
+            || view.is_empty(id, volume)
             || reports(view, id, volume).all(is_empty)
             || obstacle(view, id, volume).is_some()
             || awaits_audit(view, id, volume)
@@ -202,10 +204,10 @@ impl<'a> Planner<'a> {
         for (id, job) in view.state.moves.jobs.iter().filter(|(_, job)| !job.paused) {
             let Some(volume) = view.state.volumes.get(id) else { continue };
             let targets = planner.targets(*id, volume, &job.goal).unwrap_or_default();
-            planner.book(*id, volume, &job.goal, &targets);
+            planner.reserve(*id, volume, &job.goal, &targets);
         }
         for (id, node) in view.state.moves.releases.keys() {
-            planner.leave(*id, *node);
+            planner.record_leaving(*id, *node);
         }
         planner
     }
@@ -260,7 +262,7 @@ impl<'a> Planner<'a> {
             if let Some(targets) = self.targets(id, volume, &goal)
                 && transfers(self.view, (id, volume), &goal, &leaving).is_ok()
             {
-                self.book(id, volume, &goal, &targets);
+                self.reserve(id, volume, &goal, &targets);
                 self.chosen.insert(id);
                 self.plan.moves.push((id, goal));
                 return;
@@ -280,26 +282,27 @@ impl<'a> Planner<'a> {
             };
             spare.saturating_sub(self.arriving.get(&node).copied().unwrap_or(0))
         };
-        let is_replica = |node: NodeId| volume.members.iter().any(|m| m.node == node && m.part.is_copy());
+        let is_replica =
+            |node: NodeId| volume.members.iter().any(|m| m.node == node && m.role.serves_reads());
         let mut nodes: Vec<NodeId> =
             receivers(view, &goal.tier).filter(|node| !is_replica(*node) && spare(*node) >= bytes).collect();
         nodes.sort_by_key(|node| std::cmp::Reverse(spare(*node)));
         nodes.get(..misplaced(view, volume, goal).len()).map(<[NodeId]>::to_vec)
     }
 
-    fn book(&mut self, id: VolumeId, volume: &Volume, goal: &Goal, targets: &[NodeId]) {
+    fn reserve(&mut self, id: VolumeId, volume: &Volume, goal: &Goal, targets: &[NodeId]) {
         for target in targets {
             *self.arriving.entry(*target).or_default() += bytes_in(self.view, id, volume, &goal.tier);
         }
         for node in misplaced(self.view, volume, goal) {
-            self.leave(id, node);
+            self.record_leaving(id, node);
         }
         if let Some(primary) = volume.members.first() {
             *self.counts.entry(primary.node).or_default() += 1;
         }
     }
 
-    fn leave(&mut self, id: VolumeId, node: NodeId) {
+    fn record_leaving(&mut self, id: VolumeId, node: NodeId) {
         let bytes = self.view.live.report(node, id, self.view.now).map_or(0, |report| report.size_bytes);
         *self.leaving.entry(node).or_default() += bytes;
     }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::tiers::{ServerTiering, Tier, TierStatus, TierUsage};
 
-use super::View;
 use super::tiers::{Scope, plan_tiers, pressured};
+use super::view::View;
 use crate::limits::STATUS_VOLUMES_MAX;
 
 pub fn tier_status(view: &View<'_>) -> TierStatus {
-    let reporting = |node: &NodeId| view.live.speaks(*node, view.now);
+    let reporting = |node: &NodeId| view.live.is_reporting(*node, view.now);
     let tierings =
         || view.state.nodes.keys().copied().filter(reporting).filter_map(|node| view.live.tiering(node));
     let total = |of: fn(&ServerTiering) -> u64| tierings().map(of).sum::<u64>();
@@ -39,14 +39,14 @@ fn count(count: usize) -> u32 {
 }
 
 fn servers<'a>(view: &'a View<'_>, tier: Tier) -> impl Iterator<Item = NodeId> + 'a {
-    let nodes = view.state.nodes.iter().filter(move |(_, info)| Tier::of_label(&info.tier) == Some(tier));
+    let nodes = view.state.nodes.iter().filter(move |(_, info)| Tier::from_label(&info.tier) == Some(tier));
     nodes.map(|(node, _)| *node)
 }
 
 /// The totals over a tier's reporting servers. `None` if the tier has no servers.
 fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
     servers(view, tier).next()?;
-    let in_tier = view.state.spreads().filter(|(spread, _)| Tier::of_label(&spread.tier) == Some(tier));
+    let in_tier = view.state.spreads().filter(|(spread, _)| Tier::from_label(&spread.tier) == Some(tier));
     let volumes = count(in_tier.map(|(_, volumes)| volumes).sum());
     let mut usage = TierUsage {
         tier,
@@ -60,13 +60,13 @@ fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
     };
     // All replicas of a volume share its objects.
     let mut objects: BTreeMap<VolumeId, u64> = BTreeMap::new();
-    for node in servers(view, tier).filter(|node| view.live.speaks(*node, view.now)) {
-        let Some(known) = view.live.node(node) else { continue };
-        let tiering = known.tiering.clone().unwrap_or_default();
+    for node in servers(view, tier).filter(|node| view.live.is_reporting(*node, view.now)) {
+        let Some(live_node) = view.live.node(node) else { continue };
+        let tiering = live_node.tiering.clone().unwrap_or_default();
         usage.reads += tiering.reads;
         usage.servers += u32::from(!tiering.draining);
         if view.state.is_bucket_server(node) {
-            let stored = known
+            let stored = live_node
                 .volumes
                 .all()
                 .filter_map(|report| Some((report.id, report.tiering.bucket.as_ref()?.stored_bytes)));
@@ -75,9 +75,9 @@ fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
         }
         usage.promoted_bytes += tiering.promoted_bytes;
         usage.used_bytes +=
-            tiering.promoted_bytes + known.volumes.all().map(|report| report.size_bytes).sum::<u64>();
+            tiering.promoted_bytes + live_node.volumes.all().map(|report| report.size_bytes).sum::<u64>();
         if !tiering.draining {
-            *usage.capacity_bytes.get_or_insert(0) += known.total_bytes + tiering.promoted_capacity_bytes;
+            *usage.capacity_bytes.get_or_insert(0) += live_node.total_bytes + tiering.promoted_capacity_bytes;
         }
     }
     usage.used_bytes += objects.values().sum::<u64>();
@@ -87,16 +87,17 @@ fn usage(view: &View<'_>, tier: Tier) -> Option<TierUsage> {
 /// Failures of the bucket, and objects that are missing or altered.
 pub fn bucket_problems(view: &View<'_>) -> Vec<String> {
     let (mut problems, mut volumes) = (Vec::new(), BTreeMap::new());
-    for (node, known) in view
+    for (node, live_node) in view
         .live
         .nodes()
-        .filter(|(node, _)| view.state.is_bucket_server(*node) && view.live.speaks(*node, view.now))
+        .filter(|(node, _)| view.state.is_bucket_server(*node) && view.live.is_reporting(*node, view.now))
     {
-        if let Some(problem) = known.tiering.as_ref().and_then(|tiering| tiering.bucket_problem.as_ref()) {
+        if let Some(problem) = live_node.tiering.as_ref().and_then(|tiering| tiering.bucket_problem.as_ref())
+        {
             problems.push(format!("the cold tier fails on {}: {problem}", view.state.peer(node).address));
         }
         volumes.extend(
-            known
+            live_node
                 .volumes
                 .all()
                 .filter_map(|report| Some((report.id, report.tiering.bucket.as_ref()?.problem.as_ref()?))),
@@ -127,7 +128,7 @@ fn full_directories(view: &View<'_>) -> Vec<String> {
     };
     let stuck = pressured(view, &policy)
         .into_iter()
-        .filter(|node| !is_relieved(node) && view.state.held_count(*node) > 0);
+        .filter(|node| !is_relieved(node) && view.state.volume_count_on(*node) > 0);
     stuck.map(|node| {
         let address = view.state.peer(node).address;
         format!("the directory of {address} is nearly full and no volume is leaving it; add space to a slower tier, or repair its volumes")
@@ -141,7 +142,7 @@ fn without_promotion(view: &View<'_>) -> Option<String> {
         servers(view, Tier::Hot).any(|hot| has_cache(hot) && view.live.share_process(hot, node))
     };
     let slower = servers(view, Tier::Warm).chain(servers(view, Tier::Cold));
-    let count = slower.filter(|node| view.live.speaks(*node, view.now) && !promotes(*node)).count();
+    let count = slower.filter(|node| view.live.is_reporting(*node, view.now) && !promotes(*node)).count();
     (count > 0 && view.tiering().is_some_and(|policy| policy.promote_reads > 0)).then(|| {
         format!("{count} warm or cold directories are in a process without space for promoted copies, so only whole volumes move up from them")
     })

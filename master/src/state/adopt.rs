@@ -7,47 +7,47 @@ use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::{SizeClass, VolumeState};
 
-use super::{Class, Job, Member, Moves, Outcome, Part, Refusal, State, Volume};
-use crate::limits::{VOLUME_EPOCHS_PASSED_OVER, VOLUME_IDS_PASSED_OVER, VOLUMES_MAX};
+use super::{Class, Job, Member, MemberRole, Moves, Outcome, Rejection, State, Volume};
+use crate::limits::{VOLUME_EPOCHS_SKIPPED, VOLUME_IDS_SKIPPED, VOLUMES_MAX};
 
 /// An epoch above any that lost masters may have assigned after `epoch`.
-fn beyond(epoch: Epoch) -> Epoch {
-    Epoch(epoch.0.saturating_add(VOLUME_EPOCHS_PASSED_OVER))
+fn skip_epochs(epoch: Epoch) -> Epoch {
+    Epoch(epoch.0.saturating_add(VOLUME_EPOCHS_SKIPPED))
 }
 
 impl State {
-    pub(super) fn pass_over(&mut self, upto: VolumeId) -> Result<Outcome, Refusal> {
-        let first = self.last_volume.checked_add(1).ok_or(Refusal::Limit)?;
-        let last = upto.0.max(self.last_volume).checked_add(VOLUME_IDS_PASSED_OVER).ok_or(Refusal::Limit)?;
-        self.others_gave(VolumeId(first), VolumeId(last));
+    pub(super) fn skip_ids(&mut self, upto: VolumeId) -> Result<Outcome, Rejection> {
+        let first = self.last_volume.checked_add(1).ok_or(Rejection::Limit)?;
+        let last = upto.0.max(self.last_volume).checked_add(VOLUME_IDS_SKIPPED).ok_or(Rejection::Limit)?;
+        self.record_skipped_range(VolumeId(first), VolumeId(last));
         self.last_volume = last;
         Ok(Outcome::Done)
     }
 
     /// Records a range of ids that earlier masters may have assigned. Keeps the ranges sorted, and merges
     /// those that touch.
-    pub(super) fn others_gave(&mut self, first: VolumeId, last: VolumeId) {
-        let mut ranges = std::mem::take(&mut self.passed_over);
+    pub(super) fn record_skipped_range(&mut self, first: VolumeId, last: VolumeId) {
+        let mut ranges = std::mem::take(&mut self.skipped_ids);
         ranges.push((first, last));
         ranges.sort_unstable();
         for (first, last) in ranges {
-            match self.passed_over.last_mut() {
+            match self.skipped_ids.last_mut() {
                 Some((_, end)) if first.0 <= end.0.saturating_add(1) => *end = last.max(*end),
-                _ => self.passed_over.push((first, last)),
+                _ => self.skipped_ids.push((first, last)),
             }
         }
     }
 
     /// The ids that these masters assigned themselves and whose volumes have left the map.
-    fn own_gone(&self) -> Vec<VolumeId> {
-        let (mut gone, mut next) = (Vec::new(), 1);
+    fn dropped_own_ids(&self) -> Vec<VolumeId> {
+        let (mut dropped, mut next) = (Vec::new(), 1);
         // Iterate over the gaps between the ranges, because a range can be very long.
         let end = (VolumeId(self.last_volume.saturating_add(1)), VolumeId(u32::MAX));
-        for (first, last) in self.passed_over.iter().chain([&end]) {
-            gone.extend((next..first.0).map(VolumeId).filter(|id| !self.volumes.contains_key(id)));
+        for (first, last) in self.skipped_ids.iter().chain([&end]) {
+            dropped.extend((next..first.0).map(VolumeId).filter(|id| !self.volumes.contains_key(id)));
             next = last.0.saturating_add(1);
         }
-        gone
+        dropped
     }
 
     /// Adds a reported volume to the map. If any server has sealed it, it is entered as sealed, because an
@@ -59,48 +59,48 @@ impl State {
         (size, replicas): (SizeClass, u8),
         (epoch, is_sealed): (Epoch, bool),
         nodes: Vec<NodeId>,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<Outcome, Rejection> {
         let unique: BTreeSet<&NodeId> = nodes.iter().collect();
         if nodes.is_empty()
             || unique.len() != nodes.len()
             || nodes.len() > REPLICAS_MAX
             || !(1..=REPLICAS_MAX).contains(&usize::from(replicas))
         {
-            return Err(Refusal::Invalid);
+            return Err(Rejection::Invalid);
         }
         let Some(first) = nodes.first().and_then(|node| self.nodes.get(node)) else {
-            return Err(Refusal::UnknownNode);
+            return Err(Rejection::UnknownNode);
         };
         if !nodes.iter().all(|node| self.nodes.contains_key(node)) {
-            return Err(Refusal::UnknownNode);
+            return Err(Rejection::UnknownNode);
         }
         if self.volumes.contains_key(&id) {
-            return self.add_copies(id, (epoch, is_sealed), &nodes);
+            return self.add_members(id, (epoch, is_sealed), &nodes);
         }
         // The id could still be assigned to another volume.
         if id.0 == 0 || id.0 > self.last_volume {
-            return Err(Refusal::Passed);
+            return Err(Rejection::Stale);
         }
         if self.volumes.len() >= VOLUMES_MAX {
-            return Err(Refusal::Limit);
+            return Err(Rejection::Limit);
         }
         let class = Class { size, replicas, tier: first.tier.clone(), collection: String::new() };
         self.version += 1;
         let volume = Volume {
             class,
             state: if is_sealed { VolumeState::Sealed } else { VolumeState::Writable },
-            epoch: if is_sealed { beyond(epoch) } else { epoch },
-            members: nodes.into_iter().map(|node| Member { node, part: Part::Replica }).collect(),
+            epoch: if is_sealed { skip_epochs(epoch) } else { epoch },
+            members: nodes.into_iter().map(|node| Member { node, role: MemberRole::Replica }).collect(),
             changed: self.version,
         };
-        self.index.enter(id, &volume, &self.nodes);
+        self.index.add(id, &volume, &self.nodes);
         self.volumes.insert(id, volume);
         self.dropped.remove(&id);
         // Record the id even if these masters once assigned it themselves, so that replicas reported later
         // join this volume.
-        self.others_gave(id, id);
+        self.record_skipped_range(id, id);
         if !is_sealed {
-            self.begin(Job::Seal { volume: id, epoch: beyond(epoch) });
+            self.add_job(Job::Seal { volume: id, epoch: skip_epochs(epoch) });
         }
         Ok(Outcome::Done)
     }
@@ -108,54 +108,59 @@ impl State {
     /// Adds members that reported after the volume was adopted, or that replaced its members without these
     /// masters' knowledge. If they are the only holders left, their report also seals the volume, because its
     /// members can no longer be asked.
-    fn add_copies(
+    fn add_members(
         &mut self,
         id: VolumeId,
         (epoch, is_sealed): (Epoch, bool),
         nodes: &[NodeId],
-    ) -> Result<Outcome, Refusal> {
-        let volume = self.volumes.get(&id).ok_or(Refusal::UnknownVolume)?;
+    ) -> Result<Outcome, Rejection> {
+        let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
         let is_new = |node: &&NodeId| !volume.members.iter().any(|member| member.node == **node);
-        let room = REPLICAS_MAX.saturating_sub(volume.members.len());
-        let new: Vec<NodeId> = nodes.iter().filter(is_new).copied().take(room).collect();
+        let free_slots = REPLICAS_MAX.saturating_sub(volume.members.len());
+        let new: Vec<NodeId> = nodes.iter().filter(is_new).copied().take(free_slots).collect();
         let may_change = match volume.state {
             VolumeState::Sealed => self.fills(id).next().is_none(),
             VolumeState::Writable => is_sealed,
             VolumeState::Creating => false,
         };
-        if !may_change || new.is_empty() || !self.is_passed_over(id) {
-            return Err(Refusal::Passed);
+        if !may_change || new.is_empty() || !self.is_skipped_id(id) {
+            return Err(Rejection::Stale);
         }
-        let next = beyond(volume.epoch.max(epoch).max(self.sealing(id).unwrap_or_default()));
+        let next = skip_epochs(volume.epoch.max(epoch).max(self.sealing(id).unwrap_or_default()));
         let seals: Vec<u64> = self.jobs_of(id).map(|(number, _)| number).collect();
-        seals.into_iter().for_each(|number| self.end(number));
+        seals.into_iter().for_each(|number| self.remove_job(number));
         self.change(id, |volume| {
             volume.state = VolumeState::Sealed;
             volume.epoch = next;
-            volume.members.extend(new.into_iter().map(|node| Member { node, part: Part::Replica }));
+            volume.members.extend(new.into_iter().map(|node| Member { node, role: MemberRole::Replica }));
         });
         Ok(Outcome::Done)
     }
 
     /// Adds servers that hold other data under a sealed volume's id as members. Readers then try every
     /// member, and the differing replicas copy from each other.
-    pub(super) fn merge(&mut self, id: VolumeId, epoch: Epoch, nodes: &[NodeId]) -> Result<Outcome, Refusal> {
+    pub(super) fn merge(
+        &mut self,
+        id: VolumeId,
+        epoch: Epoch,
+        nodes: &[NodeId],
+    ) -> Result<Outcome, Rejection> {
         if !nodes.iter().all(|node| self.nodes.contains_key(node)) {
-            return Err(Refusal::UnknownNode);
+            return Err(Rejection::UnknownNode);
         }
         // The volume may have been dropped as empty since planning. The replicas are then adopted like any
         // other volume.
         if self.volumes.get(&id).is_none_or(|volume| volume.state != VolumeState::Sealed) {
-            return Err(Refusal::Passed);
+            return Err(Rejection::Stale);
         }
         // The data under this id shows that other masters assigned it too.
-        let before = self.passed_over.clone();
-        self.others_gave(id, id);
-        let done = self.add_copies(id, (epoch, true), nodes);
-        if done.is_err() {
-            self.passed_over = before;
+        let before = self.skipped_ids.clone();
+        self.record_skipped_range(id, id);
+        let result = self.add_members(id, (epoch, true), nodes);
+        if result.is_err() {
+            self.skipped_ids = before;
         }
-        done
+        result
     }
 
     /// Applies forced recovery. Any volume in the map may have changed without these masters' knowledge.
@@ -167,41 +172,41 @@ impl State {
     /// - A repair target may be complete, and the only replica left, so it becomes an ordinary member.
     /// - A writable volume is sealed, because the lost masters may already have sealed it and changed its
     ///   members.
-    pub(super) fn go_on(&mut self) -> Result<Outcome, Refusal> {
+    pub(super) fn force_recovery(&mut self) -> Result<Outcome, Rejection> {
         // The lost masters may have finished or undone any move, so nothing may be deleted for one.
         self.moves = Moves { in_use: self.moves.in_use, ..Moves::default() };
-        let gone = self.own_gone();
-        self.dropped.extend(gone);
-        self.pass_over(VolumeId(0))?;
-        self.others_gave(VolumeId(1), VolumeId(self.last_volume));
-        let of = |wanted: VolumeState| {
+        let dropped = self.dropped_own_ids();
+        self.dropped.extend(dropped);
+        self.skip_ids(VolumeId(0))?;
+        self.record_skipped_range(VolumeId(1), VolumeId(self.last_volume));
+        let ids_in_state = |wanted: VolumeState| {
             let found = self.volumes.iter().filter(move |(_, volume)| volume.state == wanted);
             found.map(|(id, _)| *id).collect::<Vec<VolumeId>>()
         };
-        let (making, sealed) = (of(VolumeState::Creating), of(VolumeState::Sealed));
-        for id in making {
+        let (creating, sealed) = (ids_in_state(VolumeState::Creating), ids_in_state(VolumeState::Sealed));
+        for id in creating {
             self.forget_volume(id);
         }
         for id in sealed {
             self.change(id, |volume| {
-                volume.epoch = beyond(volume.epoch);
-                volume.members.iter_mut().for_each(|member| member.part = Part::Replica);
+                volume.epoch = skip_epochs(volume.epoch);
+                volume.members.iter_mut().for_each(|member| member.role = MemberRole::Replica);
             });
         }
         let is_fill = |(_, job): &(&u64, &Job)| matches!(job, Job::Fill { .. });
         let fills: Vec<u64> = self.jobs.iter().filter(is_fill).map(|(number, _)| *number).collect();
-        fills.into_iter().for_each(|number| self.end(number));
+        fills.into_iter().for_each(|number| self.remove_job(number));
         for job in self.jobs.values_mut() {
             if let Job::Seal { epoch, .. } = job {
-                *epoch = beyond(*epoch);
+                *epoch = skip_epochs(*epoch);
             }
         }
         let open = self
             .open_volumes()
             .filter(|(id, volume)| volume.state == VolumeState::Writable && self.sealing(*id).is_none());
         let seals: Vec<Job> =
-            open.map(|(volume, known)| Job::Seal { volume, epoch: beyond(known.epoch) }).collect();
-        seals.into_iter().for_each(|seal| self.begin(seal));
+            open.map(|(volume, known)| Job::Seal { volume, epoch: skip_epochs(known.epoch) }).collect();
+        seals.into_iter().for_each(|seal| self.add_job(seal));
         Ok(Outcome::Done)
     }
 }

@@ -6,7 +6,7 @@ use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::{NODE_TEXT_BYTES_MAX, REPLICAS_MAX};
 use hay_common::model::VolumeState;
 
-use super::{Command, Job, Member, NewVolume, Node, Outcome, Part, Refusal, State, Volume};
+use super::{Command, Job, Member, MemberRole, NewVolume, Node, Outcome, Rejection, State, Volume};
 use crate::limits::{NODES_MAX, VOLUMES_MAX};
 
 /// The epoch of a new volume.
@@ -19,16 +19,16 @@ impl State {
         let interrupted = match command {
             Command::Repair { volume, .. }
             | Command::Fill { volume, .. }
-            | Command::Complete { volume, .. }
+            | Command::RepairInPlace { volume, .. }
             | Command::Adopt { volume, .. }
             | Command::Merge { volume, .. }
-            | Command::Mix { volume, .. } => Some(volume),
+            | Command::AdoptMixed { volume, .. } => Some(volume),
             _ => None,
         };
-        let done = match command {
+        let result = match command {
             Command::Configure(configuration) => {
                 if configuration.replicas == 0 || usize::from(configuration.replicas) > REPLICAS_MAX {
-                    Err(Refusal::Invalid)
+                    Err(Rejection::Invalid)
                 } else {
                     self.configuration = configuration;
                     Ok(Outcome::Done)
@@ -40,54 +40,54 @@ impl State {
             Command::Seal { volume, epoch, fence } => self.seal(volume, epoch, fence),
             Command::Sealed { volume, epoch } => self.sealed(volume, epoch),
             Command::Repair { volume, epoch, target, replaces } => {
-                self.fill(volume, epoch, (target, replaces), |part| part == Part::Replica)
+                self.fill(volume, epoch, (target, replaces), |role| role == MemberRole::Replica)
             }
             Command::Fill { volume, epoch, target, replaces } => {
-                self.fill(volume, epoch, (target, replaces), Part::is_copy)
+                self.fill(volume, epoch, (target, replaces), MemberRole::serves_reads)
             }
             Command::Filled { volume, epoch, target } => self.filled(volume, epoch, target, true),
-            Command::FilledInPart { volume, epoch, target } => self.filled(volume, epoch, target, false),
+            Command::PartlyFilled { volume, epoch, target } => self.filled(volume, epoch, target, false),
             Command::CancelFill { volume, target } => self.cancel_fill(volume, target),
-            Command::Complete { volume, epoch, target } => self.complete(volume, epoch, target),
+            Command::RepairInPlace { volume, epoch, target } => self.repair_in_place(volume, epoch, target),
             Command::Abandon { volume, epoch } => self.abandon(volume, epoch),
             Command::Remove { volume, epoch } => self.remove(volume, epoch, VolumeState::Sealed),
             Command::Forget { node } => self.forget(node),
-            Command::PassOver { upto } if upto.0 <= self.last_volume => Err(Refusal::Passed),
-            Command::PassOver { upto } => self.pass_over(upto),
+            Command::SkipIds { upto } if upto.0 <= self.last_volume => Err(Rejection::Stale),
+            Command::SkipIds { upto } => self.skip_ids(upto),
             Command::Adopt { volume, size, replicas, epoch, is_sealed, nodes } => {
                 self.adopt(volume, (size, replicas), (epoch, is_sealed), nodes)
             }
-            Command::GoOn => self.go_on(),
+            Command::ForceRecovery => self.force_recovery(),
             Command::Merge { volume, epoch, nodes } => self.merge(volume, epoch, &nodes),
-            Command::Mix { volume, size, replicas, epoch, is_sealed, nodes } => {
-                self.mix(volume, (size, replicas), (epoch, is_sealed), nodes)
+            Command::AdoptMixed { volume, size, replicas, epoch, is_sealed, nodes } => {
+                self.adopt_mixed(volume, (size, replicas), (epoch, is_sealed), nodes)
             }
-            Command::Alike(volumes) => self.alike(volumes),
-            Command::Lose { volume, epoch, node } => self.lose(volume, epoch, node),
+            Command::ClearMixed(volumes) => self.clear_mixed(volumes),
+            Command::RemoveLostMember { volume, epoch, node } => self.remove_lost_member(volume, epoch, node),
             Command::Move { volume, step } => self.move_step(volume, step),
         };
-        if let Some(volume) = interrupted.filter(|_| done.is_ok()) {
+        if let Some(volume) = interrupted.filter(|_| result.is_ok()) {
             self.interrupt_transfer(volume);
         }
-        done.unwrap_or_else(Outcome::Refused)
+        result.unwrap_or_else(Outcome::Refused)
     }
 
-    fn register(&mut self, node: NodeId, info: Node) -> Result<Outcome, Refusal> {
+    fn register(&mut self, node: NodeId, info: Node) -> Result<Outcome, Rejection> {
         let texts = [&info.address, &info.rack, &info.zone, &info.tier];
         if info.address.is_empty() || texts.iter().any(|text| text.len() > NODE_TEXT_BYTES_MAX) {
-            return Err(Refusal::Invalid);
+            return Err(Rejection::Invalid);
         }
         let known = self.nodes.get(&node);
         if known.is_none() && self.nodes.len() >= NODES_MAX {
-            return Err(Refusal::Limit);
+            return Err(Rejection::Limit);
         }
         // Map watchers need an update for every volume of a server whose address changed, but not for a new
         // rack.
         let has_moved = known.is_some_and(|known| known.address != info.address);
-        let held: Vec<VolumeId> = self.held(node).collect();
+        let held: Vec<VolumeId> = self.volumes_on(node).collect();
         for id in &held {
             if let Some(volume) = self.volumes.get(id) {
-                self.index.leave(*id, volume, &self.nodes);
+                self.index.remove(*id, volume, &self.nodes);
             }
         }
         self.nodes.insert(node, info);
@@ -97,25 +97,25 @@ impl State {
                 self.version += 1;
                 volume.changed = self.version;
             }
-            self.index.enter(id, volume, &self.nodes);
+            self.index.add(id, volume, &self.nodes);
         }
         Ok(Outcome::Done)
     }
 
     /// Removes a server that is a member of no volume. If it returns, it is registered again.
-    fn forget(&mut self, node: NodeId) -> Result<Outcome, Refusal> {
-        if self.held(node).next().is_some() {
-            return Err(Refusal::InUse);
+    fn forget(&mut self, node: NodeId) -> Result<Outcome, Rejection> {
+        if self.volumes_on(node).next().is_some() {
+            return Err(Rejection::InUse);
         }
-        self.nodes.remove(&node).ok_or(Refusal::UnknownNode)?;
+        self.nodes.remove(&node).ok_or(Rejection::UnknownNode)?;
         self.moves.releases.retain(|(_, former), _| *former != node);
         Ok(Outcome::Done)
     }
 
     /// Creates all of the volumes or none.
-    fn create(&mut self, volumes: Vec<NewVolume>) -> Result<Outcome, Refusal> {
+    fn create(&mut self, volumes: Vec<NewVolume>) -> Result<Outcome, Rejection> {
         if self.volumes.len() + volumes.len() > VOLUMES_MAX {
-            return Err(Refusal::Limit);
+            return Err(Rejection::Limit);
         }
         for volume in &volumes {
             let nodes: BTreeSet<&NodeId> = volume.nodes.iter().collect();
@@ -123,51 +123,52 @@ impl State {
                 || nodes.len() != volume.nodes.len()
                 || nodes.len() != usize::from(volume.class.replicas)
             {
-                return Err(Refusal::Invalid);
+                return Err(Rejection::Invalid);
             }
             if !nodes.iter().all(|node| self.nodes.contains_key(*node)) {
-                return Err(Refusal::UnknownNode);
+                return Err(Rejection::UnknownNode);
             }
         }
-        let count = u32::try_from(volumes.len()).map_err(|_| Refusal::Limit)?;
-        let last = self.last_volume.checked_add(count).ok_or(Refusal::Limit)?;
+        let count = u32::try_from(volumes.len()).map_err(|_| Rejection::Limit)?;
+        let last = self.last_volume.checked_add(count).ok_or(Rejection::Limit)?;
         let ids: Vec<VolumeId> = (self.last_volume + 1..=last).map(VolumeId).collect();
         self.last_volume = last;
         for (id, new) in ids.iter().zip(volumes) {
-            let members = new.nodes.into_iter().map(|node| Member { node, part: Part::Replica }).collect();
+            let members =
+                new.nodes.into_iter().map(|node| Member { node, role: MemberRole::Replica }).collect();
             self.version += 1;
             let (state, changed) = (VolumeState::Creating, self.version);
             let volume = Volume { class: new.class, state, epoch: FIRST_EPOCH, members, changed };
-            self.index.enter(*id, &volume, &self.nodes);
+            self.index.add(*id, &volume, &self.nodes);
             self.volumes.insert(*id, volume);
         }
         Ok(Outcome::Created(ids))
     }
 
-    fn opened(&mut self, id: VolumeId, epoch: Epoch) -> Result<Outcome, Refusal> {
-        let volume = self.volumes.get(&id).ok_or(Refusal::UnknownVolume)?;
+    fn opened(&mut self, id: VolumeId, epoch: Epoch) -> Result<Outcome, Rejection> {
+        let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
         if volume.state != VolumeState::Creating || volume.epoch != epoch {
-            return Err(Refusal::Passed);
+            return Err(Rejection::Stale);
         }
         self.change(id, |volume| volume.state = VolumeState::Writable);
         Ok(Outcome::Done)
     }
 
-    fn seal(&mut self, id: VolumeId, epoch: Epoch, fence: Epoch) -> Result<Outcome, Refusal> {
-        let volume = self.volumes.get(&id).ok_or(Refusal::UnknownVolume)?;
+    fn seal(&mut self, id: VolumeId, epoch: Epoch, fence: Epoch) -> Result<Outcome, Rejection> {
+        let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
         if volume.state != VolumeState::Writable || volume.epoch != epoch || self.sealing(id).is_some() {
-            return Err(Refusal::Passed);
+            return Err(Rejection::Stale);
         }
-        let next = epoch.0.checked_add(1).ok_or(Refusal::Limit)?;
-        self.begin(Job::Seal { volume: id, epoch: fence.max(Epoch(next)) });
+        let next = epoch.0.checked_add(1).ok_or(Rejection::Limit)?;
+        self.add_job(Job::Seal { volume: id, epoch: fence.max(Epoch(next)) });
         Ok(Outcome::Done)
     }
 
-    fn sealed(&mut self, id: VolumeId, epoch: Epoch) -> Result<Outcome, Refusal> {
+    fn sealed(&mut self, id: VolumeId, epoch: Epoch) -> Result<Outcome, Rejection> {
         let wanted = Job::Seal { volume: id, epoch };
         let number = self.jobs_of(id).find(|(_, job)| **job == wanted).map(|(number, _)| number);
-        let number = number.ok_or(Refusal::Passed)?;
-        self.end(number);
+        let number = number.ok_or(Rejection::Stale)?;
+        self.remove_job(number);
         self.change(id, |volume| {
             volume.state = VolumeState::Sealed;
             volume.epoch = epoch;
@@ -181,54 +182,55 @@ impl State {
         id: VolumeId,
         epoch: Epoch,
         (target, replaces): (NodeId, Option<NodeId>),
-        may_give: impl Fn(Part) -> bool,
-    ) -> Result<Outcome, Refusal> {
+        is_source_role: impl Fn(MemberRole) -> bool,
+    ) -> Result<Outcome, Rejection> {
         if !self.nodes.contains_key(&target) {
-            return Err(Refusal::UnknownNode);
+            return Err(Rejection::UnknownNode);
         }
-        let taken =
-            self.fills(id).any(|(filled, whose)| filled == target || (whose.is_some() && whose == replaces));
-        let volume = self.volumes.get(&id).ok_or(Refusal::UnknownVolume)?;
+        let taken = self
+            .fills(id)
+            .any(|(filled, replaced)| filled == target || (replaced.is_some() && replaced == replaces));
+        let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
         if volume.state != VolumeState::Sealed || volume.epoch != epoch || taken {
-            return Err(Refusal::Passed);
+            return Err(Rejection::Stale);
         }
         let is_member = |node: NodeId| volume.members.iter().any(|member| member.node == node);
-        let is_source = |m: &Member| may_give(m.part) && m.node != target && Some(m.node) != replaces;
-        if volume.members.iter().any(|m| m.part == Part::Completing && Some(m.node) == replaces) {
+        let is_source = |m: &Member| is_source_role(m.role) && m.node != target && Some(m.node) != replaces;
+        if volume.members.iter().any(|m| m.role == MemberRole::RepairingInPlace && Some(m.node) == replaces) {
             // The member to replace is a fill target itself, and that fill would be orphaned.
-            return Err(Refusal::Passed);
+            return Err(Rejection::Stale);
         }
         if replaces.is_some() && self.mixed.contains(&id) {
             // In a mixed volume, even a complete target may be missing needles that the replaced member
             // holds.
-            return Err(Refusal::Passed);
+            return Err(Rejection::Stale);
         }
         if replaces.is_some_and(|node| node == target || !is_member(node))
             || !volume.members.iter().any(is_source)
         {
-            return Err(Refusal::Invalid);
+            return Err(Rejection::Invalid);
         }
         if volume.members.len() >= REPLICAS_MAX && !is_member(target) {
-            return Err(Refusal::Limit);
+            return Err(Rejection::Limit);
         }
-        let next = Epoch(epoch.0.checked_add(1).ok_or(Refusal::Limit)?);
+        let next = Epoch(epoch.0.checked_add(1).ok_or(Rejection::Limit)?);
         self.change(id, |volume| {
             volume.epoch = next;
             match volume.members.iter_mut().find(|member| member.node == target) {
-                Some(member) => member.part = Part::Filling,
-                None => volume.members.push(Member { node: target, part: Part::Filling }),
+                Some(member) => member.role = MemberRole::Filling,
+                None => volume.members.push(Member { node: target, role: MemberRole::Filling }),
             }
         });
-        self.begin(Job::Fill { volume: id, target, replaces });
+        self.add_job(Job::Fill { volume: id, target, replaces });
         Ok(Outcome::Done)
     }
 
-    pub(super) fn fill_job(&self, id: VolumeId, wanted: NodeId) -> Result<(u64, Option<NodeId>), Refusal> {
+    pub(super) fn fill_job(&self, id: VolumeId, wanted: NodeId) -> Result<(u64, Option<NodeId>), Rejection> {
         let found = self.jobs_of(id).find_map(|(number, job)| match job {
             Job::Fill { target, replaces, .. } if *target == wanted => Some((number, *replaces)),
             Job::Fill { .. } | Job::Seal { .. } => None,
         });
-        found.ok_or(Refusal::Passed)
+        found.ok_or(Rejection::Stale)
     }
 
     /// Finishes a fill. The replaced member leaves only if the target is complete, because it may otherwise
@@ -238,74 +240,78 @@ impl State {
         id: VolumeId,
         epoch: Epoch,
         target: NodeId,
-        is_whole: bool,
-    ) -> Result<Outcome, Refusal> {
+        is_complete: bool,
+    ) -> Result<Outcome, Rejection> {
         let (number, replaces) = self.fill_job(id, target)?;
-        let volume = self.volumes.get(&id).ok_or(Refusal::UnknownVolume)?;
+        let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
         if volume.epoch != epoch {
-            return Err(Refusal::Passed);
+            return Err(Rejection::Stale);
         }
-        self.end(number);
+        self.remove_job(number);
         self.change(id, |volume| {
             for member in volume.members.iter_mut().filter(|member| member.node == target) {
-                member.part = Part::Replica;
+                member.role = MemberRole::Replica;
             }
-            if is_whole {
+            if is_complete {
                 volume.members.retain(|member| Some(member.node) != replaces);
             }
         });
         Ok(Outcome::Done)
     }
 
-    fn cancel_fill(&mut self, id: VolumeId, target: NodeId) -> Result<Outcome, Refusal> {
+    fn cancel_fill(&mut self, id: VolumeId, target: NodeId) -> Result<Outcome, Rejection> {
         let (number, _) = self.fill_job(id, target)?;
-        self.end(number);
+        self.remove_job(number);
         self.change(id, |volume| {
-            match volume.members.iter_mut().find(|m| m.node == target && m.part == Part::Completing) {
-                Some(member) => member.part = Part::Replica,
+            match volume
+                .members
+                .iter_mut()
+                .find(|m| m.node == target && m.role == MemberRole::RepairingInPlace)
+            {
+                Some(member) => member.role = MemberRole::Replica,
                 None => volume.members.retain(|member| member.node != target),
             }
         });
         Ok(Outcome::Done)
     }
 
-    fn complete(&mut self, id: VolumeId, epoch: Epoch, target: NodeId) -> Result<Outcome, Refusal> {
-        let taken = self.fills(id).any(|(filled, whose)| filled == target || whose == Some(target));
-        let volume = self.volumes.get(&id).ok_or(Refusal::UnknownVolume)?;
+    fn repair_in_place(&mut self, id: VolumeId, epoch: Epoch, target: NodeId) -> Result<Outcome, Rejection> {
+        let taken = self.fills(id).any(|(filled, replaced)| filled == target || replaced == Some(target));
+        let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
         if volume.state != VolumeState::Sealed || volume.epoch != epoch || taken {
-            return Err(Refusal::Passed);
+            return Err(Rejection::Stale);
         }
-        let next = Epoch(epoch.0.checked_add(1).ok_or(Refusal::Limit)?);
-        let is_replica = |member: &Member| member.node == target && member.part == Part::Replica;
+        let next = Epoch(epoch.0.checked_add(1).ok_or(Rejection::Limit)?);
+        let is_replica = |member: &Member| member.node == target && member.role == MemberRole::Replica;
         if !volume.members.iter().any(is_replica) {
-            return Err(Refusal::Invalid);
+            return Err(Rejection::Invalid);
         }
         self.change(id, |volume| {
             volume.epoch = next;
             for member in volume.members.iter_mut().filter(|member| is_replica(member)) {
-                member.part = Part::Completing;
+                member.role = MemberRole::RepairingInPlace;
             }
         });
-        self.begin(Job::Fill { volume: id, target, replaces: None });
+        self.add_job(Job::Fill { volume: id, target, replaces: None });
         Ok(Outcome::Done)
     }
 
     /// Drops a volume that was never opened. Its id is not reused, and servers that already created it are
     /// told to delete it.
-    fn abandon(&mut self, id: VolumeId, epoch: Epoch) -> Result<Outcome, Refusal> {
+    fn abandon(&mut self, id: VolumeId, epoch: Epoch) -> Result<Outcome, Rejection> {
         self.remove(id, epoch, VolumeState::Creating)
     }
 
     /// Drops a volume that has no acknowledged data and never will: it was never opened, or it is sealed and
     /// empty.
-    fn remove(&mut self, id: VolumeId, epoch: Epoch, state: VolumeState) -> Result<Outcome, Refusal> {
-        let volume = self.volumes.get(&id).ok_or(Refusal::UnknownVolume)?;
+    fn remove(&mut self, id: VolumeId, epoch: Epoch, state: VolumeState) -> Result<Outcome, Rejection> {
+        let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
         let is_copying = self.moves.jobs.get(&id).is_some_and(|job| job.transfer.is_some());
         if volume.state != state || volume.epoch != epoch || self.jobs_of(id).next().is_some() || is_copying {
-            return Err(Refusal::Passed);
+            return Err(Rejection::Stale);
         }
         self.forget_volume(id);
-        if self.is_passed_over(id) {
+        if self.is_skipped_id(id) {
             self.dropped.insert(id);
         }
         Ok(Outcome::Done)
@@ -313,7 +319,7 @@ impl State {
 
     pub(super) fn forget_volume(&mut self, id: VolumeId) {
         if let Some(volume) = self.volumes.remove(&id) {
-            self.index.leave(id, &volume, &self.nodes);
+            self.index.remove(id, &volume, &self.nodes);
             self.mixed.remove(&id);
             if self.uses_bucket(&volume) {
                 self.schedule_purge(id, volume.epoch);
@@ -326,11 +332,11 @@ impl State {
     pub(super) fn change(&mut self, id: VolumeId, change: impl FnOnce(&mut Volume)) {
         let used_bucket = self.volumes.get(&id).is_some_and(|volume| self.uses_bucket(volume));
         if let Some(volume) = self.volumes.get_mut(&id) {
-            self.index.leave(id, volume, &self.nodes);
+            self.index.remove(id, volume, &self.nodes);
             change(volume);
             self.version += 1;
             volume.changed = self.version;
-            self.index.enter(id, volume, &self.nodes);
+            self.index.add(id, volume, &self.nodes);
         }
         if let Some(volume) = self.volumes.get(&id).filter(|volume| used_bucket && !self.uses_bucket(volume))
         {
@@ -338,13 +344,13 @@ impl State {
         }
     }
 
-    pub(super) fn begin(&mut self, job: Job) {
+    pub(super) fn add_job(&mut self, job: Job) {
         self.last_job += 1;
         self.index.jobs.insert((job.volume(), self.last_job));
         self.jobs.insert(self.last_job, job);
     }
 
-    pub(super) fn end(&mut self, number: u64) {
+    pub(super) fn remove_job(&mut self, number: u64) {
         if let Some(job) = self.jobs.remove(&number) {
             self.index.jobs.remove(&(job.volume(), number));
         }

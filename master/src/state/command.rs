@@ -10,7 +10,7 @@ use hay_common::model::SizeClass;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Class, Configuration, MoveStep, Node};
+use super::model::{Class, Configuration, MoveStep, Node};
 
 /// The format of the original commands, and of outcomes, which never leave the process.
 const FIRST: u8 = 1;
@@ -63,7 +63,7 @@ pub enum Command {
     },
     /// Starts a fill of a sealed volume. Raises the epoch, so that earlier reports can be recognised.
     ///
-    /// The planner now uses [`Command::Fill`] and [`Command::Complete`] instead. With this command, a target
+    /// The planner now uses [`Command::Fill`] and [`Command::RepairInPlace`] instead. With this command, a target
     /// that is already a member stops being a replica. It is also refused while the only replica is being
     /// repaired in place.
     Repair {
@@ -93,7 +93,7 @@ pub enum Command {
     },
     /// Starts an in-place repair, in which a member of a sealed volume catches up or is rebuilt. The member
     /// keeps serving reads. Raises the epoch, as [`Command::Repair`] does.
-    Complete {
+    RepairInPlace {
         volume: VolumeId,
         /// The expected epoch. A mismatch means that the members changed after planning.
         epoch: Epoch,
@@ -102,7 +102,7 @@ pub enum Command {
     },
     /// Finishes a fill whose target may still be missing needles. The target becomes a replica. The member
     /// that it was to replace stays, because it may hold those needles.
-    FilledInPart {
+    PartlyFilled {
         volume: VolumeId,
         /// The epoch that the target reported.
         epoch: Epoch,
@@ -133,7 +133,7 @@ pub enum Command {
     Forget { node: NodeId },
     /// Skips all volume ids up to `upto`, plus a margin, because a server holds a volume that these masters
     /// never created.
-    PassOver {
+    SkipIds {
         /// The highest reported id.
         upto: VolumeId,
     },
@@ -153,10 +153,10 @@ pub enum Command {
     },
     /// Forced recovery after quorum loss. The lost masters may have created, sealed and repaired volumes
     /// since this state, so ids and epochs skip past any that they may have assigned.
-    GoOn,
+    ForceRecovery,
     /// Adds servers that hold data under a sealed volume's id as members.
     ///
-    /// The planner now uses [`Command::Mix`] instead. After this command, a repair could drop one of the new
+    /// The planner now uses [`Command::AdoptMixed`] instead. After this command, a repair could drop one of the new
     /// members before the others had copied its needles.
     Merge {
         volume: VolumeId,
@@ -168,7 +168,7 @@ pub enum Command {
     /// Like [`Command::Adopt`], adds a volume or adds members to a sealed one, but for replicas that may
     /// belong to different volumes with the same id. The volume stays in [`crate::state::State::mixed`] until
     /// every member holds the needles of all.
-    Mix {
+    AdoptMixed {
         volume: VolumeId,
         /// The size class of its contents.
         size: SizeClass,
@@ -182,10 +182,10 @@ pub enum Command {
         nodes: Vec<NodeId>,
     },
     /// Clears the mixed mark of these volumes, whose members all hold the same needles in the given epochs.
-    Alike(Vec<(VolumeId, Epoch)>),
+    ClearMixed(Vec<(VolumeId, Epoch)>),
     /// Removes a member that an operator has declared permanently lost from a mixed volume, although it may
     /// hold needles that no other has.
-    Lose {
+    RemoveLostMember {
         volume: VolumeId,
         /// The expected epoch. A mismatch means that the members changed after planning.
         epoch: Epoch,
@@ -198,20 +198,20 @@ pub enum Command {
 
 /// Why a command was rejected. A rejected command changes nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     #[error("no such volume")]
     UnknownVolume,
     /// The volume server is not registered.
     #[error("no such volume server")]
     UnknownNode,
     /// The command is stale: it was already applied, or the volume's epoch or state has changed.
-    #[error("the volume has gone on to another epoch or state")]
-    Passed,
+    #[error("the volume's epoch or state has changed")]
+    Stale,
     /// The command would exceed a limit.
-    #[error("a limit of the cluster is reached")]
+    #[error("a cluster limit has been reached")]
     Limit,
     /// An argument is invalid.
-    #[error("a value that can't be")]
+    #[error("invalid argument")]
     Invalid,
     /// The server is still a member of a volume.
     #[error("the volume server still has volumes")]
@@ -226,17 +226,17 @@ pub enum Outcome {
     /// Volumes were created with these ids.
     Created(Vec<VolumeId>),
     /// The command was rejected.
-    Refused(Refusal),
+    Refused(Rejection),
 }
 
 /// Why a command or outcome could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// A newer release wrote it.
-    #[error("format {0} is newer than this program")]
+    #[error("format {0} needs a newer release")]
     NewerVersion(u8),
     /// The bytes are invalid.
-    #[error("the bytes can't be read")]
+    #[error("malformed data")]
     Malformed,
 }
 
@@ -259,9 +259,9 @@ impl Command {
     /// Encodes the command for the log, in the format that introduced it.
     pub fn encode(&self) -> Result<Bytes, postcard::Error> {
         let format = match self {
-            Self::PassOver { .. } | Self::Adopt { .. } | Self::GoOn => 2,
+            Self::SkipIds { .. } | Self::Adopt { .. } | Self::ForceRecovery => 2,
             Self::Merge { .. } => 3,
-            Self::Mix { .. } | Self::Alike(_) | Self::Lose { .. } => 4,
+            Self::AdoptMixed { .. } | Self::ClearMixed(_) | Self::RemoveLostMember { .. } => 4,
             Self::Move { .. } => FORMAT,
             _ => FIRST,
         };

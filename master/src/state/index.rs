@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 
-use super::{Job, Node, State, Volume};
+use super::model::{Job, Node, Volume};
 
 /// The numbers of distinct zones and racks among a set of servers. Rack names are scoped to a zone.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Places {
+pub struct FailureDomains {
     zones: usize,
     racks: usize,
 }
 
-impl Places {
+impl FailureDomains {
     /// Counts the zones and racks of `servers`.
     pub fn of<'a>(servers: impl Iterator<Item = &'a Node>) -> Self {
         let (mut zones, mut racks) = (BTreeSet::new(), BTreeSet::new());
@@ -28,12 +28,12 @@ impl Places {
 
     /// Whether `count` servers that occupy `own` share zones or racks unnecessarily, given that `self` is
     /// available.
-    pub fn crowd(self, own: Self, count: usize) -> bool {
+    pub fn allows_better_spread(self, own: Self, count: usize) -> bool {
         own.zones < self.zones.min(count) || own.racks < self.racks.min(count)
     }
 
     /// Whether there is at most one zone and rack, so that no placement is better than another.
-    pub fn are_one(self) -> bool {
+    pub fn is_single(self) -> bool {
         self.zones <= 1 && self.racks <= 1
     }
 }
@@ -46,14 +46,14 @@ pub struct Spread {
     /// Number of members.
     pub servers: usize,
     /// The zones and racks that they occupy.
-    pub places: Places,
+    pub domains: FailureDomains,
 }
 
 impl Spread {
     fn of(volume: &Volume, nodes: &BTreeMap<NodeId, Node>) -> Self {
         let infos = volume.members.iter().filter_map(|member| nodes.get(&member.node));
         let (tier, servers) = (volume.class.tier.clone(), volume.members.len());
-        Self { tier, servers, places: Places::of(infos) }
+        Self { tier, servers, domains: FailureDomains::of(infos) }
     }
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Index {
     /// Volumes that are not sealed. The planner scans only these, plus those with new reports.
     pub open: BTreeSet<VolumeId>,
     /// The volumes of each server that is a member of any.
-    pub held: BTreeMap<NodeId, BTreeSet<VolumeId>>,
+    pub by_server: BTreeMap<NodeId, BTreeSet<VolumeId>>,
     /// Number of volumes with each distribution.
     pub spreads: BTreeMap<Spread, usize>,
     /// Pairs of volume and job number.
@@ -72,34 +72,38 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub fn of(state: &State) -> Self {
+    pub fn of(
+        volumes: &BTreeMap<VolumeId, Volume>,
+        nodes: &BTreeMap<NodeId, Node>,
+        jobs: &BTreeMap<u64, Job>,
+    ) -> Self {
         let mut index = Self::default();
-        state.volumes.iter().for_each(|(id, volume)| index.enter(*id, volume, &state.nodes));
-        index.jobs.extend(state.jobs.iter().map(|(number, job)| (job.volume(), *number)));
+        volumes.iter().for_each(|(id, volume)| index.add(*id, volume, nodes));
+        index.jobs.extend(jobs.iter().map(|(number, job)| (job.volume(), *number)));
         index
     }
 
     /// Adds a volume's current state to the indexes.
-    pub fn enter(&mut self, id: VolumeId, volume: &Volume, nodes: &BTreeMap<NodeId, Node>) {
+    pub fn add(&mut self, id: VolumeId, volume: &Volume, nodes: &BTreeMap<NodeId, Node>) {
         self.changes.insert(volume.changed, id);
         if volume.state != VolumeState::Sealed {
             self.open.insert(id);
         }
         for member in &volume.members {
-            self.held.entry(member.node).or_default().insert(id);
+            self.by_server.entry(member.node).or_default().insert(id);
         }
         *self.spreads.entry(Spread::of(volume, nodes)).or_default() += 1;
     }
 
     /// Removes a volume from the indexes, before it is changed or dropped.
-    pub fn leave(&mut self, id: VolumeId, volume: &Volume, nodes: &BTreeMap<NodeId, Node>) {
+    pub fn remove(&mut self, id: VolumeId, volume: &Volume, nodes: &BTreeMap<NodeId, Node>) {
         self.changes.remove(&volume.changed);
         self.open.remove(&id);
         for member in &volume.members {
-            if let Some(held) = self.held.get_mut(&member.node) {
-                held.remove(&id);
-                if held.is_empty() {
-                    self.held.remove(&member.node);
+            if let Some(by_server) = self.by_server.get_mut(&member.node) {
+                by_server.remove(&id);
+                if by_server.is_empty() {
+                    self.by_server.remove(&member.node);
                 }
             }
         }
@@ -107,15 +111,6 @@ impl Index {
         match self.spreads.get_mut(&spread) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(self.spreads.remove(&spread)),
-        }
-    }
-}
-
-impl Job {
-    /// The volume that the job affects.
-    pub fn volume(&self) -> VolumeId {
-        match self {
-            Self::Seal { volume, .. } | Self::Fill { volume, .. } => *volume,
         }
     }
 }

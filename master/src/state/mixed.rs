@@ -4,42 +4,43 @@
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
 
-use super::{Outcome, Refusal, State};
+use super::{Outcome, Rejection, State};
 
 impl State {
-    pub(super) fn mix(
+    pub(super) fn adopt_mixed(
         &mut self,
         id: VolumeId,
         class: (SizeClass, u8),
         reported: (Epoch, bool),
         nodes: Vec<NodeId>,
-    ) -> Result<Outcome, Refusal> {
-        let before = self.passed_over.clone();
+    ) -> Result<Outcome, Rejection> {
+        let before = self.skipped_ids.clone();
         if self.volumes.contains_key(&id) {
             // The data under this id shows that other masters assigned it too.
-            self.others_gave(id, id);
+            self.record_skipped_range(id, id);
         }
-        let done = self.adopt(id, class, reported, nodes);
-        match done {
+        let result = self.adopt(id, class, reported, nodes);
+        match result {
             Ok(_) => drop(self.mixed.insert(id)),
-            Err(_) => self.passed_over = before,
+            Err(_) => self.skipped_ids = before,
         }
-        done
+        result
     }
 
     /// Clears the mixed marks. A volume whose epoch has changed is skipped and compared again later.
-    pub(super) fn alike(&mut self, volumes: Vec<(VolumeId, Epoch)>) -> Result<Outcome, Refusal> {
-        let is_so = |(id, epoch): &(VolumeId, Epoch)| {
+    pub(super) fn clear_mixed(&mut self, volumes: Vec<(VolumeId, Epoch)>) -> Result<Outcome, Rejection> {
+        let is_eligible = |(id, epoch): &(VolumeId, Epoch)| {
             let volume = self.volumes.get(id).filter(|volume| volume.state == VolumeState::Sealed);
             self.mixed.contains(id)
                 && volume.is_some_and(|volume| volume.epoch == *epoch)
                 && self.jobs_of(*id).next().is_none()
         };
-        let alike: Vec<VolumeId> = volumes.iter().filter(|said| is_so(said)).map(|(id, _)| *id).collect();
-        if alike.is_empty() {
-            return Err(Refusal::Passed);
+        let clear_mixed: Vec<VolumeId> =
+            volumes.iter().filter(|entry| is_eligible(entry)).map(|(id, _)| *id).collect();
+        if clear_mixed.is_empty() {
+            return Err(Rejection::Stale);
         }
-        for id in alike {
+        for id in clear_mixed {
             self.mixed.remove(&id);
             // Raise the version, so that map watchers see that its replicas count as complete again.
             self.change(id, |_| {});
@@ -47,18 +48,23 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    pub(super) fn lose(&mut self, id: VolumeId, epoch: Epoch, node: NodeId) -> Result<Outcome, Refusal> {
-        let volume = self.volumes.get(&id).ok_or(Refusal::UnknownVolume)?;
+    pub(super) fn remove_lost_member(
+        &mut self,
+        id: VolumeId,
+        epoch: Epoch,
+        node: NodeId,
+    ) -> Result<Outcome, Rejection> {
+        let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
         let is_member = volume.members.iter().any(|member| member.node == node);
         if !self.mixed.contains(&id) || volume.epoch != epoch || !is_member {
-            return Err(Refusal::Passed);
+            return Err(Rejection::Stale);
         }
-        if !volume.members.iter().any(|member| member.node != node && member.part.is_copy()) {
-            return Err(Refusal::Invalid);
+        if !volume.members.iter().any(|member| member.node != node && member.role.serves_reads()) {
+            return Err(Rejection::Invalid);
         }
-        let next = Epoch(epoch.0.checked_add(1).ok_or(Refusal::Limit)?);
+        let next = Epoch(epoch.0.checked_add(1).ok_or(Rejection::Limit)?);
         if let Ok((number, _)) = self.fill_job(id, node) {
-            self.end(number);
+            self.remove_job(number);
         }
         self.change(id, |volume| {
             volume.epoch = next;

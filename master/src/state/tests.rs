@@ -1,14 +1,14 @@
 use std::collections::BTreeSet;
 
 use hay_common::disk::RealDisk;
-use hay_common::model::SizeClass;
+use hay_common::model::{SizeClass, VolumeState};
 use hay_common::tiers::MoveReason;
 use hay_consensus::{StateError, StateMachine};
 use hay_simulated_disk::{Choices, damage};
 use proptest::prelude::*;
 
 use super::*;
-use crate::limits::{VOLUME_EPOCHS_PASSED_OVER, VOLUME_IDS_PASSED_OVER};
+use crate::limits::{VOLUME_EPOCHS_SKIPPED, VOLUME_IDS_SKIPPED};
 use crate::machine::Machine;
 
 fn node(n: u8) -> NodeId {
@@ -62,11 +62,15 @@ fn any_command() -> impl Strategy<Value = Command> {
             target,
             replaces
         }),
-        (of_member.clone(), any::<bool>()).prop_map(|((volume, epoch, target), whole)| match whole {
+        (of_member.clone(), any::<bool>()).prop_map(|((volume, epoch, target), complete)| match complete {
             true => Command::Filled { volume, epoch, target },
-            false => Command::FilledInPart { volume, epoch, target },
+            false => Command::PartlyFilled { volume, epoch, target },
         }),
-        of_member.clone().prop_map(|(volume, epoch, target)| Command::Complete { volume, epoch, target }),
+        of_member.clone().prop_map(|(volume, epoch, target)| Command::RepairInPlace {
+            volume,
+            epoch,
+            target
+        }),
         of_member.prop_map(|(volume, _, target)| Command::CancelFill { volume, target }),
         (volume.clone(), any_move_step()).prop_map(|(volume, step)| Command::Move { volume, step }),
         (volume.clone(), epoch.clone()).prop_map(|(volume, epoch)| Command::Remove { volume, epoch }),
@@ -83,8 +87,8 @@ fn any_command() -> impl Strategy<Value = Command> {
         (volume, epoch).prop_map(|(volume, epoch)| Command::Sealed { volume, epoch }),
         (0u32..12, 0u64..5)
             .prop_map(|(volume, epoch)| Command::Abandon { volume: VolumeId(volume), epoch: Epoch(epoch) }),
-        (0u32..12).prop_map(|id| Command::PassOver { upto: VolumeId(id) }),
-        Just(Command::GoOn),
+        (0u32..12).prop_map(|id| Command::SkipIds { upto: VolumeId(id) }),
+        Just(Command::ForceRecovery),
         (0u32..12, (0u8..3, 0u64..5, any::<bool>()), prop::collection::vec(0u8..4, 0..3)).prop_map(
             |(id, (replicas, epoch, is_sealed), nodes)| Command::Adopt {
                 volume: VolumeId(id),
@@ -96,7 +100,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             }
         ),
         (0u32..12, (0u8..3, 0u64..5, any::<bool>()), prop::collection::vec(0u8..4, 0..3)).prop_map(
-            |(id, (replicas, epoch, is_sealed), nodes)| Command::Mix {
+            |(id, (replicas, epoch, is_sealed), nodes)| Command::AdoptMixed {
                 volume: VolumeId(id),
                 size: SizeClass::Small,
                 replicas,
@@ -105,8 +109,8 @@ fn any_command() -> impl Strategy<Value = Command> {
                 nodes: nodes.into_iter().map(node).collect(),
             }
         ),
-        prop::collection::vec((1u32..4, 0u64..5_000), 0..3).prop_map(|said| Command::Alike(
-            said.into_iter().map(|(id, epoch)| (VolumeId(id), Epoch(epoch))).collect()
+        prop::collection::vec((1u32..4, 0u64..5_000), 0..3).prop_map(|entry| Command::ClearMixed(
+            entry.into_iter().map(|(id, epoch)| (VolumeId(id), Epoch(epoch))).collect()
         )),
         (0u8..3).prop_map(|replicas| Command::Configure(Configuration { replicas })),
     ]
@@ -114,9 +118,9 @@ fn any_command() -> impl Strategy<Value = Command> {
 
 proptest! {
     #[test]
-    fn the_same_commands_give_the_same_state_and_its_laws_hold(commands in prop::collection::vec(any_command(), 0..80)) {
+    fn apply_is_deterministic_and_keeps_invariants(commands in prop::collection::vec(any_command(), 0..80)) {
         let (mut one, mut two) = (State::default(), State::default());
-        let mut given = BTreeSet::new();
+        let mut assigned = BTreeSet::new();
         for command in commands {
             let before = one.clone();
             let read = Command::decode(&command.encode().unwrap()).unwrap();
@@ -125,28 +129,28 @@ proptest! {
             prop_assert_eq!(&two.apply(read), &outcome);
             prop_assert_eq!(&one, &two);
             if let Outcome::Created(ids) = &outcome {
-                prop_assert!(ids.iter().all(|id| given.insert(*id)), "an id was given twice");
+                prop_assert!(ids.iter().all(|id| assigned.insert(*id)), "an id was assigned twice");
             }
             if let Outcome::Refused(_) = outcome {
-                prop_assert_eq!(&one, &before, "a refusal changes nothing");
+                prop_assert_eq!(&one, &before, "a rejected command changes nothing");
             }
             for (id, volume) in &one.volumes {
                 let old = before.volumes.get(id);
                 prop_assert!(old.is_none_or(|old| old.epoch <= volume.epoch));
                 let is_sealed = volume.state == VolumeState::Sealed;
                 prop_assert!(old.is_none_or(|old| old.members == volume.members || is_sealed));
-                prop_assert!(volume.members.iter().any(|member| member.part.is_copy()), "the last copy is dropped");
+                prop_assert!(volume.members.iter().any(|member| member.role.serves_reads()), "the last copy is dropped");
                 prop_assert!(volume.members.iter().all(|member| one.nodes.contains_key(&member.node)));
                 prop_assert!(old.is_none_or(|old| old == volume || volume.changed > before.version));
                 prop_assert!(old.is_none_or(|old| old.state != VolumeState::Sealed || volume.state == VolumeState::Sealed));
-                let stays = |member: &Member| !member.part.is_copy() || volume.members.iter().any(|now| now.node == member.node);
+                let stays = |member: &Member| !member.role.serves_reads() || volume.members.iter().any(|now| now.node == member.node);
                 let may_leave = !before.mixed.contains(id);
                 prop_assert!(may_leave || old.is_none_or(|old| old.members.iter().all(stays)), "{:?}", volume);
             }
             prop_assert!(one.mixed.iter().all(|id| one.volumes.contains_key(id)));
             // The incrementally maintained indexes match a full rebuild.
             let mut indexed = one.clone();
-            indexed.index();
+            indexed.rebuild_index();
             prop_assert_eq!(&indexed, &one);
             let all: Vec<u64> = one.changed_after(0).map(|(_, volume)| volume.changed).collect();
             prop_assert_eq!(all.len(), one.volumes.len());
@@ -155,13 +159,13 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_decoding_panic(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+    fn decoding_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
         let _ = Command::decode(&bytes);
         let _ = Outcome::decode(&bytes);
     }
 
     #[test]
-    fn a_damaged_command_is_none_or_one_that_reads_back(command in any_command(), seed in any::<u64>()) {
+    fn corrupt_command_is_rejected_or_round_trips(command in any_command(), seed in any::<u64>()) {
         let mut bytes = command.encode().unwrap().to_vec();
         damage(&mut bytes, &mut Choices::seeded(seed));
         if let Ok(read) = Command::decode(&bytes) {
@@ -181,7 +185,7 @@ fn golden_bytes_of_commands() {
     let mut expected = vec![1, 2, 1, 0, 1, 0, 0, 1, 16];
     expected.extend([9; 16]);
     assert_eq!(create.encode().unwrap().as_ref(), expected);
-    let complete = Command::Complete {
+    let complete = Command::RepairInPlace {
         volume: VolumeId(7),
         epoch: Epoch(2),
         target: NodeId::from_slice(&[9; 16]).unwrap(),
@@ -202,7 +206,7 @@ fn golden_bytes_of_commands() {
     let forget = Command::Forget { node: target };
     assert_eq!(forget.encode().unwrap().as_ref(), [&[1, 14, 16][..], &[9; 16]].concat());
     // Commands that older masters do not know have a later format.
-    let over = Command::PassOver { upto: VolumeId(7) };
+    let over = Command::SkipIds { upto: VolumeId(7) };
     assert_eq!(over.encode().unwrap().as_ref(), [2, 15, 7]);
     let adopt = Command::Adopt {
         volume: VolumeId(7),
@@ -214,10 +218,10 @@ fn golden_bytes_of_commands() {
     };
     let expected = [&[2, 16, 7, 1, 2, 0xac, 2, 1, 1, 16][..], &[9; 16]].concat();
     assert_eq!(adopt.encode().unwrap().as_ref(), expected);
-    assert_eq!(Command::GoOn.encode().unwrap().as_ref(), [2, 17]);
+    assert_eq!(Command::ForceRecovery.encode().unwrap().as_ref(), [2, 17]);
     let merge = Command::Merge { volume: VolumeId(7), epoch: Epoch(2), nodes: vec![target] };
     assert_eq!(merge.encode().unwrap().as_ref(), [&[3, 18, 7, 2, 1, 16][..], &[9; 16]].concat());
-    let mix = Command::Mix {
+    let adopt_mixed = Command::AdoptMixed {
         volume: VolumeId(7),
         size: SizeClass::Large,
         replicas: 2,
@@ -226,10 +230,13 @@ fn golden_bytes_of_commands() {
         nodes: vec![target],
     };
     let expected = [&[4, 19, 7, 1, 2, 0xac, 2, 1, 1, 16][..], &[9; 16]].concat();
-    assert_eq!(mix.encode().unwrap().as_ref(), expected);
-    assert_eq!(Command::Alike(vec![(VolumeId(7), Epoch(2))]).encode().unwrap().as_ref(), [4, 20, 1, 7, 2]);
-    let lose = Command::Lose { volume: VolumeId(7), epoch: Epoch(2), node: target };
-    assert_eq!(lose.encode().unwrap().as_ref(), [&[4, 21, 7, 2, 16][..], &[9; 16]].concat());
+    assert_eq!(adopt_mixed.encode().unwrap().as_ref(), expected);
+    assert_eq!(
+        Command::ClearMixed(vec![(VolumeId(7), Epoch(2))]).encode().unwrap().as_ref(),
+        [4, 20, 1, 7, 2]
+    );
+    let remove_lost_member = Command::RemoveLostMember { volume: VolumeId(7), epoch: Epoch(2), node: target };
+    assert_eq!(remove_lost_member.encode().unwrap().as_ref(), [&[4, 21, 7, 2, 16][..], &[9; 16]].concat());
     assert_eq!(Command::decode(&[6, 0]), Err(DecodeError::NewerVersion(6)));
     assert_eq!(Command::decode(&[0, 0]), Err(DecodeError::Malformed));
     assert_eq!(Command::decode(&[]), Err(DecodeError::Malformed));
@@ -275,14 +282,14 @@ fn populated() -> State {
 }
 
 #[test]
-fn a_volume_is_fenced_before_the_map_says_so() {
+fn volume_is_fenced_before_it_is_marked_sealed() {
     let mut state = populated();
     assert_eq!(state.sealing(VolumeId(2)), Some(Epoch(2)));
     assert_eq!(state.volumes[&VolumeId(2)].state, VolumeState::Writable);
     let again = Command::Seal { volume: VolumeId(2), epoch: Epoch(1), fence: Epoch(0) };
-    assert_eq!(state.apply(again), Outcome::Refused(Refusal::Passed));
+    assert_eq!(state.apply(again), Outcome::Refused(Rejection::Stale));
     let other = Command::Sealed { volume: VolumeId(2), epoch: Epoch(3) };
-    assert_eq!(state.apply(other), Outcome::Refused(Refusal::Passed));
+    assert_eq!(state.apply(other), Outcome::Refused(Rejection::Stale));
     assert_eq!(state.apply(Command::Sealed { volume: VolumeId(2), epoch: Epoch(2) }), Outcome::Done);
     let sealed = &state.volumes[&VolumeId(2)];
     assert_eq!((sealed.state, sealed.epoch), (VolumeState::Sealed, Epoch(2)));
@@ -291,7 +298,7 @@ fn a_volume_is_fenced_before_the_map_says_so() {
 }
 
 #[test]
-fn a_server_that_moves_is_news_of_its_volumes() {
+fn address_change_updates_the_servers_volumes() {
     let mut state = populated();
     let before = state.version;
     state.apply(Command::Register { node: node(1), info: info(9) });
@@ -300,7 +307,7 @@ fn a_server_that_moves_is_news_of_its_volumes() {
     assert_eq!(state.addresses(&state.volumes[&VolumeId(2)]), ["127.0.0.1:9", "127.0.0.1:2"]);
     let before = state.version;
     state.apply(Command::Register { node: node(1), info: Node { rack: "r".to_owned(), ..info(9) } });
-    assert_eq!(state.version, before, "another rack is no news for readers");
+    assert_eq!(state.version, before, "a rack change does not raise the map version");
 }
 
 /// The error message for a rejected command or snapshot.
@@ -309,20 +316,20 @@ fn refusal<T>(taken: Result<T, StateError>) -> String {
 }
 
 #[test]
-fn what_a_newer_master_says_is_not_taken_for_damage() {
+fn newer_command_is_not_reported_as_corrupt() {
     let (mut machine, _) = Machine::new(RealDisk::shared());
     let newer = bytes::Bytes::from(vec![COMMAND_FORMAT + 1, 99, 7]);
-    let said = refusal(machine.apply(vec![newer], bytes::Bytes::new()));
+    let entry = refusal(machine.apply(vec![newer], bytes::Bytes::new()));
     assert!(
-        said.contains("a command in the masters' log") && said.contains("use the newer program"),
-        "{said}"
+        entry.contains("a command in the masters' log") && entry.contains("upgrade this server"),
+        "{entry}"
     );
     let damaged = refusal(machine.apply(vec![bytes::Bytes::from_static(&[1, 99, 7])], bytes::Bytes::new()));
-    assert!(damaged.contains("can't be read"), "{damaged}");
+    assert!(damaged.contains("cannot be decoded"), "{damaged}");
 }
 
 #[test]
-fn a_snapshot_of_a_newer_master_is_not_taken_for_damage() {
+fn newer_snapshot_is_not_reported_as_corrupt() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("state");
     let (mut machine, shared) = Machine::new(RealDisk::shared());
@@ -331,17 +338,17 @@ fn a_snapshot_of_a_newer_master_is_not_taken_for_damage() {
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[8] += 4;
     std::fs::write(&path, bytes).unwrap();
-    let said = refusal(machine.install(dir.path(), bytes::Bytes::new()));
-    assert!(said.contains("use the newer program"), "{said}");
+    let entry = refusal(machine.install(dir.path(), bytes::Bytes::new()));
+    assert!(entry.contains("upgrade this server"), "{entry}");
 }
 
 /// Older masters can read any snapshot that uses no newer feature, because its header shows the older format.
 #[test]
-fn a_snapshot_has_a_newer_format_only_where_there_is_something_that_needs_it() {
+fn snapshot_uses_oldest_sufficient_format() {
     let dir = tempfile::tempdir().unwrap();
     let (mut machine, shared) = Machine::new(RealDisk::shared());
     *shared.state.write() = populated();
-    let mix = Command::Mix {
+    let adopt_mixed = Command::AdoptMixed {
         volume: VolumeId(9),
         size: SizeClass::Small,
         replicas: 2,
@@ -350,7 +357,9 @@ fn a_snapshot_has_a_newer_format_only_where_there_is_something_that_needs_it() {
         nodes: vec![node(1), node(2)],
     };
     let begin = Command::Move { volume: VolumeId(1), step: MoveStep::Begin(goal(None)) };
-    for (format, next) in [(1, Command::GoOn), (2, mix), (3, begin), (4, Command::GoOn)] {
+    for (format, next) in
+        [(1, Command::ForceRecovery), (2, adopt_mixed), (3, begin), (4, Command::ForceRecovery)]
+    {
         machine.snapshot(dir.path()).unwrap();
         assert_eq!(std::fs::read(dir.path().join("state")).unwrap()[8..12], [format, 0, 0, 0]);
         let (mut other, copy) = Machine::new(RealDisk::shared());
@@ -361,50 +370,50 @@ fn a_snapshot_has_a_newer_format_only_where_there_is_something_that_needs_it() {
 }
 
 #[test]
-fn masters_that_were_left_behind_go_on_beyond_all_that_others_may_have_given() {
+fn forced_recovery_skips_ids_and_epochs() {
     let mut state = populated();
     state.apply(Command::Opened { volume: VolumeId(3), epoch: Epoch(1) });
     state.apply(Command::Seal { volume: VolumeId(3), epoch: Epoch(1), fence: Epoch(0) });
     state.apply(Command::Sealed { volume: VolumeId(3), epoch: Epoch(2) });
-    assert_eq!(state.apply(Command::GoOn), Outcome::Done);
+    assert_eq!(state.apply(Command::ForceRecovery), Outcome::Done);
     let epochs: Vec<u64> = state.volumes.values().map(|volume| volume.epoch.0).collect();
-    assert_eq!(epochs, [1, 1, 2 + VOLUME_EPOCHS_PASSED_OVER], "those that took appends are sealed first");
-    assert_eq!(state.sealing(VolumeId(1)), Some(Epoch(1 + VOLUME_EPOCHS_PASSED_OVER)));
-    assert_eq!(state.sealing(VolumeId(2)), Some(Epoch(2 + VOLUME_EPOCHS_PASSED_OVER)));
-    let next = VolumeId(3 + VOLUME_IDS_PASSED_OVER + 1);
+    assert_eq!(epochs, [1, 1, 2 + VOLUME_EPOCHS_SKIPPED], "writable volumes are sealed first");
+    assert_eq!(state.sealing(VolumeId(1)), Some(Epoch(1 + VOLUME_EPOCHS_SKIPPED)));
+    assert_eq!(state.sealing(VolumeId(2)), Some(Epoch(2 + VOLUME_EPOCHS_SKIPPED)));
+    let next = VolumeId(3 + VOLUME_IDS_SKIPPED + 1);
     assert_eq!(state.apply(Command::Create(vec![new_volume(&[1])])), Outcome::Created(vec![next]));
     // Volumes that the lost masters may have created must not count as dropped.
-    assert!(!state.is_gone(VolumeId(4)) && !state.is_gone(VolumeId(next.0 - 1)));
+    assert!(!state.is_dropped(VolumeId(4)) && !state.is_dropped(VolumeId(next.0 - 1)));
     state.apply(Command::Abandon { volume: next, epoch: Epoch(1) });
-    assert!(state.is_gone(next));
+    assert!(state.is_dropped(next));
 }
 
 #[test]
-fn who_was_being_filled_when_masters_were_lost_may_be_the_only_one_that_is_whole() {
+fn forced_recovery_keeps_fill_targets_as_replicas() {
     let mut state = populated();
     state.apply(Command::Sealed { volume: VolumeId(2), epoch: Epoch(2) });
     let repair =
         Command::Repair { volume: VolumeId(2), epoch: Epoch(2), target: node(3), replaces: Some(node(1)) };
     assert_eq!(state.apply(repair), Outcome::Done);
     assert_eq!(state.apply(Command::Abandon { volume: VolumeId(3), epoch: Epoch(1) }), Outcome::Done);
-    assert_eq!(state.apply(Command::GoOn), Outcome::Done);
+    assert_eq!(state.apply(Command::ForceRecovery), Outcome::Done);
     let volume = &state.volumes[&VolumeId(2)];
-    assert_eq!(state.peers(volume).len(), 3, "each may be read from: {volume:?}");
+    assert_eq!(state.peers(volume).len(), 3, "all members serve reads: {volume:?}");
     // The writable volume is being sealed, and no fills remain.
     assert!(
         state.jobs.values().all(|job| matches!(job, Job::Seal { volume: VolumeId(1), .. })),
         "{:?}",
         state.jobs
     );
-    assert!(state.is_gone(VolumeId(3)), "what had gone before is gone");
+    assert!(state.is_dropped(VolumeId(3)), "dropped volumes stay dropped");
     // Repeat the recovery, as after an interruption.
-    assert_eq!(state.apply(Command::GoOn), Outcome::Done);
-    assert!(state.is_gone(VolumeId(3)));
-    assert_eq!(state.passed_over, [(VolumeId(1), VolumeId(state.last_volume))]);
+    assert_eq!(state.apply(Command::ForceRecovery), Outcome::Done);
+    assert!(state.is_dropped(VolumeId(3)));
+    assert_eq!(state.skipped_ids, [(VolumeId(1), VolumeId(state.last_volume))]);
 }
 
 #[test]
-fn a_snapshot_reads_back_whole_or_not_at_all() {
+fn snapshot_round_trips_and_corruption_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut machine, shared) = Machine::new(RealDisk::shared());
     *shared.state.write() = populated();

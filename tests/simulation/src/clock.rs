@@ -29,23 +29,23 @@ impl Time {
 pub struct MachineClock {
     time: Arc<Time>,
     /// The skew of its wall clock, in milliseconds.
-    off_ms: AtomicI64,
+    skew_ms: AtomicI64,
 }
 
 impl MachineClock {
     pub fn new(time: Arc<Time>) -> Arc<Self> {
-        Arc::new(Self { time, off_ms: AtomicI64::new(0) })
+        Arc::new(Self { time, skew_ms: AtomicI64::new(0) })
     }
 
-    pub fn be_off_by_ms(&self, off_ms: i64) {
-        self.off_ms.store(off_ms, Ordering::Relaxed);
+    pub fn set_skew_ms(&self, skew_ms: i64) {
+        self.skew_ms.store(skew_ms, Ordering::Relaxed);
     }
 }
 
 impl Clock for MachineClock {
     fn wall_ms(&self) -> u64 {
         let now_ms = EPOCH_MS + self.time.now().as_millis() as u64;
-        now_ms.saturating_add_signed(self.off_ms.load(Ordering::Relaxed))
+        now_ms.saturating_add_signed(self.skew_ms.load(Ordering::Relaxed))
     }
 
     fn monotonic(&self) -> Duration {

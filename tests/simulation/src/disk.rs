@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use hay_simulated_disk::{Choices, Odds, SimulatedDisk};
+use hay_simulated_disk::{Choices, FaultRates, SimulatedDisk};
 
-use crate::trace::Sum;
+use crate::trace::Digest;
 
 /// Maximum latency of a piece of work on a healthy disk.
-pub const USUAL: Duration = Duration::from_millis(3);
+pub const DEFAULT_LATENCY: Duration = Duration::from_millis(3);
 
 /// Occurs in the names of checkpoint files, including temporary ones.
 const CHECKPOINT: &str = ".checkpoint";
@@ -16,13 +16,13 @@ const CHECKPOINT: &str = ".checkpoint";
 /// Creates an empty disk whose random choices derive from `seed`.
 pub fn new(seed: u64) -> SimulatedDisk {
     let disk = SimulatedDisk::new(Choices::seeded(seed));
-    disk.set_odds(Odds { uncached: 5, ..Odds::default() });
-    disk.slow_down(USUAL);
+    disk.set_fault_rates(FaultRates { uncached: 5, ..FaultRates::default() });
+    disk.set_latency(DEFAULT_LATENCY);
     disk
 }
 
-/// Adds the disk's contents to `sum`, except the data of checkpoints. Their order follows the index's hash
+/// Adds the disk's contents to `digest`, except the data of checkpoints. Their order follows the index's hash
 /// tables, which are seeded per process, and no reader depends on it.
-pub fn add(disk: &SimulatedDisk, sum: &mut Sum) {
-    sum.add_number(disk.image().digest(|path| !path.to_string_lossy().contains(CHECKPOINT)));
+pub fn add(disk: &SimulatedDisk, digest: &mut Digest) {
+    digest.add_number(disk.image().digest(|path| !path.to_string_lossy().contains(CHECKPOINT)));
 }

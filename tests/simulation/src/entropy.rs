@@ -2,7 +2,7 @@
 //! tokio's `select!` also uses, and the clock that HTTP/2 reads for reset streams. The standard library gets
 //! both through C library symbols. This module overrides them, and changes their behaviour only on the
 //! simulation's thread.
-#![expect(unsafe_code, reason = "symbols of the C library are replaced, and their buffers are raw")]
+#![expect(unsafe_code, reason = "overrides C library functions, which take raw buffers")]
 
 use std::cell::Cell;
 use std::io::Read;
@@ -98,7 +98,7 @@ mod tests {
 
     use super::*;
 
-    fn order_of_a_map(state: u64) -> Vec<u32> {
+    fn map_order(state: u64) -> Vec<u32> {
         let ordered = std::thread::spawn(move || {
             seed(state);
             (0..50).map(|n| (n, ())).collect::<HashMap<u32, ()>>().into_keys().collect()
@@ -107,25 +107,25 @@ mod tests {
     }
 
     #[test]
-    fn hash_maps_follow_from_the_seed_on_the_simulations_thread_alone() {
-        assert_eq!(order_of_a_map(1), order_of_a_map(1));
-        assert_ne!(order_of_a_map(1), order_of_a_map(2));
-        assert!(STATE.get().is_none(), "this thread is no simulation's");
+    fn hash_maps_are_seeded_only_on_simulation_thread() {
+        assert_eq!(map_order(1), map_order(1));
+        assert_ne!(map_order(1), map_order(2));
+        assert!(STATE.get().is_none(), "this thread must not be a simulation thread");
     }
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "what is tested is what the machine's clock says here")]
-    fn time_stands_on_the_simulations_thread_alone() {
-        let stands = std::thread::spawn(|| {
+    #[expect(clippy::disallowed_methods, reason = "the test checks the system clock itself")]
+    fn clock_is_frozen_only_on_simulation_thread() {
+        let is_frozen = std::thread::spawn(|| {
             seed(1);
             let before = std::time::Instant::now();
             std::thread::sleep(Duration::from_millis(2));
-            let stood = before.elapsed();
+            let frozen = before.elapsed();
             tick(Duration::from_secs(5));
-            (stood, before.elapsed())
+            (frozen, before.elapsed())
         });
-        assert_eq!(stands.join().unwrap(), (Duration::ZERO, Duration::from_secs(5)));
+        assert_eq!(is_frozen.join().unwrap(), (Duration::ZERO, Duration::from_secs(5)));
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
-        assert!(now > Duration::from_secs(1_700_000_000), "the machine's own time: {now:?}");
+        assert!(now > Duration::from_secs(1_700_000_000), "the real system time: {now:?}");
     }
 }

@@ -28,7 +28,7 @@
 //!
 //! Unlike a real partition, a broken link refuses new connections immediately.
 //!
-//! The invariants are checked in `cluster/judge.rs`, `cluster/compare.rs`, `cluster/writers.rs` and
+//! The invariants are checked in `cluster/checker.rs`, `cluster/compare.rs`, `cluster/writers.rs` and
 //! `cluster/grants.rs`. `power.rs` tests a single volume server's files on the same simulated disk.
 
 #[cfg(test)]

@@ -30,29 +30,29 @@ thread_local! {
 
 /// Registers a machine's disk, so that anything its process sends after a crash in the same step is
 /// discarded.
-pub fn silent_once_dead(machine: IpAddr, disk: SimulatedDisk) {
+pub fn mute_after_crash(machine: IpAddr, disk: SimulatedDisk) {
     DISKS.with_borrow_mut(|disks| disks.insert(machine, disk));
 }
 
 fn is_dead(machine: IpAddr) -> bool {
-    DISKS.with_borrow(|disks| disks.get(&machine).is_some_and(SimulatedDisk::has_died))
+    DISKS.with_borrow(|disks| disks.get(&machine).is_some_and(SimulatedDisk::has_crashed))
 }
 
 /// Sets the trace that records received bytes.
-pub fn note_to(trace: Option<Arc<Trace>>) {
+pub fn set_trace(trace: Option<Arc<Trace>>) {
     TRACE.set(trace);
 }
 
 /// One end of a connection.
-pub struct Wire(TcpStream);
+pub struct Connection(TcpStream);
 
-impl Connected for Wire {
+impl Connected for Connection {
     type ConnectInfo = ();
 
     fn connect_info(&self) {}
 }
 
-impl AsyncRead for Wire {
+impl AsyncRead for Connection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -61,10 +61,10 @@ impl AsyncRead for Wire {
         let before = into.filled().len();
         let read = Pin::new(&mut self.0).poll_read(cx, into);
         if read.is_ready() {
-            let came = &into.filled()[before..];
+            let received = &into.filled()[before..];
             TRACE.with_borrow(|trace| {
                 if let (Some(trace), Ok(here), Ok(there)) = (trace, self.0.local_addr(), self.0.peer_addr()) {
-                    trace.arrived(there, here, came);
+                    trace.record_received(there, here, received);
                 }
             });
         }
@@ -72,7 +72,7 @@ impl AsyncRead for Wire {
     }
 }
 
-impl AsyncWrite for Wire {
+impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if self.0.local_addr().is_ok_and(|here| is_dead(here.ip())) {
             return Poll::Ready(Ok(bytes.len()));
@@ -89,19 +89,20 @@ impl AsyncWrite for Wire {
     }
 }
 
-type Dialling = Pin<Box<dyn Future<Output = io::Result<TokioIo<Wire>>> + Send>>;
+type ConnectFuture = Pin<Box<dyn Future<Output = io::Result<TokioIo<Connection>>> + Send>>;
 
-fn connect(uri: Uri) -> Dialling {
+fn connect(uri: Uri) -> ConnectFuture {
     Box::pin(async move {
         let address = uri.authority().ok_or(io::ErrorKind::InvalidInput)?.to_string();
-        Ok(TokioIo::new(Wire(TcpStream::connect(address).await?)))
+        Ok(TokioIo::new(Connection(TcpStream::connect(address).await?)))
     })
 }
 
 /// Creates channels to `address` (`MACHINE:PORT`) that connect on first use.
 pub fn dial(address: &str) -> Result<Channels, AddressError> {
     let endpoint = transport::endpoint(address)?;
-    let wire = |address: String| async move { io::Result::Ok(Wire(TcpStream::connect(address).await?)) };
+    let wire =
+        |address: String| async move { io::Result::Ok(Connection(TcpStream::connect(address).await?)) };
     Ok(Channels {
         small: UnaryChannel::dialling(address, wire)?,
         bulk: endpoint.connect_with_connector_lazy(tower::service_fn(connect)),
@@ -109,10 +110,10 @@ pub fn dial(address: &str) -> Result<Channels, AddressError> {
 }
 
 /// Listens on `port` of the current simulated machine, and yields the incoming connections.
-pub async fn listen(port: u16) -> io::Result<impl Stream<Item = io::Result<Wire>> + Send + 'static> {
+pub async fn listen(port: u16) -> io::Result<impl Stream<Item = io::Result<Connection>> + Send + 'static> {
     let listener = TcpListener::bind(("0.0.0.0", port)).await?;
     Ok(futures::stream::unfold(listener, |listener| async move {
         let accepted = listener.accept().await;
-        Some((accepted.map(|(stream, _)| Wire(stream)), listener))
+        Some((accepted.map(|(stream, _)| Connection(stream)), listener))
     }))
 }

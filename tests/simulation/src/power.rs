@@ -11,16 +11,16 @@ use hay_common::disk::OpenMode;
 use hay_common::ids::{ClusterId, Cookie, Epoch, NeedleKey, NodeId, VolumeId};
 use hay_common::model::SizeClass;
 use hay_common::random::SeededRandom;
-use hay_simulated_disk::{Death, SimulatedDisk};
-use hay_volume_server::store::{Begun, NewNeedle, ReadError, Store, StoreConfig};
+use hay_simulated_disk::{CrashKind, SimulatedDisk};
+use hay_volume_server::store::{FillStart, NewNeedle, ReadError, Store, StoreConfig};
 
 use crate::disk;
 
 const DIR: &str = "/volumes";
 const VOLUME: VolumeId = VolumeId(7);
 const COOKIE: Cookie = Cookie(1);
-const MADE: Epoch = Epoch(3);
-const FILL: Epoch = Epoch(7);
+const CREATE_EPOCH: Epoch = Epoch(3);
+const FILL_EPOCH: Epoch = Epoch(7);
 /// The keys of all needles in the volume.
 const ALL: Range<u128> = 0..8;
 /// Number of seeds. Each loses different data.
@@ -44,11 +44,11 @@ fn needles(keys: impl Iterator<Item = u128>, epoch: Epoch) -> Vec<NewNeedle> {
     keys.map(new).collect()
 }
 
-async fn holds(store: &Store, keys: Range<u128>, when: &str) {
+async fn assert_has_needles(store: &Store, keys: Range<u128>, when: &str) {
     for key in keys {
         let found = store.read(VOLUME, NeedleKey(key), COOKIE).await;
         let found = found.unwrap_or_else(|error| panic!("{when}: needle {key}: {error}"));
-        assert!(found.data == data(key), "{when}: needle {key} has other bytes");
+        assert!(found.data == data(key), "{when}: needle {key} has wrong bytes");
     }
 }
 
@@ -56,12 +56,12 @@ async fn holds(store: &Store, keys: Range<u128>, when: &str) {
 async fn prepare(machine: &SimulatedDisk, held: Range<u128>) {
     let store = open(machine, 1);
     if !held.is_empty() {
-        store.create_replica(VOLUME, MADE, SizeClass::Small, &members()).unwrap();
+        store.create_replica(VOLUME, CREATE_EPOCH, SizeClass::Small, &members()).unwrap();
         // Use several batches, since each one records how much of the earlier data is synced.
         for key in held {
-            assert_eq!(store.append(VOLUME, needles(key..key + 1, MADE)).await, [Ok(())]);
+            assert_eq!(store.append(VOLUME, needles(key..key + 1, CREATE_EPOCH)).await, [Ok(())]);
         }
-        store.seal(VOLUME, Epoch(MADE.0 + 1)).unwrap();
+        store.seal(VOLUME, Epoch(CREATE_EPOCH.0 + 1)).unwrap();
     }
     store.close();
 }
@@ -77,8 +77,8 @@ fn damage(machine: &SimulatedDisk) {
     let file = disk.open(&path, OpenMode::ReadWrite).unwrap();
     let mut bytes = vec![0; file.len().unwrap() as usize];
     file.read_at(&mut bytes, 0).unwrap();
-    let wanted = data(ALL.end - 1);
-    let at = bytes.windows(wanted.len()).position(|window| window == wanted).unwrap();
+    let expected = data(ALL.end - 1);
+    let at = bytes.windows(expected.len()).position(|window| window == expected).unwrap();
     file.write_all_at(&[std::io::IoSlice::new(&[!bytes[at]])], at as u64).unwrap();
     file.sync_data().unwrap();
     disk.remove_file(&path.with_extension("checkpoint")).unwrap();
@@ -88,18 +88,18 @@ fn damage(machine: &SimulatedDisk) {
 /// Fills the volume with the needles `keys`, which may be only some of the original ones. Returns whether the
 /// fill finished.
 async fn fill(store: &Store, keys: Range<u128>) -> bool {
-    match store.begin_fill(VOLUME, FILL, SizeClass::Small, &members(), 0) {
-        Ok(Begun::Done) => return true,
-        Ok(Begun::Filling | Begun::Anew) => {}
+    match store.begin_fill(VOLUME, FILL_EPOCH, SizeClass::Small, &members(), 0) {
+        Ok(FillStart::Done) => return true,
+        Ok(FillStart::Filling | FillStart::Rebuilding) => {}
         Err(_) => return false,
     }
     let is_all = keys.end == ALL.end;
     for key in keys.filter(|key| !store.has(VOLUME, NeedleKey(*key), COOKIE)).collect::<Vec<_>>() {
-        if store.fill(VOLUME, needles(key..key + 1, FILL)).await != [Ok(())] {
+        if store.fill(VOLUME, needles(key..key + 1, FILL_EPOCH)).await != [Ok(())] {
             return false;
         }
     }
-    store.finish_fill(VOLUME, FILL, !is_all).is_ok()
+    store.finish_fill(VOLUME, FILL_EPOCH, !is_all).is_ok()
 }
 
 fn names(machine: &SimulatedDisk, part: &str) -> Vec<PathBuf> {
@@ -108,29 +108,29 @@ fn names(machine: &SimulatedDisk, part: &str) -> Vec<PathBuf> {
 }
 
 /// Runs a fill on the state that `before` prepares, cutting the power at each disk change in turn and once at
-/// the end. `judge` receives the restarted store and whether the fill had finished.
-fn wherever_power_fails(
+/// the end. `check` receives the restarted store and whether the fill had finished.
+fn for_each_power_loss(
     before: impl AsyncFn(&SimulatedDisk),
     keys: Range<u128>,
-    judge: impl AsyncFn(&SimulatedDisk, &Store, bool, &str),
+    check: impl AsyncFn(&SimulatedDisk, &Store, bool, &str),
 ) {
     for seed in 0..SEEDS {
         for changes in 1.. {
             let when = format!("seed {seed}, in change {changes}");
             let run = async {
                 let machine = disk::new(seed * 1000 + u64::from(changes));
-                machine.slow_down(Duration::ZERO);
+                machine.set_latency(Duration::ZERO);
                 before(&machine).await;
                 let store = open(&machine, 2);
-                machine.die_in(Some((changes, Death::PowerLost)));
+                machine.schedule_crash(Some((changes, CrashKind::PowerLost)));
                 let is_done = fill(&store, keys.clone()).await;
-                let is_over = !machine.has_died();
-                machine.end(Death::PowerLost);
+                let is_over = !machine.has_crashed();
+                machine.crash(CrashKind::PowerLost);
                 drop(store);
-                machine.plug_in();
+                machine.power_on();
                 let store = open(&machine, 3);
                 assert_eq!(store.broken(), [], "{when}");
-                judge(&machine, &store, is_done, &when).await;
+                check(&machine, &store, is_done, &when).await;
                 is_over
             };
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
@@ -143,23 +143,23 @@ fn wherever_power_fails(
 }
 
 #[test]
-fn a_replica_that_is_filled_keeps_what_it_had_and_looks_filled_only_with_all_of_it() {
+fn interrupted_fill_keeps_data_and_never_looks_complete() {
     for held in [0..0, 0..5] {
         let before = async |machine: &SimulatedDisk| prepare(machine, held.clone()).await;
-        wherever_power_fails(before, ALL, async |_, store, is_done, when| {
+        for_each_power_loss(before, ALL, async |_, store, is_done, when| {
             let state = store.state(VOLUME);
-            let is_filled = state.is_some_and(|s| s.epoch == FILL && s.sealed.is_some() && !s.filling);
-            assert!(is_filled || !is_done, "{when}: it was sealed and synced");
-            holds(store, if is_filled { ALL } else { held.clone() }, when).await;
-            assert!(fill(store, ALL).await, "{when}: it can't be filled any more");
-            holds(store, ALL, when).await;
+            let is_filled = state.is_some_and(|s| s.epoch == FILL_EPOCH && s.sealed.is_some() && !s.filling);
+            assert!(is_filled || !is_done, "{when}: a finished fill was lost");
+            assert_has_needles(store, if is_filled { ALL } else { held.clone() }, when).await;
+            assert!(fill(store, ALL).await, "{when}: the fill cannot be repeated");
+            assert_has_needles(store, ALL, when).await;
             assert!(!store.state(VOLUME).unwrap().incomplete, "{when}");
         });
     }
 }
 
 #[test]
-fn a_copy_that_is_written_anew_is_the_old_one_or_the_new_one() {
+fn interrupted_rebuild_leaves_old_or_new_file() {
     let last = ALL.end - 1;
     let before = async |machine: &SimulatedDisk| {
         prepare(machine, ALL).await;
@@ -168,12 +168,12 @@ fn a_copy_that_is_written_anew_is_the_old_one_or_the_new_one() {
     // Two cases: another replica has the corrupt needle, or none does.
     for keys in [ALL, 0..last] {
         let is_all = keys == ALL;
-        wherever_power_fails(before, keys.clone(), async |machine, store, is_done, when| {
+        for_each_power_loss(before, keys.clone(), async |machine, store, is_done, when| {
             let state = store.state(VOLUME).unwrap();
             let is_new = state.read_only.is_none();
-            assert!(is_new || !is_done, "{when}: it had taken its place");
+            assert!(is_new || !is_done, "{when}: a finished rebuild was lost");
             assert_eq!((state.filling, state.incomplete), (false, is_new && !is_all), "{when}");
-            holds(store, 0..last, when).await;
+            assert_has_needles(store, 0..last, when).await;
             match store.read(VOLUME, NeedleKey(last), COOKIE).await {
                 Ok(found) => assert!(is_new && is_all && found.data == data(last), "{when}"),
                 Err(ReadError::Corrupt { .. } | ReadError::Lost(_)) => assert!(!is_new || !is_all, "{when}"),
@@ -182,8 +182,8 @@ fn a_copy_that_is_written_anew_is_the_old_one_or_the_new_one() {
             assert_eq!(names(machine, ".anew."), Vec::<PathBuf>::new(), "{when}");
             // If the rebuilt file is incomplete, the old one is kept for manual recovery.
             assert_eq!(names(machine, ".replaced-").len(), usize::from(is_new && !is_all), "{when}");
-            assert!(fill(store, keys.clone()).await, "{when}: it can't be written anew any more");
-            holds(store, keys.clone(), when).await;
+            assert!(fill(store, keys.clone()).await, "{when}: the rebuild cannot be repeated");
+            assert_has_needles(store, keys.clone(), when).await;
         });
     }
 }

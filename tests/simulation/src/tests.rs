@@ -23,28 +23,28 @@ use crate::cluster::sabotage::Sabotage;
 
 /// Seeds in `make test`: enough for every kind of fault to occur.
 const SEEDS: u64 = 24;
-const SEEDS_OF_A_SOAK: u64 = 10_000;
+const SOAK_SEEDS: u64 = 10_000;
 /// Number of seeds within which a planted bug must be detected.
 const SEEDS_TO_FIND: u64 = 12;
 /// Seeds that are multiples of this run twice, to check determinism.
-const TWICE_EVERY: u64 = 100;
+const RERUN_EVERY: u64 = 100;
 /// CPU time limit that detects a livelock; a normal run takes about a second. Wall time would depend on the
 /// machine's load.
 const CPU_SECONDS_MAX: u64 = 120;
 /// Wall-clock limit that detects a hang.
-const PATIENCE: Duration = Duration::from_secs(3_600);
+const WALL_TIME_MAX: Duration = Duration::from_secs(3_600);
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name)
         .ok()
-        .map(|text| text.parse().unwrap_or_else(|_| panic!("{name}: {text:?} is no number")))
+        .map(|text| text.parse().unwrap_or_else(|_| panic!("{name}: {text:?} is not a number")))
 }
 
 /// The statistics that a child process prints about its run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Said(BTreeMap<String, String>);
+struct RunStats(BTreeMap<String, String>);
 
-impl Said {
+impl RunStats {
     fn number(&self, name: &str) -> u64 {
         self.0.get(name).and_then(|text| text.parse().ok()).unwrap_or(0)
     }
@@ -77,7 +77,7 @@ fn one_seed() {
     assert!(outcome.violations.is_empty(), "seed {seed}:\n  {}", outcome.violations.join("\n  "));
 }
 
-fn repeat(seed: u64, sabotage: Option<&str>) -> String {
+fn repeat_command(seed: u64, sabotage: Option<&str>) -> String {
     let sabotage = sabotage.map(|name| format!("HAY_SABOTAGE={name} ")).unwrap_or_default();
     format!("HAY_SEED={seed} {sabotage}cargo test -p hay-simulation one_seed -- --nocapture")
 }
@@ -96,40 +96,43 @@ fn start(seed: u64, sabotage: Option<&str>) -> Child {
 /// A failed run of a child process.
 struct Failed {
     /// The statistics that it printed, if any.
-    said: Said,
+    stats: RunStats,
     /// Its complete output.
     text: String,
 }
 
 /// Reads a process's output on a separate thread, and delivers it when the stream ends.
-fn reading(mut from: impl Read + Send + 'static) -> mpsc::Receiver<String> {
-    let (says, all) = mpsc::channel();
+fn spawn_reader(mut from: impl Read + Send + 'static) -> mpsc::Receiver<String> {
+    let (sender, all) = mpsc::channel();
     std::thread::spawn(move || {
         let mut text = Vec::new();
         from.read_to_end(&mut text).unwrap();
-        let _ = says.send(String::from_utf8_lossy(&text).into_owned());
+        let _ = sender.send(String::from_utf8_lossy(&text).into_owned());
     });
     all
 }
 
 /// Runs a seed in a child process.
-fn in_a_process(seed: u64, sabotage: Option<&str>) -> Result<Said, Failed> {
+fn run_in_child(seed: u64, sabotage: Option<&str>) -> Result<RunStats, Failed> {
     let mut child = start(seed, sabotage);
-    let (out, err) = (reading(child.stdout.take().unwrap()), reading(child.stderr.take().unwrap()));
-    let Ok(text) = out.recv_timeout(PATIENCE) else {
+    let (out, err) = (spawn_reader(child.stdout.take().unwrap()), spawn_reader(child.stderr.take().unwrap()));
+    let Ok(text) = out.recv_timeout(WALL_TIME_MAX) else {
         child.kill().unwrap();
         child.wait().unwrap();
-        let text = format!("it had not come to an end after {PATIENCE:?}");
-        return Err(Failed { said: Said::default(), text });
+        let text = format!("the process did not finish within {WALL_TIME_MAX:?}");
+        return Err(Failed { stats: RunStats::default(), text });
     };
     let status = child.wait().unwrap();
     let line = text.lines().find_map(|line| line.split_once("simulated digest="));
     let line = line.map(|(_, rest)| format!("digest={rest}")).unwrap_or_default();
     let pairs = line.split_whitespace().filter_map(|pair| pair.split_once('='));
-    let said = Said(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect());
-    match status.success() && !said.0.is_empty() {
-        true => Ok(said),
-        false => Err(Failed { said, text: format!("{text}{}\nit ended with {status}", err.recv().unwrap()) }),
+    let stats = RunStats(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect());
+    match status.success() && !stats.0.is_empty() {
+        true => Ok(stats),
+        false => Err(Failed {
+            stats,
+            text: format!("{text}{}\nthe process exited with {status}", err.recv().unwrap()),
+        }),
     }
 }
 
@@ -153,44 +156,44 @@ fn each(seeds: std::ops::Range<u64>, work: impl Fn(u64) + Sync) {
 }
 
 /// Checks that a passing run had enough activity to be meaningful.
-fn is_worth_something(said: &Said) -> Result<(), String> {
+fn check_activity(stats: &RunStats) -> Result<(), String> {
     let least = [("acknowledged", 20), ("reads", 10), ("leaderships", 1), ("kills", 6), ("compared", 20)];
-    match least.into_iter().find(|(name, least)| said.number(name) < *least) {
+    match least.into_iter().find(|(name, least)| stats.number(name) < *least) {
         None => Ok(()),
-        Some((name, least)) => Err(format!("{name} is less than {least}: {said:?}")),
+        Some((name, least)) => Err(format!("{name} is less than {least}: {stats:?}")),
     }
 }
 
 /// Runs a seed. Failing seeds and a sample of the others run again, to check that the result repeats.
-fn judged(seed: u64) -> Result<Said, String> {
-    let again = || in_a_process(seed, None).unwrap_or_else(|failed| failed.said);
-    match in_a_process(seed, None) {
-        Ok(said) if seed.is_multiple_of(TWICE_EVERY) && again() != said => {
-            Err(format!("it does something else each time: {said:?}"))
+fn check_seed(seed: u64) -> Result<RunStats, String> {
+    let again = || run_in_child(seed, None).unwrap_or_else(|failed| failed.stats);
+    match run_in_child(seed, None) {
+        Ok(stats) if seed.is_multiple_of(RERUN_EVERY) && again() != stats => {
+            Err(format!("the run is not deterministic: {stats:?}"))
         }
-        Ok(said) => is_worth_something(&said).map(|()| said),
-        Err(Failed { said, text }) => {
-            let is_alike = again() == said;
-            Err(format!("{text}\nonce more it does the same: {is_alike}"))
+        Ok(stats) => check_activity(&stats).map(|()| stats),
+        Err(Failed { stats, text }) => {
+            let is_reproducible = again() == stats;
+            Err(format!("{text}\na second run gave the same result: {is_reproducible}"))
         }
     }
 }
 
 #[test]
-fn whatever_fails_what_was_acknowledged_is_there_and_writing_goes_on() {
+fn faults_lose_no_acknowledged_write_and_writes_resume() {
     let first = number("HAY_FIRST_SEED").unwrap_or(1);
     let is_soak = std::env::var_os("HAY_SOAK").is_some();
-    let count = number("HAY_SEEDS").unwrap_or(if is_soak { SEEDS_OF_A_SOAK } else { seed_count(4 * SEEDS) });
+    let count = number("HAY_SEEDS").unwrap_or(if is_soak { SOAK_SEEDS } else { seed_count(4 * SEEDS) });
     let (failed, total) = (Mutex::new(Vec::new()), Mutex::new(BTreeMap::<String, u64>::new()));
-    each(first..first + count, |seed| match judged(seed) {
-        Ok(said) => {
+    each(first..first + count, |seed| match check_seed(seed) {
+        Ok(stats) => {
             let mut total = total.lock().unwrap();
-            for name in said.0.keys().filter(|name| *name != "digest") {
-                *total.entry(name.clone()).or_default() += said.number(name);
+            for name in stats.0.keys().filter(|name| *name != "digest") {
+                *total.entry(name.clone()).or_default() += stats.number(name);
             }
         }
         Err(text) => {
-            eprintln!("seed {seed} failed: repeat it with\n    {}\n{text}", repeat(seed, None));
+            eprintln!("seed {seed} failed: repeat it with\n    {}\n{text}", repeat_command(seed, None));
             failed.lock().unwrap().push(seed);
         }
     });
@@ -198,8 +201,8 @@ fn whatever_fails_what_was_acknowledged_is_there_and_writing_goes_on() {
     println!("{count} seeds: {total:?}");
     assert!(
         failed.is_empty(),
-        "seeds {failed:?} failed; the first is repeated by\n    {}",
-        repeat(failed[0], None)
+        "seeds {failed:?} failed; repeat the first with\n  {}",
+        repeat_command(failed[0], None)
     );
     // Check that enough faults and operations occurred. Skip this with few seeds, which may miss the rare
     // events.
@@ -224,57 +227,60 @@ fn whatever_fails_what_was_acknowledged_is_there_and_writing_goes_on() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_history() {
+fn same_seed_gives_same_history() {
     for seed in [3, 4] {
-        let said = || in_a_process(seed, None).unwrap_or_else(|failed| panic!("{}", failed.text));
-        let (first, second) = (said(), said());
+        let stats = || run_in_child(seed, None).unwrap_or_else(|failed| panic!("{}", failed.text));
+        let (first, second) = (stats(), stats());
         assert!(first.number("events") > 10_000, "{first:?}");
         assert_eq!(
             first,
             second,
-            "seed {seed} twice; the events of each are written down with HAY_TRACE=FILE by\n    {}",
-            repeat(seed, None)
+            "two runs of seed {seed} differ; to record their events, set HAY_TRACE=FILE and run\n  {}",
+            repeat_command(seed, None)
         );
     }
-    let digest = |seed| in_a_process(seed, None).map(|said| said.0["digest"].clone()).ok();
+    let digest = |seed| run_in_child(seed, None).map(|stats| stats.0["digest"].clone()).ok();
     assert_ne!(digest(3), digest(4));
 }
 
-/// Asserts that some seed detects the planted bug `name`, with a message that contains one of `words`.
+/// Asserts that some seed detects the planted bug `name`, with a message that contains one of `messages`.
 #[track_caller]
-fn finds(name: &str, words: &[&str]) {
-    let is_it = |text: &str| words.iter().any(|word| text.contains(word));
+fn assert_detected(name: &str, messages: &[&str]) {
+    let is_expected = |text: &str| messages.iter().any(|word| text.contains(word));
     let found = (1..=SEEDS_TO_FIND)
-        .find(|seed| in_a_process(*seed, Some(name)).is_err_and(|failed| is_it(&failed.text)));
+        .find(|seed| run_in_child(*seed, Some(name)).is_err_and(|failed| is_expected(&failed.text)));
     let Some(seed) = found else {
-        panic!("{SEEDS_TO_FIND} seeds find nothing wrong; try\n    {}", repeat(1, Some(name)));
+        panic!(
+            "none of {SEEDS_TO_FIND} seeds detected the planted bug; try\n  {}",
+            repeat_command(1, Some(name))
+        );
     };
     println!("{name}: found by seed {seed}");
 }
 
-/// Part of the judge's message for a missing needle.
-const GONE: &str = "holds no such needle";
+/// Part of the checker's message for a missing needle.
+const MISSING_NEEDLE: &str = "needle not found";
 
 #[test]
-fn a_replica_that_says_yes_to_what_it_has_refused_is_found() {
-    finds("yielding", &[GONE]);
+fn ignored_fence_is_detected() {
+    assert_detected("ignore-fence", &[MISSING_NEEDLE]);
 }
 
 #[test]
-fn an_acknowledgement_before_the_replica_has_stored_it_is_found() {
-    finds("hasty", &[GONE]);
+fn early_acknowledgement_is_detected() {
+    assert_detected("early-ack", &[MISSING_NEEDLE]);
 }
 
 #[test]
-fn a_volume_server_that_says_synced_and_is_not_is_found() {
-    finds("lying-servers", &[GONE, "is damaged", "were not on its disk"]);
+fn false_sync_on_volume_server_is_detected() {
+    assert_detected("lying-servers", &[MISSING_NEEDLE, "is corrupt", "were not on its disk"]);
 }
 
 #[test]
-fn a_master_that_says_synced_and_is_not_is_found() {
+fn false_sync_on_master_is_detected() {
     // If part of the log survives, it records how much was durable, and the master refuses to open it.
-    finds(
+    assert_detected(
         "lying-masters",
-        &["bytes were durable there", "is not in the map", "both lead", "was leased in epoch"],
+        &["bytes were synced", "is not in the map", "both lead", "was leased in epoch"],
     );
 }

@@ -13,9 +13,9 @@ use crate::clock::Time;
 /// A fast, non-cryptographic 64-bit digest, sufficient for comparing two runs of one program. It uses the
 /// FxHash step from Firefox and rustc.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Sum(u64);
+pub struct Digest(u64);
 
-impl Sum {
+impl Digest {
     pub fn add_number(&mut self, number: u64) {
         self.0 = (self.0.rotate_left(5) ^ number).wrapping_mul(0x517c_c1b7_2722_0a95);
     }
@@ -28,7 +28,7 @@ impl Sum {
     }
 }
 
-impl fmt::Display for Sum {
+impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }
@@ -37,11 +37,11 @@ impl fmt::Display for Sum {
 /// The events of one run.
 pub struct Trace {
     time: Arc<Time>,
-    seen: Mutex<Seen>,
+    state: Mutex<TraceState>,
 }
 
-struct Seen {
-    sum: Sum,
+struct TraceState {
+    digest: Digest,
     events: u64,
     /// Optional text log of the events, for finding the first one that differs.
     text: Option<BufWriter<File>>,
@@ -51,49 +51,49 @@ impl Trace {
     /// Creates an empty trace. If `HAY_TRACE=FILE` is set, events are also written to that file.
     pub fn new(time: Arc<Time>) -> Arc<Self> {
         let text = std::env::var_os("HAY_TRACE").map(|path| BufWriter::new(File::create(path).unwrap()));
-        Arc::new(Self { time, seen: Mutex::new(Seen { sum: Sum::default(), events: 0, text }) })
+        Arc::new(Self { time, state: Mutex::new(TraceState { digest: Digest::default(), events: 0, text }) })
     }
 
     /// Records an event at the current simulated time.
-    pub fn note(&self, event: fmt::Arguments<'_>) {
+    pub fn record(&self, event: fmt::Arguments<'_>) {
         let line = event.to_string();
         self.add(line.as_bytes(), format_args!("{line}"));
     }
 
     /// Records received bytes. This is the most frequent event, so it is formatted only if the text log is
     /// enabled.
-    pub fn arrived(&self, there: SocketAddr, here: SocketAddr, bytes: &[u8]) {
-        let mut sum = Sum::default();
-        sum.add(bytes);
-        let mut ends = Sum::default();
-        for address in [there, here] {
+    pub fn record_received(&self, remote: SocketAddr, local: SocketAddr, bytes: &[u8]) {
+        let mut digest = Digest::default();
+        digest.add(bytes);
+        let mut endpoints = Digest::default();
+        for address in [remote, local] {
             match address.ip() {
-                std::net::IpAddr::V4(ip) => ends.add_number(u64::from(ip.to_bits())),
-                std::net::IpAddr::V6(ip) => ends.add(&ip.octets()),
+                std::net::IpAddr::V4(ip) => endpoints.add_number(u64::from(ip.to_bits())),
+                std::net::IpAddr::V6(ip) => endpoints.add(&ip.octets()),
             }
-            ends.add_number(u64::from(address.port()));
+            endpoints.add_number(u64::from(address.port()));
         }
-        let of = [sum.0.to_le_bytes(), ends.0.to_le_bytes()].concat();
-        self.add(&of, format_args!("{there} to {here}: {} bytes {sum}", bytes.len()));
+        let event = [digest.0.to_le_bytes(), endpoints.0.to_le_bytes()].concat();
+        self.add(&event, format_args!("{remote} to {local}: {} bytes {digest}", bytes.len()));
     }
 
     fn add(&self, event: &[u8], text: fmt::Arguments<'_>) {
         let now = self.time.now();
-        let mut seen = self.seen.lock();
-        seen.sum.add_number(now.as_micros() as u64);
-        seen.sum.add(event);
-        seen.events += 1;
-        if let Some(file) = &mut seen.text {
+        let mut state = self.state.lock();
+        state.digest.add_number(now.as_micros() as u64);
+        state.digest.add(event);
+        state.events += 1;
+        if let Some(file) = &mut state.text {
             writeln!(file, "{:>9.3} {text}", now.as_secs_f64()).unwrap();
         }
     }
 
     /// Returns the digest and the number of the events so far.
-    pub fn digest(&self) -> (Sum, u64) {
-        let mut seen = self.seen.lock();
-        if let Some(text) = &mut seen.text {
+    pub fn digest(&self) -> (Digest, u64) {
+        let mut state = self.state.lock();
+        if let Some(text) = &mut state.text {
             text.flush().unwrap();
         }
-        (seen.sum, seen.events)
+        (state.digest, state.events)
     }
 }

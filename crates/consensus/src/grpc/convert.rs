@@ -10,7 +10,7 @@ use tonic::Status;
 use crate::formation::FormationId;
 use crate::transport::{Envelope, FilePart, SnapshotAck, SnapshotEnd, SnapshotPart, TransportError};
 
-pub(super) fn envelope_out(envelope: Envelope) -> v1::RaftEnvelope {
+pub(super) fn encode_envelope(envelope: Envelope) -> v1::RaftEnvelope {
     let formation = envelope.formation.map(|id| id.0.to_be_bytes().to_vec()).unwrap_or_default();
     v1::RaftEnvelope {
         cluster: envelope.cluster.as_bytes().to_vec().into(),
@@ -22,15 +22,15 @@ pub(super) fn envelope_out(envelope: Envelope) -> v1::RaftEnvelope {
     }
 }
 
-pub(super) fn envelope_in(envelope: v1::RaftEnvelope) -> Result<Envelope, Status> {
+pub(super) fn decode_envelope(envelope: v1::RaftEnvelope) -> Result<Envelope, Status> {
     let formation = match envelope.formation.as_ref() {
         [] => None,
         bytes => {
-            Some(FormationId(u128::from_be_bytes(bytes.try_into().map_err(|_| malformed("a formation"))?)))
+            Some(FormationId(u128::from_be_bytes(bytes.try_into().map_err(|_| malformed("formation id"))?)))
         }
     };
     Ok(Envelope {
-        cluster: ClusterId::from_slice(&envelope.cluster).ok_or_else(|| malformed("a cluster"))?,
+        cluster: ClusterId::from_slice(&envelope.cluster).ok_or_else(|| malformed("cluster id"))?,
         group: envelope.group,
         formation,
         from: MemberId(envelope.from),
@@ -39,9 +39,9 @@ pub(super) fn envelope_in(envelope: v1::RaftEnvelope) -> Result<Envelope, Status
     })
 }
 
-pub(super) fn part_out(part: SnapshotPart) -> v1::RaftSnapshotPart {
+pub(super) fn encode_part(part: SnapshotPart) -> v1::RaftSnapshotPart {
     let part = match part {
-        SnapshotPart::Begin(envelope) => Part::Begin(envelope_out(envelope)),
+        SnapshotPart::Begin(envelope) => Part::Begin(encode_envelope(envelope)),
         SnapshotPart::File(FilePart { name, offset, data, crc, last }) => {
             Part::File(v1::RaftFilePart { name, offset, data, crc, last })
         }
@@ -52,9 +52,9 @@ pub(super) fn part_out(part: SnapshotPart) -> v1::RaftSnapshotPart {
     v1::RaftSnapshotPart { part: Some(part) }
 }
 
-pub(super) fn part_in(part: v1::RaftSnapshotPart) -> Result<SnapshotPart, Status> {
-    Ok(match part.part.ok_or_else(|| malformed("a part"))? {
-        Part::Begin(envelope) => SnapshotPart::Begin(envelope_in(envelope)?),
+pub(super) fn decode_part(part: v1::RaftSnapshotPart) -> Result<SnapshotPart, Status> {
+    Ok(match part.part.ok_or_else(|| malformed("snapshot part"))? {
+        Part::Begin(envelope) => SnapshotPart::Begin(decode_envelope(envelope)?),
         Part::File(v1::RaftFilePart { name, offset, data, crc, last }) => {
             SnapshotPart::File(FilePart { name, offset, data, crc, last })
         }
@@ -64,32 +64,29 @@ pub(super) fn part_in(part: v1::RaftSnapshotPart) -> Result<SnapshotPart, Status
     })
 }
 
-pub(super) fn ack_out(ack: SnapshotAck) -> v1::RaftSnapshotAck {
+pub(super) fn encode_ack(ack: SnapshotAck) -> v1::RaftSnapshotAck {
     match ack {
         SnapshotAck::Progress(bytes) => v1::RaftSnapshotAck { bytes, ..v1::RaftSnapshotAck::default() },
         SnapshotAck::Done(body) => v1::RaftSnapshotAck { done: true, body, bytes: 0 },
     }
 }
 
-pub(super) fn ack_in(ack: v1::RaftSnapshotAck) -> SnapshotAck {
+pub(super) fn decode_ack(ack: v1::RaftSnapshotAck) -> SnapshotAck {
     if ack.done { SnapshotAck::Done(ack.body) } else { SnapshotAck::Progress(ack.bytes) }
 }
 
-pub(super) fn error_out(error: TransportError) -> Status {
+pub(super) fn encode_error(error: TransportError) -> Status {
     to_status(match error {
-        TransportError::Unreachable(why) => Failure::new(ErrorCode::Unavailable, why),
+        TransportError::Unreachable(reason) => Failure::new(ErrorCode::Unavailable, reason),
         TransportError::TimedOut => Failure::new(ErrorCode::DeadlineExceeded, error.to_string()),
         TransportError::Refused(failure) => failure,
     })
 }
 
-pub(super) fn error_in(status: &Status) -> TransportError {
+pub(super) fn decode_error(status: &Status) -> TransportError {
     to_failure(status).into()
 }
 
 fn malformed(what: &str) -> Status {
-    to_status(Failure::new(
-        ErrorCode::InvalidArgument,
-        format!("a message of a group has {what} that can't be read"),
-    ))
+    to_status(Failure::new(ErrorCode::InvalidArgument, format!("malformed {what} in a Raft message")))
 }

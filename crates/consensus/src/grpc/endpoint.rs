@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::group::Group;
 use crate::transport::CallKind;
 
-use super::convert::{ack_out, envelope_in, error_in, error_out, part_in};
+use super::convert::{decode_envelope, decode_error, decode_part, encode_ack, encode_error};
 
 /// Routes incoming Raft calls to the groups of this process. Serve it with `hay_proto::rpc::serve_raft`,
 /// which authenticates the callers.
@@ -42,14 +42,18 @@ impl RaftEndpoint {
     fn group(&self, name: &str, peer: Option<&Peer>) -> Result<Group, Status> {
         let (role, group) = self.groups.read().get(name).cloned().ok_or_else(|| {
             // The server may still be starting, so return a retryable error.
-            to_status(Failure::new(ErrorCode::Unavailable, format!("this server has no group {name} yet")))
+            to_status(Failure::new(
+                ErrorCode::Unavailable,
+                format!("group {name} has not started on this server yet"),
+            ))
         })?;
         match peer {
             Some(peer) if peer.role == role => Ok(group),
-            Some(peer) => {
-                Err(forbidden(format!("{:?} {} has no part in group {name}", peer.role, peer.node)))
-            }
-            None => Err(forbidden("nobody is known to be calling".to_owned())),
+            Some(peer) => Err(forbidden(format!(
+                "{:?} {} is not allowed to send messages to group {name}",
+                peer.role, peer.node
+            ))),
+            None => Err(forbidden("the caller is not authenticated".to_owned())),
         }
     }
 
@@ -59,10 +63,10 @@ impl RaftEndpoint {
         request: Request<v1::RaftEnvelope>,
     ) -> Result<Response<v1::RaftAnswer>, Status> {
         let peer = request.extensions().get::<Peer>().copied();
-        let envelope = envelope_in(request.into_inner())?;
+        let envelope = decode_envelope(request.into_inner())?;
         let group = self.group(&envelope.group, peer.as_ref())?;
-        let answer = group.receive(kind, envelope).await;
-        let body = answer.map_err(|refusal| to_status(refusal.into()))?;
+        let response = group.receive(kind, envelope).await;
+        let body = response.map_err(|rejection| to_status(rejection.into()))?;
         Ok(Response::new(v1::RaftAnswer { body }))
     }
 }
@@ -93,17 +97,17 @@ impl Raft for RaftEndpoint {
         let mut parts = request.into_inner();
         // The first part names the group. It is then passed on with the other parts.
         let first = match parts.message().await? {
-            Some(first) => part_in(first)?,
-            None => return Err(to_status(crate::error::Refusal::Malformed.into())),
+            Some(first) => decode_part(first)?,
+            None => return Err(to_status(crate::error::Rejection::Malformed.into())),
         };
         let crate::transport::SnapshotPart::Begin(envelope) = &first else {
-            return Err(to_status(crate::error::Refusal::Malformed.into()));
+            return Err(to_status(crate::error::Rejection::Malformed.into()));
         };
         let group = self.group(&envelope.group, peer.as_ref())?;
-        let rest = parts.map(|part| part.and_then(part_in).map_err(|status| error_in(&status)));
+        let rest = parts.map(|part| part.and_then(decode_part).map_err(|status| decode_error(&status)));
         let parts = futures::stream::iter([Ok(first)]).chain(rest).boxed();
-        let acks = group.receive_snapshot(parts).await.map_err(|refusal| to_status(refusal.into()))?;
-        Ok(Response::new(Box::pin(acks.map(|ack| ack.map(ack_out).map_err(error_out)))))
+        let acks = group.receive_snapshot(parts).await.map_err(|rejection| to_status(rejection.into()))?;
+        Ok(Response::new(Box::pin(acks.map(|ack| ack.map(encode_ack).map_err(encode_error)))))
     }
 
     async fn describe(&self, request: Request<v1::RaftEnvelope>) -> Result<Response<v1::RaftAnswer>, Status> {

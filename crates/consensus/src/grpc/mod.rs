@@ -6,5 +6,5 @@ mod members;
 mod transport;
 
 pub use endpoint::RaftEndpoint;
-pub use members::{changed_out, members_out, wanted_change};
+pub use members::{decode_members_change, encode_members, encode_members_changed};
 pub use transport::GrpcTransport;

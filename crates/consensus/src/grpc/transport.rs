@@ -12,7 +12,7 @@ use hay_proto::rpc::{Credentials, DynRaft, in_process, remote_raft, set_timeout}
 use parking_lot::Mutex;
 use tonic::{Request, Status};
 
-use super::convert::{ack_in, envelope_out, error_in, part_out};
+use super::convert::{decode_ack, decode_error, encode_envelope, encode_part};
 use crate::limits::{RAFT_MEMBERS_MAX, RAFT_REDIAL_AFTER};
 use crate::transport::{Acks, CallKind, Envelope, Parts, Transport, TransportError};
 
@@ -28,22 +28,22 @@ pub struct GrpcTransport {
 pub type Dial = fn(&str) -> Result<Channels, AddressError>;
 
 #[derive(Default)]
-struct Peers(Mutex<HashMap<String, Dialled>>);
+struct Peers(Mutex<HashMap<String, Connection>>);
 
-struct Dialled {
+struct Connection {
     service: DynRaft,
     /// Number of consecutive calls that got no response.
-    silent: u32,
+    unanswered: u32,
 }
 
 impl GrpcTransport {
     /// Creates a transport that signs its calls with `credentials`, which must be those of the groups' role.
     pub fn shared(credentials: Credentials) -> Arc<dyn Transport> {
-        Self::dialling(credentials, Channels::lazy)
+        Self::with_dialer(credentials, Channels::lazy)
     }
 
     /// Like `shared`, but creates its connections with `dial`.
-    pub fn dialling(credentials: Credentials, dial: Dial) -> Arc<dyn Transport> {
+    pub fn with_dialer(credentials: Credentials, dial: Dial) -> Arc<dyn Transport> {
         Arc::new(Self { credentials, dial, peers: Arc::default() })
     }
 
@@ -58,31 +58,31 @@ impl GrpcTransport {
             peers.clear();
         }
         let service = remote_raft(channels, self.credentials.clone());
-        peers.insert(address.to_owned(), Dialled { service: service.clone(), silent: 0 });
+        peers.insert(address.to_owned(), Connection { service: service.clone(), unanswered: 0 });
         Ok(service)
     }
 }
 
 /// Drop guard that counts a call as unanswered unless `answered` is set. It is needed because openraft drops
 /// calls that take too long.
-struct Watched {
+struct CallGuard {
     peers: Arc<Peers>,
     address: String,
     answered: bool,
 }
 
-impl Watched {
-    fn answered(&mut self, answer: &Result<Bytes, TransportError>) {
-        self.answered = !matches!(answer, Err(TransportError::TimedOut));
+impl CallGuard {
+    fn answered(&mut self, response: &Result<Bytes, TransportError>) {
+        self.answered = !matches!(response, Err(TransportError::TimedOut));
     }
 }
 
-impl Drop for Watched {
+impl Drop for CallGuard {
     fn drop(&mut self) {
         let mut peers = self.peers.0.lock();
-        let Some(dialled) = peers.get_mut(&self.address) else { return };
-        dialled.silent = if self.answered { 0 } else { dialled.silent + 1 };
-        if dialled.silent >= RAFT_REDIAL_AFTER {
+        let Some(connection) = peers.get_mut(&self.address) else { return };
+        connection.unanswered = if self.answered { 0 } else { connection.unanswered + 1 };
+        if connection.unanswered >= RAFT_REDIAL_AFTER {
             peers.remove(&self.address);
         }
     }
@@ -100,20 +100,21 @@ impl Transport for GrpcTransport {
             Ok(service) => service,
             Err(error) => return std::future::ready(Err(error)).boxed(),
         };
-        let mut watched = Watched { peers: self.peers.clone(), address: address.to_owned(), answered: false };
+        let mut guard = CallGuard { peers: self.peers.clone(), address: address.to_owned(), answered: false };
         async move {
-            let mut request = Request::new(envelope_out(envelope));
+            let mut request = Request::new(encode_envelope(envelope));
             set_timeout(&mut request, timeout);
-            let answer = match kind {
+            let response = match kind {
                 CallKind::Append => service.append_entries(request).await,
                 CallKind::Vote => service.request_vote(request).await,
                 CallKind::Describe => service.describe(request).await,
                 CallKind::Promise => service.promise(request).await,
                 CallKind::Join => service.join(request).await,
             };
-            let answer = answer.map(|answer| answer.into_inner().body).map_err(|status| error_in(&status));
-            watched.answered(&answer);
-            answer
+            let response =
+                response.map(|response| response.into_inner().body).map_err(|status| decode_error(&status));
+            guard.answered(&response);
+            response
         }
         .boxed()
     }
@@ -124,10 +125,11 @@ impl Transport for GrpcTransport {
             Err(error) => return std::future::ready(Err(error)).boxed(),
         };
         async move {
-            let parts = parts.map(|part| part.map(part_out).map_err(|e| Status::unavailable(e.to_string())));
+            let parts =
+                parts.map(|part| part.map(encode_part).map_err(|e| Status::unavailable(e.to_string())));
             let acks = service.install_snapshot(Request::new(in_process(parts))).await;
-            let acks = acks.map_err(|status| error_in(&status))?.into_inner();
-            Ok(acks.map(|ack| ack.map(ack_in).map_err(|status| error_in(&status))).boxed())
+            let acks = acks.map_err(|status| decode_error(&status))?.into_inner();
+            Ok(acks.map(|ack| ack.map(decode_ack).map_err(|status| decode_error(&status))).boxed())
         }
         .boxed()
     }

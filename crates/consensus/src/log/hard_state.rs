@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use hay_common::disk::{Disk, SharedDisk};
 use serde::{Deserialize, Serialize};
 
-use crate::envelope::Kind;
+use crate::checked_file::FileFormat;
 use crate::error::StartError;
 use crate::types::{LogId, Vote};
 
-const KIND: Kind = Kind { magic: *b"hayRaftS", version: 1 };
+const FILE_FORMAT: FileFormat = FileFormat { magic: *b"hayRaftS", version: 1 };
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HardState {
@@ -33,7 +33,7 @@ pub(crate) struct HardStateFile {
 impl HardStateFile {
     pub(crate) fn open(disk: SharedDisk, log_dir: &Path) -> Result<Self, StartError> {
         let path = log_dir.join("state");
-        let state = KIND.read(disk.as_ref(), &path)?.unwrap_or_default();
+        let state = FILE_FORMAT.read(disk.as_ref(), &path)?.unwrap_or_default();
         Ok(Self { disk, path, state })
     }
 
@@ -49,7 +49,7 @@ impl HardStateFile {
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut HardState)) -> io::Result<()> {
         let mut next = self.state;
         change(&mut next);
-        KIND.publish(self.disk.as_ref(), &self.path, &next)?;
+        FILE_FORMAT.publish(self.disk.as_ref(), &self.path, &next)?;
         self.state = next;
         Ok(())
     }

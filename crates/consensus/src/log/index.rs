@@ -9,7 +9,7 @@ use crate::types::{Entry, LogId};
 
 /// The disk location of an entry's record.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct Location {
     pub(crate) segment: Arc<Segment>,
     pub(crate) offset: u64,
     /// Length of the record's data, in bytes.
@@ -19,15 +19,15 @@ pub(crate) struct Place {
 struct Slot {
     id: LogId,
     /// `None` until the entry is written.
-    place: Option<Place>,
+    location: Option<Location>,
     /// Cumulative size of the entries up to and including this one. The count may start at a purged entry.
-    through: u64,
+    cumulative_bytes: u64,
 }
 
 /// The result of a lookup: a cached entry or its disk location.
 pub(crate) enum Located {
     InMemory(Entry),
-    OnDisk(LogId, Place),
+    OnDisk(LogId, Location),
 }
 
 /// Index of the entries from the purge position to the end of the log.
@@ -41,11 +41,11 @@ pub(crate) struct LogIndex {
 }
 
 impl LogIndex {
-    pub(crate) fn new(purged: Option<LogId>, places: Vec<(LogId, Place)>) -> Self {
-        let mut through = 0;
-        let slots = places.into_iter().map(|(id, place)| {
-            through += u64::from(place.length);
-            Slot { id, place: Some(place), through }
+    pub(crate) fn new(purged: Option<LogId>, locations: Vec<(LogId, Location)>) -> Self {
+        let mut cumulative_bytes = 0;
+        let slots = locations.into_iter().map(|(id, location)| {
+            cumulative_bytes += u64::from(location.length);
+            Slot { id, location: Some(location), cumulative_bytes }
         });
         Self { purged, slots: slots.collect(), ..Self::default() }
     }
@@ -66,7 +66,7 @@ impl LogIndex {
     /// Total size of all entries except the first.
     pub(crate) fn bytes(&self) -> u64 {
         let ends = self.slots.front().zip(self.slots.back());
-        ends.map_or(0, |(first, last)| last.through - first.through)
+        ends.map_or(0, |(first, last)| last.cumulative_bytes - first.cumulative_bytes)
     }
 
     fn first(&self) -> Option<u64> {
@@ -80,30 +80,30 @@ impl LogIndex {
 
     /// Adds an entry that is not written yet. It is visible to readers immediately.
     pub(crate) fn push(&mut self, entry: Entry, bytes: usize) {
-        let through = self.slots.back().map_or(0, |slot| slot.through) + bytes as u64;
-        self.slots.push_back(Slot { id: entry.log_id, place: None, through });
+        let cumulative_bytes = self.slots.back().map_or(0, |slot| slot.cumulative_bytes) + bytes as u64;
+        self.slots.push_back(Slot { id: entry.log_id, location: None, cumulative_bytes });
         self.cache_bytes += bytes;
         self.cache.push_back((entry, bytes));
     }
 
     /// Records the disk locations of the entries starting at `first`, and evicts old entries from the cache.
-    pub(crate) fn written(&mut self, first: u64, places: Vec<Place>) {
+    pub(crate) fn written(&mut self, first: u64, locations: Vec<Location>) {
         if let Some(at) = self.position(first) {
-            for (slot, place) in self.slots.range_mut(at..).zip(places) {
-                slot.place = Some(place);
+            for (slot, location) in self.slots.range_mut(at..).zip(locations) {
+                slot.location = Some(location);
             }
         }
         while self.cache_bytes > LOG_CACHE_BYTES {
             let oldest = self.slots.len().saturating_sub(self.cache.len());
             // Never evict an unwritten entry, because the cache holds its only copy.
-            if self.slots.get(oldest).is_none_or(|slot| slot.place.is_none()) {
+            if self.slots.get(oldest).is_none_or(|slot| slot.location.is_none()) {
                 break;
             }
-            self.forget_oldest();
+            self.evict_oldest();
         }
     }
 
-    fn forget_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         if let Some((_, bytes)) = self.cache.pop_front() {
             self.cache_bytes -= bytes;
         }
@@ -121,8 +121,8 @@ impl LogIndex {
             let Some(slot) = self.slots.get(at) else { break };
             let (item, size) = match at.checked_sub(uncached).and_then(|at| self.cache.get(at)) {
                 Some((entry, size)) => (Located::InMemory(entry.clone()), *size),
-                None => match &slot.place {
-                    Some(place) => (Located::OnDisk(slot.id, place.clone()), place.length as usize),
+                None => match &slot.location {
+                    Some(location) => (Located::OnDisk(slot.id, location.clone()), location.length as usize),
                     None => break,
                 },
             };
@@ -136,12 +136,12 @@ impl LogIndex {
     }
 
     /// The disk location of an entry, if it has been written.
-    pub(crate) fn place(&self, index: u64) -> Option<Place> {
-        self.position(index).and_then(|at| self.slots.get(at)).and_then(|slot| slot.place.clone())
+    pub(crate) fn location(&self, index: u64) -> Option<Location> {
+        self.position(index).and_then(|at| self.slots.get(at)).and_then(|slot| slot.location.clone())
     }
 
     /// Whether the log still contains this entry.
-    pub(crate) fn holds(&self, id: LogId) -> bool {
+    pub(crate) fn contains_entry(&self, id: LogId) -> bool {
         self.position(id.index).and_then(|at| self.slots.get(at)).is_some_and(|slot| slot.id == id)
     }
 
@@ -159,7 +159,7 @@ impl LogIndex {
     pub(crate) fn purge(&mut self, upto: LogId) {
         while self.slots.front().is_some_and(|slot| slot.id.index <= upto.index) {
             if self.cache.len() == self.slots.len() {
-                self.forget_oldest();
+                self.evict_oldest();
             }
             self.slots.pop_front();
         }
@@ -168,7 +168,7 @@ impl LogIndex {
 
     /// The generation of the oldest segment that still holds an entry.
     pub(crate) fn oldest_generation(&self) -> Option<u64> {
-        self.slots.front().and_then(|slot| slot.place.as_ref()).map(|place| place.segment.generation)
+        self.slots.front().and_then(|slot| slot.location.as_ref()).map(|location| location.segment.generation)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -17,7 +17,7 @@ const MEMBERSHIP: u8 = 2;
 
 /// The data is not a valid payload.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("the data of the record is no payload: {0}")]
+#[error("invalid entry payload: {0}")]
 pub(crate) struct DecodeError(&'static str);
 
 pub(crate) fn encode(payload: &EntryPayload<Types>) -> Result<Vec<u8>, postcard::Error> {
@@ -40,19 +40,19 @@ fn encode_batch(batch: &Batch) -> Vec<u8> {
 }
 
 pub(crate) fn decode(mut data: Bytes) -> Result<EntryPayload<Types>, DecodeError> {
-    let kind = data.try_get_u8().map_err(|_| DecodeError("it is empty"))?;
+    let kind = data.try_get_u8().map_err(|_| DecodeError("no data"))?;
     match kind {
         BLANK if data.is_empty() => Ok(EntryPayload::Blank),
         BATCH => decode_batch(data).map(EntryPayload::Normal),
         MEMBERSHIP => postcard::from_bytes(&data)
             .map(EntryPayload::Membership)
-            .map_err(|_| DecodeError("a membership that can't be read")),
-        _ => Err(DecodeError("an unknown kind")),
+            .map_err(|_| DecodeError("malformed membership")),
+        _ => Err(DecodeError("unknown kind")),
     }
 }
 
 fn decode_batch(mut data: Bytes) -> Result<Batch, DecodeError> {
-    const SHORT: DecodeError = DecodeError("a batch that ends early");
+    const SHORT: DecodeError = DecodeError("truncated batch");
     let count = data.try_get_u32_le().map_err(|_| SHORT)? as usize;
     if data.len() / 4 < count {
         return Err(SHORT);
@@ -65,7 +65,11 @@ fn decode_batch(mut data: Bytes) -> Result<Batch, DecodeError> {
         }
         commands.push(data.split_to(length as usize));
     }
-    if data.is_empty() { Ok(Batch::new(commands)) } else { Err(DecodeError("a batch with bytes left over")) }
+    if data.is_empty() {
+        Ok(Batch::new(commands))
+    } else {
+        Err(DecodeError("trailing bytes after the batch"))
+    }
 }
 
 #[cfg(test)]
@@ -75,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn golden_bytes_of_a_batch() {
+    fn golden_bytes_of_batch() {
         let batch = Batch::new(vec![Bytes::from_static(b"ab"), Bytes::new(), Bytes::from_static(b"c")]);
         let data = encode(&EntryPayload::Normal(batch.clone())).unwrap();
         assert_eq!(data, b"\x01\x03\0\0\0\x02\0\0\0\0\0\0\0\x01\0\0\0abc");
@@ -83,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_membership_reads_back() {
+    fn membership_round_trips() {
         let membership = openraft::Membership::new(vec![[1, 2].into()], None);
         let payload = EntryPayload::Membership(membership);
         assert_eq!(decode(encode(&payload).unwrap().into()).unwrap(), payload);
@@ -91,7 +95,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_batch_reads_back_and_no_cut_of_it(sizes in prop::collection::vec(0usize..50, 0..20)) {
+        fn batch_round_trips_and_truncation_fails(sizes in prop::collection::vec(0usize..50, 0..20)) {
             let batch = Batch::new(sizes.iter().map(|s| Bytes::from(vec![7; *s])).collect());
             let data = Bytes::from(encode(&EntryPayload::Normal(batch.clone())).unwrap());
             for cut in 0..data.len() {
@@ -101,7 +105,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
+        fn decoding_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
             let _ = decode(bytes.into());
         }
     }

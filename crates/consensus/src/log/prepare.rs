@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
-use hay_blocking::Orders;
+use hay_blocking::Actor;
 use hay_common::disk::{DiskFile, OpenMode, SharedDisk};
 use hay_common::ids::ClusterId;
 
@@ -13,7 +13,7 @@ use super::segment::{self, FIRST_RECORD, Segment};
 
 /// A request to prepare one segment.
 #[derive(Debug, Clone)]
-pub(crate) struct Order {
+pub(crate) struct SegmentSpec {
     pub(crate) generation: u64,
     /// Random value chosen for this segment only.
     pub(crate) salt: u64,
@@ -28,7 +28,7 @@ pub(crate) fn prepare(
     disk: &SharedDisk,
     dir: &Path,
     cluster: ClusterId,
-    order: &Order,
+    order: &SegmentSpec,
 ) -> io::Result<Segment> {
     let path = dir.join(segment::live_name(order.generation));
     // The spare may be missing if an earlier attempt failed after renaming it.
@@ -60,7 +60,7 @@ fn fill(
     disk: &SharedDisk,
     dir: &Path,
     cluster: ClusterId,
-    order: &Order,
+    order: &SegmentSpec,
     (from, file): (&Path, Arc<dyn DiskFile>),
 ) -> io::Result<Segment> {
     let path = dir.join(segment::live_name(order.generation));
@@ -68,21 +68,21 @@ fn fill(
     let written = file.len()?.max(FIRST_RECORD);
     let capacity = order.bytes.max(written);
     // Syncs the header too.
-    file.zero_ahead(written, capacity)?;
+    file.preallocate_zeros(written, capacity)?;
     disk.rename(from, &path)?;
     disk.sync_dir(dir)?;
     Ok(Segment { generation: order.generation, salt: Some(order.salt), file, path, capacity })
 }
 
 enum Task {
-    Prepare(Order),
+    Prepare(SegmentSpec),
     Remove(PathBuf),
     Stop,
 }
 
 /// The thread that prepares segments and removes surplus ones.
 pub(crate) struct Preparer {
-    tasks: Orders<Task>,
+    tasks: Actor<Task>,
     ready: mpsc::Receiver<io::Result<Segment>>,
 }
 
@@ -90,7 +90,7 @@ impl Preparer {
     pub(crate) fn start(name: &str, disk: SharedDisk, dir: PathBuf, cluster: ClusterId) -> io::Result<Self> {
         let (done, ready) = mpsc::channel();
         let own = disk.clone();
-        let carry = move |task| {
+        let handler = move |task| {
             match task {
                 Task::Prepare(order) => {
                     if done.send(prepare(&own, &dir, cluster, &order)).is_err() {
@@ -99,19 +99,19 @@ impl Preparer {
                 }
                 Task::Remove(path) => {
                     if let Err(error) = own.remove_file(&path) {
-                        tracing::warn!(path = %path.display(), %error, "a surplus log segment could not be removed");
+                        tracing::warn!(path = %path.display(), %error, "cannot remove spare log segment");
                     }
                 }
                 Task::Stop => return ControlFlow::Break(()),
             }
             ControlFlow::Continue(())
         };
-        let tasks = Orders::to(&disk, format!("{name}-log-prep"), || Task::Stop, carry)?;
+        let tasks = Actor::spawn(&disk, format!("{name}-log-prep"), || Task::Stop, handler)?;
         Ok(Self { tasks, ready })
     }
 
     /// Requests the next segment. Only one request may be outstanding.
-    pub(crate) fn order(&self, order: Order) {
+    pub(crate) fn order(&self, order: SegmentSpec) {
         self.send(Task::Prepare(order));
     }
 
@@ -121,20 +121,20 @@ impl Preparer {
 
     fn send(&self, task: Task) {
         // If the thread has died, `take` reports the error.
-        let _ = self.tasks.give(task);
+        let _ = self.tasks.send(task);
     }
 
     /// Waits for the requested segment.
     pub(crate) fn take(&self) -> io::Result<Segment> {
         self.tasks.catch_up();
-        self.ready.recv().map_err(|_| io::Error::other("the thread that prepares log segments has died"))?
+        self.ready.recv().map_err(|_| io::Error::other("the log preallocation thread has stopped"))?
     }
 }
 
 impl Drop for Preparer {
     fn drop(&mut self) {
-        if self.tasks.end(Task::Stop).is_err() {
-            tracing::error!("the thread that prepares log segments panicked");
+        if self.tasks.stop(Task::Stop).is_err() {
+            tracing::error!("log preallocation thread panicked");
         }
     }
 }

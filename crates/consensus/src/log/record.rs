@@ -35,13 +35,13 @@ pub(crate) struct Header {
 
 /// The result of trying to parse a header at some offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum ParsedHeader {
     /// A valid header in the current format.
     Header(Header),
     /// An intact header in a format that this program does not support.
     Newer(u16),
     /// No valid header.
-    Nothing,
+    Invalid,
 }
 
 impl Header {
@@ -71,10 +71,10 @@ impl Header {
     }
 
     /// Parses a header at the start of `bytes`. The header must carry the segment's `mark`.
-    pub(crate) fn find(bytes: &[u8], mark: u64) -> Found {
-        let Some(bytes) = bytes.first_chunk::<HEADER_BYTES>() else { return Found::Nothing };
+    pub(crate) fn find(bytes: &[u8], mark: u64) -> ParsedHeader {
+        let Some(bytes) = bytes.first_chunk::<HEADER_BYTES>() else { return ParsedHeader::Invalid };
         if !bytes.starts_with(&MAGIC) {
-            return Found::Nothing;
+            return ParsedHeader::Invalid;
         }
         let u64_at =
             |at: usize| bytes.get(at..at + 8).and_then(|b| b.try_into().ok()).map_or(0, u64::from_le_bytes);
@@ -82,11 +82,11 @@ impl Header {
             |at: usize| bytes.get(at..at + 4).and_then(|b| b.try_into().ok()).map_or(0, u32::from_le_bytes);
         let covered = bytes.first_chunk::<64>().map_or(0, |covered| crc32c::crc32c(covered));
         if u64_at(8) != mark || covered != u32_at(64) || u32_at(68) != 0 {
-            return Found::Nothing;
+            return ParsedHeader::Invalid;
         }
         let format = (u32_at(4) & 0xffff) as u16;
         if format != FORMAT {
-            return Found::Newer(format);
+            return ParsedHeader::Newer(format);
         }
         let header = Header {
             mark,
@@ -99,9 +99,9 @@ impl Header {
             data_crc: u32_at(60),
         };
         if header.length as usize > LOG_RECORD_BYTES_MAX || u32_at(4) >> 16 != 0 {
-            return Found::Nothing;
+            return ParsedHeader::Invalid;
         }
-        Found::Header(header)
+        ParsedHeader::Header(header)
     }
 
     /// Size of the record, including header and padding.
@@ -110,7 +110,7 @@ impl Header {
     }
 
     /// Whether `data` matches the header's length and checksum.
-    pub(crate) fn fits(&self, data: &[u8]) -> bool {
+    pub(crate) fn matches_data(&self, data: &[u8]) -> bool {
         data.len() == self.length as usize && crc32c::crc32c(data) == self.data_crc
     }
 }
@@ -146,35 +146,35 @@ mod tests {
              701101000000000005000000\
              4cbb719acd028fea00000000"
         );
-        assert_eq!(Header::find(&header().encode(), 3), Found::Header(header()));
-        assert_eq!(Header::find(&header().encode(), 4), Found::Nothing, "of another segment");
+        assert_eq!(Header::find(&header().encode(), 3), ParsedHeader::Header(header()));
+        assert_eq!(Header::find(&header().encode(), 4), ParsedHeader::Invalid, "wrong mark");
     }
 
     #[test]
-    fn every_flipped_bit_hides_the_header() {
+    fn bit_flips_invalidate_header() {
         let bytes = header().encode();
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes;
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert_ne!(Header::find(&bad, 3), Found::Header(header()), "bit {bit}");
+            assert_ne!(Header::find(&bad, 3), ParsedHeader::Header(header()), "bit {bit}");
         }
         for cut in 0..bytes.len() {
-            assert_eq!(Header::find(&bytes[..cut], 3), Found::Nothing);
+            assert_eq!(Header::find(&bytes[..cut], 3), ParsedHeader::Invalid);
         }
     }
 
     #[test]
-    fn a_header_of_a_later_format_is_told_apart() {
+    fn newer_header_format_is_recognized() {
         let mut bytes = header().encode();
         bytes[4] = 2;
         let crc = crc32c::crc32c(&bytes[..64]);
         bytes[64..68].copy_from_slice(&crc.to_le_bytes());
-        assert_eq!(Header::find(&bytes, 3), Found::Newer(2));
-        assert_eq!(Header::find(&bytes, 4), Found::Nothing, "of another segment");
+        assert_eq!(Header::find(&bytes, 3), ParsedHeader::Newer(2));
+        assert_eq!(Header::find(&bytes, 4), ParsedHeader::Invalid, "wrong mark");
     }
 
     #[test]
-    fn records_end_at_multiples_of_eight() {
+    fn records_are_aligned_to_eight_bytes() {
         assert_eq!(record_bytes(0), 72);
         assert_eq!(record_bytes(1), 80);
         assert_eq!(record_bytes(8), 80);

@@ -8,15 +8,15 @@ use hay_common::disk::{SharedDisk, read_exact_at};
 use hay_common::limits::MIB;
 
 use super::hard_state::HardStateFile;
-use super::index::{LogIndex, Place};
-use super::prepare::{Order, Preparer, prepare};
+use super::index::{Location, LogIndex};
+use super::prepare::{Preparer, SegmentSpec, prepare};
 use super::segment::{self, FIRST_RECORD, Name, Scan, Segment};
-use super::writer::{LogConfig, LogHandle, Opened};
+use super::writer::{LogConfig, LogHandle, RecoveredState};
 use crate::error::StartError;
 use crate::limits::LOG_SEGMENT_BYTES_FIRST;
 use crate::types::LogId;
 
-struct Found {
+struct ScannedSegment {
     segment: Arc<Segment>,
     scan: Scan,
 }
@@ -28,30 +28,30 @@ pub(crate) fn open(config: LogConfig, disk: SharedDisk) -> Result<LogHandle, Sta
         let path = path.to_owned();
         move |source: io::Error| StartError::Io { what, path, source }
     };
-    disk.create_dir_all(&dir).map_err(io_at("can't create", &dir))?;
+    disk.create_dir_all(&dir).map_err(io_at("cannot create", &dir))?;
     if let Some(parent) = dir.parent() {
-        disk.sync_dir(parent).map_err(io_at("can't sync", parent))?;
+        disk.sync_dir(parent).map_err(io_at("cannot sync", parent))?;
     }
     // A rename by a killed process is visible but may not be durable. If a vote were relied on and then lost
     // in a power failure, the member could vote twice.
-    disk.sync_dir(&dir).map_err(io_at("can't sync", &dir))?;
+    disk.sync_dir(&dir).map_err(io_at("cannot sync", &dir))?;
     let mut hard = HardStateFile::open(disk.clone(), &dir)?;
     let (generations, spares) = list(&disk, &dir)?;
     let mut max_generation = generations.iter().chain(spares.iter()).copied().max().unwrap_or(0);
-    let found = generations.iter().map(|g| read(&disk, &config, *g)).collect::<Result<Vec<_>, _>>()?;
+    let segments = generations.iter().map(|g| read(&disk, &config, *g)).collect::<Result<Vec<_>, _>>()?;
 
-    let tail = judge(&found, &hard)?;
+    let tail = reconstruct(&segments, &hard)?;
     let mut spares: Vec<PathBuf> = spares.iter().map(|g| dir.join(segment::spare_name(*g))).collect();
     let was_truncating = hard.get().truncating_from.is_some();
-    let kept = mend(&disk, &dir, &found, &tail, &mut spares, was_truncating)
-        .map_err(io_at("can't mend the log in", &dir))?;
+    let retained = repair(&disk, &dir, &segments, &tail, &mut spares, was_truncating)
+        .map_err(io_at("cannot recover the log in", &dir))?;
     if was_truncating {
         hard.change(|state| state.truncating_from = None)
-            .map_err(io_at("can't write the log's state in", &dir))?;
+            .map_err(io_at("cannot write the log's state in", &dir))?;
     }
 
-    let mut live: Vec<Arc<Segment>> = kept.live;
-    let mut prepared = kept.prepared;
+    let mut live: Vec<Arc<Segment>> = retained.live;
+    let mut prepared = retained.prepared;
     if live.is_empty() {
         let first = match prepared.take() {
             Some(segment) => segment,
@@ -59,34 +59,34 @@ pub(crate) fn open(config: LogConfig, disk: SharedDisk) -> Result<LogHandle, Sta
                 max_generation += 1;
                 let bytes = LOG_SEGMENT_BYTES_FIRST.min(config.segment_bytes);
                 let salt = config.random.u64();
-                let order = Order { generation: max_generation, salt, bytes, spare: None };
+                let order = SegmentSpec { generation: max_generation, salt, bytes, spare: None };
                 Arc::new(
                     prepare(&disk, &dir, config.cluster, &order)
-                        .map_err(io_at("can't make a segment in", &dir))?,
+                        .map_err(io_at("cannot create a log segment in", &dir))?,
                 )
             }
         };
         live.push(first);
     }
-    let index = LogIndex::new(hard.get().purged, tail.places);
+    let index = LogIndex::new(hard.get().purged, tail.locations);
     let preparer = Preparer::start(&config.name, disk.clone(), dir.clone(), config.cluster)
-        .map_err(io_at("can't start a thread for", &dir))?;
-    let opened = Opened {
+        .map_err(io_at("cannot start a thread for", &dir))?;
+    let opened = RecoveredState {
         hard,
         index,
         live,
         prepared,
         spares,
-        end: kept.end,
+        end: retained.end,
         max_generation,
         committed: tail.committed,
     };
-    LogHandle::start(config, opened, preparer, disk).map_err(io_at("can't start a thread for", &dir))
+    LogHandle::start(config, opened, preparer, disk).map_err(io_at("cannot start a thread for", &dir))
 }
 
 /// Returns the sorted generations of the segments and of the spares. Deletes unfinished files.
 fn list(disk: &SharedDisk, dir: &Path) -> Result<(Vec<u64>, Vec<u64>), StartError> {
-    let io = |source| StartError::Io { what: "can't list", path: dir.to_owned(), source };
+    let io = |source| StartError::Io { what: "cannot list", path: dir.to_owned(), source };
     let (mut live, mut spares) = (Vec::new(), Vec::new());
     for name in disk.read_dir(dir).map_err(io)? {
         match segment::parse_name(&name) {
@@ -95,7 +95,7 @@ fn list(disk: &SharedDisk, dir: &Path) -> Result<(Vec<u64>, Vec<u64>), StartErro
             Name::Unfinished => disk.remove_file(&dir.join(&name)).map_err(io)?,
             Name::Other if name == Path::new("state") => {}
             Name::Other => {
-                tracing::warn!(path = %dir.join(&name).display(), "an unknown file in the log's directory")
+                tracing::warn!(path = %dir.join(&name).display(), "unknown file in log directory")
             }
         }
     }
@@ -104,22 +104,22 @@ fn list(disk: &SharedDisk, dir: &Path) -> Result<(Vec<u64>, Vec<u64>), StartErro
     Ok((live, spares))
 }
 
-fn read(disk: &SharedDisk, config: &LogConfig, generation: u64) -> Result<Found, StartError> {
+fn read(disk: &SharedDisk, config: &LogConfig, generation: u64) -> Result<ScannedSegment, StartError> {
     let path = config.dir.join(segment::live_name(generation));
-    let (file, bytes) = segment::read_whole(disk.as_ref(), &path).map_err(|source| StartError::Io {
-        what: "can't read",
+    let (file, bytes) = segment::read_all(disk.as_ref(), &path).map_err(|source| StartError::Io {
+        what: "cannot read",
         path: path.clone(),
         source,
     })?;
     let salt = segment::check_header(&path, &bytes, config.cluster, generation)?;
     let segment = Segment { generation, salt, file, path, capacity: bytes.len() as u64 };
     let scan = segment::scan(&bytes, segment.mark());
-    Ok(Found { segment: Arc::new(segment), scan })
+    Ok(ScannedSegment { segment: Arc::new(segment), scan })
 }
 
 /// The log as reconstructed from its segments.
-struct Tail {
-    places: Vec<(LogId, Place)>,
+struct RecoveredLog {
+    locations: Vec<(LogId, Location)>,
     /// The position in the segment list and the offset at which appends continue. `None` if no segment can be
     /// continued.
     active: Option<(usize, u64)>,
@@ -127,40 +127,41 @@ struct Tail {
 }
 
 /// Combines the segments' records into one log. Fails if there is a gap or corruption.
-fn judge(found: &[Found], hard: &HardStateFile) -> Result<Tail, StartError> {
+fn reconstruct(segments: &[ScannedSegment], hard: &HardStateFile) -> Result<RecoveredLog, StartError> {
     let purged = hard.get().purged.map(|id| id.index);
-    let cut = hard.get().truncating_from.unwrap_or(u64::MAX);
+    let truncate_from = hard.get().truncating_from.unwrap_or(u64::MAX);
     let first = purged.map_or(0, |index| index + 1);
     let mut expected = first;
-    let mut tail = Tail { places: Vec::new(), active: None, committed: None };
-    for (number, Found { segment, scan }) in found.iter().enumerate() {
+    let mut tail = RecoveredLog { locations: Vec::new(), active: None, committed: None };
+    for (number, ScannedSegment { segment, scan }) in segments.iter().enumerate() {
         let corrupt = |what: String| StartError::Corrupt { path: segment.path.clone(), what };
         tail.committed = tail.committed.max(scan.committed);
-        for spot in &scan.spots {
-            if spot.id.index >= cut {
+        for record in &scan.records {
+            if record.id.index >= truncate_from {
                 // A truncation was in progress. Ignore all records from here on, including those in later
                 // segments.
-                tail.active = Some((number, spot.offset));
+                tail.active = Some((number, record.offset));
                 return Ok(tail);
             }
-            if spot.id.index >= first {
-                if spot.id.index != expected {
-                    let what = format!("it has entry {} where entry {expected} must be", spot.id.index);
+            if record.id.index >= first {
+                if record.id.index != expected {
+                    let what = format!("found entry {} instead of entry {expected}", record.id.index);
                     return Err(corrupt(what));
                 }
-                let place = Place { segment: segment.clone(), offset: spot.offset, length: spot.length };
-                tail.places.push((spot.id, place));
+                let location =
+                    Location { segment: segment.clone(), offset: record.offset, length: record.length };
+                tail.locations.push((record.id, location));
                 expected += 1;
             }
         }
-        if !scan.spots.is_empty() {
+        if !scan.records.is_empty() {
             tail.active = Some((number, scan.end));
         }
-        check_end(segment, scan, expected >= cut)?;
+        check_end(segment, scan, expected >= truncate_from)?;
     }
     // Appending to a segment that ends below the purge position would leave a gap in its indexes.
-    let last = tail.active.and_then(|(number, _)| found.get(number)).and_then(|f| f.scan.spots.last());
-    if purged > last.map(|spot| spot.id.index) {
+    let last = tail.active.and_then(|(number, _)| segments.get(number)).and_then(|f| f.scan.records.last());
+    if purged > last.map(|record| record.id.index) {
         tail.active = None;
     }
     Ok(tail)
@@ -168,20 +169,20 @@ fn judge(found: &[Found], hard: &HardStateFile) -> Result<Tail, StartError> {
 
 /// Rejects a newer record format, and damage below the durable offset, which cannot be a torn tail.
 fn check_end(segment: &Segment, scan: &Scan, truncated_here: bool) -> Result<(), StartError> {
-    if let Some(found) = scan.newer {
-        return Err(StartError::NewerVersion { path: segment.path.clone(), found: found.into(), known: 1 });
+    if let Some(format) = scan.newer {
+        return Err(StartError::NewerVersion { path: segment.path.clone(), found: format.into(), known: 1 });
     }
-    if scan.synced_behind > scan.end && !truncated_here {
+    if scan.synced_after_end > scan.end && !truncated_here {
         let what = format!(
-            "the record at byte {} can't be read, but {} bytes were durable there",
-            scan.end, scan.synced_behind
+            "the record at byte {} is unreadable, although the first {} bytes were synced",
+            scan.end, scan.synced_after_end
         );
         return Err(StartError::Corrupt { path: segment.path.clone(), what });
     }
     Ok(())
 }
 
-struct Kept {
+struct RetainedSegments {
     live: Vec<Arc<Segment>>,
     prepared: Option<Arc<Segment>>,
     end: u64,
@@ -189,37 +190,37 @@ struct Kept {
 
 /// Zeroes a torn tail and turns segments without live entries into spares. These are the segments before the
 /// first entry and after the last, except one that can serve as the next segment.
-fn mend(
+fn repair(
     disk: &SharedDisk,
     dir: &Path,
-    found: &[Found],
-    tail: &Tail,
+    segments: &[ScannedSegment],
+    tail: &RecoveredLog,
     spares: &mut Vec<PathBuf>,
     was_truncating: bool,
-) -> io::Result<Kept> {
-    let oldest = tail.places.first().map(|(_, place)| place.segment.generation);
-    let active = tail.active.and_then(|(number, end)| found.get(number).map(|f| (f, end)));
-    let mut kept = Kept { live: Vec::new(), prepared: None, end: FIRST_RECORD };
+) -> io::Result<RetainedSegments> {
+    let oldest = tail.locations.first().map(|(_, location)| location.segment.generation);
+    let active = tail.active.and_then(|(number, end)| segments.get(number).map(|f| (f, end)));
+    let mut retained = RetainedSegments { live: Vec::new(), prepared: None, end: FIRST_RECORD };
     let mut emptied = Vec::new();
-    for Found { segment, scan } in found {
+    for ScannedSegment { segment, scan } in segments {
         match active {
             Some((active, end)) if active.segment.generation == segment.generation => {
-                kept.end = end;
-                kept.live.push(segment.clone());
+                retained.end = end;
+                retained.live.push(segment.clone());
             }
             Some((active, _)) if segment.generation < active.segment.generation => {
                 if oldest.is_some_and(|oldest| segment.generation >= oldest) {
-                    kept.live.push(segment.clone());
+                    retained.live.push(segment.clone());
                 } else {
                     emptied.push(segment);
                 }
             }
-            _ if scan.spots.is_empty()
+            _ if scan.records.is_empty()
                 && scan.stale_end == scan.end
                 && segment.salt.is_some()
-                && kept.prepared.is_none() =>
+                && retained.prepared.is_none() =>
             {
-                kept.prepared = Some(segment.clone());
+                retained.prepared = Some(segment.clone());
             }
             _ => emptied.push(segment),
         }
@@ -234,29 +235,31 @@ fn mend(
         disk.sync_dir(dir)?;
     }
     if let Some((active, end)) = active {
-        write_again(active, end)?;
+        rewrite_tail(active, end)?;
     }
     if was_truncating {
         // Zeros written by a killed process may exist only in the page cache, so write them again. Once the
         // truncation marker is cleared, old records that reappeared would count as corruption.
-        let prepared = kept.prepared.iter().map(|segment| (segment, FIRST_RECORD));
-        for (segment, end) in active.iter().map(|(found, end)| (&found.segment, *end)).chain(prepared) {
-            segment.file.zero_ahead(end, segment.capacity)?;
+        let prepared = retained.prepared.iter().map(|segment| (segment, FIRST_RECORD));
+        for (segment, end) in active.iter().map(|(segments, end)| (&segments.segment, *end)).chain(prepared) {
+            segment.file.preallocate_zeros(end, segment.capacity)?;
         }
     } else if let Some((active, end)) = active
         && active.scan.stale_end.max(active.scan.end) > end
     {
-        tracing::info!(path = %active.segment.path.display(), at = end, "cut a torn tail of the log");
-        active.segment.file.zero_ahead(end, active.scan.stale_end.max(active.scan.end))?;
+        tracing::info!(path = %active.segment.path.display(), at = end, "torn log tail discarded");
+        active.segment.file.preallocate_zeros(end, active.scan.stale_end.max(active.scan.end))?;
     }
-    Ok(kept)
+    Ok(retained)
 }
 
 /// Makes the log's tail durable by rewriting it in place before any new append. If a process died between
 /// write and sync, the tail is only in the page cache. If a sync failed, its pages are marked clean and no
 /// later sync writes them. In both cases the tail looks intact when read.
-fn write_again(active: &Found, end: u64) -> io::Result<()> {
-    let Some(last) = active.scan.spots.iter().rev().find(|spot| spot.offset < end) else { return Ok(()) };
+fn rewrite_tail(active: &ScannedSegment, end: u64) -> io::Result<()> {
+    let Some(last) = active.scan.records.iter().rev().find(|record| record.offset < end) else {
+        return Ok(());
+    };
     let file = active.segment.file.as_ref();
     let mut at = last.synced.clamp(FIRST_RECORD, end);
     let mut piece = vec![0; MIB.min(usize::try_from(end - at).unwrap_or(MIB))];

@@ -24,7 +24,7 @@ use hay_common::ids::ClusterId;
 use crate::error::StartError;
 use crate::types::LogId;
 
-use super::record::{ALIGN, Found, HEADER_BYTES, Header};
+use super::record::{ALIGN, HEADER_BYTES, Header, ParsedHeader};
 
 /// Offset of the first record.
 pub(crate) const FIRST_RECORD: u64 = 64;
@@ -110,16 +110,16 @@ pub(crate) fn check_header(
     generation: u64,
 ) -> Result<Option<u64>, StartError> {
     let corrupt = |what: &str| StartError::Corrupt { path: path.to_owned(), what: what.to_owned() };
-    let head = bytes.first_chunk::<64>().ok_or_else(|| corrupt("it is shorter than its header"))?;
+    let head = bytes.first_chunk::<64>().ok_or_else(|| corrupt("the file is shorter than its header"))?;
     let (covered, rest) = head.split_at(40);
     if !covered.starts_with(&MAGIC) || rest.get(..4) != Some(&crc32c::crc32c(covered).to_le_bytes()) {
-        return Err(corrupt("its header's checksum does not match"));
+        return Err(corrupt("header checksum mismatch"));
     }
     let format = covered.get(8..12).and_then(|b| b.try_into().ok()).map_or(0, u32::from_le_bytes);
     let salt = match format {
         1 => None,
         // The salt needs a checksum, because a corrupt salt would hide all records.
-        FORMAT => Some(salt_in(head).ok_or_else(|| corrupt("its header's second checksum does not match"))?),
+        FORMAT => Some(read_salt(head).ok_or_else(|| corrupt("salt checksum mismatch in the header"))?),
         _ => return Err(StartError::NewerVersion { path: path.to_owned(), found: format, known: FORMAT }),
     };
     if covered.get(16..32) != Some(cluster.as_bytes().as_slice()) {
@@ -128,16 +128,16 @@ pub(crate) fn check_header(
         return Err(StartError::Foreign {
             path: path.to_owned(),
             found: format!("cluster {found}"),
-            wanted: format!("cluster {cluster}"),
+            expected: format!("cluster {cluster}"),
         });
     }
     if covered.get(32..40) != Some(generation.to_le_bytes().as_slice()) {
-        return Err(corrupt("its header has another generation than its name"));
+        return Err(corrupt("the generation in the header differs from the file name"));
     }
     Ok(salt)
 }
 
-fn salt_in(head: &[u8; 64]) -> Option<u64> {
+fn read_salt(head: &[u8; 64]) -> Option<u64> {
     let (covered, rest) = head.split_at(52);
     let salt = covered.last_chunk::<8>().map(|salt| u64::from_le_bytes(*salt));
     salt.filter(|_| rest.starts_with(&crc32c::crc32c(covered).to_le_bytes()))
@@ -145,7 +145,7 @@ fn salt_in(head: &[u8; 64]) -> Option<u64> {
 
 /// The location of one entry within a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Spot {
+pub(crate) struct RecordInfo {
     pub(crate) id: LogId,
     pub(crate) offset: u64,
     /// Length of the record's data, in bytes.
@@ -158,13 +158,13 @@ pub(crate) struct Spot {
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
     /// The intact records from the start of the segment, with consecutive indexes.
-    pub(crate) spots: Vec<Spot>,
+    pub(crate) records: Vec<RecordInfo>,
     /// The offset just past the last of those records.
     pub(crate) end: u64,
     /// The highest commit index stored in those records.
     pub(crate) committed: Option<u64>,
     /// The highest `synced` value in any header at or after `end`.
-    pub(crate) synced_behind: u64,
+    pub(crate) synced_after_end: u64,
     /// The offset just past the last header at or after `end`, or `end` if there is none.
     pub(crate) stale_end: u64,
     /// The format of the record at `end`, if this program does not support it.
@@ -175,12 +175,12 @@ pub(crate) struct Scan {
 /// segments.
 pub(crate) fn scan(bytes: &[u8], mark: u64) -> Scan {
     let mut scan = Scan { end: FIRST_RECORD, ..Scan::default() };
-    while let Some(header) = whole_record(bytes, scan.end, mark, &mut scan.newer) {
-        if scan.spots.last().is_some_and(|last| last.id.index.checked_add(1) != Some(header.index)) {
+    while let Some(header) = intact_record(bytes, scan.end, mark, &mut scan.newer) {
+        if scan.records.last().is_some_and(|last| last.id.index.checked_add(1) != Some(header.index)) {
             break;
         }
         let leader = openraft::CommittedLeaderId::new(header.term, header.leader);
-        scan.spots.push(Spot {
+        scan.records.push(RecordInfo {
             id: LogId::new(leader, header.index),
             offset: scan.end,
             length: header.length,
@@ -189,33 +189,33 @@ pub(crate) fn scan(bytes: &[u8], mark: u64) -> Scan {
         scan.committed = scan.committed.max(header.committed);
         scan.end += header.record_bytes();
     }
-    look_behind(bytes, mark, &mut scan);
+    scan_after_end(bytes, mark, &mut scan);
     scan
 }
 
-fn whole_record(bytes: &[u8], at: u64, mark: u64, newer: &mut Option<u16>) -> Option<Header> {
+fn intact_record(bytes: &[u8], at: u64, mark: u64, newer: &mut Option<u16>) -> Option<Header> {
     let rest = bytes.get(usize::try_from(at).ok()?..)?;
     match Header::find(rest, mark) {
-        Found::Header(header) => {
+        ParsedHeader::Header(header) => {
             let data = rest.get(HEADER_BYTES..HEADER_BYTES + header.length as usize)?;
-            header.fits(data).then_some(header)
+            header.matches_data(data).then_some(header)
         }
-        Found::Newer(format) => {
+        ParsedHeader::Newer(format) => {
             *newer = Some(format);
             None
         }
-        Found::Nothing => None,
+        ParsedHeader::Invalid => None,
     }
 }
 
 /// Searches for this segment's headers after the last intact record. They distinguish a torn tail from
 /// corruption, and must be erased before the next append.
-fn look_behind(bytes: &[u8], mark: u64, scan: &mut Scan) {
+fn scan_after_end(bytes: &[u8], mark: u64, scan: &mut Scan) {
     scan.stale_end = scan.end;
     let mut at = scan.end as usize;
     while let Some(rest) = bytes.get(at..).filter(|rest| rest.len() >= HEADER_BYTES) {
-        if let Found::Header(header) = Header::find(rest, mark) {
-            scan.synced_behind = scan.synced_behind.max(header.synced);
+        if let ParsedHeader::Header(header) = Header::find(rest, mark) {
+            scan.synced_after_end = scan.synced_after_end.max(header.synced);
             scan.stale_end = (at + HEADER_BYTES) as u64;
         }
         at += ALIGN;
@@ -223,7 +223,7 @@ fn look_behind(bytes: &[u8], mark: u64, scan: &mut Scan) {
 }
 
 /// Opens an existing segment and reads all of it.
-pub(crate) fn read_whole(disk: &dyn Disk, path: &Path) -> io::Result<(Arc<dyn DiskFile>, Vec<u8>)> {
+pub(crate) fn read_all(disk: &dyn Disk, path: &Path) -> io::Result<(Arc<dyn DiskFile>, Vec<u8>)> {
     let file = disk.open(path, hay_common::disk::OpenMode::ReadWrite)?;
     let len = usize::try_from(file.len()?).map_err(io::Error::other)?;
     let mut bytes = vec![0; len];

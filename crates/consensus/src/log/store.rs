@@ -11,12 +11,12 @@ use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
 use openraft::{AnyError, EntryPayload, OptionalSend, RaftLogReader, StorageIOError};
 use tokio::sync::{oneshot, watch};
 
-use super::index::{Located, Place};
+use super::index::{Located, Location};
 use super::payload;
-use super::record::{Found, HEADER_BYTES, Header};
+use super::record::{HEADER_BYTES, Header, ParsedHeader};
 use super::writer::{LogHandle, NewRecord, Request, stopped};
-use crate::apply::Reached;
-use crate::limits::{LOG_ENTRIES_SENT_BYTES, LOG_RECORD_BYTES_MAX};
+use crate::apply::ApplyProgress;
+use crate::limits::{LOG_RECORD_BYTES_MAX, REPLICATION_MESSAGE_BYTES_MAX};
 use crate::types::{Entry, LogId, StorageError, Types, Vote};
 
 /// openraft's log storage and log reader.
@@ -25,7 +25,7 @@ pub(crate) struct LogStore {
     pub(crate) log: LogHandle,
     /// The apply progress that purges wait for. `None` for a log without a state machine, as in openraft's
     /// test suite, which purges without waiting.
-    pub(crate) reached: Option<watch::Receiver<Reached>>,
+    pub(crate) progress: Option<watch::Receiver<ApplyProgress>>,
 }
 
 impl LogStore {
@@ -52,11 +52,11 @@ fn read_blocking(log: &LogHandle, located: Vec<Located>) -> Result<Vec<Entry>, (
     for located in located {
         match located {
             Located::InMemory(entry) => entries.push(entry),
-            Located::OnDisk(id, place) => match read_entry(id, &place) {
+            Located::OnDisk(id, location) => match read_entry(id, &location) {
                 Ok(entry) => entries.push(entry),
                 // The entry was purged or truncated concurrently and its segment reused. A missing entry is
                 // not an error.
-                Err(_) if !log.shared.index.lock().holds(id) => break,
+                Err(_) if !log.shared.index.lock().contains_entry(id) => break,
                 Err(error) => return Err((id, error)),
             },
         }
@@ -64,23 +64,23 @@ fn read_blocking(log: &LogHandle, located: Vec<Located>) -> Result<Vec<Entry>, (
     Ok(entries)
 }
 
-fn read_entry(id: LogId, place: &Place) -> io::Result<Entry> {
+fn read_entry(id: LogId, location: &Location) -> io::Result<Entry> {
     let corrupt = |what: &str| {
-        let path = place.segment.path.display();
-        io::Error::new(io::ErrorKind::InvalidData, format!("{path} at byte {}: {what}", place.offset))
+        let path = location.segment.path.display();
+        io::Error::new(io::ErrorKind::InvalidData, format!("{path} at byte {}: {what}", location.offset))
     };
-    let mut bytes = vec![0; HEADER_BYTES + place.length as usize];
-    read_exact_at(place.segment.file.as_ref(), &mut bytes, place.offset)?;
-    let Found::Header(header) = Header::find(&bytes, place.segment.mark()) else {
-        return Err(corrupt("no record is there"));
+    let mut bytes = vec![0; HEADER_BYTES + location.length as usize];
+    read_exact_at(location.segment.file.as_ref(), &mut bytes, location.offset)?;
+    let ParsedHeader::Header(header) = Header::find(&bytes, location.segment.mark()) else {
+        return Err(corrupt("invalid record header"));
     };
     let leader = id.leader_id;
     if (header.index, header.term, header.leader) != (id.index, leader.term, leader.node_id) {
-        return Err(corrupt("another record is there"));
+        return Err(corrupt("the record belongs to another entry"));
     }
     let data = Bytes::from(bytes).slice(HEADER_BYTES..);
-    if !header.fits(&data) {
-        return Err(corrupt("the record's data does not match its checksum"));
+    if !header.matches_data(&data) {
+        return Err(corrupt("record checksum mismatch"));
     }
     let payload = payload::decode(data).map_err(|e| corrupt(&e.to_string()))?;
     Ok(Entry { log_id: id, payload })
@@ -105,7 +105,7 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        self.read(start, end, LOG_ENTRIES_SENT_BYTES).await
+        self.read(start, end, REPLICATION_MESSAGE_BYTES_MAX).await
     }
 }
 
@@ -123,9 +123,9 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         let failed = |e: io::Error| StorageError::from(StorageIOError::write_vote(AnyError::new(&e)));
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         self.log.send(Request::Vote(*vote, done)).map_err(failed)?;
-        answer.await.map_err(|_| failed(stopped()))?.map_err(failed)
+        response.await.map_err(|_| failed(stopped()))?.map_err(failed)
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
@@ -153,10 +153,13 @@ impl RaftLogStorage<Types> for LogStore {
             let failed = |e: AnyError| StorageError::from(StorageIOError::write_log_entry(id, e));
             let data = payload::encode(&entry.payload).map_err(|e| failed(AnyError::new(&e)))?;
             if data.len() > LOG_RECORD_BYTES_MAX {
-                return Err(failed(AnyError::error(format!("an entry of {} bytes", data.len()))));
+                return Err(failed(AnyError::error(format!(
+                    "the entry is too large ({} bytes)",
+                    data.len()
+                ))));
             }
             match &entry.payload {
-                EntryPayload::Normal(batch) => batch.1.note_appended(),
+                EntryPayload::Normal(batch) => batch.1.mark_appended(),
                 // Clear the flag before the write, so that this entry and all earlier ones are synced.
                 EntryPayload::Membership(members) if members.nodes().count() > 1 => {
                     self.log.shared.is_alone.store(false, Ordering::Relaxed);
@@ -178,7 +181,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.until_covered(log_id).await?;
+        self.wait_until_applied(log_id).await?;
         self.change(|done| Request::Purge(log_id, done)).await
     }
 }
@@ -187,16 +190,17 @@ impl LogStore {
     /// Waits until the state machine has applied the entries up to `upto`. openraft requests the install of a
     /// received snapshot and the purge below it at the same time. A crash after the purge but before the
     /// snapshot's rename would lose both, and the member could never start again.
-    async fn until_covered(&mut self, upto: LogId) -> Result<(), StorageError> {
-        let Some(reached) = &mut self.reached else { return Ok(()) };
-        let there = reached.wait_for(|reached| match reached {
-            Reached::At(last) => *last >= Some(upto),
-            Reached::Failed => true,
+    async fn wait_until_applied(&mut self, upto: LogId) -> Result<(), StorageError> {
+        let Some(progress) = &mut self.progress else { return Ok(()) };
+        let there = progress.wait_for(|progress| match progress {
+            ApplyProgress::At(last) => *last >= Some(upto),
+            ApplyProgress::Failed => true,
         });
         match there.await.as_deref() {
-            Ok(Reached::At(_)) => Ok(()),
-            Ok(Reached::Failed) | Err(_) => {
-                let what = format!("the log was to be purged up to {upto}, but the state does not get there");
+            Ok(ApplyProgress::At(_)) => Ok(()),
+            Ok(ApplyProgress::Failed) | Err(_) => {
+                let what =
+                    format!("cannot purge the log up to {upto}: the state machine stopped before that entry");
                 Err(StorageIOError::write_logs(AnyError::error(what)).into())
             }
         }
@@ -207,8 +211,8 @@ impl LogStore {
         request: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Request,
     ) -> Result<(), StorageError> {
         let failed = |e: io::Error| StorageError::from(StorageIOError::write_logs(AnyError::new(&e)));
-        let (done, answer) = oneshot::channel();
+        let (done, response) = oneshot::channel();
         self.log.send(request(done)).map_err(failed)?;
-        answer.await.map_err(|_| failed(stopped()))?.map_err(failed)
+        response.await.map_err(|_| failed(stopped()))?.map_err(failed)
     }
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use hay_blocking::Orders;
+use hay_blocking::Actor;
 use hay_common::disk::SharedDisk;
 use hay_common::ids::ClusterId;
 use hay_common::model::Durability;
@@ -18,12 +18,12 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::hard_state::{HardState, HardStateFile};
-use super::index::{LogIndex, Place};
-use super::prepare::{Order, Preparer};
+use super::index::{Location, LogIndex};
+use super::prepare::{Preparer, SegmentSpec};
 use super::record::{HEADER_BYTES, Header, record_bytes};
 use super::segment::{self, FIRST_RECORD, Segment};
+use crate::disk_space::DiskSpace;
 use crate::limits::LOG_SEGMENTS_SPARE;
-use crate::room::Room;
 use crate::types::{LogId, Types, Vote};
 
 /// Configuration of the log.
@@ -45,7 +45,7 @@ pub(crate) struct LogCounters {
 }
 
 /// The state of the log after recovery.
-pub(crate) struct Opened {
+pub(crate) struct RecoveredState {
     pub(crate) hard: HardStateFile,
     pub(crate) index: LogIndex,
     /// Segments from the oldest with entries to the active one. Never empty.
@@ -71,7 +71,7 @@ pub(crate) struct Shared {
     /// other members.
     pub(crate) is_alone: AtomicBool,
     pub(crate) counters: LogCounters,
-    pub(crate) room: Arc<Room>,
+    pub(crate) disk_space: Arc<DiskSpace>,
 }
 
 /// An encoded payload to write, and its entry's id.
@@ -95,13 +95,13 @@ pub(crate) enum Request {
 pub(crate) struct LogHandle {
     pub(crate) shared: Arc<Shared>,
     pub(crate) disk: SharedDisk,
-    requests: Orders<Request>,
+    requests: Actor<Request>,
 }
 
 impl LogHandle {
     pub(crate) fn start(
         config: LogConfig,
-        opened: Opened,
+        opened: RecoveredState,
         preparer: Preparer,
         disk: SharedDisk,
     ) -> io::Result<Self> {
@@ -112,22 +112,22 @@ impl LogHandle {
             committed: Mutex::new(committed),
             is_alone: AtomicBool::new(false),
             counters: LogCounters::default(),
-            room: Arc::default(),
+            disk_space: Arc::default(),
         });
         let name = format!("{}-log", config.name);
         let group = || config.name.clone();
-        let counted = Counted {
+        let handles = MetricHandles {
             syncs: metrics::counter!("hay_raft_log_syncs_total", "group" => group()),
             bytes: metrics::counter!("hay_raft_log_bytes_total", "group" => group()),
         };
         let mut writer = Writer {
-            counted,
+            handles,
             config,
             hard: opened.hard,
             shared: shared.clone(),
             live: opened.live.into(),
             prepared: opened.prepared,
-            ordered: None,
+            requested: None,
             spares: opened.spares,
             preparer,
             end: opened.end,
@@ -136,13 +136,13 @@ impl LogHandle {
             failed: None,
         };
         writer.trim_spares();
-        writer.order_next();
-        let requests = Orders::to(&disk, name, || Request::Stop, move |request| writer.carry_out(request))?;
+        writer.request_next();
+        let requests = Actor::spawn(&disk, name, || Request::Stop, move |request| writer.handle(request))?;
         Ok(Self { shared, disk, requests })
     }
 
     pub(crate) fn send(&self, request: Request) -> io::Result<()> {
-        self.requests.give(request).map_err(|_| stopped())
+        self.requests.send(request).map_err(|_| stopped())
     }
 
     /// In a simulation, runs all queued requests before returning. For callers that would otherwise block the
@@ -153,33 +153,33 @@ impl LogHandle {
 
     /// Stops the writer after its queued requests. Blocks.
     pub(crate) fn stop(&self) {
-        self.shared.room.close();
-        if self.requests.end(Request::Stop).is_err() {
-            tracing::error!("the log's writer panicked");
+        self.shared.disk_space.close();
+        if self.requests.stop(Request::Stop).is_err() {
+            tracing::error!("log writer panicked");
         }
     }
 }
 
 pub(crate) fn stopped() -> io::Error {
-    io::Error::other("the log's writer has stopped")
+    io::Error::other("the log writer has stopped")
 }
 
 /// Metric handles for [`LogCounters`], cached because a lookup by name costs more than the increment.
-struct Counted {
+struct MetricHandles {
     syncs: Counter,
     bytes: Counter,
 }
 
 struct Writer {
     config: LogConfig,
-    counted: Counted,
+    handles: MetricHandles,
     hard: HardStateFile,
     shared: Arc<Shared>,
     /// Segments in use. Appends go to the last one.
     live: VecDeque<Arc<Segment>>,
     prepared: Option<Arc<Segment>>,
     /// The segment that is being prepared.
-    ordered: Option<Order>,
+    requested: Option<SegmentSpec>,
     spares: Vec<PathBuf>,
     preparer: Preparer,
     end: u64,
@@ -191,14 +191,14 @@ struct Writer {
 }
 
 impl Writer {
-    fn carry_out(&mut self, request: Request) -> ControlFlow<()> {
+    fn handle(&mut self, request: Request) -> ControlFlow<()> {
         match request {
             Request::Append(records, flushed) => {
                 flushed.log_io_completed(self.guarded(|writer| writer.append(&records)));
             }
-            Request::Vote(vote, done) => answer(done, self.guarded(|writer| writer.save_vote(vote))),
-            Request::Truncate(index, done) => answer(done, self.guarded(|writer| writer.truncate(index))),
-            Request::Purge(upto, done) => answer(done, self.guarded(|writer| writer.purge(upto))),
+            Request::Vote(vote, done) => respond(done, self.guarded(|writer| writer.save_vote(vote))),
+            Request::Truncate(index, done) => respond(done, self.guarded(|writer| writer.truncate(index))),
+            Request::Purge(upto, done) => respond(done, self.guarded(|writer| writer.purge(upto))),
             Request::Sync => {
                 // A failure is recorded and returned by the next append.
                 let _ = self.guarded(Self::sync);
@@ -212,11 +212,11 @@ impl Writer {
     }
 
     fn guarded(&mut self, work: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
-        if let Some(why) = &self.failed {
-            return Err(io::Error::other(format!("the log failed before: {why}")));
+        if let Some(reason) = &self.failed {
+            return Err(io::Error::other(format!("an earlier log write failed: {reason}")));
         }
         work(self).inspect_err(|error| {
-            tracing::error!(dir = %self.config.dir.display(), %error, "the log failed; this member stops");
+            tracing::error!(dir = %self.config.dir.display(), %error, "log write failed, stopping this member");
             self.failed = Some(error.to_string());
         })
     }
@@ -229,7 +229,7 @@ impl Writer {
     /// a new file, and the old state remains until one is complete.
     fn change(&mut self, change: impl Fn(&mut HardState)) -> io::Result<()> {
         let hard = &mut self.hard;
-        self.shared.room.retry(&self.config.dir, || hard.change(&change))
+        self.shared.disk_space.retry(&self.config.dir, || hard.change(&change))
     }
 
     /// Syncs the log first. The vote is based on the log's contents, so it must not outlive them in a crash.
@@ -242,11 +242,11 @@ impl Writer {
 
     fn append(&mut self, records: &[NewRecord]) -> io::Result<()> {
         let Some(first) = records.first().map(|r| r.id.index) else { return Ok(()) };
-        let mut places = Vec::with_capacity(records.len());
+        let mut locations = Vec::with_capacity(records.len());
         let mut rest = records;
         while !rest.is_empty() {
-            let (now, later) = rest.split_at(self.fitting(rest)?);
-            self.write(now, &mut places)?;
+            let (now, later) = rest.split_at(self.fitting_count(rest)?);
+            self.write(now, &mut locations)?;
             if !later.is_empty() {
                 self.rotate()?;
             }
@@ -255,28 +255,28 @@ impl Writer {
         if self.config.durability == Durability::Sync || !self.shared.is_alone.load(Ordering::Relaxed) {
             self.sync()?;
         }
-        self.shared.index.lock().written(first, places);
+        self.shared.index.lock().written(first, locations);
         Ok(())
     }
 
     /// How many of `records` fit in the active segment. Returns 0 if it is full or has no salt. An empty
     /// segment accepts one record of any size.
-    fn fitting(&self, records: &[NewRecord]) -> io::Result<usize> {
+    fn fitting_count(&self, records: &[NewRecord]) -> io::Result<usize> {
         let active = self.active()?;
         if active.salt.is_none() {
             return Ok(0);
         }
         let capacity = active.capacity;
         let mut end = self.end;
-        let fitting = records.iter().take_while(|record| {
+        let fitting_count = records.iter().take_while(|record| {
             end += record_bytes(record.data.len());
             end <= capacity
         });
-        let count = fitting.count();
+        let count = fitting_count.count();
         Ok(if self.end == FIRST_RECORD { count.max(1) } else { count })
     }
 
-    fn write(&mut self, records: &[NewRecord], places: &mut Vec<Place>) -> io::Result<()> {
+    fn write(&mut self, records: &[NewRecord], locations: &mut Vec<Location>) -> io::Result<()> {
         const PADDING: [u8; 8] = [0; 8];
         if records.is_empty() {
             return Ok(());
@@ -306,10 +306,14 @@ impl Writer {
             let padding = usize::try_from(bytes).unwrap_or(0) - HEADER_BYTES - record.data.len();
             parts.extend([IoSlice::new(header), IoSlice::new(&record.data)]);
             parts.push(IoSlice::new(PADDING.get(..padding).unwrap_or_default()));
-            places.push(Place { segment: segment.clone(), offset: end, length: record.data.len() as u32 });
+            locations.push(Location {
+                segment: segment.clone(),
+                offset: end,
+                length: record.data.len() as u32,
+            });
             end += bytes;
         }
-        self.make_room(&segment, end)?;
+        self.extend_segment(&segment, end)?;
         segment.file.write_all_at(&parts, self.end)?;
         self.shared.counters.bytes.fetch_add(end - self.end, Ordering::Relaxed);
         self.end = end;
@@ -318,19 +322,21 @@ impl Writer {
 
     /// Extends the segment for a record that exceeds its capacity. Zeros are written first, so that a full
     /// disk cannot leave a partial record.
-    fn make_room(&self, segment: &Segment, end: u64) -> io::Result<()> {
+    fn extend_segment(&self, segment: &Segment, end: u64) -> io::Result<()> {
         if end <= segment.capacity {
             return Ok(());
         }
-        self.shared.room.retry(&self.config.dir, || segment.file.zero_ahead(segment.capacity, end))
+        self.shared
+            .disk_space
+            .retry(&self.config.dir, || segment.file.preallocate_zeros(segment.capacity, end))
     }
 
     fn sync(&mut self) -> io::Result<()> {
         if self.synced < self.end {
             self.active()?.file.sync_data()?;
             self.shared.counters.syncs.fetch_add(1, Ordering::Relaxed);
-            self.counted.syncs.increment(1);
-            self.counted.bytes.increment(self.end - self.synced);
+            self.handles.syncs.increment(1);
+            self.handles.bytes.increment(self.end - self.synced);
             self.synced = self.end;
         }
         Ok(())
@@ -342,12 +348,12 @@ impl Writer {
         self.sync()?;
         let next = match self.prepared.take() {
             Some(segment) => segment,
-            None => Arc::new(self.take_ordered()?),
+            None => Arc::new(self.take_requested()?),
         };
         self.live.push_back(next);
         self.end = FIRST_RECORD;
         self.synced = FIRST_RECORD;
-        self.order_next();
+        self.request_next();
         Ok(())
     }
 
@@ -355,15 +361,15 @@ impl Writer {
     /// is retried once. A full disk is retried until there is space, which is safe because the pending
     /// records are not written yet. Meanwhile the group continues without this member, or rejects commands if
     /// this is the only one.
-    fn take_ordered(&mut self) -> io::Result<Segment> {
-        let order = self.ordered.take().ok_or_else(|| io::Error::other("no log segment was ordered"))?;
+    fn take_requested(&mut self) -> io::Result<Segment> {
+        let order = self.requested.take().ok_or_else(|| io::Error::other("no log segment was requested"))?;
         let first = self.preparer.take().or_else(|error| {
-            tracing::warn!(dir = %self.config.dir.display(), %error, "the next log segment was not prepared; trying again");
+            tracing::warn!(dir = %self.config.dir.display(), %error, "log segment preallocation failed, retrying");
             self.preparer.order(order.clone());
             self.preparer.take()
         });
         let mut first = Some(first);
-        self.shared.room.retry(&self.config.dir, || {
+        self.shared.disk_space.retry(&self.config.dir, || {
             first.take().unwrap_or_else(|| {
                 self.preparer.order(order.clone());
                 self.preparer.take()
@@ -371,37 +377,37 @@ impl Writer {
         })
     }
 
-    fn order_next(&mut self) {
-        if self.prepared.is_some() || self.ordered.is_some() {
+    fn request_next(&mut self) {
+        if self.prepared.is_some() || self.requested.is_some() {
             return;
         }
         self.max_generation += 1;
         let current = self.live.back().map_or(0, |segment| segment.capacity);
         let bytes = current.saturating_mul(4).min(self.config.segment_bytes);
         let salt = self.config.random.u64();
-        let order = Order { generation: self.max_generation, salt, bytes, spare: self.spares.pop() };
+        let order = SegmentSpec { generation: self.max_generation, salt, bytes, spare: self.spares.pop() };
         self.preparer.order(order.clone());
-        self.ordered = Some(order);
+        self.requested = Some(order);
     }
 
     /// Removes the entries at and after `index`. The intent is made durable first, so that the next start can
     /// finish the work after a crash.
     fn truncate(&mut self, index: u64) -> io::Result<()> {
-        let Some(place) = self.shared.index.lock().place(index) else { return Ok(()) };
+        let Some(location) = self.shared.index.lock().location(index) else { return Ok(()) };
         self.change(|state| state.truncating_from = Some(index))?;
         let mut dirty_end = self.end;
         while let Some(last) = self.live.back()
-            && last.generation > place.segment.generation
+            && last.generation > location.segment.generation
         {
             let last = last.clone();
             self.live.pop_back();
-            self.set_aside(&last)?;
-            dirty_end = place.segment.file.len()?;
+            self.recycle(&last)?;
+            dirty_end = location.segment.file.len()?;
         }
         self.hard.disk().sync_dir(&self.config.dir)?;
-        place.segment.file.zero_ahead(place.offset, dirty_end)?;
-        self.end = place.offset;
-        self.synced = place.offset;
+        location.segment.file.preallocate_zeros(location.offset, dirty_end)?;
+        self.end = location.offset;
+        self.synced = location.offset;
         self.shared.index.lock().truncate(index);
         self.change(|state| state.truncating_from = None)?;
         self.trim_spares();
@@ -426,7 +432,7 @@ impl Writer {
             && let Some(first) = self.live.front().filter(|segment| segment.generation < keep).cloned()
         {
             self.live.pop_front();
-            self.set_aside(&first)?;
+            self.recycle(&first)?;
             any = true;
         }
         if any {
@@ -436,7 +442,7 @@ impl Writer {
         Ok(())
     }
 
-    fn set_aside(&mut self, segment: &Segment) -> io::Result<()> {
+    fn recycle(&mut self, segment: &Segment) -> io::Result<()> {
         let spare = self.config.dir.join(segment::spare_name(segment.generation));
         self.hard.disk().rename(&segment.path, &spare)?;
         self.spares.push(spare);
@@ -452,7 +458,7 @@ impl Writer {
     }
 }
 
-fn answer(done: oneshot::Sender<io::Result<()>>, result: io::Result<()>) {
+fn respond(done: oneshot::Sender<io::Result<()>>, result: io::Result<()>) {
     // The receiver is gone if openraft has stopped.
     let _ = done.send(result);
 }

@@ -11,7 +11,7 @@ use hay_common::random::SystemRandom;
 use openraft::CommittedLeaderId;
 use tokio::task::spawn_blocking;
 
-use super::disk::{Event, Failing, FailingDisk};
+use super::disk::{DiskFaults, Event, FailingDisk};
 use super::{Journal, command, config, copy_dir, start};
 use crate::open::open;
 use crate::snapshot::Snapshots;
@@ -21,7 +21,7 @@ use crate::{Group, GroupConfig, StartError};
 /// Copies the directory while commands are being written. A file-by-file copy is not atomic. To get a state
 /// that a crash could leave, snapshots are disabled and segments are copied from newest to oldest.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copies_taken_at_any_moment_hold_what_was_acknowledged_before() {
+async fn live_directory_copies_keep_acknowledged_writes() {
     let dir = tempfile::tempdir().unwrap();
     let copies = tempfile::tempdir().unwrap();
     let (group, _) = start(config(&dir.path().join("g"))).await.unwrap();
@@ -90,23 +90,23 @@ fn last_segment(dir: &Path) -> (std::path::PathBuf, usize) {
 
 /// A crash can leave any part of an append. Recovery drops that record and keeps all earlier ones.
 #[tokio::test]
-async fn an_append_cut_at_any_byte_is_a_torn_tail() {
+async fn torn_append_is_dropped_at_any_byte() {
     let dir = tempfile::tempdir().unwrap();
-    let whole = dir.path().join("whole");
-    let (group, _) = start(config(&whole)).await.unwrap();
+    let intact = dir.path().join("whole");
+    let (group, _) = start(config(&intact)).await.unwrap();
     for n in 0..5 {
         group.propose(command(n)).await.unwrap();
     }
-    let (path, before) = last_segment(&whole);
+    let (path, before) = last_segment(&intact);
     let name = path.file_name().unwrap().to_owned();
     group.propose(Bytes::from_static(b"the last command")).await.unwrap();
-    let (_, after) = last_segment(&whole);
+    let (_, after) = last_segment(&intact);
     group.shutdown().await.unwrap();
     let record_start = before.next_multiple_of(8);
     assert!(after > record_start + 72);
     for (cut, garbage) in (record_start..after).flat_map(|cut| [(cut, false), (cut, true)]) {
         let torn = dir.path().join("torn");
-        copy_dir(&whole, &torn);
+        copy_dir(&intact, &torn);
         let file = torn.join("log").join(&name);
         let mut bytes = fs::read(&file).unwrap();
         if garbage {
@@ -130,14 +130,14 @@ async fn an_append_cut_at_any_byte_is_a_torn_tail() {
 /// Damage to a record that precedes another acknowledged one is not a torn tail, so recovery must not
 /// truncate.
 #[tokio::test]
-async fn damage_below_the_synced_end_is_refused() {
+async fn corruption_in_synced_data_fails_startup() {
     let dir = tempfile::tempdir().unwrap();
-    let whole = dir.path().join("whole");
-    let (group, _) = start(config(&whole)).await.unwrap();
+    let intact = dir.path().join("whole");
+    let (group, _) = start(config(&intact)).await.unwrap();
     for n in 0..3 {
         group.propose(command(n)).await.unwrap();
     }
-    let (path, before) = last_segment(&whole);
+    let (path, before) = last_segment(&intact);
     group.propose(Bytes::from_static(b"the last command")).await.unwrap();
     group.shutdown().await.unwrap();
     let bytes = fs::read(&path).unwrap();
@@ -145,7 +145,7 @@ async fn damage_below_the_synced_end_is_refused() {
     let mut refused = 0;
     for at in (0..before.next_multiple_of(8)).step_by(5) {
         let bad = dir.path().join("bad");
-        copy_dir(&whole, &bad);
+        copy_dir(&intact, &bad);
         let file = bad.join("log").join(path.file_name().unwrap());
         let mut changed = bytes.clone();
         changed[at] ^= 0x10;
@@ -169,7 +169,7 @@ async fn damage_below_the_synced_end_is_refused() {
 }
 
 #[tokio::test]
-async fn a_missing_segment_is_refused() {
+async fn missing_segment_fails_startup() {
     let dir = tempfile::tempdir().unwrap();
     let (group, _) = start(config(dir.path())).await.unwrap();
     for n in 0..400 {
@@ -182,18 +182,18 @@ async fn a_missing_segment_is_refused() {
     names.sort();
     assert!(names.len() > 4);
     for missing in [0, 2] {
-        let aside = names[missing].with_extension("aside");
-        fs::rename(&names[missing], &aside).unwrap();
+        let hidden = names[missing].with_extension("aside");
+        fs::rename(&names[missing], &hidden).unwrap();
         let error = start(config(dir.path())).await.err().unwrap();
         assert!(matches!(error, StartError::Corrupt { .. }), "{error}");
-        fs::rename(&aside, &names[missing]).unwrap();
+        fs::rename(&hidden, &names[missing]).unwrap();
     }
     start(config(dir.path())).await.unwrap().0.shutdown().await.unwrap();
 }
 
 /// Records from a segment's earlier use must never reappear after it is reused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn recycled_segments_never_show_what_they_held_before() {
+async fn recycled_segments_hide_old_records() {
     let dir = tempfile::tempdir().unwrap();
     let config = GroupConfig { snapshot_every_entries: 40, ..config(dir.path()) };
     let mut expected = Vec::new();
@@ -213,14 +213,14 @@ async fn recycled_segments_never_show_what_they_held_before() {
         fs::read_dir(dir.path().join("log")).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap());
     let greatest =
         names.filter_map(|n| n.strip_prefix("log-").map(|g| u64::from_str_radix(g, 16).unwrap())).max();
-    assert!(greatest > Some(12), "segments went round: {greatest:?}");
+    assert!(greatest > Some(12), "segments were reused: {greatest:?}");
 }
 
 /// The directory itself must survive a power loss right after the first start.
 #[tokio::test]
-async fn the_name_of_the_directory_is_durable_before_anything_is_acknowledged() {
+async fn directories_are_synced_at_first_start() {
     let dir = tempfile::tempdir().unwrap();
-    let disk = Failing::after(i64::MAX);
+    let disk = DiskFaults::after(i64::MAX);
     let config = config(&dir.path().join("g"));
     let group = Group::start(config, Box::new(Journal::default()), FailingDisk::shared(&disk)).await.unwrap();
     group.shutdown().await.unwrap();
@@ -233,7 +233,7 @@ async fn the_name_of_the_directory_is_durable_before_anything_is_acknowledged() 
 /// Simulates a crash between storing a received snapshot and purging the log. The log's entries were never
 /// committed and have a later term than the snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_ends_below_a_received_snapshot_goes_on_behind_it() {
+async fn log_is_purged_up_to_received_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let (group, _) = start(config(dir.path())).await.unwrap();
     for n in 0..5 {

@@ -10,19 +10,19 @@ use parking_lot::{Condvar, Mutex};
 
 /// Fault state of a test disk. After a set number of operations, either all changes fail, as after `kill -9`,
 /// or only syncs.
-pub(crate) struct Failing {
+pub(crate) struct DiskFaults {
     pub(crate) left: AtomicI64,
     syncs_only: bool,
-    /// Remaining `zero_ahead` calls before they fail with a full disk.
+    /// Remaining `preallocate_zeros` calls before they fail with a full disk.
     pub(crate) zeros_left: AtomicI64,
     pub(crate) zeros_refused: AtomicI64,
     /// If set, files cannot be created or extended.
     full: AtomicBool,
     /// Number of operations rejected because `full` was set.
-    pub(crate) full_said: AtomicUsize,
-    /// Changes to files whose path contains this string block until `let_go`.
+    pub(crate) full_errors: AtomicUsize,
+    /// Changes to files whose path contains this string block until `release`.
     held: Mutex<Option<&'static str>>,
-    let_go: Condvar,
+    release: Condvar,
     waiting: AtomicUsize,
     /// The writes and syncs performed, in order.
     pub(crate) events: Mutex<Vec<Event>>,
@@ -37,7 +37,7 @@ pub(crate) enum Event {
     SyncedDir(PathBuf),
 }
 
-impl Failing {
+impl DiskFaults {
     /// All changes fail after the first `left`.
     pub(crate) fn after(left: i64) -> Arc<Self> {
         Self::of(left, false)
@@ -55,9 +55,9 @@ impl Failing {
             zeros_left: AtomicI64::new(i64::MAX),
             zeros_refused: AtomicI64::new(0),
             full: AtomicBool::new(false),
-            full_said: AtomicUsize::new(0),
+            full_errors: AtomicUsize::new(0),
             held: Mutex::new(None),
-            let_go: Condvar::new(),
+            release: Condvar::new(),
             waiting: AtomicUsize::new(0),
             events: Mutex::default(),
         })
@@ -66,7 +66,7 @@ impl Failing {
     /// Fails all further changes, as if the process had been killed.
     pub(crate) fn kill(&self) {
         self.left.store(0, Ordering::SeqCst);
-        self.let_go();
+        self.release();
     }
 
     /// Sets whether the disk is full.
@@ -79,39 +79,39 @@ impl Failing {
         *self.held.lock() = Some(part);
     }
 
-    pub(crate) fn let_go(&self) {
+    pub(crate) fn release(&self) {
         *self.held.lock() = None;
-        self.let_go.notify_all();
+        self.release.notify_all();
     }
 
     /// Number of blocked operations.
-    pub(crate) fn holding(&self) -> usize {
+    pub(crate) fn blocked_count(&self) -> usize {
         self.waiting.load(Ordering::SeqCst)
     }
 
     /// Whether any operation is blocked.
-    pub(crate) fn holds_any(&self) -> bool {
-        self.holding() > 0
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.blocked_count() > 0
     }
 
-    fn pass(&self, path: &Path) {
+    fn wait_if_held(&self, path: &Path) {
         let mut held = self.held.lock();
         while held.is_some_and(|part| path.to_string_lossy().contains(part)) {
             self.waiting.fetch_add(1, Ordering::SeqCst);
-            self.let_go.wait(&mut held);
+            self.release.wait(&mut held);
             self.waiting.fetch_sub(1, Ordering::SeqCst);
         }
     }
 
-    fn room(&self, is_there: bool) -> io::Result<()> {
-        if self.full.load(Ordering::SeqCst) && !is_there {
-            self.full_said.fetch_add(1, Ordering::SeqCst);
+    fn check_space(&self, is_allocated: bool) -> io::Result<()> {
+        if self.full.load(Ordering::SeqCst) && !is_allocated {
+            self.full_errors.fetch_add(1, Ordering::SeqCst);
             return Err(io::ErrorKind::StorageFull.into());
         }
         Ok(())
     }
 
-    /// Number of `zero_ahead` calls made while the disk was not full.
+    /// Number of `preallocate_zeros` calls made while the disk was not full.
     pub(crate) fn zeroed(&self) -> i64 {
         i64::MAX - self.zeros_left.load(Ordering::SeqCst)
     }
@@ -127,11 +127,11 @@ impl Failing {
         events.iter().rev().find_map(end).unwrap()
     }
 
-    fn note(&self, event: Event) {
+    fn record(&self, event: Event) {
         self.events.lock().push(event);
     }
 
-    fn spend(&self, is_sync: bool) -> io::Result<()> {
+    fn count_operation(&self, is_sync: bool) -> io::Result<()> {
         if self.syncs_only && !is_sync {
             return Ok(());
         }
@@ -143,22 +143,22 @@ impl Failing {
     }
 }
 
-pub(crate) struct FailingDisk(Arc<Failing>);
+pub(crate) struct FailingDisk(Arc<DiskFaults>);
 
 impl FailingDisk {
-    pub(crate) fn shared(failing: &Arc<Failing>) -> SharedDisk {
-        Arc::new(Self(failing.clone()))
+    pub(crate) fn shared(faults: &Arc<DiskFaults>) -> SharedDisk {
+        Arc::new(Self(faults.clone()))
     }
 }
 
-struct FailingFile(Arc<dyn DiskFile>, Arc<Failing>, PathBuf);
+struct FailingFile(Arc<dyn DiskFile>, Arc<DiskFaults>, PathBuf);
 
 impl Disk for FailingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         if mode == OpenMode::CreateNew {
-            self.0.pass(path);
-            self.0.room(false)?;
-            self.0.spend(false)?;
+            self.0.wait_if_held(path);
+            self.0.check_space(false)?;
+            self.0.count_operation(false)?;
         }
         Ok(Arc::new(FailingFile(RealDisk.open(path, mode)?, self.0.clone(), path.to_owned())))
     }
@@ -172,17 +172,17 @@ impl Disk for FailingDisk {
         RealDisk.file_len(path)
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.pass(to);
-        self.0.spend(false)?;
+        self.0.wait_if_held(to);
+        self.0.count_operation(false)?;
         RealDisk.rename(from, to)
     }
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.0.spend(false)?;
+        self.0.count_operation(false)?;
         RealDisk.remove_file(path)
     }
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.spend(true)?;
-        self.0.note(Event::SyncedDir(path.to_owned()));
+        self.0.count_operation(true)?;
+        self.0.record(Event::SyncedDir(path.to_owned()));
         RealDisk.sync_dir(path)
     }
     fn space(&self, path: &Path) -> io::Result<Space> {
@@ -201,30 +201,32 @@ impl DiskFile for FailingFile {
         self.0.try_read_cached(buf, offset)
     }
     fn write_all_at(&self, parts: &[io::IoSlice<'_>], offset: u64) -> io::Result<()> {
-        self.1.pass(&self.2);
+        self.1.wait_if_held(&self.2);
         let bytes: u64 = parts.iter().map(|p| p.len() as u64).sum();
-        self.1.room(offset + bytes <= self.0.len()?)?;
-        self.1.spend(false)?;
-        self.1.note(Event::Wrote(offset, bytes));
+        self.1.check_space(offset + bytes <= self.0.len()?)?;
+        self.1.count_operation(false)?;
+        self.1.record(Event::Wrote(offset, bytes));
         self.0.write_all_at(parts, offset)
     }
     fn sync_data(&self) -> io::Result<()> {
-        self.1.pass(&self.2);
-        self.1.spend(true)?;
-        self.1.note(Event::Synced);
+        self.1.wait_if_held(&self.2);
+        self.1.count_operation(true)?;
+        self.1.record(Event::Synced);
         self.0.sync_data()
     }
-    fn zero_ahead(&self, from: u64, to: u64) -> io::Result<()> {
-        self.1.pass(&self.2);
-        self.1.room(to <= self.0.len()?)?;
+    fn preallocate_zeros(&self, from: u64, to: u64) -> io::Result<()> {
+        self.1.wait_if_held(&self.2);
+        self.1.check_space(to <= self.0.len()?)?;
         if self.1.zeros_left.fetch_sub(1, Ordering::SeqCst) <= 0 {
             self.1.zeros_left.store(0, Ordering::SeqCst);
             self.1.zeros_refused.fetch_add(1, Ordering::SeqCst);
             return Err(io::ErrorKind::StorageFull.into());
         }
         // On failure, half of the zeros are written.
-        self.1.spend(false).or_else(|e| self.0.zero_ahead(from, from + (to - from) / 2).and(Err(e)))?;
-        self.0.zero_ahead(from, to)
+        self.1
+            .count_operation(false)
+            .or_else(|e| self.0.preallocate_zeros(from, from + (to - from) / 2).and(Err(e)))?;
+        self.0.preallocate_zeros(from, to)
     }
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.0.set_len(len)

@@ -11,10 +11,10 @@ use bytes::Bytes;
 use futures::future::join_all;
 use hay_common::disk::RealDisk;
 use hay_common::ids::{ClusterId, MemberId};
-use hay_common::limits::{LOG_SEGMENT_BYTES, PROPOSALS_WAITING_MAX};
+use hay_common::limits::{LOG_SEGMENT_BYTES, PROPOSALS_QUEUED_MAX};
 use hay_common::model::Durability;
 
-use super::disk::{Failing, FailingDisk};
+use super::disk::{DiskFaults, FailingDisk};
 use super::{Journal, command, config, start};
 use crate::limits::{COMMAND_BYTES_MAX, LOG_SEGMENTS_SPARE, PROPOSALS_IN_FLIGHT};
 use crate::{Group, GroupConfig, ProposeError, ReadError, StartError};
@@ -24,7 +24,7 @@ fn number(reply: &Bytes) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_are_answered_in_their_own_order_and_survive_a_restart() {
+async fn commands_apply_in_order_and_survive_restart() {
     let dir = tempfile::tempdir().unwrap();
     let (group, journal) = start(config(dir.path())).await.unwrap();
     assert!(group.status().leading);
@@ -75,7 +75,7 @@ async fn concurrent_commands_share_proposals_and_syncs() {
 }
 
 #[test]
-fn a_proposal_is_synced_while_the_one_before_it_is_applied() {
+fn next_proposal_syncs_during_apply() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let (group, journal) = runtime.block_on(start(config(dir.path()))).unwrap();
@@ -85,24 +85,24 @@ fn a_proposal_is_synced_while_the_one_before_it_is_applied() {
     for n in 0..PROPOSALS_IN_FLIGHT as u64 {
         let own = group.clone();
         answers.push(runtime.spawn(async move { own.propose(command(n)).await }));
-        let mut looks = 0;
+        let mut polls = 0;
         while group.status().counters.syncs <= before + n {
-            looks += 1;
-            assert!(looks < 60_000, "proposal {n} waits for the one before it");
+            polls += 1;
+            assert!(polls < 60_000, "proposal {n} waits for the one before it");
             std::thread::sleep(Duration::from_millis(1));
         }
     }
-    assert!(answers.iter().all(|answer| !answer.is_finished()));
+    assert!(answers.iter().all(|response| !response.is_finished()));
     drop(applying);
-    for (n, answer) in answers.into_iter().enumerate() {
-        assert_eq!(number(&runtime.block_on(answer).unwrap().unwrap()), n as u64);
+    for (n, response) in answers.into_iter().enumerate() {
+        assert_eq!(number(&runtime.block_on(response).unwrap().unwrap()), n as u64);
     }
     runtime.block_on(group.shutdown()).unwrap();
 }
 
-/// A server's main thread waits on `gone`, and must not wake for every entry.
+/// A server's main thread waits on `wait_stopped`, and must not wake for every entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_for_the_end_of_a_group_is_not_woken_by_its_commands() {
+async fn commands_do_not_wake_stop_waiter() {
     struct Woken(AtomicUsize);
     impl Wake for Woken {
         fn wake(self: Arc<Self>) {
@@ -113,19 +113,19 @@ async fn who_waits_for_the_end_of_a_group_is_not_woken_by_its_commands() {
     let (group, _) = start(config(dir.path())).await.unwrap();
     let woken = Arc::new(Woken(AtomicUsize::new(0)));
     let waker = Waker::from(woken.clone());
-    let mut gone = Box::pin(group.gone());
+    let mut stopped = Box::pin(group.wait_stopped());
     for n in 0..100 {
-        assert!(gone.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        assert!(stopped.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         group.propose(command(n)).await.unwrap();
     }
     let woken = woken.0.load(Ordering::SeqCst);
     assert!(woken < 10, "woken {woken} times by 100 commands");
     group.shutdown().await.unwrap();
-    gone.await;
+    stopped.await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_goes_away_does_not_take_its_command_along() {
+async fn cancelled_caller_does_not_cancel_command() {
     let dir = tempfile::tempdir().unwrap();
     let (group, journal) = start(config(dir.path())).await.unwrap();
     for n in 0..20 {
@@ -139,13 +139,13 @@ async fn a_caller_that_goes_away_does_not_take_its_command_along() {
 }
 
 #[tokio::test]
-async fn what_waits_is_bounded() {
+async fn queue_length_and_command_size_are_limited() {
     let dir = tempfile::tempdir().unwrap();
     let (group, journal) = start(config(dir.path())).await.unwrap();
     // On a single-threaded runtime, the queue is not drained until this task yields.
     let mut waiting = Vec::new();
     let mut refused = 0;
-    for n in 0..PROPOSALS_WAITING_MAX as u64 + 10 {
+    for n in 0..PROPOSALS_QUEUED_MAX as u64 + 10 {
         let mut proposal = Box::pin(group.propose(command(n % 10)));
         match futures::poll!(&mut proposal) {
             std::task::Poll::Ready(Err(ProposeError::Overloaded(_))) => refused += 1,
@@ -156,7 +156,7 @@ async fn what_waits_is_bounded() {
     assert_eq!(refused, 10);
     let answered = join_all(waiting).await;
     assert!(answered.iter().all(Result::is_ok));
-    assert_eq!(journal.commands().len(), PROPOSALS_WAITING_MAX);
+    assert_eq!(journal.commands().len(), PROPOSALS_QUEUED_MAX);
 
     let huge = Bytes::from(vec![0; COMMAND_BYTES_MAX + 1]);
     assert!(matches!(group.propose(huge).await, Err(ProposeError::TooLarge { .. })));
@@ -166,7 +166,7 @@ async fn what_waits_is_bounded() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_bound_the_log_and_bring_a_new_machine_up_to_date() {
+async fn snapshots_bound_log_and_restore_state() {
     let dir = tempfile::tempdir().unwrap();
     let config = GroupConfig { snapshot_every_entries: 50, ..config(dir.path()) };
     let (group, _) = start(config.clone()).await.unwrap();
@@ -203,7 +203,7 @@ async fn snapshots_bound_the_log_and_bring_a_new_machine_up_to_date() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bytes_of_log_alone_bring_a_snapshot_too() {
+async fn log_size_triggers_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let (group, _) =
         start(GroupConfig { snapshot_every_bytes: 100 << 10, ..config(dir.path()) }).await.unwrap();
@@ -217,13 +217,13 @@ async fn bytes_of_log_alone_bring_a_snapshot_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_is_waited_out_and_commands_are_refused_meanwhile() {
+async fn full_disk_rejects_commands_until_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
-    let failing = Failing::after(i64::MAX);
+    let faults = DiskFaults::after(i64::MAX);
     let journal = Journal::default();
-    let disk = FailingDisk::shared(&failing);
+    let disk = FailingDisk::shared(&faults);
     let group = Group::start(config(dir.path()), Box::new(journal.clone()), disk).await.unwrap();
-    failing.zeros_left.store(0, Ordering::SeqCst);
+    faults.zeros_left.store(0, Ordering::SeqCst);
     let writing = tokio::spawn({
         let group = group.clone();
         async move {
@@ -232,23 +232,23 @@ async fn a_full_disk_is_waited_out_and_commands_are_refused_meanwhile() {
             }
         }
     });
-    while !group.status().full {
+    while !group.status().disk_full {
         tokio::task::yield_now().await;
     }
     let refused = group.propose(command(1)).await.unwrap_err();
     assert!(matches!(refused, ProposeError::Full(_)), "{refused}");
-    failing.zeros_left.store(i64::MAX, Ordering::SeqCst);
+    faults.zeros_left.store(i64::MAX, Ordering::SeqCst);
     writing.await.unwrap();
-    assert!(!group.status().full);
+    assert!(!group.status().disk_full);
     assert_eq!(journal.commands().len(), 40);
 
     // A group that is waiting for free space can still shut down and restart.
-    failing.zeros_left.store(0, Ordering::SeqCst);
+    faults.zeros_left.store(0, Ordering::SeqCst);
     let writing = tokio::spawn({
         let group = group.clone();
         async move { while group.propose(Bytes::from(vec![8; 3000])).await.is_ok() {} }
     });
-    while !group.status().full {
+    while !group.status().disk_full {
         tokio::task::yield_now().await;
     }
     let _ = group.shutdown().await;
@@ -259,40 +259,40 @@ async fn a_full_disk_is_waited_out_and_commands_are_refused_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_without_room_is_made_later_and_a_large_command_waits() {
+async fn snapshot_and_large_command_wait_for_free_space() {
     let dir = tempfile::tempdir().unwrap();
-    let failing = Failing::after(i64::MAX);
-    let disk = FailingDisk::shared(&failing);
+    let faults = DiskFaults::after(i64::MAX);
+    let disk = FailingDisk::shared(&faults);
     let group = Group::start(config(dir.path()), Box::new(Journal::default()), disk).await.unwrap();
     group.propose(command(0)).await.unwrap();
-    failing.fill(true);
+    faults.fill(true);
     group.snapshot().await.unwrap();
-    while failing.full_said.load(Ordering::SeqCst) == 0 {
+    while faults.full_errors.load(Ordering::SeqCst) == 0 {
         tokio::task::yield_now().await;
     }
     // Commands that fit in the preallocated log still succeed.
     group.propose(command(1)).await.unwrap();
-    failing.fill(false);
+    faults.fill(false);
     while group.status().snapshot.is_none() {
         tokio::task::yield_now().await;
     }
 
     // This command is larger than any segment, so the file must grow.
-    failing.fill(true);
+    faults.fill(true);
     let large = tokio::spawn({
         let group = group.clone();
         async move { group.propose(Bytes::from(vec![7; 40 << 10])).await }
     });
-    while !group.status().full {
+    while !group.status().disk_full {
         tokio::task::yield_now().await;
     }
-    failing.fill(false);
+    faults.fill(false);
     large.await.unwrap().unwrap();
     group.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_state_machine_that_fails_stops_the_group() {
+async fn state_machine_failure_stops_group() {
     let dir = tempfile::tempdir().unwrap();
     let (group, _) = start(config(dir.path())).await.unwrap();
     group.propose(command(0)).await.unwrap();
@@ -302,13 +302,13 @@ async fn a_state_machine_that_fails_stops_the_group() {
     assert!(matches!(group.read_barrier().await, Err(ReadError::Stopped { .. })));
     let mut leading = group.leading();
     leading.wait_for(Option::is_none).await.unwrap();
-    group.gone().await;
+    group.wait_stopped().await;
     assert!(group.status().stopped.is_some());
     group.shutdown().await.unwrap_err();
 }
 
 #[tokio::test]
-async fn a_directory_of_something_else_is_refused() {
+async fn foreign_or_locked_directory_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (group, _) = start(config(dir.path())).await.unwrap();
     let in_use = start(config(dir.path())).await.err().unwrap();
@@ -342,7 +342,7 @@ fn lose_log(dir: &Path) {
 }
 
 #[tokio::test]
-async fn a_log_that_lost_what_the_state_holds_is_refused() {
+async fn log_shorter_than_state_fails_startup() {
     let dir = tempfile::tempdir().unwrap();
     let (group, journal) = start(config(dir.path())).await.unwrap();
     for n in 0..10 {
@@ -358,7 +358,7 @@ async fn a_log_that_lost_what_the_state_holds_is_refused() {
 /// With `async`, a power loss can lose the log but not the state. The entries after the snapshot are then in
 /// no log, so a joining member needs a newer snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_begins_behind_the_newest_snapshot_gets_another() {
+async fn gap_between_snapshot_and_log_triggers_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let config = GroupConfig { durability: Durability::Async, ..config(dir.path()) };
     let journal = Journal::default();
@@ -378,14 +378,14 @@ async fn a_log_that_begins_behind_the_newest_snapshot_gets_another() {
     let group = start().await.unwrap();
     let purged = group.inner.log.shared.index.lock().purged.unwrap();
     let snapshot = group.status().snapshot.unwrap();
-    assert!(snapshot.index >= purged.index, "{snapshot:?}, but the log begins behind {purged}");
+    assert!(snapshot.index >= purged.index, "{snapshot:?}, but the log starts after {purged}");
     group.propose(command(10)).await.unwrap();
     assert_eq!(journal.commands(), (0..=10).map(command).collect::<Vec<_>>());
     group.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_durable_machine_is_given_nothing_twice() {
+async fn durable_state_machine_applies_commands_once() {
     let dir = tempfile::tempdir().unwrap();
     let journal = Journal::default();
     for round in 0..3u64 {
@@ -442,7 +442,7 @@ async fn proposer_figures() {
         let (commands, syncs) = (after.commands - before.0.commands, after.syncs - before.0.syncs);
         assert_eq!(commands, callers * rounds);
         println!(
-            "{callers} callers: {:.0} commands/s, {:.1} commands a sync, {:.0} syncs/s",
+            "{callers} callers: {:.0} commands/s, {:.1} commands per sync, {:.0} syncs/s",
             commands as f64 / took.as_secs_f64(),
             commands as f64 / syncs as f64,
             syncs as f64 / took.as_secs_f64(),

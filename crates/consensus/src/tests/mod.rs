@@ -24,9 +24,9 @@ pub(crate) const CLUSTER: u128 = 0x1111_2222_3333_4444_5555_6666_7777_8888;
 pub(crate) struct Contents {
     pub(crate) commands: Vec<Bytes>,
     pub(crate) applied: Option<Bytes>,
-    /// Number of `apply` calls. `most` is the largest number of commands in one call.
+    /// Number of `apply` calls. `batch_max` is the largest number of commands in one call.
     pub(crate) calls: usize,
-    pub(crate) most: usize,
+    pub(crate) batch_max: usize,
 }
 
 /// In-memory state machine that records all commands in order and replies with each command's index. A
@@ -48,12 +48,12 @@ impl StateMachine for Journal {
     fn apply(&mut self, commands: Vec<Bytes>, applied: Bytes) -> Result<Vec<Bytes>, StateError> {
         let mut contents = self.0.lock();
         contents.calls += 1;
-        contents.most = contents.most.max(commands.len());
+        contents.batch_max = contents.batch_max.max(commands.len());
         contents.applied = Some(applied);
         let mut replies = Vec::new();
         for command in commands {
             if command == "poison" {
-                return Err(StateError::Corrupt("it was told to fail".to_owned()));
+                return Err(StateError::Corrupt("injected failure".to_owned()));
             }
             contents.commands.push(command);
             replies.push(Bytes::from((contents.commands.len() as u64 - 1).to_le_bytes().to_vec()));
@@ -81,7 +81,10 @@ impl StateMachine for Journal {
 
 /// Configures a single-member group in `dir` with small segments.
 pub(crate) fn config(dir: &Path) -> GroupConfig {
-    GroupConfig { segment_bytes: 16 << 10, ..GroupConfig::sole("test", dir, ClusterId::from_random(CLUSTER)) }
+    GroupConfig {
+        segment_bytes: 16 << 10,
+        ..GroupConfig::standalone("test", dir, ClusterId::from_random(CLUSTER))
+    }
 }
 
 pub(crate) async fn start(config: GroupConfig) -> Result<(Group, Journal), StartError> {

@@ -41,14 +41,14 @@ impl StoreBuilder<Types, LogStore, Applier, Guard> for Builder {
         };
         let log = log::open(config, RealDisk::shared()).unwrap();
         let snapshots = Snapshots::open(dir.path().join("snapshots"), RealDisk::shared()).unwrap();
-        let (journal, room) = (Box::new(Journal::default()), log.shared.room.clone());
+        let (journal, disk_space) = (Box::new(Journal::default()), log.shared.disk_space.clone());
         let applier =
-            Applier::start("suite", journal, Applied::default(), Arc::new(snapshots), room).unwrap();
-        Ok((Guard(log.clone(), applier.clone(), dir), LogStore { log, reached: None }, applier))
+            Applier::start("suite", journal, Applied::default(), Arc::new(snapshots), disk_space).unwrap();
+        Ok((Guard(log.clone(), applier.clone(), dir), LogStore { log, progress: None }, applier))
     }
 }
 
 #[test]
-fn openrafts_own_suite_passes() {
+fn openraft_conformance_suite_passes() {
     Suite::<Types, LogStore, Applier, Builder, Guard>::test_all(Builder).unwrap();
 }

@@ -10,21 +10,21 @@ use futures::StreamExt;
 use hay_common::limits::{RPC_BULK_PART_BYTES, RPC_STREAM_DEPTH};
 use tokio::sync::mpsc;
 
-use super::{add_file, safe_name};
-use crate::limits::{RAFT_SNAPSHOT_FILES_MAX, RAFT_SNAPSHOT_STALL};
+use super::files::{add_file, safe_name};
+use crate::limits::{RAFT_SNAPSHOT_FILES_MAX, RAFT_SNAPSHOT_STALL_TIMEOUT};
 use crate::snapshot::IncomingDir;
-use crate::transport::{ArrivingParts, FilePart, SnapshotEnd, SnapshotPart, TransportError};
+use crate::transport::{FilePart, IncomingParts, SnapshotEnd, SnapshotPart, TransportError};
 
 /// Why receiving a snapshot failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReceiveError {
-    #[error("the transfer of the snapshot was cut before its end")]
-    Cut,
-    #[error("nothing of the snapshot came for too long")]
+    #[error("the snapshot transfer was interrupted")]
+    Interrupted,
+    #[error("the snapshot transfer stalled")]
     Stalled,
-    #[error("the snapshot did not arrive as it was sent: {0}")]
-    Damaged(&'static str),
-    #[error("the snapshot could not be written")]
+    #[error("the received snapshot is corrupt: {0}")]
+    Corrupt(&'static str),
+    #[error("cannot write the snapshot")]
     Io(#[from] io::Error),
     #[error(transparent)]
     Transport(#[from] TransportError),
@@ -32,21 +32,21 @@ pub(crate) enum ReceiveError {
 
 /// A complete, durable received snapshot.
 #[derive(Debug)]
-pub(crate) struct Arrived {
+pub(crate) struct ReceivedSnapshot {
     pub(crate) dir: Arc<IncomingDir>,
 }
 
 /// Writes the parts after `Begin` into `dir`. Calls `progress` with the number of bytes written so far.
 pub(crate) async fn receive(
     dir: IncomingDir,
-    mut parts: ArrivingParts,
+    mut parts: IncomingParts,
     progress: impl Fn(u64),
-) -> Result<Arrived, ReceiveError> {
-    let (queue, arriving) = mpsc::channel(RPC_STREAM_DEPTH);
-    let (written, mut news) = tokio::sync::watch::channel(0u64);
+) -> Result<ReceivedSnapshot, ReceiveError> {
+    let (queue, incoming_parts) = mpsc::channel(RPC_STREAM_DEPTH);
+    let (written, mut progress_rx) = tokio::sync::watch::channel(0u64);
     // The writer owns the directory. Even if this future is cancelled, the files are deleted only after
     // writing has stopped.
-    let mut writing = tokio::task::spawn_blocking(move || write_all(dir, arriving, &written));
+    let mut writing = tokio::task::spawn_blocking(move || write_all(dir, incoming_parts, &written));
     let mut queue = Some(queue);
     loop {
         tokio::select! {
@@ -58,7 +58,7 @@ pub(crate) async fn receive(
                         // Stop the writer, and prefer its error if it failed first.
                         drop(queue.take());
                         return match writing.await.map_err(io::Error::other)? {
-                            Ok(_) | Err(ReceiveError::Cut) => Err(error),
+                            Ok(_) | Err(ReceiveError::Interrupted) => Err(error),
                             Err(reason) => Err(reason),
                         };
                     }
@@ -74,99 +74,102 @@ pub(crate) async fn receive(
                     queue = None;
                 }
             }
-            Ok(()) = news.changed() => progress(*news.borrow_and_update()),
+            Ok(()) = progress_rx.changed() => progress(*progress_rx.borrow_and_update()),
         }
     }
 }
 
-async fn next_part(parts: &mut ArrivingParts) -> Result<SnapshotPart, ReceiveError> {
-    match tokio::time::timeout(RAFT_SNAPSHOT_STALL, parts.next()).await {
+async fn next_part(parts: &mut IncomingParts) -> Result<SnapshotPart, ReceiveError> {
+    match tokio::time::timeout(RAFT_SNAPSHOT_STALL_TIMEOUT, parts.next()).await {
         Err(_) => Err(ReceiveError::Stalled),
-        Ok(None) => Err(ReceiveError::Cut),
+        Ok(None) => Err(ReceiveError::Interrupted),
         Ok(Some(part)) => Ok(part?),
     }
 }
 
 fn write_all(
     dir: IncomingDir,
-    mut arriving: mpsc::Receiver<SnapshotPart>,
+    mut incoming_parts: mpsc::Receiver<SnapshotPart>,
     written: &tokio::sync::watch::Sender<u64>,
-) -> Result<Arrived, ReceiveError> {
-    let mut files =
-        Files { dir: dir.path().to_owned(), open: None, seen: SnapshotEnd { files: 0, bytes: 0, crc: 0 } };
+) -> Result<ReceivedSnapshot, ReceiveError> {
+    let mut files = FileWriter {
+        dir: dir.path().to_owned(),
+        open: None,
+        totals: SnapshotEnd { files: 0, bytes: 0, crc: 0 },
+    };
     loop {
-        match arriving.blocking_recv() {
-            None => return Err(ReceiveError::Cut),
-            Some(SnapshotPart::Begin(_)) => return Err(ReceiveError::Damaged("it begins twice")),
+        match incoming_parts.blocking_recv() {
+            None => return Err(ReceiveError::Interrupted),
+            Some(SnapshotPart::Begin(_)) => return Err(ReceiveError::Corrupt("duplicate header")),
             Some(SnapshotPart::File(part)) => {
                 files.take(&part)?;
-                written.send_replace(files.seen.bytes + files.open.as_ref().map_or(0, |open| open.length));
+                written.send_replace(files.totals.bytes + files.open.as_ref().map_or(0, |open| open.length));
             }
             Some(SnapshotPart::End(end)) => {
                 files.check(end)?;
                 sync_dirs(&files.dir)?;
-                return Ok(Arrived { dir: Arc::new(dir) });
+                return Ok(ReceivedSnapshot { dir: Arc::new(dir) });
             }
         }
     }
 }
 
-struct Open {
+struct OpenFile {
     name: String,
     file: fs::File,
     length: u64,
     crc: u32,
 }
 
-struct Files {
+struct FileWriter {
     dir: PathBuf,
-    open: Option<Open>,
-    seen: SnapshotEnd,
+    open: Option<OpenFile>,
+    totals: SnapshotEnd,
 }
 
-impl Files {
+impl FileWriter {
     fn take(&mut self, part: &FilePart) -> Result<(), ReceiveError> {
         if part.data.len() > RPC_BULK_PART_BYTES || crc32c::crc32c(&part.data) != part.crc {
-            return Err(ReceiveError::Damaged("a part does not match its checksum"));
+            return Err(ReceiveError::Corrupt("checksum mismatch in a part"));
         }
         let mut open = match self.open.take() {
             Some(open) if open.name == part.name && open.length == part.offset => open,
             None if part.offset == 0 => self.begin(&part.name)?,
-            Some(_) | None => return Err(ReceiveError::Damaged("its parts are out of order")),
+            Some(_) | None => return Err(ReceiveError::Corrupt("parts out of order")),
         };
         open.file.write_all(&part.data)?;
         open.length += part.data.len() as u64;
         open.crc = crc32c::crc32c_append(open.crc, &part.data);
         if part.last {
             open.file.sync_all()?;
-            self.seen.files += 1;
-            self.seen.bytes += open.length;
-            self.seen.crc = add_file(self.seen.crc, &open.name, open.length, open.crc);
+            self.totals.files += 1;
+            self.totals.bytes += open.length;
+            self.totals.crc = add_file(self.totals.crc, &open.name, open.length, open.crc);
         } else {
             self.open = Some(open);
         }
         Ok(())
     }
 
-    fn begin(&self, name: &str) -> Result<Open, ReceiveError> {
-        let path = safe_name(name).ok_or(ReceiveError::Damaged("a file has a name that is not taken"))?;
-        if self.seen.files >= RAFT_SNAPSHOT_FILES_MAX {
-            return Err(ReceiveError::Damaged("it has too many files"));
+    fn begin(&self, name: &str) -> Result<OpenFile, ReceiveError> {
+        let path = safe_name(name).ok_or(ReceiveError::Corrupt("invalid file name"))?;
+        if self.totals.files >= RAFT_SNAPSHOT_FILES_MAX {
+            return Err(ReceiveError::Corrupt("too many files"));
         }
         let path = self.dir.join(path);
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent)?;
         }
         let file = fs::OpenOptions::new().write(true).create_new(true).open(path)?;
-        Ok(Open { name: name.to_owned(), file, length: 0, crc: 0 })
+        Ok(OpenFile { name: name.to_owned(), file, length: 0, crc: 0 })
     }
 
     fn check(&self, end: SnapshotEnd) -> Result<(), ReceiveError> {
         if self.open.is_some() {
-            return Err(ReceiveError::Damaged("its last file is not whole"));
+            return Err(ReceiveError::Corrupt("the last file is incomplete"));
         }
-        if self.seen != end {
-            return Err(ReceiveError::Damaged("files are missing, or not those that were sent"));
+        if self.totals != end {
+            return Err(ReceiveError::Corrupt("the files do not match the sender's totals"));
         }
         Ok(())
     }

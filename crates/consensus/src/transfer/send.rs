@@ -9,8 +9,8 @@ use futures::StreamExt;
 use hay_common::limits::{RPC_BULK_PART_BYTES, RPC_STREAM_DEPTH};
 use tokio::sync::mpsc;
 
-use super::add_file;
-use crate::limits::RAFT_SNAPSHOT_STALL;
+use super::files::add_file;
+use crate::limits::RAFT_SNAPSHOT_STALL_TIMEOUT;
 use crate::snapshot::SnapshotDir;
 use crate::transport::{
     Acks, Envelope, FilePart, Parts, SnapshotAck, SnapshotEnd, SnapshotPart, TransportError,
@@ -25,7 +25,7 @@ pub(crate) fn read_parts(begin: Envelope, snapshot: SnapshotDir) -> Parts {
     tokio::task::spawn_blocking(move || {
         let sent = send_all(&parts, begin, &snapshot.state_dir());
         if let Err(error) = sent {
-            tracing::warn!(%error, "a snapshot could not be read for sending");
+            tracing::warn!(%error, "cannot read snapshot for transfer");
             // The receiver may have disconnected.
             let _ = parts.blocking_send(Err(error));
         }
@@ -35,8 +35,8 @@ pub(crate) fn read_parts(begin: Envelope, snapshot: SnapshotDir) -> Parts {
 }
 
 fn send_all(parts: &Outgoing, begin: Envelope, dir: &Path) -> io::Result<()> {
-    let gone = || io::Error::from(io::ErrorKind::BrokenPipe);
-    let send = |part| parts.blocking_send(Ok(part)).map_err(|_| gone());
+    let disconnected = || io::Error::from(io::ErrorKind::BrokenPipe);
+    let send = |part| parts.blocking_send(Ok(part)).map_err(|_| disconnected());
     send(SnapshotPart::Begin(begin))?;
     let mut end = SnapshotEnd { files: 0, bytes: 0, crc: 0 };
     for (name, path) in files(dir, "")? {
@@ -72,14 +72,14 @@ fn read_part(file: &mut fs::File) -> io::Result<Bytes> {
 }
 
 /// Lists all files under `dir` recursively, sorted by name.
-fn files(dir: &Path, below: &str) -> io::Result<Vec<(String, PathBuf)>> {
+fn files(dir: &Path, prefix: &str) -> io::Result<Vec<(String, PathBuf)>> {
     let mut found = Vec::new();
     let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
     entries.sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
         let name =
             entry.file_name().into_string().map_err(|_| io::Error::from(io::ErrorKind::InvalidData))?;
-        let name = if below.is_empty() { name } else { format!("{below}/{name}") };
+        let name = if prefix.is_empty() { name } else { format!("{prefix}/{name}") };
         if entry.file_type()?.is_dir() {
             found.extend(files(&entry.path(), &name)?);
         } else {
@@ -90,14 +90,14 @@ fn files(dir: &Path, below: &str) -> io::Result<Vec<(String, PathBuf)>> {
 }
 
 /// Waits for the receiver's final reply. Times out if acknowledgements stop arriving.
-pub(crate) async fn await_done(mut acks: Acks, alive: impl Fn(u64)) -> Result<Bytes, TransportError> {
+pub(crate) async fn await_done(mut acks: Acks, on_progress: impl Fn(u64)) -> Result<Bytes, TransportError> {
     loop {
-        match tokio::time::timeout(RAFT_SNAPSHOT_STALL, acks.next()).await {
+        match tokio::time::timeout(RAFT_SNAPSHOT_STALL_TIMEOUT, acks.next()).await {
             Err(_) => return Err(TransportError::TimedOut),
-            Ok(None) => return Err(TransportError::Unreachable("the transfer was cut".to_owned())),
+            Ok(None) => return Err(TransportError::Unreachable("the transfer was interrupted".to_owned())),
             Ok(Some(Err(error))) => return Err(error),
-            Ok(Some(Ok(SnapshotAck::Progress(bytes)))) => alive(bytes),
-            Ok(Some(Ok(SnapshotAck::Done(answer)))) => return Ok(answer),
+            Ok(Some(Ok(SnapshotAck::Progress(bytes)))) => on_progress(bytes),
+            Ok(Some(Ok(SnapshotAck::Done(response)))) => return Ok(response),
         }
     }
 }

@@ -9,8 +9,9 @@ use hay_common::disk::RealDisk;
 use hay_common::ids::{ClusterId, MemberId};
 use hay_common::limits::MIB;
 
+use super::files::safe_name;
 use super::receive::ReceiveError;
-use super::{read_parts, receive, safe_name};
+use super::{read_parts, receive};
 use crate::snapshot::{SnapshotDir, Snapshots};
 use crate::transport::{Envelope, FilePart, SnapshotPart};
 use crate::types::SnapshotMeta;
@@ -36,14 +37,14 @@ async fn sent(from: &Path) -> Vec<SnapshotPart> {
 }
 
 /// Receives all parts except the first, and returns the names and lengths of the resulting files.
-async fn arrive(parts: Vec<SnapshotPart>) -> Result<Vec<(String, usize)>, ReceiveError> {
+async fn receive_parts(parts: Vec<SnapshotPart>) -> Result<Vec<(String, usize)>, ReceiveError> {
     let dir = tempfile::tempdir().unwrap();
     let snapshots = Snapshots::open(dir.path().to_owned(), RealDisk::shared()).unwrap();
     let parts = futures::stream::iter(parts.into_iter().skip(1).map(Ok)).boxed();
-    let arrived = receive(snapshots.incoming().unwrap(), parts, |_| {}).await;
-    let found = arrived.map(|arrived| {
+    let received = receive(snapshots.incoming().unwrap(), parts, |_| {}).await;
+    let found = received.map(|received| {
         let list = ["deep/er/large", "empty", "exact", "small"];
-        let length = |name: &str| fs::read(arrived.dir.path().join(name)).unwrap().len();
+        let length = |name: &str| fs::read(received.dir.path().join(name)).unwrap().len();
         list.map(|name| (name.to_owned(), length(name))).to_vec()
     });
     // The writer thread releases the directory after its last part, so poll for the deletion.
@@ -53,58 +54,59 @@ async fn arrive(parts: Vec<SnapshotPart>) -> Result<Vec<(String, usize)>, Receiv
         }
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
-    panic!("something is left");
+    panic!("the incoming directory was not removed");
 }
 
 #[tokio::test]
-async fn files_of_all_sizes_arrive_as_they_are() {
+async fn files_of_all_sizes_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let parts = sent(dir.path()).await;
     assert_eq!(parts.len(), 1 + 3 + 1 + 1 + 1 + 1);
-    let found = arrive(parts).await.unwrap();
+    let found = receive_parts(parts).await.unwrap();
     let lengths: Vec<usize> = found.into_iter().map(|(_, length)| length).collect();
     assert_eq!(lengths, [2 * MIB + 100, 0, MIB, 5]);
 }
 
 #[tokio::test]
-async fn whatever_is_missing_changed_or_moved_is_noticed_and_leaves_nothing() {
+async fn faulty_transfers_are_detected_and_cleaned_up() {
     let dir = tempfile::tempdir().unwrap();
-    let whole = sent(dir.path()).await;
-    for cut in 1..whole.len() {
-        let error = arrive(whole[..cut].to_vec()).await.unwrap_err();
-        assert!(matches!(error, ReceiveError::Cut), "cut at {cut}: {error}");
+    let complete = sent(dir.path()).await;
+    for cut in 1..complete.len() {
+        let error = receive_parts(complete[..cut].to_vec()).await.unwrap_err();
+        assert!(matches!(error, ReceiveError::Interrupted), "cut at {cut}: {error}");
     }
-    for missing in 1..whole.len() - 1 {
-        let mut parts = whole.clone();
+    for missing in 1..complete.len() - 1 {
+        let mut parts = complete.clone();
         parts.remove(missing);
-        arrive(parts).await.expect_err("a part is missing");
-        let mut parts = whole.clone();
-        parts.insert(missing, whole[missing].clone());
-        arrive(parts).await.expect_err("a part came twice");
-        if missing + 2 < whole.len() {
-            let mut parts = whole.clone();
+        receive_parts(parts).await.expect_err("a part is missing");
+        let mut parts = complete.clone();
+        parts.insert(missing, complete[missing].clone());
+        receive_parts(parts).await.expect_err("a part is duplicated");
+        if missing + 2 < complete.len() {
+            let mut parts = complete.clone();
             parts.swap(missing, missing + 1);
-            let error = arrive(parts).await;
+            let error = receive_parts(parts).await;
             // The overall checksum depends on the order, so it also detects swapped files.
-            error.expect_err("parts changed places");
+            error.expect_err("parts are swapped");
         }
-        let mut parts = whole.clone();
+        let mut parts = complete.clone();
         let SnapshotPart::File(file) = &mut parts[missing] else { panic!() };
         let mut data = file.data.to_vec();
         data.push(1);
         *file = FilePart { data: data.into(), ..file.clone() };
-        arrive(parts).await.expect_err("a part was changed");
+        receive_parts(parts).await.expect_err("a part was changed");
     }
 }
 
 #[tokio::test]
-async fn names_stay_below_the_directory() {
+async fn file_names_cannot_escape_directory() {
     for name in ["../up", "/etc/passwd", "a/../../b", "", "a//b", "./a", "a/", "a\0b", ".."] {
         assert_eq!(safe_name(name), None, "{name:?}");
         let (data, crc) = (Bytes::from_static(b"x"), crc32c::crc32c(b"x"));
         let file = FilePart { name: name.to_owned(), offset: 0, data, crc, last: true };
-        let error = arrive(vec![SnapshotPart::Begin(begin()), SnapshotPart::File(file)]).await.unwrap_err();
-        assert!(matches!(error, ReceiveError::Damaged(_)), "{name:?}: {error}");
+        let error =
+            receive_parts(vec![SnapshotPart::Begin(begin()), SnapshotPart::File(file)]).await.unwrap_err();
+        assert!(matches!(error, ReceiveError::Corrupt(_)), "{name:?}: {error}");
     }
     assert!(safe_name("000012.sst").is_some() && safe_name("a/b.c").is_some());
 }

@@ -1,8 +1,8 @@
 //! Tests of corrupt replicas and of replicas that hold different needles.
 
 use super::*;
-use crate::limits::{COPIES_DIFFER_AFTER, COPIES_EVENED_AFTER};
-use crate::plan::{differing, even_out, repair};
+use crate::limits::{DIVERGENCE_WARN_AFTER, REPLICA_CATCH_UP_AFTER};
+use crate::plan::{catch_up, divergent, repair};
 
 /// A sealed volume with two identical replicas, and the numbers of their servers.
 fn sealed(servers: u8) -> (World, VolumeId, u8, u8) {
@@ -20,85 +20,96 @@ impl World {
         let (a, b) = (number(0), number(1));
         self.change(a, volume, |report| report.state = VolumeState::Sealed);
         self.settle();
-        [a, b].into_iter().for_each(|n| self.holds(n, volume, 5, 77));
+        [a, b].into_iter().for_each(|n| self.set_needles(n, volume, 5, 77));
         (volume, a, b)
     }
 
     /// The volumes that are due for a catch-up repair.
-    fn uneven(&mut self) -> Vec<VolumeId> {
-        self.look();
-        self.lacking.uneven(&self.view())
+    fn due_for_catch_up(&mut self) -> Vec<VolumeId> {
+        self.update_survey();
+        self.health.due_for_catch_up(&self.view())
     }
 
-    fn holds(&mut self, n: u8, volume: VolumeId, needles: u64, names: u64) {
-        self.change(n, volume, |report| (report.needles, report.names) = (needles, Some(names)));
+    fn set_needles(&mut self, n: u8, volume: VolumeId, needles: u64, names_digest: u64) {
+        self.change(n, volume, |report| {
+            (report.needles, report.names_digest) = (needles, Some(names_digest))
+        });
     }
 
     /// Advances the time. All servers repeat their reports.
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         self.now += time;
         self.servers.keys().copied().collect::<Vec<_>>().into_iter().for_each(|n| self.report(n));
     }
 
-    fn differing(&self, volume: VolumeId) -> Vec<NodeId> {
-        differing(&self.view(), volume, &self.state.volumes[&volume])
+    fn divergent(&self, volume: VolumeId) -> Vec<NodeId> {
+        divergent(&self.view(), volume, &self.state.volumes[&volume])
     }
 }
 
 #[test]
-fn a_delete_that_reaches_one_copy_later_is_no_difference() {
+fn delayed_delete_is_not_divergence() {
     let (mut world, volume, a, b) = sealed(3);
-    world.pass(COPIES_DIFFER_AFTER);
-    world.holds(a, volume, 4, 78);
-    assert!(world.differing(volume).is_empty());
-    world.pass(COPIES_DIFFER_AFTER / 2);
+    world.advance(DIVERGENCE_WARN_AFTER);
+    world.set_needles(a, volume, 4, 78);
+    assert!(world.divergent(volume).is_empty());
+    world.advance(DIVERGENCE_WARN_AFTER / 2);
     // The other replica's digest is old, but this delete is recent, so they are not compared yet.
-    assert!(world.differing(volume).is_empty() && world.survey().differing == 0);
-    world.holds(b, volume, 4, 78);
-    world.pass(COPIES_DIFFER_AFTER);
-    assert!(world.differing(volume).is_empty() && world.survey().differing == 0);
+    assert!(world.divergent(volume).is_empty() && world.survey().divergent == 0);
+    world.set_needles(b, volume, 4, 78);
+    world.advance(DIVERGENCE_WARN_AFTER);
+    assert!(world.divergent(volume).is_empty() && world.survey().divergent == 0);
 }
 
 #[test]
-fn copies_that_stay_different_complete_each_other_and_are_named_where_that_does_not_help() {
+fn divergent_replicas_catch_up_then_warn() {
     let (mut world, volume, a, b) = sealed(3);
-    world.holds(a, volume, 4, 78);
-    assert!(world.uneven().is_empty(), "a delete may be under way");
-    world.pass(COPIES_EVENED_AFTER);
-    assert_eq!((world.uneven(), world.survey().differing), (vec![volume], 0));
-    let steps = even_out(&world.view(), volume).unwrap().steps;
+    world.set_needles(a, volume, 4, 78);
+    assert!(world.due_for_catch_up().is_empty(), "a delete may be in progress");
+    world.advance(REPLICA_CATCH_UP_AFTER);
+    assert_eq!((world.due_for_catch_up(), world.survey().divergent), (vec![volume], 0));
+    let steps = catch_up(&world.view(), volume).unwrap().steps;
     assert_eq!(steps.len(), 1);
     assert_eq!((steps[0].target, steps[0].in_place, steps[0].replaces), (id(a), true, None));
-    assert_eq!(repair(&world.view(), volume).unwrap().steps, steps, "the same for who asks");
+    assert_eq!(
+        repair(&world.view(), volume).unwrap().steps,
+        steps,
+        "an operator's repair plans the same steps"
+    );
     // The catch-up repair did not run or did not help.
-    world.pass(COPIES_DIFFER_AFTER);
-    assert_eq!(world.differing(volume), [id(a)]);
+    world.advance(DIVERGENCE_WARN_AFTER);
+    assert_eq!(world.divergent(volume), [id(a)]);
     let seen = world.survey();
-    assert_eq!((seen.differing, seen.differing_first, seen.lacking), (1, vec![volume], 0));
-    assert_eq!(world.lacking.repairable(&world.view(), VolumeId(0), 9), [volume]);
-    assert_eq!(world.lacking.repairable(&world.view(), volume, 9), []);
+    assert_eq!((seen.divergent, seen.divergent_first, seen.under_replicated), (1, vec![volume], 0));
+    assert_eq!(world.health.repairable(&world.view(), VolumeId(0), 9), [volume]);
+    assert_eq!(world.health.repairable(&world.view(), volume, 9), []);
     let epoch = world.state.volumes[&volume].epoch;
-    assert_eq!(world.state.apply(Command::Complete { volume, epoch, target: id(a) }), Outcome::Done);
-    assert!(world.differing(volume).is_empty(), "who is being completed is not compared");
-    let is_told = |(node, down): &(NodeId, Down)| *node == id(a) && matches!(down, Down::Fill { .. });
-    assert!(decide(&world.view()).down.iter().any(is_told), "though it calls itself whole");
+    assert_eq!(world.state.apply(Command::RepairInPlace { volume, epoch, target: id(a) }), Outcome::Done);
+    assert!(world.divergent(volume).is_empty(), "a repair target is not compared");
+    let is_sent = |(node, server_command): &(NodeId, ServerCommand)| {
+        *node == id(a) && matches!(server_command, ServerCommand::Fill { .. })
+    };
+    assert!(
+        decide(&world.view()).server_commands.iter().any(is_sent),
+        "the fill is sent although the target reports no loss"
+    );
     world.settle();
     assert_eq!(world.state.volumes[&volume].members.len(), 2);
     // The other replica takes the repair's epoch from its confirmation.
     let epoch = world.state.volumes[&volume].epoch;
     world.change(b, volume, |report| report.epoch = epoch);
     // The repaired replica had a needle that the larger one was missing.
-    world.holds(a, volume, 6, 79);
-    world.pass(COPIES_DIFFER_AFTER);
+    world.set_needles(a, volume, 6, 79);
+    world.advance(DIVERGENCE_WARN_AFTER);
     assert_eq!(repair(&world.view(), volume).unwrap().steps[0].target, id(b));
-    world.holds(b, volume, 6, 79);
-    world.pass(COPIES_DIFFER_AFTER);
+    world.set_needles(b, volume, 6, 79);
+    world.advance(DIVERGENCE_WARN_AFTER);
     assert!(repair(&world.view(), volume).unwrap().steps.is_empty());
 }
 
 /// A volume that was writable until the first server's directory was rolled back, and the numbers of its
 /// servers.
-fn set_back(servers: u8) -> (World, VolumeId, u8, u8) {
+fn rolled_back(servers: u8) -> (World, VolumeId, u8, u8) {
     let mut world = World::new(servers, 2);
     let volume = world.leased(&[])[0];
     let members = world.state.volumes[&volume].members.clone();
@@ -108,7 +119,7 @@ fn set_back(servers: u8) -> (World, VolumeId, u8, u8) {
     for n in [a, b] {
         world.change(n, volume, |report| (report.needles, report.size_bytes) = (9, 9000));
     }
-    assert!(!world.step(), "both have all");
+    assert!(!world.step(), "both replicas are complete");
     world.connect(a, old);
     world.settle();
     assert_eq!(world.state.volumes[&volume].state, VolumeState::Sealed);
@@ -116,38 +127,41 @@ fn set_back(servers: u8) -> (World, VolumeId, u8, u8) {
 }
 
 #[test]
-fn a_copy_that_was_set_back_is_completed_at_once() {
-    let (mut world, volume, a, b) = set_back(3);
-    assert_eq!((world.uneven(), world.survey().lacking_first), (vec![volume], vec![volume]));
+fn rolled_back_replica_catches_up_immediately() {
+    let (mut world, volume, a, b) = rolled_back(3);
+    assert_eq!(
+        (world.due_for_catch_up(), world.survey().under_replicated_first),
+        (vec![volume], vec![volume])
+    );
     let plan = repair(&world.view(), volume).unwrap();
-    assert_eq!((plan.whole, plan.unsure, plan.steps.len()), (1, false, 1));
+    assert_eq!((plan.complete, plan.all_incomplete, plan.steps.len()), (1, false, 1));
     assert_eq!((plan.steps[0].target, plan.steps[0].in_place), (id(a), true));
-    assert_eq!(even_out(&world.view(), volume).unwrap().steps, plan.steps, "nobody has to ask for it");
-    world.carry_out(volume, plan);
+    assert_eq!(catch_up(&world.view(), volume).unwrap().steps, plan.steps, "the repair is automatic");
+    world.execute(volume, plan);
     world.settle();
     // The other replica takes the repair's epoch from its confirmation.
     let epoch = world.state.volumes[&volume].epoch;
     world.change(b, volume, |report| report.epoch = epoch);
-    assert_eq!((world.uneven(), world.survey().lacking), (vec![], 0));
+    assert_eq!((world.due_for_catch_up(), world.survey().under_replicated), (vec![], 0));
     let plan = repair(&world.view(), volume).unwrap();
-    assert_eq!((plan.whole, plan.steps.len()), (2, 0));
+    assert_eq!((plan.complete, plan.steps.len()), (2, 0));
 }
 
 #[test]
-fn a_copy_that_was_set_back_lets_nobody_go_who_has_more() {
-    let (mut world, volume, a, b) = set_back(3);
+fn rolled_back_source_replaces_no_member() {
+    let (mut world, volume, a, b) = rolled_back(3);
     world.paused.insert(b);
     world.now += HEARTBEAT_TIMEOUT;
     (0..3).filter(|n| *n != b).for_each(|n| world.report(n));
     world.settle();
     let plan = repair(&world.view(), volume).unwrap();
-    assert_eq!((plan.whole, plan.unsure, plan.steps.len()), (0, true, 1));
+    assert_eq!((plan.complete, plan.all_incomplete, plan.steps.len()), (0, true, 1));
     assert_eq!(plan.steps[0].replaces, None);
     assert!(![id(a), id(b)].contains(&plan.steps[0].target));
 }
 
 #[test]
-fn a_volume_of_which_all_copies_were_set_back_to_nothing_is_not_forgotten() {
+fn fully_rolled_back_volume_is_not_dropped() {
     let mut world = World::new(2, 2);
     world.is_written = false;
     let volume = world.leased(&[])[0];
@@ -160,21 +174,21 @@ fn a_volume_of_which_all_copies_were_set_back_to_nothing_is_not_forgotten() {
     }
     world.settle();
     assert_eq!(world.state.volumes[&volume].state, VolumeState::Sealed);
-    assert_eq!((world.uneven(), world.survey().lacking_first), (vec![], vec![volume]));
+    assert_eq!((world.due_for_catch_up(), world.survey().under_replicated_first), (vec![], vec![volume]));
 }
 
 #[test]
-fn a_server_completes_one_copy_at_a_time_and_only_where_it_has_room() {
+fn catch_up_needs_idle_server_with_space() {
     let (mut world, volume, a, _) = sealed(2);
     let (other, _, _) = world.seal_one();
-    [volume, other].into_iter().for_each(|id| world.holds(a, id, 4, 78));
-    world.pass(COPIES_EVENED_AFTER);
-    assert_eq!(world.uneven(), [volume, other]);
-    let is_due = |world: &World| !even_out(&world.view(), other).unwrap().steps.is_empty();
+    [volume, other].into_iter().for_each(|id| world.set_needles(a, id, 4, 78));
+    world.advance(REPLICA_CATCH_UP_AFTER);
+    assert_eq!(world.due_for_catch_up(), [volume, other]);
+    let is_due = |world: &World| !catch_up(&world.view(), other).unwrap().steps.is_empty();
     assert!(is_due(&world));
     let epoch = world.state.volumes[&volume].epoch;
-    assert_eq!(world.state.apply(Command::Complete { volume, epoch, target: id(a) }), Outcome::Done);
-    assert!(!is_due(&world), "its turn comes");
+    assert_eq!(world.state.apply(Command::RepairInPlace { volume, epoch, target: id(a) }), Outcome::Done);
+    assert!(!is_due(&world), "one fill at a time on each server");
     world.settle();
     assert!(is_due(&world));
     let server = world.servers.get_mut(&a).unwrap();
@@ -184,7 +198,7 @@ fn a_server_completes_one_copy_at_a_time_and_only_where_it_has_room() {
 }
 
 #[test]
-fn only_whole_copies_that_have_taken_the_seal_are_compared() {
+fn only_healthy_sealed_replicas_are_compared() {
     type Change = fn(&mut VolumeReport);
     let changes: [Change; 6] = [
         |report| report.incomplete = true,
@@ -192,38 +206,38 @@ fn only_whole_copies_that_have_taken_the_seal_are_compared() {
         |report| report.damaged = 1,
         |report| report.read_only_reason = Some("a sync failed".to_owned()),
         |report| report.epoch = Epoch(report.epoch.0 - 1),
-        |report| report.names = None,
+        |report| report.names_digest = None,
     ];
     for (number, change) in changes.into_iter().enumerate() {
         let (mut world, volume, a, _) = sealed(3);
-        world.holds(a, volume, 4, 78);
-        world.pass(COPIES_DIFFER_AFTER);
-        assert_eq!(world.differing(volume), [id(a)]);
+        world.set_needles(a, volume, 4, 78);
+        world.advance(DIVERGENCE_WARN_AFTER);
+        assert_eq!(world.divergent(volume), [id(a)]);
         world.change(a, volume, change);
-        assert!(world.differing(volume).is_empty(), "change {number}");
+        assert!(world.divergent(volume).is_empty(), "change {number}");
     }
 }
 
 #[test]
-fn a_damaged_copy_is_left_to_its_server_until_somebody_asks_for_more() {
+fn corrupt_replica_is_replaced_only_on_request() {
     for servers in [2, 3] {
         let (mut world, volume, a, _) = sealed(servers);
         world.change(a, volume, |report| report.damaged = 2);
-        assert_eq!(world.survey().lacking, 1);
-        assert!(!world.step(), "its server sees to it");
+        assert_eq!(world.survey().under_replicated, 1);
+        assert!(!world.step(), "its server rebuilds it without the master");
         let steps = repair(&world.view(), volume).unwrap().steps;
         assert_eq!(steps.len(), 1);
         // It is replaced if another server has space, and otherwise rebuilt in place.
         let replaced = (servers == 3).then_some(id(a));
         assert_eq!((steps[0].in_place, steps[0].replaces), (servers == 2, replaced));
         world.change(a, volume, |report| report.damaged = 0);
-        assert_eq!(world.survey().lacking, 0);
+        assert_eq!(world.survey().under_replicated, 0);
         assert!(repair(&world.view(), volume).unwrap().steps.is_empty());
     }
 }
 
 #[test]
-fn a_damaged_volume_that_takes_appends_is_sealed_also_the_only_copy() {
+fn corrupt_writable_volume_is_sealed() {
     for (servers, replicas) in [(3, 2), (1, 1)] {
         let mut world = World::new(servers, replicas);
         let volume = world.leased(&[])[0];
@@ -233,7 +247,7 @@ fn a_damaged_volume_that_takes_appends_is_sealed_also_the_only_copy() {
             report.damaged = 1;
             report.read_only_reason = Some("1 needle is damaged, at offset 4128".to_owned());
         });
-        assert!(!world.leased(&[]).contains(&volume), "nobody is sent there any more");
+        assert!(!world.leased(&[]).contains(&volume), "the volume is no longer leased");
         world.settle();
         assert_eq!(world.state.volumes[&volume].state, VolumeState::Sealed);
     }

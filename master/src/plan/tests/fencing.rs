@@ -27,7 +27,7 @@ enum Broken {
 }
 
 #[derive(Clone, Default)]
-struct Copy {
+struct Replica {
     epoch: Epoch,
     sealed: bool,
     needles: BTreeSet<u64>,
@@ -45,15 +45,15 @@ struct Model {
     random: SharedRandom,
     broken: Broken,
     state: State,
-    live: Live,
+    live: LiveState,
     policy: Policy,
     now: Duration,
     volume: VolumeId,
     members: Vec<Member>,
-    copies: BTreeMap<NodeId, Copy>,
-    sessions: BTreeMap<NodeId, (u64, mpsc::Receiver<Down>)>,
+    copies: BTreeMap<NodeId, Replica>,
+    sessions: BTreeMap<NodeId, (u64, mpsc::Receiver<ServerCommand>)>,
     cut: BTreeSet<NodeId>,
-    flights: Vec<InFlight>,
+    in_flight: Vec<InFlight>,
     /// The epoch in each writer's lease. Some writers never learn a newer one.
     leases: Vec<Epoch>,
     next: u64,
@@ -71,13 +71,13 @@ impl Model {
             let (id, volume) = world.state.volumes.iter().next().unwrap();
             (*id, volume.members.clone())
         };
-        let copy = Copy { epoch: Epoch(1), ..Copy::default() };
+        let copy = Replica { epoch: Epoch(1), ..Replica::default() };
         let copies = members.iter().map(|m| (m.node, copy.clone())).collect();
         let mut model = Self {
             random,
             broken,
             state: world.state,
-            live: Live::default(),
+            live: LiveState::default(),
             policy: world.policy,
             now: world.now,
             volume,
@@ -85,13 +85,13 @@ impl Model {
             copies,
             sessions: BTreeMap::new(),
             cut: BTreeSet::new(),
-            flights: Vec::new(),
+            in_flight: Vec::new(),
             leases: vec![Epoch(1); 3],
             next: 0,
             acknowledged: BTreeSet::new(),
             at_seal: None,
         };
-        model.live.begin(model.now);
+        model.live.reset(model.now);
         for node in model.copies.keys().copied().collect::<Vec<_>>() {
             model.connect(node);
         }
@@ -131,7 +131,7 @@ impl Model {
             tiering: None,
             cleaned: Vec::new(),
         };
-        let _ = self.live.hear(session, report, self.now);
+        let _ = self.live.process_report(session, report, self.now);
     }
 
     fn pick(&self, from: usize, to: usize) -> usize {
@@ -164,7 +164,7 @@ impl Model {
         self.now += Duration::from_millis(self.pick(1, 1500) as u64);
         match self.pick(0, 100) {
             0..30 => self.begin_append(),
-            30..60 => self.go_on(),
+            30..60 => self.deliver_append(),
             60..75 => {
                 let node = self.member();
                 if !self.cut.contains(&node) {
@@ -187,9 +187,9 @@ impl Model {
                 self.copies.get_mut(&node).unwrap().sealed |= seals;
             }
             _ => {
-                let who = self.pick(0, self.leases.len());
+                let writer = self.pick(0, self.leases.len());
                 if let Some(volume) = self.state.volumes.get(&self.volume) {
-                    self.leases[who] = volume.epoch;
+                    self.leases[writer] = volume.epoch;
                 }
             }
         }
@@ -197,8 +197,8 @@ impl Model {
     }
 
     fn begin_append(&mut self) {
-        let who = self.pick(0, self.leases.len());
-        let epoch = self.leases[who];
+        let writer = self.pick(0, self.leases.len());
+        let epoch = self.leases[writer];
         let primary = self.member();
         self.next += 1;
         let needle = self.next;
@@ -209,25 +209,25 @@ impl Model {
             self.acknowledge(needle);
         }
         let missing = self.members.iter().map(|m| m.node).filter(|node| *node != primary).collect();
-        self.flights.push(InFlight { needle, epoch, missing, failed: false });
+        self.in_flight.push(InFlight { needle, epoch, missing, failed: false });
     }
 
     /// Tries to deliver one append in flight to its next member.
-    fn go_on(&mut self) {
-        if self.flights.is_empty() {
+    fn deliver_append(&mut self) {
+        if self.in_flight.is_empty() {
             return;
         }
-        let at = self.pick(0, self.flights.len());
+        let at = self.pick(0, self.in_flight.len());
         let (needle, epoch, node) = {
-            let flight = &mut self.flights[at];
+            let flight = &mut self.in_flight[at];
             (flight.needle, flight.epoch, flight.missing.pop_front().unwrap())
         };
         let lost = self.pick(0, 10);
         // The request is lost (0), or it is stored and the reply is lost (1), or both arrive.
         let stored = lost != 0 && self.stores(node, needle, epoch);
-        self.flights[at].failed |= !stored || lost == 1;
-        if self.flights[at].missing.is_empty() {
-            let flight = self.flights.swap_remove(at);
+        self.in_flight[at].failed |= !stored || lost == 1;
+        if self.in_flight[at].missing.is_empty() {
+            let flight = self.in_flight.swap_remove(at);
             if !flight.failed {
                 self.acknowledge(needle);
             }
@@ -244,14 +244,14 @@ impl Model {
         if self.cut.contains(&node) {
             return;
         }
-        while let Ok(down) = self.sessions.get_mut(&node).unwrap().1.try_recv() {
+        while let Ok(server_command) = self.sessions.get_mut(&node).unwrap().1.try_recv() {
             let copy = self.copies.get_mut(&node).unwrap();
-            match down {
-                Down::Seal { volume, epoch } if volume == self.volume => {
+            match server_command {
+                ServerCommand::Seal { volume, epoch } if volume == self.volume => {
                     copy.epoch = copy.epoch.max(epoch);
                     copy.sealed = true;
                 }
-                Down::Confirm(confirmed) => {
+                ServerCommand::Confirm(confirmed) => {
                     let is_sealed = |c: &&crate::live::Confirmed| {
                         c.volume == self.volume && c.state == VolumeState::Sealed
                     };
@@ -269,10 +269,10 @@ impl Model {
     fn decide(&mut self) {
         let view = View { state: &self.state, live: &self.live, now: self.now, policy: &self.policy };
         let plan = decide(&view);
-        for (node, down) in plan.down {
-            self.live.send(node, down, self.now);
+        for (node, server_command) in plan.server_commands {
+            self.live.send(node, server_command, self.now);
         }
-        self.live.tell(self.state.version);
+        self.live.mark_confirmed(self.state.version);
         for command in plan.commands {
             if matches!(command, Command::Create(_)) {
                 continue;
@@ -286,15 +286,15 @@ impl Model {
         }
         if self.broken == Broken::RemovedBeforeSeal
             && self.copies.keys().all(|node| {
-                self.live.report(*node, self.volume, self.now).is_some_and(VolumeReport::is_blank)
+                self.live.report(*node, self.volume, self.now).is_some_and(VolumeReport::is_empty)
             })
         {
             self.state.volumes.remove(&self.volume);
         }
         let Some(volume) = self.state.volumes.get(&self.volume) else { return };
         if self.at_seal.is_none() && volume.state == VolumeState::Sealed {
-            let has_sealed = |copy: &&Copy| copy.sealed && copy.epoch >= volume.epoch;
-            let mut sources: Vec<&Copy> = self.copies.values().filter(has_sealed).collect();
+            let has_sealed = |copy: &&Replica| copy.sealed && copy.epoch >= volume.epoch;
+            let mut sources: Vec<&Replica> = self.copies.values().filter(has_sealed).collect();
             if sources.is_empty() {
                 sources.extend(self.copies.values());
             }
@@ -307,7 +307,7 @@ impl Model {
         if let Some(needle) = self.acknowledged.first()
             && !self.state.volumes.contains_key(&self.volume)
         {
-            return Err(format!("needle {needle} was acknowledged, and its volume is in the map no more"));
+            return Err(format!("needle {needle} was acknowledged, but its volume was removed from the map"));
         }
         for needle in &self.acknowledged {
             for (node, copy) in &self.copies {
@@ -326,14 +326,14 @@ impl Model {
 }
 
 /// The first seed that violates an invariant, with the violation.
-fn first_wrong(broken: Broken, seeds: u64) -> Option<(u64, String)> {
+fn first_violation(broken: Broken, seeds: u64) -> Option<(u64, String)> {
     let (mut sealed, mut removed, mut acknowledged) = (0, 0, 0);
     for seed in 0..seeds {
         let mut model = Model::new(seed, broken);
         for _ in 0..120 {
             model.step();
-            if let Err(wrong) = model.check() {
-                return Some((seed, wrong));
+            if let Err(violation) = model.check() {
+                return Some((seed, violation));
             }
         }
         sealed += u64::from(model.at_seal.is_some());
@@ -347,17 +347,17 @@ fn first_wrong(broken: Broken, seeds: u64) -> Option<(u64, String)> {
 }
 
 #[test]
-fn no_disagreement_about_an_epoch_loses_a_needle() {
+fn epoch_disagreements_lose_no_needles() {
     // Removals are rare, so fewer seeds would not cover one.
     let seeds = hay_simulated_disk::seed_count(10_000).max(2_500);
-    assert_eq!(first_wrong(Broken::Nothing, seeds), None);
+    assert_eq!(first_violation(Broken::Nothing, seeds), None);
 }
 
 #[test]
-fn the_model_sees_each_rule_that_is_broken() {
+fn model_detects_each_broken_rule() {
     for broken in
         [Broken::OwnSyncOnly, Broken::PublishedBeforeSeal, Broken::LowerEpochTaken, Broken::RemovedBeforeSeal]
     {
-        assert!(first_wrong(broken, 500).is_some(), "{broken:?} went unseen");
+        assert!(first_violation(broken, 500).is_some(), "{broken:?} was not detected");
     }
 }

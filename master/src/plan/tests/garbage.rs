@@ -1,7 +1,7 @@
 //! Tests of garbage in writable volumes, and of target volume sizes.
 
 use super::*;
-use crate::limits::VOLUMES_PER_DISK_MANY;
+use crate::limits::VOLUMES_PER_DISK_TARGET;
 
 const MIB: u64 = 1 << 20;
 
@@ -17,18 +17,18 @@ impl World {
         self.state.volumes.values().filter(|volume| volume.state == VolumeState::Sealed).count()
     }
 
-    fn serves(&self) -> bool {
+    fn covers_all_classes(&self) -> bool {
         covers_all(&select(&self.view(), &[], 0))
     }
 }
 
 #[test]
-fn on_a_small_disk_volumes_are_small_unless_there_is_no_room_for_others() {
+fn target_size_follows_disk_size_and_reserve() {
     let mut world = World::new(1, 1);
     let volume = world.leased(&[])[0];
     let most = world.policy.volume_bytes_max;
     // Disk size in GiB, reserve in GiB, and the expected target size.
-    for (total, reserve, wanted) in [
+    for (total, reserve, expected) in [
         (0, 1, most),
         (1, 1, 256 * MIB),
         (40, 1, 640 * MIB),
@@ -41,8 +41,8 @@ fn on_a_small_disk_volumes_are_small_unless_there_is_no_room_for_others() {
         world.servers.get_mut(&0).unwrap().reserve_bytes = reserve * GIB;
         world.disk(total * GIB, 100 * GIB);
         assert_eq!(
-            world.view().bytes_wanted(&world.state.volumes[&volume]),
-            wanted,
+            world.view().target_bytes(&world.state.volumes[&volume]),
+            expected,
             "{total} GiB, {reserve}"
         );
     }
@@ -50,14 +50,14 @@ fn on_a_small_disk_volumes_are_small_unless_there_is_no_room_for_others() {
     world.disk(40 * GIB, GIB + world.policy.free_bytes_min - 1);
     world.change(0, volume, |report| report.size_bytes = 640 * MIB);
     world.settle();
-    assert!(world.sealed() == 0 && world.leased(&[]).contains(&volume), "writers have nothing else");
+    assert!(world.sealed() == 0 && world.leased(&[]).contains(&volume), "writers have no other volume");
     world.disk(40 * GIB, 10 * GIB);
     // All volumes exceed the target size at once. They are replaced one at a time.
     for volume in world.leased(&[]) {
         world.change(0, volume, |report| report.size_bytes = 640 * MIB);
     }
     for _ in 0..50 {
-        assert!(world.serves());
+        assert!(world.covers_all_classes());
         if !world.step() {
             break;
         }
@@ -66,12 +66,12 @@ fn on_a_small_disk_volumes_are_small_unless_there_is_no_room_for_others() {
 }
 
 #[test]
-fn where_a_server_has_very_many_volumes_further_ones_are_larger() {
+fn target_size_grows_with_volume_count() {
     let mut world = World::new(1, 1);
     let volume = world.leased(&[])[0];
-    let many = VOLUMES_PER_DISK_MANY as u32;
-    let usual = GIB * 10 / 14;
-    for (count, wanted) in [(many, usual), (many * 2, usual * 2), (many * 3, usual * 3)] {
+    let many = VOLUMES_PER_DISK_TARGET as u32;
+    let base = GIB * 10 / 14;
+    for (count, expected) in [(many, base), (many * 2, base * 2), (many * 3, base * 3)] {
         let server = world.servers.get_mut(&0).unwrap();
         // These volumes keep a little live data, so they are never removed.
         for n in server.volumes.len() as u32..count {
@@ -79,14 +79,18 @@ fn where_a_server_has_very_many_volumes_further_ones_are_larger() {
             server.volumes.insert(left.id, VolumeReport { state: VolumeState::Sealed, needles: 1, ..left });
         }
         world.disk(1_000 * GIB, 100 * GIB);
-        assert_eq!(world.view().bytes_wanted(&world.state.volumes[&volume]), wanted, "{count} volumes");
+        assert_eq!(world.view().target_bytes(&world.state.volumes[&volume]), expected, "{count} volumes");
     }
     world.disk(64 * GIB, 10 * GIB);
-    assert_eq!(world.view().bytes_wanted(&world.state.volumes[&volume]), GIB, "a small disk holds some");
+    assert_eq!(
+        world.view().target_bytes(&world.state.volumes[&volume]),
+        GIB,
+        "the disk size limits the target"
+    );
 }
 
 #[test]
-fn volumes_full_of_garbage_are_sealed_one_after_the_other_and_writers_always_have_some() {
+fn garbage_volumes_are_sealed_one_at_a_time() {
     let mut world = World::new(1, 1);
     let (all, max) = (world.leased(&[]), world.policy.volume_bytes_max);
     let deleted = |world: &mut World, percent: u64| {
@@ -97,10 +101,10 @@ fn volumes_full_of_garbage_are_sealed_one_after_the_other_and_writers_always_hav
         }
     };
     deleted(&mut world, 29);
-    assert!(!world.step(), "more than half of each is garbage, but what is gained is little");
+    assert!(!world.step(), "the garbage is small compared with the target size");
     deleted(&mut world, 31);
     for _ in 0..50 {
-        assert!(world.serves());
+        assert!(world.covers_all_classes());
         if !world.step() {
             break;
         }
@@ -110,7 +114,7 @@ fn volumes_full_of_garbage_are_sealed_one_after_the_other_and_writers_always_hav
 }
 
 #[test]
-fn on_a_full_disk_volumes_are_sealed_for_their_garbage_and_writers_get_the_space() {
+fn full_disk_seals_volumes_to_reclaim_garbage() {
     let full = GIB + MIB;
     // Free bytes, size of each of the four volumes, garbage in each, and the expected number sealed.
     for (free, size, garbage, sealed) in [
@@ -136,7 +140,7 @@ fn on_a_full_disk_volumes_are_sealed_for_their_garbage_and_writers_get_the_space
         // After compaction frees the space, new volumes are created.
         world.disk(40 * GIB, free + sealed as u64 * garbage);
         world.settle();
-        assert!(world.serves(), "{free} free, {garbage} of {size} are garbage");
+        assert!(world.covers_all_classes(), "{free} free, {garbage} of {size} are garbage");
     }
 }
 
@@ -150,8 +154,8 @@ fn nearly_full_disks_get_one_volume_of_each_class_when_writers_have_none() {
         }
         let old: Vec<VolumeId> = world.state.volumes.keys().copied().collect();
         assert!(!world.step(), "writers still have volumes");
-        old.iter().for_each(|volume| world.live.suspect(*volume, world.now));
-        assert_eq!(shortage(&world.view(), &[]), Some(Shortage::NotYet(SizeClass::Small)));
+        old.iter().for_each(|volume| world.live.avoid(*volume, world.now));
+        assert_eq!(shortage(&world.view(), &[]), Some(Shortage::Pending(SizeClass::Small)));
         world.settle();
         assert_eq!(world.state.volumes.len(), old.len() + 2);
         assert!(covers_all(&select(&world.view(), &old, 0)));

@@ -8,18 +8,18 @@ fn at(address: &str, n: u8) -> Node {
 }
 
 #[test]
-fn a_server_that_is_gone_is_forgotten_once_another_one_speaks_at_its_address() {
+fn dead_empty_server_is_removed_when_address_is_reused() {
     let mut world = unlabelled(3, 2);
     for (n, address) in [(10, "server-2"), (11, "elsewhere")] {
         world.state.apply(Command::Register { node: id(n), info: at(address, n) });
     }
     world.settle();
-    assert_eq!(world.state.nodes.len(), 5, "nobody is called dead yet");
+    assert_eq!(world.state.nodes.len(), 5, "no server is dead yet");
     world.now += HEARTBEAT_TIMEOUT;
     (0..3).for_each(|n| world.report(n));
     world.settle();
     assert!(!world.state.nodes.contains_key(&id(10)) && world.state.nodes.contains_key(&id(11)));
-    assert_eq!(gone(&world.view()), ["elsewhere"], "an operator knows whether it comes back");
+    assert_eq!(dead_empty_servers(&world.view()), ["elsewhere"], "only an operator can remove it");
     // A server with volumes may hold the last copy of a needle, so it stays registered even if its address is
     // reused.
     world.connect(12, BTreeMap::new());
@@ -28,27 +28,27 @@ fn a_server_that_is_gone_is_forgotten_once_another_one_speaks_at_its_address() {
     world.now += HEARTBEAT_TIMEOUT;
     [0, 2, 12].into_iter().for_each(|n| world.report(n));
     world.settle();
-    assert!(world.state.held_count(id(1)) > 0 && world.state.nodes.contains_key(&id(1)));
+    assert!(world.state.volume_count_on(id(1)) > 0 && world.state.nodes.contains_key(&id(1)));
 }
 
 #[test]
-fn files_that_are_no_copies_of_their_volumes_are_named_and_stay() {
+fn stale_replicas_are_reported_and_kept() {
     let mut world = unlabelled(3, 2);
-    assert_eq!(strays(&world.view()), []);
+    assert_eq!(stale_replicas(&world.view()), []);
     let is_on = |volume: &Volume| volume.members.iter().any(|member| member.node == id(0));
     let volume = *world.state.volumes.iter().find(|(_, volume)| !is_on(volume)).unwrap().0;
     // A partial replica left by a cancelled repair.
-    let part = VolumeReport {
+    let role = VolumeReport {
         filling: true,
         needles: 3,
         size_bytes: 900,
         ..fresh(volume, Epoch(1), SizeClass::Small)
     };
-    world.servers.get_mut(&0).unwrap().volumes.insert(volume, part);
+    world.servers.get_mut(&0).unwrap().volumes.insert(volume, role);
     world.report(0);
     world.settle();
-    let expected = Strays { node: id(0), count: 1, first: vec![volume], bytes: 900 };
-    assert_eq!(strays(&world.view()), [expected]);
+    let expected = StaleReplicas { node: id(0), count: 1, first: vec![volume], bytes: 900 };
+    assert_eq!(stale_replicas(&world.view()), [expected]);
     world.now += HEARTBEAT_TIMEOUT;
-    assert_eq!(strays(&world.view()), [], "what a dead server has is not known");
+    assert_eq!(stale_replicas(&world.view()), [], "dead servers are ignored");
 }

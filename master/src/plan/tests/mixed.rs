@@ -3,9 +3,9 @@
 
 use hay_common::limits::VOLUME_BYTES_MAX;
 
-use super::adopting::{bereft, copy, having};
+use super::adoption::{by_id, copy, world_with_new_masters};
 use super::*;
-use crate::plan::{Irreparable, Mixed, Repair, even_out, give_up, lose, mixed, repair};
+use crate::plan::{Irreparable, MixedScan, Repair, cancel_repair, catch_up, mixed, plan_member_loss, repair};
 
 const VOLUME: VolumeId = VolumeId(1);
 const SERVERS: u8 = 4;
@@ -17,10 +17,10 @@ fn number(node: NodeId) -> u8 {
 }
 
 fn holding(needles: &Needles) -> VolumeReport {
-    let names = needles.iter().fold(7, |sum: u64, needle| sum.wrapping_mul(31).wrapping_add(*needle));
+    let names_digest = needles.iter().fold(7, |sum: u64, needle| sum.wrapping_mul(31).wrapping_add(*needle));
     VolumeReport {
         needles: needles.len() as u64,
-        names: Some(names),
+        names_digest: Some(names_digest),
         ..copy(VOLUME.0, 1, VolumeState::Sealed)
     }
 }
@@ -28,9 +28,9 @@ fn holding(needles: &Needles) -> VolumeReport {
 struct Sim {
     world: World,
     held: BTreeMap<u8, Needles>,
-    away: BTreeSet<u8>,
+    stopped: BTreeSet<u8>,
     /// A server, and a needle that only it holds and that is corrupt there.
-    spoilt: Option<(u8, u64)>,
+    corrupt: Option<(u8, u64)>,
 }
 
 impl Sim {
@@ -38,10 +38,10 @@ impl Sim {
     /// others are empty.
     fn new(first: Needles, second: Needles) -> Self {
         let volumes = vec![vec![holding(&first)], vec![holding(&second)], vec![], vec![]];
-        let mut world = bereft(2, volumes);
+        let mut world = world_with_new_masters(2, volumes);
         world.paused = (0..SERVERS).collect();
         let held = BTreeMap::from([(0, first), (1, second)]);
-        let mut sim = Self { world, held, away: BTreeSet::new(), spoilt: None };
+        let mut sim = Self { world, held, stopped: BTreeSet::new(), corrupt: None };
         for adoption in adoptions(&sim.world.view()).adopted {
             assert_eq!(sim.world.state.apply(adoption.command), Outcome::Done);
         }
@@ -58,57 +58,60 @@ impl Sim {
     }
 
     /// The needles that are readable once all members are back.
-    fn kept(&self) -> Needles {
+    fn readable_needles(&self) -> Needles {
         let of_members = self.members().into_iter().filter_map(|n| self.held.get(&n));
         of_members.flatten().copied().collect()
     }
 
     /// Makes server `n` execute its queued commands.
-    fn follow(&mut self, n: u8) {
-        while let Ok(down) = self.world.servers.get_mut(&n).unwrap().commands.try_recv() {
-            let sources = match &down {
-                Down::Fill { sources, .. } => sources.iter().map(|peer| number(peer.node)).collect(),
+    fn execute_commands(&mut self, n: u8) {
+        while let Ok(server_command) = self.world.servers.get_mut(&n).unwrap().commands.try_recv() {
+            let sources = match &server_command {
+                ServerCommand::Fill { sources, .. } => sources.iter().map(|peer| number(peer.node)).collect(),
                 _ => Vec::new(),
             };
             let copied: Needles = sources.iter().flat_map(|from| self.held[from].clone()).collect();
             let volumes = &mut self.world.servers.get_mut(&n).unwrap().volumes;
-            match down {
-                Down::Create { volume, epoch, class, .. } => {
+            match server_command {
+                ServerCommand::Create { volume, epoch, class, .. } => {
                     volumes.insert(volume, fresh(volume, epoch, class));
                 }
-                Down::Seal { volume, epoch } => {
+                ServerCommand::Seal { volume, epoch } => {
                     let known = volumes.get_mut(&volume).unwrap();
                     (known.epoch, known.state) = (epoch, VolumeState::Sealed);
                 }
-                Down::Confirm(confirmed) => {
-                    for said in confirmed {
-                        let is_replica = said.part == Some(crate::state::Part::Replica);
-                        match volumes.get_mut(&said.volume) {
-                            Some(known) if is_replica && said.state == VolumeState::Sealed => {
-                                (known.epoch, known.state) = (said.epoch, said.state);
+                ServerCommand::Confirm(confirmed) => {
+                    for entry in confirmed {
+                        let is_replica = entry.role == Some(crate::state::MemberRole::Replica);
+                        match volumes.get_mut(&entry.volume) {
+                            Some(known) if is_replica && entry.state == VolumeState::Sealed => {
+                                (known.epoch, known.state) = (entry.epoch, entry.state);
                             }
-                            Some(known) if said.gone && known.needles == 0 => {
-                                drop(volumes.remove(&said.volume))
+                            Some(known) if entry.dropped && known.needles == 0 => {
+                                drop(volumes.remove(&entry.volume))
                             }
                             _ => {}
                         }
                     }
                 }
                 // A target that cannot reach all of its sources retries later.
-                Down::Fill { .. } if sources.iter().any(|from| self.away.contains(from)) => {}
-                Down::Fill { epoch, .. } => {
+                ServerCommand::Fill { .. } if sources.iter().any(|from| self.stopped.contains(from)) => {}
+                ServerCommand::Fill { epoch, .. } => {
                     let held = self.held.entry(n).or_default();
                     held.extend(copied);
-                    let spoilt = self.spoilt.filter(|(at, _)| *at == n || sources.contains(at));
-                    if let Some((at, needle)) = spoilt {
+                    let corrupt = self.corrupt.filter(|(at, _)| *at == n || sources.contains(at));
+                    if let Some((at, needle)) = corrupt {
                         held.remove(&needle);
                         // Its own file is rebuilt without the corrupt needle.
-                        self.spoilt = self.spoilt.filter(|_| at != n);
+                        self.corrupt = self.corrupt.filter(|_| at != n);
                     }
-                    let incomplete = spoilt.is_some();
+                    let incomplete = corrupt.is_some();
                     volumes.insert(VOLUME, VolumeReport { epoch, incomplete, ..holding(held) });
                 }
-                Down::FullReport | Down::Acknowledge { .. } | Down::Release { .. } | Down::Purge { .. } => {}
+                ServerCommand::FullReport
+                | ServerCommand::Acknowledge { .. }
+                | ServerCommand::Release { .. }
+                | ServerCommand::Purge { .. } => {}
             }
         }
     }
@@ -117,70 +120,73 @@ impl Sim {
     fn settle(&mut self) {
         for _ in 0..(HEARTBEAT_TIMEOUT.as_secs() + 10) {
             self.world.now += Duration::from_secs(1);
-            for n in (0..SERVERS).filter(|n| !self.away.contains(n)).collect::<Vec<_>>() {
-                self.follow(n);
+            for n in (0..SERVERS).filter(|n| !self.stopped.contains(n)).collect::<Vec<_>>() {
+                self.execute_commands(n);
                 self.world.report(n);
             }
             self.world.step();
         }
     }
 
-    fn goes(&mut self, n: u8) {
-        self.away.insert(n);
+    fn stop_server(&mut self, n: u8) {
+        self.stopped.insert(n);
         self.settle();
     }
 
-    fn comes(&mut self, n: u8) {
-        if self.away.remove(&n) {
+    fn restart_server(&mut self, n: u8) {
+        if self.stopped.remove(&n) {
             let volumes = self.world.servers[&n].volumes.clone();
             self.world.connect(n, volumes);
             let held: Vec<VolumeId> = self.world.servers[&n].volumes.keys().copied().collect();
-            let told = confirm(&self.world.view(), id(n), held);
+            let sent = confirm(&self.world.view(), id(n), held);
             let now = self.world.now;
-            self.world.live.send(id(n), Down::Confirm(told), now);
+            self.world.live.send(id(n), ServerCommand::Confirm(sent), now);
             self.settle();
         }
     }
 
-    fn does(&mut self, plan: Result<Repair, Irreparable>) {
+    fn run_plan(&mut self, plan: Result<Repair, Irreparable>) {
         if let Ok(plan) = plan {
-            self.world.carry_out(VOLUME, plan);
+            self.world.execute(VOLUME, plan);
             self.settle();
         }
     }
 
     /// Runs the leader's automatic reconciliation once.
-    fn tend(&mut self) {
-        let Mixed { alike, uneven, .. } = mixed(&self.world.view(), VolumeId(0), 99);
-        if !alike.is_empty() {
-            assert_eq!(self.world.state.apply(Command::Alike(alike)), Outcome::Done);
+    fn reconcile(&mut self) {
+        let MixedScan { matching, due_for_catch_up, .. } = mixed(&self.world.view(), VolumeId(0), 99);
+        if !matching.is_empty() {
+            assert_eq!(self.world.state.apply(Command::ClearMixed(matching)), Outcome::Done);
         }
-        for (volume, _) in uneven {
-            self.does(even_out(&self.world.view(), volume));
+        for (volume, _) in due_for_catch_up {
+            self.run_plan(catch_up(&self.world.view(), volume));
         }
     }
 
     /// Brings all servers back and lets automatic reconciliation finish.
     fn heal(&mut self) {
-        (0..SERVERS).for_each(|n| self.comes(n));
+        (0..SERVERS).for_each(|n| self.restart_server(n));
         for _ in 0..10 {
-            self.tend();
+            self.reconcile();
         }
     }
 }
 
 #[test]
-fn nobody_takes_the_place_of_a_server_that_may_hold_what_no_other_has() {
+fn members_of_mixed_volume_are_never_replaced() {
     let mut sim = Sim::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
     assert!(sim.is_mixed() && sim.members() == BTreeSet::from([0, 1]));
-    sim.goes(1);
-    assert!(sim.world.survey().lacking_first.contains(&VOLUME));
+    sim.stop_server(1);
+    assert!(sim.world.survey().under_replicated_first.contains(&VOLUME));
     let plan = repair(&sim.world.view(), VOLUME).unwrap();
-    assert!(plan.unsure && plan.whole == 0 && plan.steps[0].replaces.is_none(), "{plan:?}");
-    sim.does(Ok(plan));
-    assert!(sim.members().len() == 3 && sim.members().contains(&1), "a copy more, and nobody leaves");
-    sim.tend();
-    assert!(sim.is_mixed(), "those that are there are alike, and one is away");
+    assert!(plan.all_incomplete && plan.complete == 0 && plan.steps[0].replaces.is_none(), "{plan:?}");
+    sim.run_plan(Ok(plan));
+    assert!(
+        sim.members().len() == 3 && sim.members().contains(&1),
+        "a replica is added and none is replaced"
+    );
+    sim.reconcile();
+    assert!(sim.is_mixed(), "the present replicas match, but one is absent");
     // The state machine also rejects a replacement that was planned earlier.
     let epoch = sim.world.state.volumes[&VOLUME].epoch;
     let command = Command::Fill { volume: VOLUME, epoch, target: id(3), replaces: Some(id(1)) };
@@ -192,35 +198,35 @@ fn nobody_takes_the_place_of_a_server_that_may_hold_what_no_other_has() {
     assert!(sim.members().iter().all(|n| sim.held[n] == all), "{:?}", sim.held);
     // It is now an ordinary volume, with three replicas and a target of two.
     let gone: Vec<u8> = sim.members().into_iter().take(2).collect();
-    gone.iter().for_each(|n| sim.goes(*n));
-    sim.does(repair(&sim.world.view(), VOLUME));
-    assert!(gone.iter().any(|n| !sim.members().contains(n)), "another copy took its place");
-    assert_eq!(sim.kept(), all);
+    gone.iter().for_each(|n| sim.stop_server(*n));
+    sim.run_plan(repair(&sim.world.view(), VOLUME));
+    assert!(gone.iter().any(|n| !sim.members().contains(n)), "a lost member was replaced");
+    assert_eq!(sim.readable_needles(), all);
 }
 
 #[test]
-fn a_server_that_dies_while_it_is_completed_keeps_nobody_from_making_another_copy() {
+fn dead_catch_up_target_does_not_block_repair() {
     let mut sim = Sim::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
-    let plan = even_out(&sim.world.view(), VOLUME).unwrap();
+    let plan = catch_up(&sim.world.view(), VOLUME).unwrap();
     assert_eq!(plan.steps.first().map(|step| step.target), Some(id(1)));
-    sim.world.carry_out(VOLUME, plan);
-    sim.goes(1);
-    sim.does(repair(&sim.world.view(), VOLUME));
+    sim.world.execute(VOLUME, plan);
+    sim.stop_server(1);
+    sim.run_plan(repair(&sim.world.view(), VOLUME));
     assert!(sim.members().len() == 3 && sim.members().contains(&1), "{:?}", sim.members());
-    assert_eq!(sim.kept(), Needles::from([1, 2, 3, 4, 5]));
+    assert_eq!(sim.readable_needles(), Needles::from([1, 2, 3, 4, 5]));
     sim.heal();
     assert!(!sim.is_mixed() && sim.members().iter().all(|n| sim.held[n].len() == 5), "{:?}", sim.held);
 }
 
 #[test]
-fn a_server_that_has_lost_its_file_is_no_reason_to_forget_what_was_in_it() {
+fn lost_file_of_mixed_volume_is_not_recreated() {
     let mut sim = Sim::new(Needles::from([1, 2]), Needles::from([3]));
     // With as many servers as replicas, a lost replica of an ordinary volume would be rebuilt in place.
-    (2..SERVERS).for_each(|n| sim.goes(n));
+    (2..SERVERS).for_each(|n| sim.stop_server(n));
     let file = sim.world.servers.get_mut(&1).unwrap().volumes.remove(&VOLUME).unwrap();
     sim.settle();
     assert_eq!(repair(&sim.world.view(), VOLUME), Err(Irreparable::NoTarget));
-    sim.tend();
+    sim.reconcile();
     assert!(sim.is_mixed());
     sim.world.servers.get_mut(&1).unwrap().volumes.insert(VOLUME, file);
     sim.heal();
@@ -228,31 +234,31 @@ fn a_server_that_has_lost_its_file_is_no_reason_to_forget_what_was_in_it() {
 }
 
 #[test]
-fn who_is_lost_for_good_is_given_up_when_somebody_says_so() {
+fn operator_can_abandon_lost_member() {
     let mut sim = Sim::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
-    let ask = |sim: &Sim, server: &str| lose(&sim.world.view(), VOLUME, server);
-    assert_eq!(ask(&sim, "server-1"), Err(Irreparable::Needed));
-    assert_eq!(ask(&sim, "server-3"), Ok(None), "it is no member");
-    assert_eq!(ask(&sim, "server-33"), Err(Irreparable::NoServer));
-    sim.goes(1);
-    let (command, cancelled) = ask(&sim, "server-1").unwrap().unwrap();
+    let request = |sim: &Sim, server: &str| plan_member_loss(&sim.world.view(), VOLUME, server);
+    assert_eq!(request(&sim, "server-1"), Err(Irreparable::ReplicaAvailable));
+    assert_eq!(request(&sim, "server-3"), Ok(None), "the server is not a member");
+    assert_eq!(request(&sim, "server-33"), Err(Irreparable::UnknownServer));
+    sim.stop_server(1);
+    let (command, cancelled) = request(&sim, "server-1").unwrap().unwrap();
     assert!(cancelled.target == id(1) && cancelled.reason.contains("up to 2 needles"), "{cancelled:?}");
-    assert_eq!(ask(&sim, &id(1).to_string()).unwrap().unwrap().0, command, "by its id, too");
+    assert_eq!(request(&sim, &id(1).to_string()).unwrap().unwrap().0, command, "by its id, too");
     assert_eq!(sim.world.state.apply(command.clone()), Outcome::Done);
-    assert!(matches!(sim.world.state.apply(command), Outcome::Refused(_)), "once");
+    assert!(matches!(sim.world.state.apply(command), Outcome::Refused(_)), "a repeat has no effect");
     sim.settle();
-    sim.tend();
-    assert!(!sim.is_mixed() && sim.members() == BTreeSet::from([0]), "one copy is like itself");
-    sim.does(repair(&sim.world.view(), VOLUME));
+    sim.reconcile();
+    assert!(!sim.is_mixed() && sim.members() == BTreeSet::from([0]), "a single replica is not mixed");
+    sim.run_plan(repair(&sim.world.view(), VOLUME));
     assert_eq!(sim.members().len(), 2);
     // The last replica is never abandoned.
     let mut sim = Sim::new(Needles::from([1]), Needles::from([2]));
-    [0, 1].into_iter().for_each(|n| sim.goes(n));
-    assert_eq!(ask(&sim, "server-1"), Err(Irreparable::NoSource));
+    [0, 1].into_iter().for_each(|n| sim.stop_server(n));
+    assert_eq!(request(&sim, "server-1"), Err(Irreparable::NoSource));
 }
 
 #[test]
-fn a_server_that_answers_is_given_up_only_where_its_copy_must_be_written_anew() {
+fn live_member_is_abandoned_only_if_it_needs_rebuild() {
     type Change = fn(&mut VolumeReport);
     let cases: [(Change, bool); 4] = [
         (|copy| copy.incomplete = true, false),
@@ -260,64 +266,68 @@ fn a_server_that_answers_is_given_up_only_where_its_copy_must_be_written_anew() 
         (|copy| copy.damaged = 1, true),
         (|copy| copy.read_only_reason = Some("a sync failed".to_owned()), true),
     ];
-    for (number, (change, may_go)) in cases.into_iter().enumerate() {
+    for (number, (change, is_removable)) in cases.into_iter().enumerate() {
         let mut sim = Sim::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
         sim.world.change(1, VOLUME, change);
-        let asked = lose(&sim.world.view(), VOLUME, "server-1");
-        assert_eq!(asked.is_ok_and(|lost| lost.is_some()), may_go, "case {number}");
+        let planned = plan_member_loss(&sim.world.view(), VOLUME, "server-1");
+        assert_eq!(planned.is_ok_and(|lost| lost.is_some()), is_removable, "case {number}");
     }
 }
 
 /// The lost server was wiped and is back at its old address with a new id.
 #[test]
-fn who_comes_in_the_place_of_a_lost_server_is_not_given_up_when_that_is_asked_for_again() {
+fn repeated_abandon_spares_replacement_at_same_address() {
     let mut sim = Sim::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
-    [1, 2].into_iter().for_each(|n| sim.goes(n));
+    [1, 2].into_iter().for_each(|n| sim.stop_server(n));
     assert_eq!(sim.world.state.apply(Command::Register { node: id(3), info: info(1) }), Outcome::Done);
-    let ask = |sim: &Sim| lose(&sim.world.view(), VOLUME, "server-1");
-    let (command, lost) = ask(&sim).unwrap().unwrap();
+    let request = |sim: &Sim| plan_member_loss(&sim.world.view(), VOLUME, "server-1");
+    let (command, lost) = request(&sim).unwrap().unwrap();
     assert_eq!(lost.target, id(1));
     assert_eq!(sim.world.state.apply(command), Outcome::Done);
     let plan = repair(&sim.world.view(), VOLUME).unwrap();
-    sim.world.carry_out(VOLUME, plan);
-    assert_eq!((sim.members(), ask(&sim)), (BTreeSet::from([0, 3]), Ok(None)), "it has not begun yet");
+    sim.world.execute(VOLUME, plan);
+    assert_eq!(
+        (sim.members(), request(&sim)),
+        (BTreeSet::from([0, 3]), Ok(None)),
+        "the fill has not started yet"
+    );
     sim.settle();
-    assert_eq!(ask(&sim), Err(Irreparable::Needed));
+    assert_eq!(request(&sim), Err(Irreparable::ReplicaAvailable));
 }
 
 #[test]
-fn a_copy_that_may_lack_needles_is_completed_unless_its_file_has_no_place_for_them() {
+fn incomplete_replica_catches_up_unless_file_is_full() {
     // Volumes are sealed when nearly full, so this is the common case.
     for (size_bytes, target) in [(VOLUME_BYTES_MAX / 100 * 96, 1), (VOLUME_BYTES_MAX - 1, 0)] {
         let mut sim = Sim::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
         sim.world.change(1, VOLUME, |copy| (copy.incomplete, copy.size_bytes) = (true, size_bytes));
-        let plan = even_out(&sim.world.view(), VOLUME).unwrap();
+        let plan = catch_up(&sim.world.view(), VOLUME).unwrap();
         assert_eq!(plan.steps.first().map(|step| step.target), Some(id(target)), "{size_bytes} bytes");
     }
 }
 
 /// Each replica may need space for all of the other's data, even if both have the same size.
 #[test]
-fn copies_complete_each_other_by_themselves_only_where_there_is_room_for_both() {
+fn mixed_catch_up_needs_space_for_both_volumes() {
     let mut sim = Sim::new(Needles::from([1, 2, 3]), Needles::from([4, 5]));
     (0..2).for_each(|n| sim.world.change(n, VOLUME, |copy| copy.size_bytes = 10 * GIB));
     for (room, steps) in [(10 * GIB - 1, 0), (10 * GIB, 1)] {
-        sim.world.has_room(id(1), room);
-        assert_eq!(even_out(&sim.world.view(), VOLUME).unwrap().steps.len(), steps, "{room} bytes");
+        sim.world.set_spare_space(id(1), room);
+        assert_eq!(catch_up(&sim.world.view(), VOLUME).unwrap().steps.len(), steps, "{room} bytes");
     }
 }
 
 /// As long as the damaged replica exists, any replica that copies from it is incomplete.
 #[test]
-fn a_damaged_copy_is_written_anew_however_many_others_there_are() {
+fn corrupt_mixed_replica_is_always_rebuilt() {
     for has_others in [true, false] {
         let mut sim = Sim::new(Needles::from([1, 2, 3]), Needles::from([4, 5, 6]));
-        (2..SERVERS).filter(|_| !has_others).for_each(|n| sim.goes(n));
-        sim.spoilt = Some((1, 6));
+        (2..SERVERS).filter(|_| !has_others).for_each(|n| sim.stop_server(n));
+        sim.corrupt = Some((1, 6));
         sim.world.change(1, VOLUME, |copy| copy.damaged = 1);
         for _ in 0..5 {
-            sim.tend();
-            sim.does(repair(&sim.world.view(), VOLUME));
+            sim.reconcile();
+            sim.run_plan(repair(&sim.world.view(), VOLUME));
         }
         assert!(!sim.is_mixed(), "other servers: {has_others}, {:?}", sim.held);
         let all = Needles::from([1, 2, 3, 4, 5]);
@@ -327,7 +337,7 @@ fn a_damaged_copy_is_written_anew_however_many_others_there_are() {
 }
 
 #[test]
-fn copies_that_hold_the_same_when_they_are_entered_are_one_volume() {
+fn identical_adopted_replicas_are_not_mixed() {
     let same = Needles::from([1, 2]);
     let sim = Sim::new(same.clone(), same);
     assert!(!sim.is_mixed() && sim.members().len() == 2);
@@ -335,17 +345,17 @@ fn copies_that_hold_the_same_when_they_are_entered_are_one_volume() {
 
 /// The target would otherwise hold both volumes and report itself complete.
 #[test]
-fn a_server_that_keeps_something_else_under_the_number_is_not_filled() {
+fn server_with_conflicting_data_is_not_a_target() {
     let mut sim = Sim::new(Needles::from([1]), Needles::from([1]));
     // The only possible targets hold a different volume with the same id.
     for n in 2..SERVERS {
         let other = Needles::from([7, 8]);
         sim.held.insert(n, other.clone());
-        let volumes = having([holding(&other)]);
+        let volumes = by_id([holding(&other)]);
         sim.world.servers.get_mut(&n).unwrap().volumes.extend(volumes);
     }
-    sim.goes(1);
-    assert_eq!(repair(&sim.world.view(), VOLUME), Err(Irreparable::LeftOver));
+    sim.stop_server(1);
+    assert_eq!(repair(&sim.world.view(), VOLUME), Err(Irreparable::ConflictingData));
     let merged = merges(&sim.world.view());
     assert_eq!(sim.world.state.apply(merged.adopted[0].command.clone()), Outcome::Done);
     sim.heal();
@@ -354,14 +364,14 @@ fn a_server_that_keeps_something_else_under_the_number_is_not_filled() {
 
 /// For example, a replica that was replaced while its server was absent.
 #[test]
-fn a_copy_that_was_left_behind_is_no_other_volume() {
+fn matching_stale_replica_can_be_a_target() {
     let same = Needles::from([1, 2]);
     let mut sim = Sim::new(same.clone(), same.clone());
-    let left = having([holding(&same)]);
+    let left = by_id([holding(&same)]);
     sim.world.servers.get_mut(&2).unwrap().volumes.extend(left);
     sim.held.insert(2, same);
-    [3, 1].into_iter().for_each(|n| sim.goes(n));
-    sim.does(repair(&sim.world.view(), VOLUME));
+    [3, 1].into_iter().for_each(|n| sim.stop_server(n));
+    sim.run_plan(repair(&sim.world.view(), VOLUME));
     assert_eq!(sim.members(), BTreeSet::from([0, 2]));
 }
 
@@ -370,20 +380,20 @@ proptest! {
 
     /// No sequence of repairs and server outages loses a needle that any server contributed.
     #[test]
-    fn no_repair_drops_a_needle_of_two_volumes_that_became_one(
+    fn repairs_lose_no_needle_of_mixed_volume(
         events in prop::collection::vec((0u8..5, 0..SERVERS), 0..16),
     ) {
         let all: Needles = (1..=6).collect();
         let mut sim = Sim::new((1..=4).collect(), (4..=6).collect());
         for (what, n) in events {
             match what {
-                0 => sim.goes(n),
-                1 => sim.comes(n),
-                2 => sim.does(repair(&sim.world.view(), VOLUME)),
-                3 => sim.does(give_up(&sim.world.view(), VOLUME)),
-                _ => sim.tend(),
+                0 => sim.stop_server(n),
+                1 => sim.restart_server(n),
+                2 => sim.run_plan(repair(&sim.world.view(), VOLUME)),
+                3 => sim.run_plan(cancel_repair(&sim.world.view(), VOLUME)),
+                _ => sim.reconcile(),
             }
-            prop_assert_eq!(&sim.kept(), &all, "after event {} of server {}: {:?}", what, n, sim.held);
+            prop_assert_eq!(&sim.readable_needles(), &all, "after event {} of server {}: {:?}", what, n, sim.held);
         }
         sim.heal();
         prop_assert!(!sim.is_mixed(), "{:?}", sim.world.state.volumes[&VOLUME]);

@@ -1,35 +1,36 @@
-mod adopting;
+mod adoption;
 mod compare;
-mod ends;
 mod fencing;
 mod garbage;
-mod growing;
+mod growth;
 mod leftovers;
 mod manual;
 mod mixed;
 mod moves;
+mod removal;
 mod repairs;
 mod spread;
 mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use hay_common::ids::{Epoch, NodeId};
-use hay_common::limits::{GIB, HEARTBEAT_COMMAND_AGAIN, HEARTBEAT_GONE, HEARTBEAT_TIMEOUT};
-use hay_common::model::volumes_digest;
-use hay_common::tiers::{Cleanup, CleanupKind, ServerTiering};
+use hay_common::ids::{Epoch, NodeId, VolumeId};
+use hay_common::limits::{COMMAND_RESEND_INTERVAL, GIB, HEARTBEAT_DISCONNECT_GRACE, HEARTBEAT_TIMEOUT};
+use hay_common::model::{SizeClass, VolumeState, volumes_digest};
+use hay_common::tiers::{Cleanup, CleanupKind, ServerTiering, TieringPolicy};
 use proptest::prelude::*;
 use tokio::sync::mpsc;
 
 use super::*;
 use crate::limits::NODE_FAILED_VOLUMES_MAX;
-use crate::live::{Down, Heard, Report, VolumeReport};
-use crate::state::{Command, Configuration, Node, Outcome};
+use crate::live::{LiveState, Report, ReportOutcome, ServerCommand, VolumeReport};
+use crate::state::{Command, Configuration, Node, Outcome, State, Volume};
 
 /// A simulated cluster: a leader that executes its plans, servers that execute its commands, and a clock.
 struct World {
     state: State,
-    live: Live,
+    live: LiveState,
     policy: Policy,
     now: Duration,
     servers: BTreeMap<u8, Server>,
@@ -37,14 +38,14 @@ struct World {
     paused: BTreeSet<u8>,
     /// Whether volumes are treated as non-empty when they are sealed.
     is_written: bool,
-    lacking: Lacking,
+    health: HealthTracker,
     /// The tier label and report of each server that supports moves.
     directories: BTreeMap<u8, (&'static str, ServerTiering)>,
 }
 
 struct Server {
     session: u64,
-    commands: mpsc::Receiver<Down>,
+    commands: mpsc::Receiver<ServerCommand>,
     volumes: BTreeMap<VolumeId, VolumeReport>,
     free_bytes: u64,
     reserve_bytes: u64,
@@ -78,8 +79,8 @@ fn fresh(volume: VolumeId, epoch: Epoch, class: SizeClass) -> VolumeReport {
         damaged: 0,
         first_damaged: 0,
         scrubbed_ms: 0,
-        names: None,
-        names_since: Duration::ZERO,
+        names_digest: None,
+        digest_since: Duration::ZERO,
         tiering: Default::default(),
     }
 }
@@ -88,16 +89,16 @@ impl World {
     fn new(servers: u8, replicas: u8) -> Self {
         let mut world = Self {
             state: State::default(),
-            live: Live::default(),
+            live: LiveState::default(),
             policy: Policy::default(),
             now: Duration::from_secs(100),
             servers: BTreeMap::new(),
             paused: BTreeSet::new(),
             is_written: true,
-            lacking: Lacking::default(),
+            health: HealthTracker::default(),
             directories: BTreeMap::new(),
         };
-        world.live.begin(world.now);
+        world.live.reset(world.now);
         world.state.apply(Command::Configure(Configuration { replicas }));
         for n in 0..servers {
             world.connect(n, BTreeMap::new());
@@ -148,7 +149,7 @@ impl World {
             tiering: self.directories.get(&n).map(|(_, tiering)| tiering.clone()),
             cleaned: server.cleaned.clone(),
         };
-        assert_eq!(self.live.hear(server.session, report, self.now), Heard::Known);
+        assert_eq!(self.live.process_report(server.session, report, self.now), ReportOutcome::Accepted);
     }
 
     fn view(&self) -> View<'_> {
@@ -159,64 +160,67 @@ impl World {
     fn step(&mut self) -> bool {
         let plan = decide(&self.view());
         let busy = plan != Plan::default();
-        for (node, down) in plan.down {
-            self.live.send(node, down, self.now);
+        for (node, server_command) in plan.server_commands {
+            self.live.send(node, server_command, self.now);
         }
-        self.live.tell(self.state.version);
+        self.live.mark_confirmed(self.state.version);
         for command in plan.commands {
             let outcome = self.state.apply(command.clone());
             assert!(!matches!(outcome, Outcome::Refused(_)), "{command:?}: {outcome:?}");
             if let (Command::Create(volumes), Outcome::Created(ids)) = (&command, &outcome) {
-                ids.iter().zip(volumes).for_each(|(id, volume)| self.live.made(*id, volume, self.now));
+                ids.iter()
+                    .zip(volumes)
+                    .for_each(|(id, volume)| self.live.record_created(*id, volume, self.now));
             }
-            if let Command::Filled { volume, target, .. } | Command::FilledInPart { volume, target, .. } =
+            if let Command::Filled { volume, target, .. } | Command::PartlyFilled { volume, target, .. } =
                 command
             {
-                self.live.completed(target, volume);
+                self.live.mark_repaired(target, volume);
             }
         }
         for n in self.servers.keys().copied().filter(|n| !self.paused.contains(n)).collect::<Vec<_>>() {
-            self.obey(n);
+            self.execute_commands(n);
         }
         busy
     }
 
-    fn obey(&mut self, n: u8) {
+    fn execute_commands(&mut self, n: u8) {
         let server = self.servers.get_mut(&n).unwrap();
-        let mut obeyed = false;
-        while let Ok(down) = server.commands.try_recv() {
-            obeyed = true;
-            match down {
-                Down::Create { volume, epoch, class, .. } => {
+        let mut executed = false;
+        while let Ok(server_command) = server.commands.try_recv() {
+            executed = true;
+            match server_command {
+                ServerCommand::Create { volume, epoch, class, .. } => {
                     server.volumes.insert(volume, fresh(volume, epoch, class));
                 }
-                Down::Seal { volume, epoch } => {
+                ServerCommand::Seal { volume, epoch } => {
                     let known = server.volumes.get_mut(&volume).unwrap();
                     known.epoch = epoch;
                     known.state = VolumeState::Sealed;
                     known.needles = known.needles.max(u64::from(self.is_written));
                 }
-                Down::Confirm(confirmed) => {
+                ServerCommand::Confirm(confirmed) => {
                     // A server never deletes a non-empty volume, even if the master reports it as dropped.
-                    let may_go = |v: &VolumeReport| confirmed.iter().any(|c| c.gone && c.volume == v.id);
-                    server.volumes.retain(|_, volume| volume.needles > 0 || !may_go(volume));
+                    let is_removable =
+                        |v: &VolumeReport| confirmed.iter().any(|c| c.dropped && c.volume == v.id);
+                    server.volumes.retain(|_, volume| volume.needles > 0 || !is_removable(volume));
                 }
-                Down::FullReport | Down::Acknowledge { .. } => {}
-                Down::Release { volume, epoch, .. } => {
+                ServerCommand::FullReport | ServerCommand::Acknowledge { .. } => {}
+                ServerCommand::Release { volume, epoch, .. } => {
                     server.volumes.remove(&volume);
                     server.cleaned.push(Cleanup { kind: CleanupKind::Release, volume, epoch });
                 }
-                Down::Purge { volume, epoch } => {
+                ServerCommand::Purge { volume, epoch } => {
                     server.cleaned.push(Cleanup { kind: CleanupKind::Purge, volume, epoch });
                 }
-                Down::Fill { volume, epoch, class, .. } => {
+                ServerCommand::Fill { volume, epoch, class, .. } => {
                     let (state, needles) = (VolumeState::Sealed, u64::from(self.is_written));
                     let report = VolumeReport { state, needles, ..fresh(volume, epoch, class) };
                     server.volumes.insert(volume, report);
                 }
             }
         }
-        if obeyed {
+        if executed {
             self.report(n);
         }
     }
@@ -227,23 +231,23 @@ impl World {
                 return;
             }
         }
-        panic!("plans never end: {:?}", decide(&self.view()));
+        panic!("planning does not converge: {:?}", decide(&self.view()));
     }
 
     /// Updates the survey. Returns it with the number of volumes rechecked.
-    fn look(&mut self) -> (Survey, usize) {
-        let (news, mut lacking) = (self.live.take_news(), std::mem::take(&mut self.lacking));
-        let looked_at = lacking.look(&self.view(), news, usize::MAX);
-        let seen = survey(&self.view(), &lacking);
-        self.lacking = lacking;
-        (seen, looked_at)
+    fn update_survey(&mut self) -> (Survey, usize) {
+        let (changed, mut health) = (self.live.take_changed_volumes(), std::mem::take(&mut self.health));
+        let checked = health.update(&self.view(), changed, usize::MAX);
+        let seen = survey(&self.view(), &health);
+        self.health = health;
+        (seen, checked)
     }
 
     fn survey(&mut self) -> Survey {
-        let (seen, _) = self.look();
-        let mut anew = Lacking::default();
-        anew.look(&self.view(), BTreeSet::new(), usize::MAX);
-        assert_eq!(seen, survey(&self.view(), &anew), "what a look at all volumes gives");
+        let (seen, _) = self.update_survey();
+        let mut full_scan = HealthTracker::default();
+        full_scan.update(&self.view(), BTreeSet::new(), usize::MAX);
+        assert_eq!(seen, survey(&self.view(), &full_scan), "the incremental survey matches a full scan");
         seen
     }
 
@@ -258,7 +262,7 @@ impl World {
 }
 
 #[test]
-fn an_empty_cluster_has_volumes_of_each_class_as_soon_as_a_server_reports() {
+fn first_server_gets_volumes_of_each_class() {
     let mut world = World::new(1, 1);
     assert_eq!(world.state.volumes.len(), 4);
     let leased = select(&world.view(), &[], 0);
@@ -267,18 +271,18 @@ fn an_empty_cluster_has_volumes_of_each_class_as_soon_as_a_server_reports() {
     assert_eq!(leased[0].replicas, ["server-0"]);
     assert_eq!(shortage(&world.view(), &leased), None);
     assert!(!world.step(), "nothing more to do");
-    let nobody = World::new(0, 1);
-    assert_eq!(shortage(&nobody.view(), &[]), Some(Shortage::NoServers));
+    let no_servers = World::new(0, 1);
+    assert_eq!(shortage(&no_servers.view(), &[]), Some(Shortage::NoServers));
 }
 
 #[test]
-fn a_nearly_full_volume_gets_a_successor_and_a_full_one_is_sealed() {
+fn nearly_full_volume_gets_successor_and_full_one_is_sealed() {
     let mut world = World::new(1, 1);
     let volume = world.leased(&[])[0];
     let max = world.policy.volume_bytes_max;
     world.change(0, volume, |report| report.size_bytes = max / 100 * 86);
     world.settle();
-    assert_eq!(world.state.volumes.len(), 5, "a successor, before need");
+    assert_eq!(world.state.volumes.len(), 5, "a successor is created in advance");
     assert!(world.leased(&[]).contains(&volume), "it is still written to");
     world.change(0, volume, |report| report.size_bytes = max / 100 * 96);
     assert!(!world.leased(&[]).contains(&volume));
@@ -290,7 +294,7 @@ fn a_nearly_full_volume_gets_a_successor_and_a_full_one_is_sealed() {
 }
 
 #[test]
-fn what_can_not_be_written_is_replaced_within_bounds() {
+fn unwritable_volumes_are_replaced_up_to_limit() {
     let mut world = World::new(1, 1);
     for _ in 0..40 {
         let Some(volume) = world.leased(&[]).first().copied() else { break };
@@ -306,7 +310,7 @@ fn what_can_not_be_written_is_replaced_within_bounds() {
 }
 
 #[test]
-fn the_only_copy_that_can_not_be_written_to_is_sealed_and_repaired() {
+fn unwritable_only_replica_is_sealed_and_repaired() {
     let mut world = World::new(2, 1);
     let volume = world.leased(&[])[0];
     let holder = world.state.volumes[&volume].members[0].node;
@@ -317,7 +321,7 @@ fn the_only_copy_that_can_not_be_written_to_is_sealed_and_repaired() {
     });
     world.settle();
     assert_eq!(world.state.volumes[&volume].state, VolumeState::Sealed);
-    assert_eq!(world.survey().lacking_first, [volume]);
+    assert_eq!(world.survey().under_replicated_first, [volume]);
     let plan = repair(&world.view(), volume).unwrap();
     assert_eq!((plan.steps.len(), plan.steps[0].target, plan.steps[0].replaces), (1, id(1 - n), None));
     // While its only server is absent, a volume cannot be fenced, and it may still be healthy.
@@ -331,7 +335,7 @@ fn the_only_copy_that_can_not_be_written_to_is_sealed_and_repaired() {
 }
 
 #[test]
-fn a_volume_that_a_server_no_longer_reports_is_not_leased() {
+fn unreported_volume_is_not_leased() {
     let mut world = World::new(1, 1);
     let volume = world.leased(&[])[0];
     world.servers.get_mut(&0).unwrap().volumes.remove(&volume);
@@ -342,16 +346,16 @@ fn a_volume_that_a_server_no_longer_reports_is_not_leased() {
     assert_eq!(
         world.state.volumes[&volume].state,
         VolumeState::Writable,
-        "nothing is decided about what it held"
+        "the volume is not sealed without a replica"
     );
 }
 
 #[test]
-fn suspects_are_replaced_and_come_back() {
+fn avoided_volumes_are_replaced_but_kept() {
     let mut world = World::new(1, 1);
     let all = world.leased(&[]);
     let now = world.now;
-    all.iter().for_each(|volume| world.live.suspect(*volume, now));
+    all.iter().for_each(|volume| world.live.avoid(*volume, now));
     assert_eq!(world.leased(&all), []);
     world.settle();
     let fresh = world.leased(&all);
@@ -361,17 +365,17 @@ fn suspects_are_replaced_and_come_back() {
 }
 
 #[test]
-fn no_room_means_no_new_volume_and_says_so() {
+fn full_disk_blocks_creation_and_reports_shortage() {
     let mut world = World::new(1, 1);
     world.servers.get_mut(&0).unwrap().free_bytes = GIB + crate::limits::LAST_RESORT_SPARE_BYTES - 1;
     world.report(0);
     let all = world.leased(&[]);
-    assert_eq!(all.len(), 4, "what is there may be used: the server itself guards its reserve");
+    assert_eq!(all.len(), 4, "existing volumes stay leased; the server enforces its own reserve");
     let now = world.now;
-    all.iter().for_each(|volume| world.live.suspect(*volume, now));
+    all.iter().for_each(|volume| world.live.avoid(*volume, now));
     assert!(!world.step());
     let short = shortage(&world.view(), &[]).unwrap();
-    assert!(matches!(short, Shortage::NoRoom { roomy: 0, wanted: 1, .. }), "{short:?}");
+    assert!(matches!(short, Shortage::NoSpace { with_space: 0, wanted: 1, .. }), "{short:?}");
     let message = crate::error::describe(&short);
     assert!(
         message.contains("1040 MiB are free, and 1024 MiB are reserved (--free-space-reserve)"),
@@ -380,7 +384,7 @@ fn no_room_means_no_new_volume_and_says_so() {
 }
 
 #[test]
-fn a_silent_server_is_left_out_after_its_time_and_its_commands_are_repeated() {
+fn dead_server_is_excluded_and_commands_are_resent() {
     let mut world = World::new(2, 1);
     assert_eq!(world.leased(&[]).len(), 8);
     world.now += HEARTBEAT_TIMEOUT / 2;
@@ -390,22 +394,22 @@ fn a_silent_server_is_left_out_after_its_time_and_its_commands_are_repeated() {
     let leased = select(&world.view(), &[], 0);
     assert!(leased.iter().all(|leased| leased.replicas == ["server-0"]), "{leased:?}");
     assert!(covers_all(&leased));
-    assert!(!world.live.alive(id(9), world.now), "never heard of since the leadership began");
-    assert!(world.live.alive(id(9), Duration::from_secs(101)), "a new leader calls nobody dead");
+    assert!(!world.live.alive(id(9), world.now), "no heartbeat in this term");
+    assert!(world.live.alive(id(9), Duration::from_secs(101)), "no server is dead before the first timeout");
 
     // An ignored command is resent, but only after a delay.
     let mut world = World::new(1, 1);
     let volume = world.leased(&[])[0];
     let now = world.now;
-    world.live.suspect(volume, now);
+    world.live.avoid(volume, now);
     let plan = decide(&world.view());
     plan.commands.into_iter().for_each(|command| drop(world.state.apply(command)));
-    let first = decide(&world.view()).down;
+    let first = decide(&world.view()).server_commands;
     assert_eq!(first.len(), 1);
     world.live.send(first[0].0, first[0].1.clone(), now);
-    assert_eq!(decide(&world.view()).down, []);
-    world.now += HEARTBEAT_COMMAND_AGAIN;
-    assert_eq!(decide(&world.view()).down, first);
+    assert_eq!(decide(&world.view()).server_commands, []);
+    world.now += COMMAND_RESEND_INTERVAL;
+    assert_eq!(decide(&world.view()).server_commands, first);
 }
 
 #[test]
@@ -418,12 +422,12 @@ fn replicas_are_on_different_servers_and_racks() {
         assert_eq!(racks.len(), 2, "{volume:?}");
         assert_eq!(volume.state, VolumeState::Writable);
     }
-    let lonely = World::new(1, 2);
-    assert!(lonely.state.volumes.is_empty(), "too few servers");
+    let single_server = World::new(1, 2);
+    assert!(single_server.state.volumes.is_empty(), "too few servers");
 }
 
 #[test]
-fn a_seal_waits_for_the_living_and_not_for_the_dead() {
+fn seal_waits_only_for_live_members() {
     let mut world = World::new(2, 2);
     let (volume, members) =
         world.state.volumes.iter().map(|(id, v)| (*id, v.members.clone())).next().unwrap();
@@ -434,13 +438,13 @@ fn a_seal_waits_for_the_living_and_not_for_the_dead() {
     assert!(plan.commands.contains(&Command::Seal { volume, epoch: Epoch(1), fence: Epoch(1) }));
     plan.commands.into_iter().for_each(|command| drop(world.state.apply(command)));
     let plan = decide(&world.view());
-    let told: BTreeSet<NodeId> = plan
-        .down
+    let sent: BTreeSet<NodeId> = plan
+        .server_commands
         .iter()
-        .filter(|(_, d)| *d == Down::Seal { volume, epoch: Epoch(2) })
+        .filter(|(_, d)| *d == ServerCommand::Seal { volume, epoch: Epoch(2) })
         .map(|(n, _)| *n)
         .collect();
-    assert_eq!(told.len(), 2);
+    assert_eq!(sent.len(), 2);
     world.change(server(0), volume, |report| report.epoch = Epoch(2));
     assert!(!decide(&world.view()).commands.contains(&Command::Sealed { volume, epoch: Epoch(2) }));
     // The other replica dies instead of answering.
@@ -450,7 +454,7 @@ fn a_seal_waits_for_the_living_and_not_for_the_dead() {
 }
 
 #[test]
-fn a_seal_does_not_wait_for_a_member_whose_disk_has_failed() {
+fn seal_does_not_wait_for_failed_disk() {
     let mut world = World::new(3, 3);
     let volume = *world.state.volumes.keys().next().unwrap();
     // This server is alive but can no longer persist anything.
@@ -466,9 +470,9 @@ fn a_seal_does_not_wait_for_a_member_whose_disk_has_failed() {
             report.state = VolumeState::Sealed;
         });
     };
-    assert!(!decide(&world.view()).commands.contains(&sealed), "nobody has fenced it");
+    assert!(!decide(&world.view()).commands.contains(&sealed), "no member has persisted the seal");
     seal(&mut world, 0);
-    assert!(!decide(&world.view()).commands.contains(&sealed), "the other that is well will answer");
+    assert!(!decide(&world.view()).commands.contains(&sealed), "the other healthy member is awaited");
     seal(&mut world, 1);
     assert!(decide(&world.view()).commands.contains(&sealed));
     // A replica that stopped because of another's failure can still seal, so the master waits for it.
@@ -476,19 +480,19 @@ fn a_seal_does_not_wait_for_a_member_whose_disk_has_failed() {
     assert!(!decide(&world.view()).commands.contains(&sealed));
 }
 
-/// Splits a server's full report into `parts` and delivers the first `heard` of them.
-fn report_in_parts(world: &mut World, n: u8, parts: usize, heard: usize) -> Vec<Heard> {
+/// Splits a server's full report into `parts` and delivers the first `delivered` of them.
+fn report_in_parts(world: &mut World, n: u8, parts: usize, delivered: usize) -> Vec<ReportOutcome> {
     let server = &world.servers[&n];
     let volumes: Vec<VolumeReport> = server.volumes.values().cloned().collect();
     let digest = volumes_digest(volumes.iter().map(|v| (v.id, v.epoch, v.state)));
     let (session, size) = (server.session, volumes.len().div_ceil(parts));
-    let mut answers = Vec::new();
-    for (at, part) in volumes.chunks(size).enumerate().take(heard) {
+    let mut outcomes = Vec::new();
+    for (at, role) in volumes.chunks(size).enumerate().take(delivered) {
         let report = Report {
             full: at == 0,
             node: id(n),
             info: info(n),
-            volumes: part.to_vec(),
+            volumes: role.to_vec(),
             removed: Vec::new(),
             free_bytes: 100 * GIB,
             reserve_bytes: GIB,
@@ -500,13 +504,13 @@ fn report_in_parts(world: &mut World, n: u8, parts: usize, heard: usize) -> Vec<
             tiering: None,
             cleaned: Vec::new(),
         };
-        answers.push(world.live.hear(session, report, world.now));
+        outcomes.push(world.live.process_report(session, report, world.now));
     }
-    answers
+    outcomes
 }
 
 #[test]
-fn what_is_in_a_part_of_a_report_that_has_not_come_yet_is_not_lost() {
+fn partial_report_marks_no_volume_lost() {
     let mut world = World::new(2, 2);
     let held = world.servers[&1].volumes.clone();
     for is_new in [false, true] {
@@ -524,14 +528,14 @@ fn what_is_in_a_part_of_a_report_that_has_not_come_yet_is_not_lost() {
             };
             world.servers.insert(1, server);
         }
-        for heard in 1..4 {
-            let answers = report_in_parts(&mut world, 1, 4, heard);
-            assert_eq!(answers, vec![Heard::Known; heard], "new stream: {is_new}");
+        for delivered in 1..4 {
+            let outcomes = report_in_parts(&mut world, 1, 4, delivered);
+            assert_eq!(outcomes, vec![ReportOutcome::Accepted; delivered], "new stream: {is_new}");
             let seals = |c: &Command| matches!(c, Command::Seal { .. });
             assert!(!decide(&world.view()).commands.iter().any(seals), "new stream: {is_new}");
         }
         report_in_parts(&mut world, 1, 4, 4);
-        assert!(world.live.speaks(id(1), world.now));
+        assert!(world.live.is_reporting(id(1), world.now));
         assert_eq!(decide(&world.view()), Plan::default());
     }
     // A volume that is still unlisted after the last part counts as lost.
@@ -543,14 +547,14 @@ fn what_is_in_a_part_of_a_report_that_has_not_come_yet_is_not_lost() {
 }
 
 #[test]
-fn nobody_is_dead_because_the_leader_was_held_up() {
+fn leader_stall_marks_no_server_dead() {
     let mut world = World::new(2, 2);
     world.now += HEARTBEAT_TIMEOUT * 2;
     assert!(!world.live.alive(id(0), world.now));
     let now = world.now;
-    world.live.was_held_up(now);
+    world.live.restart_timeouts(now);
     world.report(0);
-    assert!(world.live.alive(id(1), world.now), "its reports may be waiting");
+    assert!(world.live.alive(id(1), world.now), "its reports may still be queued");
     assert!(!decide(&world.view()).commands.iter().any(|c| matches!(c, Command::Seal { .. })));
     world.now += HEARTBEAT_TIMEOUT;
     world.report(0);
@@ -559,7 +563,7 @@ fn nobody_is_dead_because_the_leader_was_held_up() {
 
 proptest! {
     #[test]
-    fn whatever_happens_plans_end_and_leases_are_right(
+    fn plans_converge_and_leases_stay_valid(
         events in prop::collection::vec((0u8..3, 0u8..8, 0usize..20), 0..30),
         replicas in 1u8..3,
     ) {
@@ -584,7 +588,7 @@ proptest! {
                 6 => world.change(server, volume, |r| r.garbage_bytes = max / 2),
                 _ => {
                     let now = world.now;
-                    world.live.suspect(volume, now);
+                    world.live.avoid(volume, now);
                 }
             }
             world.settle();

@@ -3,7 +3,7 @@
 use hay_common::tiers::{BUCKET_LABEL, BucketUse, JobState, Tier};
 
 use super::*;
-use crate::state::{MoveStep, Part, Refusal};
+use crate::state::{MemberRole, MoveStep, Rejection};
 
 pub(super) const HOT: u8 = 0;
 pub(super) const WARM: u8 = 1;
@@ -69,8 +69,11 @@ impl World {
             for (id, volume) in
                 self.state.volumes.iter().filter(|(_, volume)| volume.state == VolumeState::Sealed)
             {
-                let replicas =
-                    self.servers_of(*id).into_iter().zip(&volume.members).filter(|(_, m)| m.part.is_copy());
+                let replicas = self
+                    .servers_of(*id)
+                    .into_iter()
+                    .zip(&volume.members)
+                    .filter(|(_, m)| m.role.serves_reads());
                 let stored = replicas.filter(|(n, _)| self.servers[n].volumes.contains_key(id)).count();
                 assert_eq!(stored, usize::from(volume.class.replicas), "volume {id}: {volume:?}");
             }
@@ -113,8 +116,8 @@ fn every_replica_moves_within_its_process_and_the_bucket_is_purged_last() {
         world.run_moves();
         assert_eq!(world.holders(volume), expected);
         assert_eq!(
-            Tier::of_label(&world.state.volumes[&volume].class.tier),
-            Tier::of_label(&to.to_lowercase())
+            Tier::from_label(&world.state.volumes[&volume].class.tier),
+            Tier::from_label(&to.to_lowercase())
         );
         assert_eq!(world.job_states(), []);
         assert_eq!(purges(&world), usize::from(to == "hot"));
@@ -122,7 +125,7 @@ fn every_replica_moves_within_its_process_and_the_bucket_is_purged_last() {
 }
 
 #[test]
-fn a_replica_moves_to_a_named_server() {
+fn replica_moves_to_named_server() {
     let mut world = World::tiered(2, 1);
     let volume = world.write();
     let other = 3 - world.servers_of(volume)[0];
@@ -132,7 +135,7 @@ fn a_replica_moves_to_a_named_server() {
 }
 
 #[test]
-fn an_empty_volume_is_dropped_instead_of_moved() {
+fn empty_volume_is_dropped_instead_of_moved() {
     let mut world = World::tiered(1, 1);
     let volume = world.leased(&[])[0];
     world.is_written = false;
@@ -147,9 +150,9 @@ fn impossible_requests_are_refused() {
     let mut world = World::tiered(1, 1);
     let volume = world.write();
     let refusal = |world: &World, volume, to| goal_of(&world.view(), volume, to).unwrap_err();
-    assert_eq!(refusal(&world, VolumeId(999), "warm"), MoveRefusal::UnknownVolume);
-    assert_eq!(refusal(&world, volume, "tepid"), MoveRefusal::UnknownTarget("tepid".to_owned()));
-    assert_eq!(refusal(&world, volume, "hot"), MoveRefusal::AlreadyThere);
+    assert_eq!(refusal(&world, VolumeId(999), "warm"), MoveRejection::UnknownVolume);
+    assert_eq!(refusal(&world, volume, "tepid"), MoveRejection::UnknownTarget("tepid".to_owned()));
+    assert_eq!(refusal(&world, volume, "hot"), MoveRejection::AlreadyThere);
 
     world.directories.get_mut(&COLD).unwrap().1.bucket_problem = Some("access denied".to_owned());
     world.report(COLD);
@@ -165,14 +168,14 @@ fn cancelling_discards_the_copy_and_keeps_the_source() {
     let (mut world, volume) = World::copying();
     let (job, epoch) = (world.state.moves.jobs[&volume].job, world.state.volumes[&volume].epoch);
     assert_eq!(world.apply(volume, MoveStep::End { job }), Outcome::Done);
-    assert_eq!(world.apply(volume, MoveStep::Commit { epoch }), Outcome::Refused(Refusal::Passed));
+    assert_eq!(world.apply(volume, MoveStep::Commit { epoch }), Outcome::Refused(Rejection::Stale));
     world.paused.clear();
     world.run_moves();
     assert_eq!((world.holders(volume), world.job_states()), (vec![HOT], vec![]));
 }
 
 #[test]
-fn a_paused_move_waits_until_it_is_resumed() {
+fn paused_move_waits_until_resumed() {
     let (mut world, volume) = World::copying();
     let job = world.state.moves.jobs[&volume].job;
     world.paused.clear();
@@ -184,12 +187,12 @@ fn a_paused_move_waits_until_it_is_resumed() {
 }
 
 #[test]
-fn a_copy_is_committed_only_when_it_is_verified_and_complete() {
+fn copy_is_committed_only_when_verified_and_complete() {
     let (mut world, volume) = World::copying();
     let epoch = world.state.volumes[&volume].epoch;
     let proposes =
         |world: &World, step| decide(&world.view()).commands.contains(&Command::Move { volume, step });
-    world.obey(WARM);
+    world.execute_commands(WARM);
     assert!(proposes(&world, MoveStep::Commit { epoch }));
     world.change(WARM, volume, |report| report.filling = true);
     assert!(!proposes(&world, MoveStep::Commit { epoch }));
@@ -197,34 +200,34 @@ fn a_copy_is_committed_only_when_it_is_verified_and_complete() {
         (report.filling, report.incomplete, report.needles) = (false, true, 0)
     });
     assert!(proposes(&world, MoveStep::Abort { epoch }));
-    assert_eq!(world.state.volumes[&volume].members[1].part, Part::Filling);
+    assert_eq!(world.state.volumes[&volume].members[1].role, MemberRole::Filling);
 }
 
 #[test]
-fn a_verified_copy_is_committed_even_if_its_source_has_died() {
+fn verified_copy_is_committed_after_source_dies() {
     let (mut world, volume) = World::copying();
     world.now += HEARTBEAT_TIMEOUT;
-    world.obey(WARM);
+    world.execute_commands(WARM);
     world.step();
     assert_eq!(world.servers_of(volume), [WARM]);
 }
 
 #[test]
-fn a_copy_that_never_starts_is_abandoned() {
+fn copy_that_never_starts_is_aborted() {
     let (mut world, volume) = World::copying();
     world.now += crate::limits::COPY_START_TIMEOUT;
     [HOT, WARM].into_iter().for_each(|n| world.report(n));
     let aborted = decide(&world.view()).aborted;
     assert!(
-        matches!(&aborted[..], [(id, why)] if *id == volume && why.contains("cannot create")),
+        matches!(&aborted[..], [(id, reason)] if *id == volume && reason.contains("cannot create")),
         "{aborted:?}"
     );
 }
 
 #[test]
-fn the_old_replica_is_kept_while_the_new_one_is_damaged() {
+fn old_replica_is_kept_while_new_one_is_damaged() {
     let (mut world, volume) = World::copying();
-    world.obey(WARM);
+    world.execute_commands(WARM);
     world.step();
     assert_eq!(world.servers_of(volume), [WARM]);
     world.paused.clear();

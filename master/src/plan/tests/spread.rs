@@ -22,37 +22,40 @@ pub(super) fn unlabelled(servers: u8, replicas: u8) -> World {
 }
 
 /// Asserts that for every server, each lease has a volume of each class that avoids it.
-fn does_without_any(world: &World) {
-    for turn in 0..12 {
-        let leased = select(&world.view(), &[], turn);
+fn assert_no_server_is_essential(world: &World) {
+    for rotation in 0..12 {
+        let leased = select(&world.view(), &[], rotation);
         assert!(covers_all(&leased) && leased.len() <= hay_common::limits::WRITE_LEASE_VOLUMES_MAX);
         for node in world.servers.keys() {
             let address = format!("server-{node}");
             for size in SIZES {
                 let other = leased.iter().find(|l| l.class == size && !l.replicas.contains(&address));
-                assert!(other.is_some(), "all {size:?} volumes of lease {turn} need {address}: {leased:?}");
+                assert!(
+                    other.is_some(),
+                    "all {size:?} volumes of lease {rotation} need {address}: {leased:?}"
+                );
             }
         }
     }
 }
 
 #[test]
-fn no_lease_needs_any_one_server() {
+fn no_lease_depends_on_one_server() {
     for (servers, replicas) in [(2, 1), (3, 1), (3, 2), (4, 2), (4, 3), (5, 3), (7, 2), (9, 3)] {
-        does_without_any(&unlabelled(servers, replicas));
+        assert_no_server_is_essential(&unlabelled(servers, replicas));
     }
 }
 
 #[test]
-fn writers_begin_with_different_servers() {
+fn leases_start_on_different_servers() {
     let world = unlabelled(3, 2);
-    let first = |turn| select(&world.view(), &[], turn)[0].replicas[0].clone();
+    let first = |rotation| select(&world.view(), &[], rotation)[0].replicas[0].clone();
     let firsts: BTreeSet<String> = (0..3).map(first).collect();
     assert_eq!(firsts.len(), 3);
 }
 
 #[test]
-fn replicas_are_in_zones_then_racks_of_their_own() {
+fn replicas_spread_over_zones_then_racks() {
     let servers = vec![
         labelled(0, "a", "1"),
         labelled(1, "a", "2"),
@@ -72,7 +75,7 @@ fn replicas_are_in_zones_then_racks_of_their_own() {
         let racks: BTreeSet<_> = volume.members.iter().map(|m| &world.state.nodes[&m.node].rack).collect();
         assert_eq!(racks.len(), 2, "{volume:?}");
     }
-    does_without_any(&world);
+    assert_no_server_is_essential(&world);
     // Only one server is in the other zone. Spreading over zones takes priority over avoiding that server.
     let lone = world_of(vec![labelled(0, "a", "1"), labelled(1, "a", "1"), labelled(2, "b", "1")], 2);
     let far = id(2);
@@ -80,7 +83,7 @@ fn replicas_are_in_zones_then_racks_of_their_own() {
 }
 
 #[test]
-fn when_a_server_dies_writers_go_on_and_its_volumes_are_sealed_and_replaced() {
+fn writes_continue_when_a_server_dies() {
     let mut world = unlabelled(3, 2);
     let before = world.state.volumes.len();
     world.paused.insert(2);
@@ -98,14 +101,14 @@ fn when_a_server_dies_writers_go_on_and_its_volumes_are_sealed_and_replaced() {
         let needs_it = members.iter().any(|m| m.node == dead);
         assert_eq!(state == VolumeState::Sealed, needs_it, "{volume}");
     }
-    assert!(world.state.volumes.len() > before, "others were made on the survivors");
+    assert!(world.state.volumes.len() > before, "replacements were created on the survivors");
     let leased = select(&world.view(), &[], 0);
     assert!(covers_all(&leased) && leased.len() == 8);
     // If it was only paused, it finds every seal in its queue when it resumes.
     let paused = &mut world.servers.get_mut(&2).unwrap().commands;
     let mut seals = 0;
-    while let Ok(down) = paused.try_recv() {
-        if let Down::Confirm(confirmed) = down {
+    while let Ok(server_command) = paused.try_recv() {
+        if let ServerCommand::Confirm(confirmed) = server_command {
             seals += confirmed.iter().filter(|c| c.state == VolumeState::Sealed).count();
         }
     }
@@ -114,13 +117,13 @@ fn when_a_server_dies_writers_go_on_and_its_volumes_are_sealed_and_replaced() {
     // It returns with stale replicas, and the confirmations carry the seals.
     let had = world.servers[&2].volumes.clone();
     world.connect(2, had);
-    let mut told = Vec::new();
-    for down in decide(&world.view()).down {
-        if let (node, Down::Seal { .. }) = &down {
-            told.push(*node);
+    let mut sent = Vec::new();
+    for server_command in decide(&world.view()).server_commands {
+        if let (node, ServerCommand::Seal { .. }) = &server_command {
+            sent.push(*node);
         }
     }
-    assert!(told.is_empty(), "the job is over; it hears by its report what the map says");
+    assert!(sent.is_empty(), "the seal has finished; the server learns of it when it reports");
     let held: Vec<VolumeId> = world.servers[&2].volumes.keys().copied().collect();
     let confirmed = confirm(&world.view(), dead, held);
     assert!(!confirmed.is_empty());
@@ -128,7 +131,7 @@ fn when_a_server_dies_writers_go_on_and_its_volumes_are_sealed_and_replaced() {
 }
 
 #[test]
-fn a_server_that_failed_as_a_replica_gets_nothing_new_and_is_not_waited_for() {
+fn suspected_server_gets_no_volumes_and_is_not_awaited() {
     let mut world = World::new(4, 2);
     let (volume, members) = {
         let (id, volume) = world.state.volumes.iter().next().unwrap();
@@ -136,7 +139,7 @@ fn a_server_that_failed_as_a_replica_gets_nothing_new_and_is_not_waited_for() {
     };
     let server = |node: NodeId| (0..4).find(|n| id(*n) == node).unwrap();
     let (primary, failed) = (server(members[0].node), members[1].node);
-    world.now += HEARTBEAT_GONE;
+    world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..4).for_each(|n| world.report(n));
     world.change(primary, volume, |report| {
         report.read_only_reason = Some("replica failed".to_owned());
@@ -151,7 +154,10 @@ fn a_server_that_failed_as_a_replica_gets_nothing_new_and_is_not_waited_for() {
         let before = world.state.volumes.len();
         world.state.apply(command);
         let new = world.state.volumes.iter().skip(before);
-        assert!(new.flat_map(|(_, v)| &v.members).all(|m| m.node != failed), "nothing new goes there");
+        assert!(
+            new.flat_map(|(_, v)| &v.members).all(|m| m.node != failed),
+            "the suspected server gets no new volumes"
+        );
     }
     // The seal is not published until a member has persisted it. The primary alone then suffices, although
     // the failed server still reports.
@@ -161,10 +167,10 @@ fn a_server_that_failed_as_a_replica_gets_nothing_new_and_is_not_waited_for() {
         report.state = VolumeState::Sealed;
     });
     assert!(decide(&world.view()).commands.contains(&Command::Sealed { volume, epoch: Epoch(2) }));
-    assert!(!world.live.is_well(failed, world.now));
+    assert!(!world.live.is_healthy(failed, world.now));
     let had = world.servers[&server(failed)].volumes.clone();
     world.connect(server(failed), had);
-    assert!(world.live.is_well(failed, world.now), "it has come back");
+    assert!(world.live.is_healthy(failed, world.now), "it has come back");
 }
 
 /// Makes server `by` report that `failed` failed as a replica of a volume that they share.
@@ -181,13 +187,13 @@ fn accuse(world: &mut World, by: u8, failed: u8) {
 }
 
 #[test]
-fn what_a_server_met_while_it_was_cut_off_is_not_held_against_the_others() {
+fn failure_reports_from_an_outage_are_ignored() {
     let mut world = unlabelled(3, 2);
-    world.now += HEARTBEAT_GONE;
+    world.now += HEARTBEAT_DISCONNECT_GRACE;
     accuse(&mut world, 0, 2);
     accuse(&mut world, 1, 2);
     world.settle();
-    assert!(!world.live.is_well(id(2), world.now));
+    assert!(!world.live.is_healthy(id(2), world.now));
     // Its own calls failed too. It reports them when it returns, on a new stream or on the old one.
     let mut had = world.servers[&2].volumes.clone();
     for report in had.values_mut() {
@@ -195,60 +201,60 @@ fn what_a_server_met_while_it_was_cut_off_is_not_held_against_the_others() {
         report.failed_replica = Some(id(0));
     }
     world.connect(2, had);
-    assert!((0..3).all(|n| world.live.is_well(id(n), world.now)), "a new stream");
+    assert!((0..3).all(|n| world.live.is_healthy(id(n), world.now)), "a new stream");
     world.settle();
     for _ in 0..3 {
-        world.now += HEARTBEAT_GONE;
+        world.now += HEARTBEAT_DISCONNECT_GRACE;
         (0..2).for_each(|n| world.report(n));
     }
     accuse(&mut world, 2, 1);
-    assert!((0..3).all(|n| world.live.is_well(id(n), world.now)), "the old stream");
-    world.now += HEARTBEAT_GONE;
+    assert!((0..3).all(|n| world.live.is_healthy(id(n), world.now)), "the old stream");
+    world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..3).for_each(|n| world.report(n));
     world.settle();
     accuse(&mut world, 2, 1);
-    assert!(!world.live.is_well(id(1), world.now), "it has been back for a while");
+    assert!(!world.live.is_healthy(id(1), world.now), "it has been back for a while");
 }
 
 #[test]
-fn a_server_that_was_paused_is_counted_on_again_by_whichever_stream_it_comes_back() {
+fn resumed_server_is_trusted_on_old_or_new_stream() {
     let mut world = unlabelled(3, 2);
-    world.now += HEARTBEAT_GONE;
+    world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..3).for_each(|n| world.report(n));
     world.paused.insert(2);
-    world.now += HEARTBEAT_GONE;
+    world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..2).for_each(|n| world.report(n));
     accuse(&mut world, 0, 2);
     accuse(&mut world, 1, 2);
     world.settle();
-    world.now += HEARTBEAT_GONE;
+    world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..2).for_each(|n| world.report(n));
-    assert!(world.live.failed(id(2), world.now));
+    assert!(world.live.is_suspected(id(2), world.now));
     world.paused.remove(&2);
     world.report(2);
-    assert!(world.live.is_well(id(2), world.now));
+    assert!(world.live.is_healthy(id(2), world.now));
     // It is used again immediately, without waiting for the suspicion to expire, because another server may
     // fail next.
     world.settle();
-    does_without_any(&world);
+    assert_no_server_is_essential(&world);
 }
 
 #[test]
-fn where_all_are_suspected_writing_goes_on() {
+fn writes_continue_when_all_servers_are_suspected() {
     let mut world = unlabelled(3, 2);
-    world.now += HEARTBEAT_GONE;
+    world.now += HEARTBEAT_DISCONNECT_GRACE;
     for (by, failed) in [(0, 1), (1, 2), (2, 0)] {
         accuse(&mut world, by, failed);
     }
-    assert!((0..3).all(|n| !world.live.is_well(id(n), world.now)));
+    assert!((0..3).all(|n| !world.live.is_healthy(id(n), world.now)));
     let avoid = world.leased(&[]);
-    avoid.iter().for_each(|volume| world.live.suspect(*volume, world.now));
+    avoid.iter().for_each(|volume| world.live.avoid(*volume, world.now));
     world.settle();
     assert!(covers_all(&select(&world.view(), &avoid, 0)));
 }
 
 #[test]
-fn volumes_on_a_disk_that_fails_again_and_again_are_bounded() {
+fn failing_disk_gets_limited_number_of_volumes() {
     let mut world = World::new(3, 2);
     for _ in 0..200 {
         let bad = id(2);
@@ -266,14 +272,14 @@ fn volumes_on_a_disk_that_fails_again_and_again_are_bounded() {
         world.settle();
     }
     assert!(world.state.volumes.len() < 80, "{}", world.state.volumes.len());
-    assert!(covers_all(&select(&world.view(), &[], 0)), "the others go on");
+    assert!(covers_all(&select(&world.view(), &[], 0)), "the other servers stay writable");
 }
 
 #[test]
-fn two_runs_with_one_id_are_told_apart_and_a_restart_is_not_refused() {
+fn duplicate_server_id_is_distinguished_from_restart() {
     let mut world = World::new(1, 1);
     let now = world.now;
-    let hear = |world: &mut World, instance| {
+    let deliver_report = |world: &mut World, instance| {
         let server = &world.servers[&0];
         let volumes: Vec<VolumeReport> = server.volumes.values().cloned().collect();
         let report = Report {
@@ -293,35 +299,38 @@ fn two_runs_with_one_id_are_told_apart_and_a_restart_is_not_refused() {
             cleaned: Vec::new(),
         };
         let session = server.session;
-        world.live.hear(session, report, now)
+        world.live.process_report(session, report, now)
     };
-    assert_eq!(hear(&mut world, 7), Heard::Known);
+    assert_eq!(deliver_report(&mut world, 7), ReportOutcome::Accepted);
     assert!(world.live.is_taken(id(0), Some(8), now));
     assert!(!world.live.is_taken(id(0), Some(7), now), "its own second stream");
-    assert!(!world.live.is_taken(id(0), Some(8), now + hay_common::limits::HEARTBEAT_GONE), "silent");
+    assert!(
+        !world.live.is_taken(id(0), Some(8), now + hay_common::limits::HEARTBEAT_DISCONNECT_GRACE),
+        "silent"
+    );
     let session = world.servers[&0].session;
     world.live.disconnect(id(0), session);
     assert!(!world.live.is_taken(id(0), Some(8), now), "killed and started again");
 }
 
 #[test]
-fn a_server_that_is_paused_gets_nothing_new_though_its_stream_is_open() {
+fn paused_server_with_open_stream_gets_no_volumes() {
     let mut world = unlabelled(3, 2);
-    world.now += HEARTBEAT_GONE;
+    world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..2).for_each(|n| world.report(n));
-    assert!(world.live.alive(id(2), world.now) && !world.live.stands(id(2), world.now));
+    assert!(world.live.alive(id(2), world.now) && !world.live.is_responsive(id(2), world.now));
     let leased = select(&world.view(), &[], 0);
     assert!(covers_all(&leased));
     let paused = |volume: &VolumeId| world.state.volumes[volume].members.iter().any(|m| m.node == id(2));
     assert!(!leased.iter().any(|leased| paused(&leased.volume)), "writers go elsewhere first");
     let before = world.state.volumes.len();
     let avoid: Vec<VolumeId> = leased.iter().map(|leased| leased.volume).collect();
-    avoid.iter().for_each(|volume| world.live.suspect(*volume, world.now));
+    avoid.iter().for_each(|volume| world.live.avoid(*volume, world.now));
     for command in decide(&world.view()).commands {
         world.state.apply(command);
     }
     let mut new = world.state.volumes.values().skip(before);
     assert!(world.state.volumes.len() > before && new.all(|v| v.members.iter().all(|m| m.node != id(2))));
     world.report(2);
-    assert!(world.live.is_well(id(2), world.now));
+    assert!(world.live.is_healthy(id(2), world.now));
 }

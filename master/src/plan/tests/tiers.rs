@@ -93,7 +93,7 @@ fn pressure_demotes_the_least_read_volumes_down_to_the_relief_level() {
 }
 
 #[test]
-fn a_popular_volume_moves_up_if_there_is_space_and_it_has_not_just_moved() {
+fn popular_volume_moves_up_given_space_and_no_recent_move() {
     let mut world = World::tiered(1, 1);
     let volume = world.write();
     world.request(volume, "warm");
@@ -108,7 +108,7 @@ fn a_popular_volume_moves_up_if_there_is_space_and_it_has_not_just_moved() {
 }
 
 #[test]
-fn a_cold_volume_is_compacted_when_half_of_it_is_garbage() {
+fn cold_volume_is_compacted_at_half_garbage() {
     let mut world = World::tiered(1, 1);
     let volume = world.write();
     world.request(volume, "cold");

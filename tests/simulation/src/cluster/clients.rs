@@ -7,7 +7,7 @@ use futures::StreamExt;
 use hay_client::group::masters;
 use hay_client::volume::Data;
 use hay_client::writer::Stored;
-use hay_client::{MasterClient, Places, VolumeClient, Writer};
+use hay_client::{MasterClient, ReplicaAddresses, VolumeClient, Writer};
 use hay_common::error::Failure;
 use hay_common::ids::{Epoch, NeedleKey, NodeId};
 use hay_common::model::Codec;
@@ -16,7 +16,8 @@ use hay_proto::rpc::{Credentials, Peer, Role};
 
 use super::World;
 use super::history::{Needle, data};
-use super::machines::{Machine, Process, members, peers};
+use super::machine::{Machine, Process};
+use super::processes::{members, peers};
 
 pub struct Client {
     pub name: String,
@@ -46,9 +47,13 @@ impl Client {
         Ok((Needle { volume, key, cookie, length }, epoch))
     }
 
-    /// Reads a needle from the first replica in `places` that returns it.
-    pub async fn read_at(&self, places: impl Into<Places>, needle: &Needle) -> Result<Bytes, Failure> {
-        match self.volumes.read(places, needle.range()).await? {
+    /// Reads a needle from the first replica in `addresses` that returns it.
+    pub async fn read_at(
+        &self,
+        addresses: impl Into<ReplicaAddresses>,
+        needle: &Needle,
+    ) -> Result<Bytes, Failure> {
+        match self.volumes.read(addresses, needle.range()).await? {
             Data::Whole(bytes) => Ok(bytes),
             Data::Parts(mut parts) => {
                 let mut whole = BytesMut::new();
@@ -62,8 +67,8 @@ impl Client {
 
     /// Reads a needle from the replicas listed in the volume map.
     pub async fn read(&self, needle: &Needle) -> Result<Bytes, Failure> {
-        let places = self.master.locate(needle.volume).await?;
-        let read = self.read_at(&places, needle).await;
+        let addresses = self.master.locate(needle.volume).await?;
+        let read = self.read_at(&addresses, needle).await;
         if read.is_err() {
             self.master.forget(needle.volume);
         }

@@ -14,15 +14,14 @@ use hay_volume_server::store::ReadError;
 
 use super::World;
 use super::history::{Needle, data};
-use super::judge::whole;
 
 type Names = BTreeSet<(NeedleKey, Cookie, u32)>;
 
 /// The needle names held, by server and volume.
-pub type Held = BTreeMap<(NodeId, VolumeId), Names>;
+pub type NeedlesByReplica = BTreeMap<(NodeId, VolumeId), Names>;
 
 /// Time limit for the masters to converge once the cluster is idle.
-const AGREED: Duration = Duration::from_secs(30);
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn names(server: &VolumeServer, volume: VolumeId) -> Option<Names> {
     let page = server.store().names(volume, 0, usize::MAX).ok()?;
@@ -38,10 +37,19 @@ fn held_by(world: &World, member: &VolumeMember, volume: VolumeId) -> Option<Nam
     server(world, member.node).and_then(|server| names(&server, volume))
 }
 
+/// Returns the members that should hold the complete volume. Excludes members under repair and the server
+/// whose disk was lost.
+pub fn complete_members<'a>(world: &World, info: &'a VolumeInfo) -> Vec<&'a VolumeMember> {
+    let wiped = *world.wiped.lock();
+    let is_complete =
+        |member: &&VolumeMember| !member.filling && !member.completing && Some(member.node) != wiped;
+    info.members.iter().filter(is_complete).collect()
+}
+
 /// Reads a needle directly from a member's store.
 pub async fn read(world: &World, member: &VolumeMember, needle: &Needle) -> Result<Bytes, Failure> {
     let server = server(world, member.node)
-        .ok_or_else(|| Failure::new(ErrorCode::Unavailable, "its server does not run"))?;
+        .ok_or_else(|| Failure::new(ErrorCode::Unavailable, "its server is not running"))?;
     let read = server.store().read(needle.volume, needle.key, needle.cookie).await;
     let code = |error: &ReadError| match error {
         ReadError::Absent(_) | ReadError::NoVolume(_) => ErrorCode::NotFound,
@@ -53,8 +61,8 @@ pub async fn read(world: &World, member: &VolumeMember, needle: &Needle) -> Resu
 }
 
 /// Returns the needle names held by all running servers.
-pub fn held(world: &World) -> Held {
-    let mut held = Held::new();
+pub fn held(world: &World) -> NeedlesByReplica {
+    let mut held = NeedlesByReplica::new();
     for server in world.servers.iter().filter_map(|machine| machine.server.lock().clone()) {
         for info in server.store().infos() {
             held.extend(names(&server, info.id).map(|names| ((server.node(), info.id), names)));
@@ -64,12 +72,12 @@ pub fn held(world: &World) -> Held {
 }
 
 /// Checks that every server still has all needles that it had in `before`.
-pub fn nothing_was_lost(world: &World, before: &Held) {
+pub fn check_nothing_lost(world: &World, before: &NeedlesByReplica) {
     let now = held(world);
-    for (of, before) in before {
-        let lost = now.get(of).map_or(before.len(), |now| before.difference(now).count());
+    for (id, before) in before {
+        let lost = now.get(id).map_or(before.len(), |now| before.difference(now).count());
         if lost > 0 {
-            let (node, volume) = of;
+            let (node, volume) = id;
             world.history.violation(format_args!(
                 "{lost} needles of volume {volume} on server {node} were not on its disk"
             ));
@@ -81,7 +89,7 @@ pub fn nothing_was_lost(world: &World, before: &Held) {
 /// servers know, complete. Other replicas are completed or rebuilt during the repair and are not used as
 /// sources (see docs/design/replication.md). A needle that only they hold was never acknowledged, since
 /// acknowledged needles are on every healthy replica.
-pub fn held_by_sound_copies(world: &World, info: &VolumeInfo) -> Held {
+pub fn healthy_replica_needles(world: &World, info: &VolumeInfo) -> NeedlesByReplica {
     let is_sound = |member: &&VolumeMember| {
         let infos = server(world, member.node).map(|server| server.store().infos()).unwrap_or_default();
         let own = infos.into_iter().find(|own| own.id == info.id);
@@ -89,26 +97,26 @@ pub fn held_by_sound_copies(world: &World, info: &VolumeInfo) -> Held {
     };
     let held =
         |member: &VolumeMember| held_by(world, member, info.id).map(|names| ((member.node, info.id), names));
-    whole(world, info).into_iter().filter(is_sound).filter_map(held).collect()
+    complete_members(world, info).into_iter().filter(is_sound).filter_map(held).collect()
 }
 
 /// Checks that each repaired replica has every needle that any healthy replica had. `before` holds those
 /// needles by volume.
-pub fn copies_have_all(
+pub fn check_repaired_replicas(
     world: &World,
     volumes: &BTreeMap<VolumeId, VolumeInfo>,
-    before: &BTreeMap<VolumeId, Held>,
+    before: &BTreeMap<VolumeId, NeedlesByReplica>,
 ) {
     for (volume, before) in before {
         let Some(info) = volumes.get(volume) else { continue };
         let all: Names = before.values().flatten().copied().collect();
         let is_new = |member: &&VolumeMember| !before.contains_key(&(member.node, *volume));
-        for member in whole(world, info).into_iter().filter(is_new) {
-            let has = held_by(world, member, *volume).unwrap_or_default();
-            let lacks = all.difference(&has).count();
-            if lacks > 0 {
+        for member in complete_members(world, info).into_iter().filter(is_new) {
+            let present = held_by(world, member, *volume).unwrap_or_default();
+            let missing = all.difference(&present).count();
+            if missing > 0 {
                 world.history.violation(format_args!(
-                    "{} was filled with volume {volume} and lacks {lacks} needles of it",
+                    "{} was filled with volume {volume} and lacks {missing} needles of it",
                     member.address
                 ));
             }
@@ -118,26 +126,26 @@ pub fn copies_have_all(
 
 /// Checks that every replica has the correct bytes for each of its needles, including unacknowledged needles
 /// that only some replicas hold.
-pub async fn replicas_agree(world: &World, volumes: &BTreeMap<VolumeId, VolumeInfo>) {
+pub async fn check_replica_contents(world: &World, volumes: &BTreeMap<VolumeId, VolumeInfo>) {
     let acknowledged = world.history.acknowledged();
-    let of = |needle: &Needle| (needle.volume, needle.key, needle.cookie, needle.length);
-    let acknowledged: BTreeSet<_> = acknowledged.iter().map(of).collect();
+    let id = |needle: &Needle| (needle.volume, needle.key, needle.cookie, needle.length);
+    let acknowledged: BTreeSet<_> = acknowledged.iter().map(id).collect();
     for info in volumes.values() {
-        for member in whole(world, info) {
+        for member in complete_members(world, info) {
             let Some(server) = server(world, member.node) else { continue };
             for (key, cookie, length) in names(&server, info.id).unwrap_or_default() {
                 world.history.compared.fetch_add(1, Ordering::Relaxed);
-                // The judge has already read these.
+                // The checker has already read these.
                 if acknowledged.contains(&(info.id, key, cookie, length)) {
                     continue;
                 }
-                let is = match server.store().read(info.id, key, cookie).await {
+                let problem = match server.store().read(info.id, key, cookie).await {
                     Ok(needle) if needle.data == data(key, length) => continue,
-                    Ok(_) => "other bytes".to_owned(),
+                    Ok(_) => "wrong bytes".to_owned(),
                     Err(error) => error.to_string(),
                 };
                 world.history.violation(format_args!(
-                    "{} has of {:x} {cookie:?}, which nobody was told is stored: {is}",
+                    "{} has a bad copy of the unacknowledged needle {:x} {cookie:?}: {problem}",
                     member.address, key.0
                 ));
             }
@@ -146,22 +154,22 @@ pub async fn replicas_agree(world: &World, volumes: &BTreeMap<VolumeId, VolumeIn
 }
 
 /// Checks that all masters reach the same log index and have the same state.
-pub async fn masters_agree(world: &World) {
-    let began = world.time.now();
+pub async fn check_masters_converge(world: &World) {
+    let started = world.time.now();
     loop {
         let masters: Vec<_> =
             world.masters.iter().filter_map(|machine| machine.master.lock().clone()).collect();
         let applied: Vec<_> =
             masters.iter().map(|master| master.group().status().applied.map(|last| last.index)).collect();
         let states: Vec<_> = masters.iter().map(|master| master.state()).collect();
-        let are_all = masters.len() == world.masters.len();
-        let are_equal = states.windows(2).all(|two| *two[0].read() == *two[1].read());
-        if are_all && are_equal && applied.windows(2).all(|two| two[0] == two[1]) {
+        let all_running = masters.len() == world.masters.len();
+        let are_equal = states.windows(2).all(|pair| *pair[0].read() == *pair[1].read());
+        if all_running && are_equal && applied.windows(2).all(|pair| pair[0] == pair[1]) {
             return;
         }
-        if world.time.now() - began > AGREED {
+        if world.time.now() - started > CONVERGE_TIMEOUT {
             world.history.violation(format_args!(
-                "the masters have applied {applied:?}, and their states are the same: {are_equal}"
+                "the masters did not converge: applied indexes {applied:?}, equal states: {are_equal}"
             ));
             return;
         }

@@ -18,28 +18,28 @@ use tonic::{Request, Response, Status, Streaming};
 use super::World;
 
 /// A master wrapper that records the leases it grants.
-pub struct Watched {
+pub struct RecordingMaster {
     pub inner: Arc<MasterCore>,
     pub world: Arc<World>,
     pub name: String,
 }
 
-impl Watched {
-    fn note(&self, lease: &WriteLease) {
+impl RecordingMaster {
+    fn record(&self, lease: &WriteLease) {
         let mut grants = self.world.history.grants.lock();
         for leased in lease.volumes.iter().chain(&lease.fallback) {
-            let of = (VolumeId(leased.volume), Epoch(leased.epoch));
-            let first = grants.entry(of).or_insert_with(|| {
+            let key = (VolumeId(leased.volume), Epoch(leased.epoch));
+            let first = grants.entry(key).or_insert_with(|| {
                 let (name, servers) = (&self.name, &leased.replicas);
                 self.world
                     .trace
-                    .note(format_args!("{name} leases volume {} epoch {} on {servers:?}", of.0, of.1));
+                    .record(format_args!("{name} leases volume {} epoch {} on {servers:?}", key.0, key.1));
                 servers.clone()
             });
             if *first != leased.replicas {
                 self.world.history.violation(format_args!(
                     "volume {} was leased in epoch {} on {first:?} and by {} on {:?}",
-                    of.0, of.1, self.name, leased.replicas
+                    key.0, key.1, self.name, leased.replicas
                 ));
             }
         }
@@ -47,7 +47,7 @@ impl Watched {
 }
 
 #[tonic::async_trait]
-impl Master for Watched {
+impl Master for RecordingMaster {
     type HeartbeatStream = BoxStream<HeartbeatCommand>;
     type WatchVolumeMapStream = BoxStream<VolumeMapReply>;
 
@@ -61,7 +61,7 @@ impl Master for Watched {
     async fn lease_write(&self, request: Request<LeaseWriteRequest>) -> Result<Response<WriteLease>, Status> {
         let granted = Master::lease_write(self.inner.as_ref(), request).await;
         if let Ok(lease) = &granted {
-            self.note(lease.get_ref());
+            self.record(lease.get_ref());
         }
         granted
     }

@@ -43,9 +43,9 @@ pub fn data(key: NeedleKey, length: u32) -> Bytes {
 }
 
 /// A guard that counts a writer's operation as in flight.
-pub struct AtWork<'a>(&'a AtomicUsize);
+pub struct InFlightGuard<'a>(&'a AtomicUsize);
 
-impl Drop for AtWork<'_> {
+impl Drop for InFlightGuard<'_> {
     /// Also runs when the writer is killed.
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
@@ -94,7 +94,7 @@ impl History {
 
     pub fn acknowledge(&self, needle: Needle, epoch: Epoch, writer: &str) {
         let Needle { volume, key, length, .. } = needle;
-        self.trace.note(format_args!(
+        self.trace.record(format_args!(
             "{writer}: {:x} of {length} bytes is on volume {volume}, epoch {epoch}",
             key.0
         ));
@@ -112,7 +112,7 @@ impl History {
     }
 
     pub fn violation(&self, what: fmt::Arguments<'_>) {
-        self.trace.note(format_args!("VIOLATION: {what}"));
+        self.trace.record(format_args!("VIOLATION: {what}"));
         let mut violations = self.violations.lock();
         if violations.len() < 20 {
             violations.push(what.to_string());
@@ -124,12 +124,12 @@ impl History {
     }
 
     /// Records that a master claims to be the leader of `term`.
-    pub fn leads(&self, term: u64, master: &str) {
+    pub fn record_leader(&self, term: u64, master: &str) {
         let mut leaders = self.leaders.lock();
         let before = leaders.get(&term).cloned();
         match before {
             None => {
-                self.trace.note(format_args!("{master} leads in term {term}"));
+                self.trace.record(format_args!("{master} leads in term {term}"));
                 leaders.insert(term, master.to_owned());
             }
             Some(before) if before == master => {}
@@ -142,9 +142,9 @@ impl History {
     }
 
     /// Counts an operation as in flight until the guard is dropped.
-    pub fn at_work(&self) -> AtWork<'_> {
+    pub fn in_flight(&self) -> InFlightGuard<'_> {
         self.busy.fetch_add(1, Ordering::Relaxed);
-        AtWork(&self.busy)
+        InFlightGuard(&self.busy)
     }
 
     /// The number of writer operations in flight.

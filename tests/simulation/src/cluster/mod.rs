@@ -1,13 +1,13 @@
-//! The simulated cluster: three masters, three to five volume servers, writers that also read, and a checker
-//! (the "judge").
+//! The simulated cluster: three masters, three to five volume servers, writers that also read, and a checker.
 
+pub mod checker;
 pub mod clients;
 pub mod compare;
 pub mod faults;
 pub mod grants;
 pub mod history;
-pub mod judge;
-pub mod machines;
+pub mod machine;
+pub mod processes;
 pub mod replicas;
 pub mod run;
 pub mod sabotage;
@@ -25,7 +25,7 @@ use rand::{RngExt, SeedableRng};
 use crate::clock::Time;
 use crate::trace::Trace;
 use history::History;
-use machines::Machine;
+use machine::Machine;
 use sabotage::Sabotage;
 
 pub const MASTERS: usize = 3;
@@ -45,29 +45,30 @@ pub enum Stage {
     /// Writers finish their operations in flight.
     Quiet,
     /// All masters and volume servers lose power at once.
-    Dark,
+    PowerLoss,
     /// The machines have restarted.
-    Risen,
-    /// The judge has finished its checks.
+    Restarted,
+    /// The checker has finished its checks.
     Done,
 }
 
 impl Stage {
-    const ALL: [Self; 6] = [Self::Faults, Self::Healed, Self::Quiet, Self::Dark, Self::Risen, Self::Done];
+    const ALL: [Self; 6] =
+        [Self::Faults, Self::Healed, Self::Quiet, Self::PowerLoss, Self::Restarted, Self::Done];
 }
 
 /// The state of a run that outlives its processes.
 pub struct World {
     pub seed: u64,
     /// Number of replicas per volume.
-    pub copies: u8,
+    pub replica_count: u8,
     pub time: Arc<Time>,
     pub trace: Arc<Trace>,
     pub key: Arc<ClusterKey>,
     pub masters: Vec<Arc<Machine>>,
     pub servers: Vec<Arc<Machine>>,
     pub writers: Vec<Arc<Machine>>,
-    pub judge: Arc<Machine>,
+    pub checker: Arc<Machine>,
     pub history: History,
     pub sabotage: Option<Sabotage>,
     /// The former id of the server whose disk was lost. It restarts with a new id.
@@ -80,13 +81,13 @@ impl World {
         let time = Arc::new(Time::default());
         let trace = Trace::new(time.clone());
         let mut rng = StdRng::seed_from_u64(seed);
-        let (server_count, copies) = SIZES[rng.random_range(0..SIZES.len())];
+        let (server_count, replica_count) = SIZES[rng.random_range(0..SIZES.len())];
         let mut machine = |name: String, port| Arc::new(Machine::new(name, port, rng.random(), time.clone()));
         let mut several =
             |name: &str, port, count| (0..count).map(|n| machine(format!("{name}-{n}"), port)).collect();
         let (masters, servers) = (several("master", 7001, MASTERS), several("volume", 7002, server_count));
         let writers = several("writer", 7003, WRITERS);
-        let judge = Arc::new(Machine::new("judge".to_owned(), 7004, seed, time.clone()));
+        let checker = Arc::new(Machine::new("checker".to_owned(), 7004, seed, time.clone()));
         let key = ClusterKey::from_seed(ClusterId::from_random(u128::from(seed)), &[7; 32]).unwrap();
         let history = History::new(trace.clone());
         let stage = AtomicU8::new(Stage::Faults as u8);
@@ -94,14 +95,14 @@ impl World {
         let wiped = Mutex::default();
         Arc::new(Self {
             seed,
-            copies,
+            replica_count,
             time,
             trace,
             key,
             masters,
             servers,
             writers,
-            judge,
+            checker,
             history,
             sabotage,
             wiped,
@@ -114,7 +115,7 @@ impl World {
     }
 
     pub fn enter(&self, stage: Stage) {
-        self.trace.note(format_args!("stage {stage:?}"));
+        self.trace.record(format_args!("stage {stage:?}"));
         self.stage.store(stage as u8, Ordering::SeqCst);
     }
 
@@ -122,13 +123,13 @@ impl World {
         self.masters.iter().map(|machine| machine.address()).collect()
     }
 
-    /// All machines except the judge's, in the order masters, volume servers, writers.
+    /// All machines except the checker's, in the order masters, volume servers, writers.
     pub fn machines(&self) -> impl Iterator<Item = &Arc<Machine>> {
         self.masters.iter().chain(&self.servers).chain(&self.writers)
     }
 
     /// The number of machines with durable state: the masters and volume servers, which come first.
-    pub fn mortal(&self) -> usize {
+    pub fn stateful_count(&self) -> usize {
         self.masters.len() + self.servers.len()
     }
 }

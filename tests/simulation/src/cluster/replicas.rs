@@ -20,11 +20,11 @@ use tonic::{Request, Response, Status, Streaming};
 use super::World;
 use super::sabotage::Sabotage;
 
-/// Under `Sabotage::Hasty`, the delay between acknowledging a needle and storing it.
-const HASTE: Duration = Duration::from_millis(200);
+/// Under `Sabotage::EarlyAck`, the delay between acknowledging a needle and storing it.
+const EARLY_ACK_DELAY: Duration = Duration::from_millis(200);
 
 /// A volume server wrapper that intercepts its replies.
-pub struct Watched {
+pub struct InterceptedServer {
     pub inner: Arc<VolumeServer>,
     pub world: Arc<World>,
 }
@@ -38,23 +38,23 @@ fn is_fenced(failure: &Failure) -> bool {
     }
 }
 
-impl Watched {
-    /// Counts fencing rejections and returns the result to send, which hides them under `Sabotage::Yielding`.
-    fn seen(&self, refusal: Option<Failure>) -> Option<Failure> {
+impl InterceptedServer {
+    /// Counts fencing rejections and returns the result to send, which hides them under `Sabotage::IgnoreFence`.
+    fn filter_rejection(&self, refusal: Option<Failure>) -> Option<Failure> {
         if !refusal.as_ref().is_some_and(is_fenced) {
             return refusal;
         }
         self.world.history.fenced.fetch_add(1, Ordering::Relaxed);
-        if self.world.sabotage == Some(Sabotage::Yielding) { None } else { refusal }
+        if self.world.sabotage == Some(Sabotage::IgnoreFence) { None } else { refusal }
     }
 
-    fn is_hasty(&self) -> bool {
-        self.world.sabotage == Some(Sabotage::Hasty)
+    fn acks_early(&self) -> bool {
+        self.world.sabotage == Some(Sabotage::EarlyAck)
     }
 }
 
 #[tonic::async_trait]
-impl Volume for Watched {
+impl Volume for InterceptedServer {
     type ReadStream = BoxStream<ReadPart>;
 
     async fn append_batch(
@@ -83,18 +83,18 @@ impl Volume for Watched {
         &self,
         request: Request<ReplicateBatchRequest>,
     ) -> Result<Response<ReplicateBatchReply>, Status> {
-        if self.is_hasty() {
+        if self.acks_early() {
             let results = vec![AppendResult { failure: None }; request.get_ref().items.len()];
             let inner = self.inner.clone();
             tokio::spawn(async move {
-                tokio::time::sleep(HASTE).await;
+                tokio::time::sleep(EARLY_ACK_DELAY).await;
                 let _ = inner.replicate_batch(request).await;
             });
             return Ok(Response::new(ReplicateBatchReply { results }));
         }
         let mut reply = self.inner.replicate_batch(request).await?;
         for result in &mut reply.get_mut().results {
-            result.failure = self.seen(result.failure.take());
+            result.failure = self.filter_rejection(result.failure.take());
         }
         Ok(reply)
     }
@@ -103,7 +103,7 @@ impl Volume for Watched {
         &self,
         request: Request<Streaming<AppendPart>>,
     ) -> Result<Response<ReplicateReply>, Status> {
-        if self.is_hasty() {
+        if self.acks_early() {
             let (metadata, extensions, mut parts) = request.into_parts();
             let mut all = Vec::new();
             while let Some(part) = parts.next().await {
@@ -111,7 +111,7 @@ impl Volume for Watched {
             }
             let inner = self.inner.clone();
             tokio::spawn(async move {
-                tokio::time::sleep(HASTE).await;
+                tokio::time::sleep(EARLY_ACK_DELAY).await;
                 let parts = in_process(stream::iter(all.into_iter().map(Ok)));
                 let _ = inner.replicate(Request::from_parts(metadata, extensions, parts)).await;
             });
@@ -119,7 +119,7 @@ impl Volume for Watched {
         }
         let mut reply = self.inner.replicate(request).await?;
         let refusal = reply.get_mut().failure.take();
-        reply.get_mut().failure = self.seen(refusal);
+        reply.get_mut().failure = self.filter_rejection(refusal);
         Ok(reply)
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
-use hay_simulated_disk::Lie;
+use hay_simulated_disk::FalseSync;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use turmoil::{Builder, Sim};
@@ -13,17 +13,17 @@ use turmoil::{Builder, Sim};
 use super::faults::{Counts, Faults};
 use super::history::History;
 use super::sabotage::Sabotage;
-use super::{Stage, World, judge, machines, writers};
+use super::{Stage, World, checker, processes, writers};
 use crate::clock::EPOCH_MS;
-use crate::trace::Sum;
+use crate::trace::Digest;
 use crate::{disk, entropy, net};
 
 /// The simulation's time step, and thus the minimum message latency.
 const TICK: Duration = Duration::from_millis(10);
 /// Duration of the fault phase.
-const FAULTS: Duration = Duration::from_secs(40);
-/// Time limit for the judge, counted from the end of the fault phase.
-const JUDGED: Duration = Duration::from_secs(400);
+const FAULT_PHASE: Duration = Duration::from_secs(40);
+/// Time limit for the checker, counted from the end of the fault phase.
+const CHECKER_TIMEOUT: Duration = Duration::from_secs(400);
 
 thread_local! {
     /// Whether a task panicked on this thread. tokio would otherwise hide it.
@@ -34,7 +34,7 @@ thread_local! {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
     /// A digest of all events and of the final contents of all disks.
-    pub digest: Sum,
+    pub digest: Digest,
     pub events: u64,
     pub acknowledged: usize,
     pub reads: usize,
@@ -73,7 +73,7 @@ fn simulate(seed: u64, sabotage: Option<Sabotage>) -> Outcome {
         tracing::subscriber::set_default(log)
     });
     let world = World::new(seed, sabotage);
-    net::note_to(Some(world.trace.clone()));
+    net::set_trace(Some(world.trace.clone()));
     let mut sim = build(&world);
     let mut faults = Faults::new(seed, &world);
     while world.stage() != Stage::Done {
@@ -81,24 +81,24 @@ fn simulate(seed: u64, sabotage: Option<Sabotage>) -> Outcome {
         world.time.set(now);
         entropy::tick(now);
         match world.stage() {
-            Stage::Faults if now < FAULTS => faults.step(&mut sim, &world, now),
+            Stage::Faults if now < FAULT_PHASE => faults.step(&mut sim, &world, now),
             Stage::Faults => {
                 faults.heal(&mut sim, &world, now);
                 world.enter(Stage::Healed);
             }
-            _ => faults.step_in_calm(&mut sim, &world, now),
+            _ => faults.step_after_faults(&mut sim, &world, now),
         }
         if let Err(error) = sim.step() {
             world.history.violation(format_args!("a process ended: {error:?}"));
             break;
         }
-        faults.bury(&mut sim, &world, now);
-        who_leads(&world);
+        faults.reap_crashed(&mut sim, &world, now);
+        record_leaders(&world);
         if PANICKED.get() {
             break;
         }
-        if now > FAULTS + JUDGED {
-            world.history.violation(format_args!("the judge came to no end"));
+        if now > FAULT_PHASE + CHECKER_TIMEOUT {
+            world.history.violation(format_args!("the checker did not finish"));
             break;
         }
     }
@@ -106,9 +106,9 @@ fn simulate(seed: u64, sabotage: Option<Sabotage>) -> Outcome {
     world.machines().for_each(|machine| machine.forget());
     drop(sim);
     if PANICKED.get() {
-        world.history.violation(format_args!("something panicked"));
+        world.history.violation(format_args!("a task panicked"));
     }
-    net::note_to(None);
+    net::set_trace(None);
     let (mut digest, events) = world.trace.digest();
     world.machines().for_each(|machine| disk::add(&machine.disk, &mut digest));
     let History { reads, sealed, repairs, fenced, compared, .. } = &world.history;
@@ -140,36 +140,40 @@ fn build(world: &Arc<World>) -> Sim<'static> {
         .enable_random_order()
         .build();
     match world.sabotage {
-        Some(Sabotage::LyingServers) => world.servers.iter().for_each(|server| server.disk.lie(Lie::Large)),
-        Some(Sabotage::LyingMasters) => world.masters.iter().for_each(|master| master.disk.lie(Lie::Large)),
-        Some(Sabotage::Yielding | Sabotage::Hasty) | None => {}
+        Some(Sabotage::LyingServers) => {
+            world.servers.iter().for_each(|server| server.disk.fake_syncs(FalseSync::Large))
+        }
+        Some(Sabotage::LyingMasters) => {
+            world.masters.iter().for_each(|master| master.disk.fake_syncs(FalseSync::Large))
+        }
+        Some(Sabotage::IgnoreFence | Sabotage::EarlyAck) | None => {}
     }
     for (n, machine) in world.masters.iter().enumerate() {
         let world = world.clone();
-        sim.host(machine.name.as_str(), move || machines::master(world.clone(), n));
+        sim.host(machine.name.as_str(), move || processes::master(world.clone(), n));
     }
     for (n, machine) in world.servers.iter().enumerate() {
         let world = world.clone();
-        sim.host(machine.name.as_str(), move || machines::volume_server(world.clone(), n));
+        sim.host(machine.name.as_str(), move || processes::volume_server(world.clone(), n));
     }
     for (n, machine) in world.writers.iter().enumerate() {
         let world = world.clone();
         sim.host(machine.name.as_str(), move || writers::writer(world.clone(), n));
     }
     let own = world.clone();
-    sim.host(world.judge.name.as_str(), move || judge::judge(own.clone()));
+    sim.host(world.checker.name.as_str(), move || checker::run_checks(own.clone()));
     for machine in world.machines() {
-        net::silent_once_dead(sim.lookup(machine.name.as_str()), machine.disk.clone());
+        net::mute_after_crash(sim.lookup(machine.name.as_str()), machine.disk.clone());
     }
     sim
 }
 
 /// Checks that each term has at most one leader.
-fn who_leads(world: &World) {
+fn record_leaders(world: &World) {
     for machine in &world.masters {
         let term = machine.master.lock().as_ref().and_then(|master| *master.group().leading().borrow());
         if let Some(term) = term {
-            world.history.leads(term, &machine.name);
+            world.history.record_leader(term, &machine.name);
         }
     }
 }

@@ -5,9 +5,9 @@
 pub enum Sabotage {
     /// A fenced replica, which has sealed the volume or has a later epoch, acknowledges appends that it
     /// rejected.
-    Yielding,
+    IgnoreFence,
     /// A replica acknowledges needles immediately and stores them later, unless a fault intervenes.
-    Hasty,
+    EarlyAck,
     /// The volume servers' disks falsely report syncs.
     LyingServers,
     /// The masters' disks falsely report syncs.
@@ -16,13 +16,13 @@ pub enum Sabotage {
 
 impl Sabotage {
     pub const ALL: [(&str, Self); 4] = [
-        ("yielding", Self::Yielding),
-        ("hasty", Self::Hasty),
+        ("ignore-fence", Self::IgnoreFence),
+        ("early-ack", Self::EarlyAck),
         ("lying-servers", Self::LyingServers),
         ("lying-masters", Self::LyingMasters),
     ];
 
     pub fn named(name: &str) -> Self {
-        Self::ALL.into_iter().find(|(known, _)| *known == name).expect("a sabotage of that name").1
+        Self::ALL.into_iter().find(|(known, _)| *known == name).expect("a known planted bug").1
     }
 }

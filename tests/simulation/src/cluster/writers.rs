@@ -55,14 +55,14 @@ async fn write(world: Arc<World>, client: Arc<Client>) {
     let mut rng = rng(client.random.as_ref());
     while world.stage() <= Stage::Healed {
         let (key, length) = (NeedleKey(rng.random()), length(&mut rng));
-        let at_work = world.history.at_work();
+        let in_flight = world.history.in_flight();
         match client.store(key, length).await {
             Ok((needle, epoch)) => world.history.acknowledge(needle, epoch, &client.name),
             Err(failure) => {
-                world.trace.note(format_args!("{}: {:x} is not stored: {failure}", client.name, key.0));
+                world.trace.record(format_args!("{}: {:x} is not stored: {failure}", client.name, key.0));
             }
         }
-        drop(at_work);
+        drop(in_flight);
         let is_slow = world.stage() == Stage::Healed;
         pause(&mut rng, if is_slow { 500..2_000 } else { 20..600 }).await;
     }
@@ -75,14 +75,14 @@ async fn read(world: Arc<World>, client: Arc<Client>) {
         pause(&mut rng, 50..500).await;
         let Some(needle) = world.history.any(&mut rng) else { continue };
         if rng.random_bool(0.5) {
-            see(&world, &client, "a replica", &needle, client.read(&needle).await);
+            check_read(&world, &client, "a replica", &needle, client.read(&needle).await);
             continue;
         }
         // Read each replica separately, since otherwise the first good reply would hide the others.
         let Ok(addresses) = client.master.locate(needle.volume).await else { continue };
         for address in addresses.all() {
             let read = client.read_at(std::slice::from_ref(address), &needle).await;
-            if !see(&world, &client, address, &needle, read) {
+            if !check_read(&world, &client, address, &needle, read) {
                 client.master.forget(needle.volume);
             }
         }
@@ -91,7 +91,13 @@ async fn read(world: Arc<World>, client: Arc<Client>) {
 
 /// Returns whether a read returned the written bytes. Anything else, except a transient failure, is a
 /// violation.
-fn see(world: &World, client: &Client, replica: &str, needle: &Needle, read: Result<Bytes, Failure>) -> bool {
+fn check_read(
+    world: &World,
+    client: &Client,
+    replica: &str,
+    needle: &Needle,
+    read: Result<Bytes, Failure>,
+) -> bool {
     let name = &client.name;
     match read {
         Ok(bytes) if bytes == needle.data() => {
@@ -99,7 +105,7 @@ fn see(world: &World, client: &Client, replica: &str, needle: &Needle, read: Res
             return true;
         }
         Ok(_) => {
-            world.history.violation(format_args!("{name} read other bytes of {needle:?} from {replica}"));
+            world.history.violation(format_args!("{name} read wrong bytes for {needle:?} from {replica}"));
         }
         Err(failure) if is_definite(&failure) => {
             world.history.violation(format_args!("{name} read {needle:?} from {replica}: {failure}"));
@@ -123,7 +129,7 @@ async fn repair(world: Arc<World>, client: Arc<Client>) {
         if let Some(needle) = world.history.any(&mut rng)
             && client.master.repair_volume(needle.volume, false).await.is_ok()
         {
-            world.trace.note(format_args!("{}: volume {} is to be repaired", client.name, needle.volume));
+            world.trace.record(format_args!("{}: volume {} is to be repaired", client.name, needle.volume));
             world.history.repairs.fetch_add(1, Ordering::Relaxed);
         }
     }

@@ -12,9 +12,9 @@ const MARK: u64 = 3;
 
 fn segment(choices: &mut Choices) -> Vec<u8> {
     let mut bytes = vec![0; FIRST_RECORD as usize];
-    let first = u64::from(choices.of(1000));
-    for index in first..first + u64::from(choices.of(12)) {
-        let data = payload::encode(&entry(3, index, choices.of(300) as usize).payload).unwrap();
+    let first = u64::from(choices.below(1000));
+    for index in first..first + u64::from(choices.below(12)) {
+        let data = payload::encode(&entry(3, index, choices.below(300) as usize).payload).unwrap();
         let header = Header {
             mark: MARK,
             index,
@@ -29,12 +29,12 @@ fn segment(choices: &mut Choices) -> Vec<u8> {
         bytes.extend(data);
         bytes.resize(bytes.len().next_multiple_of(ALIGN), 0);
     }
-    bytes.resize(bytes.len() + ALIGN * choices.of(200) as usize, 0);
+    bytes.resize(bytes.len() + ALIGN * choices.below(200) as usize, 0);
     bytes
 }
 
 /// Recomputes the checksums of everything that looks like a record.
-fn mend(bytes: &mut [u8]) {
+fn fix_checksums(bytes: &mut [u8]) {
     for at in (0..bytes.len().saturating_sub(HEADER_BYTES)).step_by(ALIGN) {
         let record = &mut bytes[at..];
         if !record.starts_with(b"HyRl") {
@@ -51,15 +51,15 @@ fn mend(bytes: &mut [u8]) {
 }
 
 /// Asserts that the scanned entries are consecutive, intact and within the file.
-fn holds(bytes: &[u8]) {
+fn assert_scan_is_valid(bytes: &[u8]) {
     let found = scan(bytes, MARK);
     let most = (bytes.len() as u64).next_multiple_of(ALIGN as u64).max(FIRST_RECORD);
     assert!((FIRST_RECORD..=most).contains(&found.end) && found.stale_end >= found.end, "{found:?}");
     let mut before: Option<u64> = None;
-    for spot in &found.spots {
-        assert!(before.is_none_or(|before| before.checked_add(1) == Some(spot.id.index)), "{found:?}");
-        before = Some(spot.id.index);
-        let data = &bytes[spot.offset as usize + HEADER_BYTES..][..spot.length as usize];
+    for record in &found.records {
+        assert!(before.is_none_or(|before| before.checked_add(1) == Some(record.id.index)), "{found:?}");
+        before = Some(record.id.index);
+        let data = &bytes[record.offset as usize + HEADER_BYTES..][..record.length as usize];
         if let Ok(payload) = payload::decode(Bytes::copy_from_slice(data)) {
             let again = payload::encode(&payload).unwrap();
             assert_eq!(payload::decode(again.into()).unwrap(), payload);
@@ -68,14 +68,14 @@ fn holds(bytes: &[u8]) {
 }
 
 #[test]
-fn whatever_stands_in_a_segment_its_entries_are_whole_and_follow_one_another() {
+fn scan_of_corrupt_segment_yields_only_valid_entries() {
     each_seed(5000, |choices| {
         let mut bytes = segment(choices);
-        holds(&bytes);
+        assert_scan_is_valid(&bytes);
         damage(&mut bytes, choices);
         if choices.flip() {
-            mend(&mut bytes);
+            fix_checksums(&mut bytes);
         }
-        holds(&bytes);
+        assert_scan_is_valid(&bytes);
     });
 }

@@ -1,7 +1,7 @@
 //! Tests of the log alone: random operations checked against a model, with restarts and crashes.
 
+mod forged;
 mod fuzz;
-mod posing;
 mod power;
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{LogConfig, LogStore, open, payload};
-use crate::tests::disk::{Event, Failing, FailingDisk};
+use crate::tests::disk::{DiskFaults, Event, FailingDisk};
 use crate::types::{Batch, Entry, LogId, StorageError, Vote};
 
 fn log_config(dir: &Path) -> LogConfig {
@@ -34,7 +34,7 @@ fn log_config(dir: &Path) -> LogConfig {
 }
 
 fn store(dir: &Path, disk: SharedDisk) -> LogStore {
-    LogStore { log: open(log_config(dir), disk).unwrap(), reached: None }
+    LogStore { log: open(log_config(dir), disk).unwrap(), progress: None }
 }
 
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {
@@ -70,8 +70,9 @@ impl Model {
         assert_eq!(store.read_vote().await.unwrap(), self.vote, "seed {seed}");
         let entries = store.try_get_log_entries(..).await.unwrap();
         assert_eq!(entries, self.entries.values().cloned().collect::<Vec<_>>(), "seed {seed}");
-        let behind_first = entries.iter().skip(1).map(|e| payload::encode(&e.payload).unwrap().len() as u64);
-        assert_eq!(store.log.shared.index.lock().bytes(), behind_first.sum::<u64>(), "seed {seed}");
+        let sizes_after_first =
+            entries.iter().skip(1).map(|e| payload::encode(&e.payload).unwrap().len() as u64);
+        assert_eq!(store.log.shared.index.lock().bytes(), sizes_after_first.sum::<u64>(), "seed {seed}");
     }
 }
 
@@ -118,7 +119,7 @@ async fn step(store: &mut LogStore, model: &mut Model, random: &mut StdRng) {
 }
 
 #[tokio::test]
-async fn random_histories_reopen_as_they_were() {
+async fn random_histories_survive_reopen() {
     for seed in 0..12 {
         let mut random = StdRng::seed_from_u64(seed);
         let dir = tempfile::tempdir().unwrap();
@@ -136,7 +137,7 @@ async fn random_histories_reopen_as_they_were() {
 }
 
 #[tokio::test]
-async fn old_entries_are_read_from_disk_and_committed_is_remembered_without_a_sync() {
+async fn entries_and_commit_index_survive_reopen() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = store(dir.path(), RealDisk::shared());
     for index in 0..50u64 {
@@ -157,14 +158,14 @@ async fn old_entries_are_read_from_disk_and_committed_is_remembered_without_a_sy
 
 /// Crashes after every possible number of disk operations. Acknowledged changes must survive.
 #[tokio::test]
-async fn a_crash_after_any_change_leaves_what_was_acknowledged() {
+async fn crash_at_any_step_keeps_acknowledged_changes() {
     for after in 0..120 {
         let dir = tempfile::tempdir().unwrap();
         let before = store(dir.path(), RealDisk::shared());
         before.log.stop();
-        let failing = Failing::after(after);
-        let Ok(log) = open(log_config(dir.path()), FailingDisk::shared(&failing)) else { continue };
-        let mut log = LogStore { log, reached: None };
+        let faults = DiskFaults::after(after);
+        let Ok(log) = open(log_config(dir.path()), FailingDisk::shared(&faults)) else { continue };
+        let mut log = LogStore { log, progress: None };
         let history = play(&mut log).await;
         log.log.stop();
         let mut log = store(dir.path(), RealDisk::shared());
@@ -256,21 +257,21 @@ async fn check_crashed(log: &mut LogStore, history: &History, after: i64) {
 }
 
 #[tokio::test]
-async fn with_async_a_log_is_synced_unless_nobody_else_has_it() {
+async fn async_log_skips_sync_only_for_single_member() {
     let dir = tempfile::tempdir().unwrap();
     let config = LogConfig { durability: Durability::Async, ..log_config(dir.path()) };
-    let mut log = LogStore { log: open(config, RealDisk::shared()).unwrap(), reached: None };
+    let mut log = LogStore { log: open(config, RealDisk::shared()).unwrap(), progress: None };
     let shared = log.log.shared.clone();
     let syncs = || shared.counters.syncs.load(Ordering::Relaxed);
     log.blocking_append([entry(1, 0, 10)]).await.unwrap();
-    assert_eq!(syncs(), 1, "it is not known yet");
+    assert_eq!(syncs(), 1, "synced until the member is known to be alone");
     shared.is_alone.store(true, Ordering::Relaxed);
     log.blocking_append([entry(1, 1, 10)]).await.unwrap();
-    assert_eq!(syncs(), 1, "alone");
+    assert_eq!(syncs(), 1, "a single member skips the sync");
     log.save_vote(&Vote::new(2, 1)).await.unwrap();
-    assert_eq!(syncs(), 2, "what stood there when it voted");
+    assert_eq!(syncs(), 2, "a vote syncs the earlier entries");
     log.blocking_append([entry(2, 2, 10)]).await.unwrap();
-    assert_eq!(syncs(), 2, "alone still");
+    assert_eq!(syncs(), 2, "still a single member");
     let nodes = BTreeMap::from([1, 2].map(|id| (id, openraft::BasicNode::new("a:1"))));
     let members = openraft::Membership::new(vec![std::collections::BTreeSet::from([1])], nodes);
     let joins = Entry { payload: EntryPayload::Membership(members), ..entry(2, 3, 0) };
@@ -282,77 +283,77 @@ async fn with_async_a_log_is_synced_unless_nobody_else_has_it() {
 }
 
 #[tokio::test]
-async fn a_failed_sync_is_never_tried_again() {
+async fn failed_sync_is_never_retried() {
     let dir = tempfile::tempdir().unwrap();
     store(dir.path(), RealDisk::shared()).log.stop();
-    let failing = Failing::syncs_after(i64::MAX);
-    let disk = FailingDisk::shared(&failing);
+    let faults = DiskFaults::syncs_after(i64::MAX);
+    let disk = FailingDisk::shared(&faults);
     let mut log = store(dir.path(), disk);
     log.blocking_append([entry(1, 0, 10)]).await.unwrap();
-    failing.left.store(0, Ordering::SeqCst);
+    faults.left.store(0, Ordering::SeqCst);
     log.blocking_append([entry(1, 1, 10)]).await.unwrap_err();
     // The disk works again, but its contents are unknown.
-    failing.left.store(i64::MAX, Ordering::SeqCst);
+    faults.left.store(i64::MAX, Ordering::SeqCst);
     let error = log.blocking_append([entry(1, 2, 10)]).await.unwrap_err();
-    assert!(error.to_string().contains("failed before"), "{error}");
+    assert!(error.to_string().contains("an earlier log write failed"), "{error}");
     log.save_vote(&Vote::new(9, 1)).await.unwrap_err();
     log.log.stop();
 }
 
 /// Data whose sync failed looks intact when read back, but no later sync writes it to disk.
 #[tokio::test]
-async fn a_tail_that_may_not_be_durable_is_written_again_at_the_next_start() {
+async fn unsynced_tail_is_rewritten_at_startup() {
     let dir = tempfile::tempdir().unwrap();
     store(dir.path(), RealDisk::shared()).log.stop();
-    let failing = Failing::syncs_after(i64::MAX);
-    let mut log = store(dir.path(), FailingDisk::shared(&failing));
+    let faults = DiskFaults::syncs_after(i64::MAX);
+    let mut log = store(dir.path(), FailingDisk::shared(&faults));
     log.blocking_append([entry(1, 0, 10)]).await.unwrap();
-    let durable = failing.written_to();
-    failing.left.store(0, Ordering::SeqCst);
+    let durable = faults.written_to();
+    faults.left.store(0, Ordering::SeqCst);
     log.blocking_append([entry(1, 1, 300), entry(1, 2, 10)]).await.unwrap_err();
-    let end = failing.written_to();
+    let end = faults.written_to();
     assert!(durable < end);
     log.log.stop();
 
-    let well = Failing::after(i64::MAX);
-    let mut log = store(dir.path(), FailingDisk::shared(&well));
-    let events = well.events.lock().clone();
+    let healthy = DiskFaults::after(i64::MAX);
+    let mut log = store(dir.path(), FailingDisk::shared(&healthy));
+    let events = healthy.events.lock().clone();
     let again = events.iter().position(|e| *e == Event::Wrote(durable, end - durable));
     let again = again.unwrap_or_else(|| panic!("{durable}..{end} was not written again: {events:?}"));
     assert!(events[again..].contains(&Event::Synced), "{events:?}");
     assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 3);
     log.log.stop();
     // Opening fails if the tail cannot be made durable.
-    let failing = Failing::syncs_after(1);
-    assert!(open(log_config(dir.path()), FailingDisk::shared(&failing)).is_err());
+    let faults = DiskFaults::syncs_after(1);
+    assert!(open(log_config(dir.path()), FailingDisk::shared(&faults)).is_err());
 }
 
 /// A segment is prepared long before it is needed, so a failure at that time may no longer apply.
 #[tokio::test]
-async fn a_disk_that_was_full_while_a_segment_was_prepared_does_not_end_the_log_later() {
+async fn failed_preallocation_is_retried() {
     let dir = tempfile::tempdir().unwrap();
-    let failing = Failing::after(i64::MAX);
-    let mut log = store(dir.path(), FailingDisk::shared(&failing));
-    while failing.zeroed() < 2 {
+    let faults = DiskFaults::after(i64::MAX);
+    let mut log = store(dir.path(), FailingDisk::shared(&faults));
+    while faults.zeroed() < 2 {
         tokio::task::yield_now().await;
     }
     // The first append fills a segment and the second uses the prepared one. Preparing the next one then
     // fails.
-    failing.zeros_left.store(0, Ordering::SeqCst);
+    faults.zeros_left.store(0, Ordering::SeqCst);
     for index in 0..2 {
         log.blocking_append([entry(1, index, 1800)]).await.unwrap();
     }
-    while failing.zeros_refused.load(Ordering::SeqCst) == 0 {
+    while faults.zeros_refused.load(Ordering::SeqCst) == 0 {
         tokio::task::yield_now().await;
     }
-    failing.zeros_left.store(i64::MAX, Ordering::SeqCst);
+    faults.zeros_left.store(i64::MAX, Ordering::SeqCst);
     for index in 2..5 {
         log.blocking_append([entry(1, index, 1800)]).await.unwrap();
     }
     log.log.stop();
     let names = std::fs::read_dir(dir.path().join("log")).unwrap();
     let unfinished = names.filter(|e| e.as_ref().unwrap().file_name().to_string_lossy().ends_with(".new"));
-    assert_eq!(unfinished.count(), 0, "what was not finished is removed");
+    assert_eq!(unfinished.count(), 0, "unfinished segments are removed");
     let mut log = store(dir.path(), RealDisk::shared());
     assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 5);
     log.log.stop();

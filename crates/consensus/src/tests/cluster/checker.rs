@@ -3,15 +3,15 @@
 
 /// One client operation. Times may be in any monotonic unit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Seen {
-    pub(super) began: u64,
+pub(super) struct Operation {
+    pub(super) started: u64,
     /// `None` if the outcome is unknown.
     pub(super) ended: Option<u64>,
-    pub(super) what: What,
+    pub(super) kind: OperationKind,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum OperationKind {
     /// An append of this command, with the index returned to the client, if any.
     Append(String, Option<usize>),
     /// An append of this command that was definitely rejected.
@@ -21,41 +21,43 @@ pub(super) enum What {
 }
 
 /// Returns the first violation as an error.
-pub(super) fn check(log: &[String], history: &[Seen]) -> Result<(), String> {
+pub(super) fn check(log: &[String], history: &[Operation]) -> Result<(), String> {
     let mut at = std::collections::HashMap::new();
     for (index, command) in log.iter().enumerate() {
         if let Some(before) = at.insert(command, index) {
             return Err(format!("{command} was applied twice, at {before} and {index}"));
         }
     }
-    // Each operation takes effect between `began` and `ended`, so it must follow every operation that ended
+    // Each operation takes effect between `started` and `ended`, so it must follow every operation that ended
     // before it began.
     let mut events = Vec::new();
-    for seen in history {
-        let (lowest, highest) = match &seen.what {
-            What::Append(command, told) => match (at.get(command), told) {
-                (Some(index), Some(told)) if index != told => {
-                    return Err(format!("{command} is at {index}, its client was told {told}"));
+    for operation in history {
+        let (lowest, highest) = match &operation.kind {
+            OperationKind::Append(command, acked_index) => match (at.get(command), acked_index) {
+                (Some(index), Some(acked_index)) if index != acked_index => {
+                    return Err(format!("{command} is at {index}, but its client received {acked_index}"));
                 }
                 (None, Some(_)) => return Err(format!("{command} was acknowledged and is lost")),
                 (None, None) => continue,
                 // After an append at index i, the log has length i + 1.
                 (Some(index), _) => (index + 1, index + 1),
             },
-            What::Refused(command) => match at.get(command) {
+            OperationKind::Refused(command) => match at.get(command) {
                 Some(index) => return Err(format!("{command} was refused, and is at {index}")),
                 None => continue,
             },
-            What::Read(length) if *length > log.len() => return Err(format!("{seen:?} saw what is gone")),
-            What::Read(length) => (*length, *length),
+            OperationKind::Read(length) if *length > log.len() => {
+                return Err(format!("{operation:?} read entries that are not in the log"));
+            }
+            OperationKind::Read(length) => (*length, *length),
         };
-        events.push((seen, lowest, highest));
+        events.push((operation, lowest, highest));
     }
     for (a, _, after_a) in &events {
         let Some(ended) = a.ended else { continue };
         for (b, before_b, _) in &events {
-            let strictly = matches!(b.what, What::Append(..)) as usize;
-            if ended < b.began && *before_b < after_a + strictly {
+            let strictly = matches!(b.kind, OperationKind::Append(..)) as usize;
+            if ended < b.started && *before_b < after_a + strictly {
                 return Err(format!("{b:?} came after {a:?} and does not see it"));
             }
         }
@@ -70,16 +72,16 @@ mod tests {
         ["a", "b", "c"].map(str::to_owned).to_vec()
     }
 
-    fn append(command: &str, told: Option<usize>, began: u64, ended: Option<u64>) -> Seen {
-        Seen { began, ended, what: What::Append(command.to_owned(), told) }
+    fn append(command: &str, acked_index: Option<usize>, started: u64, ended: Option<u64>) -> Operation {
+        Operation { started, ended, kind: OperationKind::Append(command.to_owned(), acked_index) }
     }
 
-    fn read(length: usize, began: u64, ended: u64) -> Seen {
-        Seen { began, ended: Some(ended), what: What::Read(length) }
+    fn read(length: usize, started: u64, ended: u64) -> Operation {
+        Operation { started, ended: Some(ended), kind: OperationKind::Read(length) }
     }
 
     #[test]
-    fn a_good_history_passes() {
+    fn valid_history_passes() {
         let history = [
             append("a", Some(0), 0, Some(10)),
             append("b", None, 1, None),
@@ -106,9 +108,9 @@ mod tests {
         assert!(check(&log(), &order).is_err());
         let future = [read(3, 0, 1), append("c", Some(2), 2, Some(3))];
         assert!(check(&log(), &future).is_err());
-        let refused = Seen { began: 0, ended: Some(1), what: What::Refused("a".to_owned()) };
+        let refused = Operation { started: 0, ended: Some(1), kind: OperationKind::Refused("a".to_owned()) };
         assert!(check(&log(), &[refused]).is_err());
-        let told = [append("a", Some(1), 0, Some(1))];
-        assert!(check(&log(), &told).is_err());
+        let acked_index = [append("a", Some(1), 0, Some(1))];
+        assert!(check(&log(), &acked_index).is_err());
     }
 }

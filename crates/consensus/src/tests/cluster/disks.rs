@@ -12,17 +12,17 @@ use crate::limits::RAFT_APPENDS_WAITING_MAX;
 use crate::transport::{CallKind, Envelope};
 use crate::types::{Entry, LogId};
 use crate::wire::encode_append;
-use crate::{GroupConfig, Refusal};
+use crate::{GroupConfig, Rejection};
 
-fn eager(config: GroupConfig) -> GroupConfig {
+fn frequent_snapshots(config: GroupConfig) -> GroupConfig {
     GroupConfig { snapshot_every_entries: 4, ..config }
 }
 
 /// A group of three in which one stopped member is missing entries that the others have purged. Also returns
 /// that member's index.
-async fn one_that_needs_a_snapshot(seed: u64) -> (Cluster, usize) {
+async fn cluster_with_lagging_member(seed: u64) -> (Cluster, usize) {
     let mut cluster = Cluster::new(3, seed);
-    cluster.change = eager;
+    cluster.change = frequent_snapshots;
     for n in 0..3 {
         cluster.start(n).await;
     }
@@ -39,133 +39,139 @@ async fn one_that_needs_a_snapshot(seed: u64) -> (Cluster, usize) {
 
 /// The log must not be purged until the received snapshot has been published.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_killed_while_it_keeps_a_received_snapshot_starts_again() {
+async fn member_restarts_after_crash_during_snapshot_install() {
     for (seed, part) in [(1, "building/meta"), (2, "snapshots/snap-")] {
-        let (mut cluster, late) = one_that_needs_a_snapshot(seed).await;
-        cluster.places[late].hold = Some(part);
-        let before = cluster.board.snapshots_sent();
+        let (mut cluster, late) = cluster_with_lagging_member(seed).await;
+        cluster.slots[late].hold = Some(part);
+        let before = cluster.network.snapshots_sent();
         cluster.start(late).await;
-        let keeps = || cluster.board.snapshots_sent() > before && cluster.places[late].disk.holds_any();
-        eventually("it keeps a snapshot", || keeps().then_some(())).await;
+        let is_storing =
+            || cluster.network.snapshots_sent() > before && cluster.slots[late].disk.is_blocked();
+        eventually("the member is storing a snapshot", || is_storing().then_some(())).await;
         // Give any work that does not wait for the snapshot time to finish.
         tokio::time::sleep(Duration::from_millis(300)).await;
         cluster.kill(late).await;
-        cluster.places[late].hold = None;
+        cluster.slots[late].hold = None;
         cluster.start(late).await;
-        cluster.agree(&[0, 1, 2]).await;
+        cluster.wait_converged(&[0, 1, 2]).await;
         cluster.end().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_disk_hangs_leads_no_more_and_another_serves() {
+async fn leader_with_hung_disk_is_replaced() {
     let cluster = Cluster::formed(3, 3).await;
     let all = [0, 1, 2];
     cluster.write_among(&all, "before").await;
     let old = cluster.leader().await;
     let others: Vec<usize> = all.into_iter().filter(|n| *n != old).collect();
-    cluster.places[old].disk.hold("");
+    cluster.slots[old].disk.hold("");
     let stuck = cluster.group(old);
     let stuck = tokio::spawn(async move { stuck.propose(Bytes::from_static(b"stuck")).await });
-    let no_longer = || cluster.group(old).leading().borrow().is_none().then_some(());
-    eventually("it knows that it leads no more", no_longer).await;
+    let stopped_leading = || cluster.group(old).leading().borrow().is_none().then_some(());
+    eventually("the old leader stops serving", stopped_leading).await;
     cluster.write_among(&others, "meanwhile").await;
-    assert!(cluster.places[old].disk.holds_any() && no_longer().is_some());
-    cluster.places[old].disk.let_go();
+    assert!(cluster.slots[old].disk.is_blocked() && stopped_leading().is_some());
+    cluster.slots[old].disk.release();
     // The write in flight was never acknowledged, so it may or may not be committed.
     let _ = stuck.await.unwrap();
     cluster.write_among(&all, "after").await;
-    cluster.agree(&all).await;
-    let mut has = cluster.has(old);
-    has.retain(|command| command != "stuck");
+    cluster.wait_converged(&all).await;
+    let mut applied_commands = cluster.applied_commands(old);
+    applied_commands.retain(|command| command != "stuck");
     // A write with an unknown outcome may have been retried.
-    has.dedup();
-    assert_eq!(has, ["before", "meanwhile", "after"]);
+    applied_commands.dedup();
+    assert_eq!(applied_commands, ["before", "meanwhile", "after"]);
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_only_voter_leads_on_while_its_disk_hangs() {
+async fn only_voter_stays_leader_with_hung_disk() {
     let cluster = Cluster::formed(1, 4).await;
-    cluster.places[0].disk.hold("");
+    cluster.slots[0].disk.hold("");
     let slow = cluster.group(0);
     let slow = tokio::spawn(async move { slow.propose(Bytes::from_static(b"slow")).await });
-    eventually("it waits", || cluster.places[0].disk.holds_any().then_some(())).await;
+    eventually("the write blocks", || cluster.slots[0].disk.is_blocked().then_some(())).await;
     // A leader of a larger group would have stopped serving by now.
     tokio::time::sleep(cluster.config(0).heartbeat * 6).await;
     assert!(cluster.group(0).leading().borrow().is_some());
-    cluster.places[0].disk.let_go();
+    cluster.slots[0].disk.release();
     slow.await.unwrap().unwrap();
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_disk_is_full_leads_no_more_and_another_serves() {
+async fn leader_with_full_disk_is_replaced() {
     let cluster = Cluster::formed(3, 5).await;
     let all = [0, 1, 2];
     let old = cluster.leader().await;
     let others: Vec<usize> = all.into_iter().filter(|n| *n != old).collect();
-    cluster.places[old].disk.fill(true);
+    cluster.slots[old].disk.fill(true);
     let leader = cluster.group(old);
     let filling =
         tokio::spawn(async move { while leader.propose(Bytes::from(vec![b'x'; 3000])).await.is_ok() {} });
-    eventually("it leads no more", || cluster.group(old).leading().borrow().is_none().then_some(())).await;
+    eventually("the old leader stops serving", || {
+        cluster.group(old).leading().borrow().is_none().then_some(())
+    })
+    .await;
     cluster.write_among(&others, "meanwhile").await;
-    assert!(cluster.group(old).status().full);
-    cluster.places[old].disk.fill(false);
+    assert!(cluster.group(old).status().disk_full);
+    cluster.slots[old].disk.fill(false);
     filling.await.unwrap();
     cluster.write_among(&all, "after").await;
-    cluster.agree(&all).await;
+    cluster.wait_converged(&all).await;
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_whose_disk_is_full_waits_with_its_vote_and_goes_on() {
+async fn vote_waits_for_free_space() {
     let mut cluster = Cluster::formed(3, 6).await;
     cluster.write_among(&[0, 1, 2], "before").await;
     let leader = cluster.leader().await;
     let (full, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    cluster.places[full].disk.fill(true);
+    cluster.slots[full].disk.fill(true);
     // The next election needs the vote of the member with the full disk.
     cluster.kill(leader).await;
-    eventually("it waits for room", || cluster.group(full).status().full.then_some(())).await;
-    cluster.places[full].disk.fill(false);
+    eventually("the member reports a full disk", || cluster.group(full).status().disk_full.then_some(()))
+        .await;
+    cluster.slots[full].disk.fill(false);
     cluster.write_among(&[full, other], "after").await;
     assert_eq!(cluster.group(full).status().stopped, None);
     cluster.start(leader).await;
-    cluster.agree(&[0, 1, 2]).await;
+    cluster.wait_converged(&[0, 1, 2]).await;
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_received_snapshot_waits_for_room() {
-    let (mut cluster, late) = one_that_needs_a_snapshot(7).await;
-    cluster.places[late].hold = Some("building/meta");
-    let before = cluster.board.snapshots_sent();
+async fn snapshot_install_waits_for_free_space() {
+    let (mut cluster, late) = cluster_with_lagging_member(7).await;
+    cluster.slots[late].hold = Some("building/meta");
+    let before = cluster.network.snapshots_sent();
     cluster.start(late).await;
-    let disk = cluster.places[late].disk.clone();
-    let keeps = || (cluster.board.snapshots_sent() > before && disk.holds_any()).then_some(());
-    eventually("it keeps a snapshot", keeps).await;
+    let disk = cluster.slots[late].disk.clone();
+    let is_storing = || (cluster.network.snapshots_sent() > before && disk.is_blocked()).then_some(());
+    eventually("the member is storing a snapshot", is_storing).await;
     disk.fill(true);
-    disk.let_go();
-    eventually("it waits for room", || cluster.group(late).status().full.then_some(())).await;
+    disk.release();
+    eventually("the member reports a full disk", || cluster.group(late).status().disk_full.then_some(()))
+        .await;
     disk.fill(false);
-    cluster.agree(&[0, 1, 2]).await;
+    cluster.wait_converged(&[0, 1, 2]).await;
     assert_eq!(cluster.group(late).status().stopped, None);
     cluster.end().await;
 }
 
 /// openraft's queue is unbounded, and a leader keeps resending unanswered entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_whose_disk_hangs_takes_in_no_more_than_it_can_hold() {
+async fn member_with_hung_disk_limits_queued_appends() {
     let cluster = Cluster::formed(3, 8).await;
     cluster.write_among(&[0, 1, 2], "before").await;
     let leader = cluster.leader().await;
     let slow = (leader + 1) % 3;
-    let disk = cluster.places[slow].disk.clone();
+    let disk = cluster.slots[slow].disk.clone();
     disk.hold("");
     cluster.write_among(&[leader], "meanwhile").await;
-    eventually("it hangs", || disk.holds_any().then_some(())).await;
+    eventually("the disk blocks", || disk.is_blocked().then_some(())).await;
     let (vote, last) = {
         let metrics = cluster.group(leader).inner.raft.metrics();
         let now = metrics.borrow();
@@ -192,15 +198,15 @@ async fn one_whose_disk_hangs_takes_in_no_more_than_it_can_hold() {
         tokio::spawn(async move { group.receive(CallKind::Append, envelope).await })
     };
     let sent: Vec<_> = (0..RAFT_APPENDS_WAITING_MAX + 1).map(|_| send()).collect();
-    eventually("one is refused", || sent.iter().any(|call| call.is_finished()).then_some(())).await;
+    eventually("a message is rejected", || sent.iter().any(|call| call.is_finished()).then_some(())).await;
     // Cancel the senders. Their messages stay queued.
     for call in sent {
         call.abort();
         let _ = call.await;
     }
-    assert_eq!(send().await.unwrap(), Err(Refusal::Behind));
-    disk.let_go();
+    assert_eq!(send().await.unwrap(), Err(Rejection::Backlogged));
+    disk.release();
     cluster.write_among(&[0, 1, 2], "after").await;
-    cluster.agree(&[0, 1, 2]).await;
+    cluster.wait_converged(&[0, 1, 2]).await;
     cluster.end().await;
 }

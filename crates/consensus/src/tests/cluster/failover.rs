@@ -10,7 +10,7 @@ use super::{Cluster, eventually};
 use crate::{GroupConfig, ProposeError, ReadError};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_the_leader_is_killed_another_goes_on_with_all_that_was_acknowledged() {
+async fn failover_keeps_acknowledged_writes() {
     let mut cluster = Cluster::formed(3, 1).await;
     let all = [0, 1, 2];
     let mut expected = Vec::new();
@@ -28,21 +28,21 @@ async fn when_the_leader_is_killed_another_goes_on_with_all_that_was_acknowledge
         expected.push(command);
         cluster.start(leader).await;
     }
-    cluster.agree(&all).await;
+    cluster.wait_converged(&all).await;
     // A write retried after an unknown outcome may appear twice. Nothing else may differ.
-    let mut has = cluster.has(0);
-    has.dedup();
-    assert_eq!(has, expected);
+    let mut applied_commands = cluster.applied_commands(0);
+    applied_commands.dedup();
+    assert_eq!(applied_commands, expected);
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_names_the_leader_and_where_it_is() {
+async fn follower_reports_leader_address() {
     let cluster = Cluster::formed(3, 2).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
-    let address = cluster.places[leader].address.clone();
-    eventually("the follower knows", || cluster.group(follower).leader()).await;
+    let address = cluster.slots[leader].address.clone();
+    eventually("the follower knows the leader", || cluster.group(follower).leader()).await;
     let error = cluster.group(follower).propose(Bytes::from_static(b"x")).await.unwrap_err();
     let ProposeError::NotLeader { leader: Some(named), .. } = &error else { panic!("{error}") };
     assert_eq!((named.member, &named.address), (cluster.group(leader).member(), &address));
@@ -59,15 +59,15 @@ async fn a_follower_names_the_leader_and_where_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_a_majority_commits_nothing_and_serves_no_read() {
+async fn partitioned_leader_serves_no_writes_or_reads() {
     for seed in 0..3 {
         let cluster = Cluster::formed(3, seed).await;
         let all = [0, 1, 2];
         cluster.write_among(&all, "before").await;
         let old = cluster.leader().await;
         let others: Vec<usize> = all.into_iter().filter(|n| *n != old).collect();
-        let address = |n: usize| cluster.places[n].address.as_str();
-        cluster.board.part(&[address(old)], &[address(others[0]), address(others[1])]);
+        let address = |n: usize| cluster.slots[n].address.as_str();
+        cluster.network.partition(&[address(old)], &[address(others[0]), address(others[1])]);
         let (written, read) = (cluster.group(old), cluster.group(old));
         let written = tokio::spawn(async move { written.propose(Bytes::from_static(b"minority")).await });
         let read = tokio::spawn(async move { read.read_barrier().await });
@@ -79,21 +79,21 @@ async fn a_leader_without_a_majority_commits_nothing_and_serves_no_read() {
             cluster.group(old).leading().borrow().is_none().then_some(())
         })
         .await;
-        assert!(!cluster.has(old).contains(&"majority".to_owned()), "seed {seed}");
-        cluster.board.mend();
+        assert!(!cluster.applied_commands(old).contains(&"majority".to_owned()), "seed {seed}");
+        cluster.network.heal();
         // The write in flight may time out or be answered after the partition heals, but it must not succeed.
         let written = written.await.unwrap();
         assert!(written.is_err(), "seed {seed}: {written:?}");
         let _ = read.await.unwrap();
         cluster.write_among(&all, "after").await;
-        cluster.agree(&all).await;
-        assert_eq!(cluster.has(old), ["before", "majority", "after"], "seed {seed}");
+        cluster.wait_converged(&all).await;
+        assert_eq!(cluster.applied_commands(old), ["before", "majority", "after"], "seed {seed}");
         cluster.end().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_killed_at_once_come_back_with_everything() {
+async fn full_restart_keeps_all_writes() {
     let mut cluster = Cluster::formed(3, 4).await;
     for round in 0..3 {
         for n in 0..20 {
@@ -112,72 +112,72 @@ async fn all_killed_at_once_come_back_with_everything() {
 }
 
 /// A group of three in which every member has applied ten commands.
-async fn with_ten(seed: u64) -> Cluster {
+async fn cluster_with_ten_commands(seed: u64) -> Cluster {
     let cluster = Cluster::formed(3, seed).await;
     for n in 0..10 {
         cluster.write_among(&[0, 1, 2], &format!("{n}")).await;
     }
-    cluster.agree(&[0, 1, 2]).await;
+    cluster.wait_converged(&[0, 1, 2]).await;
     cluster
 }
 
 /// Writes one more command and asserts that every member has all of them.
-async fn has_all(cluster: &Cluster) {
+async fn assert_all_commands_replicated(cluster: &Cluster) {
     cluster.write_among(&[0, 1, 2], "10").await;
-    cluster.agree(&[0, 1, 2]).await;
-    let mut has = cluster.has(0);
+    cluster.wait_converged(&[0, 1, 2]).await;
+    let mut applied_commands = cluster.applied_commands(0);
     // A write with an unknown outcome may have been retried.
-    has.dedup();
-    assert_eq!(has, (0..=10).map(|n| n.to_string()).collect::<Vec<_>>());
+    applied_commands.dedup();
+    assert_eq!(applied_commands, (0..=10).map(|n| n.to_string()).collect::<Vec<_>>());
 }
 
 /// If it resumed its old term, it would reuse the ids of its lost entries, and the followers would mistake
 /// the new entries for ones they already have.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_comes_back_with_less_log_does_not_lead_on() {
-    let mut cluster = with_ten(6).await;
+async fn restarted_leader_does_not_resume_its_term() {
+    let mut cluster = cluster_with_ten_commands(6).await;
     let leader = cluster.leader().await;
     // Kill the leader last, so that no other member is elected.
     for n in [leader + 1, leader + 2, leader] {
         cluster.kill(n % 3).await;
     }
-    cluster.forget(leader, 5).await;
+    cluster.drop_log_tail(leader, 5).await;
     for n in 0..3 {
         cluster.start(n).await;
     }
-    has_all(&cluster).await;
+    assert_all_commands_replicated(&cluster).await;
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_comes_back_with_less_log_gets_it_again() {
-    let mut cluster = with_ten(7).await;
+async fn follower_refetches_lost_entries() {
+    let mut cluster = cluster_with_ten_commands(7).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
     cluster.kill(follower).await;
-    cluster.forget(follower, 5).await;
+    cluster.drop_log_tail(follower, 5).await;
     cluster.start(follower).await;
-    has_all(&cluster).await;
-    assert_eq!(cluster.group(leader).status().stopped, None, "it ends nobody");
+    assert_all_commands_replicated(&cluster).await;
+    assert_eq!(cluster.group(leader).status().stopped, None, "the leader keeps running");
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_counts_as_alone_until_another_joins() {
+async fn member_is_alone_until_another_joins() {
     let mut cluster = Cluster::new(1, 8);
     cluster.change = |config| GroupConfig { durability: Durability::Async, ..config };
     let is_alone = |cluster: &Cluster, n| cluster.group(n).inner.log.shared.is_alone.load(Ordering::Relaxed);
     cluster.start(0).await;
     assert!(is_alone(&cluster, 0));
-    let new = cluster.add_place();
-    cluster.peers.push(cluster.places[new].address.clone());
+    let new = cluster.add_slot();
+    cluster.peers.push(cluster.slots[new].address.clone());
     cluster.start(new).await;
     cluster.write_among(&[0], "a").await;
-    cluster.agree(&[0, new]).await;
+    cluster.wait_converged(&[0, new]).await;
     assert!(!is_alone(&cluster, 0) && !is_alone(&cluster, new));
     cluster.kill(0).await;
     cluster.start(0).await;
-    assert!(!is_alone(&cluster, 0), "it has the only vote, but not the only log");
+    assert!(!is_alone(&cluster, 0), "the only voter has a learner");
     cluster.end().await;
 }
 

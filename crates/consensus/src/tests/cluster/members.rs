@@ -6,19 +6,22 @@ use super::{Cluster, eventually};
 use crate::MembersError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_are_added_promoted_and_removed_while_it_goes_on() {
+async fn members_are_added_promoted_and_removed_online() {
     let mut cluster = Cluster::formed(1, 1).await;
     cluster.write_among(&[0], "one").await;
     for _ in 0..2 {
-        let n = cluster.add_place();
-        cluster.peers.push(cluster.places[n].address.clone());
+        let n = cluster.add_slot();
+        cluster.peers.push(cluster.slots[n].address.clone());
         cluster.start(n).await;
         let id = cluster.group(n).member();
-        eventually("it has caught up", || (cluster.has(n) == cluster.has(0)).then_some(())).await;
+        eventually("the learner catches up", || {
+            (cluster.applied_commands(n) == cluster.applied_commands(0)).then_some(())
+        })
+        .await;
         let leader = cluster.group(0);
         // Its lag is unknown until it has answered.
         while let Err(error) = leader.promote(id).await {
-            assert!(matches!(error, MembersError::Behind { .. }), "{error}");
+            assert!(matches!(error, MembersError::Lagging { .. }), "{error}");
             tokio::task::yield_now().await;
         }
         assert_eq!(leader.promote(id).await, Err(MembersError::Voter(id)));
@@ -29,15 +32,18 @@ async fn members_are_added_promoted_and_removed_while_it_goes_on() {
     let id = cluster.group(0).member();
     cluster.group(0).remove_member(id).await.unwrap();
     cluster.write_among(&[1, 2], "without").await;
-    eventually("it no longer leads", || cluster.group(0).leading().borrow().is_none().then_some(())).await;
-    cluster.agree(&[1, 2]).await;
-    assert_eq!(cluster.has(1), ["one", "with 1", "with 2", "without"]);
+    eventually("the removed leader stops serving", || {
+        cluster.group(0).leading().borrow().is_none().then_some(())
+    })
+    .await;
+    cluster.wait_converged(&[1, 2]).await;
+    assert_eq!(cluster.applied_commands(1), ["one", "with 1", "with 2", "without"]);
     assert_eq!(cluster.group(cluster.leader_among(&[1, 2]).await).status().members.len(), 2);
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_would_stop_the_group_is_refused() {
+async fn unsafe_membership_changes_are_rejected() {
     let mut cluster = Cluster::formed(3, 2).await;
     let leader = cluster.leader().await;
     let others: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
@@ -51,13 +57,13 @@ async fn what_would_stop_the_group_is_refused() {
     // No server is at this address, so the learner never catches up.
     group.add_learner(MemberId(77), "void:1").await.unwrap();
     let error = group.promote(MemberId(77)).await.unwrap_err();
-    assert!(matches!(error, MembersError::Behind { .. }), "{error}");
+    assert!(matches!(error, MembersError::Lagging { .. }), "{error}");
     group.remove_member(MemberId(77)).await.unwrap();
     // With one member dead, removing a live one would leave no quorum.
     cluster.kill(others[0]).await;
-    let living = cluster.group(others[1]).member();
-    let refused = eventually_refused(&cluster, leader, living).await;
-    assert!(matches!(refused, MembersError::NoMajority { voters: 2, reached: 1 }), "{refused}");
+    let live_member = cluster.group(others[1]).member();
+    let refused = remove_without_quorum(&cluster, leader, live_member).await;
+    assert!(matches!(refused, MembersError::NoQuorum { voters: 2, reachable: 1 }), "{refused}");
     cluster.write_among(&[leader, others[1]], "still").await;
     cluster.end().await;
 
@@ -67,9 +73,9 @@ async fn what_would_stop_the_group_is_refused() {
     alone.end().await;
 }
 
-/// Tries to remove `living`. A dead member counts as reachable for a short time, so its contact is cleared
+/// Tries to remove `live_member`. A dead member counts as reachable for a short time, so its contact is cleared
 /// instead of waiting.
-async fn eventually_refused(cluster: &Cluster, leader: usize, living: MemberId) -> MembersError {
+async fn remove_without_quorum(cluster: &Cluster, leader: usize, live_member: MemberId) -> MembersError {
     let group = cluster.group(leader);
     let dead: Vec<u64> = {
         let running: Vec<u64> = cluster.running().iter().map(|n| cluster.group(*n).member().0).collect();
@@ -78,18 +84,19 @@ async fn eventually_refused(cluster: &Cluster, leader: usize, living: MemberId) 
     for id in dead {
         group.inner.contacts.lock().remove(&id);
     }
-    group.remove_member(living).await.unwrap_err()
+    group.remove_member(live_member).await.unwrap_err()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn learners_that_are_lost_again_and_again_do_not_pile_up() {
+async fn replaced_learners_do_not_accumulate() {
     let mut cluster = Cluster::formed(1, 4).await;
-    let n = cluster.add_place();
-    cluster.peers.push(cluster.places[n].address.clone());
+    let n = cluster.add_slot();
+    cluster.peers.push(cluster.slots[n].address.clone());
     cluster.write_among(&[0], "x").await;
     for _ in 0..3 {
         cluster.start(n).await;
-        eventually("it follows", || (cluster.has(n) == ["x"]).then_some(())).await;
+        eventually("the learner replicates the log", || (cluster.applied_commands(n) == ["x"]).then_some(()))
+            .await;
         cluster.wipe(n).await;
     }
     assert_eq!(cluster.group(0).status().members.len(), 2);

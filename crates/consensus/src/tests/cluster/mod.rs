@@ -5,15 +5,15 @@
 //! one or both directions. Messages are delayed, lost, duplicated and reordered. Disks hang and fill up.
 //! Corrupt disk contents are covered by `crash`.
 
-mod alone;
+mod bootstrap;
 mod checker;
 mod disks;
 mod failover;
-mod formation;
+mod forced_recovery;
+mod grpc;
 mod histories;
 mod members;
 mod snapshots;
-mod wire;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,36 +26,36 @@ use hay_common::random::{SeededRandom, SharedRandom};
 use openraft::storage::RaftLogStorage;
 use tempfile::TempDir;
 
-use super::disk::{Failing, FailingDisk};
+use super::disk::{DiskFaults, FailingDisk};
 use super::{CLUSTER, Journal};
 use crate::log::{self, LogConfig, LogStore};
-use crate::switchboard::Switchboard;
+use crate::memory_network::MemoryNetwork;
 use crate::{Group, GroupConfig, GroupDeps, StartError};
 
 /// A slot for one member, which may or may not be running.
-pub(super) struct Place {
+pub(super) struct Slot {
     pub(super) address: String,
     pub(super) group: Option<Group>,
     pub(super) journal: Journal,
     /// The disk of the current or most recent run.
-    pub(super) disk: Arc<Failing>,
+    pub(super) disk: Arc<DiskFaults>,
     /// On the next start, the disk blocks changes to files whose path contains this string.
     pub(super) hold: Option<&'static str>,
 }
 
-impl Place {
+impl Slot {
     fn at(address: &str) -> Self {
-        let (disk, journal) = (Failing::after(i64::MAX), Journal::default());
+        let (disk, journal) = (DiskFaults::after(i64::MAX), Journal::default());
         Self { address: address.to_owned(), group: None, journal, disk, hold: None }
     }
 }
 
-/// A set of members connected by one `Switchboard`.
+/// A set of members connected by one `MemoryNetwork`.
 pub(super) struct Cluster {
     dir: TempDir,
-    pub(super) board: Switchboard,
+    pub(super) network: MemoryNetwork,
     pub(super) random: SharedRandom,
-    pub(super) places: Vec<Place>,
+    pub(super) slots: Vec<Slot>,
     pub(super) peers: Vec<String>,
     pub(super) change: fn(GroupConfig) -> GroupConfig,
 }
@@ -65,13 +65,13 @@ pub(super) struct Cluster {
 pub(super) fn fast_dir() -> TempDir {
     let shm = Path::new("/dev/shm");
     // Containers often have only 64 MiB in `/dev/shm`.
-    let has_room = RealDisk.space(shm).is_ok_and(|space| space.free > 1 << 30);
-    if has_room { tempfile::tempdir_in(shm).unwrap() } else { tempfile::tempdir().unwrap() }
+    let has_space = RealDisk.space(shm).is_ok_and(|space| space.free > 1 << 30);
+    if has_space { tempfile::tempdir_in(shm).unwrap() } else { tempfile::tempdir().unwrap() }
 }
 
 /// Shortens the heartbeat, so that elections keep up with frequent faults. Only for tests that tolerate a
 /// leader change at any time, because on a busy machine any stall causes an election.
-pub(super) fn hasty(config: GroupConfig) -> GroupConfig {
+pub(super) fn fast_heartbeat(config: GroupConfig) -> GroupConfig {
     GroupConfig { heartbeat: Duration::from_millis(50), ..config }
 }
 
@@ -91,13 +91,13 @@ impl Cluster {
         let all = async {
             while !members.iter().all(|n| self.has_purged(*n, index)) {
                 for n in members {
-                    hear_nobody(&self.group(*n));
+                    clear_contacts(&self.group(*n));
                     self.group(*n).inner.raft.trigger().snapshot().await.unwrap();
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, all).await.expect("the log is never purged");
+        tokio::time::timeout(TIMEOUT, all).await.expect("the log is never purged");
     }
 
     /// Creates slots for `count` members without starting them.
@@ -106,8 +106,8 @@ impl Cluster {
         let peers: Vec<String> = (0..count).map(|n| format!("m{n}:1")).collect();
         Self {
             dir: fast_dir(),
-            board: Switchboard::new(random.clone()),
-            places: peers.iter().map(|address| Place::at(address)).collect(),
+            network: MemoryNetwork::new(random.clone()),
+            slots: peers.iter().map(|address| Slot::at(address)).collect(),
             random,
             peers,
             change: |config| config,
@@ -125,28 +125,28 @@ impl Cluster {
     }
 
     /// Adds a slot that is not in the peer list.
-    pub(super) fn add_place(&mut self) -> usize {
-        let address = format!("m{}:1", self.places.len());
-        self.places.push(Place::at(&address));
-        self.places.len() - 1
+    pub(super) fn add_slot(&mut self) -> usize {
+        let address = format!("m{}:1", self.slots.len());
+        self.slots.push(Slot::at(&address));
+        self.slots.len() - 1
     }
 
     pub(super) fn config(&self, n: usize) -> GroupConfig {
         let cluster = ClusterId::from_random(CLUSTER);
         let dir = self.dir.path().join(n.to_string());
-        let config = GroupConfig::member_of("test", dir, cluster, &self.places[n].address, &self.peers);
+        let config = GroupConfig::member_of("test", dir, cluster, &self.slots[n].address, &self.peers);
         (self.change)(GroupConfig { segment_bytes: 16 << 10, ..config }).with_slot(n)
     }
 
     pub(super) async fn try_start(&mut self, n: usize) -> Result<(), StartError> {
         let config = self.config(n);
-        let address = self.places[n].address.clone();
-        let transport = self.board.from(&address);
-        let disk = Failing::after(i64::MAX);
-        if let Some(part) = self.places[n].hold {
+        let address = self.slots[n].address.clone();
+        let transport = self.network.from(&address);
+        let disk = DiskFaults::after(i64::MAX);
+        if let Some(part) = self.slots[n].hold {
             disk.hold(part);
         }
-        self.places[n].disk = disk.clone();
+        self.slots[n].disk = disk.clone();
         let deps = GroupDeps {
             disk: FailingDisk::shared(&disk),
             random: self.random.clone(),
@@ -155,9 +155,9 @@ impl Cluster {
         };
         let journal = Journal::default();
         let group = Group::open(config, Box::new(journal.clone()), deps).await?;
-        self.board.plug(&address, group.clone());
-        self.places[n].group = Some(group);
-        self.places[n].journal = journal;
+        self.network.attach(&address, group.clone());
+        self.slots[n].group = Some(group);
+        self.slots[n].journal = journal;
         Ok(())
     }
 
@@ -167,9 +167,9 @@ impl Cluster {
 
     /// Simulates `kill -9`: disconnects the member and stops its disk writes.
     pub(super) async fn kill(&mut self, n: usize) {
-        let Some(group) = self.places[n].group.take() else { return };
-        self.board.unplug(&self.places[n].address);
-        self.places[n].disk.kill();
+        let Some(group) = self.slots[n].group.take() else { return };
+        self.network.detach(&self.slots[n].address);
+        self.slots[n].disk.kill();
         group.crash().await;
     }
 
@@ -183,7 +183,7 @@ impl Cluster {
     }
 
     /// Removes the last `count` entries of a stopped member, like a disk that loses synced data.
-    pub(super) async fn forget(&self, n: usize, count: u64) {
+    pub(super) async fn drop_log_tail(&self, n: usize, count: u64) {
         let GroupConfig { dir, cluster, name, segment_bytes, durability, .. } = self.config(n);
         let (dir, random) = (dir.join("log"), self.random.clone());
         let config = LogConfig { dir, cluster, name, segment_bytes, durability, random };
@@ -192,16 +192,16 @@ impl Cluster {
             let index = log.shared.index.lock();
             index.id(index.last().unwrap().index + 1 - count).unwrap()
         };
-        LogStore { log: log.clone(), reached: None }.truncate(first).await.unwrap();
+        LogStore { log: log.clone(), progress: None }.truncate(first).await.unwrap();
         log.stop();
     }
 
     pub(super) fn group(&self, n: usize) -> Group {
-        self.places[n].group.clone().unwrap()
+        self.slots[n].group.clone().unwrap()
     }
 
     pub(super) fn running(&self) -> Vec<usize> {
-        (0..self.places.len()).filter(|n| self.places[*n].group.is_some()).collect()
+        (0..self.slots.len()).filter(|n| self.slots[*n].group.is_some()).collect()
     }
 
     /// Waits for a leader that is ready to serve, and returns its index.
@@ -221,7 +221,7 @@ impl Cluster {
 
     /// Writes through the leader in `among`, retrying until the write is acknowledged.
     pub(super) async fn write_among(&self, among: &[usize], command: &str) {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let leader = self.leader_among(among).await;
             match self.group(leader).propose(Bytes::from(command.to_owned())).await {
@@ -233,55 +233,55 @@ impl Cluster {
 
     /// Does a linearizable read on the leader in `among`, retrying until it succeeds.
     pub(super) async fn read_among(&self, among: &[usize]) -> Vec<String> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
         loop {
             let leader = self.leader_among(among).await;
             match self.group(leader).read_barrier().await {
-                Ok(()) => return self.has(leader),
+                Ok(()) => return self.applied_commands(leader),
                 Err(error) => assert!(tokio::time::Instant::now() < deadline, "{error}"),
             }
         }
     }
 
     /// The commands that member `n` has applied, as text.
-    pub(super) fn has(&self, n: usize) -> Vec<String> {
-        let commands = self.places[n].journal.commands();
+    pub(super) fn applied_commands(&self, n: usize) -> Vec<String> {
+        let commands = self.slots[n].journal.commands();
         commands.iter().map(|c| String::from_utf8(c.to_vec()).unwrap()).collect()
     }
 
     /// Waits until all members in `among` have applied the same commands in the same order.
-    pub(super) async fn agree(&self, among: &[usize]) {
+    pub(super) async fn wait_converged(&self, among: &[usize]) {
         eventually("agreement", || {
-            let first = self.has(among[0]);
-            among.iter().all(|n| self.has(*n) == first).then_some(())
+            let first = self.applied_commands(among[0]);
+            among.iter().all(|n| self.applied_commands(*n) == first).then_some(())
         })
         .await;
     }
 
     pub(super) async fn end(mut self) {
-        for n in 0..self.places.len() {
+        for n in 0..self.slots.len() {
             self.kill(n).await;
         }
     }
 }
 
 /// Makes all other members appear long unreachable, so that the leader stops retaining its log for them.
-pub(super) fn hear_nobody(group: &Group) {
+pub(super) fn clear_contacts(group: &Group) {
     group.inner.contacts.lock().clear();
 }
 
 /// Timeout for test waits, generous enough for any working machine.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Polls `look` until it returns a value. Panics after `PATIENCE`.
-pub(super) async fn eventually<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
+/// Polls `poll` until it returns a value. Panics after `TIMEOUT`.
+pub(super) async fn eventually<T>(what: &str, poll: impl Fn() -> Option<T>) -> T {
     let wait = async {
         loop {
-            if let Some(found) = look() {
+            if let Some(found) = poll() {
                 return found;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("never: {what}"))
+    tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("timed out waiting for: {what}"))
 }

@@ -8,9 +8,9 @@ use hay_common::limits::MIB;
 
 use super::{Cluster, eventually};
 use crate::GroupConfig;
-use crate::switchboard::Weather;
+use crate::memory_network::NetworkFaults;
 
-fn eager(config: GroupConfig) -> GroupConfig {
+fn frequent_snapshots(config: GroupConfig) -> GroupConfig {
     GroupConfig { snapshot_every_entries: 4, segment_bytes: 4 << 20, ..config }
 }
 
@@ -29,9 +29,9 @@ fn incoming(cluster: &Cluster, n: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_lags_gets_a_snapshot_of_many_parts_however_often_it_is_cut() {
+async fn interrupted_snapshot_transfer_is_retried() {
     let mut cluster = Cluster::new(3, 1);
-    cluster.change = eager;
+    cluster.change = frequent_snapshots;
     for n in 0..3 {
         cluster.start(n).await;
     }
@@ -42,78 +42,88 @@ async fn one_that_lags_gets_a_snapshot_of_many_parts_however_often_it_is_cut() {
     for letter in 'a'..='l' {
         cluster.write_among(&running, &letter.to_string().repeat(MIB / 2 + 1000)).await;
     }
-    cluster.agree(&running).await;
-    let expected = cluster.places[running[0]].journal.commands();
+    cluster.wait_converged(&running).await;
+    let expected = cluster.slots[running[0]].journal.commands();
     cluster.purge(&running, 5).await;
     // The snapshot has about six data parts. The stream is truncated after three.
-    cluster.board.weather(Weather { snapshot_parts_max: Some(4), ..Weather::default() });
-    let before = cluster.board.snapshots_sent();
+    cluster.network.set_faults(NetworkFaults { snapshot_parts_max: Some(4), ..NetworkFaults::default() });
+    let before = cluster.network.snapshots_sent();
     cluster.start(late).await;
-    eventually("it was cut, and tried again", || {
-        (cluster.board.snapshots_sent() >= before + 3).then_some(())
+    eventually("the interrupted transfer is retried", || {
+        (cluster.network.snapshots_sent() >= before + 3).then_some(())
     })
     .await;
-    assert!(cluster.places[late].journal.commands().is_empty(), "nothing of a part is used");
-    cluster.board.weather(Weather::default());
-    eventually("it has all", || (cluster.places[late].journal.commands() == expected).then_some(())).await;
+    assert!(cluster.slots[late].journal.commands().is_empty(), "a partial snapshot is not installed");
+    cluster.network.set_faults(NetworkFaults::default());
+    eventually("the member has all commands", || {
+        (cluster.slots[late].journal.commands() == expected).then_some(())
+    })
+    .await;
     // The status shows the snapshot slightly after the state machine has it.
-    eventually("it says so", || cluster.group(late).status().snapshot).await;
-    eventually("nothing is left of the others", || incoming(&cluster, late).is_empty().then_some(())).await;
+    eventually("the status reports it", || cluster.group(late).status().snapshot).await;
+    eventually("partial snapshots are removed", || incoming(&cluster, late).is_empty().then_some(())).await;
     // The snapshot is now stored locally, so the next start uses it.
     cluster.kill(late).await;
     assert!(files_below(&cluster.config(late).dir.join("snapshots")) >= 2);
     cluster.start(late).await;
-    eventually("it still has all", || (cluster.places[late].journal.commands() == expected).then_some(()))
-        .await;
+    eventually("the restarted member has all commands", || {
+        (cluster.slots[late].journal.commands() == expected).then_some(())
+    })
+    .await;
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_member_begins_with_a_snapshot() {
+async fn new_member_starts_from_snapshot() {
     let mut cluster = Cluster::new(1, 2);
-    cluster.change = eager;
+    cluster.change = frequent_snapshots;
     cluster.start(0).await;
     for n in 0..20 {
         cluster.write_among(&[0], &format!("{n}")).await;
     }
     cluster.purge(&[0], 10).await;
-    let n = cluster.add_place();
-    cluster.peers.push(cluster.places[n].address.clone());
+    let n = cluster.add_slot();
+    cluster.peers.push(cluster.slots[n].address.clone());
     cluster.start(n).await;
-    eventually("it has all", || (cluster.has(n) == cluster.has(0)).then_some(())).await;
-    assert!(cluster.board.snapshots_sent() > 0);
+    eventually("the member has all commands", || {
+        (cluster.applied_commands(n) == cluster.applied_commands(0)).then_some(())
+    })
+    .await;
+    assert!(cluster.network.snapshots_sent() > 0);
     cluster.end().await;
 }
 
 /// Otherwise the member would need another snapshot, and under load would never catch up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_written_while_one_receives_a_snapshot_stays_in_the_log_for_it() {
+async fn log_is_retained_during_snapshot_transfer() {
     let mut cluster = Cluster::new(1, 4);
-    cluster.change = eager;
+    cluster.change = frequent_snapshots;
     cluster.start(0).await;
     for n in 0..20 {
         cluster.write_among(&[0], &format!("{n}")).await;
     }
     cluster.purge(&[0], 10).await;
-    let new = cluster.add_place();
-    cluster.peers.push(cluster.places[new].address.clone());
-    cluster.places[new].hold = Some("building/meta");
+    let new = cluster.add_slot();
+    cluster.peers.push(cluster.slots[new].address.clone());
+    cluster.slots[new].hold = Some("building/meta");
     cluster.start(new).await;
-    eventually("it keeps a snapshot", || cluster.places[new].disk.holds_any().then_some(())).await;
-    let sent = cluster.board.snapshots_sent();
+    eventually("the member is storing a snapshot", || cluster.slots[new].disk.is_blocked().then_some(()))
+        .await;
+    let sent = cluster.network.snapshots_sent();
     for n in 20..60 {
         cluster.write_among(&[0], &format!("{n}")).await;
     }
-    eventually("a newer one", || cluster.group(0).status().snapshot.filter(|at| at.index > 50)).await;
-    cluster.places[new].disk.let_go();
-    cluster.agree(&[0, new]).await;
-    assert_eq!(cluster.board.snapshots_sent(), sent, "it got the rest from the log");
-    eventually("the log goes once nobody needs it", || cluster.has_purged(0, 40).then_some(())).await;
+    eventually("a newer snapshot", || cluster.group(0).status().snapshot.filter(|at| at.index > 50)).await;
+    cluster.slots[new].disk.release();
+    cluster.wait_converged(&[0, new]).await;
+    assert_eq!(cluster.network.snapshots_sent(), sent, "the remaining entries came from the log");
+    eventually("the log is purged after the member catches up", || cluster.has_purged(0, 40).then_some(()))
+        .await;
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bytes_of_log_bring_followers_a_snapshot_too() {
+async fn log_size_triggers_snapshots_on_followers() {
     let mut cluster = Cluster::new(3, 3);
     cluster.change = |config| GroupConfig { snapshot_every_bytes: 100 << 10, ..config };
     for n in 0..3 {

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use turmoil::Sim;
 
-use super::Place;
+use super::MachineIndex;
 use crate::cluster::World;
 
 /// A link fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Bad {
+pub enum LinkFault {
     /// Drops all messages.
     Cut,
     /// Drops messages from the first machine to the second.
@@ -24,102 +24,103 @@ pub enum Bad {
 
 /// The latency restored to a healthy link. It approximates the default, since turmoil takes only a fixed
 /// latency per link.
-const USUAL: Duration = Duration::from_millis(5);
+const DEFAULT_LATENCY: Duration = Duration::from_millis(5);
 
 /// The links that are currently faulty.
 #[derive(Default)]
 pub struct Links {
     /// Each link's fault and its end time. A pair of machines never appears in both orders.
-    bad: BTreeMap<(Place, Place), (Bad, Duration)>,
+    faults: BTreeMap<(MachineIndex, MachineIndex), (LinkFault, Duration)>,
     /// Machines without power, each with the peers to which its links are held, so that they see no
     /// connection reset.
-    silent: BTreeMap<Place, BTreeSet<String>>,
+    silent: BTreeMap<MachineIndex, BTreeSet<String>>,
 }
 
-fn name(world: &World, place: Place) -> &str {
-    &super::machine(world, place).name
+fn name(world: &World, index: MachineIndex) -> &str {
+    &super::machine(world, index).name
 }
 
 impl Links {
-    fn between(&self, a: Place, b: Place) -> Option<(Place, Place)> {
-        [(a, b), (b, a)].into_iter().find(|link| self.bad.contains_key(link))
+    fn between(&self, a: MachineIndex, b: MachineIndex) -> Option<(MachineIndex, MachineIndex)> {
+        [(a, b), (b, a)].into_iter().find(|link| self.faults.contains_key(link))
     }
 
     /// Injects a fault on a link. Does nothing and returns false if the link is already faulty, or if a
     /// machine on it is silent and the fault is `OneWay` or `Held`.
-    pub fn harm(
+    pub fn inject(
         &mut self,
         sim: &mut Sim<'_>,
         world: &World,
-        (from, to): (Place, Place),
-        bad: Bad,
+        (from, to): (MachineIndex, MachineIndex),
+        fault: LinkFault,
         until: Duration,
     ) -> bool {
-        let is_silent = [from, to].iter().any(|place| self.silent.contains_key(place));
-        let is_possible = !is_silent || matches!(bad, Bad::Cut | Bad::Slow(_));
+        let is_silent = [from, to].iter().any(|index| self.silent.contains_key(index));
+        let is_possible = !is_silent || matches!(fault, LinkFault::Cut | LinkFault::Slow(_));
         if from == to || self.between(from, to).is_some() || !is_possible {
             return false;
         }
         let (a, b) = (name(world, from), name(world, to));
-        world.trace.note(format_args!("{a} and {b}: {bad:?}"));
-        match bad {
-            Bad::Cut => sim.partition(a, b),
-            Bad::OneWay => sim.partition_oneway(a, b),
-            Bad::Held => sim.hold(a, b),
-            Bad::Slow(latency) => sim.set_link_latency(a, b, latency),
+        world.trace.record(format_args!("{a} and {b}: {fault:?}"));
+        match fault {
+            LinkFault::Cut => sim.partition(a, b),
+            LinkFault::OneWay => sim.partition_oneway(a, b),
+            LinkFault::Held => sim.hold(a, b),
+            LinkFault::Slow(latency) => sim.set_link_latency(a, b, latency),
         }
-        self.bad.insert((from, to), (bad, until));
+        self.faults.insert((from, to), (fault, until));
         true
     }
 
-    /// Like `harm`, but replaces any existing fault on the link.
-    pub fn harm_anyhow(
+    /// Like `inject`, but replaces any existing fault on the link.
+    pub fn replace(
         &mut self,
         sim: &mut Sim<'_>,
         world: &World,
-        link: (Place, Place),
-        bad: Bad,
+        link: (MachineIndex, MachineIndex),
+        fault: LinkFault,
         until: Duration,
     ) {
         if let Some(before) = self.between(link.0, link.1) {
-            self.mend(sim, world, before);
+            self.heal(sim, world, before);
         }
-        self.harm(sim, world, link, bad, until);
+        self.inject(sim, world, link, fault, until);
     }
 
-    pub fn mend_those_until(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
-        let over: Vec<_> =
-            self.bad.iter().filter(|(_, (_, until))| *until <= now).map(|(link, _)| *link).collect();
-        over.into_iter().for_each(|link| self.mend(sim, world, link));
+    pub fn heal_expired(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
+        let expired: Vec<_> =
+            self.faults.iter().filter(|(_, (_, until))| *until <= now).map(|(link, _)| *link).collect();
+        expired.into_iter().for_each(|link| self.heal(sim, world, link));
     }
 
-    fn mend(&mut self, sim: &mut Sim<'_>, world: &World, link: (Place, Place)) {
-        let Some((bad, _)) = self.bad.remove(&link) else { return };
+    fn heal(&mut self, sim: &mut Sim<'_>, world: &World, link: (MachineIndex, MachineIndex)) {
+        let Some((fault, _)) = self.faults.remove(&link) else { return };
         let (a, b) = (name(world, link.0), name(world, link.1));
-        world.trace.note(format_args!("{a} and {b}: no longer {bad:?}"));
-        match bad {
-            Bad::Cut => sim.repair(a, b),
-            Bad::OneWay => sim.repair_oneway(a, b),
-            Bad::Held => sim.release(a, b),
-            Bad::Slow(_) => sim.set_link_latency(a, b, USUAL),
+        world.trace.record(format_args!("{a} and {b}: no longer {fault:?}"));
+        match fault {
+            LinkFault::Cut => sim.repair(a, b),
+            LinkFault::OneWay => sim.repair_oneway(a, b),
+            LinkFault::Held => sim.release(a, b),
+            LinkFault::Slow(_) => sim.set_link_latency(a, b, DEFAULT_LATENCY),
         }
     }
 
     /// Crashes a machine that lost power. Messages already sent are delivered, but peers are not notified
     /// that its connections closed.
-    pub fn crash_silently(&mut self, sim: &mut Sim<'_>, world: &World, place: Place) {
-        let own = name(world, place);
-        let all = world.machines().map(|machine| machine.name.as_str()).chain([world.judge.name.as_str()]);
+    pub fn crash_silently(&mut self, sim: &mut Sim<'_>, world: &World, index: MachineIndex) {
+        let own = name(world, index);
+        let all = world.machines().map(|machine| machine.name.as_str()).chain([world.checker.name.as_str()]);
         let is_passable = |(other, _): &(usize, &str)| {
-            self.between(place, *other)
-                .is_none_or(|link| matches!(self.bad.get(&link), Some((Bad::Slow(_), _))))
+            self.between(index, *other)
+                .is_none_or(|link| matches!(self.faults.get(&link), Some((LinkFault::Slow(_), _))))
         };
-        let others = all.enumerate().filter(|(other, _)| *other != place).filter(is_passable);
+        let others = all.enumerate().filter(|(other, _)| *other != index).filter(is_passable);
         let others: BTreeSet<String> = others.map(|(_, name)| name.to_owned()).collect();
-        let here = sim.lookup(own);
-        let there: BTreeSet<_> = others.iter().map(|other| sim.lookup(other.as_str())).collect();
-        let is_held =
-            |(a, b): (IpAddr, IpAddr)| (a == here && there.contains(&b)) || (b == here && there.contains(&a));
+        let own_ip = sim.lookup(own);
+        let peer_ips: BTreeSet<_> = others.iter().map(|other| sim.lookup(other.as_str())).collect();
+        let is_held = |(a, b): (IpAddr, IpAddr)| {
+            (a == own_ip && peer_ips.contains(&b)) || (b == own_ip && peer_ips.contains(&a))
+        };
         let mut sent = Vec::new();
         sim.links(|links| {
             let held = links.filter(|link| is_held(link.pair()));
@@ -134,23 +135,23 @@ impl Links {
                 link.take(count).for_each(turmoil::SentRef::deliver);
             }
         });
-        self.silent.insert(place, others);
+        self.silent.insert(index, others);
     }
 
     /// Releases the links of a machine that has power again. Peers of its previous process now see their
     /// connections reset.
-    pub fn speak_again(&mut self, sim: &mut Sim<'_>, world: &World, place: Place) {
-        let own = name(world, place);
-        for other in self.silent.remove(&place).unwrap_or_default() {
+    pub fn end_silence(&mut self, sim: &mut Sim<'_>, world: &World, index: MachineIndex) {
+        let own = name(world, index);
+        for other in self.silent.remove(&index).unwrap_or_default() {
             let at = world.machines().position(|machine| machine.name == other);
             let others = at.and_then(|at| self.silent.get_mut(&at));
             // If the peer is silent too, it must release the link later. It may not be holding the link yet,
             // if it went silent while the link was faulty.
             let is_silent = others.map(|held| held.insert(own.to_owned())).is_some();
-            let is_bad = at
-                .and_then(|at| self.between(place, at))
-                .is_some_and(|link| !matches!(self.bad.get(&link), Some((Bad::Slow(_), _))));
-            if !is_silent && !is_bad {
+            let is_faulty = at
+                .and_then(|at| self.between(index, at))
+                .is_some_and(|link| !matches!(self.faults.get(&link), Some((LinkFault::Slow(_), _))));
+            if !is_silent && !is_faulty {
                 sim.release(own, other.as_str());
             }
         }

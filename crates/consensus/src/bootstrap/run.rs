@@ -1,0 +1,255 @@
+//! The bootstrap task: a new member polls its peers until it belongs to a group.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use hay_common::ids::MemberId;
+use hay_common::random::SharedRandom;
+use openraft::BasicNode;
+use tokio::sync::watch;
+
+use super::check::{BootstrapCheck, Verdict};
+use super::decide::{Conflict, LocalState, Step, conflict_message, decide, find_conflict};
+use crate::error::Rejection;
+use crate::formation::{Formation, FormationId, FormationStore, PeerState};
+use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, BOOTSTRAP_POLL_INTERVAL};
+use crate::network::Network;
+use crate::transport::CallKind;
+use crate::types::Raft;
+use crate::wire::{self, JoinRequest};
+
+/// State of the bootstrap task.
+pub(crate) struct Bootstrapper {
+    pub(crate) me: MemberId,
+    pub(crate) address: String,
+    /// The other addresses in the peer list.
+    pub(crate) peers: Vec<String>,
+    /// Whether this member's own address is in the peer list.
+    pub(crate) listed: bool,
+    /// Whether this member has state but no formation id, because it was restored or did not accept
+    /// connections before. It does not campaign until it has started a group.
+    pub(crate) has_unclaimed_state: bool,
+    pub(crate) check: BootstrapCheck,
+    pub(crate) formation_store: Arc<FormationStore>,
+    pub(crate) network: Network,
+    pub(crate) raft: Raft,
+    pub(crate) random: SharedRandom,
+    /// Human-readable reason why the member is waiting. `None` once it belongs to a group.
+    pub(crate) wait_reason: watch::Sender<Option<String>>,
+}
+
+impl Bootstrapper {
+    /// Runs until this member belongs to a group, that is, has the group's log.
+    pub(crate) async fn run(self) {
+        if self.has_unclaimed_state && !self.start_from_state().await {
+            return;
+        }
+        loop {
+            if !self.formation_store.has_no_log() {
+                self.wait_reason.send_replace(None);
+                return self.announce().await;
+            }
+            if let Some(waiting) = self.step().await {
+                self.report_waiting(waiting);
+            }
+            self.pause().await;
+        }
+    }
+
+    fn report_waiting(&self, waiting: String) {
+        if self.wait_reason.borrow().as_ref() != Some(&waiting) {
+            tracing::info!(group = self.network.group, member = %self.me, reason = waiting, "waiting to join a group");
+            self.wait_reason.send_replace(Some(waiting));
+        }
+    }
+
+    /// Sleeps with jitter, so that members that start together do not poll in lockstep.
+    async fn pause(&self) {
+        let jitter = f64::from(self.random.u32()) / f64::from(u32::MAX);
+        tokio::time::sleep(BOOTSTRAP_POLL_INTERVAL.mul_f64(0.5 + jitter)).await;
+    }
+
+    /// Starts a group from this member's existing state and returns whether it did. Refuses if another group
+    /// exists, because both would accept writes independently.
+    async fn start_from_state(&self) -> bool {
+        if let Some(at) = &self.formation_store.conflicting_peer {
+            return self.report_conflict(at);
+        }
+        let mut has_waited = false;
+        loop {
+            // Pause before polling, so that a peer that polled before this member started has time to record
+            // its new group.
+            self.pause().await;
+            let peers = self.poll_peers().await;
+            match find_conflict(&self.address, &peers, has_waited) {
+                Some(Conflict::GroupExists(at)) => {
+                    // Do not poll again while retrying, because the other group may be unreachable by then.
+                    while let Err(error) = self.formation_store.record_conflict(&at).await {
+                        self.report_waiting(format!(
+                            "{}. This conflict could not be recorded yet: {error}",
+                            conflict_message(&at)
+                        ));
+                        self.pause().await;
+                    }
+                    return self.report_conflict(&at);
+                }
+                Some(Conflict::PeerHasPriority(reason)) => self.report_waiting(reason),
+                Some(Conflict::PeerMayBePolling(reason)) => {
+                    self.report_waiting(reason);
+                    tokio::time::sleep(BOOTSTRAP_CALL_TIMEOUT).await;
+                    has_waited = true;
+                }
+                None => match self.record_new_group().await {
+                    Ok(()) => return true,
+                    Err(reason) => self.report_waiting(reason.to_string()),
+                },
+            }
+        }
+    }
+
+    /// Reports that the group found at `at` blocks this member. Returns `false`, as the result for
+    /// [`Self::start_from_state`].
+    fn report_conflict(&self, at: &str) -> bool {
+        let reason = conflict_message(at);
+        tracing::error!(group = self.network.group, member = %self.me, reason, "refusing to start a group");
+        self.wait_reason.send_replace(Some(reason));
+        false
+    }
+
+    /// Records a new formation and enables elections. Even with `async` durability, the log stays synced
+    /// until the next start, because other members are expected to join.
+    async fn record_new_group(&self) -> Result<(), Rejection> {
+        let members = BTreeMap::from([(self.me.0, self.address.clone())]);
+        let formation = Formation { id: FormationId(self.random.u128()), members };
+        let mut record = self.formation_store.lock().await;
+        self.formation_store.persist(&mut record, formation).await?;
+        self.raft.runtime_config().elect(true);
+        Ok(())
+    }
+
+    /// If this member's address has changed, reports it to the leader until the membership is updated.
+    async fn announce(&self) {
+        loop {
+            tokio::time::sleep(BOOTSTRAP_POLL_INTERVAL * 4).await;
+            let (recorded, is_leader) = {
+                let metrics = self.raft.server_metrics();
+                let current = metrics.borrow();
+                let node = current.membership_config.membership().get_node(&self.me.0);
+                (node.map(|node| node.addr.clone()), current.state.is_leader())
+            };
+            // A removed member does not ask to rejoin, and a leader updates its own address.
+            if is_leader || recorded.is_none_or(|recorded| recorded == self.address) {
+                return;
+            }
+            let peers = self.poll_peers().await;
+            let leader = peers.values().flatten().filter_map(|reply| reply.leader.clone()).next();
+            if let Some((_, address)) = leader
+                && let Err(reason) = self.join(&address).await
+            {
+                tracing::info!(group = self.network.group, reason, "address update failed");
+            }
+        }
+    }
+
+    /// Polls the peers once and acts on the result. Returns a human-readable reason if the member must wait.
+    async fn step(&self) -> Option<String> {
+        let peers = self.poll_peers().await;
+        // Every member runs the check, so that each reports the reason. Only the initiator's verdict counts.
+        if peers.values().all(|peer| peer.as_ref().is_some_and(|peer| !peer.initialised)) {
+            match self.check.run().await {
+                Verdict::Allow => {}
+                Verdict::Wait(reason) => return Some(reason),
+                Verdict::Refuse(reason) => {
+                    if self.wait_reason.send_replace(Some(reason.clone())).as_ref() != Some(&reason) {
+                        tracing::error!(group = self.network.group, reason, "bootstrap refused");
+                    }
+                    return None;
+                }
+            }
+        }
+        let me = LocalState {
+            member: self.me.0,
+            address: self.address.clone(),
+            voted: self.formation_store.voted(),
+        };
+        match decide(&me, self.listed, &peers) {
+            Step::Wait(reason) => Some(reason),
+            Step::Form(members) => self.form(members).await.err(),
+            Step::Enter(formation) => self
+                .enter(formation)
+                .await
+                .err()
+                .or_else(|| Some("waiting for the leader to make contact".to_owned())),
+            Step::Join(formation, address) => match self.enter(formation).await {
+                Ok(()) => self.join(&address).await.err(),
+                Err(reason) => Some(reason),
+            },
+        }
+    }
+
+    async fn poll_peers(&self) -> BTreeMap<String, Option<PeerState>> {
+        let polls = self.peers.iter().map(|address| async move {
+            let reply = self.network.describe(address, None).await;
+            if let Err(error) = &reply {
+                tracing::debug!(group = self.network.group, address, error, "peer did not respond");
+            }
+            (address.clone(), reply.ok())
+        });
+        join_all(polls).await.into_iter().collect()
+    }
+
+    async fn call(
+        &self,
+        address: &str,
+        kind: CallKind,
+        to: Option<MemberId>,
+        body: bytes::Bytes,
+    ) -> Result<bytes::Bytes, String> {
+        self.network.call(address, kind, to, body).await
+    }
+
+    /// Collects a promise from every peer, then bootstraps the group. An interruption is harmless, because
+    /// promises for an uncompleted formation are not binding.
+    async fn form(&self, members: BTreeMap<u64, String>) -> Result<(), String> {
+        let formation = Formation { id: FormationId(self.random.u128()), members };
+        self.formation_store.enter(formation.clone()).await.map_err(|e| e.to_string())?;
+        let body = wire::encode(&formation).map_err(|e| e.to_string())?;
+        let others = formation.members.iter().filter(|(id, _)| **id != self.me.0);
+        let promises = others.map(|(id, address)| {
+            let body = body.clone();
+            async move {
+                let promised = self.call(address, CallKind::Promise, Some(MemberId(*id)), body).await;
+                promised.map_err(|e| format!("{address} did not accept the bootstrap: {e}"))
+            }
+        });
+        join_all(promises).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+        // The lock prevents this member from promising to another initiator.
+        let record = self.formation_store.lock().await;
+        if record.as_ref() != Some(&formation)
+            || !self.formation_store.has_no_log()
+            || self.formation_store.voted()
+        {
+            return Err("another member has bootstrapped the group".to_owned());
+        }
+        let nodes: BTreeMap<u64, BasicNode> =
+            formation.members.iter().map(|(id, address)| (*id, BasicNode::new(address))).collect();
+        tracing::info!(group = self.network.group, formation = %formation.id, members = formation.members.len(), "bootstrapping group");
+        self.raft.initialize(nodes).await.map_err(|e| e.to_string())
+    }
+
+    async fn enter(&self, formation: FormationId) -> Result<(), String> {
+        if self.formation_store.id() == Some(formation) {
+            return Ok(());
+        }
+        let formation = Formation { id: formation, members: BTreeMap::new() };
+        self.formation_store.enter(formation).await.map_err(|e| e.to_string())
+    }
+
+    async fn join(&self, address: &str) -> Result<(), String> {
+        let request =
+            wire::encode(&JoinRequest { address: self.address.clone() }).map_err(|e| e.to_string())?;
+        let reply = self.call(address, CallKind::Join, None, request).await;
+        reply.map(drop).map_err(|e| format!("{address} did not accept the join request: {e}"))
+    }
+}

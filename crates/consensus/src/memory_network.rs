@@ -1,0 +1,169 @@
+//! An in-process network for tests and simulations. Links can be cut in either direction, and messages can be
+//! delayed, dropped, duplicated or reordered, driven by a seed.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
+use hay_common::random::SharedRandom;
+use parking_lot::Mutex;
+
+use crate::group::Group;
+use crate::transport::{Acks, CallKind, Envelope, Parts, Transport, TransportError};
+
+/// Faults injected on links that are not cut.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct NetworkFaults {
+    /// Maximum random delay of each request and response. Delays can reorder messages.
+    pub delay_max: Duration,
+    /// Requests and responses dropped, per thousand.
+    pub lost_per_mille: u32,
+    /// Requests delivered twice, per thousand.
+    pub duplicated_per_mille: u32,
+    /// Snapshot streams are truncated after this many parts.
+    pub snapshot_parts_max: Option<usize>,
+}
+
+/// The simulated network. Routes messages to members by address.
+#[derive(Clone)]
+pub struct MemoryNetwork {
+    inner: Arc<Mutex<Inner>>,
+    random: SharedRandom,
+}
+
+#[derive(Default)]
+struct Inner {
+    groups: HashMap<String, Group>,
+    cut: HashSet<(String, String)>,
+    faults: NetworkFaults,
+    snapshots_sent: u64,
+}
+
+impl MemoryNetwork {
+    /// Creates a network with no members and no faults.
+    pub fn new(random: SharedRandom) -> Self {
+        Self { inner: Arc::default(), random }
+    }
+
+    /// Connects `group` at `address`.
+    pub fn attach(&self, address: &str, group: Group) {
+        self.inner.lock().groups.insert(address.to_owned(), group);
+    }
+
+    /// Disconnects the member at `address`.
+    pub fn detach(&self, address: &str) {
+        self.inner.lock().groups.remove(address);
+    }
+
+    /// Drops all requests and responses from `from` to `to` until `heal` is called.
+    pub fn cut(&self, from: &str, to: &str) {
+        self.inner.lock().cut.insert((from.to_owned(), to.to_owned()));
+    }
+
+    /// Partitions the two sets of addresses in both directions.
+    pub fn partition(&self, one: &[&str], other: &[&str]) {
+        for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| (a, b))) {
+            self.cut(a, b);
+            self.cut(b, a);
+        }
+    }
+
+    /// Restores all links.
+    pub fn heal(&self) {
+        self.inner.lock().cut.clear();
+    }
+
+    /// Sets the faults to inject.
+    pub fn set_faults(&self, faults: NetworkFaults) {
+        self.inner.lock().faults = faults;
+    }
+
+    /// Number of snapshot transfers started.
+    pub fn snapshots_sent(&self) -> u64 {
+        self.inner.lock().snapshots_sent
+    }
+
+    /// The transport for the member at `address`.
+    pub fn from(&self, address: &str) -> Arc<dyn Transport> {
+        Arc::new(MemoryTransport { network: self.clone(), address: address.to_owned() })
+    }
+
+    fn at(&self, address: &str) -> Result<Group, TransportError> {
+        let group = self.inner.lock().groups.get(address).cloned();
+        group.ok_or_else(|| TransportError::Unreachable(format!("no member at {address}")))
+    }
+
+    /// Simulates the transit of one request or response. Never returns if the message is lost.
+    async fn transit(&self, from: &str, to: &str) {
+        let faults = self.inner.lock().faults;
+        if faults.delay_max > Duration::ZERO {
+            let share = f64::from(self.random.u32()) / f64::from(u32::MAX);
+            tokio::time::sleep(faults.delay_max.mul_f64(share)).await;
+        }
+        let cut = self.inner.lock().cut.contains(&(from.to_owned(), to.to_owned()));
+        if cut || self.happens(faults.lost_per_mille) {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    fn happens(&self, per_mille: u32) -> bool {
+        per_mille > 0 && self.random.u32() % 1000 < per_mille
+    }
+}
+
+struct MemoryTransport {
+    network: MemoryNetwork,
+    address: String,
+}
+
+impl Transport for MemoryTransport {
+    fn call(
+        &self,
+        address: &str,
+        kind: CallKind,
+        envelope: Envelope,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
+        let (network, from, to) = (self.network.clone(), self.address.clone(), address.to_owned());
+        let delivery = async move {
+            network.transit(&from, &to).await;
+            let group = network.at(&to)?;
+            // A delivered message is processed even if the sender stops waiting.
+            if network.happens(network.inner.lock().faults.duplicated_per_mille) {
+                let (group, envelope, network) = (group.clone(), envelope.clone(), network.clone());
+                let (from, to) = (from.clone(), to.clone());
+                tokio::spawn(async move {
+                    network.transit(&from, &to).await;
+                    let _ = group.receive(kind, envelope).await;
+                });
+            }
+            let response = tokio::spawn(async move { group.receive(kind, envelope).await }).await;
+            network.transit(&to, &from).await;
+            let response = response.map_err(|e| TransportError::Unreachable(e.to_string()))?;
+            response.map_err(|rejection| TransportError::from(hay_common::error::Failure::from(rejection)))
+        };
+        async move { tokio::time::timeout(timeout, delivery).await.unwrap_or(Err(TransportError::TimedOut)) }
+            .boxed()
+    }
+
+    fn snapshot(&self, address: &str, parts: Parts) -> BoxFuture<'static, Result<Acks, TransportError>> {
+        let (network, from, to) = (self.network.clone(), self.address.clone(), address.to_owned());
+        async move {
+            let parts_max = {
+                let mut inner = network.inner.lock();
+                inner.snapshots_sent += 1;
+                inner.faults.snapshot_parts_max.unwrap_or(usize::MAX)
+            };
+            network.transit(&from, &to).await;
+            let group = network.at(&to)?;
+            // To the receiver, an interrupted stream looks like one that ended.
+            let parts = parts.take(parts_max).filter_map(|part| async move { part.ok().map(Ok) });
+            let acks = group.receive_snapshot(parts.boxed()).await;
+            acks.map_err(|rejection| TransportError::from(hay_common::error::Failure::from(rejection)))
+        }
+        .boxed()
+    }
+}

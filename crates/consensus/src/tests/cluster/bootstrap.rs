@@ -1,0 +1,512 @@
+//! Bootstrap tests: at most one group forms, regardless of start order and lost members.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hay_common::disk::RealDisk;
+use hay_common::ids::ClusterId;
+use hay_common::random::SeededRandom;
+
+use super::{Cluster, eventually, fast_heartbeat};
+use crate::formation::{Formation, FormationId};
+use crate::memory_network::NetworkFaults;
+use crate::transport::{CallKind, Envelope};
+use crate::{Group, GroupConfig, ProposeError, Rejection};
+
+/// The formation ids of the running members that have a log.
+fn formed(cluster: &Cluster) -> BTreeSet<String> {
+    let groups = cluster.running().into_iter().map(|n| cluster.group(n));
+    let with_log = groups.filter(|group| !group.inner.receiver.formation_store.has_no_log());
+    with_log.filter_map(|group| group.status().formation.map(|id| id.to_string())).collect()
+}
+
+/// One bootstrap race. Members start in random order, and are killed and restarted midway, some with an empty
+/// directory.
+async fn race(seed: u64) {
+    let mut cluster = Cluster::new(3, seed);
+    cluster.change = fast_heartbeat;
+    let random = SeededRandom::shared(seed ^ 0x000f_04ed);
+    let below = |n: u32| random.u32() % n;
+    cluster.network.set_faults(NetworkFaults {
+        delay_max: Duration::from_millis(u64::from(below(40))),
+        ..NetworkFaults::default()
+    });
+    let mut all_formations = BTreeSet::new();
+    let mut acknowledged = BTreeSet::new();
+    // Wipe at most one member, because no group survives the loss of a quorum's data.
+    let mut may_wipe = true;
+    for step in 0..12 {
+        let n = below(3) as usize;
+        match (cluster.slots[n].group.is_some(), below(6)) {
+            (false, _) => cluster.start(n).await,
+            (true, 0) => cluster.kill(n).await,
+            (true, 1) if may_wipe => {
+                cluster.wipe(n).await;
+                may_wipe = false;
+            }
+            (true, 2) => {
+                let command = format!("{step}");
+                let write = cluster.group(n);
+                let written = tokio::time::timeout(
+                    Duration::from_millis(100),
+                    write.propose(Bytes::from(command.clone())),
+                );
+                if written.await.is_ok_and(|written| written.is_ok()) {
+                    acknowledged.insert(command);
+                }
+            }
+            (true, _) => tokio::time::sleep(Duration::from_millis(u64::from(below(250)))).await,
+        }
+        all_formations.extend(formed(&cluster));
+        assert!(formed(&cluster).len() <= 1, "seed {seed}: {:?} at once", formed(&cluster));
+    }
+    cluster.network.set_faults(NetworkFaults::default());
+    for n in 0..3 {
+        if cluster.slots[n].group.is_none() {
+            cluster.start(n).await;
+        }
+    }
+    let leader = eventually(&format!("seed {seed}: a leader"), || {
+        cluster.running().into_iter().find(|n| cluster.group(*n).leading().borrow().is_some())
+    })
+    .await;
+    cluster.write_among(&[0, 1, 2], "the end").await;
+    all_formations.extend(formed(&cluster));
+    assert_eq!(formed(&cluster).len(), 1, "seed {seed}");
+    // A formation known only to the wiped member may have existed, but all acknowledged writes must be in the
+    // surviving one.
+    if !acknowledged.is_empty() {
+        let applied_commands: BTreeSet<String> = cluster.applied_commands(leader).into_iter().collect();
+        assert!(
+            acknowledged.is_subset(&applied_commands),
+            "seed {seed}: {acknowledged:?} of {applied_commands:?}"
+        );
+    }
+    assert!(all_formations.len() <= 2, "seed {seed}: {all_formations:?}");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bootstrap_races_yield_one_group() {
+    let races = std::env::var("HAY_RAFT_RACES").ok().and_then(|n| n.parse().ok()).unwrap_or(200);
+    let mut seeds = 0..races;
+    let mut running = tokio::task::JoinSet::new();
+    loop {
+        while running.len() < 8
+            && let Some(seed) = seeds.next()
+        {
+            running.spawn(race(seed));
+        }
+        match running.join_next().await {
+            Some(done) => done.unwrap(),
+            None => return,
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bootstrap_waits_for_every_peer() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.start(0).await;
+    cluster.start(1).await;
+    eventually("both members report the missing peer", || {
+        let reports_peer =
+            |n: usize| cluster.group(n).status().bootstrap_wait.is_some_and(|reason| reason.contains("m2:1"));
+        (reports_peer(0) && reports_peer(1)).then_some(())
+    })
+    .await;
+    assert!(formed(&cluster).is_empty());
+    let error = cluster.group(0).propose(Bytes::from_static(b"x")).await.unwrap_err();
+    assert!(matches!(error, ProposeError::NotLeader { leader: None, .. }), "{error}");
+    cluster.start(2).await;
+    cluster.write_among(&[0, 1, 2], "x").await;
+    assert!(
+        (0..3).all(|n| cluster.group(n).status().bootstrap_wait.is_none()) || formed(&cluster).len() == 1
+    );
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wiped_member_rejoins_as_learner_with_new_id() {
+    let mut cluster = Cluster::formed(3, 2).await;
+    cluster.write_among(&[0, 1, 2], "before").await;
+    let leader = cluster.leader().await;
+    let lost = (leader + 1) % 3;
+    let old = cluster.group(lost).member();
+    cluster.wipe(lost).await;
+    cluster.start(lost).await;
+    let new = cluster.group(lost).member();
+    assert_ne!(old, new);
+    eventually("the learner replicates the log", || {
+        (cluster.applied_commands(lost) == ["before"]).then_some(())
+    })
+    .await;
+    let leader = cluster.leader().await;
+    let members = cluster.group(leader).status().members;
+    assert_eq!(members.len(), 4, "{members:?}");
+    let voter = |id| members.iter().find(|m| m.id == id).map(|m| m.voter);
+    assert_eq!((voter(old), voter(new)), (Some(true), Some(false)));
+    // Messages for the old id are rejected, and the status shows why.
+    eventually("messages for the old id are rejected", || {
+        let members = cluster.group(leader).status().members;
+        members
+            .into_iter()
+            .find(|m| m.id == old)
+            .and_then(|m| m.problem)
+            .filter(|reason| reason.contains("but this is member"))
+    })
+    .await;
+    let group = cluster.group(leader);
+    eventually("the learner catches up", || {
+        let members = cluster.group(leader).status().members;
+        members.into_iter().find(|m| m.id == new).and_then(|m| m.lag).filter(|lag| *lag == 0)
+    })
+    .await;
+    group.promote(new).await.unwrap();
+    group.remove_member(old).await.unwrap();
+    let members = group.status().members;
+    assert_eq!(members.len(), 3);
+    assert!(members.iter().all(|m| m.voter && m.id != old));
+    // The new member now counts towards the quorum.
+    let third = (0..3).find(|n| *n != leader && *n != lost).unwrap();
+    cluster.kill(third).await;
+    cluster.write_among(&[leader, lost], "after").await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn separate_groups_reject_each_other() {
+    // Two independently bootstrapped groups with the same cluster and name. One member is then pointed at the
+    // other group.
+    let mut ours = Cluster::formed(3, 3).await;
+    ours.write_among(&[0, 1, 2], "ours").await;
+    let theirs = Cluster::formed(3, 4).await;
+    theirs.write_among(&[0, 1, 2], "theirs").await;
+    // Members of `theirs` take over all addresses of `ours` except one.
+    for n in [1, 2] {
+        ours.kill(n).await;
+        ours.network.attach(&ours.slots[n].address, theirs.group(n));
+    }
+    let envelope = Envelope {
+        cluster: ClusterId::from_random(super::CLUSTER),
+        group: "test".to_owned(),
+        formation: ours.group(0).status().formation,
+        from: ours.group(0).member(),
+        to: Some(theirs.group(1).member()),
+        body: crate::wire::encode_vote(&openraft::raft::VoteRequest::new(
+            crate::types::Vote::new(99, 1),
+            None,
+        ))
+        .unwrap(),
+    };
+    let term = theirs.group(1).status().term;
+    let voted = theirs.group(1).receive(CallKind::Vote, envelope.clone()).await;
+    assert_eq!(voted, Err(Rejection::WrongFormation));
+    let elsewhere = Envelope { to: Some(ours.group(0).member()), ..envelope.clone() };
+    let voted = theirs.group(1).receive(CallKind::Vote, elsewhere).await;
+    assert!(matches!(voted, Err(Rejection::WrongMember { .. })), "{voted:?}");
+    let foreign = Envelope { cluster: ClusterId::from_random(7), ..envelope.clone() };
+    let voted = theirs.group(1).receive(CallKind::Vote, foreign).await;
+    assert!(matches!(voted, Err(Rejection::WrongCluster { .. })), "{voted:?}");
+    let twin = Envelope { from: theirs.group(1).member(), ..envelope.clone() };
+    let voted = theirs.group(1).receive(CallKind::Vote, twin).await;
+    assert!(matches!(voted, Err(Rejection::DuplicateMember(_))), "{voted:?}");
+    let other = Envelope { group: "filer".to_owned(), ..envelope };
+    let voted = theirs.group(1).receive(CallKind::Vote, other).await;
+    assert!(matches!(voted, Err(Rejection::WrongGroup { .. })), "{voted:?}");
+    assert_eq!(theirs.group(1).status().term, term, "rejected votes do not change the term");
+    eventually("the other group rejects the messages", || {
+        let members = ours.group(0).status().members;
+        let refused = members
+            .iter()
+            .filter(|m| m.problem.as_ref().is_some_and(|reason| reason.contains("but this is member")));
+        (refused.count() == 2).then_some(())
+    })
+    .await;
+    assert!(ours.applied_commands(0) == ["ours"] && theirs.applied_commands(0) == ["theirs"]);
+    ours.end().await;
+    theirs.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_member_joins_neither_of_two_groups() {
+    let mut cluster = Cluster::new(3, 5);
+    for n in [0, 1] {
+        let config = cluster.config(n);
+        cluster.change = |config| GroupConfig { peers: Vec::new(), ..config };
+        drop(config);
+        cluster.start(n).await;
+        cluster.group(n).propose(Bytes::from(format!("{n}"))).await.unwrap();
+    }
+    cluster.change = |config| config;
+    cluster.start(2).await;
+    let reason = eventually("the status reports it", || cluster.group(2).status().bootstrap_wait).await;
+    assert!(reason.contains("different groups"), "{reason}");
+    assert_eq!(formed(&cluster).len(), 2);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn standalone_directory_accepts_new_members() {
+    let mut cluster = Cluster::new(1, 6);
+    // Create the directory as a release that supported only one member did.
+    let old = GroupConfig { peers: Vec::new(), address: String::new(), ..cluster.config(0) };
+    let old = GroupConfig { member: Some(hay_common::ids::MemberId(1)), ..old };
+    let group =
+        Group::start(old, Box::new(crate::tests::Journal::default()), RealDisk::shared()).await.unwrap();
+    group.propose(Bytes::from_static(b"old")).await.unwrap();
+    group.shutdown().await.unwrap();
+    let one = cluster.add_slot();
+    cluster.peers = vec![cluster.slots[0].address.clone(), cluster.slots[one].address.clone()];
+    cluster.start(0).await;
+    assert_eq!(cluster.group(0).member().0, 1);
+    cluster.start(one).await;
+    eventually("the new member replicates the log", || {
+        (cluster.applied_commands(one) == ["old"]).then_some(())
+    })
+    .await;
+    let is_known = || cluster.group(0).leader_address().as_ref() == Some(&cluster.slots[0].address);
+    eventually("the first member's address is recorded", || is_known().then_some(())).await;
+    cluster.end().await;
+}
+
+/// Two members with the same state, like two filers restored from one backup. The first has started a group,
+/// and the second has given up.
+async fn two_restored_members(seed: u64) -> Cluster {
+    let mut cluster = Cluster::new(2, seed);
+    for n in 0..2 {
+        let restored = GroupConfig { peers: Vec::new(), address: String::new(), ..cluster.config(n) };
+        let restored = GroupConfig { member: Some(hay_common::ids::MemberId(1)), ..restored };
+        let journal = Box::new(crate::tests::Journal::default());
+        let group = Group::start(restored, journal, RealDisk::shared()).await.unwrap();
+        group.propose(Bytes::from_static(b"old")).await.unwrap();
+        group.shutdown().await.unwrap();
+    }
+    cluster.start(0).await;
+    cluster.start(1).await;
+    cluster.write_among(&[0], "new").await;
+    eventually("the second member reports the conflict", || {
+        cluster.group(1).status().problem().filter(|reason| reason.contains("found another group at m0:1"))
+    })
+    .await;
+    eventually("the bootstrap task ends", || {
+        let is_finished =
+            cluster.group(1).inner.tasks.last().is_some_and(|bootstrapper| bootstrapper.is_finished());
+        is_finished.then_some(())
+    })
+    .await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_one_restored_member_starts_a_group() {
+    let mut cluster = two_restored_members(9).await;
+    // It no longer polls, so it does not start a group while the first member is down.
+    cluster.kill(0).await;
+    let refused = cluster.group(1).propose(Bytes::from_static(b"lost")).await.unwrap_err();
+    assert!(matches!(refused, ProposeError::NotLeader { leader: None, .. }), "{refused}");
+    cluster.start(0).await;
+    cluster.write_among(&[0], "newer").await;
+    assert_eq!(cluster.group(1).status().formation, None);
+    // With an empty directory, it can join.
+    cluster.wipe(1).await;
+    cluster.start(1).await;
+    cluster.wait_converged(&[0, 1]).await;
+    assert_eq!(cluster.applied_commands(1), ["old", "new", "newer"]);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recorded_conflict_blocks_start_until_overridden() {
+    let mut cluster = two_restored_members(10).await;
+    cluster.kill(0).await;
+    // Restart twice, to check that reading the `hindrance` file does not clear it.
+    for _ in 0..2 {
+        cluster.kill(1).await;
+        cluster.start(1).await;
+        eventually("the conflict survives the restart", || {
+            cluster
+                .group(1)
+                .status()
+                .problem()
+                .filter(|reason| reason.contains("found another group at m0:1"))
+        })
+        .await;
+        assert_eq!(cluster.group(1).status().formation, None);
+    }
+    // Follow the message's advice: start once with itself as the only peer, then with the full list.
+    cluster.kill(1).await;
+    cluster.change = |config| GroupConfig { peers: vec![config.address.clone()], ..config };
+    cluster.start(1).await;
+    cluster.write_among(&[1], "chosen").await;
+    cluster.kill(1).await;
+    cluster.change = |config| config;
+    cluster.start(1).await;
+    cluster.write_among(&[1], "as before").await;
+    cluster.wipe(0).await;
+    cluster.start(0).await;
+    cluster.wait_converged(&[0, 1]).await;
+    assert_eq!(cluster.applied_commands(0), ["old", "chosen", "as before"]);
+    cluster.end().await;
+}
+
+fn promise(cluster: &Cluster, to: usize, id: u128, list: &[&str]) -> Envelope {
+    let me = cluster.group(to).member();
+    let ids = [me.0, 5, 6, 7];
+    let others = list.iter().filter(|address| **address != cluster.slots[to].address);
+    let members = std::iter::once((me.0, cluster.slots[to].address.clone()))
+        .chain(others.zip(&ids[1..]).map(|(address, id)| (*id, (*address).to_owned())));
+    let formation = Formation { id: FormationId(id), members: members.collect() };
+    Envelope {
+        cluster: ClusterId::from_random(super::CLUSTER),
+        group: "test".to_owned(),
+        formation: None,
+        from: hay_common::ids::MemberId(5),
+        to: Some(me),
+        body: crate::wire::encode(&formation).unwrap(),
+    }
+}
+
+/// Otherwise member 2 could complete one group with members 0 and 1, and another with two other servers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promise_requires_identical_peer_list() {
+    let mut cluster = Cluster::new(3, 7);
+    cluster.start(2).await;
+    for other in [&["m2:1", "m3:1", "m4:1"][..], &["m0:1", "m2:1"], &["m0:1", "m1:1", "m2:1", "m3:1"]] {
+        let refused = cluster.group(2).receive(CallKind::Promise, promise(&cluster, 2, 1, other)).await;
+        assert!(matches!(&refused, Err(Rejection::PeerListMismatch { .. })), "{other:?}: {refused:?}");
+    }
+    assert_eq!(cluster.group(2).status().formation, None);
+    let own = promise(&cluster, 2, 2, &["m0:1", "m1:1", "m2:1"]);
+    cluster.group(2).receive(CallKind::Promise, own).await.unwrap();
+    assert_eq!(cluster.group(2).status().formation, Some(FormationId(2)));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cancelled_promise_is_written_before_the_next() {
+    let mut cluster = Cluster::new(3, 8);
+    cluster.start(2).await;
+    let disk = cluster.slots[2].disk.clone();
+    disk.hold("formation");
+    let list = ["m0:1", "m1:1", "m2:1"];
+    let request = |id| {
+        let (group, envelope) = (cluster.group(2), promise(&cluster, 2, id, &list));
+        tokio::spawn(async move { group.receive(CallKind::Promise, envelope).await })
+    };
+    let first = request(1);
+    eventually("the promise is being written", || disk.is_blocked().then_some(())).await;
+    first.abort();
+    let _ = first.await;
+    let second = request(2);
+    // Allow enough time for a second, concurrent write to start.
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    let written = disk.blocked_count();
+    disk.release();
+    assert_eq!(written, 1);
+    second.await.unwrap().unwrap();
+    assert_eq!(cluster.group(2).status().formation, Some(FormationId(2)));
+    cluster.kill(2).await;
+    cluster.start(2).await;
+    assert_eq!(cluster.group(2).status().formation, Some(FormationId(2)));
+    cluster.end().await;
+}
+
+mod decisions {
+    use std::collections::BTreeMap;
+
+    use crate::bootstrap::decide::{Conflict, LocalState, Step, decide, find_conflict};
+    use crate::formation::{FormationId, PeerState};
+
+    fn me(member: u64) -> LocalState {
+        LocalState { member, address: "a:1".to_owned(), voted: false }
+    }
+
+    fn new(member: u64) -> Option<PeerState> {
+        let members = BTreeMap::new();
+        Some(PeerState {
+            member,
+            address: String::new(),
+            initialised: false,
+            voted: false,
+            formation: None,
+            leader: None,
+            members,
+            state_version: 1,
+        })
+    }
+
+    fn old(member: u64, formation: u128, members: &[u64]) -> Option<PeerState> {
+        let members = members.iter().map(|id| (*id, format!("{id}:1"))).collect();
+        let formation = Some(FormationId(formation));
+        new(member).map(|new| PeerState { initialised: true, formation, members, ..new })
+    }
+
+    fn peers(replies: [Option<PeerState>; 2]) -> BTreeMap<String, Option<PeerState>> {
+        ["b:1".to_owned(), "c:1".to_owned()].into_iter().zip(replies).collect()
+    }
+
+    #[test]
+    fn lowest_id_bootstraps_when_all_peers_are_new() {
+        let Step::Form(members) = decide(&me(1), true, &peers([new(2), new(3)])) else { panic!() };
+        assert_eq!(members.into_keys().collect::<Vec<_>>(), [1, 2, 3]);
+        for (me_id, replies) in
+            [(2, [new(1), new(3)]), (1, [new(2), None]), (1, [None, None]), (1, [new(1), new(2)])]
+        {
+            assert!(matches!(decide(&me(me_id), true, &peers(replies)), Step::Wait(_)));
+        }
+        assert!(matches!(decide(&me(1), false, &peers([new(2), new(3)])), Step::Wait(_)));
+    }
+
+    #[test]
+    fn restored_member_with_lowest_address_has_priority() {
+        let restored = || old(1, 0, &[1]).map(|old| PeerState { formation: None, ..old });
+        let conflict = |address, replies| find_conflict(address, &peers(replies), true);
+        for (address, replies) in [
+            ("a:1", [None, None]),
+            ("d:1", [None, new(2)]),
+            ("a:1", [restored(), restored()]),
+            ("b:1", [new(2), restored()]),
+        ] {
+            assert_eq!(conflict(address, replies.clone()), None, "{address}: {replies:?}");
+        }
+        for (address, replies) in [("d:1", [None, restored()]), ("b:2", [restored(), restored()])] {
+            let earlier = conflict(address, replies.clone());
+            assert!(
+                matches!(earlier, Some(Conflict::PeerHasPriority(_))),
+                "{address}: {replies:?}: {earlier:?}"
+            );
+        }
+        // The other member may have polled before this one started.
+        let first = |replies| find_conflict("a:1", &peers(replies), false);
+        assert_eq!(first([None, new(2)]), None);
+        let asking = first([None, restored()]);
+        assert!(
+            matches!(&asking, Some(Conflict::PeerMayBePolling(reason)) if reason.starts_with("c:1")),
+            "{asking:?}"
+        );
+        let existing = conflict("d:1", [restored(), old(1, 9, &[1])]);
+        assert_eq!(existing, Some(Conflict::GroupExists("c:1".to_owned())));
+    }
+
+    #[test]
+    fn member_that_voted_does_not_initiate() {
+        let voted = |member| new(member).map(|new| PeerState { voted: true, ..new });
+        let step = decide(&me(3), true, &peers([voted(1), voted(2)]));
+        assert!(matches!(step, Step::Form(members) if members.len() == 3));
+        let old = LocalState { voted: true, ..me(1) };
+        assert!(matches!(decide(&old, true, &peers([new(2), new(3)])), Step::Wait(_)));
+    }
+
+    #[test]
+    fn existing_group_is_joined_despite_unreachable_peers() {
+        let formation = FormationId(9);
+        assert_eq!(decide(&me(1), true, &peers([old(2, 9, &[1, 2, 3]), None])), Step::Enter(formation));
+        let Step::Join(found, _) = decide(&me(1), true, &peers([old(2, 9, &[2, 3]), new(3)])) else {
+            panic!()
+        };
+        assert_eq!(found, formation);
+        assert!(matches!(decide(&me(1), true, &peers([old(2, 9, &[1]), old(3, 8, &[1])])), Step::Wait(_)));
+    }
+}

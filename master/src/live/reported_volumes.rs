@@ -1,0 +1,300 @@
+//! The volumes that one server has reported, with incrementally maintained summaries. A server can have
+//! 100,000 volumes, so work done on every heartbeat must not scan them all.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use hay_common::ids::{NodeId, VolumeId};
+use hay_common::model::{VolumeState, volumes_digest};
+
+use super::messages::VolumeReport;
+
+/// The latest report of each volume on one server.
+#[derive(Debug)]
+pub struct ReportedVolumes {
+    node: NodeId,
+    volumes: HashMap<VolumeId, VolumeReport>,
+    /// Digest over `volumes`.
+    digest: u64,
+    /// Volumes that are unwritable because of a fault on this server.
+    failed: BTreeSet<VolumeId>,
+    /// Volumes that are healthy and empty.
+    empty: BTreeSet<VolumeId>,
+    /// Reports from the previous stream, kept until the new stream's full report is complete.
+    previous: HashMap<VolumeId, VolumeReport>,
+    /// Volumes that are shorter than previously reported and have not been repaired since.
+    rolled_back: BTreeSet<VolumeId>,
+    /// The highest volume id that this stream has reported.
+    highest: VolumeId,
+}
+
+impl VolumeReport {
+    /// Whether the replica has no known problem.
+    pub fn is_healthy(&self) -> bool {
+        !self.incomplete && !self.filling && !self.needs_rebuild()
+    }
+
+    /// Whether the replica is unwritable or corrupt, so that it must be rebuilt here or on another server.
+    pub fn needs_rebuild(&self) -> bool {
+        self.read_only_reason.is_some() || self.damaged > 0
+    }
+
+    /// Whether live needles are corrupt. `damaged` also counts the superblock, which reads do not need.
+    pub fn has_corrupt_needles(&self) -> bool {
+        self.damaged > u32::from(self.first_damaged == 0)
+    }
+
+    /// Whether the replica is healthy and empty.
+    pub fn is_empty(&self) -> bool {
+        self.needles == 0 && self.is_healthy()
+    }
+
+    /// Whether a writable replica is shorter than before but reports no problem. A writable file only grows,
+    /// so it has lost data: the directory was restored from an old copy, the machine was reverted to a
+    /// snapshot, or the disk lost the end of the file.
+    fn has_shrunk(&self, previous: &Self) -> bool {
+        self.state == VolumeState::Writable && self.is_healthy() && self.size_bytes < previous.size_bytes
+    }
+
+    fn digest(&self) -> u64 {
+        volumes_digest([(self.id, self.epoch, self.state)])
+    }
+}
+
+impl ReportedVolumes {
+    /// Creates an empty set for a server that has not reported yet.
+    pub fn new(node: NodeId) -> Self {
+        let (volumes, previous) = (HashMap::new(), HashMap::new());
+        let (failed, empty, rolled_back) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        Self { node, volumes, digest: 0, failed, empty, previous, rolled_back, highest: VolumeId(0) }
+    }
+
+    /// Creates the set for a new stream. `before` is the set from the server's previous stream.
+    pub fn after(node: NodeId, before: Option<Self>) -> Self {
+        let Some(Self { volumes: mut previous, previous: unconfirmed, rolled_back, .. }) = before else {
+            return Self::new(node);
+        };
+        // The previous stream may have ended before its full report was complete.
+        for (id, report) in unconfirmed {
+            previous.entry(id).or_insert(report);
+        }
+        Self { previous, rolled_back, ..Self::new(node) }
+    }
+
+    /// Records a volume's report. Returns whether the volume is new, or its health or needle digest has
+    /// changed.
+    pub fn put(&mut self, report: VolumeReport) -> bool {
+        let id = report.id;
+        self.highest = self.highest.max(id);
+        let is_own_fault = report.failed_replica.is_none_or(|failed| failed == self.node);
+        let has_failed = report.read_only_reason.is_some() && is_own_fault && !report.filling;
+        let health =
+            |report: &VolumeReport| (report.is_healthy(), report.has_corrupt_needles(), report.names_digest);
+        let now = health(&report);
+        set_membership(&mut self.failed, id, has_failed);
+        set_membership(&mut self.empty, id, report.is_empty());
+        if let Some(previous) = self.previous.get(&id).filter(|previous| report.has_shrunk(previous))
+            && self.rolled_back.insert(id)
+        {
+            tracing::warn!(
+                volume = %id, node = %self.node, previous_bytes = previous.size_bytes, current_bytes = report.size_bytes,
+                "replica rolled back; its directory may have been restored from an old copy"
+            );
+        }
+        // The digest is a sum, so that one volume's contribution can be subtracted.
+        self.digest = self.digest.wrapping_add(report.digest());
+        let before = self.volumes.insert(id, report);
+        self.digest = self.digest.wrapping_sub(before.as_ref().map_or(0, VolumeReport::digest));
+        before.is_none_or(|before| health(&before) != now)
+    }
+
+    /// Removes a volume and returns whether it was present.
+    pub fn remove(&mut self, id: VolumeId) -> bool {
+        let Some(before) = self.volumes.remove(&id) else { return false };
+        self.digest = self.digest.wrapping_sub(before.digest());
+        self.failed.remove(&id);
+        self.empty.remove(&id);
+        self.rolled_back.remove(&id);
+        true
+    }
+
+    /// Removes the volumes that a full report did not list, and returns their ids.
+    pub fn retain_listed(&mut self, listed: &HashSet<VolumeId>) -> Vec<VolumeId> {
+        let removed: Vec<VolumeId> = self.volumes.keys().copied().filter(|id| !listed.contains(id)).collect();
+        for id in &removed {
+            self.remove(*id);
+        }
+        self.previous = HashMap::new();
+        self.rolled_back.retain(|id| listed.contains(id));
+        removed
+    }
+
+    /// Whether the replica is shorter than previously reported. If so, it is incomplete regardless of what
+    /// the server reports.
+    pub fn is_rolled_back(&self, id: VolumeId) -> bool {
+        self.rolled_back.contains(&id)
+    }
+
+    /// Clears the rollback mark after a repair. Returns `id` if the mark was set.
+    pub fn clear_rollback(&mut self, id: VolumeId) -> Option<VolumeId> {
+        self.rolled_back.take(&id)
+    }
+
+    /// The latest report of a volume.
+    pub fn get(&self, id: VolumeId) -> Option<&VolumeReport> {
+        self.volumes.get(&id)
+    }
+
+    /// The latest reports of all volumes.
+    pub fn all(&self) -> impl Iterator<Item = &VolumeReport> {
+        self.volumes.values()
+    }
+
+    /// An upper bound on the server's volume ids.
+    pub fn highest(&self) -> VolumeId {
+        self.highest
+    }
+
+    /// The number of volumes.
+    pub fn count(&self) -> usize {
+        self.volumes.len()
+    }
+
+    /// Digest over all volumes, computed in the same way as on the server.
+    pub fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    /// Volumes that are unwritable because of a fault on this server.
+    pub fn failed(&self) -> impl ExactSizeIterator<Item = VolumeId> {
+        self.failed.iter().copied()
+    }
+
+    /// Volumes that are healthy and empty.
+    pub fn empty(&self) -> impl ExactSizeIterator<Item = VolumeId> {
+        self.empty.iter().copied()
+    }
+}
+
+fn set_membership(set: &mut BTreeSet<VolumeId>, id: VolumeId, belongs: bool) {
+    if belongs {
+        set.insert(id);
+    } else {
+        set.remove(&id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use hay_common::ids::Epoch;
+    use hay_common::model::SizeClass;
+    use proptest::prelude::*;
+
+    fn any_report() -> impl Strategy<Value = VolumeReport> {
+        let flags = (any::<bool>(), any::<bool>(), any::<bool>());
+        let numbers = (0u64..3, 0u64..2, 0u32..2);
+        (0u32..6, numbers, flags, 0u128..3).prop_map(|(id, (epoch, needles, damaged), flags, failed)| {
+            let (filling, incomplete, read_only) = flags;
+            VolumeReport {
+                id: VolumeId(id),
+                epoch: Epoch(epoch),
+                state: if epoch == 2 { VolumeState::Sealed } else { VolumeState::Writable },
+                read_only_reason: read_only.then(|| "a fault".to_owned()),
+                needles,
+                filling,
+                incomplete,
+                failed_replica: (failed > 0).then(|| NodeId::from_random(failed)),
+                damaged,
+                names_digest: (epoch == 2).then_some(needles),
+                ..copy(64)
+            }
+        })
+    }
+
+    fn copy(size_bytes: u64) -> VolumeReport {
+        VolumeReport {
+            id: VolumeId(7),
+            epoch: Epoch(1),
+            class: SizeClass::Small,
+            state: VolumeState::Writable,
+            read_only_reason: None,
+            size_bytes,
+            needles: size_bytes / 100,
+            garbage_bytes: 0,
+            filling: false,
+            incomplete: false,
+            fill_problem: None,
+            fill_failures: 0,
+            failed_replica: None,
+            damaged: 0,
+            first_damaged: 0,
+            scrubbed_ms: 0,
+            names_digest: None,
+            digest_since: Duration::ZERO,
+            tiering: Default::default(),
+        }
+    }
+
+    #[test]
+    fn shrunken_writable_replica_is_marked_rolled_back() {
+        let (node, id) = (NodeId::from_random(1), VolumeId(7));
+        let cases = [
+            ("shorter", copy(900), true),
+            ("unchanged", copy(1000), false),
+            ("longer", copy(1100), false),
+            ("sealed, and compacted since", VolumeReport { state: VolumeState::Sealed, ..copy(900) }, false),
+            ("reported as incomplete", VolumeReport { incomplete: true, ..copy(900) }, false),
+        ];
+        for (what, now, is_rolled_back) in cases {
+            let mut held = ReportedVolumes::new(node);
+            held.put(copy(1000));
+            // The second stream ends without any report.
+            let mut held = ReportedVolumes::after(node, Some(ReportedVolumes::after(node, Some(held))));
+            held.put(now.clone());
+            assert_eq!(held.is_rolled_back(id), is_rolled_back, "{what}");
+            held.retain_listed(&HashSet::from([id]));
+            let mut held = ReportedVolumes::after(node, Some(held));
+            held.put(now);
+            assert_eq!(held.is_rolled_back(id), is_rolled_back, "{what}, after another report");
+            assert_eq!(held.clear_rollback(id).is_some(), is_rolled_back, "{what}");
+            assert!(!held.is_rolled_back(id), "{what}, after the repair");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn incremental_summaries_match_full_scan(
+            events in prop::collection::vec((any_report(), 0u8..4), 0..60),
+        ) {
+            let node = NodeId::from_random(1);
+            let mut held = ReportedVolumes::new(node);
+            for (report, what) in events {
+                let id = report.id;
+                let before = held.get(id).cloned();
+                match what {
+                    0 => prop_assert_eq!(held.remove(id), before.is_some()),
+                    1 => {
+                        let others: HashSet<VolumeId> = held.volumes.keys().copied().filter(|other| *other != id).collect();
+                        prop_assert_eq!(held.retain_listed(&others).len(), usize::from(before.is_some()));
+                    }
+                    _ => {
+                        let has_changed = before.is_none_or(|before| {
+                            before.is_healthy() != report.is_healthy() || before.names_digest != report.names_digest
+                        });
+                        prop_assert_eq!(held.put(report), has_changed);
+                    }
+                }
+                let all = || held.volumes.values();
+                let is_fault = |v: &&VolumeReport| {
+                    v.read_only_reason.is_some() && v.failed_replica.is_none_or(|failed| failed == node) && !v.filling
+                };
+                let failed: BTreeSet<VolumeId> = all().filter(is_fault).map(|v| v.id).collect();
+                let empty: BTreeSet<VolumeId> = all().filter(|v| v.is_empty()).map(|v| v.id).collect();
+                prop_assert_eq!(held.digest(), volumes_digest(all().map(|v| (v.id, v.epoch, v.state))));
+                prop_assert_eq!((&held.failed, &held.empty), (&failed, &empty));
+            }
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! The leader's background job. It replans whenever the state or the servers' reports change, and executes
+//! the plan.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use hay_common::ids::VolumeId;
+use hay_common::limits::{HEARTBEAT_DISCONNECT_GRACE, HEARTBEAT_INTERVAL};
+use hay_jobs::{Job, Next, Progress};
+use tokio::sync::watch;
+
+use crate::core::MasterCore;
+use crate::error::ChangeError;
+use crate::format::comma_list;
+use crate::limits::SURVEY_EVERY;
+use crate::mixed::ReconcileState;
+use crate::moves::Schedule;
+use crate::plan::{catch_up, decide};
+use crate::state::{Command, Outcome};
+
+/// Delay after a rejected or failed change, so that a persistent fault does not cause a busy loop.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PlannerError {
+    #[error("cannot record the cluster configuration: {0}")]
+    Configure(ChangeError),
+    #[error("cannot change the volume map: {0}")]
+    Change(ChangeError),
+}
+
+/// All automatic planning is done by this one job, so that its plans never conflict.
+pub(crate) struct Planner {
+    core: Arc<MasterCore>,
+    events: watch::Receiver<u64>,
+    leading: watch::Receiver<Option<u64>>,
+    /// The term in which this master was the leader during the last run.
+    term: Option<u64>,
+    term_state: TermState,
+    last_survey: Duration,
+    /// When the last run finished planning. A long gap after that means that the process has stalled.
+    last_planned: Option<Duration>,
+}
+
+/// State that is discarded when the leadership changes.
+#[derive(Default)]
+struct TermState {
+    is_configured: bool,
+    /// Number of automatic catch-up repairs started for each volume.
+    catch_up_attempts: BTreeMap<VolumeId, usize>,
+    mixed: ReconcileState,
+    moves: Schedule,
+}
+
+impl Job for Planner {
+    const NAME: &'static str = "planner";
+
+    type Error = PlannerError;
+
+    async fn run(&mut self, progress: &Progress) -> Result<Next, PlannerError> {
+        self.detect_stall();
+        self.update_term();
+        // Resets the soft state if this is the first call in a new term.
+        self.core.is_leader();
+        // A failed step does not block the later ones, and is reported at the end.
+        let configured = self.configure().await;
+        self.events.mark_unchanged();
+        if self.term.is_none() {
+            self.last_planned = Some(self.core.clock.monotonic());
+            return Ok(Next::Standby(HEARTBEAT_INTERVAL));
+        }
+        let mut executed = execute_plans(&self.core).await;
+        if self.core.start_due_moves(&mut self.term_state.moves).await {
+            executed = executed.and(execute_plans(&self.core).await);
+        }
+        let now = self.core.clock.monotonic();
+        self.last_planned = Some(now);
+        let next = self.survey_if_due(now, progress).await;
+        configured.map_err(PlannerError::Configure)?;
+        executed.map_err(PlannerError::Change)?;
+        Ok(next)
+    }
+
+    async fn wakeup(&mut self) {
+        // The leadership channel closes when the Raft group stops. The job then stays on standby.
+        tokio::select! {
+            _ = self.events.changed() => {}
+            Ok(()) = self.leading.changed() => {}
+        }
+    }
+
+    fn retry_delay(&self, _failures: u32) -> Duration {
+        RETRY_DELAY
+    }
+}
+
+impl Planner {
+    pub(crate) fn new(core: Arc<MasterCore>) -> Self {
+        let mut leading = core.group.leading();
+        let term = *leading.borrow_and_update();
+        Self {
+            events: core.events.subscribe(),
+            leading,
+            term,
+            term_state: TermState::default(),
+            last_survey: core.clock.monotonic(),
+            last_planned: None,
+            core,
+        }
+    }
+
+    fn detect_stall(&self) {
+        let now = self.core.clock.monotonic();
+        if self.last_planned.is_some_and(|planned| now.saturating_sub(planned) > HEARTBEAT_DISCONNECT_GRACE) {
+            self.core.live.lock().restart_timeouts(now);
+        }
+    }
+
+    fn update_term(&mut self) {
+        let term = *self.leading.borrow_and_update();
+        if term == self.term {
+            return;
+        }
+        self.term = term;
+        self.term_state = TermState::default();
+        if term.is_none() {
+            // The next leader reports these metrics. Stale values here would never be updated.
+            MasterCore::reset_volume_gauges();
+            self.core.publish_tier_gauges();
+        }
+    }
+
+    /// Records this master's configuration, once in each term that it leads.
+    async fn configure(&mut self) -> Result<(), ChangeError> {
+        if self.term.is_some() && !self.term_state.is_configured {
+            self.core.configure().await?;
+            self.term_state.is_configured = true;
+        }
+        Ok(())
+    }
+
+    /// Advances the survey if it is due. Once it is complete, starts the repairs that need no operator.
+    async fn survey_if_due(&mut self, now: Duration, progress: &Progress) -> Next {
+        if now.saturating_sub(self.last_survey) >= SURVEY_EVERY {
+            progress.set_detail("checking volume health");
+            // If the survey is unfinished, plan again first and then continue it.
+            let Some(due) = self.core.publish_survey() else { return Next::Continue };
+            self.last_survey = now;
+            self.core.publish_tier_gauges();
+            self.start_catch_ups(due).await;
+            self.core.reconcile_mixed(&mut self.term_state.mixed).await;
+        }
+        // Plans also depend on time: a command can go unanswered, or a server can stop reporting.
+        Next::Idle(HEARTBEAT_INTERVAL)
+    }
+
+    /// Starts catch-up repairs for volumes whose replicas have differed for a long time, or where one has lost
+    /// data. The usual cause is an append that failed on one replica. It was never acknowledged, so it needs
+    /// no operator. Each replica gets one attempt, and differences that remain are shown in the status.
+    async fn start_catch_ups(&mut self, volumes: Vec<VolumeId>) {
+        let (core, attempts) = (&self.core, &mut self.term_state.catch_up_attempts);
+        for id in volumes {
+            let members = core.shared.state.read().volumes.get(&id).map_or(0, |volume| volume.members.len());
+            let started = attempts.get(&id).copied().unwrap_or(0);
+            if started >= members {
+                continue;
+            }
+            match core.repair(id, catch_up, false).await {
+                Ok(plan) => {
+                    for step in &plan.steps {
+                        tracing::info!(volume = %id, target = %step.target, "replica catch-up started");
+                        attempts.insert(id, started + 1);
+                    }
+                }
+                Err(error) => {
+                    tracing::warn!(volume = %id, %error, "cannot start replica catch-up");
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Plans and executes until there is nothing left to propose, or a command fails.
+async fn execute_plans(core: &MasterCore) -> Result<(), ChangeError> {
+    // Recheck on each iteration, because a proposal can outlast the term, and reports from an earlier term
+    // are invalid.
+    while core.is_leader() {
+        let (plan, version) = {
+            let (state, live) = (core.shared.state.read(), core.live.lock());
+            (decide(&core.view(&state, &live)), state.version)
+        };
+        {
+            let now = core.clock.monotonic();
+            let mut live = core.live.lock();
+            plan.server_commands.into_iter().for_each(|(node, command)| live.send(node, command, now));
+            live.mark_confirmed(version);
+            for (volume, reason) in plan.aborted {
+                metrics::counter!("hay_master_moves_failed_total").increment(1);
+                tracing::warn!(%volume, reason, "move aborted");
+                live.moves.failed(volume, reason, now);
+            }
+        }
+        if plan.commands.is_empty() {
+            break;
+        }
+        // Propose the commands concurrently, so that they share a log entry.
+        let outcomes = join_all(plan.commands.iter().map(|command| core.change(command))).await;
+        let mut result = Ok(());
+        for (command, outcome) in plan.commands.iter().zip(outcomes) {
+            result = result.and(outcome.map(|outcome| record_applied(core, command, &outcome)));
+        }
+        core.notify();
+        result?;
+    }
+    Ok(())
+}
+
+/// Updates the soft state after a planned command has been applied, and logs the change.
+fn record_applied(core: &MasterCore, command: &Command, outcome: &Outcome) {
+    match (command, outcome) {
+        (Command::Create(volumes), Outcome::Created(ids)) => {
+            let now = core.clock.monotonic();
+            let mut live = core.live.lock();
+            ids.iter().zip(volumes).for_each(|(id, volume)| live.record_created(*id, volume, now));
+            drop(live);
+            let replicas = volumes.first().map(|volume| volume.class.replicas);
+            tracing::info!(ids = comma_list(ids), replicas, "volumes created");
+        }
+        (Command::Filled { volume, target, .. } | Command::PartlyFilled { volume, target, .. }, _) => {
+            core.live.lock().mark_repaired(*target, *volume);
+            let complete = matches!(command, Command::Filled { .. });
+            tracing::info!(%volume, %target, complete, "repair finished");
+        }
+        (Command::Move { volume, step }, _) => core.record_move_step(*volume, step),
+        (Command::Opened { volume, .. }, _) => tracing::debug!(%volume, "volume opened for writes"),
+        (Command::Seal { volume, .. }, _) => tracing::debug!(%volume, "sealing volume"),
+        (Command::Sealed { volume, epoch }, _) => tracing::info!(%volume, %epoch, "volume sealed"),
+        (Command::Abandon { volume, .. }, _) => tracing::info!(%volume, "volume creation abandoned"),
+        (Command::Remove { volume, .. }, _) => tracing::info!(%volume, "empty volume removed"),
+        (Command::Forget { node }, _) => tracing::info!(%node, "replaced volume server removed"),
+        (Command::SkipIds { upto }, _) => tracing::info!(%upto, "skipped volume ids of earlier masters"),
+        _ => {}
+    }
+}

@@ -1,0 +1,148 @@
+//! The simulated server processes, which are assembled like `hay master` and `hay volume-server`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hay_client::Peers;
+use hay_client::group::{Members, masters};
+use hay_common::ids::NodeId;
+use hay_consensus::{GrpcTransport, RaftEndpoint};
+use hay_master::plan::Policy;
+use hay_master::{Master, MasterConfig, MasterDeps, MasterNetwork};
+use hay_proto::rpc::{
+    Credentials, Guard, Peer, Role, remote_volume, serve_master, serve_raft, serve_volume, transport,
+};
+use hay_volume_server::store::StoreConfig;
+use hay_volume_server::{Deps, VolumeServer, VolumeServerConfig};
+
+use super::machine::{Machine, Process};
+use super::{World, grants, replicas};
+use crate::net;
+
+/// Small, so that volumes grow, get checkpointed and fill up within a minute.
+const VOLUME_BYTES_MAX: u64 = 4 << 20;
+
+/// Returns clients for all volume servers, by address.
+pub fn peers(world: &World, credentials: &Credentials) -> Peers {
+    let peers = Peers::new(None);
+    for server in &world.servers {
+        let address = server.address();
+        peers.register(&address, remote_volume(net::dial(&address).unwrap(), credentials.clone()));
+    }
+    peers
+}
+
+/// Returns lazily connected channels to the masters.
+pub fn members(world: &World) -> Members {
+    let dialled = world.master_addresses().into_iter().map(|address| {
+        let channels = net::dial(&address).unwrap();
+        (address, channels)
+    });
+    Members::over(dialled.collect()).unwrap()
+}
+
+/// Handles a process's exit. An error caused by the machine's simulated crash is not reported.
+async fn handle_exit(machine: &Machine, ended: turmoil::Result) -> turmoil::Result {
+    match ended {
+        Err(_) if machine.disk.has_crashed() => std::future::pending().await,
+        ended => ended,
+    }
+}
+
+/// Runs master `n`.
+pub async fn master(world: Arc<World>, n: usize) -> turmoil::Result {
+    let machine = world.masters[n].clone();
+    handle_exit(&machine, run_master(world, &machine, n).await).await
+}
+
+/// Runs volume server `n`.
+pub async fn volume_server(world: Arc<World>, n: usize) -> turmoil::Result {
+    let machine = world.servers[n].clone();
+    handle_exit(&machine, run_volume_server(world, &machine).await).await
+}
+
+async fn run_master(world: Arc<World>, machine: &Machine, n: usize) -> turmoil::Result {
+    let incoming = net::listen(machine.port).await?;
+    let Process { disk, clock, random, stop } = machine.start();
+    // Give each master its own election timeout range and draw from it here, because openraft would use the
+    // system's randomness.
+    let draw = Duration::from_millis(600 + 250 * n as u64 + u64::from(random.u32() % 100));
+    let config = MasterConfig {
+        address: machine.address(),
+        replicas: Some(world.replica_count),
+        policy: Policy { volume_bytes_max: VOLUME_BYTES_MAX, ..Policy::default() },
+        election: Some((draw, draw + Duration::from_millis(1))),
+        ..MasterConfig::standalone("/master")
+    };
+    let deps = MasterDeps { disk, clock: clock.clone(), key: world.key.clone() };
+    let peer = Peer { role: Role::Master, node: NodeId::from_random(random.u128()) };
+    let credentials = Credentials::new(world.key.clone(), peer, clock.clone());
+    let transport = GrpcTransport::with_dialer(credentials, net::dial);
+    let network = MasterNetwork { peers: world.master_addresses(), random, transport };
+    let core = Master::join(config, deps, network).await?;
+    *machine.master.lock() = Some(core.clone());
+    let endpoint = RaftEndpoint::new();
+    endpoint.add(Role::Master, core.group().clone());
+    let guard = Arc::new(Guard::new(&world.key, clock));
+    let watched = Arc::new(grants::RecordingMaster {
+        inner: core.clone(),
+        world: world.clone(),
+        name: machine.name.clone(),
+    });
+    let services = transport::server()
+        .add_service(serve_master(watched, guard.clone()))
+        .add_service(serve_raft(endpoint, guard));
+    tokio::select! {
+        served = services.serve_with_incoming(incoming) => Ok(served?),
+        () = stop.notified() => {
+            core.shutdown().await;
+            machine.ended().await
+        }
+    }
+}
+
+async fn run_volume_server(world: Arc<World>, machine: &Machine) -> turmoil::Result {
+    let incoming = net::listen(machine.port).await?;
+    let Process { disk, clock, random, stop } = machine.start();
+    let store = StoreConfig {
+        zero_ahead_bytes: 512 << 10,
+        checkpoint_every_bytes: 64 << 10,
+        volume_bytes_max: VOLUME_BYTES_MAX,
+        reserve_bytes: 0,
+        ..StoreConfig::new("/volumes", world.key.cluster())
+    };
+    let config = VolumeServerConfig {
+        store,
+        address: machine.address(),
+        rack: String::new(),
+        zone: String::new(),
+        tier: "hot".to_owned(),
+    };
+    let (key, sign_clock) = (world.key.clone(), clock.clone());
+    let sign = move |node| Credentials::new(key, Peer { role: Role::VolumeServer, node }, sign_clock);
+    let (as_client, as_peer) = (sign.clone(), sign);
+    let (to_masters, to_peers) = (world.clone(), world.clone());
+    let (group_clock, group_random) = (clock.clone(), random.clone());
+    let deps = Deps {
+        disk,
+        clock: clock.clone(),
+        random,
+        lease_key: world.key.public(),
+        master: Box::new(move |node| {
+            masters(members(&to_masters), &as_client(node), group_clock, group_random)
+        }),
+        peers: Box::new(move |node| peers(&to_peers, &as_peer(node))),
+    };
+    let core = VolumeServer::start(config, deps).await?;
+    let guard = Arc::new(Guard::new(&world.key, clock));
+    *machine.server.lock() = Some(core.clone());
+    let service = Arc::new(replicas::InterceptedServer { inner: core.clone(), world: world.clone() });
+    let services = transport::server().add_service(serve_volume(service, guard));
+    tokio::select! {
+        served = services.serve_with_incoming(incoming) => Ok(served?),
+        () = stop.notified() => {
+            core.shutdown().await;
+            machine.ended().await
+        }
+    }
+}
