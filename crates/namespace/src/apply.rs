@@ -83,7 +83,7 @@ impl Context<'_, '_> {
         Ok(self.batch.get(key)?.is_some())
     }
 
-    /// Returns the log time at which a lifetime of `lifetime` ends. Log time runs fast while it catches up with
+    /// Returns the log time at which `lifetime` ends. Log time runs fast while it catches up with
     /// the wall clock, so the lifetime starts at the wall-clock time. That start is capped, so that a briefly
     /// wrong clock cannot extend a lifetime by years.
     pub fn expiry_after(&self, lifetime: Duration) -> u64 {
@@ -251,7 +251,7 @@ fn run_or_rollback<T>(
     match result {
         Ok(_) if lost_key.is_some() => {
             let key = lost_key.unwrap_or_default();
-            tracing::error!(key = %key.escape_ascii(), "command rolled back: it wrote a row under the old name of a pending rename");
+            tracing::error!(key = %key.escape_ascii(), "command rolled back: unreachable row");
             context.counters = None;
             context.batch.rollback();
             Ok(Err(Failure::new(

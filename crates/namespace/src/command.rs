@@ -216,8 +216,8 @@ pub enum Reply {
         /// How far log time still lags the proposer's clock, in ms. Nonzero if the step was capped.
         behind_ms: u64,
     },
-    /// Reply to [`Op::Drain`], [`Op::Expire`], [`Op::MarkGarbage`], [`Op::RemoveCopies`], [`Op::Merge`] and other
-    /// background operations.
+    /// Reply to [`Op::Drain`], [`Op::Expire`], [`Op::MarkGarbage`], [`Op::RemoveCopies`], [`Op::Merge`] and
+    /// other background operations.
     Progress {
         /// Number of items processed: references dropped, rows removed, copies advanced to their next state,
         /// or tenants moved to another copy.

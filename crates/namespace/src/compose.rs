@@ -41,8 +41,8 @@ pub(super) fn compose(
     for source in &request.sources {
         match (source_share, check_source(context, (token, auth.tenant), source)?) {
             (Some(one), Some(other)) if one != other => {
-                let text = "the source files were imported from different revocable shares; use files from only \
-                     one share";
+                let text = "the source files were imported from different revocable shares; use \
+                     files from only one share";
                 return refuse(ErrorCode::Forbidden, text);
             }
             (previous, found) => source_share = previous.or(found),

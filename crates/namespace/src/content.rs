@@ -236,8 +236,8 @@ pub(super) fn record_unused_copy(
     queue(context, hash, new.id)
 }
 
-/// Like `record_unused_copy`, for a chunk's new copy that may still be referenced until `until_ms` of log time.
-/// Returns the number of bytes newly recorded.
+/// Like `record_unused_copy`, for a chunk's new copy that may still be referenced until `until_ms` of log
+/// time. Returns the number of bytes newly recorded.
 pub(super) fn queue_unused(
     context: &mut Context<'_, '_>,
     chunk_ref: &ChunkRef,

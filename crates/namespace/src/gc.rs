@@ -1,4 +1,4 @@
-//! Garbage collection of unreferenced copies: live → `PendingDeletion` (marked for deletion) → gone. A marked copy
+//! Garbage collection of unreferenced copies: live → marked for deletion → gone. A marked copy
 //! is not deleted while a retained backup may reference it: see [`super::backup`].
 //!
 //! Marks and references are ordered by the same log, so no reference is missed, and a marked copy never gains

@@ -1,7 +1,7 @@
 //! The filer's state machine: paths, contents, tenants, permissions and sharing.
 //!
-//! This crate does no I/O. A command reads rows and returns changed rows and a reply. Time, ids and randomness
-//! arrive with the command. [`schema`] defines the stored keys and values.
+//! This crate does no I/O. A command reads rows and returns changed rows and a reply. Time, ids and
+//! randomness arrive with the command. [`schema`] defines the stored keys and values.
 
 pub mod apply;
 pub mod audit;

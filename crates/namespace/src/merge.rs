@@ -145,7 +145,7 @@ pub(super) fn merge(context: &mut Context<'_, '_>, merge: &Merge) -> Result<Repl
         let own_key = keys::content_ref(tenant, hash);
         let Some(mut own) = context.read::<ContentRefRow>(&own_key)?.filter(|own| own.copy == *loser) else {
             // An error here would stop every filer at this command, and merging is optional.
-            tracing::error!(%tenant, copy = %loser, "merge skipped a tenant that holds the copy without using it");
+            tracing::error!(%tenant, copy = %loser, "merge skipped a holder that does not use the copy");
             continue;
         };
         own.copy = *winner;

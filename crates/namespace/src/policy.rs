@@ -1,4 +1,4 @@
-//! Updates to per-directory policies (`DirectoryPolicy`). A policy follows its directory through renames, and is deleted
+//! Updates to per-directory policies. A policy follows its directory through renames, and is deleted
 //! with it.
 
 use hay_common::error::ErrorCode;

@@ -85,7 +85,7 @@ pub(super) fn check_refused_limit(rows: &dyn Rows, requester: &Requester, after:
 /// Checks, before bytes are stored, that their commit would not be refused.
 ///
 /// # Errors
-/// `quota_exceeded`, `forbidden`; those of [`visit`].
+/// `quota_exceeded`, `forbidden`; those of [`identify`].
 pub fn check_incoming(
     rows: &dyn Rows,
     caller: Caller,

@@ -51,8 +51,8 @@ pub fn authorize_put(rows: &dyn Rows, caller: Caller) -> OpResult<TenantId> {
     Ok(auth.tenant)
 }
 
-/// Whether the token and quota certainly allow a put that adds at most `max_usage` bytes and objects. This check
-/// alone admits a typical put to the log. It reads two rows, which the command reads too.
+/// Whether the token and quota certainly allow a put that adds at most `max_usage` bytes and objects. This
+/// check alone admits a typical put to the log. It reads two rows, which the command reads too.
 ///
 /// # Errors
 /// As [`authorize_put`].

@@ -112,9 +112,9 @@ impl<'a, T: Tuples + ?Sized> Checker<'a, T> {
         })
     }
 
-    /// Fully evaluates `rewrite` for `userset` in a separate search. Used for the excluded side of an exclusion,
-    /// which must be final. Recursion is bounded by the nesting of exclusions, which cannot be cyclic in a
-    /// valid model, and by [`Limits::depth`].
+    /// Fully evaluates `rewrite` for `userset` in a separate search. Used for the excluded side of an
+    /// exclusion, which must be final. Recursion is bounded by the nesting of exclusions, which cannot be
+    /// cyclic in a valid model, and by [`Limits::depth`].
     pub(crate) fn evaluate_fully(
         &mut self,
         rewrite: &'a Rewrite,

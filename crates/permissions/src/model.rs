@@ -22,8 +22,8 @@ pub enum Rewrite {
     Direct,
     /// Subjects that have another relation to the same object.
     Computed(Relation),
-    /// Subjects that have `relation` to an object named by a tuple `object#tupleset@other`, such as editors of the
-    /// parent directory.
+    /// Subjects that have `relation` to an object named by a tuple `object#tupleset@other`, such as editors
+    /// of the parent directory.
     Through {
         /// A relation whose subjects are objects.
         tupleset: Relation,

@@ -156,7 +156,8 @@ impl PendingDenials {
 }
 
 /// Returns the other tenant or shared namespace that a denied request addressed, and the path in its tree.
-/// `tenant` is the name that the request gave, if any. With `through_link`, the denial was at a link's target.
+/// `tenant` is the name that the request gave, if any. With `through_link`, the denial was at a link's
+/// target.
 ///
 /// # Errors
 /// Those of [`resolve_tree`].

@@ -405,8 +405,8 @@ pub fn record_legacy_denials(
     Ok(Reply::Progress { done: denied.len() as u64, more: false })
 }
 
-/// Like [`record_legacy_denials`], but also for owners' logs. An owner sees the path in its own tree and the caller's
-/// ids. A caller sees the tree only as it addressed it.
+/// Like [`record_legacy_denials`], but also for owners' logs. An owner sees the path in its own tree and the
+/// caller's ids. A caller sees the tree only as it addressed it.
 pub fn record_denials(
     context: &mut Context<'_, '_>,
     denials: &[Denial],

@@ -3,8 +3,8 @@
 //!
 //! Each tenant's usage row holds a [`meter`]. Every command that changes the row advances the meter in log
 //! time, so it is exact without any sampling. Those commands do not apportion shared contents. If the
-//! charging mode requires that, a background job periodically scans all contents ([`apportion`]). Each scan is a
-//! numbered *round*, and the meters use its result until the next round completes.
+//! charging mode requires that, a background job periodically scans all contents ([`apportion`]). Each scan
+//! is a numbered *round*, and the meters use its result until the next round completes.
 
 use hay_common::charging::Charging;
 use hay_common::ids::{ContentHash, TenantId};

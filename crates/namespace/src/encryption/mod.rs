@@ -56,8 +56,8 @@ pub(super) fn required_mode(
     Ok(policy.unwrap_or_default())
 }
 
-/// Returns the mode for a new copy of a content that the tenant already stores in mode `current_mode`. It is never
-/// weaker than `current_mode`, on which other files of the tenant may rely.
+/// Returns the mode for a new copy of a content that the tenant already stores in mode `current_mode`. It is
+/// never weaker than `current_mode`, on which other files of the tenant may rely.
 pub(super) fn mode_for_new_copy(
     rows: &dyn Rows,
     tenant: TenantId,

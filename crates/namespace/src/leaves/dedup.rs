@@ -46,7 +46,7 @@ pub(crate) fn dedup_leaf(
     let count = chunk_count.saturating_sub(next).min(MANIFEST_FANOUT as u32);
     let Some(run) = read_run(context.batch, (tenant, id), next, count as usize)? else {
         // Only log this: halting the filer would make every other file unavailable too.
-        tracing::error!(%tenant, manifest = %id, next, "manifest has an unexpected layout; leaf deduplication skipped");
+        tracing::error!(%tenant, manifest = %id, next, "leaf deduplication skipped: bad layout");
         context.batch.remove(key);
         return Ok(Reply::Progress { done: 0, more: false });
     };

@@ -120,7 +120,7 @@ pub fn identify(rows: &dyn Rows, caller: impl Into<Caller>) -> OpResult<Requeste
 /// set to the addressed tree.
 ///
 /// # Errors
-/// As [`visit`]; `not_found` for other tenants, whether or not the tree exists; `forbidden` for ordinary
+/// As [`identify`]; `not_found` for other tenants, whether or not the tree exists; `forbidden` for ordinary
 /// users.
 pub fn authorize_full(rows: &dyn Rows, caller: impl Into<Caller>) -> OpResult<TokenRow> {
     let requester = identify(rows, caller)?;

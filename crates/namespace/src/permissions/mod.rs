@@ -140,8 +140,8 @@ pub(super) fn permit(
             let (holder, subject) = resolve_grantee(&request.to, context.batch, tenant)?;
             check_grant_allowed(context.batch, (tenant, &path), &request.to, Some(holder))?;
             if row.is_mount() && holder != tenant {
-                let text = "grants on a mount apply only to the tenant's own users and groups; add other tenants \
-                     with `hay namespace add-member`";
+                let text = "grants on a mount apply only to the tenant's own users and groups; \
+                     add other tenants with `hay namespace add-member`";
                 return refuse(ErrorCode::InvalidArgument, text);
             }
             if holder == tenant && SubjectSet::for_subject(context.batch, holder, subject)?.acts_for_tenant()
@@ -180,7 +180,8 @@ pub(super) fn permit(
                 return refuse(
                     ErrorCode::NotFound,
                     format!(
-                        "no matching grant on {path:?} itself; access may be inherited from a parent directory"
+                        "no matching grant on {path:?} itself; access may be inherited from a \
+                         parent directory"
                     ),
                 );
             }

@@ -65,8 +65,8 @@ impl<'r> PathTuples<'r> {
         Ok(permissions.check(self.subject_set.principal(), &userset)?.is_allowed())
     }
 
-    /// Like `has`, given the grant `held` that [`PathTuples::any`] found. Grants are inherited from directories,
-    /// and stronger relations imply weaker ones. That settles most checks without a search.
+    /// Like `has`, given the grant `held` that [`PathTuples::any`] found. Grants are inherited from
+    /// directories, and stronger relations imply weaker ones. That settles most checks without a search.
     pub fn has_given(&self, held: &Userset, relation: Relation, now_ms: u64) -> Result<bool, RowsError> {
         let is_below = held.relation <= relation && self.is_granted(&held.object);
         Ok(is_below || self.has(relation, now_ms)?)

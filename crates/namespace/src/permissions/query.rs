@@ -80,8 +80,8 @@ pub fn check(
         (Some(other), _) => {
             requester.check_grantee_form(other)?;
             if !matches!(other, Grantee::Tenant { .. }) && is_shared_namespace(rows, auth.tenant)? {
-                let text = "in a shared namespace, only a tenant's access can be checked; its users have at most \
-                     that access";
+                let text = "in a shared namespace, only a tenant's access can be checked; its \
+                     users have at most that access";
                 return refuse(ErrorCode::InvalidArgument, text);
             }
             let (home, subject) = super::resolve_grantee(other, rows, auth.tenant)?;
@@ -139,7 +139,8 @@ pub fn list(rows: &dyn Rows, caller: Caller, selector: &GrantSelector) -> OpResu
                     let remaining = GRANTS_LISTED_MAX - found.len();
                     if page(rows, range, (Some(&path), names_visible_in), remaining, &mut found)?.is_some() {
                         let text = format!(
-                            "more than {GRANTS_LISTED_MAX} grants apply to this path; list all grants of the tree instead"
+                            "more than {GRANTS_LISTED_MAX} grants apply to this path; list all \
+                             grants of the tree instead"
                         );
                         return refuse(ErrorCode::TooLarge, text);
                     }

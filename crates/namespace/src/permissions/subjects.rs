@@ -116,8 +116,8 @@ impl SubjectSet {
         [(NO_TENANT, Subject::Everybody)].into_iter().chain(own.map(|subject| (self.home, subject)))
     }
 
-    /// If `userset` is a tenant or group set, returns whether `subject` is this principal and belongs to the set.
-    /// Returns `None` for other sets.
+    /// If `userset` is a tenant or group set, returns whether `subject` is this principal and belongs to the
+    /// set. Returns `None` for other sets.
     pub fn is_member(&self, userset: &Userset, subject: &Subject) -> Option<bool> {
         let is_in = match userset.object.kind {
             Kind::Tenant => self.acts_for_tenant && *userset == members_of(self.home),

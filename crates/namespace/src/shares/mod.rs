@@ -181,8 +181,8 @@ pub(super) fn is_share_revoked(rows: &dyn Rows, share: ShareId) -> Result<bool, 
     Ok(rows.get(&shares::revoked_share(share))?.is_some())
 }
 
-/// Checks that a file is either not imported or comes from an unrevoked share. Other tenants (`is_foreign`) may
-/// not read revocable files, because only the share's owner chooses its recipients.
+/// Checks that a file is either not imported or comes from an unrevoked share. Other tenants (`is_foreign`)
+/// may not read revocable files, because only the share's owner chooses its recipients.
 ///
 /// # Errors
 /// `share_withdrawn`; `forbidden` for other tenants.

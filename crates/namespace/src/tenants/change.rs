@@ -1,5 +1,5 @@
-//! How the state machine handles each administrative [`Change`]: the version that it requires, the function that
-//! applies it, and the answers that it can produce.
+//! How the state machine handles each administrative [`Change`]: the version that it requires, the function
+//! that applies it, and the answers that it can produce.
 
 use hay_common::audit::Stream;
 use hay_metadata::namespaces::NamespaceOp;

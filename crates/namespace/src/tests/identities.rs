@@ -22,7 +22,8 @@ fn remove_identity(user: &str, subject: &str) -> Change {
     Change::Principals { tenant: tenant_id(1), change }
 }
 
-/// The first tenant with its manager `eve`, who has the token `user_token(2)`, and the user `ann`, who has none.
+/// The first tenant with its manager `eve`, who has the token `user_token(2)`, and the user `ann`, who has
+/// none.
 fn managed(rows: &mut MemoryRows) -> MultiTenant<'_> {
     let mut driver = MultiTenant::open(rows, 2);
     driver.change_principals(TOKEN, create(2, "eve", PrincipalKind::User(Role::Manager))).unwrap();

@@ -252,8 +252,8 @@ impl Race {
         }
     }
 
-    /// Marks copies and deletes their needles. Removes their rows only with `removes_rows`, to simulate a crash.
-    /// Returns whether there was any work.
+    /// Marks copies and deletes their needles. Removes their rows only with `removes_rows`, to simulate a
+    /// crash. Returns whether there was any work.
     fn collect(&mut self, removes_rows: bool) -> bool {
         let marking = self.world.op(Op::MarkGarbage { grace_ms: 0, max: 2 });
         let Some((copies, _)) = marked_copies(&self.world.rows, &Cursor::start(), 9).unwrap() else {

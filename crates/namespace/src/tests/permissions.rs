@@ -93,7 +93,7 @@ impl World {
         code(query::list(&self.rows, caller, &query).map(|(entries, _)| entries.len()))
     }
 
-    /// The numbers of `Grant`, `Held` and `GrantExpiry` rows.
+    /// The numbers of `Grant`, `GrantIndex` and `GrantExpiry` rows.
     fn tuples(&self) -> [usize; 3] {
         let all = dump(&self.rows);
         let granted = rows_of::<GrantRow>(&all, Family::Grant);

@@ -140,7 +140,8 @@ pub(super) fn content_of(
 }
 
 /// Commits the file. A file with at most one chunk needs no manifest, so the manifest is abandoned; its
-/// references are dropped later, after the file has its own. `min_encryption` is the encryption mode from [`received_totals`].
+/// references are dropped later, after the file has its own. `min_encryption` is the encryption mode from
+/// [`received_totals`].
 pub(super) fn publish_file(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,

@@ -163,7 +163,7 @@ fn golden_commands() {
 }
 
 /// Filers of one group, and a filer that replays its own log, produce the same rows only with the same
-/// limits. A limit that must vary has to travel in the command, as in `Condemn`.
+/// limits. A limit that must vary has to travel in the command, as in `MarkGarbage`.
 #[test]
 fn command_limits_are_fixed() {
     use hay_common::limits::*;
