@@ -12,11 +12,11 @@ groups:
         for: 3m
         annotations: {summary: "The filers have no leader, so reads and writes fail (also fires while the cluster is empty)", read: "docs/operations/masters-and-filers.md#no-quorum"}
       - alert: HaystoreVolumesLackCopies
-        expr: hay_master_volumes_lacking > 0
+        expr: hay_master_volumes_under_replicated > 0
         for: 15m
         annotations: {summary: "{{ $value }} volumes are under-replicated", read: "docs/operations/volume-servers.md#replace-a-lost-server"}
       - alert: HaystoreCopiesDiffer
-        expr: hay_master_volumes_differing > 0
+        expr: hay_master_volumes_divergent > 0
         for: 15m
         annotations: {summary: "{{ $value }} volumes have divergent replicas", read: "docs/operations/volume-servers.md#corrupt-or-divergent-replicas"}
       - alert: HaystoreFilerIsFull
@@ -35,7 +35,7 @@ groups:
         for: 6h
         annotations: {summary: "{{ $value }} corrupt needles on {{ $labels.instance }} have not been repaired from another replica", read: "docs/operations/volume-servers.md#corrupt-or-divergent-replicas"}
       - alert: HaystoreRoomDoesNotComeBack
-        expr: hay_filer_garbage_hindered > 0
+        expr: hay_filer_gc_blocked > 0
         for: 6h
         annotations: {summary: "Garbage collection is blocked, so the space of deleted files is not reclaimed", read: "docs/operations/space.md#space-is-not-reclaimed"}
       - alert: HaystoreSmallFilesWait
@@ -47,6 +47,6 @@ groups:
         for: 2m
         annotations: {summary: "Gateway {{ $labels.instance }} cannot use a master key, so encrypted files cannot be read", read: "docs/encryption.md#checking-the-master-keys"}
       - alert: HaystoreStrangersCall
-        expr: increase(hay_rpc_strangers_total[15m]) > 0
+        expr: increase(hay_rpc_auth_failures_total[15m]) > 0
         for: 15m
         annotations: {summary: "Calls to {{ $labels.instance }} fail authentication: wrong cluster key or clock skew", read: "docs/operations/troubleshooting.md#authentication-failures-between-processes"}

@@ -218,11 +218,11 @@ spec:
       containers:
         - name: gateway
           image: haystore:latest
-          command: ["hay", "gateway", "--cluster-key=/key/cluster.key", "--http=0.0.0.0:8080", "--masters=$(MASTERS)", "--filers=$(FILERS)", "--aside-dir=/aside", "--operations=0.0.0.0:7100", "--insecure-no-tls"]
+          command: ["hay", "gateway", "--cluster-key=/key/cluster.key", "--http=0.0.0.0:8080", "--masters=$(MASTERS)", "--filers=$(FILERS)", "--spill-dir=/spill", "--operations=0.0.0.0:7100", "--insecure-no-tls"]
           envFrom: [{configMapRef: {name: haystore}}]
           lifecycle: {preStop: {exec: {command: ["sleep", "5"]}}}
           livenessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           # Not /readyz: it returns 503 on all gateways while a filer or master restarts.
           readinessProbe: {httpGet: {path: /healthz, port: 7100}, periodSeconds: 5, timeoutSeconds: 5}
-          volumeMounts: [{name: aside, mountPath: /aside}, {name: key, mountPath: /key}]
-      volumes: [{name: secret, secret: {secretName: cluster-key}}, {name: key, emptyDir: {medium: Memory}}, {name: aside, emptyDir: {}}]
+          volumeMounts: [{name: spill, mountPath: /spill}, {name: key, mountPath: /key}]
+      volumes: [{name: secret, secret: {secretName: cluster-key}}, {name: key, emptyDir: {medium: Memory}}, {name: spill, emptyDir: {}}]

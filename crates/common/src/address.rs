@@ -14,7 +14,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_of_this_machine_are_on_loopback() {
+    fn only_local_hosts_are_loopback() {
         for host in ["localhost", "127.0.0.1", "127.8.0.1", "::1", "[::1]"] {
             assert!(is_loopback(host), "{host}");
         }

@@ -21,7 +21,7 @@ use crate::ids::{BackupId, ContentHash, NeedleKey};
 use crate::limits::BACKUP_PIECE_BYTES;
 
 /// The prefix of every backup part's key.
-pub const MARK: [u8; 6] = *b"hayBak";
+pub const KEY_PREFIX: [u8; 6] = *b"hayBak";
 /// Number of bits of the backup id in a key.
 const ID_BITS: u32 = 48;
 
@@ -53,13 +53,13 @@ impl BackupPart {
     }
 
     pub fn key(self) -> NeedleKey {
-        let mark = MARK.iter().fold(0, |mark, byte| mark << 8 | u128::from(*byte));
-        NeedleKey(mark << (32 + ID_BITS) | u128::from(self.backup) << 32 | u128::from(self.number))
+        let prefix = KEY_PREFIX.iter().fold(0, |prefix, byte| prefix << 8 | u128::from(*byte));
+        NeedleKey(prefix << (32 + ID_BITS) | u128::from(self.backup) << 32 | u128::from(self.number))
     }
 
     /// Parses a needle key as a backup part. A content's key can match by chance, so the caller must also
     /// check the needle's data.
-    pub fn of_key(key: NeedleKey) -> Option<Self> {
+    pub fn from_key(key: NeedleKey) -> Option<Self> {
         let backup = (key.0 >> 32) as u64 & ((1 << ID_BITS) - 1);
         let part = Self { backup, number: key.0 as u32 };
         (part.key() == key).then_some(part)
@@ -68,15 +68,15 @@ impl BackupPart {
     /// The value that the metadata uses for this part instead of a content hash.
     pub fn hash(self) -> ContentHash {
         let key = self.key().0.to_be_bytes();
-        let sum = Sha256::digest(key);
+        let digest = Sha256::digest(key);
         let mut hash = [0; 32];
-        hash.iter_mut().zip(key.iter().chain(sum.iter())).for_each(|(to, from)| *to = *from);
+        hash.iter_mut().zip(key.iter().chain(digest.iter())).for_each(|(to, from)| *to = *from);
         ContentHash(hash)
     }
 
     /// The inverse of `hash`. Returns `None` for the hash of an ordinary content.
-    pub fn of_hash(hash: &ContentHash) -> Option<Self> {
-        Self::of_key(hash.needle_key()).filter(|part| part.hash() == *hash)
+    pub fn from_hash(hash: &ContentHash) -> Option<Self> {
+        Self::from_key(hash.needle_key()).filter(|part| part.hash() == *hash)
     }
 }
 
@@ -85,26 +85,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_is_known_by_its_names_and_a_content_is_none() {
+    fn part_keys_round_trip_and_differ_from_content_keys() {
         let id: BackupId = "0b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40".parse().unwrap();
         let part = BackupPart::new(id, 0x102);
         assert_eq!(part.key().to_string(), "68617942616b0b7c2f1e5a7d00000102");
-        assert_eq!(BackupPart::of_key(part.key()), Some(part));
-        assert_eq!(BackupPart::of_hash(&part.hash()), Some(part));
+        assert_eq!(BackupPart::from_key(part.key()), Some(part));
+        assert_eq!(BackupPart::from_hash(&part.hash()), Some(part));
         assert_eq!(part.hash().needle_key(), part.key());
         assert_eq!(part.prefix()[..], part.hash().0[..12]);
         // A content whose hash starts with a part's key.
         let mut chance = part.hash();
         chance.0[31] ^= 1;
         assert_eq!(
-            (BackupPart::of_hash(&chance), BackupPart::of_key(chance.needle_key())),
+            (BackupPart::from_hash(&chance), BackupPart::from_key(chance.needle_key())),
             (None, Some(part))
         );
-        assert_eq!(BackupPart::of_key(NeedleKey(7)), None);
+        assert_eq!(BackupPart::from_key(NeedleKey(7)), None);
     }
 
     #[test]
-    fn rows_fill_whole_parts_but_for_the_last() {
+    fn part_count_rounds_up() {
         let piece = BACKUP_PIECE_BYTES as u64;
         assert_eq!([1, piece, piece + 1].map(BackupPart::count), [1, 1, 2]);
     }

@@ -22,7 +22,7 @@ pub enum Charging {
 
 /// The text does not name a charging policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no way to charge: there are full, first_owner and split")]
+#[error("{0:?} is not a charging policy: use full, first_owner or split")]
 pub struct UnknownCharging(String);
 
 impl Charging {
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_is_known_by_its_name() {
+    fn names_round_trip() {
         for charging in Charging::ALL {
             assert_eq!(charging.to_string().parse(), Ok(charging));
         }

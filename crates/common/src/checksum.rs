@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_are_those_of_the_standard() {
+    fn matches_standard_test_vectors() {
         // Test vectors from RFC 3720, B.4, and the standard check value.
         let rising: Vec<u8> = (0..32).collect();
         for (data, sum) in [(&[0; 32][..], 0x8a91_36aa), (&[0xff; 32], 0x62a8_ab43), (&rising, 0x46dd_794e)] {
@@ -43,7 +43,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(300))]
 
         #[test]
-        fn however_long_and_wherever_they_lie_data_have_the_sum_that_the_instruction_gives(
+        fn matches_reference_at_any_length_and_alignment(
             seed in any::<u64>(),
             crc in any::<u32>(),
             start in 0_usize..64,

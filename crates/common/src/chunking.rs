@@ -19,7 +19,7 @@ pub enum Chunking {
 
 /// The text does not name a chunking policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is neither `fixed` nor `content`")]
+#[error("{0:?} is not a chunking policy: use `fixed` or `content`")]
 pub struct UnknownChunking(String);
 
 impl Chunking {
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_is_known_by_its_name() {
+    fn names_round_trip() {
         for chunking in Chunking::ALL {
             assert_eq!(chunking.to_string().parse(), Ok(chunking));
         }

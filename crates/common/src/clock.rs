@@ -24,14 +24,14 @@ pub struct SystemClock {
 
 impl SystemClock {
     /// Creates a clock whose `monotonic` time starts at zero.
-    #[expect(clippy::disallowed_methods, reason = "the one place where the real clock enters")]
+    #[expect(clippy::disallowed_methods, reason = "the only reader of the system clock")]
     pub fn shared() -> SharedClock {
         Arc::new(Self { start: Instant::now() })
     }
 }
 
 impl Clock for SystemClock {
-    #[expect(clippy::disallowed_methods, reason = "the one place where the real clock enters")]
+    #[expect(clippy::disallowed_methods, reason = "the only reader of the system clock")]
     fn wall_ms(&self) -> u64 {
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_millis() as u64)
     }

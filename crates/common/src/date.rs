@@ -1,48 +1,19 @@
 //! Timestamp formatting. Filers also write these timestamps into replicated records, so the output must not
 //! depend on the machine.
 
+use jiff::Timestamp;
+use jiff::tz::Offset;
+
+/// The Gregorian calendar repeats every 400 years, which have 146,097 days.
+const CYCLE_MS: u64 = 146_097 * 86_400_000;
+
 /// Formats Unix time in milliseconds as UTC, such as `2026-01-31T08:15:30.123Z`.
 pub fn rfc3339(ms: u64) -> String {
-    let (days, in_day) = (ms / 86_400_000, ms % 86_400_000);
-    let (year, month, day) = civil(days);
-    let (seconds, millis) = (in_day / 1000, in_day % 1000);
-    let mut text = String::with_capacity("2026-01-31T08:15:30.123Z".len());
-    // Every PUT response has a timestamp, and formatting seven numbers with a format string would cost more
-    // than the rest of its JSON.
-    let parts = [
-        (year, 4, '-'),
-        (month, 2, '-'),
-        (day, 2, 'T'),
-        (seconds / 3600, 2, ':'),
-        (seconds / 60 % 60, 2, ':'),
-        (seconds % 60, 2, '.'),
-        (millis, 3, 'Z'),
-    ];
-    for (number, digits, after) in parts {
-        push_number(&mut text, number, digits);
-        text.push(after);
-    }
-    text
-}
-
-/// Appends `number` in decimal, zero-padded to at least `digits` digits.
-fn push_number(text: &mut String, number: u64, digits: u32) {
-    if digits > 1 || number > 9 {
-        push_number(text, number / 10, digits.saturating_sub(1));
-    }
-    text.push(char::from(b'0' + (number % 10) as u8));
-}
-
-/// Converts days since 1970 to a Gregorian year, month and day, using Howard Hinnant's algorithm.
-fn civil(days: u64) -> (u64, u64, u64) {
-    let shifted = days + 719_468;
-    let (era, in_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era = (in_era - in_era / 1460 + in_era / 36_524 - in_era / 146_096) / 365;
-    let day_of_year = in_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    (year_of_era + era * 400 + u64::from(month <= 2), month, day)
+    // jiff ends at the year 9999, so it gets only the time within the cycle, which is always in range.
+    let time =
+        Offset::UTC.to_datetime(Timestamp::from_millisecond((ms % CYCLE_MS) as i64).unwrap_or_default());
+    let year = ms / CYCLE_MS * 400 + u64::from(time.year().unsigned_abs());
+    format!("{year:04}-{}Z", time.strftime("%m-%dT%H:%M:%S%.3f"))
 }
 
 #[cfg(test)]
@@ -50,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_written_in_utc() {
+    fn timestamps_format_in_utc() {
         for (ms, expected) in [
             (0, "1970-01-01T00:00:00.000Z"),
             (951_782_399_999, "2000-02-28T23:59:59.999Z"),

@@ -47,7 +47,7 @@ impl fmt::Display for Encryption {
 
 /// The text does not name an encryption mode.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is none of `none`, `content` and `tenant`")]
+#[error("{0:?} is not an encryption mode: use `none`, `content` or `tenant`")]
 pub struct ParseEncryptionError(String);
 
 impl FromStr for Encryption {
@@ -61,7 +61,7 @@ impl FromStr for Encryption {
 
 /// The encryption parameters of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Seal {
+pub struct EncryptionParams {
     /// The secret from which the copy's key is derived.
     pub key: DomainKeyId,
     /// The needle's key. It reveals nothing about the content.
@@ -89,14 +89,14 @@ impl fmt::Debug for WrappedKey {
 
 /// The key material that decrypts a copy, given the master key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lock {
+pub struct KeyMaterial {
     /// The secret that is required.
     pub key: WrappedKey,
     /// The content key, wrapped with that secret. Empty if the content key is derived from the secret.
     pub content_key: Vec<u8>,
 }
 
-impl fmt::Debug for Lock {
+impl fmt::Debug for KeyMaterial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Lock").field("key", &self.key).finish_non_exhaustive()
     }
@@ -104,7 +104,7 @@ impl fmt::Debug for Lock {
 
 /// How new contents must be encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SealWith {
+pub struct RequiredEncryption {
     /// The mode. Never [`Encryption::None`].
     pub encryption: Encryption,
     /// The secret from which their keys are derived.
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stronger_is_the_greater_and_reads_back_from_its_name() {
+    fn modes_sort_by_strength_and_names_round_trip() {
         assert!(Encryption::ALL.is_sorted());
         for one in Encryption::ALL {
             assert_eq!(one.as_str().parse(), Ok(one));
@@ -125,9 +125,9 @@ mod tests {
     }
 
     #[test]
-    fn secrets_are_not_shown() {
+    fn debug_output_omits_secrets() {
         let key = WrappedKey { id: DomainKeyId::from_random(1), master: "m".into(), secret: vec![77; 9] };
-        let shown = format!("{:?}", Lock { key, content_key: vec![77; 9] });
+        let shown = format!("{:?}", KeyMaterial { key, content_key: vec![77; 9] });
         assert!(shown.contains("\"m\"") && !shown.contains("77"), "{shown}");
     }
 }

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_reads_back_from_its_text() {
+    fn codes_round_trip_through_text() {
         for code in ErrorCode::ALL {
             assert_eq!(ErrorCode::parse(code.as_str()), Some(*code));
             assert!((400..600).contains(&code.http_status()));

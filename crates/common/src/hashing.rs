@@ -27,7 +27,7 @@ impl ContentHasher {
     }
 
     /// Creates a hasher for a file whose chunks have these sizes.
-    pub fn cut(sizes: Vec<u32>) -> Self {
+    pub fn with_chunk_sizes(sizes: Vec<u32>) -> Self {
         Self { sizes: sizes.into_iter(), ..Self::default() }
     }
 
@@ -35,17 +35,17 @@ impl ContentHasher {
     pub fn push(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let size = self.sizes.as_slice().first().map_or(CHUNK_BYTES_MAX, |size| *size as usize);
-            let room = size.saturating_sub(self.chunk_bytes);
+            let remaining = size.saturating_sub(self.chunk_bytes);
             // Close a full chunk only when another byte follows, so that an exact multiple gets no empty last
             // chunk.
-            if room == 0 {
+            if remaining == 0 {
                 self.close();
                 continue;
             }
-            let (now, later) = bytes.split_at(room.min(bytes.len()));
-            self.chunk.update(now);
-            self.chunk_bytes += now.len();
-            bytes = later;
+            let (head, tail) = bytes.split_at(remaining.min(bytes.len()));
+            self.chunk.update(head);
+            self.chunk_bytes += head.len();
+            bytes = tail;
         }
     }
 
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn it_agrees_with_the_manifest_at_every_edge_of_a_chunk() {
+    fn matches_manifest_at_chunk_boundaries() {
         let bytes: Vec<u8> = (0..2 * CHUNK_BYTES_MAX + 2).map(|i| (i * 7 + i / 251) as u8).collect();
         for len in [
             0,
@@ -113,10 +113,10 @@ mod tests {
     }
 
     #[test]
-    fn chunks_of_other_sizes_are_hashed_as_they_are() {
+    fn custom_chunk_sizes_are_respected() {
         let bytes: Vec<u8> = (0..100).collect();
         let hash = |sizes: &[u32]| {
-            let mut hasher = ContentHasher::cut(sizes.to_vec());
+            let mut hasher = ContentHasher::with_chunk_sizes(sizes.to_vec());
             bytes.chunks(7).for_each(|piece| hasher.push(piece));
             hasher.finish()
         };
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn one_flipped_bit_shows() {
+    fn flipped_bit_changes_the_hash() {
         let mut bytes = vec![5; CHUNK_BYTES_MAX + 10];
         let before = content_hash(&bytes);
         bytes[CHUNK_BYTES_MAX + 3] ^= 1;

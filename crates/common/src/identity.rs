@@ -18,8 +18,8 @@ impl Identity {
     /// The identity's lookup key in the table that indexes keys by the SHA-256 of their secrets. It cannot
     /// collide with a bearer token's hash, because tokens contain no NUL.
     pub fn token_hash(&self) -> [u8; 32] {
-        let begun = Sha256::new().chain_update(b"oidc\0").chain_update(&self.issuer);
-        begun.chain_update([0]).chain_update(&self.subject).finalize().into()
+        let hasher = Sha256::new().chain_update(b"oidc\0").chain_update(&self.issuer);
+        hasher.chain_update([0]).chain_update(&self.subject).finalize().into()
     }
 
     /// Whether issuer and subject each have 1 to [`IDENTITY_BYTES_MAX`] bytes and no control characters. This
@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_is_known_by_a_hash_that_no_token_has() {
+    fn identity_hash_cannot_collide_with_a_token() {
         let one = identity("https://id.example", "ann");
         // Golden value: the hash is stored as a metadata key.
         let expected: [u8; 32] = Sha256::digest(b"oidc\0https://id.example\0ann").into();

@@ -9,15 +9,15 @@ use uuid::Uuid;
 
 /// The text is not a valid id of the expected kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a {what}")]
+#[error("{text:?} is not a {kind}")]
 pub struct ParseIdError {
-    what: &'static str,
+    kind: &'static str,
     text: String,
 }
 
 impl ParseIdError {
-    fn new(what: &'static str, text: &str) -> Self {
-        Self { what, text: text.chars().take(80).collect() }
+    fn new(kind: &'static str, text: &str) -> Self {
+        Self { kind, text: text.chars().take(80).collect() }
     }
 }
 
@@ -115,7 +115,7 @@ number_id!(/// A member of a Raft group.
     MemberId, u64);
 
 macro_rules! uuid_id {
-    ($(#[$doc:meta])* $name:ident, $what:literal) => {
+    ($(#[$doc:meta])* $name:ident, $kind:literal) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
         #[schemars(inline)]
@@ -154,7 +154,7 @@ macro_rules! uuid_id {
             type Err = ParseIdError;
 
             fn from_str(text: &str) -> Result<Self, ParseIdError> {
-                Uuid::parse_str(text).map(Self).map_err(|_| ParseIdError::new($what, text))
+                Uuid::parse_str(text).map(Self).map_err(|_| ParseIdError::new($kind, text))
             }
         }
     };
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_needle_key_is_the_prefix_of_the_hash() {
+    fn needle_key_is_hash_prefix() {
         let mut bytes = [0u8; 32];
         for (i, b) in bytes.iter_mut().enumerate() {
             *b = i as u8;
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_reads_back_from_its_text() {
+    fn hash_round_trips_through_text() {
         let hash = ContentHash([0xab; 32]);
         assert_eq!(hash.to_string().parse::<ContentHash>().unwrap(), hash);
         assert!("ab".parse::<ContentHash>().is_err());

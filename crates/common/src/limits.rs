@@ -52,9 +52,9 @@ pub const HTTP_HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A gateway's total memory budget for upload buffers.
 pub const CHUNK_BUDGET_BYTES: usize = 128 * MIB;
 /// Maximum size of an archive's report of skipped files.
-pub const ARCHIVE_LACKS_BYTES_MAX: usize = 64 * KIB;
+pub const ARCHIVE_SKIPPED_REPORT_BYTES_MAX: usize = 64 * KIB;
 /// How long a client's `Idempotency-Key` is remembered.
-pub const IDEMPOTENCY_KEPT: Duration = Duration::from_secs(600);
+pub const IDEMPOTENCY_KEY_TTL: Duration = Duration::from_secs(600);
 /// Maximum length of an `Idempotency-Key`.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 
@@ -78,7 +78,7 @@ pub const RPC_BATCH_ITEMS_MAX: usize = 512;
 /// Maximum commands in a Raft proposal.
 pub const PROPOSAL_COMMANDS_MAX: usize = 1024;
 /// Maximum commands waiting to be proposed. Further commands fail as overloaded.
-pub const PROPOSALS_WAITING_MAX: usize = 8_192;
+pub const PROPOSALS_QUEUED_MAX: usize = 8_192;
 /// Size of a Raft log segment.
 pub const LOG_SEGMENT_BYTES: u64 = 64 * MIB as u64;
 /// Number of log entries between snapshots.
@@ -100,13 +100,13 @@ pub const GC_GRACE: Duration = Duration::from_secs(3600);
 /// Maximum volume size: 2^32 offsets in units of 8 bytes.
 pub const VOLUME_BYTES_MAX: u64 = 32 * GIB;
 /// Space preallocated with zeros in a volume for small contents.
-pub const ZERO_AHEAD_BYTES: u64 = 64 * MIB as u64;
+pub const PREALLOCATE_BYTES: u64 = 64 * MIB as u64;
 /// Maximum size of a small content. Larger ones go to separate volumes, which are not preallocated.
 pub const SMALL_CONTENT_BYTES_MAX: usize = 256 * KIB;
 /// Maximum data in a needle: a chunk plus the overhead of compression or encryption.
 pub const NEEDLE_BYTES_MAX: usize = CHUNK_BYTES_MAX + 64 * KIB;
 /// Maximum appends queued for one volume.
-pub const APPENDS_WAITING_MAX: usize = 1_024;
+pub const APPENDS_QUEUED_MAX: usize = 1_024;
 /// Number of writable volumes of each size class on a disk.
 pub const ACTIVE_VOLUMES_PER_CLASS: usize = 2;
 /// A volume that is fuller than this percentage is left out of new leases.
@@ -122,12 +122,12 @@ pub const COMPACT_GARBAGE_PERCENT: u64 = 30;
 /// Below this much free space, writes fail with 507, so that the Raft log and RocksDB never hit ENOSPC.
 pub const FREE_SPACE_RESERVE_BYTES: u64 = GIB;
 /// Interval between checks of free space.
-pub const FREE_SPACE_CHECK: Duration = Duration::from_millis(500);
+pub const FREE_SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 // ---- master ----
 
 /// Interval between heartbeats.
-pub const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A server is considered dead after this long without a heartbeat.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum volumes in a write lease.
@@ -135,11 +135,11 @@ pub const WRITE_LEASE_VOLUMES_MAX: usize = 8;
 /// Maximum volumes reported in one heartbeat message.
 pub const HEARTBEAT_VOLUMES_MAX: usize = 4_096;
 /// Free space above the reserve that a server needs to receive another volume.
-pub const VOLUME_ROOM_BYTES: u64 = 256 * MIB as u64;
+pub const VOLUME_HEADROOM_BYTES: u64 = 256 * MIB as u64;
 /// A command that a volume server has not carried out is resent after this long.
-pub const HEARTBEAT_COMMAND_AGAIN: Duration = Duration::from_secs(5);
+pub const COMMAND_RESEND_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum commands queued for one volume server.
-pub const HEARTBEAT_COMMANDS_WAITING_MAX: usize = 256;
+pub const HEARTBEAT_COMMANDS_QUEUED_MAX: usize = 256;
 /// Maximum volumes in a page of the volume map.
 pub const VOLUME_MAP_PAGE_MAX: usize = 1_000;
 /// Maximum length of a node's address, rack, zone or tier.
@@ -149,13 +149,13 @@ pub const NODE_TEXT_BYTES_MAX: usize = 255;
 
 /// The open-file limit that a server requests from the kernel. A volume server keeps two or three files open
 /// per volume.
-pub const OPEN_FILES_WANTED: u64 = 524_288;
+pub const OPEN_FILES_TARGET: u64 = 524_288;
 
 // ---- connections between processes ----
 
 /// Maximum message size for calls that are multiplexed on a shared stream. Larger requests would delay the
 /// others and use their own stream. Larger replies are split into pieces of this size.
-pub const RPC_CARRIED_BYTES_MAX: usize = 64 * KIB;
+pub const RPC_MULTIPLEXED_BYTES_MAX: usize = 64 * KIB;
 
 // ---- gateway buffers ----
 
@@ -170,7 +170,7 @@ pub const DOWNLOAD_BUDGET_BYTES: usize = 32 * MIB;
 /// Listing pages with more entries than this are built on the blocking pool.
 pub const LIST_PAGE_INLINE_MAX: usize = 100;
 /// Maximum entries that a rename moves per commit. A larger rename continues in further commits.
-pub const RENAME_AT_ONCE_MAX: usize = 1_000;
+pub const RENAME_BATCH_ENTRIES_MAX: usize = 1_000;
 /// Maximum keys per tenant, including its users' keys. The commit that deletes the tenant removes them all.
 pub const KEYS_PER_TENANT_MAX: usize = 1_000;
 /// Maximum lifetime of a bearer token issued for a key.
@@ -180,7 +180,7 @@ pub const USERS_PER_TENANT_MAX: usize = 10_000;
 /// Maximum length of an external identity's issuer, and of its subject.
 pub const IDENTITY_BYTES_MAX: usize = 255;
 
-// ---- filer, shares between tenants ----
+// ---- filer: shares between tenants ----
 
 /// Maximum length of a share's password.
 pub const SHARE_PASSWORD_BYTES_MAX: usize = 1_024;
@@ -191,16 +191,16 @@ pub const SHARE_PASSWORD_BYTES_MAX: usize = 1_024;
 /// appends.
 pub const APPEND_UNARY_BYTES_MAX: usize = MIB;
 /// After a failed write, the volume is skipped for this long.
-pub const VOLUME_AVOIDED: Duration = Duration::from_secs(30);
+pub const VOLUME_AVOID_PERIOD: Duration = Duration::from_secs(30);
 /// Maximum number of volumes that are skipped at one time.
 pub const VOLUMES_AVOIDED_MAX: usize = 64;
 
 // ---- calls to a Raft group ----
 
 /// How long a call keeps trying the members of a Raft group before it fails.
-pub const GROUP_PATIENCE: Duration = Duration::from_secs(8);
+pub const GROUP_CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long to wait for one member before trying another, if there are others.
-pub const GROUP_TRY: Duration = Duration::from_secs(3);
+pub const GROUP_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
 // ---- consensus: between members ----
 
@@ -223,10 +223,10 @@ pub const APPEND_TIMEOUT: Duration = Duration::from_secs(9);
 /// The server may have to wait for a replica call already in flight, and then for its own.
 const _: () = assert!(APPEND_TIMEOUT.as_millis() > 2 * REPLICATE_TIMEOUT.as_millis());
 /// A volume server that failed as a replica is avoided for new volumes for this long.
-pub const NODE_SUSPECTED: Duration = Duration::from_secs(30);
+pub const NODE_SUSPICION_PERIOD: Duration = Duration::from_secs(30);
 /// A volume server gets no new volumes once its heartbeat stream has been closed for this long. A server must
 /// also be silent for this long before another process can take over its id.
-pub const HEARTBEAT_GONE: Duration = Duration::from_secs(3);
+pub const HEARTBEAT_DISCONNECT_GRACE: Duration = Duration::from_secs(3);
 /// Maximum needle names in a page.
 pub const LIST_NEEDLES_PAGE_MAX: usize = 8_192;
 /// After this many consecutive failures, requesting the repair again selects another target if there is one.
@@ -234,7 +234,7 @@ pub const LIST_NEEDLES_PAGE_MAX: usize = 8_192;
 pub const FILL_FAILURES_MAX: u32 = 3;
 /// Maximum volumes created by one command. Each server is also limited to `ACTIVE_VOLUMES_PER_CLASS_MAX`
 /// writable volumes per size class.
-pub const VOLUMES_CREATED_AT_ONCE: usize = 64;
+pub const VOLUMES_PER_CREATE_MAX: usize = 64;
 /// How long a request to create or seal volumes waits for the change to take effect.
 pub const VOLUME_CHANGE_WAIT: Duration = Duration::from_secs(2);
 
@@ -243,12 +243,12 @@ pub const VOLUME_CHANGE_WAIT: Duration = Duration::from_secs(2);
 /// Default number of changes in a page. The maximum is [`LIST_PAGE_MAX`].
 pub const CHANGES_PAGE_DEFAULT: usize = 1_000;
 /// Interval at which a long poll for changes queries the filers again, since the leader may have changed.
-pub const CHANGES_WAIT_STEP: Duration = Duration::from_secs(2);
+pub const CHANGES_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A longer wait would make the client give up on the filer and try another.
-const _: () = assert!(CHANGES_WAIT_STEP.as_millis() < GROUP_TRY.as_millis());
+const _: () = assert!(CHANGES_POLL_INTERVAL.as_millis() < GROUP_ATTEMPT_TIMEOUT.as_millis());
 /// Maximum long polls for changes per gateway. The other half of the request permits stays free for other
 /// requests.
-pub const CHANGES_WAITING_MAX: usize = HTTP_REQUESTS_MAX / 2;
+pub const CHANGES_LONG_POLLS_MAX: usize = HTTP_REQUESTS_MAX / 2;
 /// Size of a change-feed cursor.
 pub const CHANGE_CURSOR_BYTES: usize = 16;
 
@@ -278,12 +278,12 @@ pub const UPLOAD_PIECE_BYTES_MAX: usize = 64 * MIB;
 /// One command must be able to reference all stored chunks of one upload chunk.
 const _: () = assert!(UPLOAD_PIECE_BYTES_MAX.div_ceil(CHUNK_BYTES_MAX) <= REFS_PER_ROW_MAX);
 /// The longest time that an upload may be kept after its last piece arrived.
-pub const UPLOAD_LIFE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const UPLOAD_TTL_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 // ---- content-defined chunking ----
 
 /// The smallest content-defined chunk.
-pub const CUT_BYTES_MIN: usize = MIB;
+pub const CDC_CHUNK_BYTES_MIN: usize = MIB;
 
 // ---- server-side concatenation ----
 

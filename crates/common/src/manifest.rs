@@ -33,10 +33,10 @@ pub enum DecodeNodeError {
     #[error("not a manifest node")]
     NotANode,
     /// The node was written by a newer release.
-    #[error("manifest node of version {0}; this build reads version {VERSION}")]
+    #[error("the manifest node has version {0}, but this release reads only version {VERSION}; upgrade hay")]
     NewerVersion(u8),
     /// The length, count or total size is inconsistent.
-    #[error("manifest node is damaged: {0}")]
+    #[error("manifest node is corrupt: {0}")]
     Damaged(&'static str),
 }
 
@@ -90,18 +90,18 @@ impl Node {
         }
         let count = usize::from(u16::from_le_bytes([c0, c1]));
         if count == 0 || count > MANIFEST_FANOUT || rest.len() != count * CHILD_BYTES {
-            return Err(DecodeNodeError::Damaged("its length does not fit its count"));
+            return Err(DecodeNodeError::Damaged("its length does not match its child count"));
         }
         let mut children = Vec::with_capacity(count);
         while let Some((hash, after)) = rest.split_first_chunk::<32>() {
             let (size, after) =
-                after.split_first_chunk::<8>().ok_or(DecodeNodeError::Damaged("cut short"))?;
+                after.split_first_chunk::<8>().ok_or(DecodeNodeError::Damaged("truncated"))?;
             children.push(Child { hash: ContentHash(*hash), size: u64::from_le_bytes(*size) });
             rest = after;
         }
         let sum = children.iter().try_fold(0u64, |sum, c| sum.checked_add(c.size));
         if sum != Some(u64::from_le_bytes(total)) {
-            return Err(DecodeNodeError::Damaged("its total is not the sum of its children"));
+            return Err(DecodeNodeError::Damaged("its total size is not the sum of its children's sizes"));
         }
         Ok(Self { level, children })
     }
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_builder_agrees_with_the_obvious_tree() {
+    fn builder_matches_reference_tree() {
         for count in [2, 3, 1023, 1024, 1025, 2048, 2049, 5000] {
             let chunks: Vec<Chunk> = (0..count).map(chunk).collect();
             assert_eq!(content_hash(&chunks), reference_root(&chunks), "{count} chunks");
@@ -282,7 +282,7 @@ mod tests {
     fn truncated_and_foreign_nodes_are_refused() {
         let bytes = Node { level: 0, children: vec![Child { hash: ContentHash([1; 32]), size: 9 }] }.encode();
         for cut in 0..bytes.len() {
-            assert!(Node::decode(&bytes[..cut]).is_err(), "cut at {cut}");
+            assert!(Node::decode(&bytes[..cut]).is_err(), "truncated at {cut}");
         }
         let mut newer = bytes.clone();
         newer[4] = 2;
@@ -293,7 +293,7 @@ mod tests {
     }
 
     /// Sets the header's count and total size to match the children.
-    fn mend(bytes: &mut [u8]) {
+    fn fix_header(bytes: &mut [u8]) {
         let Some((header, children)) = bytes.split_first_chunk_mut::<HEADER_BYTES>() else { return };
         let sizes = children.as_chunks::<CHILD_BYTES>().0.iter().filter_map(|child| child.last_chunk());
         let total = sizes.fold(0, |sum: u64, size| sum.wrapping_add(u64::from_le_bytes(*size)));
@@ -302,15 +302,15 @@ mod tests {
     }
 
     #[test]
-    fn whatever_bytes_come_they_are_a_node_of_those_bytes_or_none() {
+    fn fuzzed_bytes_round_trip_or_fail() {
         let mut nodes = 0;
         each_seed(20_000, |choices| {
             let child = |n: u32| Child { hash: chunk(u64::from(n)).hash, size: 1 << (n % 40) };
-            let children = (0..=choices.of(20)).map(child).collect();
-            let mut bytes = Node { level: choices.of(3) as u8, children }.encode();
+            let children = (0..=choices.below(20)).map(child).collect();
+            let mut bytes = Node { level: choices.below(3) as u8, children }.encode();
             damage(&mut bytes, choices);
             if choices.flip() {
-                mend(&mut bytes);
+                fix_header(&mut bytes);
             }
             if let Ok(node) = Node::decode(&bytes) {
                 assert_eq!(node.encode(), bytes);
@@ -318,19 +318,19 @@ mod tests {
                 nodes += 1;
             }
         });
-        assert!(nodes > 0 || std::env::var_os("HAY_SEED").is_some(), "nothing behind the sums was reached");
+        assert!(nodes > 0 || std::env::var_os("HAY_SEED").is_some(), "no input passed validation");
     }
 
     proptest! {
         #[test]
-        fn any_node_reads_back(level in 0u8..3, sizes in prop::collection::vec(0u64..1 << 40, 1..50)) {
+        fn any_node_round_trips(level in 0u8..3, sizes in prop::collection::vec(0u64..1 << 40, 1..50)) {
             let children = sizes.iter().map(|s| Child { hash: chunk(*s).hash, size: *s }).collect();
             let node = Node { level, children };
             prop_assert_eq!(Node::decode(&node.encode()).unwrap(), node);
         }
 
         #[test]
-        fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = Node::decode(&bytes);
         }
     }

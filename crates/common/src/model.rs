@@ -5,7 +5,7 @@ mod codec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::encryption::Lock;
+use crate::encryption::KeyMaterial;
 use crate::ids::{ContentHash, Cookie, CopyId, EntryId, Epoch, ManifestId, PrincipalId, TenantId, VolumeId};
 use crate::staged::StagedData;
 
@@ -42,7 +42,7 @@ pub enum CopyState {
     /// May be referenced.
     Live,
     /// Marked for deletion; must not be referenced.
-    Condemned,
+    PendingDeletion,
     /// A read found it corrupt. It may be the only copy, so it is kept for repair, but it gains no new
     /// references: the next write of the content stores a new copy.
     Damaged,
@@ -81,7 +81,7 @@ pub struct LocatedChunk {
     /// The copy's data, if it is still staged in the metadata.
     pub staged: Option<StagedData>,
     /// The key material, if the copy is encrypted.
-    pub lock: Option<Box<Lock>>,
+    pub lock: Option<Box<KeyMaterial>>,
 }
 
 /// The type of an entry.
@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_digest_is_order_free_and_sees_every_field() {
+    fn digest_ignores_order_and_covers_every_field() {
         let volumes =
             [(1, 1, VolumeState::Writable), (2, 1, VolumeState::Sealed), (3, 9, VolumeState::Writable)]
                 .map(|(id, epoch, state)| (VolumeId(id), Epoch(epoch), state));

@@ -8,13 +8,13 @@ use rustix::process::{Resource, getrlimit};
 /// Clock ticks per second in /proc/PID/stat, fixed by the Linux ABI.
 const TICKS_PER_S: f64 = 100.0;
 
-/// The number of files that a database may keep open: `wanted`, capped at a quarter of the process's limit.
-pub fn open_files_of_database(wanted: u16) -> u16 {
-    share_of(getrlimit(Resource::Nofile).current, wanted)
+/// The number of files that a database may keep open: `requested`, capped at a quarter of the process's limit.
+pub fn database_open_files_limit(requested: u16) -> u16 {
+    cap_at_quarter(getrlimit(Resource::Nofile).current, requested)
 }
 
-fn share_of(allowed: Option<u64>, wanted: u16) -> u16 {
-    wanted.min(u16::try_from(allowed.unwrap_or(u64::MAX) / 4).unwrap_or(u16::MAX))
+fn cap_at_quarter(allowed: Option<u64>, requested: u16) -> u16 {
+    requested.min(u16::try_from(allowed.unwrap_or(u64::MAX) / 4).unwrap_or(u16::MAX))
 }
 
 /// Updates the process gauges. Reads files, so it must not run on an async thread.
@@ -28,7 +28,7 @@ pub fn observe() {
             ("VmHWM:", "process_resident_memory_peak_bytes"),
             ("RssAnon:", "process_anonymous_memory_bytes"),
         ] {
-            if let Some(bytes) = bytes_of(&status, field) {
+            if let Some(bytes) = parse_kib_field(&status, field) {
                 gauge!(name).set(bytes);
             }
         }
@@ -41,12 +41,13 @@ pub fn observe() {
 /// The process's anonymous memory (heap and stacks), in bytes. Cheap, but on some kernels off by a few pages
 /// per thread.
 pub fn anonymous_bytes() -> Option<u64> {
-    bytes_of(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:").map(|bytes| bytes as u64)
+    parse_kib_field(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:").map(|bytes| bytes as u64)
 }
 
 /// Like `anonymous_bytes`, but exact. It walks the page tables, which takes a few milliseconds per GiB.
-pub fn anonymous_bytes_counted() -> Option<u64> {
-    bytes_of(&fs::read_to_string("/proc/self/smaps_rollup").ok()?, "Anonymous:").map(|bytes| bytes as u64)
+pub fn anonymous_bytes_exact() -> Option<u64> {
+    parse_kib_field(&fs::read_to_string("/proc/self/smaps_rollup").ok()?, "Anonymous:")
+        .map(|bytes| bytes as u64)
 }
 
 /// Parses user plus system time. The process name in parentheses may contain any character.
@@ -59,7 +60,7 @@ fn cpu_seconds(stat: &str) -> Option<f64> {
 }
 
 /// Parses a field given in KiB, and returns bytes.
-fn bytes_of(text: &str, field: &str) -> Option<f64> {
+fn parse_kib_field(text: &str, field: &str) -> Option<f64> {
     let line = text.lines().find_map(|l| l.strip_prefix(field))?;
     let kib: f64 = line.split_ascii_whitespace().next()?.parse().ok()?;
     Some(kib * 1024.0)
@@ -70,25 +71,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_files_of_proc_are_understood() {
+    fn proc_files_are_parsed() {
         let stat = "42 (a) b (c)) S 1 42 42 0 -1 4194560 100 0 0 0 250 150 0 0 20 0 1 0 100 1000 200";
         assert_eq!(cpu_seconds(stat), Some(4.0));
-        assert_eq!(bytes_of("Name:\thay\nVmHWM:\t  3 kB\nVmRSS:\t 12 kB\n", "VmHWM:"), Some(3072.0));
+        assert_eq!(parse_kib_field("Name:\thay\nVmHWM:\t  3 kB\nVmRSS:\t 12 kB\n", "VmHWM:"), Some(3072.0));
         assert!(cpu_seconds(&fs::read_to_string("/proc/self/stat").unwrap()).is_some());
-        assert!(bytes_of(&fs::read_to_string("/proc/self/status").unwrap(), "VmRSS:").unwrap() > 0.0);
+        assert!(parse_kib_field(&fs::read_to_string("/proc/self/status").unwrap(), "VmRSS:").unwrap() > 0.0);
     }
 
     #[test]
-    fn a_database_leaves_files_to_others() {
-        let shares = [None, Some(1_000_000), Some(1_024)].map(|allowed| share_of(allowed, 4_096));
+    fn database_gets_a_quarter_of_the_open_file_limit() {
+        let shares = [None, Some(1_000_000), Some(1_024)].map(|allowed| cap_at_quarter(allowed, 4_096));
         assert_eq!(shares, [4_096, 4_096, 256]);
     }
 
     #[test]
-    fn memory_that_is_used_is_counted() {
-        let before = anonymous_bytes_counted().unwrap();
+    fn allocated_memory_is_counted() {
+        let before = anonymous_bytes_exact().unwrap();
         let used = std::hint::black_box(vec![1_u8; 64 << 20]);
-        let grown = anonymous_bytes_counted().unwrap().saturating_sub(before);
+        let grown = anonymous_bytes_exact().unwrap().saturating_sub(before);
         // Other tests in this process allocate and free memory concurrently.
         assert!(grown > 32 << 20 && anonymous_bytes().unwrap() > 32 << 20, "{grown} for {}", used.len());
     }

@@ -10,9 +10,9 @@ pub struct RetryPolicy {
     /// Total number of attempts, including the first.
     pub attempts_max: u32,
     /// The delay before the first retry. It doubles with each further retry.
-    pub pause_first: Duration,
+    pub initial_delay: Duration,
     /// Upper bound of the delay.
-    pub pause_max: Duration,
+    pub max_delay: Duration,
 }
 
 impl RetryPolicy {
@@ -30,7 +30,7 @@ impl RetryPolicy {
     /// retry. Ignores `attempts_max`.
     pub fn backoff(&self, attempt: u32) -> Duration {
         let factor = 1u32.checked_shl(attempt.saturating_sub(1)).unwrap_or(u32::MAX);
-        self.pause_first.saturating_mul(factor).min(self.pause_max)
+        self.initial_delay.saturating_mul(factor).min(self.max_delay)
     }
 }
 
@@ -43,13 +43,13 @@ mod tests {
     fn delays_are_bounded_and_attempts_end() {
         let policy = RetryPolicy {
             attempts_max: 40,
-            pause_first: Duration::from_millis(10),
-            pause_max: Duration::from_secs(1),
+            initial_delay: Duration::from_millis(10),
+            max_delay: Duration::from_secs(1),
         };
         let random = SeededRandom::shared(1);
         for attempt in 1..40 {
             let pause = policy.pause(attempt, random.as_ref()).unwrap();
-            assert!(pause <= policy.pause_max && pause >= Duration::from_millis(5), "{attempt}: {pause:?}");
+            assert!(pause <= policy.max_delay && pause >= Duration::from_millis(5), "{attempt}: {pause:?}");
         }
         assert_eq!(policy.pause(40, random.as_ref()), None);
     }

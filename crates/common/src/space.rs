@@ -7,14 +7,15 @@ const GARBAGE_PERCENT_MIN: u64 = 1;
 /// Less garbage than this never justifies rewriting a volume early.
 const GARBAGE_BYTES_MIN: u64 = MIB as u64;
 /// On a nearly full disk, garbage matters once it exceeds this fraction (1/n) of the space left to writers.
-const GARBAGE_SPARE_PART: u64 = 8;
+const URGENT_GARBAGE_DIVISOR: u64 = 8;
 /// On a full disk, compaction leaves this fraction (1/n) of the reserve to logs, databases and deletes.
-const RESERVE_KEPT_PART: u64 = 4;
+const RESERVE_FLOOR_DIVISOR: u64 = 4;
 
 /// Whether a disk is so full that its `garbage_bytes` should be reclaimed now, below the usual threshold.
-/// `spare_bytes` is its free space above the reserve. With less than `room_bytes`, it is nearly full.
-pub fn is_garbage_urgent(garbage_bytes: u64, spare_bytes: u64, room_bytes: u64) -> bool {
-    garbage_bytes > if spare_bytes < room_bytes { spare_bytes / GARBAGE_SPARE_PART } else { spare_bytes }
+/// `spare_bytes` is its free space above the reserve. With less than `headroom_bytes`, it is nearly full.
+pub fn is_garbage_urgent(garbage_bytes: u64, spare_bytes: u64, headroom_bytes: u64) -> bool {
+    garbage_bytes
+        > if spare_bytes < headroom_bytes { spare_bytes / URGENT_GARBAGE_DIVISOR } else { spare_bytes }
 }
 
 /// Whether a volume has enough garbage to be rewritten when that is urgent.
@@ -25,7 +26,7 @@ pub fn is_worth_reclaiming(garbage_bytes: u64, size_bytes: u64) -> bool {
 
 /// The bytes that a compaction leaves free if it has to use the reserve.
 pub fn compaction_floor(free_bytes: u64, reserve_bytes: u64) -> u64 {
-    reserve_bytes.min(free_bytes) / RESERVE_KEPT_PART
+    reserve_bytes.min(free_bytes) / RESERVE_FLOOR_DIVISOR
 }
 
 /// The message of a `storage_full` error. It uses MiB, because in GiB both sizes would usually look equal.

@@ -26,7 +26,7 @@ impl StagedData {
     }
 
     /// Returns the data if it matches the checksum.
-    pub fn whole(&self) -> Option<&Bytes> {
+    pub fn verified(&self) -> Option<&Bytes> {
         (crc32c::crc32c(&self.data) == self.crc32c).then_some(&self.data)
     }
 
@@ -61,9 +61,9 @@ mod as_bytes {
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
-        struct Piece;
+        struct BytesVisitor;
 
-        impl Visitor<'_> for Piece {
+        impl Visitor<'_> for BytesVisitor {
             type Value = Bytes;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -75,7 +75,7 @@ mod as_bytes {
             }
         }
 
-        deserializer.deserialize_bytes(Piece)
+        deserializer.deserialize_bytes(BytesVisitor)
     }
 }
 
@@ -84,19 +84,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_changed_bit_shows_and_nothing_else_does() {
+    fn flipped_bit_fails_verification() {
         let staged = StagedData::new(Bytes::from_static(b"123456789"));
         let stored = postcard::to_allocvec(&staged).unwrap();
         assert_eq!(stored[..10], *b"\x09123456789");
         assert_eq!(postcard::from_bytes::<StagedData>(&stored), Ok(staged.clone()));
-        assert_eq!(staged.whole().unwrap(), "123456789");
+        assert_eq!(staged.verified().unwrap(), "123456789");
         assert_eq!(staged.length(), 9);
         assert_eq!(format!("{staged:?}"), "StagedData(9 bytes)");
         for bit in 0..8 * stored.len() {
-            let mut spoilt = stored.clone();
-            spoilt[bit / 8] ^= 1 << (bit % 8);
-            let whole = postcard::from_bytes::<StagedData>(&spoilt).is_ok_and(|read| read.whole().is_some());
-            assert!(!whole, "bit {bit}");
+            let mut corrupted = stored.clone();
+            corrupted[bit / 8] ^= 1 << (bit % 8);
+            let verified =
+                postcard::from_bytes::<StagedData>(&corrupted).is_ok_and(|read| read.verified().is_some());
+            assert!(!verified, "bit {bit}");
         }
     }
 }

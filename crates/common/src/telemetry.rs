@@ -16,7 +16,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
 /// The filter used when `HAY_LOG` is not set. openraft is too verbose at `info`.
-fn usual() -> Targets {
+fn default_filter() -> Targets {
     Targets::new().with_default(LevelFilter::INFO).with_target("openraft", LevelFilter::WARN)
 }
 
@@ -34,9 +34,9 @@ pub type CurrentRequest = fn() -> Option<String>;
 /// Initializes logging for the process, with the filter in `HAY_LOG`, such as `hay_filer=debug,info`. Does
 /// nothing if a subscriber is already installed.
 pub fn start(format: LogFormat, request: CurrentRequest) {
-    let asked = std::env::var("HAY_LOG").ok().map(|filter| filter.parse::<Targets>());
-    let not_understood = asked.as_ref().is_some_and(Result::is_err);
-    let filter = asked.and_then(Result::ok).unwrap_or_else(usual);
+    let configured = std::env::var("HAY_LOG").ok().map(|filter| filter.parse::<Targets>());
+    let is_invalid = configured.as_ref().is_some_and(Result::is_err);
+    let filter = configured.and_then(Result::ok).unwrap_or_else(default_filter);
     let registry = tracing_subscriber::registry().with(filter);
     let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false);
     let started = match format {
@@ -51,13 +51,11 @@ pub fn start(format: LogFormat, request: CurrentRequest) {
             registry.with(layer.fmt_fields(fields).event_format(lines)).try_init()
         }
     };
-    if not_understood {
-        tracing::warn!(
-            "HAY_LOG is not understood, and the usual is logged: write it as in hay_filer=debug,info"
-        );
+    if is_invalid {
+        tracing::warn!("invalid HAY_LOG ignored; write a filter such as hay_filer=debug,info");
     }
-    if let Err(already) = started {
-        tracing::debug!(%already, "logging was started before");
+    if let Err(error) = started {
+        tracing::debug!(%error, "logging already initialized");
     }
 }
 
@@ -107,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_id_stands_behind_the_time_or_in_the_object() {
+    fn request_id_is_inserted_in_both_formats() {
         assert_eq!(after_time("T  WARN x: y\n", "ab"), "T request_id=ab  WARN x: y\n");
         assert_eq!(
             as_first_member("{\"level\":\"WARN\"}\n", "ab"),

@@ -15,7 +15,7 @@ use crate::harness::{
 };
 use crate::uploads;
 
-/// Longer than COLLECT_AGAIN_MAX, the collector's maximum backoff after making no progress.
+/// Longer than GC_BACKOFF_MAX, the collector's maximum backoff after making no progress.
 const COLLECTED_WITHIN: Duration = Duration::from_secs(400);
 const CHUNK: u64 = 8 << 20;
 

@@ -74,6 +74,8 @@ mod memory;
 #[cfg(test)]
 mod namespaces;
 #[cfg(test)]
+mod observability;
+#[cfg(test)]
 mod offline;
 #[cfg(test)]
 mod oidc;

@@ -125,7 +125,7 @@ async fn stays_bounded(server: &Endpoint) {
         peak_alone / MIB,
         peak / MIB,
         buffered / MIB,
-        server.metrics().sum("hay_gateway_set_aside_total"),
+        server.metrics().sum("hay_gateway_spills_total"),
     );
     assert!(alone.least > 0 && crowded.least > 0, "a worker was starved");
     if soaking() {
@@ -192,7 +192,7 @@ async fn memory_what_stalls_while_others_work_goes_on_where_it_stopped() {
     let workers = Workers::start(server.api(), WORKERS, seed + UPLOADS);
     tokio::time::sleep(Duration::from_secs(5)).await;
     let aside = eventually("some of it is set aside", ASIDE_WITHIN, || {
-        let aside = server.metrics().sum("hay_gateway_set_aside_bytes");
+        let aside = server.metrics().sum("hay_gateway_spilled_bytes");
         if aside > 0.0 { Ok(aside) } else { Err("nothing is".to_owned()) }
     });
     go.send(true).unwrap();
@@ -212,7 +212,7 @@ async fn memory_what_stalls_while_others_work_goes_on_where_it_stopped() {
 /// Waits until all buffers and spill files have been released.
 fn nothing_is_held(server: &Endpoint) {
     eventually("all is given back", FREE_WITHIN, || {
-        let held = buffers(server).0 as f64 + server.metrics().sum("hay_gateway_set_aside_bytes");
+        let held = buffers(server).0 as f64 + server.metrics().sum("hay_gateway_spilled_bytes");
         if held == 0.0 { Ok(()) } else { Err(format!("{held} bytes are held for nobody")) }
     });
 }

@@ -11,7 +11,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::harness::{Answer, Api, Ran, Server, Start, eventually_async, hay, hay_within};
-use issuer::{Issuer, Mood};
+use issuer::{Behaviour, Issuer};
 
 const AUDIENCE: &str = "haystore";
 /// OIDC_ASK_PAUSE plus an allowance for a busy machine.
@@ -95,7 +95,7 @@ async fn oidc_tokens_open_what_their_user_may_until_he_is_gone() {
     })
     .await;
     ann.get("d/file").await.refused(401, "unauthenticated");
-    issuer.set_mood(Mood::Down);
+    issuer.set_behaviour(Behaviour::Down);
     issuer.rotate("third");
     let third = shown(&issuer.token("ann-1", AUDIENCE)).get("d/file").await;
     assert!([401, 503].contains(&third.status), "{}", third.text());

@@ -30,7 +30,7 @@ use uuid::Uuid;
 use crate::ids::{EntryId, PrincipalId, TenantId};
 
 pub use denials::Denied;
-pub use verify::{Fault, Noted, Verifier};
+pub use verify::{Fault, SavedHeads, Verifier};
 
 /// The tenant id used for the cluster's own chains. Tenant ids are random, so no tenant has it.
 pub const CLUSTER: TenantId = TenantId(Uuid::nil());
@@ -45,7 +45,8 @@ const VERSION: u8 = 1;
 #[repr(u8)]
 pub enum Stream {
     /// Administrative actions.
-    Deeds = 0,
+    #[serde(rename = "deeds")]
+    Admin = 0,
     /// Requests that were denied.
     Denials = 1,
     /// Changes of access to a tenant's tree: permissions, users, their keys and groups.
@@ -53,15 +54,23 @@ pub enum Stream {
     /// Shares that tenants create, and their imports.
     Shares = 3,
     /// Reads of a tenant's tree by other tenants.
-    Guests = 4,
+    #[serde(rename = "guests")]
+    CrossTenantReads = 4,
     /// Changes to a tenant's tree by other tenants, which may be arbitrarily frequent.
-    GuestChanges = 5,
+    #[serde(rename = "guest_changes")]
+    CrossTenantChanges = 5,
 }
 
 impl Stream {
     /// All streams, in numeric order.
-    pub const ALL: [Self; 6] =
-        [Self::Deeds, Self::Denials, Self::Permissions, Self::Shares, Self::Guests, Self::GuestChanges];
+    pub const ALL: [Self; 6] = [
+        Self::Admin,
+        Self::Denials,
+        Self::Permissions,
+        Self::Shares,
+        Self::CrossTenantReads,
+        Self::CrossTenantChanges,
+    ];
 
     /// Returns the stream with this number.
     pub fn of(number: u8) -> Option<Self> {
@@ -71,12 +80,12 @@ impl Stream {
     /// The name shown to users.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Deeds => "deeds",
+            Self::Admin => "deeds",
             Self::Denials => "denials",
             Self::Permissions => "permissions",
             Self::Shares => "shares",
-            Self::Guests => "guests",
-            Self::GuestChanges => "guest_changes",
+            Self::CrossTenantReads => "guests",
+            Self::CrossTenantChanges => "guest_changes",
         }
     }
 }
@@ -215,10 +224,10 @@ pub struct Record {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeRecordError {
     /// The record was written by a newer release.
-    #[error("an audit record of version {0}; this program reads version {VERSION}: use the newer program")]
+    #[error("the audit record has version {0}, but this release reads only version {VERSION}; upgrade hay")]
     NewerVersion(u8),
     /// The record is corrupt.
-    #[error("the audit record is damaged")]
+    #[error("the audit record is corrupt")]
     Damaged,
 }
 
@@ -250,7 +259,7 @@ pub type Hash = [u8; 32];
 
 /// A record in its stored form, with the hashes that link it into its chain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sealed {
+pub struct ChainedRecord {
     /// The previous record's hash. It is redundant, but shows which of two records was changed when they do
     /// not match.
     pub before: Hash,
@@ -260,7 +269,7 @@ pub struct Sealed {
     pub record: Vec<u8>,
 }
 
-fn hash_of(before: &Hash, record: &[u8]) -> Hash {
+fn chained_hash(before: &Hash, record: &[u8]) -> Hash {
     Sha256::new().chain_update(before).chain_update(record).finalize().into()
 }
 
@@ -276,18 +285,18 @@ pub struct Head {
 
 impl Head {
     /// Returns the head of an empty chain.
-    pub fn of_none(chain: Chain) -> Self {
+    pub fn empty_chain(chain: Chain) -> Self {
         let hash = Sha256::new().chain_update(b"haystore audit").chain_update(chain.tenant.as_bytes());
         Self { number: 0, hash: hash.chain_update([chain.stream as u8]).finalize().into() }
     }
 
     /// Links a new record to the chain and advances the head to it.
-    pub fn seal(&mut self, chain: Chain, ms: u64, event: Event) -> Sealed {
+    pub fn append(&mut self, chain: Chain, ms: u64, event: Event) -> ChainedRecord {
         let number = self.number.saturating_add(1);
         let record = Record { chain, number, ms, event }.encode();
         let before = self.hash;
-        *self = Self { number, hash: hash_of(&before, &record) };
-        Sealed { before, hash: self.hash, record }
+        *self = Self { number, hash: chained_hash(&before, &record) };
+        ChainedRecord { before, hash: self.hash, record }
     }
 }
 
@@ -299,7 +308,7 @@ impl fmt::Display for Head {
 
 /// The text is not a valid `NUMBER:HASH` head.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the head of an audit log is NUMBER:HASH, as in the log of the filer")]
+#[error("invalid audit log head: write NUMBER:HASH, as it appears in the filer's log")]
 pub struct ParseHeadError;
 
 impl FromStr for Head {
@@ -315,14 +324,14 @@ impl FromStr for Head {
 
 /// One page of a chain's records, returned for a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Part {
+pub struct ChainPage {
     pub chain: Chain,
     /// The last record that has expired, or the empty chain's head if none has.
     pub dropped: Head,
     /// The last record of the chain.
     pub head: Head,
     /// The requested records, in order.
-    pub records: Vec<Sealed>,
+    pub records: Vec<ChainedRecord>,
     /// Whether this is the last page.
     pub is_end: bool,
 }

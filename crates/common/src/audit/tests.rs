@@ -3,7 +3,7 @@ use proptest::sample::Index;
 
 use super::*;
 
-const CHAIN: Chain = Chain { tenant: TenantId(Uuid::from_bytes([7; 16])), stream: Stream::Deeds };
+const CHAIN: Chain = Chain { tenant: TenantId(Uuid::from_bytes([7; 16])), stream: Stream::Admin };
 
 fn event(object: &str) -> Event {
     Event {
@@ -20,49 +20,49 @@ fn event(object: &str) -> Event {
 }
 
 /// Builds a chain of `records` records. Also returns its head before the first record and after each one.
-fn chain(records: usize) -> (Vec<Sealed>, Vec<Head>) {
-    let mut heads = vec![Head::of_none(CHAIN)];
+fn chain(records: usize) -> (Vec<ChainedRecord>, Vec<Head>) {
+    let mut heads = vec![Head::empty_chain(CHAIN)];
     let mut head = heads[0];
-    let seal = |n: usize| {
-        let sealed = head.seal(CHAIN, 1_000 + n as u64, event(&format!("key {n}")));
+    let append = |n: usize| {
+        let chained = head.append(CHAIN, 1_000 + n as u64, event(&format!("key {n}")));
         heads.push(head);
-        sealed
+        chained
     };
-    ((0..records).map(seal).collect(), heads)
+    ((0..records).map(append).collect(), heads)
 }
 
 /// Verifies a chain whose records up to `heads[0]` have expired.
-fn verify(records: &[Sealed], heads: &[Head]) -> Result<(), Fault> {
+fn verify(records: &[ChainedRecord], heads: &[Head]) -> Result<(), Fault> {
     let mut verifier = Verifier::after(CHAIN, heads[0]);
-    for sealed in records {
-        verifier.take(sealed);
+    for chained in records {
+        verifier.take(chained);
     }
     verifier.end(*heads.last().unwrap())
 }
 
 /// Relinks the records, as an attacker would to hide a change.
-fn write_anew(records: &mut [Sealed], mut head: Head) -> Head {
-    for sealed in records {
-        let record = Record::decode(&sealed.record).unwrap();
-        *sealed = head.seal(CHAIN, record.ms, record.event);
+fn relink(records: &mut [ChainedRecord], mut head: Head) -> Head {
+    for chained in records {
+        let record = Record::decode(&chained.record).unwrap();
+        *chained = head.append(CHAIN, record.ms, record.event);
     }
     head
 }
 
 #[test]
-fn a_record_is_these_bytes() {
-    let mut head = Head::of_none(CHAIN);
+fn golden_record_bytes() {
+    let mut head = Head::empty_chain(CHAIN);
     assert_eq!(head.to_string(), "0:08522a323f546ada0f6c7156397c9073a86fde37fc4d3cb1d8950aca5fab9604");
-    let sealed = head.seal(CHAIN, 1_700_000_000_000, event("laptop"));
+    let chained = head.append(CHAIN, 1_700_000_000_000, event("laptop"));
     let bytes = "011007070707070707070707070707070707000180d095ffbc3101100808080808080808080808080808080802066c6170746f70\
                  00096d6179207772697465000101fe01011009090909090909090909090909090909";
-    assert_eq!(hex::encode(&sealed.record), bytes);
+    assert_eq!(hex::encode(&chained.record), bytes);
     let text = "1:97c2009747bdd0884bbc0e1affff88b6c10508c1ca3489ea41a9891a93142c7c";
     assert_eq!((head.to_string().as_str(), text.parse()), (text, Ok(head)));
-    let record = Record::decode(&sealed.record).unwrap();
+    let record = Record::decode(&chained.record).unwrap();
     assert_eq!((record.number, record.event), (1, event("laptop")));
-    for length in 0..sealed.record.len() {
-        assert!(Record::decode(&sealed.record[..length]).is_err(), "of {length} bytes");
+    for length in 0..chained.record.len() {
+        assert!(Record::decode(&chained.record[..length]).is_err(), "of {length} bytes");
     }
     assert_eq!(Record::decode(&[2, 0]), Err(DecodeRecordError::NewerVersion(2)));
     for bad in ["", "1", "1:", "1:97c2", "x:97c2009747bdd0884bbc0e1affff88b6c10508c1ca3489ea41a9891a93142c7c"]
@@ -72,7 +72,7 @@ fn a_record_is_these_bytes() {
 }
 
 #[test]
-fn names_and_numbers_of_enums_stay() {
+fn enum_names_and_numbers_are_stable() {
     let actions = [
         (Action::CreateTenant, "create_tenant"),
         (Action::DeleteTenant, "delete_tenant"),
@@ -127,24 +127,24 @@ fn names_and_numbers_of_enums_stay() {
 
 proptest! {
     #[test]
-    fn a_chain_that_nobody_touched_is_whole_from_wherever_it_is_kept(n in 0..20usize, from: Index) {
+    fn untouched_chain_verifies_from_any_start(n in 0..20usize, from: Index) {
         let (records, heads) = chain(n);
         let from = from.index(heads.len());
         prop_assert_eq!(verify(&records[from..], &heads[from..]), Ok(()));
         // Another tenant's chain is not accepted in its place.
         if n > 0 {
             let other = Chain { tenant: CLUSTER, ..CHAIN };
-            let mut verifier = Verifier::after(other, Head::of_none(other));
+            let mut verifier = Verifier::after(other, Head::empty_chain(other));
             verifier.take(&records[0]);
             prop_assert_eq!(verifier.end(heads[1]), Err(Fault::Changed(1)));
         }
     }
 
     #[test]
-    fn every_changed_bit_is_found(n in 1..20usize, at: Index, byte: Index, bit in 0..8u8) {
+    fn any_flipped_bit_is_detected(n in 1..20usize, at: Index, byte: Index, bit in 0..8u8) {
         let (mut records, heads) = chain(n);
         let at = at.index(n);
-        let Sealed { before, hash, record } = &mut records[at];
+        let ChainedRecord { before, hash, record } = &mut records[at];
         let all = before.iter_mut().chain(hash).chain(record);
         let mut all: Vec<&mut u8> = all.collect();
         let byte = byte.index(all.len());
@@ -153,16 +153,16 @@ proptest! {
     }
 
     #[test]
-    fn a_record_that_was_written_anew_does_not_fit(n in 1..20usize, at: Index) {
+    fn rewritten_record_is_detected(n in 1..20usize, at: Index) {
         let (mut records, heads) = chain(n);
         let at = at.index(n);
         let mut before = heads[at];
-        records[at] = before.seal(CHAIN, 5, event("somebody else's"));
+        records[at] = before.append(CHAIN, 5, event("somebody else's"));
         prop_assert_eq!(verify(&records, &heads), Err(Fault::Changed(at as u64 + 1)));
     }
 
     #[test]
-    fn records_that_are_gone_are_missed(n in 1..20usize, from: Index, count: Index) {
+    fn removed_records_are_detected(n in 1..20usize, from: Index, count: Index) {
         let (mut records, heads) = chain(n);
         let from = from.index(n);
         let count = 1 + count.index(n - from);
@@ -173,7 +173,7 @@ proptest! {
     }
 
     #[test]
-    fn records_that_changed_places_are_found(n in 2..20usize, one: Index, other: Index) {
+    fn reordered_records_are_detected(n in 2..20usize, one: Index, other: Index) {
         let (mut records, heads) = chain(n);
         let (one, other) = (one.index(n), other.index(n));
         prop_assume!(one != other);
@@ -183,25 +183,25 @@ proptest! {
 
     /// A head saved elsewhere exposes a rewrite of all later records and of the chain's own head.
     #[test]
-    fn what_was_written_anew_to_its_end_is_not_what_was_noted(n in 1..20usize, at: Index, noted: Index) {
+    fn saved_head_exposes_a_full_rewrite(n in 1..20usize, at: Index, saved: Index) {
         let (mut records, heads) = chain(n);
         let at = at.index(n);
-        let noted = heads[at + 1 + noted.index(n - at)];
-        let finds = |records: &[Sealed], last: Head| {
+        let saved = heads[at + 1 + saved.index(n - at)];
+        let finds = |records: &[ChainedRecord], last: Head| {
             assert_eq!(verify(records, &[heads[0], last]), Ok(()));
-            let mut wanted = Noted::new([noted]);
-            for sealed in records {
-                let number = Record::decode(&sealed.record).unwrap().number;
-                wanted.see(&Head { number, hash: sealed.hash });
+            let mut expected = SavedHeads::new([saved]);
+            for chained in records {
+                let number = Record::decode(&chained.record).unwrap().number;
+                expected.see(&Head { number, hash: chained.hash });
             }
-            wanted.missing().next()
+            expected.missing().next()
         };
         prop_assert_eq!(finds(&records, heads[n]), None);
-        prop_assert_eq!(finds(&records[..at], heads[at]), Some(noted), "cut off before it");
+        prop_assert_eq!(finds(&records[..at], heads[at]), Some(saved), "truncated before the saved head");
         let mut changed = Record::decode(&records[at].record).unwrap();
         changed.event.object.push('x');
         records[at].record = changed.encode();
-        let last = write_anew(&mut records[at..], heads[at]);
-        prop_assert_eq!(finds(&records, last), Some(noted));
+        let last = relink(&mut records[at..], heads[at]);
+        prop_assert_eq!(finds(&records, last), Some(saved));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Chain, Head, Record, Sealed, hash_of};
+use super::{Chain, ChainedRecord, Head, Record, chained_hash};
 
 /// The first inconsistency found in a chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -14,13 +14,13 @@ pub enum Fault {
     #[error("record {0} was removed")]
     Removed(u64),
     /// The record is out of order.
-    #[error("record {0} does not stand where it belongs")]
+    #[error("record {0} is out of order")]
     Reordered(u64),
     /// This record and all later ones are missing.
-    #[error("the end was cut off, from record {0} on")]
+    #[error("record {0} and all later records were removed")]
     CutOff(u64),
     /// This record and any later ones lie past the chain's stored head.
-    #[error("record {0} stands behind the end")]
+    #[error("record {0} lies past the end of the chain")]
     Beyond(u64),
 }
 
@@ -29,33 +29,33 @@ pub enum Fault {
 pub struct Verifier {
     chain: Chain,
     /// The most recent record.
-    at: Head,
-    /// Whether `at` is a record that was examined, rather than the last expired one.
-    has_seen: bool,
+    last: Head,
+    /// Whether `last` is a record that was examined, rather than the last expired one.
+    last_was_verified: bool,
     fault: Option<Fault>,
 }
 
 impl Verifier {
-    /// Verifies the records after `dropped`, the last expired record. Pass [`Head::of_none`] if none has
+    /// Verifies the records after `dropped`, the last expired record. Pass [`Head::empty_chain`] if none has
     /// expired.
     pub fn after(chain: Chain, dropped: Head) -> Self {
-        Self { chain, at: dropped, has_seen: false, fault: None }
+        Self { chain, last: dropped, last_was_verified: false, fault: None }
     }
 
     /// Skips the records up to `dropped`, which expired during the verification.
     pub fn pass(&mut self, dropped: Head) {
-        if self.fault.is_none() && dropped.number > self.at.number {
-            (self.at, self.has_seen) = (dropped, false);
+        if self.fault.is_none() && dropped.number > self.last.number {
+            (self.last, self.last_was_verified) = (dropped, false);
         }
     }
 
     /// Verifies the next stored record, and returns it if it can be decoded.
-    pub fn take(&mut self, sealed: &Sealed) -> Option<Record> {
-        let next = self.at.number.saturating_add(1);
-        let record = Record::decode(&sealed.record).ok();
-        let is_whole = hash_of(&sealed.before, &sealed.record) == sealed.hash;
+    pub fn take(&mut self, chained: &ChainedRecord) -> Option<Record> {
+        let next = self.last.number.saturating_add(1);
+        let record = Record::decode(&chained.record).ok();
+        let is_intact = chained_hash(&chained.before, &chained.record) == chained.hash;
         let number = match &record {
-            Some(record) if is_whole && record.chain == self.chain => record.number,
+            Some(record) if is_intact && record.chain == self.chain => record.number,
             _ => {
                 self.fault.get_or_insert(Fault::Changed(next));
                 next
@@ -67,14 +67,15 @@ impl Verifier {
             Some(_) => {}
             None if number > next => self.fault = Some(Fault::Removed(next)),
             None if number < next => self.fault = Some(Fault::Reordered(number)),
-            None if sealed.before != self.at.hash => {
+            None if chained.before != self.last.hash => {
                 // This record is intact but expects a different previous hash, so its predecessor was
                 // rewritten.
-                self.fault = Some(Fault::Changed(if self.has_seen { self.at.number } else { number }));
+                self.fault =
+                    Some(Fault::Changed(if self.last_was_verified { self.last.number } else { number }));
             }
             None => {}
         }
-        (self.at, self.has_seen) = (Head { number, hash: sealed.hash }, true);
+        (self.last, self.last_was_verified) = (Head { number, hash: chained.hash }, true);
         record
     }
 
@@ -85,9 +86,9 @@ impl Verifier {
     pub fn end(self, head: Head) -> Result<(), Fault> {
         match self.fault {
             Some(fault) => Err(fault),
-            None if self.at.number < head.number => Err(Fault::CutOff(self.at.number.saturating_add(1))),
-            None if self.at.number > head.number => Err(Fault::Beyond(head.number.saturating_add(1))),
-            None if self.at.hash != head.hash => Err(Fault::Changed(head.number)),
+            None if self.last.number < head.number => Err(Fault::CutOff(self.last.number.saturating_add(1))),
+            None if self.last.number > head.number => Err(Fault::Beyond(head.number.saturating_add(1))),
+            None if self.last.hash != head.hash => Err(Fault::Changed(head.number)),
             None => Ok(()),
         }
     }
@@ -95,9 +96,9 @@ impl Verifier {
 
 /// Heads that were saved elsewhere and must still be found in a chain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Noted(BTreeSet<(u64, super::Hash)>);
+pub struct SavedHeads(BTreeSet<(u64, super::Hash)>);
 
-impl Noted {
+impl SavedHeads {
     pub fn new(heads: impl IntoIterator<Item = Head>) -> Self {
         Self(heads.into_iter().map(|head| (head.number, head.hash)).collect())
     }

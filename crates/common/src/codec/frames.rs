@@ -34,8 +34,8 @@ pub(super) fn write_table(lengths: &[usize], data: &mut [u8]) -> Option<()> {
     let size = (lengths.len() * LENGTH_BYTES) as u32;
     let lengths = lengths.iter().flat_map(|length| (*length as u32).to_le_bytes());
     let table = TABLE_MAGIC.into_iter().chain(size.to_le_bytes()).chain(lengths);
-    let room = data.get_mut(..TABLE_HEADER_BYTES + size as usize)?;
-    room.iter_mut().zip(table).for_each(|(into, byte)| *into = byte);
+    let target = data.get_mut(..TABLE_HEADER_BYTES + size as usize)?;
+    target.iter_mut().zip(table).for_each(|(into, byte)| *into = byte);
     Some(())
 }
 
@@ -53,8 +53,8 @@ impl Frames {
     /// # Errors
     /// See [`Frames::parse`].
     pub fn of(data: &[u8], content_bytes: u32) -> Result<Self, Damaged> {
-        let stored = u32::try_from(data.len()).map_err(|_| Damaged("they are longer than a needle"))?;
-        let table = data.get(..table_bytes(content_bytes)).ok_or(Damaged("they end inside the table"))?;
+        let stored = u32::try_from(data.len()).map_err(|_| Damaged("the data is longer than a needle"))?;
+        let table = data.get(..table_bytes(content_bytes)).ok_or(Damaged("truncated frame table"))?;
         Self::parse(table, content_bytes, stored)
     }
 
@@ -64,17 +64,17 @@ impl Frames {
     /// Fails if `table` is not a valid table for a content of `content_bytes`.
     pub fn parse(table: &[u8], content_bytes: u32, stored_bytes: u32) -> Result<Self, Damaged> {
         if content_bytes == 0 || content_bytes as usize > CHUNK_BYTES_MAX {
-            return Err(Damaged("no chunk has that size"));
+            return Err(Damaged("invalid content size"));
         }
         if table.len() != table_bytes(content_bytes) {
-            return Err(Damaged("the table has another length"));
+            return Err(Damaged("wrong frame table length"));
         }
         let lengths = match table.split_at_checked(TABLE_HEADER_BYTES) {
             None => vec![stored_bytes],
             Some((header, lengths)) => {
                 let size = (lengths.len() as u32).to_le_bytes();
                 if !header.starts_with(&TABLE_MAGIC) || !header.ends_with(&size) {
-                    return Err(Damaged("there is no table of that many frames"));
+                    return Err(Damaged("invalid frame table header"));
                 }
                 lengths.as_chunks::<LENGTH_BYTES>().0.iter().copied().map(u32::from_le_bytes).collect()
             }
@@ -83,13 +83,13 @@ impl Frames {
         let mut bounds = vec![end];
         for length in lengths {
             if length as usize > FRAME_STORED_MAX {
-                return Err(Damaged("a frame is longer than any can be"));
+                return Err(Damaged("a frame exceeds the maximum size"));
             }
             end += length;
             bounds.push(end);
         }
         if end != stored_bytes {
-            return Err(Damaged("the frames are not as long as the data"));
+            return Err(Damaged("the frame lengths do not add up to the data length"));
         }
         Ok(Self { content_bytes, bounds })
     }
@@ -119,9 +119,9 @@ impl Frames {
         self.bounds.iter().zip(self.bounds.iter().skip(1)).enumerate().skip(first).map(
             move |(n, (from, to))| {
                 // Cannot overflow: a chunk is far smaller than 2^32 bytes.
-                let begins = (n * FRAME_BYTES) as u32;
-                let ends = self.content_bytes.min(begins + FRAME_BYTES as u32);
-                Frame { stored: *from..*to, content: begins..ends }
+                let start = (n * FRAME_BYTES) as u32;
+                let end = self.content_bytes.min(start + FRAME_BYTES as u32);
+                Frame { stored: *from..*to, content: start..end }
             },
         )
     }

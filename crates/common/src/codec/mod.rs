@@ -43,7 +43,7 @@ const PIECE_BYTES: usize = 16;
 /// Randomness threshold for the sum of squared byte frequencies in the pieces. Random bytes give 1,534 ± 45.
 /// Below the threshold, entropy coding saves less than 10%. Such a content may still contain repeats, but
 /// that is rare, and it is stored uncompressed.
-const NOISE_SQUARES_MAX: u32 = 1_750;
+const RANDOM_SQUARES_MAX: u32 = 1_750;
 /// Alignment of records in a volume.
 const PADDING_BYTES: usize = 8;
 /// The magic number of a zstd frame. Legacy zstd formats have other magic numbers and are rejected.
@@ -51,7 +51,7 @@ const FRAME_MAGIC: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
 
 /// The data is not valid for this codec, or does not match the expected content size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("compressed data are damaged: {0}")]
+#[error("compressed data is corrupt: {0}")]
 pub struct Damaged(&'static str);
 
 /// The largest compressed size that is worth storing: it saves at least 10%, including padding.
@@ -74,7 +74,7 @@ impl Encoder {
     pub fn is_promising(&mut self, content: &[u8]) -> bool {
         if content.len() <= SAMPLES * SAMPLE_BYTES {
             // Compressing it in full costs no more than compressing the samples.
-            return content.len() >= CONTENT_BYTES_MIN && !is_noise(content);
+            return content.len() >= CONTENT_BYTES_MIN && !looks_random(content);
         }
         let mut sample = Vec::with_capacity(SAMPLES * SAMPLE_BYTES);
         for part in content.chunks(content.len().div_ceil(SAMPLES)) {
@@ -106,7 +106,7 @@ impl Encoder {
 }
 
 /// Whether a short content looks random, as it does if it is already compressed or encrypted.
-fn is_noise(content: &[u8]) -> bool {
+fn looks_random(content: &[u8]) -> bool {
     if content.len() < 2 * PIECES * PIECE_BYTES {
         return false;
     }
@@ -118,7 +118,7 @@ fn is_noise(content: &[u8]) -> bool {
             }
         }
     }
-    counts.iter().map(|count| u32::from(*count).pow(2)).sum::<u32>() < NOISE_SQUARES_MAX
+    counts.iter().map(|count| u32::from(*count).pow(2)).sum::<u32>() < RANDOM_SQUARES_MAX
 }
 
 /// Decodes the output of an [`Encoder`].
@@ -135,7 +135,7 @@ impl Decoder {
     ///
     /// # Errors
     /// See [`Damaged`].
-    pub fn whole(&mut self, data: &[u8], content_bytes: u32) -> Result<Vec<u8>, Damaged> {
+    pub fn decode_all(&mut self, data: &[u8], content_bytes: u32) -> Result<Vec<u8>, Damaged> {
         let frames = Frames::of(data, content_bytes)?;
         let part = frames.part(0..content_bytes, usize::MAX);
         let from = part.stored.start as usize;
@@ -147,40 +147,41 @@ impl Decoder {
     /// # Errors
     /// See [`Damaged`].
     pub fn part(&mut self, stored: &[u8], part: &Part) -> Result<Vec<u8>, Damaged> {
-        let short = Damaged("they end inside a frame");
+        let truncated = Damaged("truncated frame");
         let mut decoded = vec![0; part.content.len()];
         let (mut stored, mut free) = (stored, &mut decoded[..]);
         for Frame { stored: at, content } in &part.frames {
-            let (data, rest) = stored.split_at_checked(at.len()).ok_or(short)?;
+            let (data, rest) = stored.split_at_checked(at.len()).ok_or(truncated)?;
             stored = rest;
-            let wanted = part.content.start.max(content.start)..part.content.end.min(content.end);
-            let (into, rest) = std::mem::take(&mut free).split_at_mut_checked(wanted.len()).ok_or(short)?;
+            let requested = part.content.start.max(content.start)..part.content.end.min(content.end);
+            let (into, rest) =
+                std::mem::take(&mut free).split_at_mut_checked(requested.len()).ok_or(truncated)?;
             free = rest;
             if into.len() == content.len() {
                 self.frame(data, into)?;
             } else {
-                let mut whole = vec![0; content.len()];
-                self.frame(data, &mut whole)?;
-                let from = (wanted.start - content.start) as usize;
-                into.copy_from_slice(whole.get(from..from + into.len()).ok_or(short)?);
+                let mut frame = vec![0; content.len()];
+                self.frame(data, &mut frame)?;
+                let from = (requested.start - content.start) as usize;
+                into.copy_from_slice(frame.get(from..from + into.len()).ok_or(truncated)?);
             }
         }
-        if stored.is_empty() { Ok(decoded) } else { Err(Damaged("they go on behind the last frame")) }
+        if stored.is_empty() { Ok(decoded) } else { Err(Damaged("trailing bytes after the last frame")) }
     }
 
     /// Decodes one frame, which must fill `content` exactly.
     fn frame(&mut self, data: &[u8], content: &mut [u8]) -> Result<(), Damaged> {
         // zstd would also decode any bytes that follow the frame, even in a legacy format.
         if !data.starts_with(&FRAME_MAGIC) || find_frame_compressed_size(data) != Ok(data.len()) {
-            return Err(Damaged("where a frame should be there is none"));
+            return Err(Damaged("invalid zstd frame"));
         }
-        let wanted = content.len();
-        if !matches!(get_frame_content_size(data), Ok(Some(bytes)) if bytes == wanted as u64) {
-            return Err(Damaged("a frame announces another length than it must have"));
+        let requested = content.len();
+        if !matches!(get_frame_content_size(data), Ok(Some(bytes)) if bytes == requested as u64) {
+            return Err(Damaged("a frame declares the wrong content size"));
         }
         match self.0.decompress(content, data) {
-            Ok(bytes) if bytes == wanted => Ok(()),
-            Ok(_) | Err(_) => Err(Damaged("a frame can't be decoded")),
+            Ok(bytes) if bytes == requested => Ok(()),
+            Ok(_) | Err(_) => Err(Damaged("a frame cannot be decoded")),
         }
     }
 }

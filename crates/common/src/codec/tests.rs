@@ -28,8 +28,8 @@ fn encode(content: &[u8]) -> Option<Vec<u8>> {
     Encoder::default().encode(content)
 }
 
-fn whole(data: &[u8], content_bytes: usize) -> Result<Vec<u8>, Damaged> {
-    Decoder::default().whole(data, content_bytes as u32)
+fn decode_all(data: &[u8], content_bytes: usize) -> Result<Vec<u8>, Damaged> {
+    Decoder::default().decode_all(data, content_bytes as u32)
 }
 
 /// Frames produced by `zstd --no-check` 1.5.4 from 64 KiB of `a` and from 100 repetitions of `abc`.
@@ -40,14 +40,14 @@ const GOLDEN: [&str; 2] =
 fn golden_bytes_are_read() {
     let [first, second] = GOLDEN.map(|frame| hex::decode(frame).unwrap());
     let content = [vec![b'a'; FRAME_BYTES], b"abc".repeat(100)].concat();
-    assert_eq!(whole(&first, FRAME_BYTES).unwrap(), content[..FRAME_BYTES]);
-    assert_eq!(whole(&second, 300).unwrap(), content[FRAME_BYTES..]);
+    assert_eq!(decode_all(&first, FRAME_BYTES).unwrap(), content[..FRAME_BYTES]);
+    assert_eq!(decode_all(&second, 300).unwrap(), content[FRAME_BYTES..]);
 
     let mut table = hex::decode("502a4d1808000000").unwrap();
     table.extend_from_slice(&(first.len() as u32).to_le_bytes());
     table.extend_from_slice(&(second.len() as u32).to_le_bytes());
     let data = [table.clone(), first, second].concat();
-    assert_eq!(whole(&data, content.len()).unwrap(), content);
+    assert_eq!(decode_all(&data, content.len()).unwrap(), content);
     // Another zstd version may produce different frames, but the table header never changes.
     let encoded = encode(&content).unwrap();
     assert_eq!(encoded[..8], table[..8]);
@@ -55,7 +55,7 @@ fn golden_bytes_are_read() {
 }
 
 #[test]
-fn contents_of_all_sizes_come_back() {
+fn contents_of_all_sizes_round_trip() {
     let mut encoder = Encoder::default();
     let mut decoder = Decoder::default();
     let edges = [FRAME_BYTES, 2 * FRAME_BYTES, 5 * FRAME_BYTES, CHUNK_BYTES_MAX];
@@ -64,12 +64,12 @@ fn contents_of_all_sizes_come_back() {
         assert!(encoder.is_promising(&content), "{len}");
         let data = encoder.encode(&content).unwrap();
         assert!(data.len() <= stored_bytes_max(content.len()), "{len}");
-        assert!(decoder.whole(&data, content.len() as u32).unwrap() == content, "{len}");
+        assert!(decoder.decode_all(&data, content.len() as u32).unwrap() == content, "{len}");
     }
 }
 
 #[test]
-fn what_saves_less_than_a_tenth_is_left_alone() {
+fn savings_below_ten_percent_are_not_stored() {
     let mut encoder = Encoder::default();
     for len in [1, 511, 4096, FRAME_BYTES, 10 * FRAME_BYTES + 3] {
         assert_eq!(encoder.encode(&noise(1, len)), None, "{len}");
@@ -86,7 +86,7 @@ fn what_saves_less_than_a_tenth_is_left_alone() {
 }
 
 #[test]
-fn short_contents_that_look_random_are_not_tried() {
+fn short_random_contents_are_not_compressed() {
     let mut encoder = Encoder::default();
     for len in [KIB, KIB + 1, 1500, 4096, 10_000, 16 * KIB] {
         let noise = noise(len as u64, len);
@@ -114,7 +114,7 @@ fn short_contents_that_look_random_are_not_tried() {
 }
 
 #[test]
-fn a_range_needs_the_frames_that_it_touches() {
+fn range_reads_only_overlapping_frames() {
     let content = text(3, 10 * FRAME_BYTES - 100);
     let data = encode(&content).unwrap();
     let frames = Frames::of(&data, content.len() as u32).unwrap();
@@ -134,25 +134,25 @@ fn a_range_needs_the_frames_that_it_touches() {
         let part = frames.part(range.clone(), usize::MAX);
         assert_eq!((part.frames.len(), part.content.clone()), (count, range.clone()));
         let stored = &data[part.stored.start as usize..part.stored.end as usize];
-        let wanted = &content[range.start as usize..range.end as usize];
-        assert!(decoder.part(stored, &part).unwrap() == wanted, "{range:?}");
+        let requested = &content[range.start as usize..range.end as usize];
+        assert!(decoder.part(stored, &part).unwrap() == requested, "{range:?}");
     }
     assert_eq!(frames.part(end..end, usize::MAX).frames.len(), 0);
 }
 
 #[test]
-fn a_range_comes_in_parts_that_have_room() {
+fn range_is_split_to_fit_the_memory_limit() {
     let content = text(4, 20 * FRAME_BYTES);
     let data = encode(&content).unwrap();
     let frames = Frames::of(&data, content.len() as u32).unwrap();
-    for room in [1, 2 * FRAME_BYTES, 7 * FRAME_BYTES] {
+    for target in [1, 2 * FRAME_BYTES, 7 * FRAME_BYTES] {
         let (mut at, end) = (1000, content.len() as u32 - 1000);
         while at < end {
-            let part = frames.part(at..end, room);
+            let part = frames.part(at..end, target);
             let held: usize = part.frames.iter().map(|f| f.stored.len() + f.content.len()).sum();
-            assert!(held <= room || part.frames.len() == 1, "{held} bytes where {room} may be");
+            assert!(held <= target || part.frames.len() == 1, "{held} bytes where {target} may be");
             assert_eq!(part.content.start, at);
-            assert!(part.content.end > at, "no end at {at}");
+            assert!(part.content.end > at, "no progress at {at}");
             at = part.content.end;
         }
         assert_eq!(at, end);
@@ -160,25 +160,25 @@ fn a_range_comes_in_parts_that_have_room() {
 }
 
 #[test]
-fn what_is_cut_or_longer_is_refused() {
+fn truncated_or_extended_data_is_rejected() {
     for len in [1000, 2 * FRAME_BYTES + 1000] {
         let content = text(5, len);
         let data = encode(&content).unwrap();
         // Truncate the short content at every length, and the long one at a representative subset.
         let step = data.len() / 2_000 + 1;
         for cut in (0..data.len()).filter(|cut| cut % step == 0 || *cut < 100) {
-            assert!(whole(&data[..cut], len).is_err(), "cut at {cut}");
+            assert!(decode_all(&data[..cut], len).is_err(), "truncated at {cut}");
         }
-        assert!(whole(&[&data[..], &[0]].concat(), len).is_err());
-        assert!(whole(&[&data[..], &data[..]].concat(), len).is_err());
+        assert!(decode_all(&[&data[..], &[0]].concat(), len).is_err());
+        assert!(decode_all(&[&data[..], &data[..]].concat(), len).is_err());
         for other in [0, 1, len - 1, len + 1, CHUNK_BYTES_MAX, u32::MAX as usize] {
-            assert!(whole(&data, other).is_err(), "taken for {other} bytes");
+            assert!(decode_all(&data, other).is_err(), "accepted as {other} bytes");
         }
     }
 }
 
 #[test]
-fn flipped_bits_give_no_more_than_the_size_and_no_panic() {
+fn flipped_bits_never_panic_or_exceed_the_size() {
     let content = text(6, FRAME_BYTES + 2000);
     let data = encode(&content).unwrap();
     let mut decoder = Decoder::default();
@@ -187,39 +187,36 @@ fn flipped_bits_give_no_more_than_the_size_and_no_panic() {
         for bit in 0..8 {
             let mut flipped = data.clone();
             flipped[at] ^= 1 << bit;
-            let decoded = decoder.whole(&flipped, content.len() as u32);
+            let decoded = decoder.decode_all(&flipped, content.len() as u32);
             assert!(at >= table || decoded.is_err(), "bit {bit} of byte {at} of the table");
             // Frame contents are protected by the volume store's checksums, not by the codec.
             assert!(decoded.is_err() || decoded.is_ok_and(|d| d.len() == content.len()));
         }
     }
     // The failures leave no state in the decoder.
-    assert!(decoder.whole(&data, content.len() as u32).unwrap() == content);
+    assert!(decoder.decode_all(&data, content.len() as u32).unwrap() == content);
 }
 
 #[test]
-fn a_frame_that_lies_about_its_size_is_refused() {
+fn frame_with_wrong_declared_size_is_rejected() {
     // About 20 bytes that expand to 64 KiB where 1,000 bytes are expected, and the reverse.
     let bomb = encode(&vec![0; FRAME_BYTES]).unwrap();
     assert!(bomb.len() < 100);
-    assert_eq!(whole(&bomb, 1000), Err(Damaged("a frame announces another length than it must have")));
+    assert_eq!(decode_all(&bomb, 1000), Err(Damaged("a frame declares the wrong content size")));
     let small = encode(&vec![0; 1000]).unwrap();
-    assert_eq!(
-        whole(&small, FRAME_BYTES),
-        Err(Damaged("a frame announces another length than it must have"))
-    );
+    assert_eq!(decode_all(&small, FRAME_BYTES), Err(Damaged("a frame declares the wrong content size")));
     // Two frames instead of one, with the correct total length.
     let two = encode(&vec![0; 600]).unwrap().repeat(2);
-    assert_eq!(whole(&two, 1200), Err(Damaged("where a frame should be there is none")));
+    assert_eq!(decode_all(&two, 1200), Err(Damaged("invalid zstd frame")));
     // The header declares a smaller size than the blocks decode to.
     let mut forged = small.clone();
     let size = forged.windows(2).position(|w| w == (1000u16 - 256).to_le_bytes()).unwrap();
     forged[size..size + 2].copy_from_slice(&(900u16 - 256).to_le_bytes());
-    assert_eq!(whole(&forged, 900), Err(Damaged("a frame can't be decoded")));
+    assert_eq!(decode_all(&forged, 900), Err(Damaged("a frame cannot be decoded")));
 }
 
 /// Adjusts the table so that the frame lengths add up to the length of the data.
-fn mend(data: &mut [u8], content_bytes: usize) {
+fn fix_table(data: &mut [u8], content_bytes: usize) {
     let table = table_bytes(content_bytes as u32);
     if table == 0 || data.len() < table {
         return;
@@ -231,27 +228,27 @@ fn mend(data: &mut [u8], content_bytes: usize) {
 }
 
 #[test]
-fn whatever_bytes_come_they_give_a_content_of_the_announced_size_or_none() {
+fn fuzzed_data_decodes_to_the_declared_size_or_fails() {
     let mut decoder = Decoder::default();
     let contents = [600, FRAME_BYTES, 3 * FRAME_BYTES + 5000].map(|len| text(len as u64, len));
-    let whole = contents.each_ref().map(|content| encode(content).unwrap());
+    let decode_all = contents.each_ref().map(|content| encode(content).unwrap());
     let mut decoded = 0;
     each_seed(1500, |choices| {
-        let which = choices.of(3) as usize;
-        let (mut data, len) = (whole[which].clone(), contents[which].len());
+        let which = choices.below(3) as usize;
+        let (mut data, len) = (decode_all[which].clone(), contents[which].len());
         damage(&mut data, choices);
         if choices.flip() {
-            mend(&mut data, len);
+            fix_table(&mut data, len);
         }
-        let len = if choices.once_in(4) { choices.of(300_000) as usize } else { len };
-        if let Ok(content) = self::whole(&data, len) {
+        let len = if choices.one_in(4) { choices.below(300_000) as usize } else { len };
+        if let Ok(content) = self::decode_all(&data, len) {
             assert_eq!(content.len(), len);
             decoded += 1;
         }
         // Also read a range of the same data, using only the table.
         let table = &data[..table_bytes(len as u32).min(data.len())];
         if let Ok(frames) = Frames::parse(table, len as u32, data.len() as u32) {
-            let from = choices.of(len as u32);
+            let from = choices.below(len as u32);
             let part = frames.part(from..len as u32, 2 * FRAME_BYTES);
             let stored = &data[part.stored.start as usize..part.stored.end as usize];
             let content = decoder.part(stored, &part);
@@ -259,12 +256,12 @@ fn whatever_bytes_come_they_give_a_content_of_the_announced_size_or_none() {
         }
     });
     assert!(decoded > 0 || std::env::var_os("HAY_SEED").is_some(), "no frame was reached");
-    assert!(decoder.whole(&whole[2], contents[2].len() as u32).unwrap() == contents[2], "as ever");
+    assert!(decoder.decode_all(&decode_all[2], contents[2].len() as u32).unwrap() == contents[2], "as ever");
 }
 
 proptest! {
     #[test]
-    fn any_content_comes_back(
+    fn any_content_round_trips(
         pieces in prop::collection::vec((any::<u8>(), 1usize..50_000, any::<bool>()), 1..8),
         range in (0.0..1.0f64, 0.0..1.0f64),
     ) {
@@ -274,7 +271,7 @@ proptest! {
         };
         let content: Vec<u8> = pieces.iter().flat_map(piece).collect();
         let Some(data) = encode(&content) else { return Ok(()) };
-        prop_assert!(whole(&data, content.len()).unwrap() == content);
+        prop_assert!(decode_all(&data, content.len()).unwrap() == content);
         let at = |share: f64| (share * content.len() as f64) as u32;
         let (from, to) = (at(range.0.min(range.1)), at(range.0.max(range.1)));
         let part = Frames::of(&data, content.len() as u32).unwrap().part(from..to, usize::MAX);
@@ -284,7 +281,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic(
+    fn arbitrary_bytes_never_panic(
         mut bytes in prop::collection::vec(any::<u8>(), 0..400),
         size in 0u32..200_000, head in 0..3,
     ) {
@@ -298,7 +295,7 @@ proptest! {
             }
             _ => {}
         }
-        if let Ok(content) = whole(&bytes, size as usize) {
+        if let Ok(content) = decode_all(&bytes, size as usize) {
             prop_assert_eq!(content.len(), size as usize);
         }
     }

@@ -69,7 +69,7 @@ pub trait Disk: Send + Sync + 'static {
     /// The simulated duration of the next piece of disk work. A real disk returns `None`: its calls block and
     /// must run on blocking threads. A simulated disk's calls return at once and run inline (see
     /// `hay-blocking`).
-    fn takes(&self) -> Option<Duration> {
+    fn simulated_latency(&self) -> Option<Duration> {
         None
     }
 }
@@ -111,7 +111,7 @@ pub trait DiskFile: Send + Sync {
     /// Preallocates `from..to` by writing and syncing zeros, so that later syncs below `to` need no file
     /// system journal commit.
     #[track_caller]
-    fn zero_ahead(&self, from: u64, to: u64) -> io::Result<()>;
+    fn preallocate_zeros(&self, from: u64, to: u64) -> io::Result<()>;
     /// Truncates or extends the file.
     #[track_caller]
     fn set_len(&self, len: u64) -> io::Result<()>;

@@ -33,14 +33,14 @@ pub fn publish_with(
     };
     let mut name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
     name.push(".new");
-    let beside = dir.join(name);
+    let temporary = dir.join(name);
     // Remove a temporary file left by a crash.
-    if disk.file_len(&beside)?.is_some() {
-        disk.remove_file(&beside)?;
+    if disk.file_len(&temporary)?.is_some() {
+        disk.remove_file(&temporary)?;
     }
-    let file = disk.open(&beside, OpenMode::CreateNew)?;
+    let file = disk.open(&temporary, OpenMode::CreateNew)?;
     write(file.as_ref())?;
     file.sync_data()?;
-    disk.rename(&beside, path)?;
+    disk.rename(&temporary, path)?;
     disk.sync_dir(dir)
 }

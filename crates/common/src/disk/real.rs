@@ -139,7 +139,7 @@ const PARTS_MAX: usize = 1024;
 /// Zeros are written in pieces of this size, because each write blocks other writes to the file.
 static ZEROS: [u8; 128 << 10] = [0; 128 << 10];
 /// Bytes of zeros written between syncs. Other writers' syncs queue behind them.
-const ZEROS_AT_ONCE: usize = 2 << 20;
+const ZEROS_PER_SYNC: usize = 2 << 20;
 
 impl DiskFile for RealFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
@@ -208,7 +208,7 @@ impl DiskFile for RealFile {
         self.file.sync_data()
     }
 
-    fn zero_ahead(&self, from: u64, to: u64) -> io::Result<()> {
+    fn preallocate_zeros(&self, from: u64, to: u64) -> io::Result<()> {
         let (mut at, mut unsynced) = (from, 0);
         while at < to {
             let piece = ZEROS.len().min(usize::try_from(to - at).unwrap_or(ZEROS.len()));
@@ -216,7 +216,7 @@ impl DiskFile for RealFile {
             self.write_all_at(&[IoSlice::new(zeros)], at)?;
             at += piece as u64;
             unsynced += piece;
-            if unsynced >= ZEROS_AT_ONCE {
+            if unsynced >= ZEROS_PER_SYNC {
                 self.file.sync_data()?;
                 unsynced = 0;
             }
@@ -239,7 +239,7 @@ mod tests {
     use crate::disk::{atomic_publish, read_exact_at};
 
     #[test]
-    fn written_parts_read_back_cached_and_not() {
+    fn vectored_writes_read_back_with_and_without_cache() {
         let dir = tempfile::tempdir().unwrap();
         let disk = RealDisk;
         let file = disk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_memory_is_never_waited_for() {
+    fn memory_file_system_reads_never_block() {
         // Skip the test if the machine has no memory file system there.
         let Ok(dir) = tempfile::tempdir_in("/dev/shm") else { return };
         let file = RealDisk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_goes_when_it_is_dropped_though_a_child_still_has_its_descriptor() {
+    fn dropped_lock_is_released_despite_inherited_descriptor() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock");
         let lock = RealLock(File::create(&path).unwrap());
@@ -293,11 +293,11 @@ mod tests {
     }
 
     #[test]
-    fn zeros_are_zeros_and_leave_what_stands_before() {
+    fn preallocation_writes_zeros_and_keeps_earlier_data() {
         let dir = tempfile::tempdir().unwrap();
         let file = RealDisk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
         file.write_all_at(&[IoSlice::new(b"head")], 0).unwrap();
-        file.zero_ahead(4, 3 << 20).unwrap();
+        file.preallocate_zeros(4, 3 << 20).unwrap();
         assert_eq!(file.len().unwrap(), 3 << 20);
         let mut all = vec![1; 3 << 20];
         read_exact_at(file.as_ref(), &mut all, 0).unwrap();
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_keeps_others_out_until_it_is_dropped() {
+    fn lock_is_exclusive_until_dropped() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock");
         let held = RealDisk.lock(&path).unwrap();
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn publishing_replaces_and_survives_what_a_crash_left() {
+    fn publish_replaces_file_despite_leftover_temporary() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         fs::write(dir.path().join("f.new"), b"half").unwrap();

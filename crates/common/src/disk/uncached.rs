@@ -86,7 +86,7 @@ impl DiskFile for UncachedFile {
         read_only()
     }
 
-    fn zero_ahead(&self, _: u64, _: u64) -> io::Result<()> {
+    fn preallocate_zeros(&self, _: u64, _: u64) -> io::Result<()> {
         read_only()
     }
 
@@ -104,7 +104,7 @@ mod tests {
     use crate::disk::{Disk, RealDisk, read_exact_at};
 
     #[test]
-    fn any_part_of_a_file_is_read_as_it_was_written() {
+    fn unaligned_ranges_read_correctly() {
         // A memory file system either lacks direct I/O or has its own implementation.
         let in_memory = tempfile::tempdir_in("/dev/shm").ok();
         for dir in in_memory.into_iter().chain([tempfile::tempdir().unwrap()]) {

@@ -1,16 +1,18 @@
+//! The codec of a copy: its compression and encryption.
+
 use std::fmt;
 
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::encryption::{Encryption, Seal};
+use crate::encryption::{Encryption, EncryptionParams};
 use crate::ids::{ContentHash, NeedleKey};
 
 /// Flag in the codec number: the data is encrypted with the cluster's secret.
-const SEALED_CONTENT: u16 = 0x40;
+const ENCRYPTED_CONTENT: u16 = 0x40;
 /// Flag in the codec number: the data is encrypted with a tenant's secret.
-const SEALED_TENANT: u16 = 0x80;
-const SEALED: u16 = SEALED_CONTENT | SEALED_TENANT;
+const ENCRYPTED_TENANT: u16 = 0x80;
+const ENCRYPTION_FLAGS: u16 = ENCRYPTED_CONTENT | ENCRYPTED_TENANT;
 
 /// How a content is encoded as a needle's data. Volume servers do not interpret it.
 ///
@@ -19,7 +21,7 @@ const SEALED: u16 = SEALED_CONTENT | SEALED_TENANT;
 pub struct Codec {
     number: u16,
     /// Present exactly when `number` has an encryption flag.
-    seal: Option<Seal>,
+    seal: Option<EncryptionParams>,
 }
 
 impl Codec {
@@ -30,10 +32,10 @@ impl Codec {
 
     /// Builds a codec from its parts. Returns `None` if the number's encryption flags are invalid or disagree
     /// with the presence of `seal`.
-    pub fn of(number: u16, seal: Option<Seal>) -> Option<Self> {
-        let is_known = match number & SEALED {
+    pub fn of(number: u16, seal: Option<EncryptionParams>) -> Option<Self> {
+        let is_known = match number & ENCRYPTION_FLAGS {
             0 => seal.is_none(),
-            SEALED_CONTENT | SEALED_TENANT => seal.is_some(),
+            ENCRYPTED_CONTENT | ENCRYPTED_TENANT => seal.is_some(),
             _ => false,
         };
         is_known.then_some(Self { number, seal })
@@ -45,30 +47,30 @@ impl Codec {
     }
 
     /// The encryption parameters, if the data is encrypted.
-    pub fn seal(self) -> Option<Seal> {
+    pub fn seal(self) -> Option<EncryptionParams> {
         self.seal
     }
 
     /// The encryption mode.
     pub fn encryption(self) -> Encryption {
-        match self.number & SEALED {
+        match self.number & ENCRYPTION_FLAGS {
             0 => Encryption::None,
-            SEALED_CONTENT => Encryption::Content,
+            ENCRYPTED_CONTENT => Encryption::Content,
             _ => Encryption::Tenant,
         }
     }
 
     /// The codec of the data after decryption.
     pub fn inner(self) -> Self {
-        Self { number: self.number & !SEALED, seal: None }
+        Self { number: self.number & !ENCRYPTION_FLAGS, seal: None }
     }
 
     /// This codec with the given encryption applied on top.
-    pub fn sealed(self, encryption: Encryption, seal: Seal) -> Self {
+    pub fn sealed(self, encryption: Encryption, seal: EncryptionParams) -> Self {
         let bits = match encryption {
             Encryption::None => return self.inner(),
-            Encryption::Content => SEALED_CONTENT,
-            Encryption::Tenant => SEALED_TENANT,
+            Encryption::Content => ENCRYPTED_CONTENT,
+            Encryption::Tenant => ENCRYPTED_TENANT,
         };
         Self { number: self.inner().number | bits, seal: Some(seal) }
     }
@@ -102,13 +104,13 @@ impl<'de> Deserialize<'de> for Codec {
             }
 
             fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Codec, A::Error> {
-                let missing = || A::Error::custom("a codec is cut short");
+                let missing = || A::Error::custom("truncated codec");
                 let number: u16 = parts.next_element()?.ok_or_else(missing)?;
-                let seal = match number & SEALED {
+                let seal = match number & ENCRYPTION_FLAGS {
                     0 => None,
                     _ => Some(parts.next_element()?.ok_or_else(missing)?),
                 };
-                Codec::of(number, seal).ok_or_else(|| A::Error::custom("a codec that nobody knows"))
+                Codec::of(number, seal).ok_or_else(|| A::Error::custom("unknown codec"))
             }
         }
 
@@ -121,8 +123,8 @@ mod tests {
     use super::*;
     use crate::ids::DomainKeyId;
 
-    fn seal() -> Seal {
-        Seal { key: DomainKeyId::from_slice(&[7; 16]).unwrap(), needle: NeedleKey(3) }
+    fn seal() -> EncryptionParams {
+        EncryptionParams { key: DomainKeyId::from_slice(&[7; 16]).unwrap(), needle: NeedleKey(3) }
     }
 
     #[test]
@@ -137,13 +139,13 @@ mod tests {
         };
         check(Codec::PLAIN, &[0]);
         check(Codec::ZSTD, &[1]);
-        let behind = [&[16][..], &[7; 16], &[3]].concat();
-        check(Codec::PLAIN.sealed(Encryption::Content, seal()), &[&[0x40][..], &behind].concat());
-        check(Codec::ZSTD.sealed(Encryption::Tenant, seal()), &[&[0x81, 0x01][..], &behind].concat());
+        let trailing = [&[16][..], &[7; 16], &[3]].concat();
+        check(Codec::PLAIN.sealed(Encryption::Content, seal()), &[&[0x40][..], &trailing].concat());
+        check(Codec::ZSTD.sealed(Encryption::Tenant, seal()), &[&[0x81, 0x01][..], &trailing].concat());
     }
 
     #[test]
-    fn a_seal_is_there_exactly_where_it_is_announced() {
+    fn encryption_parameters_must_match_the_flags() {
         for inner in [Codec::PLAIN, Codec::ZSTD] {
             assert_eq!((inner.encryption(), inner.seal(), inner.inner()), (Encryption::None, None, inner));
             for encryption in [Encryption::Content, Encryption::Tenant] {

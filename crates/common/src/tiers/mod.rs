@@ -41,7 +41,7 @@ impl Tier {
     }
 
     /// The tier of a volume server or volume with this label.
-    pub fn of_label(label: &str) -> Option<Self> {
+    pub fn from_label(label: &str) -> Option<Self> {
         match label {
             BUCKET_LABEL => Some(Self::Cold),
             name => Self::ALL.into_iter().find(|tier| tier.name() == name),

@@ -15,7 +15,7 @@ pub struct ServerTiering {
     /// The directory is retired and must be emptied.
     pub draining: bool,
     /// Free space above the reserve that a new volume needs, if not the default.
-    pub room_bytes: Option<u64>,
+    pub headroom_bytes: Option<u64>,
     /// Reads by clients, excluding `promoted_reads`.
     pub reads: u64,
     /// Reads of this server's needles that were served from promoted copies.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use hay_client::FilerClient;
-use hay_client::filer::{Arrived, Caller, ChunkRef, TakeChunks};
+use hay_client::filer::{AddChunks, Caller, ChunkRef, ChunkSource, TokenHash};
 use hay_common::ids::{ContentHash, UploadId};
 use hay_common::limits::{CHUNK_BYTES_MAX, FILE_CHUNKS_MAX, MANIFEST_FANOUT};
 use hay_common::manifest::RootBuilder;
@@ -42,10 +42,10 @@ const AT_ONCE: usize = 256;
 async fn give(filer: &FilerClient, caller: Caller, upload: UploadId, (chunk, numbers): (Chunk, Range<u64>)) {
     let session = filer.session().await.unwrap();
     let one = |number| {
-        let chunks = Arrived::Here(vec![ChunkRef { chunk, new_copy: None }]);
-        let take = TakeChunks { upload, offset: number * u64::from(chunk.size), behind: None, chunks };
+        let chunks = ChunkSource::Inline(vec![ChunkRef { chunk, new_copy: None }]);
+        let take = AddChunks { upload, offset: number * u64::from(chunk.size), expected_bytes: None, chunks };
         let session = &session;
-        async move { filer.take_chunks(caller, session, take).await.unwrap() }
+        async move { filer.add_chunks(caller, session, take).await.unwrap() }
     };
     stream::iter(numbers).map(one).buffer_unordered(AT_ONCE).for_each(|()| async {}).await;
 }
@@ -107,7 +107,7 @@ async fn uploads_of_very_many_chunks_are_complete_soon() {
     send(&api, &name, 0, &bytes).await.ok();
     let upload = UploadId::from_slice(&hex::decode(&name).unwrap()).unwrap();
     let chunk = Chunk { hash: ContentHash(Sha256::digest(&bytes).into()), size: CHUNK_BYTES_MAX as u32 };
-    let caller = Caller { token_hash: Sha256::digest(api.token().unwrap()).into(), tree: None };
+    let caller = Caller { token: TokenHash(Sha256::digest(api.token().unwrap()).into()), tree: None };
     let watch = Stopwatch::start();
     give(&cluster.filer_client(), caller, upload, (chunk, 1..count)).await;
     let made = watch.elapsed();

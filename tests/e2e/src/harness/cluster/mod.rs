@@ -340,7 +340,7 @@ impl Cluster {
     pub fn filer_client(&self) -> FilerClient {
         let (credentials, clock, random) = self.credentials();
         let members = Members::at(&self.filers).unwrap();
-        FilerClient::patient(filers(members, &credentials, clock.clone(), random.clone()), clock, random)
+        FilerClient::remote(filers(members, &credentials, clock.clone(), random.clone()), clock, random)
     }
 
     /// A master client with a gateway's credentials.

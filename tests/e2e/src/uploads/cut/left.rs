@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::harness::{Api, Server, eventually, eventually_async, hay};
 
 const FREE_WITHIN: Duration = Duration::from_secs(180);
-/// COLLECT_EVERY_MIN.
+/// GC_INTERVAL_MIN.
 const COLLECTS_EVERY: Duration = Duration::from_millis(500);
 
 /// Asserts that the server has exactly these files, given as path and size, and has leaked no memory,
@@ -17,7 +17,7 @@ pub async fn nothing_but(server: &Server, files: &[(String, usize)], chunk: usiz
     let api = server.api();
     eventually("all memory is free", FREE_WITHIN, || {
         let metrics = server.metrics();
-        let held = ["hay_gateway_buffer_bytes", "hay_gateway_set_aside_bytes"].map(|name| metrics.sum(name));
+        let held = ["hay_gateway_buffer_bytes", "hay_gateway_spilled_bytes"].map(|name| metrics.sum(name));
         if held == [0.0; 2] { Ok(()) } else { Err(format!("{held:?} bytes are held for nobody")) }
     });
     give_up_what_nobody_knows(&api).await;
