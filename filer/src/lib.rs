@@ -1,7 +1,8 @@
 //! The filer: path index, manifests, contents and references, as a state machine behind a replicated log.
 //!
 //! The state machine itself is the `hay-namespace` crate. `store` keeps its rows in an embedded engine, and
-//! `postgres` in a database that several filers share. `server` runs the filer, and `grpc` converts its messages.
+//! `postgres` in a database that several filers share. `server` runs the filer, and `grpc` converts its
+//! messages.
 
 mod grpc;
 mod limits;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hay_common::limits::{CHANGES_WAIT_STEP, CHANGES_WAITING_MAX, KIB, MIB};
+use hay_common::limits::{CHANGES_LONG_POLLS_MAX, CHANGES_POLL_INTERVAL, KIB, MIB};
 
 // ---- filer ----
 
@@ -139,16 +139,16 @@ pub const POSTGRES_LEASE_RENEW_INTERVAL: Duration = Duration::from_secs(3);
 /// Default retention of change records, in log time.
 pub const CHANGES_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Interval at which a filer polls a shared database for changes, once for all waiting clients.
-pub const CHANGES_POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub const CHANGES_DATABASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Concurrent change-feed reads per filer. Further ones wait, so that busy feeds cannot starve other reads.
 pub const CHANGES_READS_MAX: usize = 4;
 const _: () = assert!(CHANGES_READS_MAX < POSTGRES_READS_MAX && CHANGES_READS_MAX < METADATA_READS_MAX);
 /// Caught-up callers and cursors that a filer remembers. Enough for several gateways with the maximum number
 /// of waiters.
-pub const CHANGES_WAITERS_CACHED_MAX: usize = 8 * CHANGES_WAITING_MAX;
+pub const CHANGES_WAITERS_CACHED_MAX: usize = 8 * CHANGES_LONG_POLLS_MAX;
 /// How long a caught-up cursor is remembered. A waiting gateway polls again within this time.
 pub const CHANGES_WAITER_TTL: Duration = Duration::from_secs(10);
-const _: () = assert!(CHANGES_WAIT_STEP.as_millis() * 2 < CHANGES_WAITER_TTL.as_millis());
+const _: () = assert!(CHANGES_POLL_INTERVAL.as_millis() * 2 < CHANGES_WAITER_TTL.as_millis());
 /// Delay after the first change, so that further changes can be returned in the same page.
 pub const CHANGES_BATCH_DELAY: Duration = Duration::from_millis(20);
 /// Consecutive commands that expire change records, before log time advances and other jobs run.

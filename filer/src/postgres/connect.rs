@@ -1,7 +1,7 @@
 //! The database's address, session settings and the connection pool.
 //!
-//! `syntax` splits a connection string, `options` interprets it, `tls` verifies servers, and `hosts` fails over
-//! between them.
+//! `syntax` splits a connection string, `options` interprets it, `tls` verifies servers, and `hosts` fails
+//! over between them.
 
 mod error;
 mod hosts;
@@ -102,9 +102,9 @@ pub(super) fn with_connection<T>(connection: Object, work: impl FnOnce(&ClientWr
     }
 }
 
-/// A pooled connection for callers that may fail or be cancelled midway. Only [`PooledConnection::release`] returns it
-/// to the pool. Dropping it closes the connection, which may still be running a statement or be inside a
-/// transaction.
+/// A pooled connection for callers that may fail or be cancelled midway. Only [`PooledConnection::release`]
+/// returns it to the pool. Dropping it closes the connection, which may still be running a statement or be
+/// inside a transaction.
 #[derive(Default)]
 pub(super) struct PooledConnection(Option<Object>);
 

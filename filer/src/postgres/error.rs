@@ -22,7 +22,7 @@ pub enum OpenError {
         known: i32,
     },
     /// The database belongs to another cluster.
-    #[error("the database belongs to cluster {found}, not {predicted_keys}; specify another database")]
+    #[error("the database belongs to cluster {found}, not {expected}; specify another database")]
     Foreign {
         /// The cluster that owns the database.
         found: ClusterId,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::PROPOSALS_WAITING_MAX;
+use hay_common::limits::PROPOSALS_QUEUED_MAX;
 use hay_namespace::command::Reply;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -56,7 +56,7 @@ impl Lanes {
             )
         };
         let mut lane = self.lane_for(lock_mode).ok_or_else(full)?.lock();
-        if lane.waiting.len() >= PROPOSALS_WAITING_MAX / usize::from(LANES) {
+        if lane.waiting.len() >= PROPOSALS_QUEUED_MAX / usize::from(LANES) {
             return Err(full());
         }
         lane.waiting.push_back(waiting);

@@ -23,7 +23,7 @@ mod migrations;
 mod poll;
 mod prefetch;
 mod rows;
-mod shared_content;
+pub(crate) mod shared_content;
 mod statements;
 mod tables;
 mod transaction;
@@ -59,7 +59,6 @@ use self::failure::TransactionError;
 use self::fence::Fence;
 use self::lanes::{Lanes, QueuedCommand};
 use self::rows::TransactionRows;
-pub(crate) use self::shared_content::background::SharedContentJob;
 pub use self::shared_content::{SharedContent, StepError, Steps};
 use hay_namespace::apply::Refusal;
 use hay_namespace::audit::CrossTenantRead;
@@ -80,8 +79,8 @@ const QUERY_ATTEMPTS_MAX: u32 = 3;
 /// Backoff between transaction attempts. The retry loop limits their number itself.
 const RETRY: RetryPolicy = RetryPolicy {
     attempts_max: u32::MAX,
-    pause_first: Duration::from_millis(2),
-    pause_max: Duration::from_millis(500),
+    initial_delay: Duration::from_millis(2),
+    max_delay: Duration::from_millis(500),
 };
 
 /// This filer's view of the filers that share the database.
@@ -286,7 +285,7 @@ impl Postgres {
                     }
                 }
             }
-            tokio::time::sleep(RETRY.pause(attempt, self.random.as_ref()).unwrap_or(RETRY.pause_max)).await;
+            tokio::time::sleep(RETRY.pause(attempt, self.random.as_ref()).unwrap_or(RETRY.max_delay)).await;
         }
     }
 

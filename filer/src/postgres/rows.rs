@@ -198,8 +198,8 @@ impl<'m> TransactionRows<'m> {
         page.iter().map(|row| table.read(row)).collect()
     }
 
-    /// Visits the rows of one table's part of the range `remaining`, shrinking `remaining` as it goes. Returns false if
-    /// the visitor stopped the scan.
+    /// Visits the rows of one table's part of the range `remaining`, shrinking `remaining` as it goes.
+    /// Returns false if the visitor stopped the scan.
     fn walk_table(
         &self,
         (table, piece): (&Table, &Range<Key>),

@@ -3,7 +3,7 @@
 //!
 //! Each step is a separate, repeatable command. Filers keep running meanwhile and need no restart.
 
-pub(super) mod background;
+pub(crate) mod background;
 pub(super) mod files;
 mod jobs;
 mod scan;

@@ -186,7 +186,7 @@ fn copy_columns(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
     };
     let state = match copy.state {
         CopyState::Live => "live",
-        CopyState::Condemned => "condemned",
+        CopyState::PendingDeletion => "condemned",
         CopyState::Damaged => "damaged",
     };
     Ok(vec![volume, Value::Number(copy.stored_bytes.into()), Value::Text(state.to_owned())])

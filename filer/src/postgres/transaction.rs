@@ -72,7 +72,8 @@ impl Transaction<'_> {
     /// Applies the commands in order, blocking the thread.
     ///
     /// # Errors
-    /// After an error nothing was applied, except that after `TransactionError::Disconnected` the outcome is unknown.
+    /// After an error nothing was applied, except that after `TransactionError::Disconnected` the outcome is
+    /// unknown.
     pub fn run(&self, items: &[TenantProposal]) -> Result<Replies, TransactionError> {
         let result = self.attempt(items);
         if result.is_err() {

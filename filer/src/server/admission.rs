@@ -25,7 +25,7 @@ impl Core {
             Action::PutStaged(put) if put.data.length() > self.staging.bytes_max() => {
                 Action::PutFile(put.file)
             }
-            Action::PutStaged(put) if put.data.whole().is_none() => {
+            Action::PutStaged(put) if put.data.verified().is_none() => {
                 tracing::warn!(path = %put.file.path, "staged bytes failed their checksum; dropped");
                 Action::PutFile(put.file)
             }

@@ -6,6 +6,7 @@ use hay_common::audit::{Action, Chain};
 use hay_common::error::Failure;
 use hay_common::ids::{EntryId, TenantId};
 use hay_common::model::EntryKind;
+use hay_metadata::lookup::ResolveItem;
 use hay_namespace::apply::Refusal;
 use hay_namespace::audit::query::{AuditPage, AuditQuery, audit, heads};
 use hay_namespace::audit::{AuditedRead, CROSS_TENANT_SINCE, SINCE, is_due};
@@ -13,7 +14,7 @@ use hay_namespace::command::{Audited, Op, Reply, TokenHash};
 use hay_namespace::rows::Rows;
 use hay_proto::rpc::request_id;
 
-use super::core::{Core, ResolveItem, Resolved, unexpected_reply};
+use super::core::{Core, Resolved, unexpected_reply};
 use crate::limits::{
     AUDIT_CHAINS_PAGE_MAX, AUDIT_DENIALS_SHUTDOWN_TIMEOUT, AUDIT_EXPIRE_BATCH_MAX, AUDIT_HEADS_INTERVAL,
     EXPIRE_COMMANDS_MAX,

@@ -66,7 +66,7 @@ impl Backend {
     }
 
     /// Watches the term in which this filer is the leader, or `None` while it is not.
-    pub fn lease_holder(&self) -> watch::Receiver<Option<u64>> {
+    pub fn leading(&self) -> watch::Receiver<Option<u64>> {
         match self {
             Self::Raft(group) => group.leading(),
             Self::Postgres(postgres) => postgres.leading(),

@@ -44,7 +44,7 @@ pub enum ConversionError {
     #[error(
         "cannot run the filer's Raft log as a group of one (remove any other filers from the group first): {0}"
     )]
-    Backend(String),
+    Log(String),
     /// The directory holds no active metadata.
     #[error("{} contains no filer metadata", .0.display())]
     NoMetadata(PathBuf),
@@ -94,7 +94,7 @@ impl LocalStore {
         let (dir, mode, cache) = (config.dir.clone(), config.path_index_mode, config.cache_size_mb * MIB);
         let opening = disk.clone();
         let opened = tokio::task::spawn_blocking(move || open_local(&dir, mode, cache, opening));
-        let log = |error: &dyn std::fmt::Display| ConversionError::Backend(error.to_string());
+        let log = |error: &dyn std::fmt::Display| ConversionError::Log(error.to_string());
         let (machine, reader) = opened.await.map_err(|error| log(&error))??;
         let group_config = GroupConfig::standalone("filer", config.dir.join("raft"), config.cluster);
         let group_config = GroupConfig { member: group_config.member.filter(|_| is_new), ..group_config };
@@ -103,7 +103,7 @@ impl LocalStore {
     }
 
     async fn close(self) -> Result<(), ConversionError> {
-        self.backend.shutdown().await.map_err(|error| ConversionError::Backend(error.to_string()))
+        self.group.shutdown().await.map_err(|error| ConversionError::Log(error.to_string()))
     }
 }
 
@@ -126,7 +126,7 @@ fn scan_all(
         batch.insert(key.to_vec(), Some(value.to_vec()));
         if bytes >= BATCH_BYTES {
             progress(batch.len() as u64);
-            sink(std::mem::sink(&mut batch))?;
+            sink(std::mem::take(&mut batch))?;
             bytes = 0;
         }
         Ok(Walk::Continue)
@@ -267,7 +267,7 @@ async fn fill(
             loaded.map(drop).map_err(|error| RowsError::Engine(error.into()))
         })
     });
-    let copied = copying.await.map_err(|error| ConversionError::Backend(error.to_string()))?;
+    let copied = copying.await.map_err(|error| ConversionError::Log(error.to_string()))?;
     let copied = copied.map_err(|error| ConversionError::Copy(to_failure(error.into())))?;
     let query = move |rows: &dyn Rows| -> Result<_, Refusal> {
         Ok(scan_all(rows, &|rows| progress(Step::Compared(rows)), &mut |_| Ok(()))?)

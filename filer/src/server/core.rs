@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicU8};
 use std::time::Duration;
 
 use futures::future::join_all;
-use hay_client::filer::{Merging, Reconciling};
 use hay_common::audit::Action as AuditAction;
 use hay_common::clock::SharedClock;
 use hay_common::encryption::WrappedKey;
@@ -14,6 +13,9 @@ use hay_common::ids::{ManifestId, SessionId, TenantId};
 use hay_common::limits::{LIST_PAGE_INLINE_MAX, RPC_BATCH_ITEMS_MAX};
 use hay_common::model::{EntryInfo, LocatedChunk};
 use hay_common::random::SharedRandom;
+use hay_metadata::keys::KeyQuery;
+use hay_metadata::lookup::ResolveItem;
+use hay_metadata::status::{MergerStatus, ReconcilerTotals};
 use hay_namespace::apply::{OpResult, Refusal};
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::{
@@ -23,7 +25,7 @@ use hay_namespace::compose::SINCE as COMPOSE_SINCE;
 use hay_namespace::delete::SINCE as DELETE_REST_SINCE;
 use hay_namespace::limits::SESSION_TTL;
 use hay_namespace::permissions::query::resolve_tree;
-use hay_namespace::query::{self, ChunkRange, ClusterTotals, ContentHint, ListQuery, PutCheck, TokenInfo};
+use hay_namespace::query::{self, ClusterTotals, ContentHint, ListQuery, PutCheck, TokenInfo};
 use hay_namespace::refused::SINCE as REFUSED_SINCE;
 use hay_namespace::rows::{Rows, RowsError};
 use hay_namespace::schema::shares::SharingAnswer;
@@ -59,9 +61,9 @@ pub(crate) struct Core {
     /// Status of the garbage collector.
     pub gc_status: Mutex<GcStatus>,
     /// Status of the deduplication job.
-    pub merge_status: Mutex<Merging>,
+    pub merge_status: Mutex<MergerStatus>,
     /// Totals of the consistency checks between volumes and metadata.
-    pub check_totals: Mutex<Reconciling>,
+    pub check_totals: Mutex<ReconcilerTotals>,
     /// Wakes the job that moves the rows of pending renames.
     pub rename_wakeup: Notify,
     /// Serializes each tenant's directory renames.
@@ -97,28 +99,15 @@ pub struct AddressedCommand {
     pub tree: Option<TenantId>,
 }
 
-/// One path lookup of a batch.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ResolveItem {
-    pub caller: Caller,
-    pub path: String,
-    /// The chunks to return with the entry.
-    pub chunks: ChunkRange,
-    /// The name or id of a tenant whose tree to use instead of the caller's.
-    pub tenant: Option<String>,
-}
-
-impl ResolveItem {
-    /// Returns the entry, its chunks, and the named tenant if it is not the caller's own.
-    fn resolve(&self, rows: &dyn Rows) -> OpResult<Found> {
-        let tree = match &self.tenant {
-            Some(name) => resolve_tree(rows, &self.caller.token, name)?,
-            None => self.caller.tree,
-        };
-        let caller = Caller { tree, ..self.caller };
-        let (entry, chunks) = query::resolve(rows, caller, &self.path, self.chunks)?;
-        Ok((entry, chunks, tree.filter(|_| self.tenant.is_some())))
-    }
+/// Returns the entry, its chunks, and the named tenant if it is not the caller's own.
+fn resolve_item(item: &ResolveItem, rows: &dyn Rows) -> OpResult<Found> {
+    let tree = match &item.tenant {
+        Some(name) => resolve_tree(rows, &item.caller.token, name)?,
+        None => item.caller.tree,
+    };
+    let caller = Caller { tree, ..item.caller };
+    let (entry, chunks) = query::resolve(rows, caller, &item.path, item.chunks)?;
+    Ok((entry, chunks, tree.filter(|_| item.tenant.is_some())))
 }
 
 /// Converts the result of one batch item. Only a cache miss fails the whole batch, which is then rerun on a
@@ -153,8 +142,8 @@ pub(super) fn unexpected_reply() -> Failure {
 fn required_version(action: &Action) -> Option<u8> {
     match action {
         Action::SetPermission(_) => Some(PERMISSIONS_SINCE),
-        Action::Sharing(request) => Some(request.change.since()),
-        Action::Administer(request) => Some(request.change.since()),
+        Action::Sharing(request) => Some(hay_namespace::shares::required_version(&request.change)),
+        Action::Administer(request) => Some(hay_namespace::tenants::required_version(&request.change)),
         Action::Upload(_) => Some(UPLOADS_SINCE),
         Action::Compose(_) => Some(COMPOSE_SINCE),
         Action::Discard(_) => Some(REFUSED_SINCE),
@@ -329,7 +318,7 @@ impl Core {
             .reader
             .query(Effort::Small, move |rows| {
                 let resolve = |item: &Result<ResolveItem, Failure>| match item {
-                    Ok(item) => item_result(item.resolve(rows)),
+                    Ok(item) => item_result(resolve_item(item, rows)),
                     Err(failure) => Ok(Err(failure.clone())),
                 };
                 items.iter().map(resolve).collect()
@@ -388,7 +377,7 @@ impl Core {
     pub async fn tenant_keys(
         &self,
         token: TokenHash,
-        (tenant, after, limit): (TenantId, String, usize),
+        KeyQuery { tenant, after, limit }: KeyQuery,
     ) -> Result<(Vec<KeyInfo>, bool), Failure> {
         self.backend.read_barrier().await?;
         let keys = move |rows: &dyn Rows| tenant_keys(rows, &token, tenant, &after, limit);

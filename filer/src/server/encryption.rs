@@ -1,21 +1,22 @@
 //! Queries about encryption at rest, and the key maintenance that gateways perform.
 
 use hay_common::audit::Action as AuditAction;
-use hay_common::encryption::{SealWith, WrappedKey};
+use hay_common::encryption::WrappedKey;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::ContentHash;
+use hay_metadata::lookup::{OwnedContents, OwnedQuery};
+use hay_metadata::policies::{KeysPage, KeysQuery};
 use hay_namespace::apply::Refusal;
 use hay_namespace::audit::Attempt;
 use hay_namespace::chunking::{self, ChunkingAtPath};
 use hay_namespace::command::{Caller, NewContent, Op, Reply, TokenHash};
 use hay_namespace::cross_tenant::contents_exist;
 use hay_namespace::encryption::query::{
-    self, ClusterEncryption, SecretDependency, TreeEncryption, all_keys, retired_secret_dependencies,
+    self, ClusterEncryption, TreeEncryption, all_keys, retired_secret_dependencies,
 };
 use hay_namespace::encryption::{KeyMaintenance, SINCE};
 use hay_namespace::limits::KEY_MAINTENANCE_BATCH_MAX;
 use hay_namespace::query::contents_owned;
-use hay_namespace::refused::{IncomingBytes, check_incoming};
+use hay_namespace::refused::check_incoming;
 use hay_namespace::rows::Rows;
 use hay_namespace::schema::encryption::EncryptionPolicy;
 use hay_namespace::staging::PutStaged;
@@ -23,60 +24,30 @@ use hay_namespace::staging::PutStaged;
 use super::core::{Core, check_batch_size, unexpected_reply};
 use crate::store::Effort;
 
-/// The keys that a gateway asks for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum KeysQuery {
-    Nothing,
-    /// A page of all secrets, after this cursor.
-    All(Vec<u8>),
-    /// A page of the contents that tenants still read with the secrets of deleted tenants, after this cursor.
-    SecretDependency(Vec<u8>),
-}
-
-/// A page of secrets or contents for key maintenance.
-#[derive(Debug, Default)]
-pub struct KeysPage {
-    pub keys: Vec<WrappedKey>,
-    pub borrowed: Vec<SecretDependency>,
-    /// The cursor of the next page.
-    pub next: Option<Vec<u8>>,
-}
-
-/// Which of some contents a tenant already has.
-#[derive(Debug)]
-pub struct OwnedContents {
-    /// For each content, true if the tenant has it with the required encryption.
-    pub owned: Vec<bool>,
-    /// How the missing contents must be encrypted.
-    pub seal: Option<SealWith>,
-    /// The wrapped secrets of the owned contents, if the gateway is about to discard their uploaded bytes.
-    pub openers: Vec<WrappedKey>,
-}
-
 impl Core {
     /// Returns which contents the tenant owns with the encryption required at `path`, and how to encrypt the
-    /// others. With `coming`, also checks that the quota admits those bytes.
+    /// others. With `incoming`, also checks that the quota admits those bytes.
     pub async fn find_own(
         &self,
         caller: Caller,
-        hashes: Vec<ContentHash>,
-        (path, coming): (Option<String>, Option<IncomingBytes>),
+        OwnedQuery { hashes, path, incoming }: OwnedQuery,
     ) -> Result<OwnedContents, Failure> {
         check_batch_size(hashes.len())?;
         self.backend.read_barrier().await?;
         let across_tenants = self.dedup_across_tenants;
         let query = move |rows: &dyn Rows| -> Result<_, Refusal> {
-            if let Some(coming) = coming {
-                check_incoming(rows, caller, path.as_deref(), coming)?;
+            if let Some(incoming) = incoming {
+                check_incoming(rows, caller, path.as_deref(), incoming)?;
             }
             let found = if across_tenants {
                 contents_exist(rows, caller, &hashes)
             } else {
-                find_own(rows, caller, &hashes)
+                contents_owned(rows, caller, &hashes)
             };
             let found = hashes.iter().copied().zip(found?).collect();
             let (owned, seal) = query::filter_by_encryption(rows, caller, path.as_deref(), found)?;
-            let relied_on = hashes.iter().zip(&owned).filter(|(_, is_owned)| coming.is_some() && **is_owned);
+            let relied_on =
+                hashes.iter().zip(&owned).filter(|(_, is_owned)| incoming.is_some() && **is_owned);
             let openers = query::required_secrets(rows, caller, relied_on.map(|(hash, _)| *hash))?;
             Ok(OwnedContents { owned, seal, openers })
         };
@@ -161,9 +132,9 @@ impl Core {
                     let (keys, next) = all_keys(rows, after)?;
                     KeysPage { keys, next, ..Default::default() }
                 }
-                KeysQuery::Borrowed(after) => {
-                    let (borrowed, next) = retired_secret_dependencies(rows, after)?;
-                    KeysPage { borrowed, next, ..Default::default() }
+                KeysQuery::Dependencies(after) => {
+                    let (dependencies, next) = retired_secret_dependencies(rows, after)?;
+                    KeysPage { dependencies, next, ..Default::default() }
                 }
             })
         };

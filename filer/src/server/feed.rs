@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::CHANGES_WAIT_STEP;
+use hay_common::limits::CHANGES_POLL_INTERVAL;
 use hay_namespace::apply::Refusal;
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::{Caller, Op, Reply};
@@ -13,7 +13,7 @@ use hay_namespace::limits::RETENTION_BATCH_MAX;
 use hay_namespace::rows::Rows;
 
 use super::core::{Core, unexpected_reply};
-use crate::limits::{CHANGES_BATCH_DELAY, CHANGES_POLL_INTERVAL, EXPIRE_COMMANDS_MAX};
+use crate::limits::{CHANGES_BATCH_DELAY, CHANGES_DATABASE_POLL_INTERVAL, EXPIRE_COMMANDS_MAX};
 use crate::row_watch::{ObservedRows, RowNotifier};
 use crate::store::Effort;
 
@@ -25,7 +25,7 @@ impl Core {
         mut request: ChangesQuery,
         wait: Duration,
     ) -> Result<ChangesPage, Failure> {
-        let deadline = self.clock.monotonic() + wait.min(CHANGES_WAIT_STEP);
+        let deadline = self.clock.monotonic() + wait.min(CHANGES_POLL_INTERVAL);
         let feed_waiters =
             if wait.is_zero() { None } else { self.cached_empty_page(caller, &request).await? };
         let (mut page, mut notifier) = match feed_waiters {
@@ -85,7 +85,8 @@ impl Core {
         // The permits keep busy feeds from starving other reads. The wait is short, because a gateway would
         // take a long silence for a failed filer.
         let permit =
-            tokio::time::timeout(CHANGES_POLL_INTERVAL, self.feed_waiters.read_permits.acquire()).await;
+            tokio::time::timeout(CHANGES_DATABASE_POLL_INTERVAL, self.feed_waiters.read_permits.acquire())
+                .await;
         let _permit = permit
             .map_err(|_| {
                 let text = "too many concurrent change-feed reads; try again later";
@@ -120,7 +121,7 @@ impl Core {
             let Reply::Progress { done, .. } = self.propose(op).await? else {
                 return Err(unexpected_reply());
             };
-            metrics::counter!("hay_filer_changes_forgotten_total").increment(done);
+            metrics::counter!("hay_filer_changes_expired_total").increment(done);
         }
         Ok(())
     }

@@ -37,7 +37,8 @@ use super::staging::Staging;
 use super::state_version::query_version;
 use super::tenant_locks::TenantLocks;
 use super::volume_clients::ReadReplicas;
-use crate::postgres::{Address, OpenError, Postgres, SharedContentJob};
+use crate::postgres::shared_content::background::SharedContentJob;
+use crate::postgres::{Address, OpenError, Postgres};
 use crate::store::{self, Effort, OpenStoreError, mark_in_postgres};
 
 /// Why a filer failed to start.

@@ -2,91 +2,89 @@
 
 use hay_common::error::Failure;
 use hay_common::ids::TenantId;
+use hay_metadata::permissions::{CheckResult, Intent, PermissionQuery, TreeLocation};
 use hay_namespace::audit::Attempt;
 use hay_namespace::command::Caller;
 use hay_namespace::links::resolve_write_target;
-use hay_namespace::permissions::Grantee;
 use hay_namespace::permissions::query::{GrantSelector, GrantsPage, check, list, open};
 use hay_namespace::shared_namespaces::mounted;
-use hay_namespace::shared_namespaces::query::{NamespaceInfo, NamespaceSelector, list_namespaces};
-use hay_permissions::Relation;
+use hay_namespace::shared_namespaces::query::{NamespaceInfo, list_namespaces};
 
 use super::core::Core;
 use crate::store::Effort;
 
-/// A permission query.
+/// The reply to a [`PermissionQuery`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Asked {
-    /// Resolves a tenant's name to its id, if the caller may see a path in its tree. A denial is audited as
-    /// `attempt`.
-    Open { tenant: String, path: String, attempt: Attempt },
-    /// Checks whether a subject has a relation to the entry at a path.
-    Check {
-        path: String,
-        relation: Relation,
-        /// The subject to check, if it is not the caller.
-        other: Option<Grantee>,
-    },
-    /// Lists grants.
-    List(GrantSelector),
-    /// Resolves a path that passes through a link.
-    Follow(String),
-    /// Resolves a path that passes through the mount of a shared namespace.
-    Mounted(String, Attempt),
-    /// Lists shared namespaces.
-    Spaces(NamespaceSelector),
+pub enum PermissionReply {
+    Location(TreeLocation),
+    Check(CheckResult),
+    Grants(GrantsPage),
+    /// A page, and whether there are more.
+    Namespaces((Vec<NamespaceInfo>, bool)),
 }
 
-/// The reply to a permission query, with one variant per variant of `Asked`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Told {
-    /// The reply to [`Asked::Open`].
-    Open(TenantId),
-    /// The reply to [`Asked::Check`].
-    Check(bool),
-    /// The reply to [`Asked::List`].
-    List(GrantsPage),
-    /// The reply to [`Asked::Follow`]: the target tree and the path in it.
-    Follow(TenantId, String),
-    /// The reply to [`Asked::Mounted`]: the target tree and path, if the path has a mount.
-    Mounted(Option<(TenantId, String)>),
-    /// The reply to [`Asked::Spaces`]: a page, and whether there are more.
-    Spaces((Vec<NamespaceInfo>, bool)),
+/// The attempt that is audited if a caller with this intent is denied.
+fn attempt_for(intent: Intent) -> Attempt {
+    match intent {
+        Intent::Read => Attempt::READ,
+        Intent::Write => Attempt::WRITE,
+        Intent::Delete => Attempt::Delete,
+        Intent::Administer => Attempt::ADMINISTER,
+    }
+}
+
+fn location((tree, path): (TenantId, String)) -> TreeLocation {
+    TreeLocation { tree: Some(tree), path }
 }
 
 impl Core {
     /// Runs a permission query on one snapshot.
-    pub async fn permissions(&self, caller: Caller, asked: Asked) -> Result<Told, Failure> {
+    pub async fn permissions(
+        &self,
+        caller: Caller,
+        query: PermissionQuery,
+    ) -> Result<PermissionReply, Failure> {
         self.backend.read_barrier().await?;
-        let effort =
-            if matches!(asked, Asked::List(_) | Asked::Spaces(_)) { Effort::Large } else { Effort::Small };
-        let (attempt, tenant, path) = match &asked {
-            Asked::Open { tenant, path, attempt } => (*attempt, Some(tenant.clone()), path.clone()),
-            Asked::Mounted(path, attempt) => (*attempt, None, path.clone()),
-            Asked::Follow(path) => (Attempt::WRITE, None, path.clone()),
-            Asked::Check { path, .. } => (Attempt::READ, None, path.clone()),
-            Asked::List(GrantSelector::At(path)) => (Attempt::ADMINISTER, None, path.clone()),
-            Asked::List(GrantSelector::All(_)) => (Attempt::ADMINISTER, None, String::new()),
-            Asked::Spaces(_) => (Attempt::READ, None, String::new()),
+        let effort = if matches!(query, PermissionQuery::Grants(_) | PermissionQuery::Namespaces(_)) {
+            Effort::Large
+        } else {
+            Effort::Small
         };
-        let told = self
+        let (attempt, tenant, path) = match &query {
+            PermissionQuery::OpenTree { tenant, path, intent } => {
+                (attempt_for(*intent), Some(tenant.clone()), path.clone())
+            }
+            PermissionQuery::FollowMount(path, intent) => (attempt_for(*intent), None, path.clone()),
+            PermissionQuery::FollowLink(path) => (Attempt::WRITE, None, path.clone()),
+            PermissionQuery::Check { path, .. } => (Attempt::READ, None, path.clone()),
+            PermissionQuery::Grants(GrantSelector::At(path)) => (Attempt::ADMINISTER, None, path.clone()),
+            PermissionQuery::Grants(GrantSelector::All(_)) => (Attempt::ADMINISTER, None, String::new()),
+            PermissionQuery::Namespaces(_) => (Attempt::READ, None, String::new()),
+        };
+        let reply = self
             .reader
-            .query(effort, move |rows| match &asked {
-                Asked::Open { tenant, path, .. } => open(rows, &caller.token, tenant, path).map(Told::Open),
-                Asked::Check { path, relation, other } => {
-                    check(rows, caller, path, *relation, other.as_ref()).map(Told::Check)
+            .query(effort, move |rows| match &query {
+                PermissionQuery::OpenTree { tenant, path, .. } => open(rows, &caller.token, tenant, path)
+                    .map(|tree| PermissionReply::Location(location((tree, String::new())))),
+                PermissionQuery::Check { path, relation, other } => {
+                    check(rows, caller, path, *relation, other.as_ref())
+                        .map(|allowed| PermissionReply::Check(CheckResult { allowed }))
                 }
-                Asked::List(which) => list(rows, caller, which).map(Told::List),
-                Asked::Mounted(path, _) => mounted(rows, caller, path).map(Told::Mounted),
-                Asked::Spaces(which) => list_namespaces(rows, caller, which).map(Told::Spaces),
-                Asked::Follow(path) => {
-                    resolve_write_target(rows, caller, path).map(|(tree, path)| Told::Follow(tree, path))
+                PermissionQuery::Grants(selector) => {
+                    list(rows, caller, selector).map(PermissionReply::Grants)
                 }
+                PermissionQuery::FollowMount(path, _) => mounted(rows, caller, path)
+                    .map(|target| PermissionReply::Location(target.map(location).unwrap_or_default())),
+                PermissionQuery::Namespaces(selector) => {
+                    list_namespaces(rows, caller, selector).map(PermissionReply::Namespaces)
+                }
+                PermissionQuery::FollowLink(path) => resolve_write_target(rows, caller, path)
+                    .map(|target| PermissionReply::Location(location(target))),
             })
             .await;
-        if let Err(failure) = &told {
+        if let Err(failure) = &reply {
             self.count_denied_lookup(caller, attempt, (tenant.as_deref(), &path), failure).await;
         }
-        told
+        reply
     }
 }

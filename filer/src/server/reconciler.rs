@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream;
-use hay_client::filer::{ContentsChecked, Reconciling, Unread, VolumeChecked};
 use hay_client::master::VolumeInfo;
 use hay_client::replicas::{ListCursor, ListedNeedle};
 use hay_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, Cookie, CopyId, Incarnation, NeedleKey, VolumeId};
 use hay_common::model::{Copy, Location, VolumeState};
+use hay_metadata::status::{ContentsCheck, ReconcilerTotals, UnreadableCopy, VolumeCheck};
 use hay_namespace::apply::{Refusal, log_time};
 use hay_namespace::encryption::check::missing_metadata;
 use hay_namespace::gc::is_held;
@@ -78,7 +78,7 @@ impl Filer {
         volume: VolumeId,
         from: &str,
         remove: bool,
-    ) -> Result<VolumeChecked, Failure> {
+    ) -> Result<VolumeCheck, Failure> {
         let volume_clients = self.core.volume_clients.lock().clone();
         let (Some(needles), Some(replicas)) = (volume_clients.needles, volume_clients.replicas) else {
             return Err(no_volume_clients());
@@ -94,10 +94,10 @@ impl Filer {
             return Err(Failure::new(ErrorCode::PreconditionFailed, text));
         }
         let page = list(replicas.as_ref(), &info, from.map(|cursor| cursor.0)).await?;
-        let mut checked = VolumeChecked {
+        let mut checked = VolumeCheck {
             needles: page.needles.len() as u64,
             next: page.next.map(|cursor| CursorText(cursor).to_string()),
-            ..VolumeChecked::default()
+            ..VolumeCheck::default()
         };
         let orphans = find_orphans(&self.core, volume, page.needles, &mut checked).await?;
         if remove {
@@ -116,7 +116,7 @@ impl Filer {
         }
         self.finish_page(started, |totals| {
             totals.needles += checked.needles;
-            totals.strays += checked.strays;
+            totals.orphans += checked.orphans;
             totals.removed += checked.removed;
         })
         .await;
@@ -124,7 +124,7 @@ impl Filer {
     }
 
     /// Adds a page's results to the status and metrics, then pauses so that client requests come first.
-    async fn finish_page(&self, started: Duration, add: impl FnOnce(&mut Reconciling)) {
+    async fn finish_page(&self, started: Duration, add: impl FnOnce(&mut ReconcilerTotals)) {
         let totals = {
             let mut totals = self.core.check_totals.lock();
             add(&mut totals);
@@ -132,7 +132,7 @@ impl Filer {
             *totals
         };
         metrics::counter!("hay_filer_reconciler_needles_total").absolute(totals.needles);
-        metrics::counter!("hay_filer_reconciler_strays_total").absolute(totals.strays);
+        metrics::counter!("hay_filer_reconciler_orphans_total").absolute(totals.orphans);
         metrics::counter!("hay_filer_reconciler_removed_total").absolute(totals.removed);
         metrics::counter!("hay_filer_reconciler_copies_total").absolute(totals.copies);
         metrics::counter!("hay_filer_reconciler_lost_total").absolute(totals.lost);
@@ -158,10 +158,7 @@ impl Filer {
     }
 
     /// Checks that the next page of referenced contents after `after` is readable.
-    pub(crate) async fn check_contents(
-        &self,
-        after: Option<ContentHash>,
-    ) -> Result<ContentsChecked, Failure> {
+    pub(crate) async fn check_contents(&self, after: Option<ContentHash>) -> Result<ContentsCheck, Failure> {
         let started = self.core.clock.monotonic();
         // A lagging follower might know few contents and wrongly report that all is well.
         self.core.backend.read_barrier().await?;
@@ -183,38 +180,41 @@ impl Filer {
         let count = copies.len() as u64;
         let (replicas, volumes) = (replicas.as_ref(), &volumes);
         let reads = copies.into_iter().zip(key_problems).map(|((hash, copy), key_problems)| async move {
-            let unread = match (key_problems, copy.location) {
+            let unreadable = match (key_problems, copy.location) {
                 // The copy's encryption metadata is incomplete, so it counts as lost without reading its
                 // bytes.
                 (Some(problem), Location::Volume { volume, .. }) => {
-                    Some(Unread { hash, volume, lost: true, problem })
+                    Some(UnreadableCopy { hash, volume, lost: true, problem })
                 }
                 _ => probe_copy(replicas, volumes, hash, &copy).await,
             };
-            unread.map(|unread| (copy.id, unread))
+            unreadable.map(|unreadable| (copy.id, unreadable))
         });
-        let unread: Vec<(CopyId, Unread)> =
+        let unreadable: Vec<(CopyId, UnreadableCopy)> =
             stream::iter(reads).buffered(CHECK_READS_MAX).filter_map(std::future::ready).collect().await;
-        let unread = self.still_needed(unread).await?;
-        for copy in unread.iter().filter(|copy| copy.lost) {
+        let unreadable = self.still_needed(unreadable).await?;
+        for copy in unreadable.iter().filter(|copy| copy.lost) {
             tracing::error!(hash = %copy.hash, volume = %copy.volume, problem = copy.problem, "referenced content is unreadable on all replicas");
         }
         self.finish_page(started, |totals| {
             totals.copies += count;
-            totals.lost += unread.iter().filter(|copy| copy.lost).count() as u64;
+            totals.lost += unreadable.iter().filter(|copy| copy.lost).count() as u64;
         })
         .await;
-        Ok(ContentsChecked { copies: count, unread, next })
+        Ok(ContentsCheck { copies: count, unreadable, next })
     }
 
     /// Keeps the copies that are still referenced or are parts of a retained backup. The others may have been
     /// garbage-collected since they were listed.
-    async fn still_needed(&self, unread: Vec<(CopyId, Unread)>) -> Result<Vec<Unread>, Failure> {
-        if unread.is_empty() {
+    async fn still_needed(
+        &self,
+        unreadable: Vec<(CopyId, UnreadableCopy)>,
+    ) -> Result<Vec<UnreadableCopy>, Failure> {
+        if unreadable.is_empty() {
             return Ok(Vec::new());
         }
         let copies: Vec<(ContentHash, CopyId)> =
-            unread.iter().map(|(id, unread)| (unread.hash, *id)).collect();
+            unreadable.iter().map(|(id, unreadable)| (unreadable.hash, *id)).collect();
         let query = move |rows: &dyn Rows| -> Result<Vec<bool>, Refusal> {
             let is_needed = |(hash, id): &(ContentHash, CopyId)| -> Result<bool, RowsError> {
                 Ok(is_held(rows, *id)? || is_retained_part(rows, hash, *id)?)
@@ -222,8 +222,8 @@ impl Filer {
             copies.iter().map(|copy| is_needed(copy).map_err(Refusal::from)).collect()
         };
         let held = self.core.reader.query(Effort::Large, query).await?;
-        let held = unread.into_iter().zip(held).filter(|(_, is_held)| *is_held);
-        Ok(held.map(|((_, unread), _)| unread).collect())
+        let held = unreadable.into_iter().zip(held).filter(|(_, is_held)| *is_held);
+        Ok(held.map(|((_, unreadable), _)| unreadable).collect())
     }
 }
 
@@ -250,7 +250,7 @@ async fn find_orphans(
     core: &Core,
     volume: VolumeId,
     listed: Vec<ListedNeedle>,
-    checked: &mut VolumeChecked,
+    checked: &mut VolumeCheck,
 ) -> Result<Vec<(NeedleKey, Cookie)>, Failure> {
     core.backend.read_barrier().await?;
     let names: Vec<_> = listed.iter().map(|needle| (needle.key, needle.cookie)).collect();
@@ -264,11 +264,11 @@ async fn find_orphans(
     let mut orphans = Vec::new();
     for (needle, _) in listed.into_iter().zip(named).filter(|(_, is_named)| !is_named) {
         if needle.stored_ms.is_some_and(|stored| stored < old_ms) {
-            checked.strays += 1;
-            checked.stray_bytes += u64::from(needle.length);
+            checked.orphans += 1;
+            checked.orphan_bytes += u64::from(needle.length);
             orphans.push((needle.key, needle.cookie));
         } else {
-            checked.young += 1;
+            checked.too_recent += 1;
         }
     }
     Ok(orphans)
@@ -281,13 +281,13 @@ async fn probe_copy(
     volumes: &HashMap<VolumeId, Result<VolumeInfo, Failure>>,
     hash: ContentHash,
     copy: &Copy,
-) -> Option<Unread> {
+) -> Option<UnreadableCopy> {
     let Location::Volume { volume, cookie } = copy.location else { return None };
-    let unread = |lost, problem: String| Some(Unread { hash, volume, lost, problem });
+    let unreadable = |lost, problem: String| Some(UnreadableCopy { hash, volume, lost, problem });
     let info = match volumes.get(&volume)? {
         Ok(info) => info,
         Err(failure) => {
-            return unread(failure.code == ErrorCode::VolumeNotFound, failure.message.clone());
+            return unreadable(failure.code == ErrorCode::VolumeNotFound, failure.message.clone());
         }
     };
     let (mut is_lost, mut problem) = (true, "the volume has no replicas".to_owned());
@@ -306,5 +306,5 @@ async fn probe_copy(
         }
         is_lost &= matches!(failure.code, ErrorCode::NotFound | ErrorCode::Corrupt);
     }
-    unread(is_lost && !info.members.is_empty(), problem)
+    unreadable(is_lost && !info.members.is_empty(), problem)
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use hay_common::limits::{HEARTBEAT_GONE, RAFT_PROMOTE_LAG_MAX};
+use hay_common::limits::{HEARTBEAT_DISCONNECT_GRACE, RAFT_PROMOTE_LAG_MAX};
 use hay_consensus::GroupStatus;
 
 use super::backend::Backend;
@@ -76,7 +76,7 @@ fn role(status: &GroupStatus) -> Result<Role, String> {
 
 /// Explains why there is no leader, from this filer's point of view.
 fn no_leader_reason(status: &GroupStatus) -> String {
-    let (responding, all) = status.responsive_voters(HEARTBEAT_GONE);
+    let (responding, all) = status.responsive_voters(HEARTBEAT_DISCONNECT_GRACE);
     if responding * 2 > all {
         return format!("no leader elected yet: {responding} of {all} filers are responding");
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::TenantId;
-use hay_common::limits::GROUP_TRY;
+use hay_common::limits::GROUP_ATTEMPT_TIMEOUT;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use crate::limits::RENAMES_WAITING_MAX;
@@ -34,7 +34,9 @@ impl TenantLocks {
             }
             tenant_lock.clone()
         };
-        tokio::time::timeout(GROUP_TRY / 3, tenant_lock.lock_owned()).await.map_err(|_| too_many())
+        tokio::time::timeout(GROUP_ATTEMPT_TIMEOUT / 3, tenant_lock.lock_owned())
+            .await
+            .map_err(|_| too_many())
     }
 }
 

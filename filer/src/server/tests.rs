@@ -279,6 +279,18 @@ async fn next_put_replaces_a_damaged_copy() {
     filer.shutdown().await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_lists_each_background_job_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let filer = start(config(dir.path())).await;
+    collecting::collect(&filer, &Arc::default());
+    let jobs = status(&filer).await.background_jobs;
+    let names: std::collections::BTreeSet<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
+    assert_eq!(names.len(), jobs.len(), "{jobs:?}");
+    assert!(names.contains("log-time") && names.contains("garbage-collection"), "{names:?}");
+    filer.shutdown().await.unwrap();
+}
+
 /// A wrong counter must not make the filer fill its log with commands.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drainer_terminates_despite_a_wrong_counter() {

@@ -24,7 +24,7 @@ pub(super) struct SnapshotRows<'d> {
 
 impl<'d> SnapshotRows<'d> {
     pub fn new(view: &'d View<'d>, read_mode: ReadMode) -> Self {
-        Self { view, engine_view: view.db.engine_view(read_mode) }
+        Self { view, engine_view: view.db.snapshot_view(read_mode) }
     }
 
     /// Creates a view without a snapshot. The cache is used and filled as usual, because no cached kind of

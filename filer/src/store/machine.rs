@@ -47,7 +47,8 @@ impl Machine {
         Self { shared, hot: HotRows::default(), supported_version: STATE_VERSION, last: None }
     }
 
-    /// Makes the machine behave like a release that supports state-machine versions up to `supported_version`.
+    /// Makes the machine behave like a release that supports state-machine versions up to
+    /// `supported_version`.
     pub(crate) fn with_supported_version(self, supported_version: u8) -> Self {
         Self { supported_version, ..self }
     }

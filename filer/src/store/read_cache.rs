@@ -45,8 +45,8 @@ impl ReadCache {
         cache_token.0.is_multiple_of(2) && self.generation.load(Ordering::Acquire) == cache_token.0
     }
 
-    /// Returns the cached row if `cache_token` is still current. The value equals that in any snapshot taken with
-    /// `cache_token`.
+    /// Returns the cached row if `cache_token` is still current. The value equals that in any snapshot taken
+    /// with `cache_token`.
     pub fn get(&self, cache_token: CacheToken, key: &[u8]) -> Option<Vec<u8>> {
         let rows = self.rows.read();
         if self.is_current(cache_token) { rows.get(key).cloned() } else { None }

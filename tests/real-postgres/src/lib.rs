@@ -236,8 +236,8 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        // Let the server shut down, so that it releases its kernel resources. The cleanup script does the rest when
-        // its pipe closes after this.
+        // Let the server shut down, so that it releases its kernel resources. The cleanup script does the
+        // rest when its pipe closes after this.
         if let Some(server) = &mut self.server {
             let _ = kill_process(Pid::from_child(server), Signal::QUIT);
             let _ = server.wait();

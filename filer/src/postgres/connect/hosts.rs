@@ -1,9 +1,9 @@
 //! Fails over between the database's hosts, including past one that accepts connections and then hangs.
 //!
-//! The driver's own timeout covers only the TCP handshake, and keepalives are answered by the kernel of a hung
-//! host. Statements cannot have a deadline on this side either, because a commit may wait for a standby for any
-//! time. So each address in use gets a health check on a connection of its own. If that goes unanswered, all
-//! connections to the address are closed, and their users retry as after any lost connection.
+//! The driver's own timeout covers only the TCP handshake, and keepalives are answered by the kernel of a
+//! hung host. Statements cannot have a deadline on this side either, because a commit may wait for a standby
+//! for any time. So each address in use gets a health check on a connection of its own. If that goes
+//! unanswered, all connections to the address are closed, and their users retry as after any lost connection.
 
 use std::collections::HashMap;
 use std::future::pending;

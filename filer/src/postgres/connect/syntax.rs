@@ -9,7 +9,8 @@ use super::error::AddressError;
 /// Option values by name. `host`, `hostaddr` and `port` are comma-separated lists.
 pub(super) type Options = BTreeMap<String, String>;
 
-/// The last value of a repeated option wins, as in libpq. The lists accumulate instead, as in earlier releases.
+/// The last value of a repeated option wins, as in libpq. The lists accumulate instead, as in earlier
+/// releases.
 fn insert(options: &mut Options, name: String, value: String) {
     let is_list = ["host", "hostaddr", "port"].contains(&name.as_str());
     match options.get_mut(&name) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hay_common::ids::{ContentHash, EntryId, ShareId, TenantId};
 use hay_namespace::apply::log_time;
-use hay_namespace::rows::{Order, Rows, RowsError, Walk, keys_of};
+use hay_namespace::rows::{Order, Rows, RowsError, Walk, collect_keys};
 use hay_namespace::schema::keys::{self, Family, ID_BYTES};
 use hay_namespace::schema::shares::{ShareRow, share_in};
 use hay_namespace::schema::values::Row;
@@ -53,7 +53,7 @@ fn for_each_file(rows: &dyn Rows, visit: &mut dyn FnMut(SharedFile)) -> Result<(
         let ids = entries.iter().filter_map(|entry| by_entry.get(entry)).flatten().chain(shares);
         Ok(ids.filter_map(|id| Some((*owners.get(id)?, *id))).collect())
     };
-    let trees = keys_of(rows, &keys::all(Family::Tenant), Order::Forward, usize::MAX)?;
+    let trees = collect_keys(rows, &keys::all(Family::Tenant), Order::Forward, usize::MAX)?;
     for tree in trees.iter().filter_map(|key| keys::tenant_in(key)) {
         let mut from = Vec::new();
         loop {

@@ -54,7 +54,7 @@ impl Affected {
         // A grant's row has the path that its entry had at first. The revocation names the current one, and
         // may omit a directory's slash.
         let trees: BTreeSet<TenantId> = affected.removed_grants.iter().map(|(tree, _)| *tree).collect();
-        for command in proposals.filter_map(client) {
+        for command in proposals.filter_map(client_command) {
             let Action::SetPermission(permit) = &command.action else { continue };
             for path in [permit.path.clone(), format!("{}/", permit.path)] {
                 if EntryPath::parse(&path).is_ok() {

@@ -105,7 +105,7 @@ fn concurrent_deletion_of_an_old_reply_is_no_conflict() {
         other.batch_execute(remove).await.unwrap();
         let id = TenantId::from_random(1001);
         let request = [TenantProposal { proposal: file(SESSION_WINDOW + 1), tenant: Some(id) }].into();
-        let pending = tokio::spawn(filers[0].clone().once(request, LockMode::for_tenant(id), None));
+        let pending = tokio::spawn(filers[0].clone().try_apply(request, LockMode::for_tenant(id), None));
         let waiting = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'transactionid'";
         while !pending.is_finished() && server.psql(database, waiting).is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -124,12 +124,12 @@ fn revoke(path: &str, to: Grantee) -> Action {
 #[test]
 fn changes_between_steps_are_indexed() {
     let (mut engine, index) = database(false);
-    let (mut market, steps) = (MultiTenant::open(&mut engine, 3), &index.steps);
+    let (mut driver, steps) = (MultiTenant::open(&mut engine, 3), &index.steps);
     for n in 1..=4 {
-        market.act(1, file(&format!("f{n}"), n)).unwrap();
+        driver.act(1, file(&format!("f{n}"), n)).unwrap();
     }
-    market.act(1, grant("f1", 2)).unwrap();
-    market.share(1, share_of("f2", 1)).unwrap();
+    driver.act(1, grant("f1", 2)).unwrap();
+    driver.share(1, share_of("f2", 1)).unwrap();
     let listed =
         |contents: &[u64]| contents.iter().map(|n| (chunk(*n).hash.to_string(), 1)).collect::<Vec<_>>();
     assert_eq!(index.list(2), listed(&[1]), "without the index");
@@ -142,10 +142,10 @@ fn changes_between_steps_are_indexed() {
         assert!(matches!(steps.read().await, Err(StepError::OutOfOrder(_))));
     });
     assert_eq!([1, 2, 3].map(|n| index.has(n)), [vec![1, 2], vec![1, 2, 3], vec![]]);
-    market.revoke(1, 1).unwrap();
-    market.share(1, CreateShare { allowed: vec!["t2".to_owned()], ..share_of("f3", 2) }).unwrap();
+    driver.revoke(1, 1).unwrap();
+    driver.share(1, CreateShare { allowed: vec!["t2".to_owned()], ..share_of("f3", 2) }).unwrap();
     runtime().block_on(steps.write(&mut |_| ())).unwrap();
-    market.act(1, grant("f4", 2)).unwrap();
+    driver.act(1, grant("f4", 2)).unwrap();
     assert_eq!([2, 3, 4].map(|n| index.has(n)), [vec![], vec![1, 2], vec![1, 2]]);
     assert_eq!(index.list(2), listed(&[1, 3, 4]), "from a scan");
     runtime().block_on(steps.read()).unwrap();
@@ -155,59 +155,59 @@ fn changes_between_steps_are_indexed() {
 #[test]
 fn single_file_is_indexed_without_a_job() {
     let (mut engine, index) = database(false);
-    let mut market = MultiTenant::open(&mut engine, 3);
+    let mut driver = MultiTenant::open(&mut engine, 3);
     runtime().block_on(index.take_steps());
-    market.act(1, file("d/f", 1)).unwrap();
-    market.put(3, "equal bytes", with_copy(1, 301));
+    driver.act(1, file("d/f", 1)).unwrap();
+    driver.put(3, "equal bytes", with_copy(1, 301));
     assert_eq!(index.rows(), IndexRows::new());
-    market.share(1, CreateShare { max_imports: Some(1), ..share_of("d/f", 1) }).unwrap();
+    driver.share(1, CreateShare { max_imports: Some(1), ..share_of("d/f", 1) }).unwrap();
     assert_eq!(index.has(1), [1, 2, 3]);
-    market.import(2, 1, "imported").unwrap();
+    driver.import(2, 1, "imported").unwrap();
     assert_eq!(index.has(1), [1, 2], "the share is used up, but its importer can read");
-    market.revoke(1, 1).unwrap();
+    driver.revoke(1, 1).unwrap();
     assert_eq!(index.rows(), IndexRows::new());
-    market.act(1, grant("d/f", 3)).unwrap();
+    driver.act(1, grant("d/f", 3)).unwrap();
     assert_eq!(index.has(1), [1, 3]);
-    market.act(1, file("d/f", 2)).unwrap();
+    driver.act(1, file("d/f", 2)).unwrap();
     assert_eq!((index.has(1), index.has(2)), (vec![], vec![1, 3]));
-    market.act(1, revoke("d/f", tenant_named(3))).unwrap();
+    driver.act(1, revoke("d/f", tenant_named(3))).unwrap();
     assert_eq!(index.rows(), IndexRows::new());
-    assert!(!index.step(market.wall_ms));
+    assert!(!index.step(driver.wall_ms));
 }
 
 #[test]
 fn revoked_directory_leaves_the_index_page_by_page() {
     let (mut engine, index) = database(false);
-    let mut market = MultiTenant::open(&mut engine, 3);
+    let mut driver = MultiTenant::open(&mut engine, 3);
     runtime().block_on(index.take_steps());
     let files = crate::limits::SHARED_INDEX_PAGE_FILES as u64 + 10;
     let puts =
-        (1..=files).map(|n| ClientCommand { token: token(1), ..market.command(file(&format!("d/{n}"), n)) });
+        (1..=files).map(|n| ClientCommand { token: token(1), ..driver.command(file(&format!("d/{n}"), n)) });
     let puts: Vec<_> = puts.map(|command| Proposal { wall_ms: START_MS, op: Op::Client(command) }).collect();
-    market.engine.apply(&puts);
-    market.share(1, CreateShare { max_imports: Some(1), ..share_of("d/", 1) }).unwrap();
-    market.import(2, 1, "imported").unwrap();
-    market.revoke(1, 1).unwrap();
-    assert_eq!(market.reads(2, "imported/1"), Err(ErrorCode::ShareWithdrawn));
+    driver.engine.apply(&puts);
+    driver.share(1, CreateShare { max_imports: Some(1), ..share_of("d/", 1) }).unwrap();
+    driver.import(2, 1, "imported").unwrap();
+    driver.revoke(1, 1).unwrap();
+    assert_eq!(driver.reads(2, "imported/1"), Err(ErrorCode::ShareWithdrawn));
     assert_eq!(index.rows().len(), 10, "the revocation itself removes one page");
     // Each page is processed by a newly started filer.
     let restarted = || runtime().block_on(open_filer(&index.url, false));
-    while runtime().block_on(restarted().shared_index_step(market.wall_ms, 4)).unwrap() {}
+    while runtime().block_on(restarted().shared_index_step(driver.wall_ms, 4)).unwrap() {}
     assert_eq!(index.rows(), IndexRows::new());
 }
 
 #[test]
 fn directory_changed_during_its_job_is_reprocessed() {
     let (mut engine, index) = database(false);
-    let mut market = MultiTenant::open(&mut engine, 3);
+    let mut driver = MultiTenant::open(&mut engine, 3);
     runtime().block_on(index.take_steps());
     for n in 1..=6 {
-        market.act(1, file(&format!("d/{n}"), n)).unwrap();
+        driver.act(1, file(&format!("d/{n}"), n)).unwrap();
     }
-    market.act(1, grant("d", 2)).unwrap();
+    driver.act(1, grant("d", 2)).unwrap();
     assert!(index.step(START_MS));
     assert_eq!((index.has(1), index.has(6)), (vec![1, 2], vec![]), "after one page");
-    market.act(1, grant("d", 3)).unwrap();
+    driver.act(1, grant("d", 3)).unwrap();
     index.finish_jobs(START_MS);
     assert_eq!((index.has(1), index.has(6)), (vec![1, 2, 3], vec![1, 2, 3]));
 }
@@ -215,16 +215,16 @@ fn directory_changed_during_its_job_is_reprocessed() {
 #[test]
 fn index_of_older_release_is_rebuilt() {
     let (mut engine, index) = database(false);
-    let mut market = MultiTenant::open(&mut engine, 3);
+    let mut driver = MultiTenant::open(&mut engine, 3);
     for n in 1..=3 {
-        market.act(1, file(&format!("f{n}"), n)).unwrap();
-        market
+        driver.act(1, file(&format!("f{n}"), n)).unwrap();
+        driver
             .share(1, CreateShare { allowed: vec!["t2".to_owned()], ..share_of(&format!("f{n}"), n as u8) })
             .unwrap();
     }
-    market.import(2, 1, "revoked").unwrap();
-    market.revoke(1, 1).unwrap();
-    let (hash, [one, two]) = (chunk(1).hash, [1, 2].map(of));
+    driver.import(2, 1, "revoked").unwrap();
+    driver.revoke(1, 1).unwrap();
+    let (hash, [one, two]) = (chunk(1).hash, [1, 2].map(tenant_id));
     let wrong_row = format!("INSERT INTO shared_content_index VALUES ('{hash}', '{one}', '{{{two}}}')");
     let (old_tables, _) =
         include_str!("../migrations/shared_content.sql").split_once("-- Earlier releases").unwrap();
@@ -232,7 +232,7 @@ fn index_of_older_release_is_rebuilt() {
     runtime()
         .block_on(index.connection.batch_execute(&format!("{old_tables}; {all_steps}; {wrong_row}")))
         .unwrap();
-    market.revoke(1, 3).unwrap();
+    driver.revoke(1, 3).unwrap();
     let is_rebuilt = || {
         assert!(!runtime().block_on(index.steps.steps()).unwrap().filled);
         assert_eq!(index.list(2), [(chunk(2).hash.to_string(), 1)], "an incomplete index is not used");
@@ -252,7 +252,7 @@ fn index_of_older_release_is_rebuilt() {
 fn concurrent_filers_and_steps_lose_no_change() {
     const ROUNDS: u64 = 40;
     let (mut engine, index) = database(false);
-    let mut market = MultiTenant::open(&mut engine, 3);
+    let mut driver = MultiTenant::open(&mut engine, 3);
     let mut scripts = Vec::new();
     for n in 1..=3 {
         let mut actions = Vec::new();
@@ -270,7 +270,7 @@ fn concurrent_filers_and_steps_lose_no_change() {
                 _ => {}
             }
         }
-        let command = |action| ClientCommand { token: token(n), ..market.command(action) };
+        let command = |action| ClientCommand { token: token(n), ..driver.command(action) };
         scripts.push(actions.into_iter().map(command).collect::<Vec<_>>());
     }
     let is_done = AtomicBool::new(false);

@@ -1,4 +1,5 @@
-//! Attributes denied lookups to the owner of the tree, and writes pending denials to the audit log in batches.
+//! Attributes denied lookups to the owner of the tree, and writes pending denials to the audit log in
+//! batches.
 
 use hay_common::audit::Outcome;
 use hay_common::error::{ErrorCode, Failure};

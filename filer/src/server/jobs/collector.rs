@@ -100,14 +100,17 @@ impl Job for Collector {
     }
 
     fn retry_delay(&self, failures: u32) -> Duration {
-        let policy =
-            RetryPolicy { attempts_max: u32::MAX, pause_first: self.interval * 2, pause_max: GC_BACKOFF_MAX };
+        let policy = RetryPolicy {
+            attempts_max: u32::MAX,
+            initial_delay: self.interval * 2,
+            max_delay: GC_BACKOFF_MAX,
+        };
         policy.backoff(failures)
     }
 }
 
 fn publish_status(core: &Core, round: &Round) {
-    metrics::gauge!("hay_filer_garbage_hindered").set(round.blocked as f64);
+    metrics::gauge!("hay_filer_gc_blocked").set(round.blocked as f64);
     let problem = round.problem.as_ref().map(|failure| failure.message.clone()).unwrap_or_default();
     let mut status = core.gc_status.lock();
     // A round without progress is logged as a failure of the job.
@@ -159,7 +162,7 @@ async fn mark(
         let op = Op::MarkGarbage { grace_ms, max: GC_BATCH_MAX as u32 };
         let Reply::Progress { done, more } = core.propose(op).await? else { return Err(unexpected_reply()) };
         round.done += done;
-        metrics::counter!("hay_filer_copies_condemned_total").increment(done);
+        metrics::counter!("hay_filer_gc_marked_copies_total").increment(done);
         throttle(core, started, progress).await;
         if !more {
             return Ok(false);

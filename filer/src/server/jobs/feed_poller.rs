@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hay_jobs::{Job, Next, Progress};
 
-use crate::limits::CHANGES_POLL_INTERVAL;
+use crate::limits::CHANGES_DATABASE_POLL_INTERVAL;
 use crate::server::core::Core;
 
 pub(in crate::server) struct FeedPoller {
@@ -27,7 +27,7 @@ impl Job for FeedPoller {
     async fn run(&mut self, _progress: &Progress) -> Result<Next, Infallible> {
         let is_empty = self.core.feed_waiters.remove_stale(self.core.clock.monotonic());
         self.core.reader.poll_watched_rows().await;
-        Ok(if is_empty { Next::Idle(Duration::MAX) } else { Next::Throttle(CHANGES_POLL_INTERVAL) })
+        Ok(if is_empty { Next::Idle(Duration::MAX) } else { Next::Throttle(CHANGES_DATABASE_POLL_INTERVAL) })
     }
 
     async fn wakeup(&mut self) {

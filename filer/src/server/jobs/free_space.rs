@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_common::limits::FREE_SPACE_CHECK;
+use hay_common::limits::FREE_SPACE_CHECK_INTERVAL;
 use hay_jobs::{Job, Next, Progress};
 use tokio::task::JoinError;
 
@@ -26,10 +26,10 @@ impl Job for FreeSpaceCheck {
     async fn run(&mut self, _progress: &Progress) -> Result<Next, JoinError> {
         let core = self.core.clone();
         tokio::task::spawn_blocking(move || core.reserve.measure()).await?;
-        Ok(Next::Idle(FREE_SPACE_CHECK))
+        Ok(Next::Idle(FREE_SPACE_CHECK_INTERVAL))
     }
 
     fn retry_delay(&self, _failures: u32) -> Duration {
-        FREE_SPACE_CHECK
+        FREE_SPACE_CHECK_INTERVAL
     }
 }

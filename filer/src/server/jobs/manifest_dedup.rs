@@ -67,7 +67,7 @@ async fn step(core: &Core, last_file: &mut Option<(TenantId, ManifestId)>) -> Re
         // The file has to wait for a manifest that is being drained.
         return Ok(Next::Idle(POLL_INTERVAL));
     }
-    metrics::counter!("hay_filer_chunks_folded_total").increment(done);
+    metrics::counter!("hay_filer_chunks_deduplicated_total").increment(done);
     *last_file = Some((tenant, manifest));
     // Pause for as long as the command took, to leave the log to client commands.
     Ok(Next::Throttle(core.clock.monotonic().saturating_sub(started)))

@@ -1,12 +1,11 @@
-//! Deduplicates the copies that several tenants have uploaded of one content. It compares their bytes on every
-//! replica and keeps one copy. Only the leader runs it, at a throttled rate.
+//! Deduplicates the copies that several tenants have uploaded of one content. It compares their bytes on
+//! every replica and keeps one copy. Only the leader runs it, at a throttled rate.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hay_client::filer::Merging;
 use hay_client::master::{VolumeInfo, VolumeMember};
 use hay_client::volume::NeedleRange;
 use hay_common::codec::Decoder;
@@ -14,6 +13,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_common::tiers::Tier;
 use hay_jobs::{Job, Next, Progress};
+use hay_metadata::status::MergerStatus;
 use hay_namespace::apply::Refusal;
 use hay_namespace::command::{Merge, Op, Reply};
 use hay_namespace::merge::{Duplicates, duplicates};
@@ -61,13 +61,12 @@ impl Job for Merger {
         if !core.backend.status().leading {
             return Ok(Next::Standby(self.delay()));
         }
-        update_status(core, |merging| (merging.running, merging.looked) = (true, 0));
+        update_status(core, |status| (status.running, status.scanned) = (true, 0));
         let result = merge_all(core, self.replicas.as_ref(), &mut self.backoff, progress).await;
-        update_status(core, |merging| {
-            merging.running = false;
-            merging.ended_ms = result.is_ok().then(|| core.clock.wall_ms()).or(merging.ended_ms);
-            merging.problem =
-                result.as_ref().err().map(|failure| failure.message.clone()).unwrap_or_default();
+        update_status(core, |status| {
+            status.running = false;
+            status.ended_ms = result.is_ok().then(|| core.clock.wall_ms()).or(status.ended_ms);
+            status.problem = result.as_ref().err().map(|failure| failure.message.clone()).unwrap_or_default();
         });
         if let Ok(merged @ 1..) = result {
             tracing::info!(merged, "duplicate copies merged");
@@ -81,13 +80,13 @@ impl Job for Merger {
 }
 
 /// Updates the job's status and metrics.
-fn update_status(core: &Core, change: impl FnOnce(&mut Merging)) {
-    let mut merging = core.merge_status.lock();
-    change(&mut merging);
-    metrics::gauge!("hay_filer_merger_running").set(u8::from(merging.running));
-    metrics::gauge!("hay_filer_merger_looked").set(merging.looked as f64);
-    metrics::counter!("hay_filer_copies_merged_total").absolute(merging.joined);
-    metrics::counter!("hay_filer_merged_bytes_total").absolute(merging.joined_bytes);
+fn update_status(core: &Core, change: impl FnOnce(&mut MergerStatus)) {
+    let mut status = core.merge_status.lock();
+    change(&mut status);
+    metrics::gauge!("hay_filer_merger_running").set(u8::from(status.running));
+    metrics::gauge!("hay_filer_merger_scanned").set(status.scanned as f64);
+    metrics::counter!("hay_filer_copies_merged_total").absolute(status.merged);
+    metrics::counter!("hay_filer_merged_bytes_total").absolute(status.merged_bytes);
 }
 
 /// Scans all copies once and returns how many were replaced. Contents whose `backoff` has not ended are
@@ -121,7 +120,7 @@ pub(in crate::server) async fn merge_all(
             merged += replaced;
         }
         if rescan_from.is_none() {
-            update_status(core, |merging| merging.looked += page.scanned as u64);
+            update_status(core, |status| status.scanned += page.scanned as u64);
         }
         from = rescan_from.or(page.next);
         if from.is_none() {
@@ -202,7 +201,7 @@ fn is_stored_as_well(winner: &VolumeInfo, loser: &VolumeInfo) -> bool {
 
 /// Orders volumes from the slowest tier to the fastest. An unknown tier counts as the slowest.
 fn tier_rank(volume: &VolumeInfo) -> Option<Reverse<Tier>> {
-    Tier::of_label(&volume.tier).map(Reverse)
+    Tier::from_label(&volume.tier).map(Reverse)
 }
 
 /// Returns a copy's content if every replica holds it intact.
@@ -263,9 +262,9 @@ async fn replace_copy(core: &Core, chunk: Chunk, winner: &Copy, loser: &Copy) ->
         }
     }
     if tenants > 0 {
-        update_status(core, |merging| {
-            merging.joined += 1;
-            merging.joined_bytes += u64::from(loser.stored_bytes);
+        update_status(core, |status| {
+            status.merged += 1;
+            status.merged_bytes += u64::from(loser.stored_bytes);
         });
     }
     Ok(u64::from(tenants > 0))
@@ -287,7 +286,7 @@ async fn read(
     match copy.codec {
         Codec::PLAIN if data.len() == chunk.size as usize => Ok(data),
         Codec::ZSTD => {
-            let decode = move || Decoder::default().whole(&data, chunk.size);
+            let decode = move || Decoder::default().decode_all(&data, chunk.size);
             let decoded = tokio::task::spawn_blocking(decode).await;
             let decoded =
                 decoded.map_err(|_| Failure::new(ErrorCode::Internal, "decompression was aborted"))?;

@@ -1,5 +1,5 @@
-//! The packer, which moves staged contents from the metadata to volumes. It also enables staging while that is
-//! as durable as a volume.
+//! The packer, which moves staged contents from the metadata to volumes. It also enables staging while that
+//! is as durable as a volume.
 //!
 //! Only the leader packs. It stores the oldest staged contents in one call, then records their locations with
 //! one command. After a crash in between, the next leader stores them again, and the first needles become
@@ -127,8 +127,8 @@ fn next_delay(since: Duration, staging: &StagingRow) -> Duration {
 /// Updates the staging limit, packs one batch starting at number `from`, and advances `from` past it. Returns
 /// the delay until the next step. `last_step` is the time of the previous step.
 ///
-/// `last_commit_ok` is true if the last pack command succeeded. Otherwise an empty command is tried first, because
-/// while commands fail, the same contents would be stored over and over.
+/// `last_commit_ok` is true if the last pack command succeeded. Otherwise an empty command is tried first,
+/// because while commands fail, the same contents would be stored over and over.
 async fn step(
     core: &Core,
     config: &PackerConfig,
@@ -183,7 +183,7 @@ async fn pack(
     contents: Vec<(u64, StagedRow)>,
     from: &mut u64,
 ) -> Result<(), Failure> {
-    let intact = |(number, row): (u64, StagedRow)| match row.data.whole().cloned() {
+    let intact = |(number, row): (u64, StagedRow)| match row.data.verified().cloned() {
         Some(data) => Some((number, row, data)),
         None => {
             // Keep it, because it may be the only copy. A reader will report it, and the next put of the

@@ -69,7 +69,7 @@ async fn step(core: &Core, last_tenant: &mut Option<TenantId>) -> Result<Next, F
     let Reply::Progress { done, .. } = core.propose(op).await? else {
         return Err(unexpected_reply());
     };
-    metrics::counter!("hay_filer_entries_carried_total").increment(done);
+    metrics::counter!("hay_filer_rename_entries_moved_total").increment(done);
     *last_tenant = Some(tenant);
     // Pause for as long as the command took, to leave the log to client commands.
     Ok(Next::Throttle(core.clock.monotonic().saturating_sub(started)))

@@ -68,7 +68,7 @@ async fn tick(core: &Core, was_behind: &mut bool) -> Result<(), Failure> {
     core.ticked.store(true, Ordering::Release);
     metrics::gauge!("hay_filer_log_time_behind_ms").set(behind_ms as f64);
     if behind_ms > 0 {
-        metrics::counter!("hay_filer_log_time_jumps_cut_total").increment(1);
+        metrics::counter!("hay_filer_log_time_jumps_limited_total").increment(1);
         if !*was_behind {
             tracing::warn!(
                 behind_ms,
@@ -101,6 +101,6 @@ fn set_gauges(totals: &ClusterTotals) {
     metrics::gauge!("hay_filer_manifests_draining").set(counters.manifests_draining as f64);
     metrics::gauge!("hay_filer_sessions").set(counters.sessions as f64);
     let collected = &totals.garbage.collected;
-    metrics::gauge!("hay_filer_copies_condemned").set(collected.marked as f64);
-    metrics::gauge!("hay_filer_condemned_bytes").set(collected.marked_bytes as f64);
+    metrics::gauge!("hay_filer_gc_pending_copies").set(collected.marked as f64);
+    metrics::gauge!("hay_filer_gc_pending_bytes").set(collected.marked_bytes as f64);
 }

@@ -2,8 +2,10 @@
 
 use hay_common::audit::{Action as AuditAction, CLUSTER, Chain, Outcome, Record, Stream};
 use hay_common::ids::{ContentHash, EntryId, PrincipalId, TenantId, UploadId};
+use hay_metadata::permissions::{Intent, PermissionQuery};
+use hay_metadata::uploads::UploadQuery;
+use hay_namespace::audit::AuditedRead;
 use hay_namespace::audit::query::AuditQuery;
-use hay_namespace::audit::{Attempt, AuditedRead};
 use hay_namespace::charging::report::Period;
 use hay_namespace::charging::shared::SharedQuery;
 use hay_namespace::command::{Caller, Change};
@@ -15,7 +17,6 @@ use hay_proto::rpc::{RequestId, to_failure, with_request_id};
 use super::feed::administer;
 use super::group::eventually;
 use super::*;
-use crate::server::{permissions, uploads};
 
 async fn records(filer: &Filer, chain: Chain) -> Vec<Record> {
     let request = AuditQuery { tenant: Some(chain.tenant), ..AuditQuery::default() };
@@ -39,7 +40,7 @@ async fn admin_action_is_audited_with_its_request_id() {
     let op = v1::command::Op::Administer(v1::Administer { change, ..Default::default() });
     let done = with_request_id(RequestId(0xfe), commit(&filer, vec![command(1, op)])).await;
     assert_eq!(done[0].failure, None);
-    let reported = records(&filer, Chain { tenant, stream: Stream::Deeds }).await;
+    let reported = records(&filer, Chain { tenant, stream: Stream::Admin }).await;
     assert_eq!(reported.len(), 1);
     assert_eq!((reported[0].event.object.as_str(), reported[0].event.request), ("acme", Some(0xfe)));
     assert!(reported[0].event.principal.is_some() && reported[0].event.outcome == Outcome::Done);
@@ -72,7 +73,7 @@ async fn cross_tenant_read_is_audited_before_the_reply() {
         let item = v1::ResolveItem { caller, path: Bytes::from(path), chunks, ..Default::default() };
         let pending = Request::new(v1::ResolveBatchRequest { items: vec![item] });
         assert_eq!(filer.resolve_batch(pending).await.unwrap().into_inner().items[0].failure, None);
-        records(&filer, Chain { tenant, stream: Stream::Guests }).await
+        records(&filer, Chain { tenant, stream: Stream::CrossTenantReads }).await
     };
     // Not recorded: reads in the caller's own tree, directories, metadata-only lookups, and a repeated read
     // of the same file.
@@ -115,10 +116,10 @@ async fn denied_lookup_in_another_tree_is_audited() {
         assert_eq!(code(&found.items[0].failure), Some("not_found"), "a denial looks like a missing file");
     }
     let path = "secret".to_owned();
-    let open = permissions::Asked::Open { tenant: "nobody".to_owned(), path, attempt: Attempt::READ };
+    let open = PermissionQuery::OpenTree { tenant: "nobody".to_owned(), path, intent: Intent::Read };
     let gone = Caller { token: TOKEN, tree: Some(TenantId::from_random(80)) };
     for (caller, pending) in
-        [(Caller::from(&TOKEN), open), (gone, permissions::Asked::Follow("a".to_owned()))]
+        [(Caller::from(&TOKEN), open), (gone, PermissionQuery::FollowLink("a".to_owned()))]
     {
         assert_eq!(filer.core.permissions(caller, pending).await.unwrap_err().code, ErrorCode::NotFound);
     }
@@ -157,8 +158,8 @@ async fn each_denied_query_is_counted_once() {
         core.shares(guessed, None, 0).await.err(),
         core.shared_contents(guessed, shared).await.err(),
         core.changes(guessed, changes, Duration::ZERO).await.err(),
-        core.uploads(guessed, uploads::Asked::One(UploadId::from_random(1))).await.err(),
-        core.permissions(guessed, permissions::Asked::Follow("a".to_owned())).await.err(),
+        core.uploads(guessed, UploadQuery::One(UploadId::from_random(1))).await.err(),
+        core.permissions(guessed, PermissionQuery::FollowLink("a".to_owned())).await.err(),
     ];
     for refused in &refused {
         assert_eq!(refused.as_ref().map(|failure| failure.code), Some(ErrorCode::Unauthenticated));

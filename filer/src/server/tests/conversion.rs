@@ -20,11 +20,8 @@ async fn listed(filer: &Filer) -> Vec<v1::Entry> {
 }
 
 pub(super) async fn start_on_postgres(config: FilerConfig, database: &Address) -> Arc<Filer> {
-    let deps = FilerDeps {
-        disk: RealDisk::start_on_postgres(),
-        clock: SystemClock::start_on_postgres(),
-        random: SeededRandom::start_on_postgres(7),
-    };
+    let deps =
+        FilerDeps { disk: RealDisk::shared(), clock: SystemClock::shared(), random: SeededRandom::shared(7) };
     let filer = Filer::on_postgres(config, deps, database.clone()).await.unwrap();
     while filer.ready().is_err() {
         tokio::time::sleep(Duration::from_millis(25)).await;
@@ -35,8 +32,8 @@ pub(super) async fn start_on_postgres(config: FilerConfig, database: &Address) -
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metadata_round_trips_through_postgres() {
     let dir = tempfile::tempdir().unwrap();
-    let database = Address::parse(&Server::start_on_postgres().database(), None).unwrap();
-    let (config, disk): (_, SharedDisk) = (config(dir.path()), RealDisk::start_on_postgres());
+    let database = Address::parse(&Server::shared().database(), None).unwrap();
+    let (config, disk): (_, SharedDisk) = (config(dir.path()), RealDisk::shared());
     let progress: Progress = Arc::new(|_| ());
     let import = || into_postgres(&config, disk.clone(), &database, progress.clone());
     assert!(matches!(import().await, Err(ConversionError::NoMetadata(_))));
@@ -55,11 +52,8 @@ async fn metadata_round_trips_through_postgres() {
     let imported = import().await.unwrap().unwrap();
     assert!(imported.rows > 900, "{imported:?}");
     assert_eq!(import().await.unwrap(), None, "the import is already complete");
-    let deps = FilerDeps {
-        disk: disk.clone(),
-        clock: SystemClock::start_on_postgres(),
-        random: SeededRandom::start_on_postgres(1),
-    };
+    let deps =
+        FilerDeps { disk: disk.clone(), clock: SystemClock::shared(), random: SeededRandom::shared(1) };
     let refused = Filer::start(config.clone(), deps).await.err().unwrap();
     assert!(matches!(refused, StartError::Store(OpenStoreError::InPostgres(_))), "{refused}");
 
@@ -87,11 +81,7 @@ async fn metadata_round_trips_through_postgres() {
 }
 
 fn new_deps() -> FilerDeps {
-    FilerDeps {
-        disk: RealDisk::start_on_postgres(),
-        clock: SystemClock::start_on_postgres(),
-        random: SeededRandom::start_on_postgres(3),
-    }
+    FilerDeps { disk: RealDisk::shared(), clock: SystemClock::shared(), random: SeededRandom::shared(3) }
 }
 
 /// Interrupts a move after each of its final steps. At most one side can start, and the same command finishes
@@ -99,11 +89,11 @@ fn new_deps() -> FilerDeps {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interrupted_move_resumes_with_at_most_one_active_side() {
     let dir = tempfile::tempdir().unwrap();
-    let server = Server::start_on_postgres();
+    let server = Server::shared();
     let url = server.database();
     let name = url.rsplit('=').next().unwrap();
     let database = Address::parse(&url, None).unwrap();
-    let (config, disk): (_, SharedDisk) = (config(dir.path()), RealDisk::start_on_postgres());
+    let (config, disk): (_, SharedDisk) = (config(dir.path()), RealDisk::shared());
     let progress: Progress = Arc::new(|_| ());
     let import = || into_postgres(&config, disk.clone(), &database, progress.clone());
     let export = || from_postgres(&config, disk.clone(), &database, progress.clone());

@@ -237,7 +237,7 @@ async fn revoked_user_grant_ends_namespace_watch() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     let (tenant, _) = new_key(&filer, None).await;
-    let (id, sort) = (principal_suite::person(1), PrincipalKind::User(Role::Member));
+    let (id, sort) = (principal_suite::principal_id(1), PrincipalKind::User(Role::Member));
     let change = PrincipalChange::Create { id, name: "ann".to_owned(), kind: sort };
     administer(&filer, 2, Change::Principals { tenant, change }).await;
     let key = NewKey { tenant, ..principal_suite::key(8, Some("ann"), Access::Read) };

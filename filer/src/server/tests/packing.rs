@@ -233,8 +233,8 @@ async fn rejected_put_writes_no_bytes_to_the_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn staged_contents_are_packed_after_a_move_to_postgres() {
     let dir = tempfile::tempdir().unwrap();
-    let database = Address::parse(&Server::start_on_postgres().database(), None).unwrap();
-    let (config, disk) = (config(dir.path()), RealDisk::start_on_postgres());
+    let database = Address::parse(&Server::shared().database(), None).unwrap();
+    let (config, disk) = (config(dir.path()), RealDisk::shared());
     let filer = start(config.clone()).await;
     open_session(&filer).await;
     let volume = Volume::on(1);

@@ -103,7 +103,7 @@ async fn populate(filer: &Filer) -> Arc<Server> {
         let file = put(&format!("f{n}"), with_copy(n, 100 + u128::from(n)));
         commit(filer, vec![command(n, v1::command::Op::PutFile(file))]).await;
     }
-    let now = SystemClock::start_on_postgres().wall_ms();
+    let now = SystemClock::shared().wall_ms();
     let old = Some(now - ORPHAN_AGE.as_millis() as u64 - 60_000);
     let needles = vec![
         needle(1, 101, old),
@@ -171,13 +171,12 @@ async fn only_old_unreferenced_needles_are_orphans() {
 async fn past_clock_jump_makes_no_orphans() {
     let dir = tempfile::tempdir().unwrap();
     let ahead = hay_common::clock::ManualClock::at(
-        SystemClock::start_on_postgres().wall_ms() + 2 * ORPHAN_AGE.as_millis() as u64,
+        SystemClock::shared().wall_ms() + 2 * ORPHAN_AGE.as_millis() as u64,
     );
     start_with_clock(ahead, config(dir.path())).await.shutdown().await.unwrap();
     let (filer, _server) = setup(dir.path()).await;
     assert!(
-        status(&filer).await.log_time_ms
-            > SystemClock::start_on_postgres().wall_ms() + ORPHAN_AGE.as_millis() as u64
+        status(&filer).await.log_time_ms > SystemClock::shared().wall_ms() + ORPHAN_AGE.as_millis() as u64
     );
     assert_eq!(check(&filer, false).await, [6, 2, 2, 0]);
     let reported = status(&filer).await.reconciler.unwrap();
@@ -246,15 +245,9 @@ async fn check_reports_lost_content() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restored_database_keeps_orphans_and_invalidates_cursors() {
     let dir = tempfile::tempdir().unwrap();
-    let (config, url) = (config(dir.path()), hay_real_postgres::Postgres::start_on_postgres().database());
+    let (config, url) = (config(dir.path()), hay_real_postgres::Postgres::shared().database());
     let database = Address::parse(&url, None).unwrap();
-    let mark = || {
-        mark_restored(
-            &database,
-            config.cluster,
-            (SeededRandom::start_on_postgres(5), SystemClock::start_on_postgres()),
-        )
-    };
+    let mark = || mark_restored(&database, config.cluster, (SeededRandom::shared(5), SystemClock::shared()));
     assert!(matches!(mark().await, Err(OpenError::Empty)));
     let filer = start_on_postgres(config.clone(), &database).await;
     filer.bootstrap("default", TOKEN).await.unwrap();

@@ -53,7 +53,7 @@ async fn version_is_raised_once_all_filers_support_it() {
         // If the engine had not yet persisted the new version, the filer stops during log replay.
         Ok(filer) => eventually("the older filer stops", async || filer.group_status().stopped).await,
     };
-    assert!(refusal.contains("use the newer program"), "{refusal}");
+    assert!(refusal.contains("use a newer release") || refusal.contains("upgrade this server"), "{refusal}");
     for filer in filers {
         filer.shutdown().await.unwrap();
     }
@@ -86,6 +86,6 @@ async fn version_on_postgres_waits_for_the_oldest_filer() {
     })
     .await;
     let refused = start(0, STATE_VERSION).await.err().unwrap().to_string();
-    assert!(refused.contains("use the newer program"), "{refused}");
+    assert!(refused.contains("use a newer release"), "{refused}");
     new.shutdown().await.unwrap();
 }

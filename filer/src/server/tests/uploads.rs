@@ -1,6 +1,7 @@
 //! Tests of resumable upload queries on a complete filer.
 
 use hay_common::ids::{ContentHash, UploadId};
+use hay_metadata::uploads::UploadQuery;
 use hay_namespace::command::{Action, Caller, NewContent};
 use hay_namespace::schema::uploads::UploadMode;
 use hay_namespace::uploads::query::UploadState;
@@ -10,7 +11,7 @@ use hay_real_postgres::Postgres as Server;
 use super::conversion::start_on_postgres;
 use super::feed::act;
 use super::*;
-use crate::server::uploads::{Asked, Told};
+use crate::server::uploads::UploadReply;
 
 /// The completing commit may lose its connection while waiting for the standby. The file is then visible but
 /// not yet replicated.
@@ -62,13 +63,14 @@ async fn completed_upload_is_reported_only_once_durable() {
         }
     };
     let core = filer.core.clone();
-    let reported = tokio::spawn(async move { core.uploads(Caller::from(&TOKEN), Asked::One(upload)).await });
+    let reported =
+        tokio::spawn(async move { core.uploads(Caller::from(&TOKEN), UploadQuery::One(upload)).await });
     while !reported.is_finished() && waiting() < 2 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(!reported.is_finished(), "the reply must wait until the standby has the file");
     set_standbys("");
     wait_durable.await.unwrap().unwrap();
-    assert!(matches!(reported.await.unwrap(), Ok(Told::One(UploadState::Done(_)))));
+    assert!(matches!(reported.await.unwrap(), Ok(UploadReply::One(UploadState::Done(_)))));
     filer.shutdown().await.unwrap();
 }

@@ -69,7 +69,8 @@ impl<'d> BulkLoader<'d> {
     }
 }
 
-/// Loads all parts, in parallel on RocksDB. Each part must be in key order and must not overlap existing rows.
+/// Loads all parts, in parallel on RocksDB. Each part must be in key order and must not overlap existing
+/// rows.
 pub(in crate::store) fn bulk_load(db: &Database, parts: Vec<SortedRows>) -> Result<(), EngineError> {
     let load_part = |(writer_id, part): (usize, SortedRows)| {
         let mut loader = BulkLoader::new(db, writer_id)?;

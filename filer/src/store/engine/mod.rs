@@ -25,7 +25,7 @@ use self::level::{Level, LevelView};
 pub(super) use self::memory::NAME as ROWS_FILE;
 use self::memory::{Memory, MemoryView};
 use self::rocks::{Rocks, RocksView};
-use self::rows_file::Damaged;
+use self::rows_file::CorruptFile;
 pub(super) use self::rows_file::{RowsWriter, read_rows};
 pub use self::types::EngineError;
 pub(crate) use self::types::all_keys;
@@ -105,7 +105,7 @@ pub(super) fn is_corruption(error: &EngineError) -> bool {
     let rocks = error.downcast_ref::<rocksdb::Error>().map(rocksdb::Error::kind);
     rocks == Some(rocksdb::ErrorKind::Corruption)
         || matches!(error.downcast_ref(), Some(KvError::Damaged(_)))
-        || error.is::<Damaged>()
+        || error.is::<CorruptFile>()
 }
 
 /// The memory budget for block caches. RocksDB's cache is shared between a database and its replacement.

@@ -99,7 +99,7 @@ pub(super) fn options(cache: &Cache) -> Options {
         DBCompressionType::Lz4,
     ]);
     options.set_max_background_jobs(2);
-    options.set_max_open_files(process::open_files_of_database(OPEN_FILES_MAX).into());
+    options.set_max_open_files(process::database_open_files_limit(OPEN_FILES_MAX).into());
     options.set_bytes_per_sync(1 << 20);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(4 << 20);

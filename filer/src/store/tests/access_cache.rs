@@ -24,7 +24,7 @@ fn grantee(draw: u64) -> Grantee {
 }
 
 /// Applies a random command that may change permissions.
-fn change(market: &mut MultiTenant<'_>, draw: &dyn Fn(u64) -> u64) {
+fn change(driver: &mut MultiTenant<'_>, draw: &dyn Fn(u64) -> u64) {
     let path = PATHS[draw(PATHS.len() as u64) as usize].to_owned();
     let permit = |path, change| {
         Action::SetPermission(SetPermission { path, to: grantee(draw(6)), change, idempotency: None })
@@ -32,10 +32,10 @@ fn change(market: &mut MultiTenant<'_>, draw: &dyn Fn(u64) -> u64) {
     let _ = match draw(14) {
         0..4 => {
             let relation = [Relation::VIEWER, Relation::EDITOR, Relation::OWNER][draw(3) as usize];
-            let expires_ms = (draw(3) == 0).then_some(market.wall_ms + 2_000);
-            market.act(1, permit(path, PermissionChange::Grant { relation, expires_ms }))
+            let expires_ms = (draw(3) == 0).then_some(driver.wall_ms + 2_000);
+            driver.act(1, permit(path, PermissionChange::Grant { relation, expires_ms }))
         }
-        4 | 5 => market.act(1, permit(path, PermissionChange::Revoke { relation: None })),
+        4 | 5 => driver.act(1, permit(path, PermissionChange::Revoke { relation: None })),
         6 => {
             let (from, to) = if draw(2) == 0 { ("d/", "e/") } else { ("e/", "d/") };
             let (from, to, at_once) = (from.to_owned(), to.to_owned(), if draw(2) == 0 { 1 } else { 1_000 });
@@ -50,41 +50,41 @@ fn change(market: &mut MultiTenant<'_>, draw: &dyn Fn(u64) -> u64) {
                 batch_size: at_once,
                 idempotency,
             };
-            market.act(1, Action::Rename(rename))
+            driver.act(1, Action::Rename(rename))
         }
         7 => {
-            market.op(Op::MoveEntries { tenant: tenant_id(1), entries: 1 });
+            driver.op(Op::MoveEntries { tenant: tenant_id(1), entries: 1 });
             Ok(Answer::Done)
         }
         8 => {
             let delete = Delete { path, condition: Condition::default(), recursive: true, idempotency: None };
-            market.act(1, Action::Delete(delete))
+            driver.act(1, Action::Delete(delete))
         }
-        9 => market.change_principals(TOKEN, add("staff", user("ann"))),
-        10 => market.change_principals(TOKEN, remove("staff", user("ann"))),
-        11 => market.change_principals(TOKEN, delete_principal(group("staff"))).and_then(|_| {
-            market.change_principals(TOKEN, create(50 + draw(200) as u8, "staff", PrincipalKind::Group))
+        9 => driver.change_principals(TOKEN, add("staff", user("ann"))),
+        10 => driver.change_principals(TOKEN, remove("staff", user("ann"))),
+        11 => driver.change_principals(TOKEN, delete_principal(group("staff"))).and_then(|_| {
+            driver.change_principals(TOKEN, create(50 + draw(200) as u8, "staff", PrincipalKind::Group))
         }),
-        12 => market.change_principals(
+        12 => driver.change_principals(
             TOKEN,
             set_role("ann", if draw(2) == 0 { Role::Manager } else { Role::Member }),
         ),
-        _ => market.administer(Change::SuspendTenant { tenant: tenant_id(1) }),
+        _ => driver.administer(Change::SuspendTenant { tenant: tenant_id(1) }),
     };
     // Keep the tenant active and its files present most of the time.
     if draw(3) > 0 {
-        let _ = market.administer(Change::ResumeTenant { tenant: tenant_id(1) });
+        let _ = driver.administer(Change::ResumeTenant { tenant: tenant_id(1) });
     }
     for (path, content) in [("a", 1), ("d/one", 2), ("d/sub/two", 3)] {
         if draw(3) == 0 {
             let ids = u128::from(draw(u64::MAX)) << 50;
             let file = put(path, with_copy(content, ids + 1));
             let file = PutFile { entry_id: EntryId::from_random(ids + 2), directory_seed: ids + 3, ..file };
-            let _ = market.act(1, Action::PutFile(file));
+            let _ = driver.act(1, Action::PutFile(file));
         }
     }
-    market.wall_ms += draw(1_000);
-    market.op(Op::Tick);
+    driver.wall_ms += draw(1_000);
+    driver.op(Op::Tick);
 }
 
 #[test]
@@ -96,13 +96,13 @@ fn cached_decisions_match_uncached_checks() {
         let dir = tempfile::tempdir().unwrap();
         let mut stored = TestStore::open(&dir.path().join("filer"));
         let shared = stored.shared();
-        let mut market = MultiTenant::open(&mut stored, 2);
-        market.change_principals(TOKEN, create(1, "ann", PrincipalKind::User(Role::Member))).unwrap();
-        market.change_principals(TOKEN, give_key(1, "ann", Access::Write)).unwrap();
-        market.change_principals(TOKEN, create(2, "staff", PrincipalKind::Group)).unwrap();
+        let mut driver = MultiTenant::open(&mut stored, 2);
+        driver.change_principals(TOKEN, create(1, "ann", PrincipalKind::User(Role::Member))).unwrap();
+        driver.change_principals(TOKEN, give_key(1, "ann", Access::Write)).unwrap();
+        driver.change_principals(TOKEN, create(2, "staff", PrincipalKind::Group)).unwrap();
         for step in 0..80 {
-            change(&mut market, &draw);
-            let clock_ms = market.wall_ms;
+            change(&mut driver, &draw);
+            let clock_ms = driver.wall_ms;
             for (reader, tree) in [(user_token(1), None), (token(2), Some(tenant_id(1))), (token(1), None)] {
                 let caller = Caller { token: reader, tree };
                 for path in PATHS {

@@ -30,8 +30,8 @@ async fn join(filer: &Arc<Postgres>) -> bool {
     matches!(merged, Reply::Progress { done: 1.., .. })
 }
 
-/// Marks unreferenced copies and returns those whose needles would be deleted. Without `removes_rows`, simulates a
-/// crash before their rows are removed.
+/// Marks unreferenced copies and returns those whose needles would be deleted. Without `removes_rows`,
+/// simulates a crash before their rows are removed.
 async fn collect(filer: &Arc<Postgres>, removes_rows: bool) -> Vec<CopyId> {
     work(filer, Op::MarkGarbage { grace_ms: 0, max: 5 }).await;
     let found = filer.query(|rows| Ok(marked_copies(rows, &Cursor::start(), 100)?)).await.unwrap();

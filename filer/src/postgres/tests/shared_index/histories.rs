@@ -3,7 +3,7 @@
 
 use hay_common::ids::{ImportId, PrincipalId};
 use hay_namespace::model::multi_tenant::{code, share_id};
-use hay_namespace::model::namespace_suite::{SPACE, admit, change_namespace, create, dismiss, join};
+use hay_namespace::model::namespace_suite::{NAMESPACE, admit, change_namespace, create, dismiss, join};
 use hay_namespace::pending_renames::TreeView;
 use hay_namespace::query::{ChunkRange, resolve};
 use hay_namespace::rows::{ClockedRows, Order, Walk};
@@ -27,17 +27,17 @@ fn second_key(n: u8) -> (TokenHash, PrincipalId) {
 }
 
 fn entries(rows: &dyn Rows, tree: u8) -> Vec<(String, EntryRow)> {
-    let (mut found, all) = (Vec::new(), keys::under(keys::entry(of(tree), b"")));
+    let (mut found, all) = (Vec::new(), keys::under(keys::entry(tenant_id(tree), b"")));
     let mut visit = |key: &[u8], value: &[u8]| {
         found.push((String::from_utf8(keys::entry_path(key).to_vec()).unwrap(), EntryRow::decode(value)?));
         Ok(Walk::Continue)
     };
-    TreeView::new(rows, of(tree)).unwrap().walk(&all, Order::Forward, &mut visit).unwrap();
+    TreeView::new(rows, tenant_id(tree)).unwrap().walk(&all, Order::Forward, &mut visit).unwrap();
     found
 }
 
 struct History<'e> {
-    market: MultiTenant<'e>,
+    driver: MultiTenant<'e>,
     random: StdRng,
     /// The owner of each share, by number.
     shares: Vec<u8>,
@@ -51,7 +51,7 @@ impl History<'_> {
     }
 
     fn existing(&mut self, tree: u8) -> String {
-        let all = view(self.market.engine, |rows| entries(rows, tree));
+        let all = view(self.driver.engine, |rows| entries(rows, tree));
         all.choose(&mut self.random).map(|(path, _)| path.clone()).unwrap_or_default()
     }
 
@@ -60,14 +60,14 @@ impl History<'_> {
     }
 
     fn expiry(&mut self) -> Option<u64> {
-        self.random.random_ratio(1, 4).then(|| self.market.wall_ms + self.random.random_range(1..60_000))
+        self.random.random_ratio(1, 4).then(|| self.driver.wall_ms + self.random.random_range(1..60_000))
     }
 
     fn grantee(&mut self) -> Grantee {
         let n = self.tenant();
         match self.random.random_range(0..6) {
             0 => Grantee::Everybody,
-            1 => Grantee::Key { tenant: of(n).to_string(), principal: second_key(n).1 },
+            1 => Grantee::Key { tenant: tenant_id(n).to_string(), principal: second_key(n).1 },
             _ => tenant_named(n),
         }
     }
@@ -75,7 +75,7 @@ impl History<'_> {
     /// Changes a file, directory or grant. Many commands are refused, which must change nothing.
     fn change_tree(&mut self, step: u64) {
         let n = self.tenant();
-        let tree = if self.random.random_ratio(1, 5) { SPACE } else { n };
+        let tree = if self.random.random_ratio(1, 5) { NAMESPACE } else { n };
         let (path, ids) = (self.existing(tree), u128::from(step) << 104);
         let action = match self.random.random_range(0..14) {
             0..=5 => {
@@ -100,20 +100,20 @@ impl History<'_> {
             9 | 10 => {
                 let change =
                     PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: self.expiry() };
-                Action::SetPermission(Permit { path, to: self.grantee(), change, idempotency: None })
+                Action::SetPermission(SetPermission { path, to: self.grantee(), change, idempotency: None })
             }
             _ => {
-                let granted = view(self.market.engine, |rows| entries(rows, tree));
+                let granted = view(self.driver.engine, |rows| entries(rows, tree));
                 let granted: Vec<_> = granted.into_iter().filter(|(_, entry)| entry.is_granted()).collect();
                 let Some((path, _)) = granted.choose(&mut self.random) else { return };
                 for _ in 0..3 {
                     let action = revoke(path.trim_end_matches('/'), self.grantee());
-                    let _ = self.market.act_in(n, tree, action);
+                    let _ = self.driver.act_in(n, tree, action);
                 }
                 return;
             }
         };
-        let _ = self.market.act_in(n, tree, action);
+        let _ = self.driver.act_in(n, tree, action);
     }
 
     fn change_shares(&mut self, step: u64) {
@@ -131,16 +131,16 @@ impl History<'_> {
                     keep: self.random.random_ratio(1, 5),
                     ..share_of(&self.existing(n), self.shares.len() as u8)
                 };
-                self.shares.extend(self.market.share(n, request).ok().map(|()| n));
+                self.shares.extend(self.driver.share(n, request).ok().map(|()| n));
             }
             2..=4 => {
                 let target = format!("{}i{step}", DIRECTORIES.choose(&mut self.random).unwrap());
-                if let Ok((import, _, true)) = self.market.import_by(n, share, &target, (None, 3)) {
+                if let Ok((import, _, true)) = self.driver.import_by(n, share, &target, (None, 3)) {
                     self.unfinished_imports.push((n, import));
                 }
             }
-            5 => drop(self.unfinished_imports.pop().map(|(n, import)| self.market.go_on(n, import, 100))),
-            _ => drop(self.shares.get(usize::from(share)).map(|owner| self.market.revoke(*owner, share))),
+            5 => drop(self.unfinished_imports.pop().map(|(n, import)| self.driver.resume(n, import, 100))),
+            _ => drop(self.shares.get(usize::from(share)).map(|owner| self.driver.revoke(*owner, share))),
         }
     }
 
@@ -148,18 +148,20 @@ impl History<'_> {
         let (n, is_late) = (self.tenant(), step > 120);
         let administer = |change| Action::Administer(Administer { change, idempotency: None });
         let (token, action) = match self.random.random_range(0..14) {
-            _ if !self.has_namespace => (token(1), create("lab", of(SPACE), &[(2, None), (3, None)], step)),
+            _ if !self.has_namespace => {
+                (token(1), create("lab", tenant_id(NAMESPACE), &[(2, None), (3, None)], step))
+            }
             0..=2 => (token(1), admit("lab", n, Some(Relation::EDITOR), step)),
             3..=5 => (token(n), join("lab", step)),
             6 => (token(1), dismiss("lab", n)),
-            7 => (TOKEN, administer(Change::SuspendTenant { tenant: of(2) })),
-            8 => (TOKEN, administer(Change::RevokeKey { tenant: of(n), name: "second".to_owned() })),
-            9 if is_late => (TOKEN, administer(Change::DeleteTenant { tenant: of(TENANTS) })),
+            7 => (TOKEN, administer(Change::SuspendTenant { tenant: tenant_id(2) })),
+            8 => (TOKEN, administer(Change::RevokeKey { tenant: tenant_id(n), name: "second".to_owned() })),
+            9 if is_late => (TOKEN, administer(Change::DeleteTenant { tenant: tenant_id(TENANTS) })),
             10 if is_late => (token(1), change_namespace("lab", NamespaceOp::Delete)),
-            _ => (TOKEN, administer(Change::ResumeTenant { tenant: of(2) })),
+            _ => (TOKEN, administer(Change::ResumeTenant { tenant: tenant_id(2) })),
         };
         self.has_namespace = true;
-        let _ = self.market.by(token, action);
+        let _ = self.driver.act_as(token, action);
     }
 
     fn act(&mut self, step: u64) {
@@ -168,14 +170,14 @@ impl History<'_> {
             11..=15 => self.change_shares(step),
             16 | 17 => self.change_tenants(step),
             18 => {
-                let tenant = of(self.tenant());
-                self.market.op(Op::MoveEntries { tenant, entries: 2 });
+                let tenant = tenant_id(self.tenant());
+                self.driver.op(Op::MoveEntries { tenant, entries: 2 });
             }
             _ => {
-                self.market.wall_ms += self.random.random_range(0..30_000);
+                self.driver.wall_ms += self.random.random_range(0..30_000);
                 if self.random.random() {
-                    self.market.op(Op::Tick);
-                    self.market.op(Op::Expire);
+                    self.driver.op(Op::Tick);
+                    self.driver.op(Op::Expire);
                 }
             }
         }
@@ -183,11 +185,11 @@ impl History<'_> {
 
     /// Returns the contents, with their owners, that tenant `n` can read or import.
     fn reachable(&mut self, rows: &MemoryRows, n: u8) -> BTreeSet<(String, TenantId)> {
-        let (mut found, wall_ms) = (BTreeSet::new(), self.market.wall_ms);
-        for tree in (1..=TENANTS).chain([SPACE]) {
+        let (mut found, wall_ms) = (BTreeSet::new(), self.driver.wall_ms);
+        for tree in (1..=TENANTS).chain([NAMESPACE]) {
             for (path, entry) in entries(rows, tree) {
                 let reads = |token| {
-                    let caller = Caller { token, tree: Some(of(tree)) };
+                    let caller = Caller { token, tree: Some(tenant_id(tree)) };
                     code(resolve(
                         &ClockedRows { rows, clock_ms: wall_ms },
                         caller,
@@ -198,7 +200,7 @@ impl History<'_> {
                 };
                 let from =
                     (0..).zip(&self.shares).find(|(share, _)| Some(share_id(*share)) == entry.source_share());
-                let owner = of(from.map_or(tree, |(_, owner)| *owner));
+                let owner = tenant_id(from.map_or(tree, |(_, owner)| *owner));
                 // A tenant's own files do not count, nor do imports from a deleted tenant.
                 let counts = (tree != n || from.is_some()) && rows.contains_key(&keys::tenant(owner));
                 if counts && (reads(token(n)) || reads(second_key(n).0)) {
@@ -217,14 +219,15 @@ impl History<'_> {
             };
             let action =
                 Action::Sharing(Sharing { change: SharingChange::Import(request), idempotency: None });
-            let command = ClientCommand { token: token(n), ..self.market.command(action) };
+            let command = ClientCommand { token: token(n), ..self.driver.command(action) };
             let mut trial = rows.clone();
             let reply = Engine::apply(&mut trial, &[Proposal { wall_ms, op: Op::Client(command) }]).remove(0);
             if matches!(reply, Reply::Client(Ok(Answer::Sharing(SharingAnswer::Imported { .. })))) {
                 let imported = entries(&trial, n).into_iter().filter(|(path, _)| path.starts_with("probe"));
-                found.extend(
-                    imported.filter_map(|(_, entry)| Some((entry.content.hash()?.to_string(), of(owner)))),
-                );
+                found
+                    .extend(imported.filter_map(|(_, entry)| {
+                        Some((entry.content.hash()?.to_string(), tenant_id(owner)))
+                    }));
             }
         }
         found
@@ -232,16 +235,16 @@ impl History<'_> {
 
     /// Compares the index with the permission model, and returns the share types in it.
     fn check(&mut self, index: &Index) -> Vec<String> {
-        let (rows, indexed) = (dump(self.market.engine), index.rows());
+        let (rows, indexed) = (dump(self.driver.engine), index.rows());
         // Suspended and deleted tenants can try nothing.
         let is_active = |n: &u8| {
-            read::<TenantRow>(&rows, &keys::tenant(of(*n)))
+            read::<TenantRow>(&rows, &keys::tenant(tenant_id(*n)))
                 .unwrap()
                 .is_some_and(|row| row.suspended_ms.is_none())
         };
         for n in (1..=OUTSIDER).filter(is_active) {
             let given = indexed.iter().filter(|((_, owner), (share_type, tenants))| {
-                *owner != of(n) && (share_type == "public" || tenants.contains(&of(n)))
+                *owner != tenant_id(n) && (share_type == "public" || tenants.contains(&tenant_id(n)))
             });
             assert_eq!(
                 given.map(|(key, _)| key.clone()).collect::<BTreeSet<_>>(),
@@ -250,7 +253,7 @@ impl History<'_> {
             );
         }
         for ((_, owner), (share_type, tenants)) in &indexed {
-            assert_eq!(share_type == "consortium", *owner == of(SPACE));
+            assert_eq!(share_type == "consortium", *owner == tenant_id(NAMESPACE));
             assert!(!tenants.contains(owner) && (share_type == "public" || !tenants.is_empty()));
         }
         indexed.into_values().map(|(share_type, _)| share_type).collect()
@@ -260,16 +263,22 @@ impl History<'_> {
 /// Runs one history, and returns the share types that occurred.
 fn run(seed: u64) -> BTreeSet<String> {
     let (mut engine, index) = database(seed % 3 == 2);
-    let (mut market, mut seen) = (MultiTenant::open(&mut engine, OUTSIDER), BTreeSet::new());
+    let (mut driver, mut seen) = (MultiTenant::open(&mut engine, OUTSIDER), BTreeSet::new());
     for n in 1..=TENANTS {
         let ((token, principal), name) = (second_key(n), "second".to_owned());
-        market
-            .administer(Change::CreateKey { tenant: of(n), name, principal, token, access: Access::Read })
+        driver
+            .administer(Change::CreateKey {
+                tenant: tenant_id(n),
+                name,
+                principal,
+                token,
+                access: Access::Read,
+            })
             .unwrap();
     }
     let random = StdRng::seed_from_u64(seed);
     let mut history =
-        History { market, random, shares: Vec::new(), unfinished_imports: Vec::new(), has_namespace: false };
+        History { driver, random, shares: Vec::new(), unfinished_imports: Vec::new(), has_namespace: false };
     let enabled_at = 1 + seed % 2 * 80;
     for step in 1..=200 {
         history.act(step);
@@ -278,11 +287,11 @@ fn run(seed: u64) -> BTreeSet<String> {
         }
         // Jobs are often still unfinished when the next command arrives.
         if step < enabled_at || history.random.random_ratio(3, 4) {
-            index.step(history.market.wall_ms);
+            index.step(history.driver.wall_ms);
             continue;
         }
-        while !matches!(history.market.op(Op::ClearTenants), Reply::Progress { done: 0, .. }) {}
-        index.finish_jobs(history.market.wall_ms);
+        while !matches!(history.driver.op(Op::ClearTenants), Reply::Progress { done: 0, .. }) {}
+        index.finish_jobs(history.driver.wall_ms);
         seen.extend(history.check(&index));
     }
     seen
