@@ -4,7 +4,7 @@
 const UPLOADS = new URL('/api/tus/', location).href;
 const FILES = '/api/nfs/files/';
 /** Maximum concurrent uploads. Browsers open six connections per server, and other requests need some. */
-const AT_ONCE = 4;
+const CONCURRENCY = 4;
 const FILES_MAX = 10_000;
 /** Files up to this size are uploaded with a single PUT. */
 const SMALL_BYTES_MAX = 256 * 1024;
@@ -15,8 +15,8 @@ const RETRIES = [250, 1000, 2000, 5000, 10_000, ...Array(40).fill(15_000)];
 /** Redraw interval. Redraws are batched so that they do not slow down thousands of small uploads. */
 const DRAW_MS = 250;
 /** Prefix of the fingerprints under which tus-js-client stores unfinished uploads in this browser. */
-const MARK = 'hay-';
-const KEPT_DAYS = 30;
+const FINGERPRINT_PREFIX = 'hay-';
+const RESUME_DAYS = 30;
 
 const $ = (id) => document.getElementById(id);
 /** Transfers by path, in the order they were added. */
@@ -25,66 +25,66 @@ const transfers = new Map();
 const changed = new Set();
 let token = '';
 /** The `whoami` response for the most recently accepted token. */
-let who = {};
+let identity = {};
 /** The token and path from a link, awaiting the user's confirmation. */
-let offer;
+let pendingLink;
 
 /** Per-tab storage. If the browser blocks `sessionStorage`, values last only until the page is unloaded. */
-let tab = { getItem: () => null, setItem: () => {} };
+let tabStorage = { getItem: () => null, setItem: () => {} };
 try {
-  tab = sessionStorage;
+  tabStorage = sessionStorage;
 } catch { /* Keep the no-op fallback. */ }
 
 /* Errors. */
 
 /** Messages by status for responses to HEAD, which have no error body. */
-const WORDLESS = {
-  401: 'The token is not accepted any more.',
-  403: 'The token may not store this there.',
-  409: 'The file can’t be stored there any more. Cancel this one, and add it again.',
+const STATUS_MESSAGES = {
+  401: 'The token is no longer valid.',
+  403: 'The token has no write access to this folder.',
+  409: 'The upload conflicts with a change on the server. Cancel it and add the file again.',
 };
 
-class Problem extends Error {
+class UploadError extends Error {
   constructor(message, status = 0, code = '') {
     super(message);
     Object.assign(this, { status, code });
   }
 
-  /** Creates a `Problem` from an HTTP error response. */
-  static answered(status, body) {
+  /** Creates an `UploadError` from an HTTP error response. */
+  static fromResponse(status, body) {
     try {
       const { code, message } = JSON.parse(body).error;
-      return new Problem(sentence(message), status, code);
+      return new UploadError(sentence(message), status, code);
     } catch {
-      return new Problem(WORDLESS[status] ?? `The server answered ${status}.`, status);
+      return new UploadError(STATUS_MESSAGES[status] ?? `The server answered ${status}.`, status);
     }
   }
 
-  /** Creates a `Problem` from a tus-js-client error. */
-  static reported(error) {
-    if (error.causingError instanceof Problem) return error.causingError;
-    const answer = error.originalResponse;
-    if (answer) return Problem.answered(answer.getStatus(), answer.getBody());
-    return new Problem(error.originalRequest ? 'The server can’t be reached.' : error.message);
+  /** Creates an `UploadError` from a tus-js-client error. */
+  static fromTusError(error) {
+    if (error.causingError instanceof UploadError) return error.causingError;
+    const response = error.originalResponse;
+    if (response) return UploadError.fromResponse(response.getStatus(), response.getBody());
+    return new UploadError(error.originalRequest ? 'The server can’t be reached.' : error.message);
   }
 
   /** True if the error may be transient, so that a retry can succeed. */
-  get passes() {
+  get isTransient() {
     const { status, code } = this;
     return code === 'upload_conflict' || status === 408 || status > 500 || (status === 0 && code === '');
   }
 }
 
-async function ask(path, options = {}, as = token) {
-  let answer;
+async function apiRequest(path, options = {}, bearer = token) {
+  let response;
   try {
-    const headers = { ...options.headers, Authorization: `Bearer ${as}` };
-    answer = await fetch(path, { cache: 'no-store', ...options, headers });
+    const headers = { ...options.headers, Authorization: `Bearer ${bearer}` };
+    response = await fetch(path, { cache: 'no-store', ...options, headers });
   } catch {
-    throw new Problem('The server can’t be reached.');
+    throw new UploadError('The server can’t be reached.');
   }
-  if (answer.ok) return answer;
-  throw Problem.answered(answer.status, await answer.text());
+  if (response.ok) return response;
+  throw UploadError.fromResponse(response.status, await response.text());
 }
 
 /* Text formatting. */
@@ -106,7 +106,7 @@ function time(seconds) {
 }
 
 /** Formats the transfer rate and the estimated time remaining. */
-function pace(speed, left) {
+function formatRate(speed, left) {
   return speed > 100 && left > 0 ? ` · ${bytes(speed)}/s · ${time(left / speed)} left` : '';
 }
 
@@ -118,11 +118,11 @@ const encoded = (path) => path.split('/').map(encodeURIComponent).join('/');
 const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 
 /** Announces text to screen readers. */
-const tell = (text) => Object.assign($('news'), { textContent: text });
+const announce = (text) => Object.assign($('news'), { textContent: text });
 
 /* Single-file transfers. */
 
-const GONE = 'The file was changed or removed since it was added. Add it again.';
+const FILE_CHANGED = 'The file was changed or removed since it was added. Add it again.';
 
 /**
  * Uploads a small file with one PUT, because a tus upload costs the server several times as much. Implements
@@ -144,14 +144,14 @@ class Put {
     for (const pause of [...RETRIES, 0]) {
       try {
         const body = await file.arrayBuffer().catch(() => {
-          throw new Problem(GONE, 0, 'unreadable');
+          throw new UploadError(FILE_CHANGED, 0, 'unreadable');
         });
-        await ask(FILES + encoded(path), { method: 'PUT', body, headers, signal });
+        await apiRequest(FILES + encoded(path), { method: 'PUT', body, headers, signal });
         if (!signal.aborted) transfer.stored();
         return;
       } catch (problem) {
         if (signal.aborted) return;
-        if (!problem.passes || !pause) {
+        if (!problem.isTransient || !pause) {
           transfer.upload = undefined;
           transfer.failed(problem);
           return;
@@ -168,7 +168,7 @@ class Put {
   }
 }
 
-const IN_WORK = ['waiting', 'running', 'asking'];
+const ACTIVE_STATES = ['waiting', 'running', 'asking'];
 /** The actions available in each transfer state, as a map from button label to method name. */
 const ACTIONS = {
   waiting: { Pause: 'pause', Cancel: 'cancel' },
@@ -182,22 +182,22 @@ const ACTIONS = {
 
 class Transfer {
   constructor(file, path) {
-    Object.assign(this, { file, path, sent: 0, counted: 0 });
+    Object.assign(this, { file, path, sent: 0, sentAtLastDraw: 0 });
     // Fingerprint that identifies the same file and destination after a page reload.
-    this.mark = `${MARK}${file.size}-${file.lastModified}-${encodeURIComponent(path)}`;
+    this.fingerprint = `${FINGERPRINT_PREFIX}${file.size}-${file.lastModified}-${encodeURIComponent(path)}`;
     this.row = $('row').content.firstElementChild.cloneNode(true);
-    const cut = path.lastIndexOf('/') + 1;
-    this.part('.folder').textContent = `/${path.slice(0, cut)}`;
-    this.part('.file').textContent = path.slice(cut);
-    this.part('progress').ariaLabel = path;
-    this.become('waiting');
+    const nameStart = path.lastIndexOf('/') + 1;
+    this.element('.folder').textContent = `/${path.slice(0, nameStart)}`;
+    this.element('.file').textContent = path.slice(nameStart);
+    this.element('progress').ariaLabel = path;
+    this.setState('waiting');
   }
 
-  part(selector) {
+  element(selector) {
     return this.row.querySelector(selector);
   }
 
-  become(state, note = '') {
+  setState(state, note = '') {
     Object.assign(this, { state, note, speed: 0 });
     changed.add(this);
   }
@@ -205,30 +205,30 @@ class Transfer {
   draw() {
     const { state, sent, note, speed, path, file: { size } } = this;
     const part = `${bytes(sent)} of ${bytes(size)}`;
-    const words = {
+    const label = {
       waiting: bytes(size),
-      running: sent < size ? part + pace(speed, size - sent) : 'All is sent: the server is finishing it',
+      running: sent < size ? part + formatRate(speed, size - sent) : 'Sent; waiting for the server to finish',
       paused: `Paused at ${part}`,
       stored: `Stored · ${bytes(size)}`,
     };
-    if (size > DOWNLOAD_BYTES_MAX) words.stored += ` · hay get ${quoted(`/${path}`)}`;
-    this.part('progress').value = size ? sent / size : 0;
-    this.part('.state').textContent = note || words[state];
+    if (size > DOWNLOAD_BYTES_MAX) label.stored += ` · hay get ${quoted(`/${path}`)}`;
+    this.element('progress').value = size ? sent / size : 0;
+    this.element('.state').textContent = note || label[state];
     this.row.className = state === 'running' && note ? 'running held' : state;
-    if (this.drawn !== state) this.offer();
+    if (this.drawn !== state) this.drawActions();
     if (!this.row.isConnected) $('list').append(this.row);
   }
 
   /** Renders the action buttons for the current state. */
-  offer() {
+  drawActions() {
     this.drawn = this.state;
-    const actions = this.part('.actions');
+    const actions = this.element('.actions');
     const hadFocus = actions.contains(document.activeElement);
     const isTooLarge = this.state === 'stored' && this.file.size > DOWNLOAD_BYTES_MAX;
     const offered = isTooLarge ? {} : ACTIONS[this.state];
-    actions.replaceChildren(...Object.entries(offered).map(([words, method]) => {
+    actions.replaceChildren(...Object.entries(offered).map(([label, method]) => {
       const button = document.createElement('button');
-      Object.assign(button, { type: 'button', textContent: words, ariaLabel: `${words} ${this.path}` });
+      Object.assign(button, { type: 'button', textContent: label, ariaLabel: `${label} ${this.path}` });
       button.addEventListener('click', () => {
         this[method]();
         draw();
@@ -239,49 +239,49 @@ class Transfer {
   }
 
   async start() {
-    this.become('running');
-    this.upload ??= this.file.size > SMALL_BYTES_MAX ? this.made() : new Put(this);
+    this.setState('running');
+    this.upload ??= this.file.size > SMALL_BYTES_MAX ? this.createTusUpload() : new Put(this);
     if (this.upload instanceof tus.Upload && !this.upload.url) {
-      const [before] = await this.upload.findPreviousUploads();
-      if (before) this.upload.resumeFromPreviousUpload(before);
+      const [previous] = await this.upload.findPreviousUploads();
+      if (previous) this.upload.resumeFromPreviousUpload(previous);
     }
     if (this.state === 'running') this.upload.start();
   }
 
-  made() {
+  createTusUpload() {
     const { file, path } = this;
     return new tus.Upload(file, {
       endpoint: UPLOADS,
       metadata: { path, ...(file.type && { filetype: file.type }) },
-      fingerprint: async () => this.mark,
+      fingerprint: async () => this.fingerprint,
       removeFingerprintOnSuccess: true,
       retryDelays: RETRIES,
       onBeforeRequest: (request) => this.prepare(request),
-      onAfterResponse: (request, answer) => {
-        const status = answer.getStatus();
+      onAfterResponse: (request, response) => {
+        const status = response.getStatus();
         if (request.getMethod() !== 'HEAD' || status === 404) return;
         // The library would treat any rejection as a missing upload and send the whole file again.
-        if (status >= 400) throw Problem.answered(status);
+        if (status >= 400) throw UploadError.fromResponse(status);
         // Bytes sent before the connection dropped may not have arrived, so use the server's offset.
-        this.sent = this.counted = Number(answer.getHeader('Upload-Offset'));
+        this.sent = this.sentAtLastDraw = Number(response.getHeader('Upload-Offset'));
       },
       onShouldRetry: (error) => {
-        const problem = Problem.reported(error);
-        if (problem.passes) this.note = `${problem.message} Trying again …`;
-        return problem.passes;
+        const problem = UploadError.fromTusError(error);
+        if (problem.isTransient) this.note = `${problem.message} Trying again …`;
+        return problem.isTransient;
       },
       onProgress: (sent) => {
         if (sent !== this.sent) this.note = '';
         this.sent = sent;
       },
       onSuccess: () => this.stored(),
-      onError: (error) => this.failed(Problem.reported(error)),
+      onError: (error) => this.failed(UploadError.fromTusError(error)),
     });
   }
 
   /** Returns the precondition headers that prevent overwriting a file without the user's consent. */
   conditions() {
-    if (this.seen) return { 'If-Match': this.seen };
+    if (this.replacedEtag) return { 'If-Match': this.replacedEtag };
     return this.replaces || $('policy').value === 'replace' ? {} : { 'If-None-Match': '*' };
   }
 
@@ -293,7 +293,7 @@ class Transfer {
     // After an error, check that the file is readable. The library reports read errors as network errors.
     if (request.getMethod() === 'PATCH' && this.note) {
       await this.file.slice(0, 1).arrayBuffer().catch(() => {
-        throw new Problem(GONE, 0, 'unreadable');
+        throw new UploadError(FILE_CHANGED, 0, 'unreadable');
       });
       // If the transfer was paused during the check, block forever so that the request is not sent.
       if (this.state !== 'running') await new Promise(() => {});
@@ -302,85 +302,85 @@ class Transfer {
 
   stored() {
     this.sent = this.file.size;
-    this.become('stored');
+    this.setState('stored');
     next();
   }
 
   failed(problem) {
     if (problem.status === 401) {
-      this.become('waiting');
-      leave(problem.message);
+      this.setState('waiting');
+      signOut(problem.message);
     } else if (problem.status === 412) {
-      this.taken();
+      this.handleConflict();
     } else {
-      this.become('failed', problem.message);
-      this.isOffline = problem.passes;
-      tell(`${this.path}: ${problem.message}`);
+      this.setState('failed', problem.message);
+      this.isOffline = problem.isTransient;
+      announce(`${this.path}: ${problem.message}`);
     }
     next();
   }
 
   /** Handles an existing file at the destination: applies the conflict policy or asks the user. */
-  async taken() {
-    let words = 'There is a file of this name already';
+  async handleConflict() {
+    let label = 'There is a file of this name already';
     try {
-      const { headers } = await ask(FILES + encoded(this.path), { method: 'HEAD' });
+      const { headers } = await apiRequest(FILES + encoded(this.path), { method: 'HEAD' });
       // A compressing proxy makes the ETag weak, and a weak ETag never satisfies `If-Match`.
       this.found = headers.get('ETag')?.replace(/^W\//, '');
       const [size, when] = [headers.get('Content-Length'), new Date(headers.get('Last-Modified'))];
-      words += `: ${bytes(Number(size))}, of ${when.toLocaleString()}`;
+      label += `: ${bytes(Number(size))}, of ${when.toLocaleString()}`;
     } catch {
       this.found = null;
     }
     if (this.state !== 'running') return;
-    this.become('asking', `${words}.`);
-    if (!this.settle()) tell(`${this.path}: ${words}. Replace or skip?`);
+    this.setState('asking', `${label}.`);
+    if (!this.applyConflictPolicy()) announce(`${this.path}: ${label}. Replace or skip?`);
     next();
   }
 
   /** Applies the page-wide conflict policy. Returns false if the policy is to ask. */
-  settle() {
+  applyConflictPolicy() {
     const policy = $('policy').value;
     if (policy !== 'ask') this[policy]();
     return policy !== 'ask';
   }
 
   async replace() {
-    await this.giveUp();
+    await this.abortUpload();
     // Replace only the version that was shown to the user, not a later one.
-    Object.assign(this, { seen: this.found, replaces: true });
+    Object.assign(this, { replacedEtag: this.found, replaces: true });
     this.resume();
   }
 
   async skip() {
-    this.become('skipped', 'Skipped: there is a file of this name already.');
-    await this.giveUp();
+    this.setState('skipped', 'Skipped: there is a file of this name already.');
+    await this.abortUpload();
     next();
   }
 
   pause() {
     this.upload?.abort();
-    this.become('paused');
+    this.setState('paused');
     next();
   }
 
   resume() {
-    this.become('waiting');
+    this.setState('waiting');
     next();
   }
 
   async cancel() {
-    const beside = this.row.nextElementSibling ?? this.row.previousElementSibling;
-    (beside?.querySelector('button') ?? $('choose-files')).focus();
+    const neighbour = this.row.nextElementSibling ?? this.row.previousElementSibling;
+    (neighbour?.querySelector('button') ?? $('choose-files')).focus();
     transfers.delete(this.path);
     this.row.remove();
-    total();
-    await this.giveUp();
+    drawTotals();
+    await this.abortUpload();
     next();
   }
 
   /** Aborts the upload and deletes its partial data from the server. */
-  async giveUp() {
+  async abortUpload() {
     const { upload } = this;
     Object.assign(this, { upload: undefined, sent: 0 });
     if (!upload) return;
@@ -390,18 +390,18 @@ class Transfer {
   }
 
   async download() {
-    this.become('stored', 'Fetching it …');
+    this.setState('stored', 'Downloading …');
     try {
-      const answer = await ask(FILES + encoded(this.path));
+      const response = await apiRequest(FILES + encoded(this.path));
       const link = document.createElement('a');
       // Use a generic type so that the browser saves the content and never renders it.
-      link.href = URL.createObjectURL(new Blob([await answer.arrayBuffer()], { type: 'application/octet-stream' }));
+      link.href = URL.createObjectURL(new Blob([await response.arrayBuffer()], { type: 'application/octet-stream' }));
       link.download = this.path.split('/').pop();
       link.click();
       setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
-      this.become('stored');
+      this.setState('stored');
     } catch ({ message }) {
-      this.become('stored', message);
+      this.setState('stored', message);
     }
   }
 }
@@ -412,22 +412,22 @@ const all = (...states) => [...transfers.values()].filter(({ state }) => states.
 
 /** Starts waiting transfers, up to the concurrency limit. */
 function next() {
-  const room = token ? AT_ONCE - all('running').length : 0;
-  all('waiting').slice(0, Math.max(room, 0)).forEach((transfer) => transfer.start());
+  const freeSlots = token ? CONCURRENCY - all('running').length : 0;
+  all('waiting').slice(0, Math.max(freeSlots, 0)).forEach((transfer) => transfer.start());
 }
 
-function total() {
-  const counted = [...transfers.values()].filter(({ state }) => state !== 'skipped');
-  const sum = (of) => counted.reduce((sum, transfer) => sum + of(transfer), 0);
+function drawTotals() {
+  const included = [...transfers.values()].filter(({ state }) => state !== 'skipped');
+  const sum = (valueOf) => included.reduce((sum, transfer) => sum + valueOf(transfer), 0);
   const [size, sent] = [sum(({ file }) => file.size), sum(({ sent }) => sent)];
   const [stored, asking, failed] = ['stored', 'asking', 'failed'].map((state) => all(state).length);
-  const words = [`${stored} of ${files(counted.length)} stored`];
-  if (asking) words.push(`${asking} to be answered`);
-  if (failed) words.push(`${failed} failed`);
+  const label = [`${stored} of ${files(included.length)} stored`];
+  if (asking) label.push(`${asking} awaiting a decision`);
+  if (failed) label.push(`${failed} failed`);
   $('transfers').hidden = !transfers.size;
-  $('summary').textContent = words.join(' · ');
-  $('sums').textContent = `${bytes(sent)} of ${bytes(size)}${pace(sum(({ speed }) => speed), size - sent)}`;
-  $('whole').value = size ? sent / size : Number(stored === counted.length);
+  $('summary').textContent = label.join(' · ');
+  $('sums').textContent = `${bytes(sent)} of ${bytes(size)}${formatRate(sum(({ speed }) => speed), size - sent)}`;
+  $('whole').value = size ? sent / size : Number(stored === included.length);
   $('pause-all').hidden = !all('waiting', 'running').length;
   $('resume-all').hidden = !all('paused', 'failed').length;
   $('clear').hidden = !all('stored', 'skipped').length;
@@ -442,21 +442,21 @@ function draw() {
   if (seconds >= DRAW_MS / 1000) {
     drawnAt = performance.now();
     for (const transfer of running) {
-      const speed = Math.max(0, transfer.sent - transfer.counted) / seconds;
+      const speed = Math.max(0, transfer.sent - transfer.sentAtLastDraw) / seconds;
       // A moving average keeps the displayed rate steady enough to read.
       transfer.speed = transfer.speed ? transfer.speed * 0.9 + speed * 0.1 : speed;
-      transfer.counted = transfer.sent;
+      transfer.sentAtLastDraw = transfer.sent;
     }
   }
   const stale = new Set([...changed, ...running]);
   if (!stale.size) return;
   changed.clear();
   for (const transfer of stale) if (transfers.get(transfer.path) === transfer) transfer.draw();
-  total();
-  if (all(...IN_WORK).length) return;
+  drawTotals();
+  if (all(...ACTIVE_STATES).length) return;
   const [stored, rest] = [all('stored').length, all('paused', 'failed')];
-  tell(`${files(stored)} stored${rest.length ? `, ${rest.length} not` : ''}. ${rest.at(-1)?.note ?? ''}`);
-  before();
+  announce(`${files(stored)} stored${rest.length ? `, ${rest.length} not` : ''}. ${rest.at(-1)?.note ?? ''}`);
+  showUnfinished();
 }
 setInterval(draw, DRAW_MS);
 
@@ -469,12 +469,12 @@ async function add(found) {
   $('add-problem').textContent = '';
   try {
     // The browser would resolve these segments in the URL, and the request could reach another endpoint.
-    if (names.some((name) => name === '.' || name === '..')) throw new Problem('No folder is named “.” or “..”.');
+    if (names.some((name) => name === '.' || name === '..')) throw new UploadError('A folder name cannot be “.” or “..”.');
     for await (const [file, name] of found) {
       const path = folder + name;
-      if (IN_WORK.includes(transfers.get(path)?.state)) continue;
+      if (ACTIVE_STATES.includes(transfers.get(path)?.state)) continue;
       if (transfers.size >= FILES_MAX) {
-        throw new Problem(`This page takes ${FILES_MAX} files at once. “hay put -r” takes any number.`);
+        throw new UploadError(`This page accepts at most ${FILES_MAX} files at a time. Use “hay put -r” for more.`);
       }
       transfers.get(path)?.row.remove();
       transfers.delete(path);
@@ -483,31 +483,31 @@ async function add(found) {
   } catch (problem) {
     $('add-problem').textContent = problem.message;
   }
-  before();
+  showUnfinished();
   next();
 }
 
 /** Yields `[file, path]` for a dropped file, or recursively for every file in a dropped folder. */
-async function* within(entry, front = '') {
-  const asked = (ask) => new Promise(ask).catch(() => {
-    throw new Problem(`${front}${entry.name} can’t be read.`);
+async function* walkEntry(entry, prefix = '') {
+  const promisify = (executor) => new Promise(executor).catch(() => {
+    throw new UploadError(`${prefix}${entry.name} can’t be read.`);
   });
   if (entry.isFile) {
-    yield [await asked((done, failed) => entry.file(done, failed)), front + entry.name];
+    yield [await promisify((done, failed) => entry.file(done, failed)), prefix + entry.name];
     return;
   }
   const reader = entry.createReader();
   for (;;) {
     // `readEntries` returns a folder's entries in batches.
-    const some = await asked((done, failed) => reader.readEntries(done, failed));
-    if (!some.length) return;
-    for (const one of some) yield* within(one, `${front}${entry.name}/`);
+    const batch = await promisify((done, failed) => reader.readEntries(done, failed));
+    if (!batch.length) return;
+    for (const item of batch) yield* walkEntry(item, `${prefix}${entry.name}/`);
   }
 }
 
 async function* dropped(items) {
   for (const { entry, file } of items) {
-    if (entry) yield* within(entry);
+    if (entry) yield* walkEntry(entry);
     else if (file) yield [file, file.name];
   }
 }
@@ -542,11 +542,11 @@ addEventListener('drop', (event) => {
   if (!$('room').hidden) add(dropped(found));
 });
 
-$('folder').addEventListener('change', ({ target }) => tab.setItem('folder', target.value));
+$('folder').addEventListener('change', ({ target }) => tabStorage.setItem('folder', target.value));
 $('folder').addEventListener('input', () => {
-  $('whose').textContent = whose($('folder').value, who);
+  $('whose').textContent = describeOwner($('folder').value, identity);
 });
-$('policy').addEventListener('change', () => all('asking').forEach((transfer) => transfer.settle()));
+$('policy').addEventListener('change', () => all('asking').forEach((transfer) => transfer.applyConflictPolicy()));
 function pauseAll() {
   // Pause waiting transfers first, or they would start as the running ones are paused.
   [...all('waiting'), ...all('running')].forEach((transfer) => transfer.pause());
@@ -558,13 +558,13 @@ $('clear').addEventListener('click', () => {
     transfers.delete(path);
     row.remove();
   }
-  total();
+  drawTotals();
   $('choose-files').focus();
 });
 
-addEventListener('online', () => all('failed').filter(({ isOffline }) => isOffline).forEach((one) => one.resume()));
+addEventListener('online', () => all('failed').filter(({ isOffline }) => isOffline).forEach((item) => item.resume()));
 addEventListener('beforeunload', (event) => {
-  if (all(...IN_WORK).length) event.preventDefault();
+  if (all(...ACTIVE_STATES).length) event.preventDefault();
 });
 
 /* Unfinished uploads from earlier visits, as stored by tus-js-client. */
@@ -572,15 +572,15 @@ addEventListener('beforeunload', (event) => {
 async function unfinished() {
   if (!tus.canStoreURLs) return [];
   const storage = tus.defaultOptions.urlStorage;
-  const ours = (await storage.findAllUploads()).filter(({ urlStorageKey }) => urlStorageKey.startsWith(`tus::${MARK}`));
-  const oldest = Date.now() - KEPT_DAYS * 86_400_000;
+  const ours = (await storage.findAllUploads()).filter(({ urlStorageKey }) => urlStorageKey.startsWith(`tus::${FINGERPRINT_PREFIX}`));
+  const oldest = Date.now() - RESUME_DAYS * 86_400_000;
   const [old, rest] = [[], []];
-  for (const one of ours) (Date.parse(one.creationTime) < oldest ? old : rest).push(one);
+  for (const item of ours) (Date.parse(item.creationTime) < oldest ? old : rest).push(item);
   old.forEach(({ urlStorageKey }) => storage.removeUpload(urlStorageKey));
   return rest.filter(({ metadata }) => !transfers.has(metadata.path));
 }
 
-async function before() {
+async function showUnfinished() {
   const left = await unfinished();
   $('before').hidden = !left.length;
   const shown = left.slice(0, 10).map(({ metadata }) => `/${metadata.path}`);
@@ -596,97 +596,97 @@ $('forget').addEventListener('click', async () => {
     await tus.Upload.terminate(uploadUrl, { headers, retryDelays: null }).catch(() => {});
     await tus.defaultOptions.urlStorage.removeUpload(urlStorageKey);
   }
-  await before();
+  await showUnfinished();
   $('choose-files').focus();
 });
 
 /* Authentication. */
 
 /** Returns the identity that a token belongs to. */
-async function holder(candidate) {
-  if (!/^[\x21-\x7e]+$/.test(candidate)) throw new Problem('A token has neither spaces nor special characters.');
-  return (await ask('/api/nfs/whoami', {}, candidate)).json();
+async function fetchIdentity(candidate) {
+  if (!/^[\x21-\x7e]+$/.test(candidate)) throw new UploadError('A token cannot contain spaces or special characters.');
+  return (await apiRequest('/api/nfs/whoami', {}, candidate)).json();
 }
 
 /** Describes the tenant or shared namespace that owns files uploaded to `folder`. */
-function whose(folder, { tenant_name: tenant }) {
+function describeOwner(folder, { tenant_name: tenant }) {
   const [first = '', second] = folder.split('/').filter(Boolean);
   if (first.startsWith('tenant:')) return `tenant ${first.slice('tenant:'.length)}`;
   return first === 'shared' && second ? `the shared namespace ${second}` : `tenant ${tenant}`;
 }
 
-async function enter(candidate) {
+async function signIn(candidate) {
   const problem = $('door-problem');
   problem.textContent = '';
   try {
-    const last = who.tenant;
-    who = await holder(candidate);
+    const last = identity.tenant;
+    identity = await fetchIdentity(candidate);
     // Files queued for one tenant must not go to another, either now or by an automatic retry when the
     // browser comes back online.
-    if (last && last !== who.tenant) {
+    if (last && last !== identity.tenant) {
       pauseAll();
       all('asking').forEach((transfer) => transfer.pause());
       all('failed').forEach((transfer) => Object.assign(transfer, { isOffline: false }));
     }
     token = candidate;
-    tab.setItem('token', token);
+    tabStorage.setItem('token', token);
     $('token').value = '';
-    $('who').textContent = who.user ? `${who.user} of ${who.tenant_name}` : `Tenant ${who.tenant_name}`;
-    $('whose').textContent = whose($('folder').value, who);
+    $('who').textContent = identity.user ? `${identity.user} of ${identity.tenant_name}` : `Tenant ${identity.tenant_name}`;
+    $('whose').textContent = describeOwner($('folder').value, identity);
     for (const [id, hidden] of [['door', true], ['account', false], ['room', false]]) $(id).hidden = hidden;
     $('choose-files').focus();
-    await before();
+    await showUnfinished();
     next();
   } catch ({ status, message }) {
-    leave(message);
+    signOut(message);
     if (status !== 401) $('token').value = candidate;
   }
 }
 
-/** Signs out and prompts for another token, showing `why` as the reason. */
-function leave(why = '') {
+/** Signs out and prompts for another token, showing `reason` as the reason. */
+function signOut(reason = '') {
   token = '';
-  tab.setItem('token', '');
+  tabStorage.setItem('token', '');
   $('door').hidden = false;
   $('account').hidden = true;
-  $('door-problem').textContent = why;
+  $('door-problem').textContent = reason;
   $('token').focus();
 }
 
-/** Sets the destination folder to `path` and signs in with the token `given`. */
-function settle(given, path) {
+/** Sets the destination folder to `path` and signs in with the token `candidate`. */
+function applySettings(candidate, path) {
   if (path) {
     $('folder').value = path;
-    tab.setItem('folder', path);
-    $('whose').textContent = whose(path, who);
+    tabStorage.setItem('folder', path);
+    $('whose').textContent = describeOwner(path, identity);
   }
-  if (!given) leave();
-  else if (given !== token) enter(given);
+  if (!candidate) signOut();
+  else if (candidate !== token) signIn(candidate);
 }
 
 /** Reads `#token=…&path=…` and removes it from the URL, so that the token is not displayed or shared. */
-function arrive() {
-  const said = new URLSearchParams(location.hash.slice(1));
-  if (said.size) history.replaceState(null, '', location.pathname + location.search);
-  const [had, folder] = [token || tab.getItem('token'), tab.getItem('folder')];
-  const [given, path] = [said.get('token') ?? had, said.get('path') ?? folder];
-  if (!had || (given === had && path === folder)) {
-    settle(given, path);
+function readLink() {
+  const link = new URLSearchParams(location.hash.slice(1));
+  if (link.size) history.replaceState(null, '', location.pathname + location.search);
+  const [currentToken, folder] = [token || tabStorage.getItem('token'), tabStorage.getItem('folder')];
+  const [candidate, path] = [link.get('token') ?? currentToken, link.get('path') ?? folder];
+  if (!currentToken || (candidate === currentToken && path === folder)) {
+    applySettings(candidate, path);
     return;
   }
   // Links are untrusted. If the tab already has a token, keep it and the folder until the user confirms.
-  settle(had, folder);
-  propose({ given, path });
+  applySettings(currentToken, folder);
+  confirmLink({ candidate, path });
 }
 
-async function propose(said) {
-  offer = said;
-  const folder = said.path || '/';
-  let owner = 'somebody whom the server does not know';
+async function confirmLink(link) {
+  pendingLink = link;
+  const folder = link.path || '/';
+  let owner = 'an unknown account';
   try {
-    owner = whose(folder, await holder(said.given));
+    owner = describeOwner(folder, await fetchIdentity(link.candidate));
   } catch { /* Keep the default description. */ }
-  if (offer !== said) return;
+  if (pendingLink !== link) return;
   $('offered').textContent = `${owner}, into the folder ${folder}`;
   $('offer').hidden = false;
   $('decline').focus();
@@ -694,21 +694,21 @@ async function propose(said) {
 
 for (const id of ['accept', 'decline']) {
   $(id).addEventListener('click', () => {
-    const { given, path } = offer;
-    offer = undefined;
+    const { candidate, path } = pendingLink;
+    pendingLink = undefined;
     $('offer').hidden = true;
-    if (id === 'accept') settle(given, path);
+    if (id === 'accept') applySettings(candidate, path);
     $('choose-files').focus();
   });
 }
 
 $('door').addEventListener('submit', (event) => {
   event.preventDefault();
-  enter($('token').value.trim());
+  signIn($('token').value.trim());
 });
 $('leave').addEventListener('click', () => {
   pauseAll();
-  leave();
+  signOut();
 });
-addEventListener('hashchange', arrive);
-arrive();
+addEventListener('hashchange', readLink);
+readLink();

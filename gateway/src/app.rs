@@ -4,45 +4,46 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_client::Writer;
-use hay_client::filer::{Caller, Whoami};
+use hay_client::filer::{Caller, TokenHash, Whoami};
+use hay_common::encryption::{Encryption, RequiredEncryption};
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::CHANGES_WAITING_MAX;
-use hay_proto::rpc::sealed::Seals;
+use hay_common::limits::CHANGES_LONG_POLLS_MAX;
+use hay_proto::rpc::secrets::SecretCipher;
 use http::HeaderMap;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::auth::Authenticated;
-use crate::callers::Callers;
-use crate::coding::Coding;
-use crate::compose::Turns;
+use crate::chunk_codec::ChunkCodec;
 use crate::config::{GatewayConfig, GatewayDeps};
 use crate::download::weights::Weights;
 use crate::encryption::Secrets;
-use crate::ingest::body::{BodyRules, EndMark, STOPPING_PATIENCE};
-use crate::ingest::cutter::Boundaries;
-use crate::memory::answers::AnswerMemory;
+use crate::fair_share::FairLimit;
+use crate::ingest::body::{BodyRules, EndDetection, SHUTDOWN_STALL_TIMEOUT};
+use crate::ingest::boundaries::{BoundaryFinder, GearTable};
 use crate::memory::archives::ArchiveMemory;
-use crate::memory::aside::AsideRoom;
 use crate::memory::downloads::DownloadMemory;
 use crate::memory::gauge::BufferGauge;
+use crate::memory::responses::ResponseMemory;
+use crate::memory::spill::SpillDir;
 use crate::memory::uploads::UploadMemory;
 use crate::meters::Meters;
 use crate::oidc::Issuers;
 use crate::passwords::Passwords;
-use crate::portions::Shared;
-use crate::resumable::check::Checks;
+use crate::path_locks::PathLocks;
+use crate::resumable::rereads::Rereads;
+use crate::tenant_cache::TenantCache;
 use crate::tokens::Tokens;
 
 /// The time of a readiness check, and a (role, reason) pair for each role that was not ready.
 pub(crate) type Readiness = (Duration, Vec<(String, String)>);
 
 /// Per-tenant and per-token shares of the gateway's concurrency limits.
-pub(crate) struct CallerPortions {
-    pub(crate) requests: Shared,
-    pub(crate) bodies: Shared,
-    pub(crate) watchers: Shared,
+pub(crate) struct FairLimits {
+    pub(crate) requests: FairLimit,
+    pub(crate) bodies: FairLimit,
+    pub(crate) watchers: FairLimit,
 }
 
 /// The components and memory budgets of one gateway.
@@ -54,16 +55,16 @@ pub(crate) struct App {
     pub(crate) uploads: UploadMemory,
     pub(crate) downloads: DownloadMemory,
     pub(crate) archives: ArchiveMemory,
-    pub(crate) answers: AnswerMemory,
-    pub(crate) coding: Arc<Coding>,
+    pub(crate) response_memory: ResponseMemory,
+    pub(crate) chunk_codec: Arc<ChunkCodec>,
     /// Secrets for content encryption.
     pub(crate) secrets: Secrets,
     /// Keyed table for content-defined chunk boundaries.
-    pub(crate) boundaries: Arc<Boundaries>,
+    pub(crate) boundaries: Arc<GearTable>,
     pub(crate) buffers: BufferGauge,
     pub(crate) meters: Meters,
     /// Bytes of partially received request headers.
-    pub(crate) heads: BufferGauge,
+    pub(crate) partial_headers: BufferGauge,
     /// One permit per request in flight.
     pub(crate) requests: Arc<Semaphore>,
     /// One permit per upload being received. Separate from `requests`, so that slow senders do not block
@@ -72,21 +73,21 @@ pub(crate) struct App {
     /// One permit per request waiting on the change feed.
     pub(crate) watchers: Arc<Semaphore>,
     /// Each caller's share of the three limits above.
-    pub(crate) portions: CallerPortions,
-    pub(crate) callers: Callers,
+    pub(crate) fair_limits: FairLimits,
+    pub(crate) tenant_cache: TenantCache,
     /// The weights with which callers' reads count towards heat.
     pub(crate) weights: Weights,
     /// Resumable uploads whose digests are being verified.
-    pub(crate) checks: Checks,
+    pub(crate) rereads: Rereads,
     /// Per-file locks for PATCH.
-    pub(crate) changing: Turns,
+    pub(crate) patch_locks: PathLocks,
     pub(crate) passwords: Passwords,
     /// Issues and verifies temporary tokens.
     pub(crate) tokens: Tokens,
     /// Verifies tokens from external issuers.
     pub(crate) issuers: Issuers,
     /// Encrypts API key secrets for storage in the filer.
-    pub(crate) seals: Seals,
+    pub(crate) seals: SecretCipher,
     /// The cached result of the last readiness check.
     pub(crate) readiness: tokio::sync::Mutex<Option<Readiness>>,
     /// Cancelled when shutdown begins.
@@ -99,41 +100,41 @@ impl App {
     pub(crate) fn new(
         config: GatewayConfig,
         deps: GatewayDeps,
-        aside: Option<AsideRoom>,
+        spill: Option<SpillDir>,
         stopping: CancellationToken,
     ) -> Arc<Self> {
         let buffers = BufferGauge::default();
-        let places = [config.requests_max, config.bodies_max, CHANGES_WAITING_MAX];
-        let [requests, bodies, watchers] = places.map(|places| Arc::new(Semaphore::new(places)));
-        let portions = CallerPortions {
-            requests: Shared::of(&requests, config.requests_max),
-            bodies: Shared::of(&bodies, config.bodies_max),
-            watchers: Shared::of(&watchers, CHANGES_WAITING_MAX),
+        let limits = [config.requests_max, config.bodies_max, CHANGES_LONG_POLLS_MAX];
+        let [requests, bodies, watchers] = limits.map(|limits| Arc::new(Semaphore::new(limits)));
+        let fair_limits = FairLimits {
+            requests: FairLimit::new(&requests, config.requests_max),
+            bodies: FairLimit::new(&bodies, config.bodies_max),
+            watchers: FairLimit::new(&watchers, CHANGES_LONG_POLLS_MAX),
         };
         Arc::new(Self {
-            uploads: UploadMemory::new(config.ledger(), deps.clock.clone(), buffers.clone(), aside),
+            uploads: UploadMemory::new(config.ledger(), deps.clock.clone(), buffers.clone(), spill),
             downloads: DownloadMemory::new(config.download_budget_bytes, buffers.clone()),
             archives: ArchiveMemory::default(),
-            answers: AnswerMemory::new(buffers.clone()),
-            coding: Coding::new(&config, buffers.clone()),
+            response_memory: ResponseMemory::new(buffers.clone()),
+            chunk_codec: ChunkCodec::new(&config, buffers.clone()),
             secrets: Secrets::new(config.masters.clone(), deps.clock.clone()),
             writer: Writer::new(deps.master.clone(), deps.volumes.clone(), deps.random.clone()),
             buffers,
             meters: Meters::new(),
-            heads: BufferGauge::default(),
+            partial_headers: BufferGauge::default(),
             requests,
             bodies,
             watchers,
-            portions,
-            callers: Callers::default(),
+            fair_limits,
+            tenant_cache: TenantCache::default(),
             weights: Weights::new(&config),
-            checks: Checks::default(),
-            changing: Turns::default(),
+            rereads: Rereads::default(),
+            patch_locks: PathLocks::default(),
             passwords: Passwords::default(),
             tokens: Tokens::new(&deps.key),
             issuers: Issuers::new(&config.oidc, &deps.clock),
-            seals: deps.key.seals("secrets of keys"),
-            boundaries: Arc::new(Boundaries::new(&deps.key.derive("boundaries of chunks"))),
+            seals: deps.key.cipher("secrets of keys"),
+            boundaries: Arc::new(GearTable::new(&deps.key.derive("boundaries of chunks"))),
             readiness: tokio::sync::Mutex::new(None),
             stopping,
             tasks: TaskTracker::new(),
@@ -142,14 +143,22 @@ impl App {
         })
     }
 
-    /// Takes a concurrency permit without waiting.
+    /// Returns the content-defined chunker for a destination with this encryption. Under `tenant` encryption,
+    /// the boundaries derive from the tenant's own secret.
     ///
     /// # Errors
-    /// Returns `overloaded` if none is free.
-    pub(crate) fn enter(places: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Failure> {
-        Arc::clone(places)
-            .try_acquire_owned()
-            .map_err(|_| Failure::new(ErrorCode::Overloaded, "too many requests are in work: try again"))
+    /// Returns `key_unavailable` if that secret cannot be unwrapped.
+    pub(crate) async fn boundary_finder(
+        &self,
+        seal: Option<&RequiredEncryption>,
+    ) -> Result<BoundaryFinder, Failure> {
+        let boundaries = match seal.filter(|seal| seal.encryption == Encryption::Tenant) {
+            Some(seal) => {
+                Arc::new(GearTable::new(&self.secrets.unwrap_cached(&seal.key).await?.boundary_key()))
+            }
+            None => Arc::clone(&self.boundaries),
+        };
+        Ok(BoundaryFinder::new(boundaries))
     }
 
     /// Whether shutdown has begun.
@@ -159,10 +168,14 @@ impl App {
 
     /// Returns the rate limits and framing rules for a request body in this HTTP version.
     pub(crate) fn body_rules(&self, version: http::Version) -> BodyRules {
-        let end = if version == http::Version::HTTP_2 { EndMark::Flag } else { EndMark::Given };
+        let end = if version == http::Version::HTTP_2 {
+            EndDetection::EndStreamFlag
+        } else {
+            EndDetection::Framing
+        };
         let (rate, pressure) = (self.config.rate(), self.config.pressure());
         let stopping = self.stopping.clone();
-        BodyRules { rate, pressure, end, stopping, stopping_patience: STOPPING_PATIENCE }
+        BodyRules { rate, pressure, end, stopping, shutdown_stall_timeout: SHUTDOWN_STALL_TIMEOUT }
     }
 
     /// Parses the bearer token and verifies what the gateway can. The filer does the rest on each call.
@@ -178,24 +191,28 @@ impl App {
 
     /// Requires a cluster administrator, and returns the caller's identity.
     pub(crate) async fn administrator(&self, caller: &Authenticated) -> Result<Whoami, Failure> {
-        let who = self.deps.filer.administrator(token(caller), "").await.map_err(who_may_ask)?;
-        if who.principal.administrator {
-            return Ok(who);
+        let identity =
+            self.deps.filer.administrator(token(caller), "").await.map_err(explain_filer_outage)?;
+        if identity.principal.administrator {
+            return Ok(identity);
         }
-        Err(Failure::new(ErrorCode::Forbidden, "only the cluster's administrator may see this"))
+        Err(Failure::new(ErrorCode::Forbidden, "this request requires a cluster administrator"))
     }
 
     /// Requires a tenant manager or a cluster administrator, and returns the caller's identity.
     pub(crate) async fn manager(&self, caller: &Authenticated) -> Result<Whoami, Failure> {
-        self.deps.filer.manager(token(caller)).await.map_err(who_may_ask)
+        self.deps.filer.manager(token(caller)).await.map_err(explain_filer_outage)
     }
 }
 
 /// Explains that authorisation failed because the filer is unreachable.
-fn who_may_ask(failure: Failure) -> Failure {
+fn explain_filer_outage(failure: Failure) -> Failure {
     match failure.code {
         ErrorCode::Unavailable | ErrorCode::NotLeader | ErrorCode::DeadlineExceeded => {
-            let text = format!("the filer, which knows who may ask, does not answer: {}", failure.message);
+            let text = format!(
+                "cannot authorise the request because the filer does not answer: {}",
+                failure.message
+            );
             Failure::new(failure.code, text)
         }
         _ => failure,
@@ -204,5 +221,5 @@ fn who_may_ask(failure: Failure) -> Failure {
 
 /// Converts the caller to the form used in internal calls.
 pub(crate) fn token(caller: &Authenticated) -> Caller {
-    Caller { token_hash: caller.token_hash(), tree: caller.tree() }
+    Caller { token: TokenHash(caller.token_hash()), tree: caller.tree() }
 }

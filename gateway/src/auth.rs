@@ -23,9 +23,9 @@ pub(crate) struct Authenticated {
     /// The tree to operate on, if not the caller's own. The filer checks access to it.
     tree: Option<TenantId>,
     /// Expiry of a temporary or external token, in Unix milliseconds. `None` for an API key.
-    ends_ms: Option<u64>,
+    expires_ms: Option<u64>,
     /// Whether the token comes from an external issuer.
-    is_vouched_for: bool,
+    is_external: bool,
 }
 
 impl Authenticated {
@@ -41,33 +41,33 @@ impl Authenticated {
     ) -> Result<Self, Failure> {
         let mut values = headers.get_all(AUTHORIZATION).iter();
         let (Some(value), None) = (values.next(), values.next()) else {
-            return Err(refused("send one header \"Authorization: Bearer TOKEN\""));
+            return Err(unauthenticated("send exactly one header \"Authorization: Bearer TOKEN\""));
         };
-        let text = value.to_str().map_err(|_| refused("the Authorization header is not ASCII"))?;
+        let text = value.to_str().map_err(|_| unauthenticated("the Authorization header is not ASCII"))?;
         let (scheme, token) = text.trim().split_once(' ').unwrap_or((text, ""));
         let token = token.trim();
         if !scheme.eq_ignore_ascii_case("bearer") {
-            return Err(refused("the scheme of the Authorization header is not Bearer"));
+            return Err(unauthenticated("the scheme of the Authorization header is not Bearer"));
         }
-        if let Some((token_hash, ends_ms)) = issuers.verify(token).await? {
-            return Ok(Self { token_hash, tree: None, ends_ms: Some(ends_ms), is_vouched_for: true });
+        if let Some((token_hash, expires_ms)) = issuers.verify(token).await? {
+            return Ok(Self { token_hash, tree: None, expires_ms: Some(expires_ms), is_external: true });
         }
         if token.is_empty() || token.len() > TOKEN_BYTES_MAX || token.contains([' ', '\t']) {
-            return Err(refused("the bearer token is empty, too long or has spaces in it"));
+            return Err(unauthenticated("the bearer token is empty, too long or contains spaces"));
         }
-        let (token_hash, ends_ms) = match tokens.verify(token, clock)? {
-            Some((hash, ends_ms)) => (hash, Some(ends_ms)),
+        let (token_hash, expires_ms) = match tokens.verify(token, clock)? {
+            Some((hash, expires_ms)) => (hash, Some(expires_ms)),
             None => (Sha256::digest(token.as_bytes()).into(), None),
         };
-        Ok(Self { token_hash, tree: None, ends_ms, is_vouched_for: false })
+        Ok(Self { token_hash, tree: None, expires_ms, is_external: false })
     }
 
     /// Rewords an `unauthenticated` error for an external identity that maps to no user, which the filer
     /// reports as an unknown key. The message reveals nothing about other users.
-    pub(crate) fn explained(&self, failure: Failure) -> Failure {
+    pub(crate) fn explain_failure(&self, failure: Failure) -> Failure {
         match failure.code {
-            ErrorCode::Unauthenticated if self.is_vouched_for => {
-                refused("the bearer token is good, but the identity in it has no user here")
+            ErrorCode::Unauthenticated if self.is_external => {
+                unauthenticated("the bearer token is valid, but its identity is not mapped to a user")
             }
             _ => failure,
         }
@@ -77,9 +77,9 @@ impl Authenticated {
     ///
     /// # Errors
     /// Returns `unauthenticated` once the token has expired.
-    pub(crate) fn is_still_good(&self, clock: &dyn Clock) -> Result<(), Failure> {
-        match self.ends_ms.is_some_and(|end| end <= clock.wall_ms()) {
-            true => Err(refused("the time of the bearer token is over")),
+    pub(crate) fn check_not_expired(&self, clock: &dyn Clock) -> Result<(), Failure> {
+        match self.expires_ms.is_some_and(|end| end <= clock.wall_ms()) {
+            true => Err(unauthenticated("the bearer token has expired")),
             false => Ok(()),
         }
     }
@@ -89,12 +89,12 @@ impl Authenticated {
     ///
     /// # Errors
     /// Returns `forbidden` for a temporary or external token.
-    pub(crate) fn may_get_secrets(&self) -> Result<(), Failure> {
-        match self.ends_ms {
+    pub(crate) fn require_api_key(&self) -> Result<(), Failure> {
+        match self.expires_ms {
             None => Ok(()),
             Some(_) => Err(Failure::new(
                 ErrorCode::Forbidden,
-                "this takes a key itself, and no token that is good for a while only",
+                "this request requires an API key; temporary and external tokens are not accepted",
             )),
         }
     }
@@ -110,8 +110,8 @@ impl Authenticated {
     }
 
     /// Whether the token comes from an external issuer. The user it maps to can change.
-    pub(crate) fn is_vouched_for(&self) -> bool {
-        self.is_vouched_for
+    pub(crate) fn is_external(&self) -> bool {
+        self.is_external
     }
 
     /// SHA-256 of the token, by which the filer identifies it.
@@ -120,8 +120,8 @@ impl Authenticated {
     }
 }
 
-fn refused(why: &str) -> Failure {
-    Failure::new(ErrorCode::Unauthenticated, format!("no access without a token: {why}"))
+fn unauthenticated(reason: &str) -> Failure {
+    Failure::new(ErrorCode::Unauthenticated, format!("authentication failed: {reason}"))
 }
 
 #[cfg(test)]
@@ -138,8 +138,8 @@ mod tests {
 
     impl Authenticated {
         /// Marks the caller as using an external issuer's token.
-        pub(crate) fn vouched_for(self) -> Self {
-            Self { is_vouched_for: true, ..self }
+        pub(crate) fn external(self) -> Self {
+            Self { is_external: true, ..self }
         }
     }
 
@@ -156,11 +156,11 @@ mod tests {
         let issuers = Issuers::new(&OidcConfig::default(), &clock);
         let tokens = tokens(1);
         let read = Authenticated::from_headers(&map, (&tokens, &issuers), clock.as_ref());
-        read.now_or_never().expect("nobody has to be asked")
+        read.now_or_never().expect("parsing an API key needs no I/O")
     }
 
     #[test]
-    fn one_bearer_token_and_nothing_else() {
+    fn exactly_one_bearer_token_is_required() {
         let expected: [u8; 32] = Sha256::digest(b"secret").into();
         for good in ["Bearer secret", "bearer secret", "BEARER   secret", " Bearer secret "] {
             assert_eq!(read(&[good.as_bytes()]).unwrap().token_hash(), expected, "{good:?}");
@@ -183,31 +183,31 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_was_issued_stands_for_its_key_until_its_time_is_over() {
+    fn temporary_token_acts_as_its_key_until_expiry() {
         let random = SeededRandom::shared(1);
         let issue = |seed, expires_ms| tokens(seed).issue([0xab; 32], expires_ms, random.as_ref());
-        let show = |token: &str| read(&[format!("Bearer {token}").as_bytes()]);
-        let good = show(&issue(1, 1_001)).unwrap();
+        let present = |token: &str| read(&[format!("Bearer {token}").as_bytes()]);
+        let good = present(&issue(1, 1_001)).unwrap();
         assert_eq!(good.token_hash(), [0xab; 32]);
-        let is_good_at = |ms| good.is_still_good(ManualClock::at(ms).as_ref()).is_ok();
-        assert!(is_good_at(1_000) && !is_good_at(1_001), "what began before its end does not outlast it");
-        assert!(good.may_get_secrets().is_err() && show("hay_secret").unwrap().may_get_secrets().is_ok());
-        let refused = |token: &str| show(token).err().map(|failure| failure.code);
+        let is_valid_at = |ms| good.check_not_expired(ManualClock::at(ms).as_ref()).is_ok();
+        assert!(is_valid_at(1_000) && !is_valid_at(1_001), "a running request does not outlive its token");
+        assert!(good.require_api_key().is_err() && present("hay_secret").unwrap().require_api_key().is_ok());
+        let error_code = |token: &str| present(token).err().map(|failure| failure.code);
         for bad in [issue(1, 1_000), issue(2, 2_000), issue(1, 2_000) + "0", "hayt_".to_owned()] {
-            assert_eq!(refused(&bad), Some(ErrorCode::Unauthenticated), "{bad}");
+            assert_eq!(error_code(&bad), Some(ErrorCode::Unauthenticated), "{bad}");
         }
         let token = issue(1, 2_000);
-        assert!(!token.contains(&hex::encode([0xab; 8])), "what the filer knows a key by stays hidden");
+        assert!(!token.contains(&hex::encode([0xab; 8])), "the key's hash is masked");
         for at in "hayt_".len()..token.len() {
             let mut changed = token.clone().into_bytes();
             changed[at] = if changed[at] == b'0' { b'1' } else { b'0' };
-            assert!(refused(std::str::from_utf8(&changed).unwrap()).is_some(), "digit {at}");
-            assert!(refused(&token[..at]).is_some(), "cut at {at}");
+            assert!(error_code(std::str::from_utf8(&changed).unwrap()).is_some(), "digit {at}");
+            assert!(error_code(&token[..at]).is_some(), "cut at {at}");
         }
     }
 
     #[test]
-    fn a_refusal_never_shows_the_token() {
+    fn errors_never_contain_the_token() {
         let failure = read(&[b"Basic topsecret"]).err().unwrap();
         assert!(!failure.message.contains("topsecret"));
     }

@@ -19,12 +19,12 @@ use metrics_exporter_prometheus::PrometheusHandle;
 
 use crate::encryption::MasterKeys;
 use crate::limits::{
-    ASIDE_BYTES_MAX, ASIDE_PAUSE, ASIDE_WORTH_BYTES, ASIDE_WRITES_MAX, BODY_BYTES_PER_S_MIN, BODY_PARK_IDLE,
-    BODY_PRESSURE_BYTES_PER_S, BODY_PRESSURE_IDLE, BODY_PRESSURE_WINDOW, BODY_RATE_WINDOW, BODY_ROOM_WAIT,
-    CHUNK_BUDGET_CODING_PERCENT, CHUNK_BUDGET_OPEN_PERCENT, HTTP_BODIES_MAX, HTTP_IDLE_TIMEOUT,
-    SHUTDOWN_GRACE, SMALL_BODY_BYTES_MAX,
+    BODY_BYTES_PER_S_MIN, BODY_MEMORY_TIMEOUT, BODY_PARK_IDLE, BODY_PRESSURE_BYTES_PER_S, BODY_PRESSURE_IDLE,
+    BODY_PRESSURE_WINDOW, BODY_RATE_WINDOW, CHUNK_BUDGET_CODING_PERCENT, CHUNK_BUDGET_GROWING_PERCENT,
+    HTTP_BODIES_MAX, HTTP_IDLE_TIMEOUT, SHUTDOWN_GRACE, SMALL_BODY_BYTES_MAX, SPILL_BYTES_MAX,
+    SPILL_PREFERRED_BYTES_MIN, SPILL_RETRY_PAUSE, SPILL_WRITES_MAX,
 };
-use crate::memory::ledger::{AsideLimits, LedgerLimits};
+use crate::memory::ledger::{LedgerLimits, SpillLimits};
 use crate::memory::rate::RateLimits;
 use crate::oidc::OidcConfig;
 
@@ -52,11 +52,11 @@ pub struct GatewayConfig {
     pub lost_master_keys: Vec<String>,
     /// Directory to which partial chunks spill under memory pressure. It is created if missing, and leftover
     /// `aside-N` files are removed. It must be owned by the server's user and must not be a symbolic link.
-    /// Avoid a tmpfs, where up to `aside_bytes_max` would still occupy memory. With `None`, slow bodies are
+    /// Avoid a tmpfs, where up to `spill_bytes_max` would still occupy memory. With `None`, slow bodies are
     /// evicted instead of spilled.
-    pub aside_dir: Option<PathBuf>,
+    pub spill_dir: Option<PathBuf>,
     /// Maximum bytes spilled to disk.
-    pub aside_bytes_max: usize,
+    pub spill_bytes_max: usize,
     /// Free disk space that spilling must leave for stored data, in bytes.
     pub free_space_reserve_bytes: u64,
     /// Memory budget for download read-ahead, in bytes.
@@ -91,8 +91,8 @@ impl Default for GatewayConfig {
             compress: true,
             masters: None,
             lost_master_keys: Vec::new(),
-            aside_dir: None,
-            aside_bytes_max: ASIDE_BYTES_MAX,
+            spill_dir: None,
+            spill_bytes_max: SPILL_BYTES_MAX,
             free_space_reserve_bytes: FREE_SPACE_RESERVE_BYTES,
             download_budget_bytes: DOWNLOAD_BUDGET_BYTES,
             body_bytes_per_s_min: BODY_BYTES_PER_S_MIN,
@@ -130,24 +130,24 @@ impl GatewayConfig {
 
     pub(crate) fn ledger(&self) -> LedgerLimits {
         let small_bytes = self.share(CHUNK_BUDGET_SMALL_PERCENT);
-        let open_bytes = self.share(CHUNK_BUDGET_OPEN_PERCENT);
-        let taken = small_bytes + open_bytes + self.coding_bytes();
-        let slots = self.chunk_budget_bytes.saturating_sub(taken) / CHUNK_BYTES_MAX;
+        let growing_bytes = self.share(CHUNK_BUDGET_GROWING_PERCENT);
+        let reserved = small_bytes + growing_bytes + self.coding_bytes();
+        let slots = self.chunk_budget_bytes.saturating_sub(reserved) / CHUNK_BYTES_MAX;
         LedgerLimits {
             small_bytes,
-            small_each: SMALL_BODY_BYTES_MAX,
-            open_bytes,
+            small_buffer_max: SMALL_BODY_BYTES_MAX,
+            growing_bytes,
             // Without a slot, partial chunks could deadlock.
             slots: slots.max(1),
             park_idle: BODY_PARK_IDLE,
             pressure_idle: BODY_PRESSURE_IDLE.min(self.body_rate_window),
-            wait_max: BODY_ROOM_WAIT,
-            aside: AsideLimits {
-                bytes: self.aside_bytes_max,
-                at_once: ASIDE_WRITES_MAX,
-                worth: ASIDE_WORTH_BYTES,
-                each: CHUNK_BYTES_MAX,
-                pause: ASIDE_PAUSE,
+            wait_max: BODY_MEMORY_TIMEOUT,
+            spill: SpillLimits {
+                bytes: self.spill_bytes_max,
+                concurrency: SPILL_WRITES_MAX,
+                preferred_min: SPILL_PREFERRED_BYTES_MIN,
+                buffer_max: CHUNK_BYTES_MAX,
+                pause: SPILL_RETRY_PAUSE,
             },
         }
     }

@@ -1,21 +1,23 @@
 //! The gateway: a stateless, streaming HTTP server in front of the internal services.
 //!
 //! A request is admitted and given an ID and a span (`server`), routed and authenticated (`routes`, `auth`),
-//! and parsed and validated (`request`). It then receives (`ingest`) or sends (`download`) data within the
-//! budgets of `memory`. The gateway asks the filer about files on every request, and caches no access
-//! decisions.
+//! and parsed and validated (`request`). A protocol-neutral operation (`operations`) then receives
+//! (`ingest`) or sends (`download`) data within the budgets of `memory`. The gateway asks the filer about
+//! files on every request, and caches no access decisions.
 
 mod app;
 mod archive;
 mod auth;
-mod callers;
-mod coding;
+mod caller_limits;
+mod chunk_codec;
 mod compose;
 mod config;
 mod download;
 mod encryption;
+mod fair_share;
 #[cfg(test)]
 mod faults;
+mod fingerprint;
 mod grpc;
 mod ingest;
 mod limits;
@@ -23,14 +25,17 @@ mod memory;
 mod meters;
 mod oidc;
 mod openapi;
+mod operations;
 mod outbound;
 mod passwords;
-mod portions;
+mod path_locks;
 mod reply;
 mod request;
 mod resumable;
 mod routes;
 mod server;
+mod tasks;
+mod tenant_cache;
 mod tokens;
 
 use std::net::SocketAddr;
@@ -43,7 +48,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use memory::aside::AsideRoom;
+use memory::spill::SpillDir;
 
 pub use config::{GatewayConfig, GatewayDeps, ReadyCheck};
 pub use encryption::{
@@ -60,14 +65,14 @@ const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The listener's address could not be determined.
-    #[error("the HTTP listener can't be used: {0}")]
+    #[error("cannot use the HTTP listener: {0}")]
     Listener(#[from] std::io::Error),
     /// The spill directory is unusable.
-    #[error("{0} can't be used to set bodies aside: {1}")]
-    Aside(PathBuf, std::io::Error),
+    #[error("cannot use {0} as the spill directory: {1}")]
+    SpillDir(PathBuf, std::io::Error),
     /// The gateway would serve unencrypted HTTP on a non-loopback address.
     #[error(
-        "{0} is reachable from other machines and the gateway speaks no TLS: listen on 127.0.0.1, or allow it with --insecure-no-tls"
+        "{0} is reachable from other machines and the gateway has no TLS; listen on 127.0.0.1, or pass --insecure-no-tls"
     )]
     BeyondLoopback(SocketAddr),
 }
@@ -110,17 +115,17 @@ impl Gateway {
             }
             tracing::warn!(
                 %address,
-                "HTTP WITHOUT TLS BEYOND LOOPBACK: tokens and files travel in the clear, whoever is on the way reads them"
+                "serving HTTP without TLS on a non-loopback address; tokens and files can be intercepted"
             );
         }
-        let aside = aside_room(&config, &deps).await?;
-        let app = app::App::new(config, deps, aside, shutdown.clone());
-        let upkeep = upkeep(Arc::clone(&app), shutdown.clone());
+        let spill = spill_dir(&config, &deps).await?;
+        let app = app::App::new(config, deps, spill, shutdown.clone());
+        let jobs = run_background_jobs(Arc::clone(&app), shutdown.clone());
         let serving = server::accept::run(Arc::clone(&app), listener, shutdown.clone());
         let task = tokio::spawn(async move {
-            tokio::join!(serving, upkeep);
+            tokio::join!(serving, jobs);
         });
-        tracing::info!(%address, "the gateway serves HTTP");
+        tracing::info!(%address, "gateway listening");
         Ok(Self { address, app, shutdown, task })
     }
 
@@ -134,7 +139,7 @@ impl Gateway {
     /// # Errors
     /// Returns the roles that are not ready, with the reasons.
     pub async fn ready(&self) -> Result<(), String> {
-        let reasons = routes::operations::reasons(&self.app).await;
+        let reasons = routes::health::not_ready_reasons(&self.app).await;
         if reasons.is_empty() {
             return Ok(());
         }
@@ -149,24 +154,24 @@ impl Gateway {
     pub async fn shutdown(self) {
         self.shutdown.cancel();
         if let Err(error) = self.task.await {
-            tracing::error!(%error, "the gateway's task ended badly");
+            tracing::error!(%error, "gateway task failed");
         }
     }
 }
 
-async fn aside_room(config: &GatewayConfig, deps: &GatewayDeps) -> Result<Option<AsideRoom>, StartError> {
-    let Some(dir) = config.aside_dir.clone() else { return Ok(None) };
+async fn spill_dir(config: &GatewayConfig, deps: &GatewayDeps) -> Result<Option<SpillDir>, StartError> {
+    let Some(dir) = config.spill_dir.clone() else { return Ok(None) };
     let (disk, reserve) = (deps.disk.clone(), config.free_space_reserve_bytes);
-    let room = tokio::task::spawn_blocking({
+    let opening = tokio::task::spawn_blocking({
         let dir = dir.clone();
-        move || AsideRoom::open(disk, dir, reserve)
+        move || SpillDir::open(disk, dir, reserve)
     });
-    let opened = room.await.unwrap_or_else(|broken| Err(std::io::Error::other(broken)));
-    opened.map(Some).map_err(|error| StartError::Aside(dir, error))
+    let opened = opening.await.unwrap_or_else(|join_error| Err(std::io::Error::other(join_error)));
+    opened.map(Some).map_err(|error| StartError::SpillDir(dir, error))
 }
 
-async fn upkeep(app: Arc<app::App>, shutdown: CancellationToken) {
-    let fold = async {
+async fn run_background_jobs(app: Arc<app::App>, shutdown: CancellationToken) {
+    let metrics_upkeep = async {
         loop {
             tokio::time::sleep(METRICS_UPKEEP).await;
             app.deps.metrics.run_upkeep();
@@ -174,9 +179,9 @@ async fn upkeep(app: Arc<app::App>, shutdown: CancellationToken) {
     };
     tokio::select! {
         () = shutdown.cancelled() => {}
-        () = fold => {}
-        () = app.issuers.keep_fresh() => {}
-        () = encryption::keep(&app) => {}
+        () = metrics_upkeep => {}
+        () = app.issuers.refresh_periodically() => {}
+        () = encryption::rewrap_periodically(&app) => {}
         () = encryption::monitor(&app) => {}
         () = app.secrets.renew_credentials() => {}
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hay_common::limits::{CUT_BYTES_MIN, FILE_CHUNKS_MAX, KIB, MIB};
+use hay_common::limits::{CDC_CHUNK_BYTES_MIN, FILE_CHUNKS_MAX, KIB, MIB};
 
 // ---- HTTP ----
 
@@ -21,11 +21,11 @@ pub const DOWNLOAD_PREFETCH_BYTES: usize = 2 * MIB;
 /// Ranges per request. A `Range` header with more is ignored.
 pub const RANGES_MAX: usize = 64;
 /// Ranges at most this far apart are merged, since the framing of a part is about as long.
-pub const RANGES_JOINED_BYTES: u64 = 128;
+pub const RANGE_MERGE_GAP_BYTES: u64 = 128;
 /// Archives that a gateway streams at once.
 pub const ARCHIVES_MAX: usize = 64;
 /// Small files that each archive reads ahead.
-pub const ARCHIVE_FILES_AHEAD: usize = 4;
+pub const ARCHIVE_PREFETCH_FILES: usize = 4;
 /// Total memory for the indexes of all zip archives in flight. Each entry takes about 100 bytes.
 pub const ARCHIVE_INDEX_BYTES_MAX: usize = 16 * MIB;
 /// Minimum rate of a request body. A slower body loses its buffer.
@@ -40,13 +40,13 @@ pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
 // ---- gateway buffers ----
 
 /// Percentage of the chunk budget for growing buffers, which need no slot. Slots get what the pools leave.
-pub const CHUNK_BUDGET_OPEN_PERCENT: usize = 25;
+pub const CHUNK_BUDGET_GROWING_PERCENT: usize = 25;
 /// Percentage of the chunk budget for compression and encryption output. It is taken from the slots.
 pub const CHUNK_BUDGET_CODING_PERCENT: usize = 12;
 /// Full-size chunk buffers kept for reuse, within the budget.
 pub const CHUNK_BUFFERS_SPARE_MAX: usize = 2;
 /// Spare buffers are freed after being unused for this long.
-pub const CHUNK_BUFFERS_KEPT: Duration = Duration::from_secs(1);
+pub const CHUNK_BUFFERS_SPARE_TTL: Duration = Duration::from_secs(1);
 /// Chunks encoded on threads at once; as many can be decoded. Each needs a context of about 200 KiB besides
 /// its data. Also the number of contexts kept for reuse.
 pub const CODEC_CONTEXTS_MAX: usize = 8;
@@ -59,18 +59,18 @@ pub const BODY_PARK_IDLE: Duration = Duration::from_millis(10);
 pub const DOWNLOAD_PIECE_BYTES: usize = 64 * KIB;
 /// Manifest entries that all downloads together may prefetch, so that a large file can be read to its end
 /// even if it is deleted meanwhile. Covers 512 GiB of data in about 9 MiB.
-pub const DOWNLOAD_CHUNKS_KNOWN_MAX: usize = 64 * 1024;
+pub const DOWNLOAD_PREFETCH_CHUNKS_MAX: usize = 64 * 1024;
 /// Total size of buffered responses waiting for their clients. Responses up to [`DOWNLOAD_PIECE_BYTES`] do
 /// not count.
-pub const ANSWERS_BYTES_MAX: usize = 64 * MIB;
+pub const RESPONSE_BUDGET_BYTES: usize = 64 * MIB;
 /// A client that reads nothing of a response for this long is disconnected.
-pub const HTTP_WRITE_STALL: Duration = Duration::from_secs(300);
+pub const HTTP_WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// Bytes of a rejected body that are read and discarded, so that the client sees the response.
 pub const DRAINED_BODY_BYTES_MAX: usize = 64 * MIB;
 /// How long a response waits for the rest of an unneeded body, so that the connection can be reused.
-pub const UNREAD_BODY_PATIENCE: Duration = Duration::from_millis(100);
+pub const UNREAD_BODY_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long a rejected body is drained.
-pub const DRAINED_BODY_TIME: Duration = Duration::from_secs(5);
+pub const DRAINED_BODY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Concurrent HTTP/2 streams per connection.
 pub const HTTP2_STREAMS_MAX: u32 = 64;
 /// HTTP/2 flow-control window per stream.
@@ -93,12 +93,12 @@ pub const OIDC_KEYS_MAX: usize = 64;
 /// Timeout for fetching an issuer's keys.
 pub const OIDC_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which an issuer's keys are refreshed.
-pub const OIDC_KEYS_FRESH: Duration = Duration::from_secs(600);
+pub const OIDC_REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 /// Minimum interval between fetches triggered by an unknown key. A request with such a key waits for the
 /// fetch.
-pub const OIDC_ASK_PAUSE: Duration = Duration::from_secs(1);
+pub const OIDC_FETCH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// How long cached keys remain valid while they cannot be refreshed.
-pub const OIDC_KEYS_KEPT: Duration = Duration::from_secs(24 * 3600);
+pub const OIDC_KEYS_TTL: Duration = Duration::from_secs(24 * 3600);
 /// Sizes of an RSA modulus that can be verified: 2,048 to 8,192 bits.
 pub const OIDC_RSA_MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 /// Requests waiting for issuers' keys.
@@ -109,29 +109,29 @@ pub const OIDC_LEEWAY: Duration = Duration::from_secs(60);
 // ---- shares between tenants ----
 
 /// Share passwords that a gateway hashes at once. Each takes a few tenths of a second of CPU time.
-pub const SHARE_PASSWORDS_AT_ONCE: usize = 1;
+pub const SHARE_PASSWORD_CONCURRENCY: usize = 1;
 /// Requests per gateway that are hashing a password or waiting to. Further requests get 503.
 pub const SHARE_PASSWORDS_WAITING_MAX: usize = 32;
 
 // ---- protection against clients that hold resources ----
 
 /// Tokens whose tenant a gateway caches.
-pub const CALLERS_KNOWN_MAX: usize = 16 * 1024;
+pub const CALLER_CACHE_ENTRIES_MAX: usize = 16 * 1024;
 /// Uploads being received at once. Further uploads get 503.
 pub const HTTP_BODIES_MAX: usize = 4_096;
 /// Time after which an idle connection is closed.
 pub const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// At the connection limit, a connection that has been idle for this long may be evicted for a new one.
-pub const HTTP_REST_MIN: Duration = Duration::from_secs(1);
+pub const HTTP_EVICTION_IDLE_MIN: Duration = Duration::from_secs(1);
 /// Connections evicted at once, longest idle first. Batching amortises the scan.
-pub const HTTP_PLACES_CLEARED: usize = 64;
+pub const HTTP_EVICTION_BATCH: usize = 64;
 /// How long a body waits for buffer memory before it gets 503.
-pub const BODY_ROOM_WAIT: Duration = Duration::from_secs(60);
+pub const BODY_MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Total bytes of partially received request headers on all connections. Beyond this, only short ones are
 /// read.
-pub const HTTP_HEADS_BYTES_MAX: usize = 32 * MIB;
+pub const HTTP_PARTIAL_HEADERS_BYTES_MAX: usize = 32 * MIB;
 /// Request headers up to this size are read regardless of that total.
-pub const HTTP_HEAD_SHORT_BYTES: usize = 4 * KIB;
+pub const HTTP_SHORT_HEADERS_BYTES: usize = 4 * KIB;
 /// Under memory pressure, a body below this rate may lose its buffer.
 pub const BODY_PRESSURE_BYTES_PER_S: u64 = 64 * KIB as u64;
 /// Window over which the rate under memory pressure is measured.
@@ -140,22 +140,22 @@ pub const BODY_PRESSURE_WINDOW: Duration = Duration::from_secs(5);
 // ---- spilling to disk ----
 
 /// Bytes of partial chunks that a gateway may spill to disk.
-pub const ASIDE_BYTES_MAX: usize = 1 << 30;
+pub const SPILL_BYTES_MAX: usize = 1 << 30;
 /// Concurrent spill writes.
-pub const ASIDE_WRITES_MAX: usize = 4;
+pub const SPILL_WRITES_MAX: usize = 4;
 /// Smaller buffers are not spilled while larger ones are available.
-pub const ASIDE_WORTH_BYTES: usize = 8 * KIB;
+pub const SPILL_PREFERRED_BYTES_MIN: usize = 8 * KIB;
 /// Size of a body's first buffer after a spill, so that one that stalls again holds little memory.
-pub const ASIDE_TAIL_BYTES: usize = 4 * KIB;
+pub const SPILL_TAIL_BYTES: usize = 4 * KIB;
 /// Spilling stops if it would leave less than this above the free-space reserve.
-pub const ASIDE_SPARE_BYTES: u64 = 64 * MIB as u64;
+pub const SPILL_HEADROOM_BYTES: u64 = 64 * MIB as u64;
 /// How long spilling is suspended after a failed write.
-pub const ASIDE_PAUSE: Duration = Duration::from_secs(1);
+pub const SPILL_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 // ---- read retries ----
 
 /// How long a read is retried after transient failures.
-pub const READ_PATIENCE: Duration = Duration::from_secs(8);
+pub const READ_RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 
 // ---- change feeds ----
 
@@ -167,46 +167,46 @@ pub const CHANGES_REQUEST_BYTES_MAX: usize = 8 * KIB;
 // ---- metadata backups ----
 
 /// Default retention of the data that a backup references, in log time.
-pub const BACKUP_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const BACKUP_RETENTION_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 // ---- resumable uploads ----
 
 /// Default lifetime of an upload after it last received data, in log time.
-pub const UPLOAD_LIFE: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const UPLOAD_TTL_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Ranges of received chunks per response.
 pub const UPLOAD_RANGES_MAX: usize = 1_000;
 /// How often completion starts over because the upload changed meanwhile.
-pub const UPLOAD_COMPLETED_AGAIN_MAX: usize = 8;
+pub const UPLOAD_COMPLETION_ATTEMPTS_MAX: usize = 8;
 
 // ---- content-defined chunking ----
 
 /// The typical size of a content-defined chunk. None exceeds `CHUNK_BYTES_MAX`.
-pub const CUT_BYTES_USUAL: usize = 2 * MIB;
+pub const CDC_TARGET_BYTES: usize = 2 * MIB;
 /// Content-defined chunking applies to this much of a file, to respect the limit on chunks per file. The rest
 /// gets fixed chunks, as does all of a file declared to be longer.
-pub const CUT_FILE_BYTES_MAX: u64 = 1 << 40;
-const _: () = assert!(CUT_FILE_BYTES_MAX / CUT_BYTES_MIN as u64 <= FILE_CHUNKS_MAX as u64);
+pub const CDC_FILE_BYTES_MAX: u64 = 1 << 40;
+const _: () = assert!(CDC_FILE_BYTES_MAX / CDC_CHUNK_BYTES_MIN as u64 <= FILE_CHUNKS_MAX as u64);
 /// Largest resumable upload that is reread and rechunked at completion.
-pub const CUT_ANEW_BYTES_MAX: u64 = 64 << 30;
+pub const RECHUNK_BYTES_MAX: u64 = 64 << 30;
 /// Uploads that a gateway rechunks at once, at most one per tenant. Others wait.
-pub const CUT_ANEW_AT_ONCE: usize = 2;
+pub const RECHUNK_CONCURRENCY: usize = 2;
 
 // ---- server-side copy, concatenation and patching ----
 
 /// A smaller chunk at a seam is merged with its neighbour, so that many small appends do not fragment a file.
 pub const COMPOSED_CHUNK_BYTES_MIN: usize = MIB;
 /// Manifest pages read at once, and concurrent commands that reference their chunks.
-pub const COMPOSED_PAGES_AT_ONCE: u64 = 8;
+pub const COMPOSE_PAGE_CONCURRENCY: u64 = 8;
 
 // ---- encryption ----
 
 /// Interval at which a gateway polls for content keys to rewrap.
-pub const KEYS_LOOKED_AT_EVERY: Duration = Duration::from_secs(10);
+pub const KEY_REWRAP_INTERVAL: Duration = Duration::from_secs(10);
 /// Unwrapped secrets that a gateway caches.
-pub const SECRETS_KNOWN_MAX: usize = 4_096;
+pub const SECRET_CACHE_ENTRIES_MAX: usize = 4_096;
 /// Lifetime of a cached secret. A gateway that loses access to a master key can decrypt for at most this
 /// long.
-pub const SECRETS_KNOWN: Duration = Duration::from_secs(300);
+pub const SECRET_CACHE_TTL: Duration = Duration::from_secs(300);
 /// Interval at which a gateway checks that it can use the master keys of the stored secrets.
 pub const MASTER_KEYS_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval at which the Vault token's file is checked for a new token. Also the shortest renewal interval.
@@ -220,15 +220,19 @@ pub const VAULT_RENEWAL_REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// Timeout of a Vault request.
 pub const VAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Size of a Vault response. Normal ones have a few hundred bytes.
-pub const VAULT_ANSWER_BYTES_MAX: usize = 16 * KIB;
+pub const VAULT_RESPONSE_BYTES_MAX: usize = 16 * KIB;
 
 // ---- tiers ----
 
 /// How long a token's read weight is cached. A renamed tenant gets its new weight after at most this long.
-pub const WEIGHT_CACHED: Duration = Duration::from_secs(60);
+pub const WEIGHT_CACHE_TTL: Duration = Duration::from_secs(60);
 /// How long a read waits for the lookup of its tenant, and how long weight 0 applies if that fails.
 pub const WEIGHT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Concurrent calls of one request for the tier of a file.
 pub const FILE_TIER_CALLS_MAX: usize = 16;
 /// Volume IDs listed with the tier of a file.
 pub const FILE_TIER_VOLUMES_MAX: usize = 256;
+/// Volume servers that one listing of background jobs queries concurrently.
+pub const JOB_STATUS_CALLS_MAX: usize = 32;
+/// How long a listing of background jobs waits for one volume server.
+pub const JOB_STATUS_TIMEOUT: Duration = Duration::from_secs(3);

@@ -48,7 +48,7 @@ struct RouteMeters {
     // Indexed by status class, starting at 2xx.
     statuses: [Counter; 4],
     seconds: Histogram,
-    inner_calls: Counter,
+    internal_calls: Counter,
 }
 
 /// A gateway's metric handles.
@@ -56,7 +56,7 @@ pub(crate) struct Meters {
     routes: [RouteMeters; 8],
     pub(crate) received_bytes: Counter,
     pub(crate) sent_bytes: Counter,
-    pub(crate) own_chunks: Counter,
+    pub(crate) deduplicated_chunks: Counter,
     pub(crate) appended_chunks: Counter,
     /// Chunks sent with their commit. The filer stores them unless the tenant already has them.
     pub(crate) staged_chunks: Counter,
@@ -77,32 +77,38 @@ impl Meters {
             RouteMeters {
                 statuses: [status("2xx"), status("3xx"), status("4xx"), status("5xx")],
                 seconds: histogram!("hay_http_request_seconds", "route" => route),
-                inner_calls: counter!("hay_http_inner_calls_total", "route" => route),
+                internal_calls: counter!("hay_http_inner_calls_total", "route" => route),
             }
         };
         Self {
             routes: RouteLabel::ALL.map(route),
             received_bytes: counter!("hay_http_received_bytes_total"),
             sent_bytes: counter!("hay_http_sent_bytes_total"),
-            own_chunks: counter!("hay_gateway_chunks_total", "kind" => "own"),
+            deduplicated_chunks: counter!("hay_gateway_chunks_total", "kind" => "own"),
             appended_chunks: counter!("hay_gateway_chunks_total", "kind" => "appended"),
             staged_chunks: counter!("hay_gateway_chunks_total", "kind" => "staged"),
             content_bytes: counter!("hay_gateway_appended_bytes_total", "kind" => "content"),
             stored_bytes: counter!("hay_gateway_appended_bytes_total", "kind" => "stored"),
             hedges: counter!("hay_gateway_hedges_total"),
-            requests: gauge!("hay_http_requests_in_work"),
+            requests: gauge!("hay_http_requests_in_flight"),
             connections: gauge!("hay_http_connections"),
         }
     }
 
-    /// Records a request. `took` is the time until the response headers were ready.
-    pub(crate) fn answered(&self, route: RouteLabel, status: StatusCode, took: Duration, inner_calls: u32) {
+    /// Records a request. `elapsed` is the time until the response headers were ready.
+    pub(crate) fn record_request(
+        &self,
+        route: RouteLabel,
+        status: StatusCode,
+        elapsed: Duration,
+        internal_calls: u32,
+    ) {
         let Some(meters) = self.routes.get(route as usize) else { return };
         let class = usize::from(status.as_u16() / 100).saturating_sub(2);
         if let Some(counter) = meters.statuses.get(class) {
             counter.increment(1);
         }
-        meters.seconds.record(took.as_secs_f64());
-        meters.inner_calls.increment(u64::from(inner_calls));
+        meters.seconds.record(elapsed.as_secs_f64());
+        meters.internal_calls.increment(u64::from(internal_calls));
     }
 }

@@ -13,9 +13,8 @@ use ring::pbkdf2;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
-use crate::app::App;
-use crate::limits::{SHARE_PASSWORDS_AT_ONCE, SHARE_PASSWORDS_WAITING_MAX};
-use crate::portions::Portions;
+use crate::fair_share::{PerCallerLimit, try_acquire};
+use crate::limits::{SHARE_PASSWORD_CONCURRENCY, SHARE_PASSWORDS_WAITING_MAX};
 
 /// PBKDF2-HMAC-SHA-256 iterations, as OWASP recommends. Changing this invalidates all stored passwords.
 const ROUNDS: NonZeroU32 = match NonZeroU32::new(600_000) {
@@ -25,21 +24,21 @@ const ROUNDS: NonZeroU32 = match NonZeroU32::new(600_000) {
 
 /// Hashes passwords with limited concurrency. Further requests wait.
 pub(crate) struct Passwords {
-    turns: Arc<Semaphore>,
+    workers: Arc<Semaphore>,
     /// One permit per waiting request. This is limited because each also holds one of the gateway's shared
     /// request permits.
-    places: Arc<Semaphore>,
+    wait_permits: Arc<Semaphore>,
     /// Each tenant's share of those permits.
-    portions: Portions<TenantId>,
+    tenant_shares: PerCallerLimit<TenantId>,
 }
 
 impl Default for Passwords {
     fn default() -> Self {
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
         Self {
-            turns: semaphore(SHARE_PASSWORDS_AT_ONCE),
-            places: semaphore(SHARE_PASSWORDS_WAITING_MAX),
-            portions: Portions::of(SHARE_PASSWORDS_WAITING_MAX),
+            workers: semaphore(SHARE_PASSWORD_CONCURRENCY),
+            wait_permits: semaphore(SHARE_PASSWORDS_WAITING_MAX),
+            tenant_shares: PerCallerLimit::new(SHARE_PASSWORDS_WAITING_MAX),
         }
     }
 }
@@ -57,32 +56,32 @@ impl Passwords {
         reference: &str,
     ) -> Result<[u8; 32], Failure> {
         if password.is_empty() || password.len() > SHARE_PASSWORD_BYTES_MAX {
-            let text = format!("a password has 1 to {SHARE_PASSWORD_BYTES_MAX} bytes");
-            return Err(Failure::new(ErrorCode::InvalidArgument, text));
+            let message = format!("a password must have 1 to {SHARE_PASSWORD_BYTES_MAX} bytes");
+            return Err(Failure::new(ErrorCode::InvalidArgument, message));
         }
-        let _portion = self.portions.take(tenant, 1)?;
+        let _share = self.tenant_shares.take(tenant, 1)?;
         let salt = Sha256::new().chain_update(b"haystore share password").chain_update(reference).finalize();
-        self.in_turn(move || slow(&salt, password.as_bytes())).await
+        self.run_limited(move || pbkdf2_hash(&salt, password.as_bytes())).await
     }
 
-    async fn in_turn<T: Send + 'static>(
+    async fn run_limited<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let _place = App::enter(&self.places)?;
-        let failed = || Failure::new(ErrorCode::Internal, "a password could not be hashed");
-        let turn = Arc::clone(&self.turns).acquire_owned().await.map_err(|_| failed())?;
+        let _wait_permit = try_acquire(&self.wait_permits)?;
+        let failed = || Failure::new(ErrorCode::Internal, "cannot hash the password");
+        let permit = Arc::clone(&self.workers).acquire_owned().await.map_err(|_| failed())?;
         // The permit moves into the job, so that a client disconnect does not let another hash start before
         // this one ends.
         let work = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             work()
         });
         work.await.map_err(|_| failed())
     }
 }
 
-fn slow(salt: &[u8], password: &[u8]) -> [u8; 32] {
+fn pbkdf2_hash(salt: &[u8], password: &[u8]) -> [u8; 32] {
     let mut hash = [0; 32];
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ROUNDS, salt, password, &mut hash);
     hash
@@ -97,26 +96,26 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn whoever_goes_away_makes_no_room_for_more_work_and_few_wait() {
-        let (passwords, (go_on, wait)) = (Passwords::default(), mpsc::channel::<()>());
-        let mut first = Box::pin(passwords.in_turn(move || wait.recv()));
+    async fn disconnect_does_not_free_the_worker_and_waiters_are_limited() {
+        let (passwords, (resume, wait)) = (Passwords::default(), mpsc::channel::<()>());
+        let mut first = Box::pin(passwords.run_limited(move || wait.recv()));
         assert!(first.as_mut().now_or_never().is_none());
         drop(first);
         let mut waiting: Vec<_> =
-            (0..SHARE_PASSWORDS_WAITING_MAX).map(|n| Box::pin(passwords.in_turn(move || n))).collect();
+            (0..SHARE_PASSWORDS_WAITING_MAX).map(|n| Box::pin(passwords.run_limited(move || n))).collect();
         for next in &mut waiting {
             assert!(next.now_or_never().is_none());
         }
-        assert_eq!(passwords.turns.available_permits(), 0, "the first is still at work");
-        assert_eq!(passwords.in_turn(|| 0).await.unwrap_err().code, ErrorCode::Overloaded);
-        go_on.send(()).unwrap();
+        assert_eq!(passwords.workers.available_permits(), 0, "the first hash is still running");
+        assert_eq!(passwords.run_limited(|| 0).await.unwrap_err().code, ErrorCode::Overloaded);
+        resume.send(()).unwrap();
         for (n, next) in waiting.into_iter().enumerate() {
             assert_eq!(next.await, Ok(n));
         }
     }
 
     #[tokio::test]
-    async fn a_password_is_another_with_each_reference() {
+    async fn hash_depends_on_the_share_reference() {
         let passwords = Passwords::default();
         let tenant = TenantId::from_random(1);
         let hash =

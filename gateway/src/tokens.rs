@@ -31,8 +31,8 @@ const TAG_BYTES: usize = 32;
 pub(crate) struct Tokens {
     /// The cluster for which tokens are valid.
     audience: ClusterId,
-    signs: hmac::Key,
-    masks: hmac::Key,
+    signing_key: hmac::Key,
+    masking_key: hmac::Key,
 }
 
 impl Tokens {
@@ -40,14 +40,14 @@ impl Tokens {
         let secret = |purpose| hmac::Key::new(HMAC_SHA256, &key.derive(purpose));
         Self {
             audience: key.cluster(),
-            signs: secret("signatures of bearer tokens"),
-            masks: secret("masks of bearer tokens"),
+            signing_key: secret("signatures of bearer tokens"),
+            masking_key: secret("masks of bearer tokens"),
         }
     }
 
     /// XORs `hash` with the mask for `salt`. This is its own inverse.
     fn mask(&self, hash: [u8; 32], salt: &[u8; SALT_BYTES]) -> [u8; 32] {
-        let mask = hmac::sign(&self.masks, salt);
+        let mask = hmac::sign(&self.masking_key, salt);
         let mut masked = hash;
         masked.iter_mut().zip(mask.as_ref()).for_each(|(byte, mask)| *byte ^= mask);
         masked
@@ -63,7 +63,7 @@ impl Tokens {
         token.extend(self.audience.as_bytes());
         token.extend(expires_ms.to_be_bytes());
         token.extend(self.mask(token_hash, &salt));
-        let tag = hmac::sign(&self.signs, &token);
+        let tag = hmac::sign(&self.signing_key, &token);
         token.extend(tag.as_ref());
         format!("{PREFIX}{}", hex::encode(token))
     }
@@ -75,19 +75,19 @@ impl Tokens {
     /// Returns `unauthenticated` if the token is forged, expired or from another cluster.
     pub(crate) fn verify(&self, token: &str, clock: &dyn Clock) -> Result<Option<([u8; 32], u64)>, Failure> {
         let Some(encoded) = token.strip_prefix(PREFIX) else { return Ok(None) };
-        let refused = |why: &str| Failure::new(ErrorCode::Unauthenticated, why);
-        let unknown = || refused("the bearer token was not issued here");
+        let unauthenticated = |reason: &str| Failure::new(ErrorCode::Unauthenticated, reason);
+        let unknown = || unauthenticated("the bearer token was not issued by this cluster");
         let mut bytes = [0; SIGNED_BYTES + TAG_BYTES];
         hex::decode_to_slice(encoded, &mut bytes).map_err(|_| unknown())?;
         let (signed, tag) = bytes.split_at(SIGNED_BYTES);
         // The comparison takes constant time.
-        hmac::verify(&self.signs, signed, tag).map_err(|_| unknown())?;
+        hmac::verify(&self.signing_key, signed, tag).map_err(|_| unknown())?;
         let (cluster, expires_ms, hash) = self.read(signed).ok_or_else(unknown)?;
         if cluster != self.audience {
-            return Err(refused("the bearer token is for another cluster"));
+            return Err(unauthenticated("the bearer token is for another cluster"));
         }
         if clock.wall_ms() >= expires_ms {
-            return Err(refused("the time of the bearer token is over: have another one issued"));
+            return Err(unauthenticated("the bearer token has expired; request a new one"));
         }
         Ok(Some((hash, expires_ms)))
     }

@@ -5,49 +5,22 @@ mod tar;
 mod zip;
 
 use bytes::Bytes;
-use schemars::JsonSchema;
-use serde::Deserialize;
+use hay_api::ArchiveFormat;
 
 pub(crate) use names::entry_name;
 use zip::Zip;
 
-/// The archive format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum ArchiveFormat {
-    #[default]
-    Tar,
-    Zip,
-}
-
-impl ArchiveFormat {
-    /// The file name extension.
-    pub(crate) fn ending(self) -> &'static str {
-        match self {
-            Self::Tar => "tar",
-            Self::Zip => "zip",
-        }
-    }
-
-    pub(crate) fn media_type(self) -> &'static str {
-        match self {
-            Self::Tar => "application/x-tar",
-            Self::Zip => "application/zip",
-        }
-    }
-
-    /// Upper bound on the bytes kept in memory for an entry until the archive ends.
-    pub(crate) fn remembers(self, name: &str) -> usize {
-        match self {
-            Self::Tar => 0,
-            Self::Zip => zip::INDEXED_BYTES_MAX + name.len(),
-        }
+/// Upper bound on the bytes kept in memory for an entry until the archive ends.
+pub(crate) fn index_bytes(format: ArchiveFormat, name: &str) -> usize {
+    match format {
+        ArchiveFormat::Tar => 0,
+        ArchiveFormat::Zip => zip::INDEX_ENTRY_BYTES_MAX + name.len(),
     }
 }
 
 /// An archive entry.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Member<'a> {
+pub(crate) struct ArchiveEntry<'a> {
     /// Path within the archive, from [`entry_name`]. A directory's path ends in a slash.
     pub(crate) name: &'a str,
     /// File size in bytes.
@@ -55,7 +28,7 @@ pub(crate) struct Member<'a> {
     pub(crate) modified_ms: u64,
 }
 
-impl Member<'_> {
+impl ArchiveEntry<'_> {
     fn is_directory(&self) -> bool {
         self.name.ends_with('/')
     }
@@ -82,13 +55,13 @@ impl Archive {
     }
 
     /// Returns the header of a file or directory.
-    pub(crate) fn head(&mut self, member: Member<'_>) -> Vec<u8> {
+    pub(crate) fn head(&mut self, entry: ArchiveEntry<'_>) -> Vec<u8> {
         match self {
             Self::Tar(size) => {
-                *size = member.size;
-                tar::head(member)
+                *size = entry.size;
+                tar::head(entry)
             }
-            Self::Zip(zip) => zip.head(member),
+            Self::Zip(zip) => zip.head(entry),
         }
     }
 

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_that_could_leave_the_folder_are_encoded() {
+    fn only_unsafe_names_are_encoded() {
         for (path, expected) in [
             (r"..\..\x", "..%5C..%5Cx"),
             (r"a/\\host\größe/", "a/%5C%5Chost%5Cgröße/"),

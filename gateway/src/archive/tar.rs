@@ -3,46 +3,46 @@
 use bytes::Bytes;
 use tar::{EntryType, Header};
 
-use super::Member;
+use super::ArchiveEntry;
 
 const BLOCK_BYTES: usize = 512;
 /// Smallest size that does not fit a ustar header.
-const SIZE_LARGE: u64 = 8 << 30;
+const USTAR_SIZE_LIMIT: u64 = 8 << 30;
 /// Longest name that fits a ustar header.
-const NAME_BYTES: usize = 100;
+const USTAR_NAME_BYTES: usize = 100;
 
 /// Returns the header blocks of an entry.
-pub(super) fn head(member: Member<'_>) -> Vec<u8> {
+pub(super) fn head(entry: ArchiveEntry<'_>) -> Vec<u8> {
     let mut records = Vec::new();
-    if member.name.len() > NAME_BYTES || !member.name.is_ascii() {
-        records.extend(record("path", member.name));
+    if entry.name.len() > USTAR_NAME_BYTES || !entry.name.is_ascii() {
+        records.extend(record("path", entry.name));
     }
-    if member.size >= SIZE_LARGE {
-        records.extend(record("size", &member.size.to_string()));
+    if entry.size >= USTAR_SIZE_LIMIT {
+        records.extend(record("size", &entry.size.to_string()));
     }
     let mut head = Vec::with_capacity(BLOCK_BYTES);
     if !records.is_empty() {
         let size = records.len() as u64;
-        head.extend(block(EntryType::XHeader, Member { name: "PaxHeader", size, ..member }));
+        head.extend(block(EntryType::XHeader, ArchiveEntry { name: "PaxHeader", size, ..entry }));
         head.extend(records);
         head.extend(padding(size));
     }
-    let kind = if member.is_directory() { EntryType::Directory } else { EntryType::Regular };
-    head.extend(block(kind, member));
+    let kind = if entry.is_directory() { EntryType::Directory } else { EntryType::Regular };
+    head.extend(block(kind, entry));
     head
 }
 
-fn block(kind: EntryType, member: Member<'_>) -> [u8; BLOCK_BYTES] {
+fn block(kind: EntryType, entry: ArchiveEntry<'_>) -> [u8; BLOCK_BYTES] {
     let mut header = Header::new_ustar();
     header.set_entry_type(kind);
     header.set_mode(if kind == EntryType::Directory { 0o755 } else { 0o644 });
     header.set_uid(0);
     header.set_gid(0);
-    header.set_size(member.size);
-    header.set_mtime(member.modified_s());
+    header.set_size(entry.size);
+    header.set_mtime(entry.modified_s());
     // Truncate the name. The extended header has the full one.
-    let end = member.name.floor_char_boundary(NAME_BYTES);
-    header.as_old_mut().name.iter_mut().zip(member.name.bytes().take(end)).for_each(|(to, byte)| *to = byte);
+    let end = entry.name.floor_char_boundary(USTAR_NAME_BYTES);
+    header.as_old_mut().name.iter_mut().zip(entry.name.bytes().take(end)).for_each(|(to, byte)| *to = byte);
     header.set_cksum();
     *header.as_bytes()
 }
@@ -64,8 +64,8 @@ pub(super) fn end() -> Bytes {
 
 /// Returns the padding for an entry's last block.
 pub(super) fn padding(size: u64) -> Bytes {
-    let over = (size % BLOCK_BYTES as u64) as usize;
-    end().slice(..(BLOCK_BYTES - over) % BLOCK_BYTES)
+    let remainder = (size % BLOCK_BYTES as u64) as usize;
+    end().slice(..(BLOCK_BYTES - remainder) % BLOCK_BYTES)
 }
 
 #[cfg(test)]
@@ -73,15 +73,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_counts_its_own_length() {
+    fn pax_record_length_includes_itself() {
         for (value, expected) in [("x", "9 path=x\n"), ("", "8 path=\n"), ("xy", "11 path=xy\n")] {
             assert_eq!(record("path", value), expected.as_bytes());
         }
         for length in [80, 88, 89, 90, 91, 92, 93, 980, 989, 990, 991, 1_000] {
             let record = record("path", &"é".repeat(length));
-            let told: usize =
+            let declared: usize =
                 std::str::from_utf8(&record).unwrap().split(' ').next().unwrap().parse().unwrap();
-            assert_eq!(told, record.len());
+            assert_eq!(declared, record.len());
         }
     }
 }

@@ -19,15 +19,16 @@ enum Content<'a> {
 }
 use Content::{Bytes as Text, Zeros};
 
-fn write(format: ArchiveFormat, to: &Path, members: &[(&str, Content<'_>)]) {
+fn write(format: ArchiveFormat, to: &Path, entries: &[(&str, Content<'_>)]) {
     let mut file = std::fs::File::create(to).unwrap();
     let mut archive = Archive::new(format);
-    for (name, content) in members {
+    for (name, content) in entries {
         let size = match content {
             Text(bytes) => bytes.len() as u64,
             Zeros(size) => *size,
         };
-        file.write_all(&archive.head(Member { name, size, modified_ms: MODIFIED_S * 1_000 + 999 })).unwrap();
+        file.write_all(&archive.head(ArchiveEntry { name, size, modified_ms: MODIFIED_S * 1_000 + 999 }))
+            .unwrap();
         match content {
             Text(bytes) => {
                 // Feed the data in pieces, as a stream would.
@@ -71,17 +72,17 @@ with zipfile.ZipFile(sys.argv[1]) as z:
         z.read(m).decode() if not m.is_dir() and m.file_size < 100 else None] for m in z.infolist()]))"
         }
     };
-    let ran = Command::new("python3").arg("-c").arg(script.trim_start()).arg(archive).output().unwrap();
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
-    serde_json::from_slice(&ran.stdout).unwrap()
+    let output = Command::new("python3").arg("-c").arg(script.trim_start()).arg(archive).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    serde_json::from_slice(&output.stdout).unwrap()
 }
 
 #[test]
-fn names_sizes_times_and_texts_are_read_back() {
+fn python_reads_back_all_entries() {
     let dir = tempfile::tempdir().unwrap();
     let long = format!("{}/{}", "ä".repeat(120), "x".repeat(255));
     let exact = "n".repeat(100);
-    let members = [
+    let entries = [
         ("empty/", Text(b"")),
         ("empty file", Text(b"")),
         ("größe/数.txt", Text(b"hello")),
@@ -96,9 +97,9 @@ fn names_sizes_times_and_texts_are_read_back() {
         ("the last", Text(b"behind them")),
     ];
     for format in [ArchiveFormat::Tar, ArchiveFormat::Zip] {
-        let path = dir.path().join(format.ending());
-        write(format, &path, &members);
-        let expected = members.map(|(name, content)| match content {
+        let path = dir.path().join(format.extension());
+        write(format, &path, &entries);
+        let expected = entries.map(|(name, content)| match content {
             Text(text) if !name.ends_with('/') => {
                 json!([name, text.len(), MODIFIED_S, "0o644", std::str::from_utf8(text).unwrap()])
             }
@@ -111,7 +112,7 @@ fn names_sizes_times_and_texts_are_read_back() {
 
 /// Reads as Java's `ZipInputStream` does: front to back, finding the end of an entry only by inflating it.
 #[test]
-fn a_zip_file_can_be_read_without_its_index() {
+fn zip_is_readable_without_its_index() {
     let script = "
 import sys, struct, zlib
 rest = open(sys.argv[1], 'rb').read()
@@ -132,14 +133,14 @@ assert rest.startswith(b'PK\\1\\2')";
     let bytes: Vec<u8> = (0..200_000_u32).map(|n| (n % 251) as u8).collect();
     let files = [0, 1, 65_534, 65_535, 65_536, 131_070, 200_000].map(|size| &bytes[..size]);
     write(ArchiveFormat::Zip, &path, &files.map(|file| ("file", Text(file))));
-    let ran = Command::new("python3").args(["-c", script]).arg(&path).output().unwrap();
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+    let output = Command::new("python3").args(["-c", script]).arg(&path).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let expected = files.map(|file| format!("{} {}\n", file.len(), crc32fast::hash(file)));
-    assert_eq!(String::from_utf8_lossy(&ran.stdout), expected.concat());
+    assert_eq!(String::from_utf8_lossy(&output.stdout), expected.concat());
 }
 
 #[test]
-fn tar_itself_unpacks_what_was_written() {
+fn system_tar_extracts_the_archive() {
     let dir = tempfile::tempdir().unwrap();
     let (path, to) = (dir.path().join("tar"), dir.path().join("to"));
     let long = format!("{}/{}", "ä".repeat(120), "x".repeat(255));
@@ -149,32 +150,36 @@ fn tar_itself_unpacks_what_was_written() {
         &[("a/", Text(b"")), ("a/b", Text(&[7; 1_000])), (long.as_str(), Text(b"long"))],
     );
     std::fs::create_dir(&to).unwrap();
-    let ran = Command::new("tar").arg("-xf").arg(&path).arg("-C").arg(&to).output().unwrap();
-    assert!(ran.status.success() && ran.stderr.is_empty(), "{}", String::from_utf8_lossy(&ran.stderr));
+    let output = Command::new("tar").arg("-xf").arg(&path).arg("-C").arg(&to).output().unwrap();
+    assert!(
+        output.status.success() && output.stderr.is_empty(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     assert_eq!(std::fs::read(to.join("a/b")).unwrap(), [7; 1_000]);
     assert_eq!(std::fs::read(to.join(long)).unwrap(), b"long");
 }
 
 #[test]
-fn a_zip_file_may_have_more_members_than_an_old_one() {
+fn zip64_allows_over_65535_entries() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("many");
     let names: Vec<String> = (0..70_000).map(|n| format!("{n}")).collect();
-    let members: Vec<_> = names.iter().map(|name| (name.as_str(), Text(name.as_bytes()))).collect();
-    write(ArchiveFormat::Zip, &path, &members);
+    let entries: Vec<_> = names.iter().map(|name| (name.as_str(), Text(name.as_bytes()))).collect();
+    write(ArchiveFormat::Zip, &path, &entries);
     let found = read(ArchiveFormat::Zip, &path);
     assert_eq!((found.as_array().unwrap().len(), &found[69_999][4]), (70_000, &json!("69999")));
 }
 
 #[test]
-fn what_a_zip_file_remembers_is_no_more_than_was_said() {
+fn zip_index_stays_within_its_estimate() {
     let mut zip = Zip::default();
     let (name, size) = ("x".repeat(1_000), 9 << 30);
     for _ in 0..2 {
-        zip.head(Member { name: &name, size, modified_ms: 0 });
+        zip.head(ArchiveEntry { name: &name, size, modified_ms: 0 });
         zip.tail();
     }
     let two = zip.end().len();
     // The zip64 end records take 98 bytes.
-    assert_eq!(two, 98 + 2 * ArchiveFormat::Zip.remembers(&name) - 8, "the first stands at 0");
+    assert_eq!(two, 98 + 2 * index_bytes(ArchiveFormat::Zip, &name) - 8, "the first entry is at offset 0");
 }

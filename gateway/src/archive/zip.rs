@@ -10,22 +10,22 @@ use crc32fast::Hasher;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::Member;
+use super::ArchiveEntry;
 
 /// Marks a 32-bit field whose real value is in a zip64 field.
-const ELSEWHERE: u32 = u32::MAX;
+const ZIP64_MARKER: u32 = u32::MAX;
 /// Maximum size of an index entry without its name: zip64 field (4.5.3), timestamp field and fixed header.
-pub(super) const INDEXED_BYTES_MAX: usize = 28 + TIME_BYTES as usize + 46;
+pub(super) const INDEX_ENTRY_BYTES_MAX: usize = 28 + TIME_BYTES as usize + 46;
 const TIME_BYTES: u16 = 9;
 
-const NEEDS: u16 = 20;
-const NEEDS_ZIP64: u16 = 45;
+const VERSION_NEEDED: u16 = 20;
+const VERSION_NEEDED_ZIP64: u16 = 45;
 /// Made on Unix (4.4.2), so the upper half of the attributes holds the file mode.
-const MADE_BY: u16 = 3 << 8 | NEEDS_ZIP64;
+const VERSION_MADE_BY: u16 = 3 << 8 | VERSION_NEEDED_ZIP64;
 /// Names are UTF-8 (4.4.4, bit 11).
 const UTF8: u16 = 1 << 11;
 /// Sizes and checksum follow the data (bit 3).
-const SIZES_BEHIND: u16 = 1 << 3;
+const HAS_DATA_DESCRIPTOR: u16 = 1 << 3;
 /// Compression methods (4.4.5).
 const STORED: u16 = 0;
 const DEFLATED: u16 = 8;
@@ -51,7 +51,7 @@ struct File {
     size: u64,
     modified_s: u64,
     /// Offset of its local header.
-    head_at: u64,
+    header_offset: u64,
     checksum: Hasher,
     /// Data bytes written so far.
     written: u64,
@@ -59,9 +59,9 @@ struct File {
 
 impl File {
     /// Whether the data starts with an empty block. Readers disagree on the size of the data descriptor if
-    /// the deflate stream has exactly [`ELSEWHERE`] bytes.
+    /// the deflate stream has exactly [`ZIP64_MARKER`] bytes.
     fn is_padded(&self) -> bool {
-        blocks_bytes(self.size) == u64::from(ELSEWHERE)
+        blocks_bytes(self.size) == u64::from(ZIP64_MARKER)
     }
 
     /// The length of the deflate stream.
@@ -71,12 +71,12 @@ impl File {
 
     /// Returns the header of the block that starts at the current offset.
     fn next_block(&self) -> Vec<u8> {
-        let left = self.size.saturating_sub(self.written);
-        block_header(u16::try_from(left).unwrap_or(u16::MAX), left <= BLOCK_BYTES_MAX)
+        let remaining = self.size.saturating_sub(self.written);
+        block_header(u16::try_from(remaining).unwrap_or(u16::MAX), remaining <= BLOCK_BYTES_MAX)
     }
 
-    fn is_large(&self) -> bool {
-        self.deflated_size() >= u64::from(ELSEWHERE)
+    fn needs_zip64(&self) -> bool {
+        self.deflated_size() >= u64::from(ZIP64_MARKER)
     }
 
     fn is_directory(&self) -> bool {
@@ -85,51 +85,51 @@ impl File {
 
     /// Writes the fields common to the local header and the index entry (4.3.7), from the version to the name
     /// length.
-    fn fields(&self, checksum: u32, sizes: [u64; 2], to: &mut Vec<u8>) {
-        to.put_u16_le(if self.is_large() { NEEDS_ZIP64 } else { NEEDS });
-        to.put_u16_le(if self.size == 0 { UTF8 } else { UTF8 | SIZES_BEHIND });
-        to.put_u16_le(if self.size == 0 { STORED } else { DEFLATED });
+    fn write_common_fields(&self, checksum: u32, sizes: [u64; 2], out: &mut Vec<u8>) {
+        out.put_u16_le(if self.needs_zip64() { VERSION_NEEDED_ZIP64 } else { VERSION_NEEDED });
+        out.put_u16_le(if self.size == 0 { UTF8 } else { UTF8 | HAS_DATA_DESCRIPTOR });
+        out.put_u16_le(if self.size == 0 { STORED } else { DEFLATED });
         let (time, date) = dos_time(self.modified_s);
-        to.put_u16_le(time);
-        to.put_u16_le(date);
-        to.put_u32_le(checksum);
+        out.put_u16_le(time);
+        out.put_u16_le(date);
+        out.put_u32_le(checksum);
         for size in sizes {
-            to.put_u32_le(if self.is_large() { ELSEWHERE } else { size as u32 });
+            out.put_u32_le(if self.needs_zip64() { ZIP64_MARKER } else { size as u32 });
         }
         // Path length limits keep this within 16 bits.
-        to.put_u16_le(self.name.len() as u16);
+        out.put_u16_le(self.name.len() as u16);
     }
 
     /// Writes the extended timestamp, in UTC seconds. The DOS time is local and has a resolution of two
     /// seconds.
-    fn exact_time(&self, to: &mut Vec<u8>) {
-        to.put_u16_le(0x5455);
-        to.put_u16_le(TIME_BYTES - 4);
-        to.put_u8(1);
+    fn write_timestamp(&self, out: &mut Vec<u8>) {
+        out.put_u16_le(0x5455);
+        out.put_u16_le(TIME_BYTES - 4);
+        out.put_u8(1);
         // The field is signed.
-        to.put_i32_le(i32::try_from(self.modified_s).unwrap_or(i32::MAX));
+        out.put_i32_le(i32::try_from(self.modified_s).unwrap_or(i32::MAX));
     }
 }
 
 impl Zip {
     /// Returns an entry's local header (4.3.7) and the header of its first block. An entry without data is
     /// added to the index immediately.
-    pub(super) fn head(&mut self, member: Member<'_>) -> Vec<u8> {
+    pub(super) fn head(&mut self, entry: ArchiveEntry<'_>) -> Vec<u8> {
         let file = File {
-            name: member.name.to_owned(),
-            size: member.size,
-            modified_s: member.modified_s(),
-            head_at: self.at,
+            name: entry.name.to_owned(),
+            size: entry.size,
+            modified_s: entry.modified_s(),
+            header_offset: self.at,
             checksum: Hasher::new(),
             written: 0,
         };
-        let mut head = Vec::with_capacity(INDEXED_BYTES_MAX + file.name.len());
+        let mut head = Vec::with_capacity(INDEX_ENTRY_BYTES_MAX + file.name.len());
         head.put_u32_le(0x0403_4b50);
-        file.fields(0, [0; 2], &mut head);
-        head.put_u16_le(TIME_BYTES + if file.is_large() { 20 } else { 0 });
+        file.write_common_fields(0, [0; 2], &mut head);
+        head.put_u16_le(TIME_BYTES + if file.needs_zip64() { 20 } else { 0 });
         head.extend_from_slice(file.name.as_bytes());
-        file.exact_time(&mut head);
-        if file.is_large() {
+        file.write_timestamp(&mut head);
+        if file.needs_zip64() {
             // The presence of the zip64 field signals that the data descriptor has 64-bit sizes.
             head.put_u16_le(1);
             head.put_u16_le(16);
@@ -137,7 +137,7 @@ impl Zip {
         }
         self.at += head.len() as u64;
         if file.size == 0 {
-            self.enter(&file, 0);
+            self.add_to_index(&file, 0);
         } else {
             if file.is_padded() {
                 head.extend(block_header(0, false));
@@ -172,40 +172,40 @@ impl Zip {
         tail.put_u32_le(0x0807_4b50);
         tail.put_u32_le(checksum);
         for size in [file.deflated_size(), file.size] {
-            tail.put_uint_le(size, if file.is_large() { 8 } else { 4 });
+            tail.put_uint_le(size, if file.needs_zip64() { 8 } else { 4 });
         }
         self.at += file.deflated_size() + tail.len() as u64;
-        self.enter(&file, checksum);
+        self.add_to_index(&file, checksum);
         tail
     }
 
     /// Adds an entry to the index (4.3.12).
-    fn enter(&mut self, file: &File, checksum: u32) {
-        let short = |number: u64| u32::try_from(number).unwrap_or(ELSEWHERE);
-        let mut elsewhere = Vec::with_capacity(24);
-        if file.is_large() {
-            [file.size, file.deflated_size()].into_iter().for_each(|size| elsewhere.put_u64_le(size));
+    fn add_to_index(&mut self, file: &File, checksum: u32) {
+        let short = |number: u64| u32::try_from(number).unwrap_or(ZIP64_MARKER);
+        let mut zip64_fields = Vec::with_capacity(24);
+        if file.needs_zip64() {
+            [file.size, file.deflated_size()].into_iter().for_each(|size| zip64_fields.put_u64_le(size));
         }
-        if short(file.head_at) == ELSEWHERE {
-            elsewhere.put_u64_le(file.head_at);
+        if short(file.header_offset) == ZIP64_MARKER {
+            zip64_fields.put_u64_le(file.header_offset);
         }
         let index = &mut self.index;
         index.put_u32_le(0x0201_4b50);
-        index.put_u16_le(MADE_BY);
-        file.fields(checksum, [file.deflated_size(), file.size], index);
-        let extra = if elsewhere.is_empty() { 0 } else { 4 + elsewhere.len() as u16 };
+        index.put_u16_le(VERSION_MADE_BY);
+        file.write_common_fields(checksum, [file.deflated_size(), file.size], index);
+        let extra = if zip64_fields.is_empty() { 0 } else { 4 + zip64_fields.len() as u16 };
         index.put_u16_le(TIME_BYTES + extra);
         // No comment, first disk, binary data.
         index.put_bytes(0, 6);
         // The Unix mode and the DOS directory attribute.
         index.put_u32_le(if file.is_directory() { 0o040_755 << 16 | 0x10 } else { 0o100_644 << 16 });
-        index.put_u32_le(short(file.head_at));
+        index.put_u32_le(short(file.header_offset));
         index.extend_from_slice(file.name.as_bytes());
-        file.exact_time(index);
-        if !elsewhere.is_empty() {
+        file.write_timestamp(index);
+        if !zip64_fields.is_empty() {
             index.put_u16_le(1);
-            index.put_u16_le(elsewhere.len() as u16);
-            index.extend_from_slice(&elsewhere);
+            index.put_u16_le(zip64_fields.len() as u16);
+            index.extend_from_slice(&zip64_fields);
         }
         self.count += 1;
     }
@@ -215,12 +215,12 @@ impl Zip {
         let Self { at, mut index, count, .. } = self;
         let length = index.len() as u64;
         let short = u16::try_from(count).unwrap_or(u16::MAX);
-        if short == u16::MAX || at + length >= u64::from(ELSEWHERE) {
+        if short == u16::MAX || at + length >= u64::from(ZIP64_MARKER) {
             // 4.3.14
             index.put_u32_le(0x0606_4b50);
             index.put_u64_le(44);
-            index.put_u16_le(MADE_BY);
-            index.put_u16_le(NEEDS_ZIP64);
+            index.put_u16_le(VERSION_MADE_BY);
+            index.put_u16_le(VERSION_NEEDED_ZIP64);
             index.put_u64_le(0);
             [count, count, length, at].into_iter().for_each(|number| index.put_u64_le(number));
             // 4.3.15
@@ -234,8 +234,8 @@ impl Zip {
         index.put_u32_le(0);
         index.put_u16_le(short);
         index.put_u16_le(short);
-        index.put_u32_le(u32::try_from(length).unwrap_or(ELSEWHERE));
-        index.put_u32_le(u32::try_from(at).unwrap_or(ELSEWHERE));
+        index.put_u32_le(u32::try_from(length).unwrap_or(ZIP64_MARKER));
+        index.put_u32_le(u32::try_from(at).unwrap_or(ZIP64_MARKER));
         index.put_u16_le(0);
         index
     }
@@ -255,15 +255,15 @@ fn block_header(length: u16, is_last: bool) -> Vec<u8> {
 
 /// Returns the DOS time and date in UTC (4.4.6), clamped to the years 1980 to 2107.
 fn dos_time(seconds: u64) -> (u16, u16) {
-    let moment = i64::try_from(seconds).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
-    let at = moment.unwrap_or(Timestamp::MAX).to_zoned(TimeZone::UTC).datetime();
+    let timestamp = i64::try_from(seconds).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
+    let at = timestamp.unwrap_or(Timestamp::MAX).to_zoned(TimeZone::UTC).datetime();
     // These components are never negative.
-    let small = |number: i8| u16::from(number.unsigned_abs());
+    let unsigned = |number: i8| u16::from(number.unsigned_abs());
     match at.year() {
         ..1980 => (0, 1 << 5 | 1),
         year @ 1980..=2107 => (
-            small(at.hour()) << 11 | small(at.minute()) << 5 | (small(at.second()) / 2),
-            (year - 1980).unsigned_abs() << 9 | small(at.month()) << 5 | small(at.day()),
+            unsigned(at.hour()) << 11 | unsigned(at.minute()) << 5 | (unsigned(at.second()) / 2),
+            (year - 1980).unsigned_abs() << 9 | unsigned(at.month()) << 5 | unsigned(at.day()),
         ),
         _ => (23 << 11 | 59 << 5 | 29, 127 << 9 | 12 << 5 | 31),
     }

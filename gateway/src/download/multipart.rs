@@ -42,8 +42,8 @@ impl Multipart {
 
     /// Returns the length of the whole body in bytes.
     pub(crate) fn length(&self, parts: &[Range<u64>]) -> u64 {
-        let around: usize = parts.iter().map(|part| self.head(part).len()).sum::<usize>() + self.end().len();
-        parts.iter().map(|part| part.end - part.start).sum::<u64>() + around as u64
+        let framing: usize = parts.iter().map(|part| self.head(part).len()).sum::<usize>() + self.end().len();
+        parts.iter().map(|part| part.end - part.start).sum::<u64>() + framing as u64
     }
 }
 
@@ -53,7 +53,7 @@ mod tests {
     use hay_common::random::SeededRandom;
 
     #[test]
-    fn a_body_is_as_long_as_was_said() {
+    fn body_matches_its_computed_length() {
         let random = SeededRandom::shared(3);
         let multipart = Multipart::new(HeaderValue::from_static("text/plain"), 1_000, random.as_ref());
         let parts = [990..1_000, 0..7];

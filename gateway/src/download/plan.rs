@@ -6,7 +6,7 @@ use hay_common::model::LocatedChunk;
 
 /// A byte range of one chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct ChunkSlice {
     /// The chunk and the location of a copy.
     pub(crate) located: LocatedChunk,
     /// Start offset within the chunk.
@@ -17,14 +17,14 @@ pub(crate) struct Wanted {
 
 /// A gap in a file's chunk list, at this byte offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the chunk list of the file has a hole at byte {0}")]
-pub(crate) struct Hole(pub(crate) u64);
+#[error("the chunk list of the file has a gap at byte {0}")]
+pub(crate) struct ChunkGap(pub(crate) u64);
 
 /// The remaining part of a download.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    known: VecDeque<LocatedChunk>,
-    at: u64,
+    fetched: VecDeque<LocatedChunk>,
+    position: u64,
     end: u64,
     next_number: u32,
 }
@@ -36,60 +36,61 @@ pub(crate) fn end_of(located: &LocatedChunk) -> u64 {
 
 impl Plan {
     /// Plans the range `start..end` of a file, given its first chunks.
-    pub(crate) fn new(start: u64, end: u64, known: Vec<LocatedChunk>) -> Self {
-        let mut plan = Self { known: VecDeque::new(), at: start, end, next_number: 0 };
-        plan.learn(known);
+    pub(crate) fn new(start: u64, end: u64, fetched: Vec<LocatedChunk>) -> Self {
+        let mut plan = Self { fetched: VecDeque::new(), position: start, end, next_number: 0 };
+        plan.extend(fetched);
         plan
     }
 
     /// Adds the chunks that follow those already known.
-    pub(crate) fn learn(&mut self, chunks: Vec<LocatedChunk>) {
-        self.known.extend(chunks);
-        if let Some(last) = self.known.back() {
+    pub(crate) fn extend(&mut self, chunks: Vec<LocatedChunk>) {
+        self.fetched.extend(chunks);
+        if let Some(last) = self.fetched.back() {
             self.next_number = last.number.saturating_add(1);
         }
     }
 
     /// Whether the whole range has been handed out.
     pub(crate) fn is_done(&self) -> bool {
-        self.at >= self.end
+        self.position >= self.end
     }
 
     /// The number of the chunk that must be fetched before [`Plan::next`] can continue, if any.
     pub(crate) fn missing(&self) -> Option<u32> {
-        (!self.is_done() && self.known.is_empty()).then_some(self.next_number)
+        (!self.is_done() && self.fetched.is_empty()).then_some(self.next_number)
     }
 
     /// The number of the first unknown chunk, if the known ones do not cover the range.
-    pub(crate) fn unknown(&self) -> Option<u32> {
-        let known_to = self.known.back().map_or(self.at, end_of);
-        (known_to < self.end).then_some(self.next_number)
+    pub(crate) fn first_unfetched(&self) -> Option<u32> {
+        let fetched_end = self.fetched.back().map_or(self.position, end_of);
+        (fetched_end < self.end).then_some(self.next_number)
     }
 
     /// Whether the range ends within or before this chunk.
-    pub(crate) fn ends_by(&self, chunk: &LocatedChunk) -> bool {
+    pub(crate) fn ends_within(&self, chunk: &LocatedChunk) -> bool {
         end_of(chunk) >= self.end
     }
 
     /// Returns the next chunk range, or `None` if the plan is done or needs more chunks.
     ///
     /// # Errors
-    /// Returns `Hole` if the chunks leave a gap.
-    pub(crate) fn next(&mut self) -> Result<Option<Wanted>, Hole> {
+    /// Returns `ChunkGap` if the chunks leave a gap.
+    pub(crate) fn next(&mut self) -> Result<Option<ChunkSlice>, ChunkGap> {
         while !self.is_done() {
-            let Some(located) = self.known.pop_front() else { return Ok(None) };
+            let Some(located) = self.fetched.pop_front() else { return Ok(None) };
             let chunk_end = end_of(&located);
-            if chunk_end <= self.at {
+            if chunk_end <= self.position {
                 continue;
             }
-            let (Some(start), end) = (self.at.checked_sub(located.offset), chunk_end.min(self.end)) else {
-                return Err(Hole(self.at));
+            let (Some(start), end) = (self.position.checked_sub(located.offset), chunk_end.min(self.end))
+            else {
+                return Err(ChunkGap(self.position));
             };
             let (Ok(start), Ok(last)) = (u32::try_from(start), u32::try_from(end - located.offset)) else {
-                return Err(Hole(self.at));
+                return Err(ChunkGap(self.position));
             };
-            self.at = end;
-            return Ok(Some(Wanted { located, start, end: last }));
+            self.position = end;
+            return Ok(Some(ChunkSlice { located, start, end: last }));
         }
         Ok(None)
     }
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_cut_the_first_and_the_last_chunk() {
+    fn range_trims_first_and_last_chunk() {
         let chunks = || vec![located(0, 0, 10), located(1, 10, 10), located(2, 20, 5)];
         for (start, end, expected) in [
             (0, 25, vec![(0, 0, 10), (1, 0, 10), (2, 0, 5)]),
@@ -140,20 +141,20 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_yet_is_named() {
+    fn plan_reports_the_next_chunk_to_fetch() {
         let mut plan = Plan::new(0, 30, vec![located(0, 0, 10)]);
         assert_eq!(plan.missing(), None);
         assert_eq!(parts(&mut plan), [(0, 0, 10)]);
         assert_eq!(plan.missing(), Some(1));
-        plan.learn(vec![located(1, 10, 10), located(2, 20, 10)]);
+        plan.extend(vec![located(1, 10, 10), located(2, 20, 10)]);
         assert_eq!(parts(&mut plan), [(1, 0, 10), (2, 0, 10)]);
         assert_eq!(plan.missing(), None);
     }
 
     #[test]
-    fn a_hole_is_an_error_not_a_shorter_file() {
+    fn gap_in_chunk_list_is_an_error() {
         let mut plan = Plan::new(0, 30, vec![located(0, 0, 10), located(2, 20, 10)]);
         plan.next().unwrap();
-        assert_eq!(plan.next(), Err(Hole(10)));
+        assert_eq!(plan.next(), Err(ChunkGap(10)));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use hay_client::Places;
+use hay_client::ReplicaAddresses;
 use hay_client::volume::NeedleRange;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ManifestId, VolumeId};
@@ -27,7 +27,7 @@ pub(crate) struct FileTiers {
 struct Volume {
     /// `None` for a label that is not one of the tiers.
     tier: Option<Tier>,
-    places: Places,
+    places: ReplicaAddresses,
 }
 
 impl FileTiers {
@@ -49,7 +49,7 @@ impl FileTiers {
             if end >= size {
                 return Ok(found);
             }
-            let truncated = || Failure::new(ErrorCode::Corrupt, "the file has fewer chunks than bytes");
+            let truncated = || Failure::new(ErrorCode::Corrupt, "the file's chunks do not cover its size");
             let manifest = manifest.ok_or_else(truncated)?;
             let read =
                 app.deps.filer.read_manifest(token(caller), manifest, next, REFS_PER_ROW_MAX as u32).await;
@@ -85,7 +85,8 @@ impl FileTiers {
         let volumes = chunks.iter().filter_map(needle).map(|needle| needle.volume);
         let unknown: BTreeSet<VolumeId> = volumes.filter(|id| !self.volumes.contains_key(id)).collect();
         for info in run_all(unknown.into_iter().map(|id| app.deps.master.volume(id)).collect()).await? {
-            self.volumes.insert(info.id, Volume { tier: Tier::of_label(&info.tier), places: info.places() });
+            self.volumes
+                .insert(info.id, Volume { tier: Tier::from_label(&info.tier), places: info.places() });
         }
         let tiers = run_all(chunks.iter().map(|located| self.tier_of(app, located)).collect()).await?;
         for (located, tier) in chunks.iter().zip(tiers) {
@@ -106,11 +107,11 @@ impl FileTiers {
             Ok(tier) => Ok(tier.or(volume.tier).unwrap_or(Tier::Hot)),
             // The file exists, so a missing needle must not look like a missing file.
             Err(failure) if failure.code == ErrorCode::NotFound => {
-                let text = format!(
+                let message = format!(
                     "chunk {} of the file is missing from volume {}; run `hay fsck --cluster`",
                     located.number, needle.volume
                 );
-                Err(Failure::new(ErrorCode::Corrupt, text))
+                Err(Failure::new(ErrorCode::Corrupt, message))
             }
             Err(failure) => Err(failure),
         }

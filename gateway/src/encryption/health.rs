@@ -6,16 +6,14 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use hay_client::filer::{KeysDone, KeysWanted};
+use hay_client::filer::{KeyMaintenance, KeysQuery};
 use hay_common::encryption::WrappedKey;
 use hay_common::error::Failure;
 use metrics::gauge;
 
+use super::secrets::UnusableKeys;
 use crate::app::App;
 use crate::limits::MASTER_KEYS_CHECK_INTERVAL;
-
-/// The names of the master keys that cannot be used, each with the cause.
-pub(crate) type UnusableKeys = BTreeMap<String, String>;
 
 /// Background job that checks the master keys at startup and then periodically.
 pub(crate) async fn monitor(app: &App) {
@@ -49,7 +47,7 @@ pub(crate) async fn unusable_keys(app: &App) -> UnusableKeys {
 async fn one_secret_per_master_key(app: &App) -> Result<BTreeMap<String, WrappedKey>, Failure> {
     let (mut samples, mut cursor) = (BTreeMap::new(), Some(Vec::new()));
     while let Some(after) = cursor {
-        let page = app.deps.filer.keep_keys(KeysDone::default(), KeysWanted::All(after)).await?;
+        let page = app.deps.filer.keep_keys(KeyMaintenance::default(), KeysQuery::All(after)).await?;
         samples.extend(page.keys.into_iter().map(|secret| (secret.master.clone(), secret)));
         cursor = page.next;
     }

@@ -18,11 +18,11 @@ use super::master::MasterKeys;
 pub enum LocalKeysError {
     /// The line with this number is not a key.
     #[error(
-        "line {0} is no master key: that has 64 hexadecimal digits, and `hay encryption new-master-key` makes one"
+        "line {0} is not a master key: expected 64 hexadecimal digits; generate one with `hay encryption new-master-key`"
     )]
-    NoKey(usize),
+    InvalidKey(usize),
     /// The text contains no key.
-    #[error("there is no master key in it")]
+    #[error("no master key found")]
     Empty,
 }
 
@@ -45,13 +45,13 @@ impl fmt::Debug for LocalKeys {
     }
 }
 
-fn key_of(digits: &str) -> Option<LocalKey> {
+fn parse_key(digits: &str) -> Option<LocalKey> {
     let bytes: [u8; 32] = hex::decode(digits).ok()?.try_into().ok()?;
     let secret = hmac::Key::new(hmac::HMAC_SHA256, &bytes);
-    let print = hmac::sign(&secret, b"haystore master key 1");
-    let print = hex::encode(print.as_ref().first_chunk::<8>()?);
+    let mac = hmac::sign(&secret, b"haystore master key 1");
+    let mac = hex::encode(mac.as_ref().first_chunk::<8>()?);
     let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &bytes).ok()?);
-    Some(LocalKey { name: format!("local:{print}"), secret, cipher })
+    Some(LocalKey { name: format!("local:{mac}"), secret, cipher })
 }
 
 impl LocalKeys {
@@ -65,14 +65,14 @@ impl LocalKeys {
         for (number, line) in (1..).zip(text.lines()) {
             let line = line.trim();
             if !line.is_empty() && !line.starts_with('#') {
-                keys.push(key_of(line).ok_or(LocalKeysError::NoKey(number))?);
+                keys.push(parse_key(line).ok_or(LocalKeysError::InvalidKey(number))?);
             }
         }
         if keys.is_empty() { Err(LocalKeysError::Empty) } else { Ok(Self(keys)) }
     }
 
     /// Generates a new key, as a line for a key file.
-    pub fn draw(random: &dyn Random) -> String {
+    pub fn generate(random: &dyn Random) -> String {
         let mut bytes = [0; 32];
         random.fill(&mut bytes);
         hex::encode(bytes)
@@ -83,17 +83,17 @@ impl LocalKeys {
         self.0.iter().map(|key| key.name.as_str())
     }
 
-    fn wrapped(&self, id: DomainKeyId, secret: [u8; 32]) -> Option<WrappedKey> {
+    fn wrap_secret(&self, id: DomainKeyId, secret: [u8; 32]) -> Option<WrappedKey> {
         let key = self.0.last()?;
-        let print = hmac::sign(&key.secret, &[b"haystore nonce 1: ", &id.as_bytes()[..], &secret].concat());
-        let nonce = *print.as_ref().first_chunk::<NONCE_LEN>()?;
+        let mac = hmac::sign(&key.secret, &[b"haystore nonce 1: ", &id.as_bytes()[..], &secret].concat());
+        let nonce = *mac.as_ref().first_chunk::<NONCE_LEN>()?;
         let mut sealed = secret.to_vec();
-        let (unique, owner) = (Nonce::assume_unique_for_key(nonce), Aad::from(id.as_bytes()));
-        key.cipher.seal_in_place_append_tag(unique, owner, &mut sealed).ok()?;
+        let (unique, aad) = (Nonce::assume_unique_for_key(nonce), Aad::from(id.as_bytes()));
+        key.cipher.seal_in_place_append_tag(unique, aad, &mut sealed).ok()?;
         Some(WrappedKey { id, master: key.name.clone(), secret: [&nonce[..], &sealed].concat() })
     }
 
-    fn opened(&self, wrapped: &WrappedKey) -> Result<[u8; 32], Failure> {
+    fn unwrap_secret(&self, wrapped: &WrappedKey) -> Result<[u8; 32], Failure> {
         let Some(key) = self.0.iter().find(|key| key.name == wrapped.master) else {
             let known = self.names().collect::<Vec<_>>().join(", ");
             let text = format!(
@@ -106,24 +106,24 @@ impl LocalKeys {
         let opened = || -> Option<[u8; 32]> {
             let (nonce, sealed) = wrapped.secret.split_first_chunk::<NONCE_LEN>()?;
             let (nonce, mut sealed) = (Nonce::assume_unique_for_key(*nonce), sealed.to_vec());
-            let owner = Aad::from(wrapped.id.as_bytes());
-            (&*key.cipher.open_in_place(nonce, owner, &mut sealed).ok()?).try_into().ok()
+            let aad = Aad::from(wrapped.id.as_bytes());
+            (&*key.cipher.open_in_place(nonce, aad, &mut sealed).ok()?).try_into().ok()
         };
         opened().ok_or_else(|| {
-            let text = format!("secret {} does not open with the master key that wrapped it", wrapped.id);
-            Failure::new(ErrorCode::KeyUnavailable, text)
+            let message = format!("cannot unwrap secret {} with the master key that wrapped it", wrapped.id);
+            Failure::new(ErrorCode::KeyUnavailable, message)
         })
     }
 }
 
 impl MasterKeys for LocalKeys {
     fn wrap(&self, id: DomainKeyId, secret: [u8; 32]) -> BoxFuture<'_, Result<WrappedKey, Failure>> {
-        let none = || Failure::new(ErrorCode::Internal, "a secret could not be wrapped");
-        ready(self.wrapped(id, secret).ok_or_else(none)).boxed()
+        let failed = || Failure::new(ErrorCode::Internal, "cannot wrap a secret with the master key");
+        ready(self.wrap_secret(id, secret).ok_or_else(failed)).boxed()
     }
 
     fn unwrap<'a>(&'a self, key: &'a WrappedKey) -> BoxFuture<'a, Result<[u8; 32], Failure>> {
-        ready(self.opened(key)).boxed()
+        ready(self.unwrap_secret(key)).boxed()
     }
 }
 
@@ -134,12 +134,12 @@ mod tests {
     use super::*;
 
     fn keys(seeds: &[u64]) -> LocalKeys {
-        let lines = seeds.iter().map(|seed| LocalKeys::draw(SeededRandom::shared(*seed).as_ref()));
+        let lines = seeds.iter().map(|seed| LocalKeys::generate(SeededRandom::shared(*seed).as_ref()));
         LocalKeys::parse(&lines.collect::<Vec<_>>().join("\n")).unwrap()
     }
 
     #[tokio::test]
-    async fn the_newest_wraps_and_each_opens_its_own() {
+    async fn newest_key_wraps_and_older_keys_unwrap() {
         let (old, both, new) = (keys(&[1]), keys(&[1, 2]), keys(&[2]));
         let id = DomainKeyId::from_random(5);
         let first = old.wrap(id, [3; 32]).await.unwrap();
@@ -149,11 +149,11 @@ mod tests {
             assert_eq!(both.unwrap(key).await, Ok([3; 32]));
             assert!(!key.secret.windows(32).any(|part| part == [3; 32]));
         }
-        let refused = new.unwrap(&first).await.unwrap_err();
-        assert_eq!(refused.code, ErrorCode::KeyUnavailable);
-        assert!(refused.message.contains(&first.master), "{refused}");
+        let error = new.unwrap(&first).await.unwrap_err();
+        assert_eq!(error.code, ErrorCode::KeyUnavailable);
+        assert!(error.message.contains(&first.master), "{error}");
         let moved = WrappedKey { id: DomainKeyId::from_random(6), ..first.clone() };
-        assert!(old.unwrap(&moved).await.is_err(), "it is that of its id");
+        assert!(old.unwrap(&moved).await.is_err(), "a secret is bound to its ID");
         for bit in 0..first.secret.len() * 8 {
             let mut changed = first.clone();
             changed.secret[bit / 8] ^= 1 << (bit % 8);
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_keys_is_read_and_no_error_shows_one() {
+    fn key_file_is_parsed_and_errors_hide_keys() {
         let line = "ab".repeat(32);
         let read = LocalKeys::parse(&format!("# of 2026\n{line}\n\n  {}  \n", "cd".repeat(32))).unwrap();
         assert_eq!(read.0.len(), 2);
         assert!(!format!("{read:?}").contains("abab"));
         assert_eq!(LocalKeys::parse("# nothing\n").unwrap_err(), LocalKeysError::Empty);
-        let cut = LocalKeys::parse(&format!("{line}\n{}", &line[1..])).unwrap_err();
-        assert_eq!(cut, LocalKeysError::NoKey(2));
-        assert!(!cut.to_string().contains("abab"));
+        let truncated = LocalKeys::parse(&format!("{line}\n{}", &line[1..])).unwrap_err();
+        assert_eq!(truncated, LocalKeysError::InvalidKey(2));
+        assert!(!truncated.to_string().contains("abab"));
     }
 }

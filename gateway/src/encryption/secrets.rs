@@ -1,28 +1,30 @@
 //! Unwraps and caches the secrets from which content keys are derived.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use hay_common::clock::SharedClock;
-use hay_common::encryption::{Lock, WrappedKey};
+use hay_common::encryption::{KeyMaterial, WrappedKey};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{BackupId, ContentHash, DomainKeyId};
 use hay_common::random::Random;
 use parking_lot::Mutex;
 
-use super::health::UnusableKeys;
+use super::format::{ContentKey, Secret};
 use super::master::MasterKeys;
-use super::sealed::{ContentKey, Secret};
-use crate::limits::{SECRETS_KNOWN, SECRETS_KNOWN_MAX};
+use crate::limits::{SECRET_CACHE_ENTRIES_MAX, SECRET_CACHE_TTL};
+
+/// The names of the master keys that cannot be used, each with the cause.
+pub(crate) type UnusableKeys = BTreeMap<String, String>;
 
 /// A gateway's master keys and its cache of unwrapped secrets.
 pub(crate) struct Secrets {
     /// With `None`, this gateway can neither encrypt nor decrypt.
     masters: Option<Arc<dyn MasterKeys>>,
     /// Cached secrets with their expiry on the monotonic clock.
-    known: Mutex<HashMap<DomainKeyId, (Arc<Secret>, Duration)>>,
-    /// The secret of the last backup whose parts this gateway stored; see [`super::parts`].
+    cache: Mutex<HashMap<DomainKeyId, (Arc<Secret>, Duration)>>,
+    /// The secret of the last backup whose parts this gateway stored; see [`super::backup`].
     pub(super) backup: Mutex<Option<(BackupId, WrappedKey)>>,
     /// The result of the last check of the master keys; see [`super::health`].
     pub(super) unusable: Mutex<UnusableKeys>,
@@ -30,17 +32,17 @@ pub(crate) struct Secrets {
 }
 
 fn no_master_key() -> Failure {
-    let text = "the gateway has no master key; start it with --master-key-file or --vault-address";
-    Failure::new(ErrorCode::KeyUnavailable, text)
+    let message = "the gateway has no master key; start it with --master-key-file or --vault-address";
+    Failure::new(ErrorCode::KeyUnavailable, message)
 }
 
 impl Secrets {
     pub(crate) fn new(masters: Option<Arc<dyn MasterKeys>>, clock: SharedClock) -> Self {
-        Self { masters, known: Mutex::default(), backup: Mutex::default(), unusable: Mutex::default(), clock }
+        Self { masters, cache: Mutex::default(), backup: Mutex::default(), unusable: Mutex::default(), clock }
     }
 
     /// Whether there is a master key.
-    pub(crate) fn can_open(&self) -> bool {
+    pub(crate) fn has_master_key(&self) -> bool {
         self.masters.is_some()
     }
 
@@ -65,20 +67,20 @@ impl Secrets {
     ///
     /// # Errors
     /// Returns `key_unavailable` without the required master key.
-    pub(crate) async fn open(&self, key: &WrappedKey) -> Result<Arc<Secret>, Failure> {
+    pub(crate) async fn unwrap_cached(&self, key: &WrappedKey) -> Result<Arc<Secret>, Failure> {
         let now = self.clock.monotonic();
-        if let Some((secret, until)) = self.known.lock().get(&key.id)
-            && now < *until
+        if let Some((secret, expiry)) = self.cache.lock().get(&key.id)
+            && now < *expiry
         {
             return Ok(Arc::clone(secret));
         }
         let secret = Arc::new(Secret(self.masters()?.unwrap(key).await?));
-        let mut known = self.known.lock();
-        if known.len() >= SECRETS_KNOWN_MAX {
+        let mut cache = self.cache.lock();
+        if cache.len() >= SECRET_CACHE_ENTRIES_MAX {
             // Secrets in use are cached again on their next lookup.
-            known.clear();
+            cache.clear();
         }
-        known.insert(key.id, (Arc::clone(&secret), now + SECRETS_KNOWN));
+        cache.insert(key.id, (Arc::clone(&secret), now + SECRET_CACHE_TTL));
         Ok(secret)
     }
 
@@ -86,44 +88,45 @@ impl Secrets {
     /// returned.
     ///
     /// # Errors
-    /// See [`Secrets::open`]. Also fails if a rewrapped content key cannot be unwrapped.
+    /// See [`Secrets::unwrap_cached`]. Also fails if a rewrapped content key cannot be unwrapped.
     pub(crate) async fn content_key(
         &self,
-        lock: &Lock,
+        lock: &KeyMaterial,
         (hash, sealed_with): (&ContentHash, DomainKeyId),
     ) -> Result<ContentKey, Failure> {
-        let secret = self.open(&lock.key).await?;
+        let secret = self.unwrap_cached(&lock.key).await?;
         if lock.content_key.is_empty() {
             return Ok(secret.content_key(hash));
         }
         let opened = secret.unwrap((hash, sealed_with), &lock.content_key);
         opened.map_err(|_| {
-            Failure::new(ErrorCode::KeyUnavailable, format!("the key of content {hash} does not open"))
+            Failure::new(ErrorCode::KeyUnavailable, format!("cannot unwrap the key of content {hash}"))
         })
     }
 
     /// Generates and wraps a new secret, and verifies that it can be unwrapped.
-    pub(crate) async fn draw(&self, random: &dyn Random) -> Result<WrappedKey, Failure> {
+    pub(crate) async fn generate(&self, random: &dyn Random) -> Result<WrappedKey, Failure> {
         let (id, mut secret) = (DomainKeyId::from_random(random.u128()), [0; 32]);
         random.fill(&mut secret);
-        self.wrapped(id, secret).await
+        self.wrap_secret(id, secret).await
     }
 
     /// Rewraps a secret with the newest master key.
     pub(crate) async fn rewrap(&self, key: &WrappedKey) -> Result<WrappedKey, Failure> {
         let secret = self.masters()?.unwrap(key).await?;
-        self.wrapped(key.id, secret).await
+        self.wrap_secret(key.id, secret).await
     }
 
-    async fn wrapped(&self, id: DomainKeyId, secret: [u8; 32]) -> Result<WrappedKey, Failure> {
+    async fn wrap_secret(&self, id: DomainKeyId, secret: [u8; 32]) -> Result<WrappedKey, Failure> {
         let masters = self.masters()?;
         let wrapped = masters.wrap(id, secret).await?;
         // A secret that cannot be unwrapped would lose all data encrypted under it.
         match masters.unwrap(&wrapped).await? == secret {
             true => Ok(wrapped),
-            false => {
-                Err(Failure::new(ErrorCode::KeyUnavailable, "the master key does not open what it wrapped"))
-            }
+            false => Err(Failure::new(
+                ErrorCode::KeyUnavailable,
+                "the master key cannot unwrap a secret that it just wrapped",
+            )),
         }
     }
 }

@@ -93,7 +93,7 @@ impl VaultKeys {
         })
     }
 
-    async fn wrapped(&self, id: DomainKeyId, secret: [u8; 32]) -> Result<WrappedKey, Failure> {
+    async fn wrap_secret(&self, id: DomainKeyId, secret: [u8; 32]) -> Result<WrappedKey, Failure> {
         // Include the ID, so that one secret cannot be substituted for another.
         let plain = STANDARD.encode([&secret[..], id.as_bytes()].concat());
         let sealed = self.transit("encrypt", json!({ "plaintext": plain }), "ciphertext").await?;
@@ -104,7 +104,7 @@ impl VaultKeys {
         Ok(WrappedKey { id, master: format!("vault:{}:{version}", self.key), secret: sealed.into_bytes() })
     }
 
-    async fn opened(&self, key: &WrappedKey) -> Result<[u8; 32], Failure> {
+    async fn unwrap_secret(&self, key: &WrappedKey) -> Result<[u8; 32], Failure> {
         if !key.master.starts_with(&format!("vault:{}:", self.key)) {
             return Err(unavailable(format!(
                 "master key {} is required, but the gateway uses Vault's key {}; check --vault-key",
@@ -117,18 +117,18 @@ impl VaultKeys {
         let secret = opened.as_deref().and_then(|opened| opened.strip_suffix(key.id.as_bytes()));
         let secret = secret.and_then(|secret| secret.try_into().ok());
         secret.ok_or_else(|| {
-            unavailable(format!("secret {} does not open with the master key that wrapped it", key.id))
+            unavailable(format!("cannot unwrap secret {} with the master key that wrapped it", key.id))
         })
     }
 }
 
 impl MasterKeys for VaultKeys {
     fn wrap(&self, id: DomainKeyId, secret: [u8; 32]) -> BoxFuture<'_, Result<WrappedKey, Failure>> {
-        self.wrapped(id, secret).boxed()
+        self.wrap_secret(id, secret).boxed()
     }
 
     fn unwrap<'a>(&'a self, key: &'a WrappedKey) -> BoxFuture<'a, Result<[u8; 32], Failure>> {
-        self.opened(key).boxed()
+        self.unwrap_secret(key).boxed()
     }
 
     fn renew_credentials(&self) -> BoxFuture<'_, ()> {

@@ -33,21 +33,21 @@ pub(super) fn located(references: Vec<v1::ChunkRef>) -> Vec<LocatedChunk> {
 }
 
 /// Stores a small file and returns its chunk's location.
-async fn put_small(app: &Arc<App>, inner: &Inner, bytes: &Bytes) -> LocatedChunk {
-    let put = put_known(app, &caller(), &ask(app), small(bytes)).await.unwrap();
+async fn put_and_locate(app: &Arc<App>, services: &FakeServices, bytes: &Bytes) -> LocatedChunk {
+    let put = put_small(app, &caller(), &put_params(app), small(bytes)).await.unwrap();
     assert_eq!((put.entry.size, put.entry.content_hash), (bytes.len() as u64, Some(sha(bytes))));
-    let Some(Content::Chunk(reference)) = inner.0.lock().files.get(b"a/file".as_slice()).cloned() else {
+    let Some(Content::Chunk(reference)) = services.0.lock().files.get(b"a/file".as_slice()).cloned() else {
         panic!("no file")
     };
     located(vec![reference]).remove(0)
 }
 
-pub(super) fn source() -> Source {
-    Source { path: "a/file".into(), content_hash: None, manifest: None }
+pub(super) fn source() -> FileRef {
+    FileRef { path: "a/file".into(), content_hash: None, manifest: None }
 }
 
 #[tokio::test]
-async fn what_shrinks_is_stored_compressed_and_the_rest_is_not() {
+async fn only_compressible_data_is_compressed() {
     let always = GatewayConfig::default;
     let never = || GatewayConfig { compress: false, ..GatewayConfig::default() };
     for (bytes, config, codec) in [
@@ -57,26 +57,26 @@ async fn what_shrinks_is_stored_compressed_and_the_rest_is_not() {
         (noise(5000), always(), Codec::PLAIN),
         (text(5000), never(), Codec::PLAIN),
     ] {
-        let inner = Inner::default();
-        let app = app_with(&inner, config);
-        let located = put_small(&app, &inner, &bytes).await;
-        let stored = inner.0.lock().needles.values().next().unwrap().len();
+        let services = FakeServices::default();
+        let app = app_with(&services, config);
+        let located = put_and_locate(&app, &services, &bytes).await;
+        let stored = services.0.lock().needles.values().next().unwrap().len();
         assert_eq!((located.copy.codec, located.copy.stored_bytes), (codec, stored as u32));
         assert_eq!(stored < bytes.len(), codec == Codec::ZSTD);
-        let wanted = Wanted { located, start: 100, end: 250 };
-        assert_eq!(read_whole(&app, &caller(), &source(), wanted).await.unwrap(), bytes[100..250]);
+        let range = ChunkSlice { located, start: 100, end: 250 };
+        assert_eq!(read_whole(&app, &caller(), &source(), range).await.unwrap(), bytes[100..250]);
     }
 }
 
 #[tokio::test]
-async fn a_download_of_compressed_chunks_gives_the_range_and_keeps_to_its_memory() {
-    let inner = Inner::default();
-    let app = app_with(&inner, GatewayConfig::default());
+async fn compressed_download_returns_the_range_within_budget() {
+    let services = FakeServices::default();
+    let app = app_with(&services, GatewayConfig::default());
     let bytes = text(5 * CHUNK - 1000);
     upload(&app, &bytes, bytes.len(), Some(sha(&bytes).0)).await.unwrap();
-    let stored: usize = inner.0.lock().needles.values().map(Bytes::len).sum();
+    let stored: usize = services.0.lock().needles.values().map(Bytes::len).sum();
     assert!(stored < bytes.len() / 2, "{stored} bytes are stored");
-    let references = inner.0.lock().manifests.values().next().unwrap().clone();
+    let references = services.0.lock().manifests.values().next().unwrap().clone();
     let end = bytes.len();
     for (from, to) in [
         (0, end),
@@ -87,20 +87,20 @@ async fn a_download_of_compressed_chunks_gives_the_range_and_keeps_to_its_memory
         let plan = Plan::new(from as u64, to as u64, located(references.clone()));
         let download = Download { app: app.clone(), caller: caller(), source: source(), plan };
         let mut stream = download.start().await.unwrap();
-        let mut came = Vec::new();
+        let mut received = Vec::new();
         while let Some(piece) = stream.next().await {
-            came.extend_from_slice(&piece.unwrap());
+            received.extend_from_slice(&piece.unwrap());
         }
-        assert!(came == bytes[from..to], "{from}..{to}");
+        assert!(received == bytes[from..to], "{from}..{to}");
         drop(stream);
         assert_eq!(app.buffers.held(), 0);
     }
 }
 
 #[tokio::test]
-async fn what_is_large_comes_by_streams_compressed_or_not() {
-    let inner = Inner::default();
-    let app = app_with(&inner, GatewayConfig::default());
+async fn large_reads_are_streamed_with_any_codec() {
+    let services = FakeServices::default();
+    let app = app_with(&services, GatewayConfig::default());
     let bytes = letters(8 << 20);
     let stored = Encoder::default().encode(&bytes).unwrap();
     let copy = Copy {
@@ -110,7 +110,7 @@ async fn what_is_large_comes_by_streams_compressed_or_not() {
         stored_bytes: stored.len() as u32,
         state: CopyState::Live,
     };
-    inner.0.lock().needles.insert((1, 9), stored.into());
+    services.0.lock().needles.insert((1, 9), stored.into());
     let chunk = Chunk { hash: sha(&bytes), size: bytes.len() as u32 };
     let plan = Plan::new(
         0,
@@ -119,54 +119,54 @@ async fn what_is_large_comes_by_streams_compressed_or_not() {
     );
     let mut stream =
         Download { app: app.clone(), caller: caller(), source: source(), plan }.start().await.unwrap();
-    let mut came = Vec::new();
+    let mut received = Vec::new();
     while let Some(piece) = stream.next().await {
-        came.extend_from_slice(&piece.unwrap());
+        received.extend_from_slice(&piece.unwrap());
     }
-    assert!(came == bytes);
-    let world = inner.0.lock();
+    assert!(received == bytes);
+    let fake_state = services.0.lock();
     // Only the frame table and other short reads use unary calls.
-    assert!(world.read_by_call.iter().all(|bytes| *bytes as usize <= DOWNLOAD_PIECE_BYTES));
-    let streams = world.calls.iter().filter(|call| **call == "read").count();
+    assert!(fake_state.unary_read_lengths.iter().all(|bytes| *bytes as usize <= DOWNLOAD_PIECE_BYTES));
+    let streams = fake_state.calls.iter().filter(|call| **call == "read").count();
     assert!(streams > 5, "{streams} streams for 8 MiB");
 }
 
 /// The first server returns wrong bytes that match their checksum, so it cannot detect the corruption.
 #[tokio::test]
-async fn data_that_do_not_decode_are_read_from_another_replica() {
-    let (inner, replica) = (Inner::default(), Inner::default());
-    inner.0.lock().replica = Some(replica.clone());
-    let app = app_with(&inner, GatewayConfig::default());
+async fn undecodable_data_is_read_from_another_replica() {
+    let (services, replica) = (FakeServices::default(), FakeServices::default());
+    services.0.lock().replica = Some(replica.clone());
+    let app = app_with(&services, GatewayConfig::default());
     // Try several contents, because the hash determines which replica is read first.
     for len in 5000..5008 {
         let bytes = text(len);
-        inner.0.lock().needles.clear();
-        let located = put_small(&app, &inner, &bytes).await;
-        let needles = inner.0.lock().needles.clone();
-        let spoilt = |needle: &Bytes| needle.iter().map(|byte| byte ^ 0x55).collect::<Bytes>();
-        inner.0.lock().needles.values_mut().for_each(|needle| *needle = spoilt(needle));
+        services.0.lock().needles.clear();
+        let located = put_and_locate(&app, &services, &bytes).await;
+        let needles = services.0.lock().needles.clone();
+        let corrupted = |needle: &Bytes| needle.iter().map(|byte| byte ^ 0x55).collect::<Bytes>();
+        services.0.lock().needles.values_mut().for_each(|needle| *needle = corrupted(needle));
         replica.0.lock().needles = needles;
-        let wanted = Wanted { located, start: 0, end: len as u32 };
-        assert_eq!(read_whole(&app, &caller(), &source(), wanted.clone()).await.unwrap(), bytes);
-        assert!(!inner.0.lock().calls.contains(&"report"));
+        let range = ChunkSlice { located, start: 0, end: len as u32 };
+        assert_eq!(read_whole(&app, &caller(), &source(), range.clone()).await.unwrap(), bytes);
+        assert!(!services.0.lock().calls.contains(&"report"));
 
         // If no replica is intact, the copy is reported as corrupt.
-        replica.0.lock().needles.values_mut().for_each(|needle| *needle = spoilt(needle));
-        let failure = read_whole(&app, &caller(), &source(), wanted).await.unwrap_err();
+        replica.0.lock().needles.values_mut().for_each(|needle| *needle = corrupted(needle));
+        let failure = read_whole(&app, &caller(), &source(), range).await.unwrap_err();
         assert_eq!(failure.code, ErrorCode::Corrupt);
-        assert!(inner.0.lock().calls.contains(&"report"));
-        inner.0.lock().calls.clear();
+        assert!(services.0.lock().calls.contains(&"report"));
+        services.0.lock().calls.clear();
     }
 }
 
 #[tokio::test]
-async fn a_codec_of_a_newer_gateway_is_no_damage() {
-    let inner = Inner::default();
-    let app = app_with(&inner, GatewayConfig::default());
-    let mut located = put_small(&app, &inner, &text(5000)).await;
+async fn unknown_codec_is_not_reported_as_damage() {
+    let services = FakeServices::default();
+    let app = app_with(&services, GatewayConfig::default());
+    let mut located = put_and_locate(&app, &services, &text(5000)).await;
     located.copy.codec = Codec::of(9, None).unwrap();
-    let wanted = Wanted { located, start: 0, end: 5000 };
-    let failure = read_whole(&app, &caller(), &source(), wanted).await.unwrap_err();
+    let range = ChunkSlice { located, start: 0, end: 5000 };
+    let failure = read_whole(&app, &caller(), &source(), range).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::Internal);
-    assert!(!inner.0.lock().calls.contains(&"report"));
+    assert!(!services.0.lock().calls.contains(&"report"));
 }

@@ -2,21 +2,21 @@
 
 mod changes;
 mod compressed;
+mod deleted;
 mod encrypted;
-mod inner;
-mod removed;
+mod services;
+mod sockets;
 mod staged;
 mod status;
 mod tiers;
 mod uploads;
-mod wire;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
-use hay_client::filer::{Condition, NewIds};
+use hay_client::filer::{Attributes, Condition, NewIds};
 use hay_client::{FilerClient, MasterClient, Peers, VolumeClient};
 use hay_common::clock::{ManualClock, SystemClock};
 use hay_common::disk::RealDisk;
@@ -36,50 +36,49 @@ use tokio_util::sync::CancellationToken;
 use crate::app::App;
 use crate::auth::Authenticated;
 use crate::config::{GatewayConfig, GatewayDeps};
-use crate::download::needle::{Source, read_whole};
-use crate::download::plan::{Plan, Wanted};
-use crate::download::pump::Download;
-use crate::ingest::PutAsk;
+use crate::download::plan::{ChunkSlice, Plan};
+use crate::download::reader::{FileRef, read_whole};
+use crate::download::stream::Download;
 use crate::ingest::body::BodyReader;
 use crate::ingest::body::tests::{data, rules, scripted};
-use crate::ingest::chunk::{Chunker, FullChunk, Start};
+use crate::ingest::chunk::{BufferedChunk, Chunker, Start};
 use crate::ingest::large::LargeUpload;
+use crate::ingest::params::PutParams;
 use crate::limits::DOWNLOAD_PIECE_BYTES;
 use crate::oidc::{Issuers, OidcConfig};
-use crate::request::attributes::WrittenAttributes;
 use crate::tokens::Tokens;
-use inner::{ADDRESS, Inner, REPLICA};
+use services::{ADDRESS, FakeServices, REPLICA};
 
 const CHUNK: usize = 300_000;
 /// A generous timeout that a passing run never reaches. No test measures against it.
-const SOME_TIME: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-fn app(inner: &Inner) -> Arc<App> {
-    app_with(inner, GatewayConfig::default())
+fn app(services: &FakeServices) -> Arc<App> {
+    app_with(services, GatewayConfig::default())
 }
 
 /// Returns a gateway with empty fake services.
-pub(crate) fn app_alone() -> Arc<App> {
-    app(&Inner::default())
+pub(crate) fn test_app() -> Arc<App> {
+    app(&FakeServices::default())
 }
 
 /// Asserts that all buffers are released. Waits, because compression threads can hold memory briefly after an
 /// upload fails.
-async fn nothing_is_held(app: &App, when: &str) {
-    let emptied = tokio::time::timeout(SOME_TIME, app.buffers.emptied()).await;
-    assert!(emptied.is_ok(), "{when}: {} bytes are held for nobody", app.buffers.held());
+async fn assert_buffers_released(app: &App, when: &str) {
+    let emptied = tokio::time::timeout(TEST_TIMEOUT, app.buffers.emptied()).await;
+    assert!(emptied.is_ok(), "{when}: {} bytes leaked", app.buffers.held());
 }
 
-fn app_with(inner: &Inner, config: GatewayConfig) -> Arc<App> {
+fn app_with(services: &FakeServices, config: GatewayConfig) -> Arc<App> {
     let (clock, random) = (SystemClock::shared(), SeededRandom::shared(7));
     let peers = Peers::new(None);
-    peers.register(ADDRESS, Arc::new(inner.clone()));
-    if let Some(replica) = &inner.0.lock().replica {
+    peers.register(ADDRESS, Arc::new(services.clone()));
+    if let Some(replica) = &services.0.lock().replica {
         peers.register(REPLICA, Arc::new(replica.clone()));
     }
     let deps = GatewayDeps {
-        filer: FilerClient::new(Arc::new(inner.clone()), clock.clone(), random.clone()),
-        master: MasterClient::start(Arc::new(inner.clone()), clock.clone(), random.clone()),
+        filer: FilerClient::new(Arc::new(services.clone()), clock.clone(), random.clone()),
+        master: MasterClient::start(Arc::new(services.clone()), clock.clone(), random.clone()),
         volumes: VolumeClient::new(peers),
         disk: RealDisk::shared(),
         clock,
@@ -105,53 +104,54 @@ fn key() -> ClusterKey {
     ClusterKey::from_seed(ClusterId::from_random(3), &[1; 32]).unwrap()
 }
 
-fn ask(app: &App) -> PutAsk {
-    PutAsk {
+fn put_params(app: &App) -> PutParams {
+    PutParams {
         path: "a/file".into(),
-        behind: None,
+        link_target: None,
         tree: None,
         condition: Condition::default(),
-        attributes: WrittenAttributes::default(),
+        attributes: Attributes::default(),
         idempotency_key: None,
         digest: None,
-        ids: NewIds::draw(app.deps.random.as_ref()),
+        ids: NewIds::generate(app.deps.random.as_ref()),
     }
 }
 
 /// A small body as received.
-fn small(bytes: &Bytes) -> FullChunk {
-    FullChunk::new(bytes.clone(), None, None)
+fn small(bytes: &Bytes) -> BufferedChunk {
+    BufferedChunk::new(bytes.clone(), None, None)
 }
 
 /// Stores a small file and waits for the result.
-async fn put_known(
+async fn put_small(
     app: &Arc<App>,
     caller: &Authenticated,
-    ask: &PutAsk,
-    full: FullChunk,
+    params: &PutParams,
+    full: BufferedChunk,
 ) -> Result<hay_client::filer::Put, hay_common::error::Failure> {
-    crate::ingest::finish::put_known(app, *caller, ask.clone(), full, ()).await
+    crate::ingest::small::put_small(app, *caller, params.clone(), full, ()).await
 }
 
 fn sha(bytes: &[u8]) -> ContentHash {
     ContentHash(Sha256::digest(bytes).into())
 }
 
-/// Uploads `sent` as a large file, in a body whose declared length is `announced`.
+/// Uploads `sent` as a large file, in a body whose declared length is `declared_length`.
 async fn upload(
     app: &Arc<App>,
     sent: &[u8],
-    announced: usize,
+    declared_length: usize,
     digest: Option<[u8; 32]>,
 ) -> Result<hay_client::filer::Put, hay_common::error::Failure> {
     let steps = sent.chunks(50_000).map(|c| (Duration::ZERO, data(c))).collect();
     let clock = ManualClock::at(0);
-    let reader = BodyReader::new(scripted(steps, clock.clone()), Some(announced as u64), rules(), clock);
+    let reader =
+        BodyReader::new(scripted(steps, clock.clone()), Some(declared_length as u64), rules(), clock);
     let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK);
     assert!(matches!(chunker.start().await.unwrap(), Start::Large));
     let session = app.deps.filer.session().await.unwrap();
-    let ask = PutAsk { digest, ..ask(app) };
-    LargeUpload::new(app.clone(), caller(), ask, session, None).run(&mut chunker).await.map(|(put, _)| put)
+    let params = PutParams { digest, ..put_params(app) };
+    LargeUpload::new(app.clone(), caller(), params, session, None).run(&mut chunker).await.map(|(put, _)| put)
 }
 
 fn body(chunks: usize) -> Vec<u8> {
@@ -159,57 +159,60 @@ fn body(chunks: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn an_append_that_fails_goes_elsewhere_and_the_client_sees_nothing() {
+async fn failed_append_is_retried_on_another_volume() {
     use ErrorCode::{NeedleExists, StaleEpoch, Unavailable, VolumeNotFound, VolumeNotWritable};
-    let inner = Inner::default();
-    inner.0.lock().append_failures.extend([
+    let services = FakeServices::default();
+    services.0.lock().append_failures.extend([
         StaleEpoch,
         NeedleExists,
         VolumeNotWritable,
         VolumeNotFound,
         Unavailable,
     ]);
-    let app = app(&inner);
+    let app = app(&services);
     let bytes = Bytes::from_static(b"small content");
-    let put = put_known(&app, &caller(), &ask(&app), small(&bytes)).await.unwrap();
+    let put = put_small(&app, &caller(), &put_params(&app), small(&bytes)).await.unwrap();
     assert!(put.created);
     assert_eq!(put.entry.content_hash, Some(sha(&bytes)));
-    let world = inner.0.lock();
-    assert_eq!(world.needles.values().collect::<Vec<_>>(), [&bytes]);
-    assert_eq!(world.calls.iter().filter(|c| **c == "append").count(), 6);
-    assert_eq!(world.calls.iter().filter(|c| **c == "put").count(), 1);
+    let fake_state = services.0.lock();
+    assert_eq!(fake_state.needles.values().collect::<Vec<_>>(), [&bytes]);
+    assert_eq!(fake_state.calls.iter().filter(|c| **c == "append").count(), 6);
+    assert_eq!(fake_state.calls.iter().filter(|c| **c == "put").count(), 1);
 }
 
 #[tokio::test]
-async fn a_full_disk_is_said_soon_and_nothing_appears() {
-    let inner = Inner::default();
-    inner.0.lock().append_failures.extend([ErrorCode::StorageFull; 20]);
-    let app = app(&inner);
-    let failure = put_known(&app, &caller(), &ask(&app), small(&Bytes::from_static(b"x"))).await.unwrap_err();
+async fn full_storage_fails_fast_and_creates_no_file() {
+    let services = FakeServices::default();
+    services.0.lock().append_failures.extend([ErrorCode::StorageFull; 20]);
+    let app = app(&services);
+    let failure =
+        put_small(&app, &caller(), &put_params(&app), small(&Bytes::from_static(b"x"))).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::StorageFull);
-    let world = inner.0.lock();
-    assert!(world.files.is_empty());
-    assert_eq!(world.append_failures.len(), 19, "no other server could have room");
+    let fake_state = services.0.lock();
+    assert!(fake_state.files.is_empty());
+    assert_eq!(fake_state.append_failures.len(), 19, "no other server has free space");
 }
 
 #[tokio::test]
-async fn a_copy_that_is_gone_at_the_commit_is_stored_again() {
+async fn copy_lost_before_commit_is_stored_again() {
     for code in [ErrorCode::CopyGone, ErrorCode::SessionExpired] {
-        let inner = Inner::default();
-        inner.0.lock().commit_failures.push_back(code);
-        let app = app(&inner);
-        put_known(&app, &caller(), &ask(&app), small(&Bytes::from_static(b"again"))).await.unwrap();
-        let world = inner.0.lock();
-        assert_eq!(world.needles.len(), 2, "{code}");
-        let Some(Content::Chunk(chunk)) = world.files.get(b"a/file".as_slice()) else { panic!("no file") };
+        let services = FakeServices::default();
+        services.0.lock().commit_failures.push_back(code);
+        let app = app(&services);
+        put_small(&app, &caller(), &put_params(&app), small(&Bytes::from_static(b"again"))).await.unwrap();
+        let fake_state = services.0.lock();
+        assert_eq!(fake_state.needles.len(), 2, "{code}");
+        let Some(Content::Chunk(chunk)) = fake_state.files.get(b"a/file".as_slice()) else {
+            panic!("no file")
+        };
         assert!(chunk.new_copy.is_some());
     }
 }
 
 #[tokio::test]
-async fn a_large_file_is_referenced_in_order_and_published_once() {
-    let inner = Inner::default();
-    let app = app(&inner);
+async fn large_file_is_referenced_in_order_and_published_once() {
+    let services = FakeServices::default();
+    let app = app(&services);
     let bytes = body(9);
     let put = upload(&app, &bytes, bytes.len(), Some(sha(&bytes).0)).await.unwrap();
     let chunks: Vec<Chunk> =
@@ -217,35 +220,35 @@ async fn a_large_file_is_referenced_in_order_and_published_once() {
     assert_eq!(put.entry.content_hash, Some(content_hash(&chunks)));
     assert_eq!((put.entry.chunk_count, put.entry.size), (9, bytes.len() as u64));
     {
-        let world = inner.0.lock();
-        let manifest = world.manifests.values().next().unwrap();
+        let fake_state = services.0.lock();
+        let manifest = fake_state.manifests.values().next().unwrap();
         let hashes: Vec<_> = manifest.iter().map(|r| r.chunk.as_ref().unwrap().hash.to_vec()).collect();
         assert_eq!(hashes, chunks.iter().map(|c| c.hash.0.to_vec()).collect::<Vec<_>>());
-        assert!(world.abandoned.is_empty());
+        assert!(fake_state.abandoned.is_empty());
     }
-    nothing_is_held(&app, "after a whole upload").await;
+    assert_buffers_released(&app, "after a whole upload").await;
 }
 
 #[tokio::test]
-async fn what_the_tenant_owns_is_not_sent_again_unless_its_copy_is_gone() {
-    let inner = Inner::default();
+async fn existing_chunks_are_appended_only_if_their_copy_is_gone() {
+    let services = FakeServices::default();
     let bytes = body(3);
-    inner.0.lock().owned = bytes.chunks(CHUNK).map(|c| sha(c).0.to_vec()).collect();
-    let app = app(&inner);
+    services.0.lock().owned = bytes.chunks(CHUNK).map(|c| sha(c).0.to_vec()).collect();
+    let app = app(&services);
     upload(&app, &bytes, bytes.len(), None).await.unwrap();
-    assert!(inner.0.lock().needles.is_empty());
+    assert!(services.0.lock().needles.is_empty());
     // The first references fail, so their chunks are appended and the file is still complete.
-    inner.0.lock().commit_failures.push_back(ErrorCode::CopyGone);
-    inner.0.lock().manifests.clear();
+    services.0.lock().commit_failures.push_back(ErrorCode::CopyGone);
+    services.0.lock().manifests.clear();
     upload(&app, &bytes, bytes.len(), None).await.unwrap();
-    let world = inner.0.lock();
-    assert!(!world.needles.is_empty());
-    assert_eq!(world.manifests.values().next().unwrap().len(), 3);
-    assert!(world.abandoned.is_empty());
+    let fake_state = services.0.lock();
+    assert!(!fake_state.needles.is_empty());
+    assert_eq!(fake_state.manifests.values().next().unwrap().len(), 3);
+    assert!(fake_state.abandoned.is_empty());
 }
 
 #[tokio::test]
-async fn a_body_that_breaks_off_leaves_no_manifest_and_no_file() {
+async fn interrupted_body_leaves_no_manifest_or_file() {
     let bytes = body(4);
     let wrong = Some([9; 32]);
     for (sent, digest, code) in [
@@ -253,50 +256,50 @@ async fn a_body_that_breaks_off_leaves_no_manifest_and_no_file() {
         (CHUNK + 10, None, ErrorCode::IncompleteBody),
         (bytes.len(), wrong, ErrorCode::DigestMismatch),
     ] {
-        let inner = Inner::default();
-        let app = app(&inner);
+        let services = FakeServices::default();
+        let app = app(&services);
         let failure = upload(&app, &bytes[..sent], bytes.len(), digest).await.unwrap_err();
         assert_eq!(failure.code, code, "{sent}");
         {
-            let world = inner.0.lock();
-            assert!(world.files.is_empty(), "{sent}");
-            let referenced: Vec<_> = world.manifests.keys().cloned().collect();
-            assert_eq!(world.abandoned, referenced, "{sent}: what was referenced is given up");
+            let fake_state = services.0.lock();
+            assert!(fake_state.files.is_empty(), "{sent}");
+            let referenced: Vec<_> = fake_state.manifests.keys().cloned().collect();
+            assert_eq!(fake_state.abandoned, referenced, "{sent}: the manifest is abandoned");
         }
-        nothing_is_held(&app, &format!("{sent} bytes came, {code}")).await;
+        assert_buffers_released(&app, &format!("{sent} bytes sent, {code}")).await;
     }
 }
 
 #[tokio::test]
-async fn an_append_that_fails_for_good_ends_the_upload_and_gives_it_up() {
-    let inner = Inner::default();
+async fn permanent_append_failure_abandons_the_upload() {
+    let services = FakeServices::default();
     let bytes = body(6);
-    let app = app(&inner);
-    inner.0.lock().commit_failures.extend([ErrorCode::QuotaExceeded]);
+    let app = app(&services);
+    services.0.lock().commit_failures.extend([ErrorCode::QuotaExceeded]);
     let failure = upload(&app, &bytes, bytes.len(), None).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::QuotaExceeded);
     {
-        let world = inner.0.lock();
-        assert!(world.files.is_empty());
-        assert_eq!(world.abandoned.len(), 1);
-        assert_eq!(world.named, world.needles.len(), "the filer knows of all that was stored");
+        let fake_state = services.0.lock();
+        assert!(fake_state.files.is_empty());
+        assert_eq!(fake_state.abandoned.len(), 1);
+        assert_eq!(fake_state.named, fake_state.needles.len(), "every stored copy is reported to the filer");
     }
-    nothing_is_held(&app, "after an upload that was refused at its end").await;
+    assert_buffers_released(&app, "after a rejected commit").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_on_its_way_to_the_filer_when_an_upload_fails_is_known_to_it() {
-    let inner = Inner::default();
-    let app = app(&inner);
-    inner.0.lock().adding_takes = Duration::from_secs(3);
+async fn failed_upload_reports_all_copies_to_the_filer() {
+    let services = FakeServices::default();
+    let app = app(&services);
+    services.0.lock().add_references_delay = Duration::from_secs(3);
     let bytes = body(3);
     let (first, rest) = bytes.split_at(CHUNK);
-    let (world, rest) = (inner.clone(), data(rest));
+    let (fake_state, rest) = (services.clone(), data(rest));
     // The paused clock advances only when all tasks are idle, so the first chunk's reference is in flight by
     // then.
     let rest = async move {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        world.0.lock().append_failures.push_back(ErrorCode::Internal);
+        fake_state.0.lock().append_failures.push_back(ErrorCode::Internal);
         rest
     };
     let sent = futures::stream::iter([data(first)]).chain(futures::stream::once(rest));
@@ -305,23 +308,23 @@ async fn what_is_on_its_way_to_the_filer_when_an_upload_fails_is_known_to_it() {
     let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK);
     assert!(matches!(chunker.start().await.unwrap(), Start::Large));
     let session = app.deps.filer.session().await.unwrap();
-    let upload = LargeUpload::new(app.clone(), caller(), ask(&app), session, None);
+    let upload = LargeUpload::new(app.clone(), caller(), put_params(&app), session, None);
     assert_eq!(upload.run(&mut chunker).await.unwrap_err().code, ErrorCode::Internal);
-    let world = inner.0.lock();
-    assert!(!world.needles.is_empty() && !world.calls.contains(&"put"));
-    assert_eq!(world.named, world.needles.len(), "what it does not know of is never collected");
-    assert_eq!(world.abandoned, world.manifests.keys().cloned().collect::<Vec<_>>());
+    let fake_state = services.0.lock();
+    assert!(!fake_state.needles.is_empty() && !fake_state.calls.contains(&"put"));
+    assert_eq!(fake_state.named, fake_state.needles.len(), "unreported copies are never collected");
+    assert_eq!(fake_state.abandoned, fake_state.manifests.keys().cloned().collect::<Vec<_>>());
 }
 
 #[tokio::test]
-async fn while_an_upload_is_given_up_nothing_is_held_for_it() {
-    let inner = Inner::default();
+async fn buffers_are_released_before_the_manifest_is_abandoned() {
+    let services = FakeServices::default();
     // Disable compression, since its thread might still hold memory at that moment.
-    let app = app_with(&inner, GatewayConfig { compress: false, ..GatewayConfig::default() });
-    inner.0.lock().buffers = Some(app.buffers.clone());
+    let app = app_with(&services, GatewayConfig { compress: false, ..GatewayConfig::default() });
+    services.0.lock().buffers = Some(app.buffers.clone());
     // Delay the failure until the third chunk has started.
-    inner.0.lock().append_failures.extend([ErrorCode::StaleEpoch; 4]);
-    inner.0.lock().commit_failures.push_back(ErrorCode::QuotaExceeded);
+    services.0.lock().append_failures.extend([ErrorCode::StaleEpoch; 4]);
+    services.0.lock().commit_failures.push_back(ErrorCode::QuotaExceeded);
     let bytes = body(3);
     let sent: Vec<_> = bytes[..CHUNK * 2 + 100_000].chunks(50_000).map(data).collect();
     let stalls = StreamBody::new(futures::stream::iter(sent).chain(futures::stream::pending()));
@@ -329,19 +332,19 @@ async fn while_an_upload_is_given_up_nothing_is_held_for_it() {
     let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK);
     assert!(matches!(chunker.start().await.unwrap(), Start::Large));
     let session = app.deps.filer.session().await.unwrap();
-    let upload = LargeUpload::new(app.clone(), caller(), ask(&app), session, None);
+    let upload = LargeUpload::new(app.clone(), caller(), put_params(&app), session, None);
     assert_eq!(upload.run(&mut chunker).await.unwrap_err().code, ErrorCode::QuotaExceeded);
-    let held = inner.0.lock().held_at_abandon.clone();
+    let held = services.0.lock().held_at_abandon.clone();
     assert!(!held.is_empty() && held.iter().all(|bytes| *bytes == 0), "{held:?}");
 }
 
 #[tokio::test]
-async fn a_read_that_fails_is_tried_again() {
-    let inner = Inner::default();
-    let app = app(&inner);
+async fn failed_read_is_retried() {
+    let services = FakeServices::default();
+    let app = app(&services);
     let bytes = Bytes::from_static(b"0123456789");
-    put_known(&app, &caller(), &ask(&app), small(&bytes)).await.unwrap();
-    let Some(Content::Chunk(reference)) = inner.0.lock().files.get(b"a/file".as_slice()).cloned() else {
+    put_small(&app, &caller(), &put_params(&app), small(&bytes)).await.unwrap();
+    let Some(Content::Chunk(reference)) = services.0.lock().files.get(b"a/file".as_slice()).cloned() else {
         panic!("no file")
     };
     let located = LocatedChunk {
@@ -352,41 +355,41 @@ async fn a_read_that_fails_is_tried_again() {
         staged: None,
         lock: None,
     };
-    let source = Source { path: "a/file".into(), content_hash: None, manifest: None };
-    let wanted = Wanted { located, start: 2, end: 5 };
-    inner.0.lock().read_failures.push_back(ErrorCode::VolumeNotFound);
-    assert_eq!(&read_whole(&app, &caller(), &source, wanted.clone()).await.unwrap()[..], b"234");
-    assert!(!inner.0.lock().calls.contains(&"report"));
+    let source = FileRef { path: "a/file".into(), content_hash: None, manifest: None };
+    let range = ChunkSlice { located, start: 2, end: 5 };
+    services.0.lock().read_failures.push_back(ErrorCode::VolumeNotFound);
+    assert_eq!(&read_whole(&app, &caller(), &source, range.clone()).await.unwrap()[..], b"234");
+    assert!(!services.0.lock().calls.contains(&"report"));
     // The file exists in the filer, so a persistently missing needle is corruption, not absence.
     for code in [ErrorCode::NotFound, ErrorCode::Corrupt] {
-        inner.0.lock().read_failures.extend([code; 4]);
-        let failure = read_whole(&app, &caller(), &source, wanted.clone()).await.unwrap_err();
+        services.0.lock().read_failures.extend([code; 4]);
+        let failure = read_whole(&app, &caller(), &source, range.clone()).await.unwrap_err();
         assert_eq!(failure.code, ErrorCode::Corrupt);
-        let mut world = inner.0.lock();
-        assert_eq!(world.calls.iter().filter(|c| **c == "report").count(), 1, "{code}");
-        world.calls.clear();
-        world.read_failures.clear();
+        let mut fake_state = services.0.lock();
+        assert_eq!(fake_state.calls.iter().filter(|c| **c == "report").count(), 1, "{code}");
+        fake_state.calls.clear();
+        fake_state.read_failures.clear();
     }
     // The only live server restarts, which takes seconds rather than milliseconds.
-    inner.0.lock().read_failures.extend([ErrorCode::Unavailable; 7]);
-    assert_eq!(&read_whole(&app, &caller(), &source, wanted.clone()).await.unwrap()[..], b"234");
-    inner.0.lock().read_failures.push_back(ErrorCode::Internal);
-    let failure = read_whole(&app, &caller(), &source, wanted.clone()).await.unwrap_err();
+    services.0.lock().read_failures.extend([ErrorCode::Unavailable; 7]);
+    assert_eq!(&read_whole(&app, &caller(), &source, range.clone()).await.unwrap()[..], b"234");
+    services.0.lock().read_failures.push_back(ErrorCode::Internal);
+    let failure = read_whole(&app, &caller(), &source, range.clone()).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::Internal);
     // The share is revoked during the read. The old location must not bypass that.
-    inner.0.lock().read_failures.extend([ErrorCode::Unavailable; 7]);
-    inner.0.lock().resolve_failure = Some(ErrorCode::ShareWithdrawn);
-    let failure = read_whole(&app, &caller(), &source, wanted).await.unwrap_err();
+    services.0.lock().read_failures.extend([ErrorCode::Unavailable; 7]);
+    services.0.lock().resolve_failure = Some(ErrorCode::ShareWithdrawn);
+    let failure = read_whole(&app, &caller(), &source, range).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::ShareWithdrawn);
 }
 
 /// Returns a download of four 8 MiB chunks.
-fn download(app: &Arc<App>, inner: &Inner) -> Download {
+fn download(app: &Arc<App>, services: &FakeServices) -> Download {
     let chunk_bytes = 8 << 20;
     let located = |number: u32| {
         let bytes = Bytes::from(vec![number as u8; chunk_bytes]);
         let chunk = Chunk { hash: ContentHash([number as u8; 32]), size: chunk_bytes as u32 };
-        inner.0.lock().needles.insert((1, number), bytes);
+        services.0.lock().needles.insert((1, number), bytes);
         let location = Location::Volume { volume: VolumeId(1), cookie: Cookie(number) };
         let copy = Copy {
             id: CopyId::from_random(u128::from(number)),
@@ -405,64 +408,64 @@ fn download(app: &Arc<App>, inner: &Inner) -> Download {
         }
     };
     let plan = Plan::new(0, 4 * chunk_bytes as u64, (0..4).map(located).collect());
-    let source = Source { path: "a/file".into(), content_hash: None, manifest: None };
+    let source = FileRef { path: "a/file".into(), content_hash: None, manifest: None };
     Download { app: app.clone(), caller: caller(), source, plan }
 }
 
 #[tokio::test(start_paused = true)]
-async fn downloads_that_stall_slow_no_other_down() {
-    let inner = Inner::default();
-    let app = app(&inner);
+async fn stalled_downloads_do_not_block_others() {
+    let services = FakeServices::default();
+    let app = app(&services);
     let mut stalled = Vec::new();
     for _ in 0..40 {
-        stalled.push(download(&app, &inner).start().await.unwrap());
+        stalled.push(download(&app, &services).start().await.unwrap());
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
     let held = app.buffers.held();
     // The budget, plus the small pieces that every download may hold.
     let bound = app.config.download_budget_bytes + 40 * 5 * DOWNLOAD_PIECE_BYTES;
-    assert!(held <= bound as u64, "{held} bytes are held by those who stall");
-    inner.0.lock().calls.clear();
-    let mut stream = download(&app, &inner).start().await.unwrap();
-    let mut came = 0;
+    assert!(held <= bound as u64, "stalled downloads hold {held} bytes");
+    services.0.lock().calls.clear();
+    let mut stream = download(&app, &services).start().await.unwrap();
+    let mut received = 0;
     while let Some(piece) = stream.next().await {
         let piece = piece.unwrap();
-        assert!(piece.iter().all(|b| usize::from(*b) == came >> 23), "at {came}");
-        came += piece.len();
+        assert!(piece.iter().all(|b| usize::from(*b) == received >> 23), "at {received}");
+        received += piece.len();
     }
-    assert_eq!(came, 32 << 20);
+    assert_eq!(received, 32 << 20);
     // Each chunk is read once, and not in small pieces. Parts in transit may have been reread meanwhile.
-    let reads = inner.0.lock().calls.iter().filter(|c| **c == "read").count();
+    let reads = services.0.lock().calls.iter().filter(|c| **c == "read").count();
     assert!(reads < 4 + 40, "{reads} readings");
     // The stalled downloads also receive all their bytes.
     stalled.drain(3..37);
     for mut stream in stalled {
-        let mut came = 0;
+        let mut received = 0;
         while let Some(piece) = stream.next().await {
-            came += piece.unwrap().len();
+            received += piece.unwrap().len();
         }
-        assert_eq!(came, 32 << 20);
+        assert_eq!(received, 32 << 20);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_download_that_stalls_leaves_no_reading_open() {
-    let inner = Inner::default();
-    let app = app(&inner);
-    let open = || Arc::strong_count(&inner.0.lock().readings) - 1;
-    let mut stream = download(&app, &inner).start().await.unwrap();
+async fn stalled_download_closes_its_read_stream() {
+    let services = FakeServices::default();
+    let app = app(&services);
+    let open = || Arc::strong_count(&services.0.lock().open_reads) - 1;
+    let mut stream = download(&app, &services).start().await.unwrap();
     assert_eq!(open(), 1, "its first chunk");
     let ended = async {
         while open() > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(SOME_TIME, ended).await.expect("the reading is open yet");
-    let mut came = 0;
+    tokio::time::timeout(TEST_TIMEOUT, ended).await.expect("the read stream is still open");
+    let mut received = 0;
     while let Some(piece) = stream.next().await {
         let piece = piece.unwrap();
-        assert!(piece.iter().all(|b| usize::from(*b) == came >> 23), "at {came}");
-        came += piece.len();
+        assert!(piece.iter().all(|b| usize::from(*b) == received >> 23), "at {received}");
+        received += piece.len();
     }
-    assert_eq!(came, 32 << 20);
+    assert_eq!(received, 32 << 20);
 }

@@ -7,12 +7,12 @@ use super::*;
 use crate::routes::status::cluster_status;
 
 #[tokio::test]
-async fn a_part_that_does_not_answer_is_named_and_the_rest_is_told() {
-    let inner = Inner::default();
-    inner.0.lock().administrator = true;
-    let app = app(&inner);
-    assert!(cluster_status(&app, &caller()).await.is_err(), "neither masters nor filer say anything");
-    inner.0.lock().filer_status = Some(hay_proto::v1::FilerStatusReply {
+async fn status_reports_unreachable_roles_and_the_rest() {
+    let services = FakeServices::default();
+    services.0.lock().administrator = true;
+    let app = app(&services);
+    assert!(cluster_status(&app, &caller()).await.is_err(), "both the masters and the filer are unreachable");
+    services.0.lock().filer_status = Some(hay_proto::v1::FilerStatusReply {
         cluster: Bytes::from_static(&[1; 16]),
         ready: true,
         ..Default::default()

@@ -1,14 +1,14 @@
 //! Tests of sequential uploads with arbitrarily truncated bodies and disappearing copies.
 
-use hay_client::filer::{Attributes, Upload, UploadSeen};
+use hay_client::filer::{Attributes, Upload, UploadProgress};
 use hay_common::ids::{PrincipalId, UploadId};
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_proto::v1;
 
 use super::*;
-use crate::ingest::digest::Digest as Announced;
-use crate::resumable::Ongoing;
-use crate::resumable::append::{Appended, append, append_whole};
+use crate::ingest::digest::Digest as DeclaredDigest;
+use crate::resumable::UploadHandle;
+use crate::resumable::append::{Appended, append, append_atomically};
 
 fn end(listed: &[v1::LocatedChunk]) -> u64 {
     listed.last().map_or(0, |last| last.offset + u64::from(last.chunk.as_ref().unwrap().size))
@@ -16,7 +16,7 @@ fn end(listed: &[v1::LocatedChunk]) -> u64 {
 
 /// Simulates the filer adding pieces to an upload that is shorter than one chunk.
 pub(super) fn take(listed: &mut Vec<v1::LocatedChunk>, take: v1::TakeChunks) {
-    assert_eq!(take.behind, Some(end(listed)), "it goes on behind what there is");
+    assert_eq!(take.behind, Some(end(listed)), "a piece starts at the end of the upload");
     if take.offset == 0 {
         listed.clear();
     }
@@ -28,23 +28,27 @@ pub(super) fn take(listed: &mut Vec<v1::LocatedChunk>, take: v1::TakeChunks) {
 }
 
 /// An upload, and all bytes sent to it.
-struct Growing {
-    inner: Inner,
+struct SequentialUpload {
+    services: FakeServices,
     app: Arc<App>,
     sent: Vec<u8>,
 }
 
-impl Growing {
+impl SequentialUpload {
     fn new() -> Self {
-        let inner = Inner::default();
-        let app = app_with(&inner, GatewayConfig { compress: false, ..GatewayConfig::default() });
-        Self { inner, app, sent: Vec::new() }
+        let services = FakeServices::default();
+        let app = app_with(&services, GatewayConfig { compress: false, ..GatewayConfig::default() });
+        Self { services, app, sent: Vec::new() }
     }
 
-    fn upload(&self) -> (Ongoing, Upload) {
+    fn upload(&self) -> (UploadHandle, Upload) {
         let id = UploadId::from_random(9);
-        let world = self.inner.0.lock();
-        let seen = UploadSeen { chunks: world.listed.len() as u32, bytes: end(&world.listed), replaced: 0 };
+        let fake_state = self.services.0.lock();
+        let seen = UploadProgress {
+            chunks: fake_state.listed.len() as u32,
+            bytes: end(&fake_state.listed),
+            replaced: 0,
+        };
         let upload = Upload {
             id,
             path: "a/file".into(),
@@ -52,97 +56,110 @@ impl Growing {
             size: None,
             piece_bytes: None,
             digest: None,
-            note: String::new(),
-            begun_ms: 0,
+            client_metadata: String::new(),
+            started_ms: 0,
             expires_ms: u64::MAX,
-            seen,
-            begun_by: PrincipalId::from_random(7),
+            progress: seen,
+            started_by: PrincipalId::from_random(7),
         };
-        (Ongoing { id, caller: caller(), begun_by: None }, upload)
+        (UploadHandle { id, caller: caller(), started_by: None }, upload)
     }
 
-    /// Sends `bytes` in a body whose declared length, `announced`, may be larger.
-    async fn send(&mut self, bytes: &[u8], announced: usize, digest: Option<Announced>) -> Appended {
+    /// Sends `bytes` in a body whose declared length, `declared_length`, may be larger.
+    async fn send(
+        &mut self,
+        bytes: &[u8],
+        declared_length: usize,
+        digest: Option<DeclaredDigest>,
+    ) -> Appended {
         let clock = ManualClock::at(0);
         let steps = bytes.chunks(5_000).map(|part| (Duration::ZERO, data(part))).collect();
-        let reader = BodyReader::new(scripted(steps, clock.clone()), Some(announced as u64), rules(), clock);
+        let reader =
+            BodyReader::new(scripted(steps, clock.clone()), Some(declared_length as u64), rules(), clock);
         let chunker = Chunker::new(reader, self.app.uploads.clone(), CHUNK_BYTES_MAX);
-        let (at, upload) = self.upload();
+        let (handle, upload) = self.upload();
         let appended = match digest {
-            None => append(&self.app, &at, &upload, chunker).await,
-            Some(digest) => append_whole(&self.app, &at, &upload, digest, chunker).await,
+            None => append(&self.app, &handle, &upload, chunker).await,
+            Some(digest) => append_atomically(&self.app, &handle, &upload, digest, chunker).await,
         };
         let appended =
             appended.unwrap_or_else(|failure| Appended { end: self.sent.len() as u64, fault: Some(failure) });
         self.sent.extend(&bytes[..appended.end as usize - self.sent.len()]);
-        assert!(self.stored() == self.sent, "{} bytes have come", self.sent.len());
-        nothing_is_held(&self.app, "after a body").await;
+        assert!(self.stored() == self.sent, "{} bytes received", self.sent.len());
+        assert_buffers_released(&self.app, "after a body").await;
         appended
     }
 
     /// Returns the upload's data by reading the needles that the filer lists.
     fn stored(&self) -> Vec<u8> {
-        let world = self.inner.0.lock();
+        let fake_state = self.services.0.lock();
         let needle = |located: &v1::LocatedChunk| {
             let copy: Copy = located.copy.clone().unwrap().try_into().unwrap();
-            let Location::Volume { volume, cookie } = copy.location else { panic!("it is in a volume") };
-            world.needles.get(&(volume.0, cookie.0)).unwrap().to_vec()
+            let Location::Volume { volume, cookie } = copy.location else {
+                panic!("expected a volume location")
+            };
+            fake_state.needles.get(&(volume.0, cookie.0)).unwrap().to_vec()
         };
-        world.listed.iter().flat_map(needle).collect()
+        fake_state.listed.iter().flat_map(needle).collect()
     }
 }
 
 #[tokio::test]
-async fn an_upload_keeps_all_that_came_of_bodies_that_are_cut_anywhere() {
+async fn truncated_bodies_keep_all_received_bytes() {
     for seed in 0..6 {
-        let (random, mut growing) = (SeededRandom::shared(seed), Growing::new());
+        let (random, mut sequential) = (SeededRandom::shared(seed), SequentialUpload::new());
         // Send enough pieces to force a merge.
         for step in 0..150 {
             let of = format!("seed {seed}, body {step}");
-            let announced = 1 + random.u32() as usize % 20_000;
-            let is_cut = random.u32().is_multiple_of(2);
-            let mut bytes = vec![0; if is_cut { random.u32() as usize % announced } else { announced }];
+            let declared_length = 1 + random.u32() as usize % 20_000;
+            let at_boundary = random.u32().is_multiple_of(2);
+            let mut bytes =
+                vec![0; if at_boundary { random.u32() as usize % declared_length } else { declared_length }];
             random.fill(&mut bytes);
             if random.u32().is_multiple_of(16) {
-                growing.inner.0.lock().commit_failures.push_back(ErrorCode::CopyGone);
+                sequential.services.0.lock().commit_failures.push_back(ErrorCode::CopyGone);
             }
-            let had = growing.sent.len();
-            let appended = growing.send(&bytes, announced, None).await;
-            assert_eq!(appended.end as usize, had + bytes.len(), "{of}: {:?}", appended.fault);
-            assert_eq!(appended.fault.map(|f| f.code), is_cut.then_some(ErrorCode::IncompleteBody), "{of}");
+            let received_bytes = sequential.sent.len();
+            let appended = sequential.send(&bytes, declared_length, None).await;
+            assert_eq!(appended.end as usize, received_bytes + bytes.len(), "{of}: {:?}", appended.fault);
+            assert_eq!(
+                appended.fault.map(|f| f.code),
+                at_boundary.then_some(ErrorCode::IncompleteBody),
+                "{of}"
+            );
         }
-        growing.inner.0.lock().commit_failures.clear();
-        assert!(growing.inner.0.lock().listed.len() < 64);
+        sequential.services.0.lock().commit_failures.clear();
+        assert!(sequential.services.0.lock().listed.len() < 64);
     }
 }
 
 #[tokio::test]
-async fn a_body_with_a_checksum_is_taken_whole_or_not_at_all() {
-    let mut growing = Growing::new();
+async fn body_with_checksum_is_appended_atomically() {
+    let mut sequential = SequentialUpload::new();
     let (first, second) = (vec![1; 70_000], vec![2; 70_000]);
-    let right = |bytes: &[u8]| Some(Announced::Sha256(sha(bytes).0));
-    growing.send(&first, first.len(), right(&first)).await;
+    let right = |bytes: &[u8]| Some(DeclaredDigest::Sha256(sha(bytes).0));
+    sequential.send(&first, first.len(), right(&first)).await;
     for (sent, digest, code) in [
         (&second[..], right(&first), ErrorCode::DigestMismatch),
         (&second[..9_000], right(&second), ErrorCode::IncompleteBody),
     ] {
-        let appended = growing.send(sent, second.len(), digest).await;
+        let appended = sequential.send(sent, second.len(), digest).await;
         assert_eq!((appended.end, appended.fault.map(|f| f.code)), (70_000, Some(code)));
     }
-    let appended = growing.send(&second, second.len(), right(&second)).await;
+    let appended = sequential.send(&second, second.len(), right(&second)).await;
     assert_eq!((appended.end, appended.fault), (140_000, None));
 }
 
 #[tokio::test]
-async fn an_upload_that_can_not_go_on_says_how_far_it_is() {
-    let mut growing = Growing::new();
-    growing.send(&[1; 10_000], 10_000, None).await;
+async fn failed_append_reports_the_offset_reached() {
+    let mut sequential = SequentialUpload::new();
+    sequential.send(&[1; 10_000], 10_000, None).await;
     for code in [ErrorCode::QuotaExceeded, ErrorCode::UploadConflict] {
-        growing.inner.0.lock().commit_failures.push_back(code);
-        let appended = growing.send(&[2; 10_000], 10_000, None).await;
+        sequential.services.0.lock().commit_failures.push_back(code);
+        let appended = sequential.send(&[2; 10_000], 10_000, None).await;
         assert_eq!((appended.end, appended.fault.map(|f| f.code)), (10_000, Some(code)));
     }
-    growing.inner.0.lock().append_failures.extend([ErrorCode::StorageFull; 20]);
-    let appended = growing.send(&[2; 10_000], 10_000, None).await;
+    sequential.services.0.lock().append_failures.extend([ErrorCode::StorageFull; 20]);
+    let appended = sequential.send(&[2; 10_000], 10_000, None).await;
     assert_eq!((appended.end, appended.fault.map(|f| f.code)), (10_000, Some(ErrorCode::StorageFull)));
 }

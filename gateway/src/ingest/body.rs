@@ -11,18 +11,18 @@ use http_body::{Body, Frame};
 use http_body_util::BodyExt;
 use tokio_util::sync::CancellationToken;
 
-use crate::memory::buffer::{BufferLoss, ChunkBuffer};
+use crate::memory::buffer::{BufferError, ChunkBuffer};
 use crate::memory::rate::{PressureFloor, RateFloor, RateLimits};
-use crate::memory::uploads::News;
+use crate::memory::uploads::Reclaim;
 
 /// Why a body could not be read to its end.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum BodyFault {
+pub(crate) enum BodyError {
     /// The body fell below the minimum rate, or was idle under memory pressure.
-    #[error("the body came too slowly: send it again, faster than {0} bytes a second")]
+    #[error("the body arrived too slowly; send it again at more than {0} bytes per second")]
     TooSlow(u64),
     /// The connection closed or violated HTTP.
-    #[error("the body ended after {received} bytes{of}: nothing was stored")]
+    #[error("the body ended after {received} bytes{of}; nothing was stored")]
     Incomplete {
         /// Bytes received.
         received: u64,
@@ -30,45 +30,45 @@ pub(crate) enum BodyFault {
         of: String,
     },
     /// The body exceeds the maximum file size.
-    #[error("a file may have {FILE_BYTES_MAX} bytes")]
+    #[error("the file exceeds the limit of {FILE_BYTES_MAX} bytes")]
     TooLarge,
     /// No buffer became free within the maximum wait.
-    #[error("there was no room for the body: nothing was stored, try again")]
-    NoRoom,
+    #[error("no buffer memory became available for the body; nothing was stored, try again later")]
+    OutOfMemory,
     /// Spilled data could not be read back intact.
-    #[error("what had come of the body could not be read back from disk: nothing was stored, send it again")]
-    AsideLost,
+    #[error("cannot read the spilled body back from disk; nothing was stored, send it again")]
+    SpillLost,
     /// The body stalled during shutdown.
-    #[error("the server is being stopped: nothing was stored, send it again")]
+    #[error("the server is shutting down; nothing was stored, send the request again")]
     Stopping,
 }
 
-impl From<BodyFault> for Failure {
-    fn from(fault: BodyFault) -> Self {
-        let code = match fault {
-            BodyFault::TooSlow(_) => ErrorCode::TooSlow,
-            BodyFault::Incomplete { .. } => ErrorCode::IncompleteBody,
-            BodyFault::TooLarge => ErrorCode::TooLarge,
-            BodyFault::NoRoom => ErrorCode::Overloaded,
-            BodyFault::AsideLost | BodyFault::Stopping => ErrorCode::Unavailable,
+impl From<BodyError> for Failure {
+    fn from(error: BodyError) -> Self {
+        let code = match error {
+            BodyError::TooSlow(_) => ErrorCode::TooSlow,
+            BodyError::Incomplete { .. } => ErrorCode::IncompleteBody,
+            BodyError::TooLarge => ErrorCode::TooLarge,
+            BodyError::OutOfMemory => ErrorCode::Overloaded,
+            BodyError::SpillLost | BodyError::Stopping => ErrorCode::Unavailable,
         };
-        Failure::new(code, fault.to_string())
+        Failure::new(code, error.to_string())
     }
 }
 
 /// How long a body may stall during shutdown.
-pub(crate) const STOPPING_PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const SHUTDOWN_STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 type NextFrame<B> = Option<Result<Frame<Bytes>, <B as Body>::Error>>;
 
 /// How the end of a body is detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EndMark {
+pub(crate) enum EndDetection {
     /// HTTP/1: a truncated body yields an error.
-    Given,
+    Framing,
     /// HTTP/2: only the last frame's END_STREAM flag counts, because a reset with `NO_ERROR` otherwise looks
     /// like a normal end.
-    Flag,
+    EndStreamFlag,
 }
 
 /// The limits that apply to a request body.
@@ -78,11 +78,11 @@ pub(crate) struct BodyRules {
     pub(crate) rate: RateLimits,
     /// The minimum rate while other uploads are waiting for buffers.
     pub(crate) pressure: RateLimits,
-    pub(crate) end: EndMark,
+    pub(crate) end: EndDetection,
     /// Once this is cancelled, a stalled body is aborted.
     pub(crate) stopping: CancellationToken,
     /// How long a body may stall after `stopping` is cancelled.
-    pub(crate) stopping_patience: Duration,
+    pub(crate) shutdown_stall_timeout: Duration,
 }
 
 /// A request body with its progress and rate accounting.
@@ -92,7 +92,7 @@ pub(crate) struct BodyReader<B> {
     pressure: PressureFloor,
     rules: BodyRules,
     clock: SharedClock,
-    announced: Option<u64>,
+    declared_length: Option<u64>,
     received: u64,
     ended: bool,
 }
@@ -101,48 +101,49 @@ impl<B> BodyReader<B>
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    /// `announced` is the `Content-Length`, if any.
-    pub(crate) fn new(body: B, announced: Option<u64>, rules: BodyRules, clock: SharedClock) -> Self {
+    /// `declared_length` is the `Content-Length`, if any.
+    pub(crate) fn new(body: B, declared_length: Option<u64>, rules: BodyRules, clock: SharedClock) -> Self {
         let (floor, pressure) = (RateFloor::new(rules.rate), PressureFloor::new(rules.pressure));
-        Self { body, floor, pressure, rules, clock, announced, received: 0, ended: false }
+        Self { body, floor, pressure, rules, clock, declared_length, received: 0, ended: false }
     }
 
     /// Bytes remaining, if the length is known.
     pub(crate) fn remaining(&self) -> Option<u64> {
-        self.announced.map(|a| a.saturating_sub(self.received))
+        self.declared_length.map(|a| a.saturating_sub(self.received))
     }
 
     /// Whether the body is known to be complete.
     pub(crate) fn is_finished(&self) -> bool {
-        self.body.is_end_stream() && self.announced.is_none_or(|a| a == self.received)
+        self.body.is_end_stream() && self.declared_length.is_none_or(|a| a == self.received)
     }
 
-    /// Returns the next bytes, or `None` at the end of a complete body. `held` is the buffer that this upload
-    /// occupies. It is marked idle while the client stalls, and spilled if other uploads need the memory.
+    /// Returns the next bytes, or `None` at the end of a complete body. `buffer` is the memory that this
+    /// upload occupies. It is marked idle while the client stalls, and spilled if other uploads need the
+    /// memory.
     ///
     /// # Errors
-    /// See [`BodyFault`].
+    /// See [`BodyError`].
     pub(crate) async fn next(
         &mut self,
-        mut held: Option<&mut ChunkBuffer>,
-    ) -> Result<Option<Bytes>, BodyFault> {
+        mut buffer: Option<&mut ChunkBuffer>,
+    ) -> Result<Option<Bytes>, BodyError> {
         while !self.ended {
             let ready = futures::poll!(self.body.frame());
             let frame = match ready {
                 Poll::Ready(ready) => {
                     // The buffer is still marked idle if the data arrived during a spill.
-                    let is_slow = self.pressure.is_used_up();
-                    let kept = held.as_deref_mut().map_or(Ok(()), |held| held.active(is_slow));
-                    kept.map_err(|_| self.lost(BufferLoss::Evicted))?;
+                    let is_slow = self.pressure.is_exhausted();
+                    let outcome = buffer.as_deref_mut().map_or(Ok(()), |buffer| buffer.active(is_slow));
+                    outcome.map_err(|_| self.buffer_error(BufferError::Evicted))?;
                     ready
                 }
-                Poll::Pending => match self.wait(held.as_deref_mut()).await? {
+                Poll::Pending => match self.wait(buffer.as_deref_mut()).await? {
                     Some(ready) => ready,
                     None => continue,
                 },
             };
             match frame {
-                None if self.rules.end == EndMark::Flag && !self.body.is_end_stream() => {
+                None if self.rules.end == EndDetection::EndStreamFlag && !self.body.is_end_stream() => {
                     return Err(self.incomplete());
                 }
                 None => self.ended = true,
@@ -152,7 +153,7 @@ where
                     let Ok(data) = frame.into_data() else { continue };
                     self.received += data.len() as u64;
                     if self.received > FILE_BYTES_MAX {
-                        return Err(BodyFault::TooLarge);
+                        return Err(BodyError::TooLarge);
                     }
                     if !data.is_empty() {
                         return Ok(Some(data));
@@ -164,73 +165,76 @@ where
     }
 
     /// Waits for the client. Returns `None` if nothing arrived but the body is still within its rate limit.
-    async fn wait(&mut self, mut held: Option<&mut ChunkBuffer>) -> Result<Option<NextFrame<B>>, BodyFault> {
+    async fn wait(
+        &mut self,
+        mut buffer: Option<&mut ChunkBuffer>,
+    ) -> Result<Option<NextFrame<B>>, BodyError> {
         let started = self.clock.monotonic();
-        let patience = self.floor.patience();
-        if let Some(held) = held.as_deref_mut() {
-            held.idle();
+        let time_left = self.floor.time_left();
+        if let Some(buffer) = buffer.as_deref_mut() {
+            buffer.idle();
         }
-        let news = async {
-            match held.as_deref() {
-                Some(held) => held.news().await,
+        let reclaim_request = async {
+            match buffer.as_deref() {
+                Some(buffer) => buffer.reclaim_request().await,
                 None => std::future::pending().await,
             }
         };
         let stopping = async {
             self.rules.stopping.cancelled().await;
-            tokio::time::sleep(self.rules.stopping_patience).await;
+            tokio::time::sleep(self.rules.shutdown_stall_timeout).await;
         };
-        let (mut came, mut told, mut in_time) = (None, None, true);
+        let (mut arrived, mut reclaim, mut in_time) = (None, None, true);
         tokio::select! {
-            next = tokio::time::timeout(patience, self.body.frame()) => match next {
-                Ok(next) => came = Some(next),
+            next = tokio::time::timeout(time_left, self.body.frame()) => match next {
+                Ok(next) => arrived = Some(next),
                 Err(_) => in_time = false,
             },
-            news = news => told = Some(news),
-            () = stopping => return Err(BodyFault::Stopping),
+            reclaim_request = reclaim_request => reclaim = Some(reclaim_request),
+            () = stopping => return Err(BodyError::Stopping),
         }
-        let bytes = match &came {
+        let bytes = match &arrived {
             Some(Some(Ok(frame))) => frame.data_ref().map_or(0, Bytes::len),
             _ => 0,
         };
         let mut waited = self.clock.monotonic().saturating_sub(started);
         if !in_time {
             // Trust the timeout, even if the injected clock disagrees.
-            waited = waited.max(patience);
+            waited = waited.max(time_left);
         }
-        let is_slow = self.pressure.note(bytes, waited);
-        if let Some(held) = held {
-            let kept = match told {
-                Some(News::Evicted) => Err(BufferLoss::Evicted),
+        let is_slow = self.pressure.record(bytes, waited);
+        if let Some(buffer) = buffer {
+            let outcome = match reclaim {
+                Some(Reclaim::Evicted) => Err(BufferError::Evicted),
                 // Time spent spilling does not count against the client.
-                Some(News::SetAside) => held.set_aside().await,
-                None => held.active(is_slow).map_err(|_| BufferLoss::Evicted),
+                Some(Reclaim::Spill) => buffer.spill().await,
+                None => buffer.active(is_slow).map_err(|_| BufferError::Evicted),
             };
-            kept.map_err(|loss| self.lost(loss))?;
+            outcome.map_err(|cause| self.buffer_error(cause))?;
         }
-        self.floor.note(bytes, waited).map_err(|_| self.lost(BufferLoss::Evicted))?;
-        Ok(came)
+        self.floor.record(bytes, waited).map_err(|_| self.buffer_error(BufferError::Evicted))?;
+        Ok(arrived)
     }
 
     /// Converts the loss of a buffer into the client's error.
-    pub(crate) fn lost(&self, loss: BufferLoss) -> BodyFault {
-        match loss {
-            BufferLoss::Evicted => BodyFault::TooSlow(self.rules.rate.bytes_per_s_min),
-            BufferLoss::NoRoom => BodyFault::NoRoom,
-            BufferLoss::AsideLost => BodyFault::AsideLost,
+    pub(crate) fn buffer_error(&self, cause: BufferError) -> BodyError {
+        match cause {
+            BufferError::Evicted => BodyError::TooSlow(self.rules.rate.bytes_per_s_min),
+            BufferError::OutOfMemory => BodyError::OutOfMemory,
+            BufferError::SpillLost => BodyError::SpillLost,
         }
     }
 
-    fn end(&self) -> Result<Option<Bytes>, BodyFault> {
-        match self.announced {
-            Some(announced) if announced != self.received => Err(self.incomplete()),
+    fn end(&self) -> Result<Option<Bytes>, BodyError> {
+        match self.declared_length {
+            Some(declared_length) if declared_length != self.received => Err(self.incomplete()),
             _ => Ok(None),
         }
     }
 
-    fn incomplete(&self) -> BodyFault {
-        let of = self.announced.map(|a| format!(" of {a}")).unwrap_or_default();
-        BodyFault::Incomplete { received: self.received, of }
+    fn incomplete(&self) -> BodyError {
+        let of = self.declared_length.map(|a| format!(" of {a}")).unwrap_or_default();
+        BodyError::Incomplete { received: self.received, of }
     }
 }
 
@@ -271,13 +275,22 @@ pub(crate) mod tests {
 
     pub(crate) fn rules() -> BodyRules {
         let stopping = CancellationToken::new();
-        let stopping_patience = Duration::from_millis(20);
-        BodyRules { rate: LIMITS, pressure: LIMITS, end: EndMark::Given, stopping, stopping_patience }
+        let shutdown_stall_timeout = Duration::from_millis(20);
+        BodyRules {
+            rate: LIMITS,
+            pressure: LIMITS,
+            end: EndDetection::Framing,
+            stopping,
+            shutdown_stall_timeout,
+        }
     }
 
-    async fn read_all(steps: Vec<(Duration, Step)>, announced: Option<u64>) -> Result<Vec<u8>, BodyFault> {
+    async fn read_all(
+        steps: Vec<(Duration, Step)>,
+        declared_length: Option<u64>,
+    ) -> Result<Vec<u8>, BodyError> {
         let clock = ManualClock::at(0);
-        let mut reader = BodyReader::new(scripted(steps, clock.clone()), announced, rules(), clock);
+        let mut reader = BodyReader::new(scripted(steps, clock.clone()), declared_length, rules(), clock);
         let mut all = Vec::new();
         while let Some(bytes) = reader.next(None).await? {
             all.extend_from_slice(&bytes);
@@ -286,7 +299,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn a_whole_body_is_read() {
+    async fn complete_body_is_read() {
         let second = Duration::from_secs(1);
         let steps = || vec![(second, data(b"ab")), (second, data(b"")), (second, data(b"c"))];
         assert_eq!(read_all(steps(), None).await.unwrap(), b"abc");
@@ -294,40 +307,40 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn a_cut_body_is_never_whole() {
-        let cut = || vec![(Duration::ZERO, data(b"ab"))];
-        let error = read_all(cut(), Some(3)).await.unwrap_err();
-        assert_eq!(error, BodyFault::Incomplete { received: 2, of: " of 3".into() });
-        let mut broken = cut();
+    async fn truncated_body_is_an_error() {
+        let truncated = || vec![(Duration::ZERO, data(b"ab"))];
+        let error = read_all(truncated(), Some(3)).await.unwrap_err();
+        assert_eq!(error, BodyError::Incomplete { received: 2, of: " of 3".into() });
+        let mut broken = truncated();
         broken.push((Duration::ZERO, Err("reset")));
-        assert!(matches!(read_all(broken, None).await, Err(BodyFault::Incomplete { received: 2, .. })));
+        assert!(matches!(read_all(broken, None).await, Err(BodyError::Incomplete { received: 2, .. })));
         assert!(
-            matches!(read_all(cut(), Some(1)).await, Err(BodyFault::Incomplete { .. })),
-            "longer than announced"
+            matches!(read_all(truncated(), Some(1)).await, Err(BodyError::Incomplete { .. })),
+            "longer than declared"
         );
     }
 
     #[tokio::test]
-    async fn a_body_below_the_rate_is_given_up() {
+    async fn slow_body_is_rejected() {
         let steps = (0..100).map(|_| (Duration::from_secs(1), data(&[0; 100]))).collect();
-        assert_eq!(read_all(steps, None).await, Err(BodyFault::TooSlow(4096)));
+        assert_eq!(read_all(steps, None).await, Err(BodyError::TooSlow(4096)));
         let stalled = vec![(Duration::ZERO, data(b"ab")), (Duration::from_secs(3600), data(b"c"))];
-        assert_eq!(read_all(stalled, None).await, Err(BodyFault::TooSlow(4096)));
+        assert_eq!(read_all(stalled, None).await, Err(BodyError::TooSlow(4096)));
         let steady = (0..100).map(|_| (Duration::from_secs(1), data(&[0; 4096]))).collect();
         assert_eq!(read_all(steady, None).await.unwrap().len(), 409_600);
     }
 
     #[tokio::test]
-    async fn a_body_that_never_comes_is_given_up_by_the_timer() {
+    async fn silent_body_times_out() {
         let limits = RateLimits { bytes_per_s_min: 4096, window: Duration::from_millis(20) };
         let body = StreamBody::new(futures::stream::pending::<Step>());
         let mut reader =
             BodyReader::new(body, None, BodyRules { rate: limits, ..rules() }, ManualClock::at(0));
-        assert_eq!(reader.next(None).await, Err(BodyFault::TooSlow(4096)));
+        assert_eq!(reader.next(None).await, Err(BodyError::TooSlow(4096)));
     }
 
     #[tokio::test]
-    async fn a_body_in_one_frame_is_known_to_be_finished() {
+    async fn single_frame_body_is_finished() {
         let clock = ManualClock::at(0);
         let body = http_body_util::Full::<Bytes>::new(Bytes::from_static(b"abc"));
         let mut reader = BodyReader::new(body, Some(3), rules(), clock);
@@ -337,26 +350,26 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn where_only_a_flag_ends_a_body_silence_does_not() {
-        let flagged = || BodyRules { end: EndMark::Flag, ..rules() };
-        for announced in [None, Some(3)] {
+    async fn http2_body_needs_end_stream() {
+        let flagged = || BodyRules { end: EndDetection::EndStreamFlag, ..rules() };
+        for declared_length in [None, Some(3)] {
             let clock = ManualClock::at(0);
             let reset = scripted(vec![(Duration::ZERO, data(b"abc"))], clock.clone());
-            let mut reader = BodyReader::new(reset, announced, flagged(), clock.clone());
+            let mut reader = BodyReader::new(reset, declared_length, flagged(), clock.clone());
             reader.next(None).await.unwrap().unwrap();
-            assert!(matches!(reader.next(None).await, Err(BodyFault::Incomplete { received: 3, .. })));
+            assert!(matches!(reader.next(None).await, Err(BodyError::Incomplete { received: 3, .. })));
             let whole = http_body_util::Full::<Bytes>::new(Bytes::from_static(b"abc"));
-            let mut reader = BodyReader::new(whole, announced, flagged(), clock);
+            let mut reader = BodyReader::new(whole, declared_length, flagged(), clock);
             reader.next(None).await.unwrap().unwrap();
             assert_eq!(reader.next(None).await, Ok(None));
         }
     }
 
     #[tokio::test]
-    async fn a_body_that_brings_nothing_does_not_hold_up_the_end() {
+    async fn stalled_body_does_not_delay_shutdown() {
         let body = StreamBody::new(futures::stream::pending::<Step>());
         let mut reader = BodyReader::new(body, None, rules(), ManualClock::at(0));
         reader.rules.stopping.cancel();
-        assert_eq!(reader.next(None).await, Err(BodyFault::Stopping));
+        assert_eq!(reader.next(None).await, Err(BodyError::Stopping));
     }
 }

@@ -4,58 +4,58 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_common::encryption::SealWith;
+use hay_common::encryption::RequiredEncryption;
 use hay_common::model::Codec;
 use http_body::Body;
 
-use super::body::{BodyFault, BodyReader};
-use super::cutter::Cutter;
-use crate::encryption::sealed::ContentKey;
+use super::body::{BodyError, BodyReader};
+use super::boundaries::BoundaryFinder;
+use crate::encryption::format::ContentKey;
 use crate::limits::SMALL_BODY_BYTES_MAX;
 use crate::memory::buffer::ChunkBuffer;
 use crate::memory::gauge::Held;
-use crate::memory::uploads::{Lease, Share, UploadMemory};
+use crate::memory::uploads::{Allocation, Lease, UploadMemory};
 
 /// Bytes scanned for a chunk boundary before yielding the thread. This takes about 50 µs.
-const LOOKED_THROUGH_AT_ONCE: usize = 64 << 10;
+const SCAN_BYTES_PER_YIELD: usize = 64 << 10;
 
 /// A complete chunk in memory, with its memory reservation.
-pub(crate) struct FullChunk {
+pub(crate) struct BufferedChunk {
     /// The chunk's bytes, as received until they are encoded for storage.
     pub(crate) data: Bytes,
     /// The current encoding of `data`.
     pub(crate) codec: Codec,
     /// The encryption that the filer requires before the data leaves the gateway. Set by the code that
     /// queried the filer.
-    pub(crate) seal_with: Option<Box<SealWith>>,
+    pub(crate) seal_with: Option<Box<RequiredEncryption>>,
     /// The key that decrypts `data`, if it is encrypted.
     pub(crate) key: Option<ContentKey>,
     /// Whether the chunk ended at a boundary or the size limit, so that more chunks may follow.
-    pub(crate) is_cut: bool,
+    pub(crate) at_boundary: bool,
     /// Released once the chunk is stored and referenced. `None` if it arrived as one frame in the
     /// connection's buffer.
-    share: Option<Share>,
+    share: Option<Allocation>,
     /// Accounts for memory that `share` does not cover.
-    _counted: Option<Held>,
+    _charge: Option<Held>,
 }
 
-impl FullChunk {
+impl BufferedChunk {
     /// Wraps unencoded bytes.
-    pub(crate) fn new(data: Bytes, share: Option<Share>, counted: Option<Held>) -> Self {
+    pub(crate) fn new(data: Bytes, share: Option<Allocation>, charge: Option<Held>) -> Self {
         Self {
             data,
             codec: Codec::PLAIN,
             seal_with: None,
             key: None,
-            is_cut: false,
+            at_boundary: false,
             share,
-            _counted: counted,
+            _charge: charge,
         }
     }
 
     /// Keeps the memory charged even after the chunk is dropped. For threads that work on its bytes.
     pub(crate) fn lease(&self) -> Option<Arc<Lease>> {
-        self.share.as_ref().map(Share::lease)
+        self.share.as_ref().map(Allocation::lease)
     }
 
     /// Replaces the data with another encoding of the same content.
@@ -67,7 +67,7 @@ impl FullChunk {
 /// The result of reading the start of a body.
 pub(crate) enum Start {
     /// The whole body.
-    Small(FullChunk),
+    Small(BufferedChunk),
     /// The body is too large to be a small one. Continue with [`Chunker::next`].
     Large,
 }
@@ -77,15 +77,15 @@ pub(crate) struct Chunker<B> {
     reader: BodyReader<B>,
     memory: UploadMemory,
     /// Bytes received but not yet copied into a chunk.
-    carry: Bytes,
-    carry_counted: Held,
+    pending: Bytes,
+    pending_charge: Held,
     /// The chunk that is being filled.
-    open: Option<ChunkBuffer>,
+    current: Option<ChunkBuffer>,
     chunk_bytes: usize,
     /// Finds content-defined boundaries. With `None`, chunks have a fixed size.
-    cutter: Option<Cutter>,
+    finder: Option<BoundaryFinder>,
     /// Whether the open chunk is complete.
-    is_cut: bool,
+    at_boundary: bool,
 }
 
 impl<B> Chunker<B>
@@ -94,35 +94,35 @@ where
 {
     /// Creates a chunker for fixed chunks of `chunk_bytes`.
     pub(crate) fn new(reader: BodyReader<B>, memory: UploadMemory, chunk_bytes: usize) -> Self {
-        let carry_counted = memory.count(0);
-        let (carry, open, cutter) = (Bytes::new(), None, None);
-        Self { reader, memory, carry, carry_counted, open, chunk_bytes, cutter, is_cut: false }
+        let pending_charge = memory.count(0);
+        let (pending, current, finder) = (Bytes::new(), None, None);
+        Self { reader, memory, pending, pending_charge, current, chunk_bytes, finder, at_boundary: false }
     }
 
     /// Switches to content-defined chunking. Must be called before more than a small body has been read.
-    pub(crate) fn cut_by(&mut self, cutter: Cutter) {
-        self.cutter = Some(cutter);
+    pub(crate) fn use_content_defined_chunks(&mut self, finder: BoundaryFinder) {
+        self.finder = Some(finder);
     }
 
     /// Reads a body that may be small.
     ///
     /// # Errors
-    /// See [`BodyFault`].
-    pub(crate) async fn start(&mut self) -> Result<Start, BodyFault> {
+    /// See [`BodyError`].
+    pub(crate) async fn start(&mut self) -> Result<Start, BodyError> {
         let limit = SMALL_BODY_BYTES_MAX.min(self.chunk_bytes);
         let Some(first) = self.reader.next(None).await? else {
-            return Ok(Start::Small(FullChunk::new(Bytes::new(), None, None)));
+            return Ok(Start::Small(BufferedChunk::new(Bytes::new(), None, None)));
         };
         if first.len() <= limit && self.reader.is_finished() {
-            let counted = Some(self.memory.count(first.len()));
-            return Ok(Start::Small(FullChunk::new(first, None, counted)));
+            let charge = Some(self.memory.count(first.len()));
+            return Ok(Start::Small(BufferedChunk::new(first, None, charge)));
         }
-        self.carry_on(first);
+        self.set_pending(first);
         loop {
-            if self.have() + self.carry.len() > limit {
+            if self.buffered() + self.pending.len() > limit {
                 return Ok(Start::Large);
             }
-            self.take_carry(self.carry.len()).await?;
+            self.buffer_pending(self.pending.len()).await?;
             if !self.refill().await? {
                 return Ok(Start::Small(self.finish().await?));
             }
@@ -133,19 +133,19 @@ where
     /// content-defined boundary.
     ///
     /// # Errors
-    /// See [`BodyFault`].
-    pub(crate) async fn next(&mut self) -> Result<Option<FullChunk>, BodyFault> {
+    /// See [`BodyError`].
+    pub(crate) async fn next(&mut self) -> Result<Option<BufferedChunk>, BodyError> {
         loop {
-            let is_cut = std::mem::take(&mut self.is_cut);
-            if is_cut || (self.carry.is_empty() && !self.refill().await?) {
-                return match self.open {
-                    Some(_) => Ok(Some(FullChunk { is_cut, ..self.finish().await? })),
+            let at_boundary = std::mem::take(&mut self.at_boundary);
+            if at_boundary || (self.pending.is_empty() && !self.refill().await?) {
+                return match self.current {
+                    Some(_) => Ok(Some(BufferedChunk { at_boundary, ..self.finish().await? })),
                     None => Ok(None),
                 };
             }
-            let bytes = self.look_through();
-            self.take_carry(bytes).await?;
-            if self.cutter.is_some() && !self.carry.is_empty() {
+            let bytes = self.scan();
+            self.buffer_pending(bytes).await?;
+            if self.finder.is_some() && !self.pending.is_empty() {
                 tokio::task::yield_now().await;
             }
         }
@@ -153,81 +153,81 @@ where
 
     /// Returns how many of the carried bytes go into the open chunk now, and records whether they complete
     /// it.
-    fn look_through(&mut self) -> usize {
-        let have = self.have();
-        let (bytes, is_cut) = match &mut self.cutter {
+    fn scan(&mut self) -> usize {
+        let buffered = self.buffered();
+        let (bytes, at_boundary) = match &mut self.finder {
             None => {
-                let room = self.chunk_bytes.saturating_sub(have);
-                (room.min(self.carry.len()), room <= self.carry.len())
+                let capacity = self.chunk_bytes.saturating_sub(buffered);
+                (capacity.min(self.pending.len()), capacity <= self.pending.len())
             }
-            Some(cutter) => {
-                cutter.take(have, self.carry.get(..LOOKED_THROUGH_AT_ONCE).unwrap_or(&self.carry))
+            Some(finder) => {
+                finder.take(buffered, self.pending.get(..SCAN_BYTES_PER_YIELD).unwrap_or(&self.pending))
             }
         };
-        self.is_cut = is_cut;
+        self.at_boundary = at_boundary;
         bytes
     }
 
     /// Bytes remaining, if the client declared a length.
-    pub(crate) fn announced(&self) -> Option<u64> {
+    pub(crate) fn declared_length(&self) -> Option<u64> {
         self.reader.remaining()
     }
 
     /// Starts the first chunk with the contents of `buffer`, which must be shorter than a chunk.
-    pub(crate) fn begin_with(&mut self, buffer: ChunkBuffer) {
-        self.open = Some(buffer);
+    pub(crate) fn prepend(&mut self, buffer: ChunkBuffer) {
+        self.current = Some(buffer);
     }
 
     /// Returns the partial chunk of an interrupted body, if its data is still available.
-    pub(crate) async fn rest(&mut self) -> Option<FullChunk> {
-        match self.open {
+    pub(crate) async fn take_partial(&mut self) -> Option<BufferedChunk> {
+        match self.current {
             Some(_) => self.finish().await.ok(),
             None => None,
         }
     }
 
-    fn have(&self) -> usize {
-        self.open.as_ref().map_or(0, ChunkBuffer::len)
+    fn buffered(&self) -> usize {
+        self.current.as_ref().map_or(0, ChunkBuffer::len)
     }
 
-    /// Reads into `carry`. Returns false at the end of the body.
-    async fn refill(&mut self) -> Result<bool, BodyFault> {
-        match self.reader.next(self.open.as_mut()).await? {
+    /// Reads into `pending`. Returns false at the end of the body.
+    async fn refill(&mut self) -> Result<bool, BodyError> {
+        match self.reader.next(self.current.as_mut()).await? {
             None => Ok(false),
             Some(bytes) => {
-                self.carry_on(bytes);
+                self.set_pending(bytes);
                 Ok(true)
             }
         }
     }
 
-    fn carry_on(&mut self, bytes: Bytes) {
-        self.carry_counted.resize(bytes.len());
-        self.carry = bytes;
+    fn set_pending(&mut self, bytes: Bytes) {
+        self.pending_charge.resize(bytes.len());
+        self.pending = bytes;
     }
 
-    /// Moves the first `bytes` of `carry` into the open chunk. They must fit.
-    async fn take_carry(&mut self, bytes: usize) -> Result<(), BodyFault> {
-        let mut part = self.carry.split_to(bytes);
-        let behind = self.carry.len();
-        let to_come = self.reader.remaining().and_then(|r| usize::try_from(r).ok());
-        let to_come = to_come.map(|r| r.saturating_add(behind));
-        let open = self.open.get_or_insert_with(|| ChunkBuffer::new(&self.memory));
-        let taken = open.take(&mut part, self.chunk_bytes, to_come).await;
-        self.carry_counted.resize(self.carry.len());
-        taken.map_err(|loss| self.reader.lost(loss))
+    /// Moves the first `bytes` of `pending` into the open chunk. They must fit.
+    async fn buffer_pending(&mut self, bytes: usize) -> Result<(), BodyError> {
+        let mut part = self.pending.split_to(bytes);
+        let pending_bytes = self.pending.len();
+        let expected = self.reader.remaining().and_then(|r| usize::try_from(r).ok());
+        let expected = expected.map(|r| r.saturating_add(pending_bytes));
+        let current = self.current.get_or_insert_with(|| ChunkBuffer::new(&self.memory));
+        let taken = current.take(&mut part, self.chunk_bytes, expected).await;
+        self.pending_charge.resize(self.pending.len());
+        taken.map_err(|cause| self.reader.buffer_error(cause))
     }
 
-    async fn finish(&mut self) -> Result<FullChunk, BodyFault> {
-        let open = self.open.take().unwrap_or_else(|| ChunkBuffer::new(&self.memory));
-        let (data, share) = open.whole().await.map_err(|loss| self.reader.lost(loss))?;
-        Ok(FullChunk::new(share.bytes(data), Some(share), None))
+    async fn finish(&mut self) -> Result<BufferedChunk, BodyError> {
+        let current = self.current.take().unwrap_or_else(|| ChunkBuffer::new(&self.memory));
+        let (data, share) = current.finish().await.map_err(|cause| self.reader.buffer_error(cause))?;
+        Ok(BufferedChunk::new(share.bytes(data), Some(share), None))
     }
 
     /// Releases the open chunk when it is no longer needed, since nothing would poll it for spill requests.
-    pub(crate) fn forget_open(&mut self) {
-        self.open = None;
-        self.carry_on(Bytes::new());
+    pub(crate) fn release_buffer(&mut self) {
+        self.current = None;
+        self.set_pending(Bytes::new());
     }
 }
 
@@ -235,9 +235,9 @@ where
 mod tests {
     use super::*;
     use crate::ingest::body::tests::{data, rules, scripted};
-    use crate::ingest::cutter::tests::cutter;
+    use crate::ingest::boundaries::tests::finder;
     use crate::memory::gauge::BufferGauge;
-    use crate::memory::ledger::{AsideLimits, LedgerLimits};
+    use crate::memory::ledger::{LedgerLimits, SpillLimits};
     use hay_common::clock::ManualClock;
     use hay_common::limits::{CHUNK_BYTES_MAX, MIB};
     use hay_common::random::{Random, SeededRandom};
@@ -245,24 +245,30 @@ mod tests {
 
     fn chunker(
         frames: Vec<Vec<u8>>,
-        announced: Option<u64>,
+        declared_length: Option<u64>,
         chunk_bytes: usize,
     ) -> (Chunker<impl Body<Data = Bytes> + Unpin>, BufferGauge) {
         let clock = ManualClock::at(0);
         let gauge = BufferGauge::default();
         let limits = LedgerLimits {
             small_bytes: MIB,
-            small_each: SMALL_BODY_BYTES_MAX,
-            open_bytes: 16 * MIB,
+            small_buffer_max: SMALL_BODY_BYTES_MAX,
+            growing_bytes: 16 * MIB,
             slots: 1,
             park_idle: Duration::from_millis(10),
             pressure_idle: Duration::from_secs(3),
             wait_max: Duration::from_secs(60),
-            aside: AsideLimits { bytes: 0, at_once: 0, worth: 0, each: 0, pause: Duration::ZERO },
+            spill: SpillLimits {
+                bytes: 0,
+                concurrency: 0,
+                preferred_min: 0,
+                buffer_max: 0,
+                pause: Duration::ZERO,
+            },
         };
         let memory = UploadMemory::new(limits, clock.clone(), gauge.clone(), None);
         let steps = frames.iter().map(|f| (Duration::ZERO, data(f))).collect();
-        let reader = BodyReader::new(scripted(steps, clock.clone()), announced, rules(), clock);
+        let reader = BodyReader::new(scripted(steps, clock.clone()), declared_length, rules(), clock);
         (Chunker::new(reader, memory, chunk_bytes), gauge)
     }
 
@@ -278,15 +284,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn chunks_are_the_same_however_the_bytes_arrive() {
+    async fn chunks_are_independent_of_framing() {
         let chunk_bytes = 300_000;
         for seed in 0..40 {
             let random = SeededRandom::shared(seed);
             let edges = [0, 1, 65_535, 65_536, 65_537, 299_999, 300_000, 300_001, 600_000, 1_000_000];
             let mut bytes = vec![0; edges[seed as usize % edges.len()]];
             random.fill(&mut bytes);
-            let announced = (seed % 2 == 0).then_some(bytes.len() as u64);
-            let (mut chunker, gauge) = chunker(cut(&bytes, random.as_ref()), announced, chunk_bytes);
+            let declared_length = (seed % 2 == 0).then_some(bytes.len() as u64);
+            let (mut chunker, gauge) = chunker(cut(&bytes, random.as_ref()), declared_length, chunk_bytes);
             let mut chunks = Vec::new();
             match chunker.start().await.unwrap() {
                 Start::Small(chunk) => {
@@ -309,25 +315,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn chunks_end_where_their_content_says_so() {
+    async fn chunks_end_at_content_defined_boundaries() {
         for seed in 0..4 {
             let random = SeededRandom::shared(seed);
             let mut bytes = vec![0; 9 * MIB + 5];
             random.fill(&mut bytes);
-            let (mut alone, mut rest, mut expected) = (cutter(1), &bytes[..], Vec::new());
+            let (mut whole_input, mut rest, mut expected) = (finder(1), &bytes[..], Vec::new());
             while !rest.is_empty() {
-                let (taken, is_cut) = alone.take(0, rest);
-                let (chunk, behind) = rest.split_at(taken);
-                expected.push((chunk.to_vec(), is_cut));
-                rest = behind;
+                let (taken, at_boundary) = whole_input.take(0, rest);
+                let (chunk, pending_bytes) = rest.split_at(taken);
+                expected.push((chunk.to_vec(), at_boundary));
+                rest = pending_bytes;
             }
-            let announced = (seed % 2 == 0).then_some(bytes.len() as u64);
-            let (mut chunker, gauge) = chunker(cut(&bytes, random.as_ref()), announced, CHUNK_BYTES_MAX);
+            let declared_length = (seed % 2 == 0).then_some(bytes.len() as u64);
+            let (mut chunker, gauge) =
+                chunker(cut(&bytes, random.as_ref()), declared_length, CHUNK_BYTES_MAX);
             assert!(matches!(chunker.start().await.unwrap(), Start::Large));
-            chunker.cut_by(cutter(1));
+            chunker.use_content_defined_chunks(finder(1));
             let mut chunks = Vec::new();
             while let Some(chunk) = chunker.next().await.unwrap() {
-                chunks.push((chunk.data.to_vec(), chunk.is_cut));
+                chunks.push((chunk.data.to_vec(), chunk.at_boundary));
             }
             assert!(chunks == expected && chunks.len() > 1, "seed {seed}: {} chunks", chunks.len());
             assert_eq!(gauge.held(), 0, "seed {seed}");
@@ -335,22 +342,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stalled_body_holds_little_more_than_it_sent() {
+    async fn stalled_body_holds_little_memory() {
         let clock = ManualClock::at(0);
         let (mut chunker, gauge) = chunker(vec![vec![1; 100_000]], Some(8 << 20), CHUNK_BYTES_MAX);
         drop(clock);
         assert!(matches!(chunker.start().await.unwrap(), Start::Large));
         assert!(chunker.next().await.is_err(), "cut short");
-        assert_eq!(gauge.peak(), (256 << 10) + 100_000, "the buffer, and the frame until it was copied");
+        assert_eq!(gauge.peak(), (256 << 10) + 100_000, "the peak is the buffer plus one frame");
     }
 
     #[tokio::test]
-    async fn a_known_length_is_not_exceeded() {
+    async fn buffer_never_exceeds_the_declared_length() {
         let (mut chunker, gauge) =
             chunker(vec![vec![1; 70_000], vec![2; 10_000]], Some(80_000), CHUNK_BYTES_MAX);
         assert!(matches!(chunker.start().await.unwrap(), Start::Large));
         assert_eq!(chunker.next().await.unwrap().unwrap().data.len(), 80_000);
         assert!(chunker.next().await.unwrap().is_none());
-        assert_eq!(gauge.peak(), 150_000, "the buffer, and the frame until it was copied");
+        assert_eq!(gauge.peak(), 150_000, "the peak is the buffer plus one frame");
     }
 }

@@ -7,8 +7,6 @@ use hay_common::ids::ContentHash;
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinHandle;
 
-use super::finish::check_digest;
-
 /// A digest to verify or to compute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Digest {
@@ -16,7 +14,7 @@ pub(crate) enum Digest {
     /// Used only by tus clients.
     Sha1([u8; 20]),
     /// The client wants the content hash that the body would have with 8 MiB chunks.
-    Wanted,
+    FixedChunkHash,
 }
 
 /// A digest being computed.
@@ -27,13 +25,13 @@ enum Hasher {
 }
 
 impl Hasher {
-    fn of(announced: Digest) -> Self {
-        match announced {
+    fn new(declared: Digest) -> Self {
+        match declared {
             Digest::Sha256(_) => Self::Sha256(Sha256::new()),
             Digest::Sha1(_) => {
                 Self::Sha1(ring::digest::Context::new(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY))
             }
-            Digest::Wanted => Self::Content(Box::default()),
+            Digest::FixedChunkHash => Self::Content(Box::default()),
         }
     }
 
@@ -47,15 +45,15 @@ impl Hasher {
 }
 
 /// Hashes all chunks in order on the blocking pool, one chunk behind the receiver.
-pub(crate) struct WholeDigest {
-    announced: Digest,
+pub(crate) struct StreamingDigest {
+    declared: Digest,
     job: Option<JoinHandle<Hasher>>,
 }
 
-impl WholeDigest {
-    /// Starts a digest with the algorithm of `announced`.
-    pub(crate) fn new(announced: Digest) -> Self {
-        Self { announced, job: None }
+impl StreamingDigest {
+    /// Starts a digest with the algorithm of `declared`.
+    pub(crate) fn new(declared: Digest) -> Self {
+        Self { declared, job: None }
     }
 
     /// Adds the next bytes.
@@ -63,7 +61,7 @@ impl WholeDigest {
     /// # Errors
     /// Returns `internal` if the previous hashing job failed.
     pub(crate) async fn update(&mut self, data: Bytes) -> Result<(), Failure> {
-        let mut hasher = self.settled().await?;
+        let mut hasher = self.join_job().await?;
         self.job = Some(tokio::task::spawn_blocking(move || {
             hasher.update(&data);
             hasher
@@ -71,33 +69,51 @@ impl WholeDigest {
         Ok(())
     }
 
-    async fn settled(&mut self) -> Result<Hasher, Failure> {
+    async fn join_job(&mut self) -> Result<Hasher, Failure> {
         match self.job.take() {
-            None => Ok(Hasher::of(self.announced)),
-            Some(job) => {
-                job.await.map_err(|_| Failure::new(ErrorCode::Internal, "hashing the body did not end"))
-            }
+            None => Ok(Hasher::new(self.declared)),
+            Some(job) => job
+                .await
+                .map_err(|_| Failure::new(ErrorCode::Internal, "the task that hashes the body failed")),
         }
     }
 
-    /// Compares the digest with the announced one. For `Wanted`, returns the computed hash.
+    /// Compares the digest with the declared one. For `FixedChunkHash`, returns the computed hash.
     ///
     /// # Errors
     /// Returns `digest_mismatch` if they differ.
     pub(crate) async fn check(mut self) -> Result<Option<ContentHash>, Failure> {
-        let is_right = match (self.announced, self.settled().await?) {
-            (Digest::Sha256(announced), Hasher::Sha256(hasher)) => {
-                return check_digest(Some(announced), hasher.finalize().into()).map(|()| None);
+        let matches = match (self.declared, self.join_job().await?) {
+            (Digest::Sha256(declared), Hasher::Sha256(hasher)) => {
+                return check_digest(Some(declared), hasher.finalize().into()).map(|()| None);
             }
-            (Digest::Wanted, Hasher::Content(hasher)) => return Ok(Some(hasher.finish())),
-            (Digest::Sha1(announced), Hasher::Sha1(hasher)) => hasher.finish().as_ref() == announced,
+            (Digest::FixedChunkHash, Hasher::Content(hasher)) => return Ok(Some(hasher.finish())),
+            (Digest::Sha1(declared), Hasher::Sha1(hasher)) => hasher.finish().as_ref() == declared,
             _ => false,
         };
-        if is_right {
+        if matches {
             return Ok(None);
         }
-        let text = "the bytes that arrived do not have the SHA-1 that was announced: nothing was stored";
-        Err(Failure::new(ErrorCode::DigestMismatch, text))
+        let message = "the body does not match its declared SHA-1; nothing was stored";
+        Err(Failure::new(ErrorCode::DigestMismatch, message))
+    }
+}
+
+/// Compares the received SHA-256 with the declared one.
+///
+/// # Errors
+/// Returns `digest_mismatch` if they differ.
+pub(crate) fn check_digest(declared: Option<[u8; 32]>, found: [u8; 32]) -> Result<(), Failure> {
+    match declared {
+        Some(declared) if declared != found => Err(Failure::new(
+            ErrorCode::DigestMismatch,
+            format!(
+                "the received data has SHA-256 {}, but {} was declared; nothing was stored",
+                ContentHash(found),
+                ContentHash(declared)
+            ),
+        )),
+        _ => Ok(()),
     }
 }
 
@@ -106,28 +122,28 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn digests_are_of_all_bytes_in_their_order() {
+    async fn digests_cover_all_bytes_in_order() {
         let sha1 = |text: &str| {
             let mut digest = [0; 20];
             hex::decode_to_slice(text, &mut digest).unwrap();
             Digest::Sha1(digest)
         };
         let sha256: [u8; 32] = Sha256::digest(b"abc").into();
-        for (announced, parts, is_right) in [
+        for (declared, parts, matches) in [
             (sha1("a9993e364706816aba3e25717850c26c9cd0d89d"), ["a", "bc"], true),
             (sha1("a9993e364706816aba3e25717850c26c9cd0d89d"), ["bc", "a"], false),
             (sha1("da39a3ee5e6b4b0d3255bfef95601890afd80709"), ["", ""], true),
             (Digest::Sha256(sha256), ["ab", "c"], true),
             (Digest::Sha256(sha256), ["ab", "d"], false),
-            (Digest::Wanted, ["ab", "c"], true),
+            (Digest::FixedChunkHash, ["ab", "c"], true),
         ] {
-            let mut digest = WholeDigest::new(announced);
+            let mut digest = StreamingDigest::new(declared);
             for part in parts {
                 digest.update(Bytes::from_static(part.as_bytes())).await.unwrap();
             }
-            let told = (announced == Digest::Wanted).then_some(ContentHash(sha256));
-            let expected = if is_right { Ok(told) } else { Err(ErrorCode::DigestMismatch) };
-            assert_eq!(digest.check().await.map_err(|f| f.code), expected, "{announced:?}");
+            let computed = (declared == Digest::FixedChunkHash).then_some(ContentHash(sha256));
+            let expected = if matches { Ok(computed) } else { Err(ErrorCode::DigestMismatch) };
+            assert_eq!(digest.check().await.map_err(|f| f.code), expected, "{declared:?}");
         }
     }
 }

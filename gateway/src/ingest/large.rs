@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
-use hay_client::filer::{AddReferences, ChunkRef, Content, Discard, ManifestRef, Put, Session};
-use hay_client::writer::REPEATS;
+use hay_client::filer::{AddReferences, ChunkRef, Discard, NewContent, Put, Session};
+use hay_client::writer::APPEND_RETRY;
 use hay_common::error::{ErrorCode, Failure, Remedy};
 use hay_common::ids::{ContentHash, ManifestId};
 use hay_common::limits::{FILE_BYTES_MAX, FILE_CHUNKS_MAX, REFS_PER_ROW_MAX};
@@ -20,19 +20,19 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use super::PutAsk;
-use super::chunk::{Chunker, FullChunk};
-use super::digest::{Digest, WholeDigest};
-use super::finish::commit;
-use super::store::{Place, append, chunk_of, hash_of, own_or_append_at};
+use super::chunk::{BufferedChunk, Chunker};
+use super::digest::{Digest, StreamingDigest};
+use super::params::PutParams;
+use super::small::commit;
+use super::store::{Destination, append, chunk_of, hash_of, reuse_or_append};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::limits::UPLOAD_CHUNKS_IN_FLIGHT;
 
 /// A received chunk with its in-flight permit.
 pub(crate) struct Arrived {
-    pub(crate) chunk: FullChunk,
-    _place: OwnedSemaphorePermit,
+    pub(crate) chunk: BufferedChunk,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// A chunk that was appended to a volume or that the tenant already owns. Its bytes are kept until the
@@ -52,8 +52,8 @@ pub(crate) struct Outcome {
     pub(crate) referenced: u32,
     /// Bytes newly stored for those chunks.
     pub(crate) stored_bytes: u64,
-    /// The result of [`Digest::Wanted`].
-    sent: Option<ContentHash>,
+    /// The result of [`Digest::FixedChunkHash`].
+    fixed_chunk_hash: Option<ContentHash>,
 }
 
 impl Outcome {
@@ -62,7 +62,7 @@ impl Outcome {
     ///
     /// # Errors
     /// Returns `internal` if the chunks do not form a valid file.
-    pub(crate) fn content(&mut self, manifest: ManifestId) -> Result<(ContentHash, Content), Failure> {
+    pub(crate) fn content(&mut self, manifest: ManifestId) -> Result<(ContentHash, NewContent), Failure> {
         let only = match (&self.single, self.referenced, self.first) {
             (Some(single), ..) => Some(single.reference),
             // The first chunk was full and not known to be the only one. The manifest holds its reference
@@ -71,38 +71,38 @@ impl Outcome {
             _ => None,
         };
         if let Some(only) = only {
-            return Ok((only.chunk.hash, Content::Chunk(only)));
+            return Ok((only.chunk.hash, NewContent::Chunk(only)));
         }
         if self.referenced == 0 {
-            return Ok((ContentHash(Sha256::digest([]).into()), Content::Empty));
+            return Ok((ContentHash(Sha256::digest([]).into()), NewContent::Empty));
         }
         let root = std::mem::take(&mut self.root);
         let (count, size) = (root.chunk_count(), root.size());
-        let root_hash = root.finish().ok_or_else(|| internal("a manifest without a root"))?;
-        let chunk_count = u32::try_from(count).map_err(|_| internal("more chunks than a file may have"))?;
-        Ok((root_hash, Content::Manifest(ManifestRef { id: manifest, root_hash, chunk_count, size })))
+        let root_hash = root.finish().ok_or_else(|| internal("the manifest has no root hash"))?;
+        let chunk_count = u32::try_from(count).map_err(|_| internal("the file has too many chunks"))?;
+        Ok((root_hash, NewContent::Manifest { id: manifest, root: root_hash, chunk_count, size }))
     }
 }
 
 /// Chunks being stored, in file order.
-type Storing<'s> = FuturesOrdered<BoxFuture<'s, Result<Stored, Failure>>>;
+type PendingStores<'s> = FuturesOrdered<BoxFuture<'s, Result<Stored, Failure>>>;
 
 /// The command in flight that adds references. Yields the bytes newly stored for them.
-type Adding<'s> = Option<BoxFuture<'s, Result<u64, Failure>>>;
+type PendingReferences<'s> = Option<BoxFuture<'s, Result<u64, Failure>>>;
 
 /// Receives one body and stores its chunks.
-pub(crate) struct Gathering {
+pub(crate) struct BodyIngest {
     pub(crate) app: Arc<App>,
     pub(crate) caller: Authenticated,
     pub(crate) session: Arc<Session>,
     /// The body's declared length, if any.
-    pub(crate) announced: Option<u64>,
+    pub(crate) declared_length: Option<u64>,
     /// The digest to verify or compute.
     pub(crate) digest: Option<Digest>,
     /// Number of leading bytes that did not come from the client's body.
-    pub(crate) before: usize,
-    /// Maximum total size, including `before`.
-    pub(crate) most: u64,
+    pub(crate) prefix_bytes: usize,
+    /// Maximum total size, including `prefix_bytes`.
+    pub(crate) size_max: u64,
     /// The destination path, if known.
     pub(crate) path: Option<String>,
     /// Whether the body is a whole file. If so, a single chunk counts against the quota as replacing the
@@ -112,11 +112,11 @@ pub(crate) struct Gathering {
 
 /// A PUT of a large file.
 pub(crate) struct LargeUpload {
-    pub(crate) gathering: Gathering,
-    pub(crate) ask: PutAsk,
+    pub(crate) ingest: BodyIngest,
+    pub(crate) params: PutParams,
 }
 
-impl Gathering {
+impl BodyIngest {
     /// Receives and stores the body. A body of several chunks goes into the unpublished `manifest`. Must run
     /// in its own task, so that a client disconnect does not leave a partial manifest behind.
     ///
@@ -135,22 +135,22 @@ impl Gathering {
         let receive = async {
             let received = self.receive(chunker, sender, &failed).await;
             // Free the buffer now, because the remaining stores and the cleanup may take long.
-            chunker.forget_open();
+            chunker.release_buffer();
             received
         };
         let store = async {
-            let (mut storing, mut waiting, mut listed) = (FuturesOrdered::new(), Vec::new(), 0);
+            let (mut storing, mut waiting, mut referenced_bytes) = (FuturesOrdered::new(), Vec::new(), 0);
             let mut adding = None;
-            let going = (&mut storing, &mut waiting, &mut adding, &mut listed);
-            let outcome = self.store(manifest, receiver, going).await;
-            let mut left: Vec<ChunkRef> = Vec::new();
+            let state = (&mut storing, &mut waiting, &mut adding, &mut referenced_bytes);
+            let outcome = self.store(manifest, receiver, state).await;
+            let mut unreferenced: Vec<ChunkRef> = Vec::new();
             if outcome.is_err() {
                 failed.cancel();
-                left.extend(waiting.drain(..).map(|stored| stored.reference));
+                unreferenced.extend(waiting.drain(..).map(|stored| stored.reference));
                 // Let appends and references in flight finish, so that the filer learns of every stored copy.
                 let stored = async {
                     while let Some(stored) = storing.next().await {
-                        left.extend(stored.ok().map(|stored| stored.reference));
+                        unreferenced.extend(stored.ok().map(|stored| stored.reference));
                     }
                 };
                 let added = async {
@@ -159,22 +159,24 @@ impl Gathering {
                         None => 0,
                     }
                 };
-                listed += tokio::join!(stored, added).1;
+                referenced_bytes += tokio::join!(stored, added).1;
             }
-            (outcome, listed, left)
+            (outcome, referenced_bytes, unreferenced)
         };
         // Await both even if one fails, so that no reference is in flight when the manifest is abandoned.
-        let (received, (stored, listed, mut left)) = tokio::join!(receive, store);
+        let (received, (stored, referenced_bytes, mut unreferenced)) = tokio::join!(receive, store);
         let referenced = stored.as_ref().map_or(1, |o| o.referenced);
         let failure = match (received, stored) {
-            (Ok(sent), Ok(outcome)) => return Ok(Outcome { sent, stored_bytes: listed, ..outcome }),
+            (Ok(fixed_chunk_hash), Ok(outcome)) => {
+                return Ok(Outcome { fixed_chunk_hash, stored_bytes: referenced_bytes, ..outcome });
+            }
             (Err(failure), Ok(outcome)) => {
-                left.extend(outcome.single.map(|single| single.reference));
+                unreferenced.extend(outcome.single.map(|single| single.reference));
                 failure
             }
             (Err(failure), Err(_)) | (Ok(_), Err(failure)) => failure,
         };
-        self.discard((referenced > 0).then_some((manifest, listed)), left).await;
+        self.discard((referenced > 0).then_some((manifest, referenced_bytes)), unreferenced).await;
         Err(failure)
     }
 
@@ -187,9 +189,9 @@ impl Gathering {
     where
         B: Body<Data = Bytes> + Unpin,
     {
-        let places = Arc::new(Semaphore::new(UPLOAD_CHUNKS_IN_FLIGHT));
-        let mut digest = self.digest.map(WholeDigest::new);
-        let (mut received, mut before) = (0, self.before);
+        let permits = Arc::new(Semaphore::new(UPLOAD_CHUNKS_IN_FLIGHT));
+        let mut digest = self.digest.map(StreamingDigest::new);
+        let (mut received, mut prefix_bytes) = (0, self.prefix_bytes);
         loop {
             let next = tokio::select! {
                 biased;
@@ -198,22 +200,25 @@ impl Gathering {
             };
             let Some(chunk) = next else { break };
             received += chunk.data.len() as u64;
-            if received > self.most {
-                let text = format!("no more than {} bytes are taken here", self.most - self.before as u64);
-                return Err(Failure::new(ErrorCode::TooLarge, text));
+            if received > self.size_max {
+                let message = format!(
+                    "the body exceeds the limit of {} bytes for this request",
+                    self.size_max - self.prefix_bytes as u64
+                );
+                return Err(Failure::new(ErrorCode::TooLarge, message));
             }
-            let own = chunk.data.slice(before.min(chunk.data.len())..);
-            before -= chunk.data.len() - own.len();
-            self.app.meters.received_bytes.increment(own.len() as u64);
+            let from_client = chunk.data.slice(prefix_bytes.min(chunk.data.len())..);
+            prefix_bytes -= chunk.data.len() - from_client.len();
+            self.app.meters.received_bytes.increment(from_client.len() as u64);
             if let Some(digest) = &mut digest {
-                digest.update(own).await?;
+                digest.update(from_client).await?;
             }
-            let place = tokio::select! {
+            let permit = tokio::select! {
                 () = failed.cancelled() => return Ok(None),
-                place = Arc::clone(&places).acquire_owned() => place,
+                permit = Arc::clone(&permits).acquire_owned() => permit,
             };
-            let place = place.map_err(|_| internal("the upload is over"))?;
-            if sender.send(Arrived { chunk, _place: place }).await.is_err() {
+            let permit = permit.map_err(|_| internal("the upload has already ended"))?;
+            if sender.send(Arrived { chunk, _permit: permit }).await.is_err() {
                 // The storing side has failed and reports the error.
                 return Ok(None);
             }
@@ -230,17 +235,23 @@ impl Gathering {
         &'s self,
         manifest: ManifestId,
         mut receiver: mpsc::Receiver<Arrived>,
-        (storing, waiting, adding, listed): (&mut Storing<'s>, &mut Vec<Stored>, &mut Adding<'s>, &mut u64),
+        (storing, waiting, adding, referenced_bytes): (
+            &mut PendingStores<'s>,
+            &mut Vec<Stored>,
+            &mut PendingReferences<'s>,
+            &mut u64,
+        ),
     ) -> Result<Outcome, Failure> {
         let (mut root, mut is_first) = (RootBuilder::new(), true);
-        let (mut open, mut referenced, mut offset) = (true, 0u32, 0u64);
+        let (mut is_receiving, mut referenced, mut offset) = (true, 0u32, 0u64);
         let mut first = None;
         loop {
-            if adding.is_none() && self.takes_manifest(waiting, root.chunk_count()) {
+            if adding.is_none() && self.needs_manifest(waiting, root.chunk_count()) {
                 let rest = waiting.split_off(waiting.len().min(REFS_PER_ROW_MAX));
                 let batch = std::mem::replace(waiting, rest);
                 let bytes: u64 = batch.iter().map(|s| u64::from(s.reference.chunk.size)).sum();
-                let count = u32::try_from(batch.len()).map_err(|_| internal("a batch without end"))?;
+                let count =
+                    u32::try_from(batch.len()).map_err(|_| internal("a batch has too many chunks"))?;
                 *adding = Some(Box::pin(self.add(manifest, referenced, offset, batch)));
                 referenced += count;
                 offset += bytes;
@@ -250,54 +261,62 @@ impl Gathering {
                     if adding.is_some() =>
                 {
                     *adding = None;
-                    *listed += added?;
+                    *referenced_bytes += added?;
                 }
                 Some(stored) = storing.next(), if !storing.is_empty() => {
                     let stored = stored?;
                     root.push(stored.reference.chunk);
                     first.get_or_insert(stored.reference.chunk);
                     if root.chunk_count() > u64::from(FILE_CHUNKS_MAX) {
-                        return Err(Failure::new(ErrorCode::TooLarge, format!("a file may have {FILE_CHUNKS_MAX} chunks")));
+                        return Err(Failure::new(ErrorCode::TooLarge, format!("the file exceeds the limit of {FILE_CHUNKS_MAX} chunks")));
                     }
                     waiting.push(stored);
                 }
-                arrived = receiver.recv(), if open => match arrived {
+                arrived = receiver.recv(), if is_receiving => match arrived {
                     Some(arrived) => {
                         storing.push_back(Box::pin(self.store_one(arrived, is_first)));
                         is_first = false;
                     }
-                    None => open = false,
+                    None => is_receiving = false,
                 },
                 else => break,
             }
         }
-        Ok(Outcome { root, single: waiting.pop(), first, referenced, stored_bytes: *listed, sent: None })
+        Ok(Outcome {
+            root,
+            single: waiting.pop(),
+            first,
+            referenced,
+            stored_bytes: *referenced_bytes,
+            fixed_chunk_hash: None,
+        })
     }
 
     /// Whether the waiting chunks should be added to a manifest now. A single-chunk file needs no manifest.
     /// But a first chunk that waited for a second would hold the memory that the second needs, and enough
     /// such uploads would deadlock. A chunk therefore waits only if it is known to be the only one.
-    fn takes_manifest(&self, waiting: &[Stored], chunks: u64) -> bool {
+    fn needs_manifest(&self, waiting: &[Stored], chunks: u64) -> bool {
         let Some(first) = waiting.first() else { return false };
-        chunks > 1 || !self.is_alone(first.arrived.chunk.is_cut, &first.reference.chunk)
+        chunks > 1 || !self.is_only_chunk(first.arrived.chunk.at_boundary, &first.reference.chunk)
     }
 
     /// Whether the first chunk is known to be the only one.
-    fn is_alone(&self, is_cut: bool, first: &Chunk) -> bool {
-        !is_cut || self.announced == Some(first.size.into())
+    fn is_only_chunk(&self, at_boundary: bool, first: &Chunk) -> bool {
+        !at_boundary || self.declared_length == Some(first.size.into())
     }
 
     async fn store_one(&self, mut arrived: Arrived, is_first: bool) -> Result<Stored, Failure> {
         let data = &arrived.chunk.data;
         let chunk = chunk_of(hash_of(data).await?, data)?;
         let path = self.path.as_deref();
-        let place = match is_first && self.is_alone(arrived.chunk.is_cut, &chunk) {
-            false => Place::beside(path, chunk.size.into()),
-            true if self.is_put => Place::whole(path, &chunk),
+        let destination = match is_first && self.is_only_chunk(arrived.chunk.at_boundary, &chunk) {
+            false => Destination::adding(path, chunk.size.into()),
+            true if self.is_put => Destination::replacing(path, &chunk),
             // This may replace part of an upload, whose size only the filer knows.
-            true => Place::beside(path, 0),
+            true => Destination::adding(path, 0),
         };
-        let reference = own_or_append_at(&self.app, &self.caller, (chunk, place), &mut arrived.chunk).await?;
+        let reference =
+            reuse_or_append(&self.app, &self.caller, (chunk, destination), &mut arrived.chunk).await?;
         Ok(Stored { reference, arrived })
     }
 
@@ -319,7 +338,7 @@ impl Gathering {
                 self.app.deps.filer.add_references(token(&self.caller), &self.session, references).await;
             match added {
                 Err(failure) if failure.code == ErrorCode::CopyGone => {
-                    let Some(pause) = REPEATS.pause(attempt, self.app.deps.random.as_ref()) else {
+                    let Some(pause) = APPEND_RETRY.pause(attempt, self.app.deps.random.as_ref()) else {
                         return Err(failure);
                     };
                     tokio::time::sleep(pause).await;
@@ -329,19 +348,23 @@ impl Gathering {
                         stored.reference = append(&self.app, stored.reference.chunk, full).await?;
                     }
                 }
-                done => return done.map(|()| stored_for(&batch)),
+                result => return result.map(|()| newly_stored_bytes(&batch)),
             }
         }
     }
 
     /// Reports to the filer what a failed upload has stored: its manifest with the bytes stored for it, and
     /// chunks in no manifest. Garbage collection removes only copies that the filer knows of.
-    pub(crate) async fn discard(&self, listed: Option<(ManifestId, u64)>, mut chunks: Vec<ChunkRef>) {
+    pub(crate) async fn discard(
+        &self,
+        referenced_bytes: Option<(ManifestId, u64)>,
+        mut chunks: Vec<ChunkRef>,
+    ) {
         chunks.retain(|reference| reference.new_copy.is_some());
-        if chunks.is_empty() && listed.is_none() {
+        if chunks.is_empty() && referenced_bytes.is_none() {
             return;
         }
-        let (manifest, stored_bytes) = listed.unzip();
+        let (manifest, stored_bytes) = referenced_bytes.unzip();
         let discard = Discard { manifest, stored_bytes: stored_bytes.unwrap_or_default(), chunks };
         let discarded = self.app.deps.filer.discard(token(&self.caller), &self.session, discard).await;
         if let (Err(_), Some(manifest)) = (discarded, manifest) {
@@ -352,15 +375,20 @@ impl Gathering {
 
     /// Abandons the manifest unless the published file uses it. A successful write may not, if an earlier
     /// request with the same key or another gateway finished first.
-    pub(crate) async fn give_up(&self, manifest: ManifestId, outcome: &Outcome, put: &Result<Put, Failure>) {
+    pub(crate) async fn abandon_unless_published(
+        &self,
+        manifest: ManifestId,
+        outcome: &Outcome,
+        put: &Result<Put, Failure>,
+    ) {
         if outcome.referenced == 0 {
             return;
         }
         match put {
             Ok(put) if put.entry.manifest == Some(manifest) => {}
             Ok(_) => self.abandon(manifest).await,
-            Err(refused) => {
-                let bytes = counted(refused, outcome.stored_bytes);
+            Err(error) => {
+                let bytes = rejected_bytes(error, outcome.stored_bytes);
                 self.discard(Some((manifest, bytes)), Vec::new()).await;
             }
         }
@@ -371,68 +399,77 @@ impl Gathering {
             self.app.deps.filer.abandon_manifest(token(&self.caller), &self.session, manifest).await;
         if let Err(failure) = abandoned {
             // The manifest will expire anyway.
-            tracing::debug!(code = %failure.code, "an unpublished manifest could not be given up");
+            tracing::debug!(code = %failure.code, "cannot abandon unpublished manifest");
         }
     }
 }
 
 impl LargeUpload {
-    /// `announced` is the body's declared length, if any.
     pub(crate) fn new(
         app: Arc<App>,
         caller: Authenticated,
-        ask: PutAsk,
+        params: PutParams,
         session: Arc<Session>,
-        announced: Option<u64>,
+        declared_length: Option<u64>,
     ) -> Self {
-        let (digest, before, most) = (ask.digest.map(Digest::Sha256), 0, FILE_BYTES_MAX);
-        let (path, is_put) = (Some(ask.place()), true);
-        let gathering = Gathering { app, caller, session, announced, digest, before, most, path, is_put };
-        Self { gathering, ask }
+        let (digest, prefix_bytes, size_max) = (params.digest.map(Digest::Sha256), 0, FILE_BYTES_MAX);
+        let (path, is_put) = (Some(params.destination()), true);
+        let ingest = BodyIngest {
+            app,
+            caller,
+            session,
+            declared_length,
+            digest,
+            prefix_bytes,
+            size_max,
+            path,
+            is_put,
+        };
+        Self { ingest, params }
     }
 
     /// Receives and stores the body, then publishes the file. Must run in its own task, like
-    /// [`Gathering::run`]. Also returns the result of [`Digest::Wanted`].
+    /// [`BodyIngest::run`]. Also returns the result of [`Digest::FixedChunkHash`].
     pub(crate) async fn run<B>(self, chunker: &mut Chunker<B>) -> Result<(Put, Option<ContentHash>), Failure>
     where
         B: Body<Data = Bytes> + Unpin,
     {
-        let manifest = ManifestId::from_random(self.gathering.app.deps.random.u128());
-        let mut outcome = self.gathering.run(manifest, chunker).await?;
+        let manifest = ManifestId::from_random(self.ingest.app.deps.random.u128());
+        let mut outcome = self.ingest.run(manifest, chunker).await?;
         let put = self.publish(manifest, &mut outcome).await;
-        self.gathering.give_up(manifest, &outcome, &put).await;
-        Ok((put?, outcome.sent))
+        self.ingest.abandon_unless_published(manifest, &outcome, &put).await;
+        Ok((put?, outcome.fixed_chunk_hash))
     }
 
     async fn publish(&self, manifest: ManifestId, outcome: &mut Outcome) -> Result<Put, Failure> {
-        let Gathering { app, caller, session, .. } = &self.gathering;
+        let BodyIngest { app, caller, session, .. } = &self.ingest;
         if let Some(single) = outcome.single.take() {
             // The chunk is already stored or deduplicated. The commit names the new copy, if there is one.
             return self.publish_single(single).await;
         }
         let (hash, content) = outcome.content(manifest)?;
-        app.deps.filer.put(token(caller), &session.ticket(), self.ask.command(hash), content).await
+        app.deps.filer.put(token(caller), &session.ticket(), self.params.commit_command(hash), content).await
     }
 
     async fn publish_single(&self, mut single: Stored) -> Result<Put, Failure> {
         let (chunk, full) = (single.reference.chunk, &mut single.arrived.chunk);
-        let Gathering { app, caller, session, .. } = &self.gathering;
-        commit(app, caller, &self.ask, chunk, full, session.ticket(), Some(single.reference)).await
+        let BodyIngest { app, caller, session, .. } = &self.ingest;
+        commit(app, caller, &self.params, chunk, full, session.ticket(), Some(single.reference)).await
     }
 }
 
 /// Returns how many of `bytes` count as a rejected upload: all if the request was at fault, otherwise none,
 /// since it will be retried or may have succeeded.
-pub(crate) fn counted(refused: &Failure, bytes: u64) -> u64 {
-    if refused.code.remedy() == Remedy::FixRequest { bytes } else { 0 }
+pub(crate) fn rejected_bytes(error: &Failure, bytes: u64) -> u64 {
+    if error.code.remedy() == Remedy::FixRequest { bytes } else { 0 }
 }
 
 /// Sums the bytes newly stored for these chunks, excluding deduplicated ones.
-fn stored_for(chunks: &[Stored]) -> u64 {
+fn newly_stored_bytes(chunks: &[Stored]) -> u64 {
     let copies = chunks.iter().filter_map(|stored| stored.reference.new_copy);
     copies.map(|copy| u64::from(copy.stored_bytes)).sum()
 }
 
-fn internal(why: &str) -> Failure {
-    Failure::new(ErrorCode::Internal, why)
+fn internal(reason: &str) -> Failure {
+    Failure::new(ErrorCode::Internal, reason)
 }

@@ -1,8 +1,8 @@
 //! Hashes a single chunk and stores it in a volume.
 
 use bytes::Bytes;
-use hay_client::filer::{ChunkRef, Coming};
-use hay_client::writer::REPEATS;
+use hay_client::filer::{ChunkRef, IncomingBytes};
+use hay_client::writer::APPEND_RETRY;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, CopyId};
 use hay_common::limits::CHUNK_BYTES_MAX;
@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use crate::app::{App, token};
 use crate::auth::Authenticated;
-use crate::ingest::chunk::FullChunk;
+use crate::ingest::chunk::BufferedChunk;
 
 /// Larger chunks are hashed on the blocking pool. Hashing 64 KiB takes about 40 µs, as does the handoff.
 const HASH_INLINE_BYTES_MAX: usize = 64 << 10;
@@ -23,7 +23,7 @@ pub(crate) async fn hash_of(data: &Bytes) -> Result<ContentHash, Failure> {
     }
     let data = data.clone();
     let hashed = tokio::task::spawn_blocking(move || ContentHash(Sha256::digest(&data).into())).await;
-    hashed.map_err(|_| Failure::new(ErrorCode::Internal, "hashing a chunk did not end"))
+    hashed.map_err(|_| Failure::new(ErrorCode::Internal, "the task that hashes a chunk failed"))
 }
 
 /// Describes `data` as a chunk.
@@ -33,28 +33,31 @@ pub(crate) async fn hash_of(data: &Bytes) -> Result<ContentHash, Failure> {
 pub(crate) fn chunk_of(hash: ContentHash, data: &Bytes) -> Result<Chunk, Failure> {
     match u32::try_from(data.len()) {
         Ok(size) if data.len() <= CHUNK_BYTES_MAX => Ok(Chunk { hash, size }),
-        _ => Err(Failure::new(ErrorCode::Internal, format!("a chunk of {} bytes", data.len()))),
+        _ => Err(Failure::new(
+            ErrorCode::Internal,
+            format!("a chunk of {} bytes exceeds the maximum chunk size", data.len()),
+        )),
     }
 }
 
 /// A chunk's destination and quota impact, for the filer's checks before it is stored.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place<'p> {
+pub(crate) struct Destination<'p> {
     /// The destination path. Without one, the tree's strictest encryption policy applies.
     pub(crate) path: Option<&'p str>,
     /// How the chunk will count against the quota.
-    pub(crate) coming: Coming,
+    pub(crate) coming: IncomingBytes,
 }
 
-impl<'p> Place<'p> {
+impl<'p> Destination<'p> {
     /// For a chunk that adds `bytes` to the tenant's usage.
-    pub(crate) fn beside(path: Option<&'p str>, bytes: u64) -> Self {
-        Self { path, coming: Coming { bytes, replaces: false } }
+    pub(crate) fn adding(path: Option<&'p str>, bytes: u64) -> Self {
+        Self { path, coming: IncomingBytes { bytes, replaces: false } }
     }
 
     /// For a chunk that is a whole file and replaces any existing one.
-    pub(crate) fn whole(path: Option<&'p str>, chunk: &Chunk) -> Self {
-        Self { path, coming: Coming { bytes: chunk.size.into(), replaces: true } }
+    pub(crate) fn replacing(path: Option<&'p str>, chunk: &Chunk) -> Self {
+        Self { path, coming: IncomingBytes { bytes: chunk.size.into(), replaces: true } }
     }
 }
 
@@ -63,23 +66,26 @@ impl<'p> Place<'p> {
 /// # Errors
 /// Returns `quota_exceeded` before anything is appended, `key_unavailable` if the existing copy cannot be
 /// decrypted, or the error of the last append attempt.
-pub(crate) async fn own_or_append_at(
+pub(crate) async fn reuse_or_append(
     app: &App,
     caller: &Authenticated,
-    (chunk, place): (Chunk, Place<'_>),
-    full: &mut FullChunk,
+    (chunk, destination): (Chunk, Destination<'_>),
+    full: &mut BufferedChunk,
 ) -> Result<ChunkRef, Failure> {
     // Only the tenant's own rows are consulted, so neither responses nor timing reveal what other tenants
     // store.
-    let found =
-        app.deps.filer.find_own(token(caller), &[chunk.hash], (place.path, Some(place.coming))).await?;
+    let found = app
+        .deps
+        .filer
+        .find_own(token(caller), &[chunk.hash], (destination.path, Some(destination.coming)))
+        .await?;
     full.seal_with = found.seal.map(Box::new);
     if found.owned.first() == Some(&true) {
         // Verify that the copy can be decrypted, because the client may delete its last readable one.
         for opener in &found.openers {
-            app.secrets.open(opener).await?;
+            app.secrets.unwrap_cached(opener).await?;
         }
-        app.meters.own_chunks.increment(1);
+        app.meters.deduplicated_chunks.increment(1);
         return Ok(ChunkRef { chunk, new_copy: None });
     }
     append(app, chunk, full).await
@@ -89,8 +95,8 @@ pub(crate) async fn own_or_append_at(
 ///
 /// # Errors
 /// Returns the error of the last attempt.
-pub(crate) async fn append(app: &App, chunk: Chunk, full: &mut FullChunk) -> Result<ChunkRef, Failure> {
-    code(app, &chunk, full).await?;
+pub(crate) async fn append(app: &App, chunk: Chunk, full: &mut BufferedChunk) -> Result<ChunkRef, Failure> {
+    encode(app, &chunk, full).await?;
     let (codec, stored_bytes) = (full.codec, full.data.len() as u32);
     let stored = app.writer.store(codec.needle_key(&chunk.hash), codec, full.data.clone()).await?;
     app.meters.appended_chunks.increment(1);
@@ -112,9 +118,9 @@ pub(crate) async fn append(app: &App, chunk: Chunk, full: &mut FullChunk) -> Res
 ///
 /// # Errors
 /// Returns the error of the last attempt.
-pub(crate) async fn relied_on<T, F>(
+pub(crate) async fn commit_reference<T, F>(
     app: &App,
-    (mut reference, full): (ChunkRef, &mut FullChunk),
+    (mut reference, full): (ChunkRef, &mut BufferedChunk),
     commit: impl Fn(ChunkRef) -> F,
 ) -> Result<T, Failure>
 where
@@ -123,11 +129,13 @@ where
     let mut attempt = 0;
     loop {
         attempt += 1;
-        let gone = match commit(reference).await {
+        let missing_copy = match commit(reference).await {
             Err(failure) if failure.code == ErrorCode::CopyGone => failure,
-            done => return done,
+            result => return result,
         };
-        let Some(pause) = REPEATS.pause(attempt, app.deps.random.as_ref()) else { return Err(gone) };
+        let Some(pause) = APPEND_RETRY.pause(attempt, app.deps.random.as_ref()) else {
+            return Err(missing_copy);
+        };
         tokio::time::sleep(pause).await;
         reference = append(app, reference.chunk, full).await?;
     }
@@ -137,7 +145,7 @@ where
 ///
 /// # Errors
 /// Returns `key_unavailable` if encryption is required and the gateway has no master key.
-pub(crate) async fn code(app: &App, chunk: &Chunk, full: &mut FullChunk) -> Result<(), Failure> {
-    app.coding.compress(full).await;
-    app.coding.seal(&app.secrets, &chunk.hash, full).await
+pub(crate) async fn encode(app: &App, chunk: &Chunk, full: &mut BufferedChunk) -> Result<(), Failure> {
+    app.chunk_codec.compress(full).await;
+    app.chunk_codec.seal(&app.secrets, &chunk.hash, full).await
 }

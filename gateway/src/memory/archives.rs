@@ -10,22 +10,22 @@ use crate::limits::{ARCHIVE_INDEX_BYTES_MAX, ARCHIVES_MAX};
 
 /// A gateway's archive permits and index budget.
 pub(crate) struct ArchiveMemory {
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// One permit per KiB.
     index: Arc<Semaphore>,
 }
 
 /// The permit and index memory of one archive, released on drop.
-pub(crate) struct ArchivePlace {
-    _place: OwnedSemaphorePermit,
+pub(crate) struct ArchivePermit {
+    _permit: OwnedSemaphorePermit,
     index: Arc<Semaphore>,
-    taken: Option<OwnedSemaphorePermit>,
+    reserved: Option<OwnedSemaphorePermit>,
 }
 
 impl Default for ArchiveMemory {
     fn default() -> Self {
-        let places = |count| Arc::new(Semaphore::new(count));
-        Self { places: places(ARCHIVES_MAX), index: places(ARCHIVE_INDEX_BYTES_MAX / KIB) }
+        let permits = |count| Arc::new(Semaphore::new(count));
+        Self { permits: permits(ARCHIVES_MAX), index: permits(ARCHIVE_INDEX_BYTES_MAX / KIB) }
     }
 }
 
@@ -34,14 +34,15 @@ impl ArchiveMemory {
     ///
     /// # Errors
     /// Returns `overloaded` if none is free.
-    pub(crate) fn place(&self) -> Result<ArchivePlace, Failure> {
-        let place = Arc::clone(&self.places).try_acquire_owned();
-        let full = |_| Failure::new(ErrorCode::Overloaded, "too many archives are being sent: try again");
-        Ok(ArchivePlace { _place: place.map_err(full)?, index: Arc::clone(&self.index), taken: None })
+    pub(crate) fn acquire(&self) -> Result<ArchivePermit, Failure> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        let full =
+            |_| Failure::new(ErrorCode::Overloaded, "too many archives are being sent; try again later");
+        Ok(ArchivePermit { _permit: permit.map_err(full)?, index: Arc::clone(&self.index), reserved: None })
     }
 }
 
-impl ArchivePlace {
+impl ArchivePermit {
     /// Grows the index reservation to `bytes`.
     ///
     /// # Errors
@@ -49,20 +50,20 @@ impl ArchivePlace {
     /// memory.
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), Failure> {
         if bytes > ARCHIVE_INDEX_BYTES_MAX {
-            let text = "too many files for a zip file, which has to list them at its end: take a tar file";
-            return Err(Failure::new(ErrorCode::TooLarge, text));
+            let message = "the directory has too many files for a zip archive; use the tar format";
+            return Err(Failure::new(ErrorCode::TooLarge, message));
         }
-        let held = self.taken.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        let lacks = u32::try_from(bytes.div_ceil(KIB).saturating_sub(held)).unwrap_or(u32::MAX);
-        if lacks == 0 {
+        let held = self.reserved.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        let missing = u32::try_from(bytes.div_ceil(KIB).saturating_sub(held)).unwrap_or(u32::MAX);
+        if missing == 0 {
             return Ok(());
         }
-        let text = "other zip files are being sent that list many files: try again, or take a tar file";
-        let more = Arc::clone(&self.index).try_acquire_many_owned(lacks);
+        let text = "other zip archives are using the index memory; try again later, or use the tar format";
+        let more = Arc::clone(&self.index).try_acquire_many_owned(missing);
         let more = more.map_err(|_| Failure::new(ErrorCode::Overloaded, text))?;
-        match &mut self.taken {
-            Some(taken) => taken.merge(more),
-            None => self.taken = Some(more),
+        match &mut self.reserved {
+            Some(reserved) => reserved.merge(more),
+            None => self.reserved = Some(more),
         }
         Ok(())
     }
@@ -73,9 +74,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zip_files_share_what_room_there_is() {
+    fn zip_archives_share_the_index_budget() {
         let memory = ArchiveMemory::default();
-        let (mut one, mut two) = (memory.place().unwrap(), memory.place().unwrap());
+        let (mut one, mut two) = (memory.acquire().unwrap(), memory.acquire().unwrap());
         one.reserve(1).unwrap();
         one.reserve(ARCHIVE_INDEX_BYTES_MAX - KIB).unwrap();
         two.reserve(KIB).unwrap();
@@ -86,11 +87,11 @@ mod tests {
     }
 
     #[test]
-    fn there_are_so_many_places_and_no_more() {
+    fn concurrent_archives_are_limited() {
         let memory = ArchiveMemory::default();
-        let all: Vec<_> = (0..ARCHIVES_MAX).map(|_| memory.place().unwrap()).collect();
-        assert_eq!(memory.place().err().map(|f| f.code), Some(ErrorCode::Overloaded));
+        let all: Vec<_> = (0..ARCHIVES_MAX).map(|_| memory.acquire().unwrap()).collect();
+        assert_eq!(memory.acquire().err().map(|f| f.code), Some(ErrorCode::Overloaded));
         drop(all);
-        memory.place().unwrap();
+        memory.acquire().unwrap();
     }
 }

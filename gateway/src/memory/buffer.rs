@@ -4,9 +4,9 @@
 use bytes::Bytes;
 use hay_common::limits::{CHUNK_BYTES_MAX, KIB, MIB};
 
-use super::aside::{AsideError, AsideFile};
-use super::uploads::{Evicted, News, NoGrowth, Share, UploadMemory};
-use crate::limits::{ASIDE_TAIL_BYTES, SMALL_BODY_BYTES_MAX};
+use super::spill::{SpillError, SpillFile};
+use super::uploads::{Allocation, Evicted, GrowError, Reclaim, UploadMemory};
+use crate::limits::{SMALL_BODY_BYTES_MAX, SPILL_TAIL_BYTES};
 
 /// Growth steps of a buffer, in bytes. A stalled client holds little memory, and a chunk is copied less than
 /// twice.
@@ -14,46 +14,46 @@ const STEPS: [usize; 6] = [SMALL_BODY_BYTES_MAX, 256 * KIB, MIB, 2 * MIB, 4 * MI
 
 /// Why a chunk cannot be completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BufferLoss {
+pub(crate) enum BufferError {
     /// The buffer was evicted because its client is too slow.
     Evicted,
     /// No memory became available in time.
-    NoRoom,
+    OutOfMemory,
     /// Spilled data could not be read back.
-    AsideLost,
+    SpillLost,
 }
 
-impl From<NoGrowth> for BufferLoss {
-    fn from(why: NoGrowth) -> Self {
-        match why {
-            NoGrowth::Evicted => Self::Evicted,
-            NoGrowth::NoRoom => Self::NoRoom,
+impl From<GrowError> for BufferError {
+    fn from(reason: GrowError) -> Self {
+        match reason {
+            GrowError::Evicted => Self::Evicted,
+            GrowError::OutOfMemory => Self::OutOfMemory,
         }
     }
 }
 
 /// A growing chunk.
 pub(crate) struct ChunkBuffer {
-    share: Share,
-    before: Option<AsideFile>,
+    share: Allocation,
+    spilled: Option<SpillFile>,
     tail: Vec<u8>,
 }
 
 impl ChunkBuffer {
     pub(crate) fn new(memory: &UploadMemory) -> Self {
-        Self { share: memory.share(), before: None, tail: Vec::new() }
+        Self { share: memory.share(), spilled: None, tail: Vec::new() }
     }
 
     /// Bytes received so far, including spilled ones.
     pub(crate) fn len(&self) -> usize {
-        self.before.as_ref().map_or(0, AsideFile::len) + self.tail.len()
+        self.spilled.as_ref().map_or(0, SpillFile::len) + self.tail.len()
     }
 
     /// Waits for memory and grows the buffer to a capacity of `bytes`.
     ///
     /// # Errors
     /// Fails if no memory becomes available or the buffer is evicted.
-    pub(crate) async fn reserve(&mut self, bytes: usize) -> Result<(), BufferLoss> {
+    pub(crate) async fn reserve(&mut self, bytes: usize) -> Result<(), BufferError> {
         if bytes > self.tail.capacity() {
             self.share.grow(bytes).await?;
             self.tail.reserve_exact(bytes - self.tail.len());
@@ -61,7 +61,7 @@ impl ChunkBuffer {
         Ok(())
     }
 
-    /// Moves data from `bytes` into the chunk, up to a chunk size of `limit`. `to_come` is the number of
+    /// Moves data from `bytes` into the chunk, up to a chunk size of `limit`. `expected` is the number of
     /// bytes expected after `bytes`, if known.
     ///
     /// # Errors
@@ -70,29 +70,29 @@ impl ChunkBuffer {
         &mut self,
         bytes: &mut Bytes,
         limit: usize,
-        to_come: Option<usize>,
-    ) -> Result<(), BufferLoss> {
-        let room = limit.saturating_sub(self.len()).min(bytes.len());
-        let wanted = self.tail.len() + room;
-        if wanted > self.tail.capacity() {
-            let first = self.before.as_ref().map(|_| ASIDE_TAIL_BYTES);
-            let step = first.into_iter().chain(STEPS).find(|s| *s >= wanted).unwrap_or(wanted);
+        expected: Option<usize>,
+    ) -> Result<(), BufferError> {
+        let count = limit.saturating_sub(self.len()).min(bytes.len());
+        let needed = self.tail.len() + count;
+        if needed > self.tail.capacity() {
+            let first = self.spilled.as_ref().map(|_| SPILL_TAIL_BYTES);
+            let step = first.into_iter().chain(STEPS).find(|s| *s >= needed).unwrap_or(needed);
             // Never exceed the rest of the body or the chunk size.
-            let rest = to_come.map_or(usize::MAX, |c| c.saturating_add(self.tail.len() + bytes.len()));
-            let most = rest.min(limit.saturating_sub(self.len() - self.tail.len()));
-            let size = step.min(most).max(wanted);
+            let rest = expected.map_or(usize::MAX, |c| c.saturating_add(self.tail.len() + bytes.len()));
+            let size_max = rest.min(limit.saturating_sub(self.len() - self.tail.len()));
+            let size = step.min(size_max).max(needed);
             self.share.grow(size).await?;
             let is_early = size > SMALL_BODY_BYTES_MAX && self.tail.len() < MIB;
             // Reuse a spare full-size buffer if the client may send a whole chunk.
-            match (is_early && most == CHUNK_BYTES_MAX).then(|| self.share.whole()).flatten() {
-                Some(mut whole) => {
-                    whole.extend_from_slice(&self.tail);
-                    self.tail = whole;
+            match (is_early && size_max == CHUNK_BYTES_MAX).then(|| self.share.take_spare()).flatten() {
+                Some(mut spare) => {
+                    spare.extend_from_slice(&self.tail);
+                    self.tail = spare;
                 }
                 None => self.tail.reserve_exact(size - self.tail.len()),
             }
         }
-        self.tail.extend_from_slice(&bytes.split_to(room));
+        self.tail.extend_from_slice(&bytes.split_to(count));
         Ok(())
     }
 
@@ -110,40 +110,40 @@ impl ChunkBuffer {
     }
 
     /// Resolves when other uploads need this buffer's memory.
-    pub(crate) async fn news(&self) -> News {
-        self.share.news().await
+    pub(crate) async fn reclaim_request(&self) -> Reclaim {
+        self.share.reclaim_request().await
     }
 
     /// Spills the buffer to disk and releases its memory. If the write fails, the buffer is unchanged.
     ///
     /// # Errors
     /// Fails only if the data is lost.
-    pub(crate) async fn set_aside(&mut self) -> Result<(), BufferLoss> {
-        let Some(room) = self.share.aside_room() else {
-            self.share.not_set_aside();
+    pub(crate) async fn spill(&mut self) -> Result<(), BufferError> {
+        let Some(spill_dir) = self.share.spill_dir() else {
+            self.share.spill_failed();
             return Ok(());
         };
-        let (tail, mut before) = (std::mem::take(&mut self.tail), self.before.take());
+        let (tail, mut spilled) = (std::mem::take(&mut self.tail), self.spilled.take());
         // If this future is dropped, the memory stays charged until the thread finishes.
-        let paid = self.share.lease();
+        let lease = self.share.lease();
         let written = tokio::task::spawn_blocking(move || {
-            let written = room.append(&mut before, &tail);
-            (tail, before, written, paid)
+            let written = spill_dir.append(&mut spilled, &tail);
+            (tail, spilled, written, lease)
         });
-        let (tail, before, written, _paid) = written.await.map_err(|_| BufferLoss::AsideLost)?;
-        self.before = before;
+        let (tail, spilled, written, _lease) = written.await.map_err(|_| BufferError::SpillLost)?;
+        self.spilled = spilled;
         match written {
             Ok(()) => {
                 let bytes = tail.len();
                 drop(tail);
-                self.share.set_aside(bytes);
+                self.share.record_spill(bytes);
             }
             Err(error) => {
                 self.tail = tail;
-                if !matches!(error, AsideError::NearlyFull) {
-                    tracing::warn!(%error, "a body could not be set aside: slow ones lose their buffers instead");
+                if !matches!(error, SpillError::NearlyFull) {
+                    tracing::warn!(%error, "cannot spill body to disk; slow bodies will be evicted instead");
                 }
-                self.share.not_set_aside();
+                self.share.spill_failed();
             }
         }
         Ok(())
@@ -154,27 +154,27 @@ impl ChunkBuffer {
     ///
     /// # Errors
     /// Fails if its memory or its data is lost.
-    pub(crate) async fn whole(mut self) -> Result<(Vec<u8>, Share), BufferLoss> {
-        if let Some(before) = self.before.take() {
-            let (ahead, behind) = (before.len(), self.tail.len());
-            self.share.grow(ahead + behind).await?;
-            let (mut chunk, paid) = (self.tail, self.share.lease());
+    pub(crate) async fn finish(mut self) -> Result<(Vec<u8>, Allocation), BufferError> {
+        if let Some(spilled) = self.spilled.take() {
+            let (spilled_bytes, tail_bytes) = (spilled.len(), self.tail.len());
+            self.share.grow(spilled_bytes + tail_bytes).await?;
+            let (mut chunk, lease) = (self.tail, self.share.lease());
             let read = tokio::task::spawn_blocking(move || {
-                chunk.reserve_exact(ahead);
-                chunk.resize(ahead + behind, 0);
-                chunk.copy_within(..behind, ahead);
-                let read = chunk.get_mut(..ahead).map_or(Ok(()), |into| before.read(into));
-                (chunk, read, paid)
+                chunk.reserve_exact(spilled_bytes);
+                chunk.resize(spilled_bytes + tail_bytes, 0);
+                chunk.copy_within(..tail_bytes, spilled_bytes);
+                let read = chunk.get_mut(..spilled_bytes).map_or(Ok(()), |into| spilled.read(into));
+                (chunk, read, lease)
             });
-            let (chunk, read, _paid) = read.await.map_err(|_| BufferLoss::AsideLost)?;
+            let (chunk, read, _lease) = read.await.map_err(|_| BufferError::SpillLost)?;
             if let Err(error) = read {
-                tracing::error!(%error, "a body that was set aside did not come back");
-                return Err(BufferLoss::AsideLost);
+                tracing::error!(%error, "cannot read spilled body back");
+                return Err(BufferError::SpillLost);
             }
             self.tail = chunk;
-            self.share.taken_back();
+            self.share.spill_restored();
         }
-        self.share.seal().map_err(|Evicted| BufferLoss::Evicted)?;
+        self.share.seal().map_err(|Evicted| BufferError::Evicted)?;
         Ok((self.tail, self.share))
     }
 }

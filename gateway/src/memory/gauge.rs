@@ -13,7 +13,7 @@ struct Counts {
     peak: AtomicU64,
     /// Notified whenever bytes are released.
     #[cfg(test)]
-    less: tokio::sync::Notify,
+    released: tokio::sync::Notify,
 }
 
 impl BufferGauge {
@@ -28,17 +28,17 @@ impl BufferGauge {
         self.0.peak.fetch_max(now, Ordering::Relaxed);
     }
 
-    /// Adds `bytes` without a guard. The caller must `forget` them later.
-    pub(crate) fn remember(&self, bytes: usize) {
+    /// Adds `bytes` without a guard. The caller must `release` them later.
+    pub(crate) fn charge(&self, bytes: usize) {
         self.add(bytes);
     }
 
     /// Subtracts `bytes`.
-    pub(crate) fn forget(&self, bytes: usize) {
+    pub(crate) fn release(&self, bytes: usize) {
         if bytes > 0 {
             self.0.held.fetch_sub(bytes as u64, Ordering::Relaxed);
             #[cfg(test)]
-            self.0.less.notify_waiters();
+            self.0.released.notify_waiters();
         }
     }
 
@@ -57,11 +57,11 @@ impl BufferGauge {
     pub(crate) async fn emptied(&self) {
         loop {
             // Register before checking, so that a release in between is not missed.
-            let less = self.0.less.notified();
+            let released = self.0.released.notified();
             if self.held() == 0 {
                 return;
             }
-            less.await;
+            released.await;
         }
     }
 }
@@ -79,7 +79,7 @@ impl Held {
         if bytes >= self.bytes {
             self.gauge.add(bytes - self.bytes);
         } else {
-            self.gauge.forget(self.bytes - bytes);
+            self.gauge.release(self.bytes - bytes);
         }
         self.bytes = bytes;
     }
@@ -87,7 +87,7 @@ impl Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.gauge.forget(self.bytes);
+        self.gauge.release(self.bytes);
     }
 }
 
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_peak_stays_when_bytes_go() {
+    fn peak_survives_release() {
         let gauge = BufferGauge::default();
         let mut first = gauge.hold(10);
         let second = gauge.hold(5);

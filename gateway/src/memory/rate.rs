@@ -32,7 +32,7 @@ impl RateFloor {
     }
 
     /// How long to wait for the next bytes.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn time_left(&self) -> Duration {
         self.credit
     }
 
@@ -40,13 +40,13 @@ impl RateFloor {
     ///
     /// # Errors
     /// Fails when the credit is exhausted.
-    pub(crate) fn note(&mut self, bytes: usize, waited: Duration) -> Result<(), TooSlow> {
-        let left = self.credit.saturating_sub(waited);
-        if left.is_zero() {
+    pub(crate) fn record(&mut self, bytes: usize, waited: Duration) -> Result<(), TooSlow> {
+        let remaining = self.credit.saturating_sub(waited);
+        if remaining.is_zero() {
             return Err(TooSlow);
         }
         let earned_us = (bytes as u64).saturating_mul(1_000_000) / self.limits.bytes_per_s_min.max(1);
-        self.credit = left.saturating_add(Duration::from_micros(earned_us)).min(self.limits.window);
+        self.credit = remaining.saturating_add(Duration::from_micros(earned_us)).min(self.limits.window);
         Ok(())
     }
 }
@@ -67,15 +67,15 @@ impl PressureFloor {
 
     /// Records that `bytes` arrived after `waited`. Returns true if the body was below the rate over the last
     /// window.
-    pub(crate) fn note(&mut self, bytes: usize, waited: Duration) -> bool {
-        let left = self.credit.saturating_sub(waited);
+    pub(crate) fn record(&mut self, bytes: usize, waited: Duration) -> bool {
+        let remaining = self.credit.saturating_sub(waited);
         let earned_us = (bytes as u64).saturating_mul(1_000_000) / self.limits.bytes_per_s_min.max(1);
-        self.credit = left.saturating_add(Duration::from_micros(earned_us)).min(self.limits.window);
-        left.is_zero()
+        self.credit = remaining.saturating_add(Duration::from_micros(earned_us)).min(self.limits.window);
+        remaining.is_zero()
     }
 
     /// Whether the credit is exhausted.
-    pub(crate) fn is_used_up(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.credit.is_zero()
     }
 }
@@ -88,14 +88,14 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     /// Returns after how many seconds a body at this rate is rejected.
-    fn given_up_after(bytes_per_s: usize, first: usize) -> Option<u32> {
+    fn rejected_after(bytes_per_s: usize, first: usize) -> Option<u32> {
         let mut floor = RateFloor::new(LIMITS);
-        floor.note(first, Duration::ZERO).unwrap();
-        (1..=1000).find(|_| floor.note(bytes_per_s, SECOND).is_err())
+        floor.record(first, Duration::ZERO).unwrap();
+        (1..=1000).find(|_| floor.record(bytes_per_s, SECOND).is_err())
     }
 
     #[test]
-    fn a_body_at_the_rate_passes_and_one_below_does_not() {
+    fn minimum_rate_is_enforced() {
         for (bytes_per_s, first, expected) in [
             (4096, 0, None),
             (8192, 0, None),
@@ -104,44 +104,44 @@ mod tests {
             (200, 200 << 10, Some(32)),
             (2048, 0, Some(59)),
         ] {
-            assert_eq!(given_up_after(bytes_per_s, first), expected, "{bytes_per_s} bytes/s after {first}");
+            assert_eq!(rejected_after(bytes_per_s, first), expected, "{bytes_per_s} bytes/s after {first}");
         }
     }
 
     #[test]
-    fn bytes_in_bursts_count_as_well() {
+    fn bursts_count_towards_the_rate() {
         let mut floor = RateFloor::new(LIMITS);
         for _ in 0..100 {
-            floor.note(20 * 4096, SECOND * 20).unwrap();
+            floor.record(20 * 4096, SECOND * 20).unwrap();
         }
-        assert_eq!(floor.note(1, SECOND * 30), Err(TooSlow));
+        assert_eq!(floor.record(1, SECOND * 30), Err(TooSlow));
     }
 
     #[test]
-    fn only_waiting_costs() {
+    fn only_waiting_consumes_credit() {
         let mut floor = RateFloor::new(LIMITS);
         for _ in 0..10_000 {
-            floor.note(1, Duration::ZERO).unwrap();
+            floor.record(1, Duration::ZERO).unwrap();
         }
-        assert_eq!(floor.patience(), LIMITS.window);
-        floor.note(0, SECOND * 10).unwrap();
-        assert_eq!(floor.patience(), SECOND * 20);
+        assert_eq!(floor.time_left(), LIMITS.window);
+        floor.record(0, SECOND * 10).unwrap();
+        assert_eq!(floor.time_left(), SECOND * 20);
     }
 
     #[test]
-    fn a_trickle_is_slow_and_a_steady_body_is_not() {
+    fn trickle_is_slow_and_steady_body_is_not() {
         let limits = RateLimits { bytes_per_s_min: 65_536, window: SECOND * 5 };
         let tenth = Duration::from_millis(100);
         for (bytes, slow) in [(600, true), (6_000, true), (6_554, false), (100_000, false)] {
             let mut floor = PressureFloor::new(limits);
-            floor.note(5 << 20, Duration::ZERO);
-            let noted: Vec<bool> = (0..1000).map(|_| floor.note(bytes, tenth)).collect();
-            assert_eq!(noted.last(), Some(&slow), "{bytes} bytes in 100 ms");
-            assert!(noted.iter().take(40).all(|n| !n), "{bytes}: a window passes first");
+            floor.record(5 << 20, Duration::ZERO);
+            let recorded: Vec<bool> = (0..1000).map(|_| floor.record(bytes, tenth)).collect();
+            assert_eq!(recorded.last(), Some(&slow), "{bytes} bytes in 100 ms");
+            assert!(recorded.iter().take(40).all(|n| !n), "{bytes}: a window passes first");
         }
         let mut floor = PressureFloor::new(limits);
-        assert!(floor.note(0, SECOND * 6));
-        floor.note(1 << 20, tenth);
-        assert!(!floor.note(10, tenth), "it came back");
+        assert!(floor.record(0, SECOND * 6));
+        floor.record(1 << 20, tenth);
+        assert!(!floor.record(10, tenth), "the rate has recovered");
     }
 }

@@ -12,14 +12,14 @@ use hay_common::limits::CHUNK_BYTES_MAX;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::aside::AsideRoom;
 use super::gauge::{BufferGauge, Held};
 use super::ledger::{Changes, HolderId, Ledger, LedgerLimits};
-use crate::limits::{CHUNK_BUFFERS_KEPT, CHUNK_BUFFERS_SPARE_MAX};
+use super::spill::SpillDir;
+use crate::limits::{CHUNK_BUFFERS_SPARE_MAX, CHUNK_BUFFERS_SPARE_TTL};
 
 /// While bodies wait, one task rechecks the ledger at this interval, since idle timeouts expire without an
 /// event.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const REBALANCE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The buffer was evicted because its client was idle or slow while others waited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,20 +27,20 @@ pub(crate) struct Evicted;
 
 /// A notification to a body that is waiting for its client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum Reclaim {
     /// The buffer was evicted.
     Evicted,
     /// The buffer must be spilled.
-    SetAside,
+    Spill,
 }
 
 /// Why a buffer could not grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NoGrowth {
+pub(crate) enum GrowError {
     /// The buffer was evicted.
     Evicted,
     /// No memory became free in time.
-    NoRoom,
+    OutOfMemory,
 }
 
 /// A gateway's upload memory.
@@ -54,38 +54,38 @@ struct Inner {
     clock: SharedClock,
     gauge: BufferGauge,
     wait_max: Duration,
-    aside: Option<Arc<AsideRoom>>,
-    times_aside: AtomicU64,
+    spill: Option<Arc<SpillDir>>,
+    spill_count: AtomicU64,
     /// Total budget in bytes. `leased` is the part in use.
     budget: usize,
     leased: AtomicUsize,
     /// Spare full-size chunk buffers. Together with `leased`, they never exceed the budget.
-    whole: Buffers,
+    spare_buffers: Buffers,
 }
 
 struct State {
     ledger: Ledger,
-    /// One notifier per share, woken by the ledger's decisions.
-    wakers: HashMap<HolderId, Arc<Fate>>,
+    /// One notifier per allocation, woken by the ledger's decisions.
+    wakers: HashMap<HolderId, Arc<Signal>>,
     /// Whether the periodic recheck task is running.
-    is_looked_after: bool,
-    /// Whether the task that frees spare buffers is running. `is_busy`: whether one was used since its last
-    /// check.
-    is_tidied: bool,
-    is_busy: bool,
+    is_rebalancing: bool,
+    /// Whether the task that frees spare buffers is running.
+    is_trimming: bool,
+    /// Whether a spare buffer was used since that task's last check.
+    spare_was_used: bool,
 }
 
 #[derive(Default)]
-struct Fate {
-    news: Notify,
+struct Signal {
+    reclaim_request: Notify,
     // One of the constants below. Written under the state's lock.
-    verdict: AtomicU8,
+    decision: AtomicU8,
 }
 
-const NOTHING: u8 = 0;
+const UNDECIDED: u8 = 0;
 const GRANTED: u8 = 1;
 const EVICTED: u8 = 2;
-const SET_ASIDE: u8 = 3;
+const SPILL: u8 = 3;
 
 impl UploadMemory {
     /// Creates upload memory that is counted in `gauge`. Without a spill directory, spilling is disabled
@@ -94,128 +94,128 @@ impl UploadMemory {
         mut limits: LedgerLimits,
         clock: SharedClock,
         gauge: BufferGauge,
-        aside: Option<AsideRoom>,
+        spill: Option<SpillDir>,
     ) -> Self {
         let wait_max = limits.wait_max;
-        if aside.is_none() {
-            limits.aside.bytes = 0;
+        if spill.is_none() {
+            limits.spill.bytes = 0;
         }
         let state = State {
             ledger: Ledger::new(limits),
             wakers: HashMap::new(),
-            is_looked_after: false,
-            is_tidied: false,
-            is_busy: false,
+            is_rebalancing: false,
+            is_trimming: false,
+            spare_was_used: false,
         };
         let inner = Inner {
             state: Mutex::new(state),
             clock,
             gauge,
             wait_max,
-            aside: aside.map(Arc::new),
-            times_aside: AtomicU64::new(0),
-            budget: limits.small_bytes + limits.open_bytes + limits.slots * CHUNK_BYTES_MAX,
+            spill: spill.map(Arc::new),
+            spill_count: AtomicU64::new(0),
+            budget: limits.small_bytes + limits.growing_bytes + limits.slots * CHUNK_BYTES_MAX,
             leased: AtomicUsize::new(0),
-            whole: Buffers::new(CHUNK_BYTES_MAX, 0),
+            spare_buffers: Buffers::new(CHUNK_BYTES_MAX, 0),
         };
         Self { inner: Arc::new(inner) }
     }
 
     /// Returns an empty reservation.
-    pub(crate) fn share(&self) -> Share {
-        let fate = Arc::new(Fate::default());
+    pub(crate) fn share(&self) -> Allocation {
+        let signal = Arc::new(Signal::default());
         let mut state = self.inner.state.lock();
         let id = state.ledger.open();
-        state.wakers.insert(id, Arc::clone(&fate));
+        state.wakers.insert(id, Arc::clone(&signal));
         drop(state);
         let lease = Lease { inner: Arc::clone(&self.inner), id, bytes: AtomicUsize::new(0) };
-        Share { lease: Arc::new(lease), fate, idle: false }
+        Allocation { lease: Arc::new(lease), signal, idle: false }
     }
 
-    /// Accounts for bytes that no share covers.
+    /// Accounts for bytes that no allocation covers.
     pub(crate) fn count(&self, bytes: usize) -> Held {
         self.inner.gauge.hold(bytes)
     }
 
     /// Bytes currently spilled.
-    pub(crate) fn aside_bytes(&self) -> usize {
-        self.inner.state.lock().ledger.aside_bytes()
+    pub(crate) fn spilled_bytes(&self) -> usize {
+        self.inner.state.lock().ledger.spilled_bytes()
     }
 
     /// Total number of spills.
-    pub(crate) fn times_aside(&self) -> u64 {
-        self.inner.times_aside.load(Ordering::Relaxed)
+    pub(crate) fn spill_count(&self) -> u64 {
+        self.inner.spill_count.load(Ordering::Relaxed)
     }
 }
 
 impl Inner {
-    fn settle(&self, state: &mut State) {
+    fn rebalance(&self, state: &mut State) {
         if !state.ledger.has_waiters() {
             return;
         }
-        let Changes { granted, evicted, to_set_aside } = state.ledger.settle(self.clock.monotonic());
-        for (ids, verdict) in [(granted, GRANTED), (evicted, EVICTED), (to_set_aside, SET_ASIDE)] {
-            for fate in ids.iter().filter_map(|id| state.wakers.get(id)) {
-                fate.verdict.store(verdict, Ordering::Release);
-                fate.news.notify_one();
+        let Changes { granted, evicted, to_spill } = state.ledger.rebalance(self.clock.monotonic());
+        for (ids, decision) in [(granted, GRANTED), (evicted, EVICTED), (to_spill, SPILL)] {
+            for signal in ids.iter().filter_map(|id| state.wakers.get(id)) {
+                signal.decision.store(decision, Ordering::Release);
+                signal.reclaim_request.notify_one();
             }
         }
     }
 
     /// Rechecks the ledger periodically until there are no waiters.
-    async fn look_after(inner: Weak<Self>) {
+    async fn rebalance_periodically(inner: Weak<Self>) {
         loop {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(REBALANCE_INTERVAL).await;
             let Some(inner) = inner.upgrade() else { return };
             let mut state = inner.state.lock();
             if !state.ledger.has_waiters() {
-                state.is_looked_after = false;
+                state.is_rebalancing = false;
                 return;
             }
-            inner.settle(&mut state);
+            inner.rebalance(&mut state);
         }
     }
 }
 
 impl Inner {
-    /// Records a share's change in size, and frees spare buffers to stay within the budget.
+    /// Records an allocation's change in size, and frees spare buffers to stay within the budget.
     fn count(&self, before: usize, now: usize) {
-        self.gauge.remember(now.saturating_sub(before));
-        self.gauge.forget(before.saturating_sub(now));
+        self.gauge.charge(now.saturating_sub(before));
+        self.gauge.release(before.saturating_sub(now));
         let leased = match now.checked_sub(before) {
             Some(more) => self.leased.fetch_add(more, Ordering::Relaxed) + more,
             None => self.leased.fetch_sub(before - now, Ordering::Relaxed) - (before - now),
         };
         let spare = self.budget.saturating_sub(leased) / CHUNK_BYTES_MAX;
-        self.whole.limit(spare.min(CHUNK_BUFFERS_SPARE_MAX));
+        self.spare_buffers.limit(spare.min(CHUNK_BUFFERS_SPARE_MAX));
     }
 
     /// Starts the task that frees spare buffers once they go unused.
-    fn tidy_later(self: &Arc<Self>) {
+    fn schedule_trim(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        state.is_busy = true;
-        if !std::mem::replace(&mut state.is_tidied, true) {
-            tokio::spawn(Self::tidy(Arc::downgrade(self)));
+        state.spare_was_used = true;
+        if !std::mem::replace(&mut state.is_trimming, true) {
+            tokio::spawn(Self::trim_spare_buffers(Arc::downgrade(self)));
         }
     }
 
-    async fn tidy(inner: Weak<Self>) {
+    async fn trim_spare_buffers(inner: Weak<Self>) {
         loop {
-            tokio::time::sleep(CHUNK_BUFFERS_KEPT).await;
+            tokio::time::sleep(CHUNK_BUFFERS_SPARE_TTL).await;
             let Some(inner) = inner.upgrade() else { return };
             let mut state = inner.state.lock();
-            if !std::mem::replace(&mut state.is_busy, false) {
-                state.is_tidied = false;
+            if !std::mem::replace(&mut state.spare_was_used, false) {
+                state.is_trimming = false;
                 drop(state);
-                // The limit is raised again when a share next changes size.
-                inner.whole.limit(0);
+                // The limit is raised again when an allocation next changes size.
+                inner.spare_buffers.limit(0);
                 return;
             }
         }
     }
 }
 
-/// A share's memory, which is released when its last user drops it.
+/// An allocation's memory, which is released when its last user drops it.
 pub(crate) struct Lease {
     inner: Arc<Inner>,
     id: HolderId,
@@ -234,70 +234,70 @@ impl Drop for Lease {
         let mut state = self.inner.state.lock();
         state.ledger.release(self.id);
         state.wakers.remove(&self.id);
-        self.inner.settle(&mut state);
+        self.inner.rebalance(&mut state);
     }
 }
 
 /// A reservation of upload memory, released on drop.
-pub(crate) struct Share {
+pub(crate) struct Allocation {
     lease: Arc<Lease>,
-    fate: Arc<Fate>,
+    signal: Arc<Signal>,
     idle: bool,
 }
 
-impl Share {
+impl Allocation {
     fn inner(&self) -> &Inner {
         &self.lease.inner
     }
 
-    /// Keeps the memory charged even after the share is dropped. For threads that work on the buffer.
+    /// Keeps the memory charged even after the allocation is dropped. For threads that work on the buffer.
     pub(crate) fn lease(&self) -> Arc<Lease> {
         Arc::clone(&self.lease)
     }
 
     /// The spill directory, if there is one.
-    pub(crate) fn aside_room(&self) -> Option<Arc<AsideRoom>> {
-        self.inner().aside.clone()
+    pub(crate) fn spill_dir(&self) -> Option<Arc<SpillDir>> {
+        self.inner().spill.clone()
     }
 
     /// Waits until the reservation can grow to `to` bytes.
     ///
     /// # Errors
     /// Fails if the buffer was evicted or the wait timed out.
-    pub(crate) async fn grow(&mut self, to: usize) -> Result<(), NoGrowth> {
+    pub(crate) async fn grow(&mut self, to: usize) -> Result<(), GrowError> {
         self.idle = false;
         let granted = {
             let mut state = self.inner().state.lock();
-            if self.verdict() == EVICTED {
-                return Err(NoGrowth::Evicted);
+            if self.decision() == EVICTED {
+                return Err(GrowError::Evicted);
             }
-            self.fate.verdict.store(NOTHING, Ordering::Release);
+            self.signal.decision.store(UNDECIDED, Ordering::Release);
             let granted = state.ledger.grow(self.lease.id, to);
-            if !granted && !state.is_looked_after {
-                state.is_looked_after = true;
-                tokio::spawn(Inner::look_after(Arc::downgrade(&self.lease.inner)));
+            if !granted && !state.is_rebalancing {
+                state.is_rebalancing = true;
+                tokio::spawn(Inner::rebalance_periodically(Arc::downgrade(&self.lease.inner)));
             }
-            self.inner().settle(&mut state);
+            self.inner().rebalance(&mut state);
             granted
         };
         if !granted {
             let Ok(waited) = tokio::time::timeout(self.inner().wait_max, self.wait()).await else {
                 // Leave the queue now. The data received so far may still be stored, and others must not wait
                 // for that.
-                self.tell(|ledger, id, _| ledger.stop_waiting(id));
-                return Err(NoGrowth::NoRoom);
+                self.update_ledger(|ledger, id, _| ledger.cancel_request(id));
+                return Err(GrowError::OutOfMemory);
             };
-            waited.map_err(|Evicted| NoGrowth::Evicted)?;
+            waited.map_err(|Evicted| GrowError::Evicted)?;
         }
         self.lease.count(to.max(self.lease.bytes.load(Ordering::Relaxed)));
         Ok(())
     }
 
     /// Takes a spare full-size chunk buffer, if there is one and no other body is waiting for the memory.
-    pub(crate) fn whole(&mut self) -> Option<Vec<u8>> {
-        let mut buffer = self.inner().whole.take()?;
-        if !self.inner().state.lock().ledger.grow_now(self.lease.id, CHUNK_BYTES_MAX) {
-            self.inner().whole.give(buffer);
+    pub(crate) fn take_spare(&mut self) -> Option<Vec<u8>> {
+        let mut buffer = self.inner().spare_buffers.take()?;
+        if !self.inner().state.lock().ledger.try_grow(self.lease.id, CHUNK_BYTES_MAX) {
+            self.inner().spare_buffers.give(buffer);
             return None;
         }
         self.lease.count(CHUNK_BYTES_MAX);
@@ -310,23 +310,23 @@ impl Share {
         if chunk.capacity() != CHUNK_BYTES_MAX {
             return chunk.into();
         }
-        self.lease.inner.tidy_later();
+        self.lease.inner.schedule_trim();
         let all = 0..chunk.len();
-        self.inner().whole.lend(chunk, all)
+        self.inner().spare_buffers.lend(chunk, all)
     }
 
     async fn wait(&self) -> Result<(), Evicted> {
         loop {
-            match self.verdict() {
+            match self.decision() {
                 GRANTED => return Ok(()),
                 EVICTED => return Err(Evicted),
-                _ => self.fate.news.notified().await,
+                _ => self.signal.reclaim_request.notified().await,
             }
         }
     }
 
-    fn verdict(&self) -> u8 {
-        self.fate.verdict.load(Ordering::Acquire)
+    fn decision(&self) -> u8 {
+        self.signal.decision.load(Ordering::Acquire)
     }
 
     /// Marks the buffer as waiting for its client.
@@ -349,50 +349,50 @@ impl Share {
             let mut state = self.inner().state.lock();
             state.ledger.active(self.lease.id, is_slow, now);
             // It was just chosen for a spill, so let the ledger choose another.
-            if self.verdict() == SET_ASIDE {
-                self.fate.verdict.store(NOTHING, Ordering::Release);
-                self.inner().settle(&mut state);
+            if self.decision() == SPILL {
+                self.signal.decision.store(UNDECIDED, Ordering::Release);
+                self.inner().rebalance(&mut state);
             }
         }
-        if self.verdict() == EVICTED { Err(Evicted) } else { Ok(()) }
+        if self.decision() == EVICTED { Err(Evicted) } else { Ok(()) }
     }
 
     /// Resolves when other uploads need this buffer's memory.
-    pub(crate) async fn news(&self) -> News {
+    pub(crate) async fn reclaim_request(&self) -> Reclaim {
         loop {
-            match self.verdict() {
-                EVICTED => return News::Evicted,
-                SET_ASIDE => return News::SetAside,
-                _ => self.fate.news.notified().await,
+            match self.decision() {
+                EVICTED => return Reclaim::Evicted,
+                SPILL => return Reclaim::Spill,
+                _ => self.signal.reclaim_request.notified().await,
             }
         }
     }
 
     /// Records that `bytes` were spilled and the buffer is empty.
-    pub(crate) fn set_aside(&mut self, bytes: usize) {
-        self.inner().times_aside.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn record_spill(&mut self, bytes: usize) {
+        self.inner().spill_count.fetch_add(1, Ordering::Relaxed);
         self.lease.count(0);
-        self.tell(|ledger, id, _| ledger.set_aside(id, bytes));
+        self.update_ledger(|ledger, id, _| ledger.record_spill(id, bytes));
     }
 
     /// Records a failed spill. The buffer keeps its memory.
-    pub(crate) fn not_set_aside(&mut self) {
-        self.tell(|ledger, id, now| ledger.not_set_aside(id, now));
+    pub(crate) fn spill_failed(&mut self) {
+        self.update_ledger(|ledger, id, now| ledger.spill_failed(id, now));
     }
 
     /// Records that the spilled data is back in memory.
-    pub(crate) fn taken_back(&mut self) {
-        self.tell(|ledger, id, _| ledger.taken_back(id));
+    pub(crate) fn spill_restored(&mut self) {
+        self.update_ledger(|ledger, id, _| ledger.spill_restored(id));
     }
 
-    fn tell(&self, what: impl FnOnce(&mut Ledger, HolderId, Duration)) {
+    fn update_ledger(&self, update: impl FnOnce(&mut Ledger, HolderId, Duration)) {
         let now = self.inner().clock.monotonic();
         let mut state = self.inner().state.lock();
-        if self.verdict() == SET_ASIDE {
-            self.fate.verdict.store(NOTHING, Ordering::Release);
+        if self.decision() == SPILL {
+            self.signal.decision.store(UNDECIDED, Ordering::Release);
         }
-        what(&mut state.ledger, self.lease.id, now);
-        self.inner().settle(&mut state);
+        update(&mut state.ledger, self.lease.id, now);
+        self.inner().rebalance(&mut state);
     }
 
     /// Marks the chunk as complete, so that it is never spilled or evicted.
@@ -400,42 +400,48 @@ impl Share {
     /// # Errors
     /// Fails if the buffer was already evicted.
     pub(crate) fn seal(&mut self) -> Result<(), Evicted> {
-        self.tell(|ledger, id, _| ledger.seal(id));
-        if self.verdict() == EVICTED { Err(Evicted) } else { Ok(()) }
+        self.update_ledger(|ledger, id, _| ledger.seal(id));
+        if self.decision() == EVICTED { Err(Evicted) } else { Ok(()) }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::memory::ledger::AsideLimits;
+    use crate::memory::ledger::SpillLimits;
     use hay_common::clock::ManualClock;
 
-    fn memory(open_bytes: usize, slots: usize) -> (UploadMemory, Arc<ManualClock>) {
-        patient_memory(open_bytes, slots, Duration::from_secs(60))
+    fn memory(growing_bytes: usize, slots: usize) -> (UploadMemory, Arc<ManualClock>) {
+        memory_with_timeout(growing_bytes, slots, Duration::from_secs(60))
     }
 
-    fn patient_memory(
-        open_bytes: usize,
+    fn memory_with_timeout(
+        growing_bytes: usize,
         slots: usize,
         wait_max: Duration,
     ) -> (UploadMemory, Arc<ManualClock>) {
         let clock = ManualClock::at(0);
         let limits = LedgerLimits {
             small_bytes: 100,
-            small_each: 10,
-            open_bytes,
+            small_buffer_max: 10,
+            growing_bytes,
             slots,
             park_idle: Duration::from_millis(10),
             pressure_idle: Duration::from_secs(3),
             wait_max,
-            aside: AsideLimits { bytes: 0, at_once: 0, worth: 0, each: 0, pause: Duration::ZERO },
+            spill: SpillLimits {
+                bytes: 0,
+                concurrency: 0,
+                preferred_min: 0,
+                buffer_max: 0,
+                pause: Duration::ZERO,
+            },
         };
         (UploadMemory::new(limits, clock.clone(), BufferGauge::default(), None), clock)
     }
 
     #[tokio::test]
-    async fn a_waiter_goes_on_when_another_is_dropped() {
+    async fn dropping_an_allocation_wakes_a_waiter() {
         let (memory, _) = memory(100, 0);
         let mut first = memory.share();
         first.grow(100).await.unwrap();
@@ -449,7 +455,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stalled_one_is_told_that_it_lost_its_buffer() {
+    async fn stalled_body_is_notified_of_eviction() {
         let (memory, clock) = memory(100, 0);
         let mut stalled = memory.share();
         stalled.grow(100).await.unwrap();
@@ -457,13 +463,13 @@ mod tests {
         clock.advance(Duration::from_secs(4));
         let mut working = memory.share();
         working.grow(80).await.unwrap();
-        assert_eq!(stalled.news().await, News::Evicted);
+        assert_eq!(stalled.reclaim_request().await, Reclaim::Evicted);
         assert_eq!(stalled.active(false), Err(Evicted));
-        assert_eq!(stalled.grow(101).await, Err(NoGrowth::Evicted));
+        assert_eq!(stalled.grow(101).await, Err(GrowError::Evicted));
     }
 
     #[tokio::test]
-    async fn one_that_stops_waiting_leaves_no_trace() {
+    async fn cancelled_waiter_is_removed() {
         let (memory, _) = memory(100, 0);
         let mut first = memory.share();
         first.grow(100).await.unwrap();
@@ -475,37 +481,37 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_ever() {
-        let (memory, _) = patient_memory(100, 0, Duration::from_millis(30));
+    async fn waiting_for_memory_times_out() {
+        let (memory, _) = memory_with_timeout(100, 0, Duration::from_millis(30));
         let mut first = memory.share();
         first.grow(100).await.unwrap();
         let mut late = memory.share();
-        assert_eq!(late.grow(50).await, Err(NoGrowth::NoRoom));
-        assert!(!memory.inner.state.lock().ledger.has_waiters(), "it is in nobody's way");
+        assert_eq!(late.grow(50).await, Err(GrowError::OutOfMemory));
+        assert!(!memory.inner.state.lock().ledger.has_waiters(), "the timed-out waiter blocks no other");
     }
 
     #[tokio::test]
-    async fn buffers_of_whole_chunks_are_used_again_as_long_as_nobody_needs_the_memory() {
+    async fn spare_buffers_are_reused_without_pressure() {
         let (memory, _) = memory(3 * CHUNK_BYTES_MAX, 0);
         let mut first = memory.share();
         first.grow(CHUNK_BYTES_MAX).await.unwrap();
-        assert!(first.whole().is_none());
+        assert!(first.take_spare().is_none());
         let buffer = Vec::with_capacity(CHUNK_BYTES_MAX);
-        let place = buffer.as_ptr();
+        let address = buffer.as_ptr();
         drop((first.bytes(buffer), first));
         let mut second = memory.share();
         second.grow(1_000).await.unwrap();
-        let again = second.whole().unwrap();
-        assert_eq!((again.as_ptr(), again.len()), (place, 0));
-        assert_eq!(memory.inner.gauge.held(), CHUNK_BYTES_MAX as u64, "it is paid for");
+        let again = second.take_spare().unwrap();
+        assert_eq!((again.as_ptr(), again.len()), (address, 0));
+        assert_eq!(memory.inner.gauge.held(), CHUNK_BYTES_MAX as u64, "the buffer is charged to the budget");
         drop(second.bytes(again));
         let mut greedy = memory.share();
         greedy.grow(2 * CHUNK_BYTES_MAX).await.unwrap();
-        assert!(second.whole().is_none());
+        assert!(second.take_spare().is_none());
     }
 
     #[tokio::test]
-    async fn one_that_trickles_gives_way_although_it_is_never_idle_for_long() {
+    async fn trickling_body_is_evicted_although_never_idle() {
         let (memory, _) = memory(100, 0);
         let mut trickling = memory.share();
         trickling.grow(100).await.unwrap();
@@ -514,6 +520,6 @@ mod tests {
         trickling.idle();
         let mut working = memory.share();
         working.grow(80).await.unwrap();
-        assert_eq!(trickling.news().await, News::Evicted);
+        assert_eq!(trickling.reclaim_request().await, Reclaim::Evicted);
     }
 }

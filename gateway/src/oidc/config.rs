@@ -23,15 +23,15 @@ pub struct OidcConfig {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OidcConfigError {
     /// The issuer's URL is neither HTTPS nor local, so it could be impersonated.
-    #[error("the issuer {0:?} can't be trusted: its address begins with https://, or is on this machine")]
+    #[error("issuer {0:?} must be an https:// URL, or an http:// URL on loopback")]
     Address(String),
     /// The audiences do not match the issuers in number, or one is empty.
     #[error(
-        "name the audience of each issuer, in the same order, or one for all: there are {0} issuers and {1} audiences"
+        "got {0} issuers and {1} audiences; give one non-empty audience per issuer in the same order, or one for all"
     )]
     Audiences(usize, usize),
     /// There are too many issuers.
-    #[error("a gateway takes tokens of {OIDC_ISSUERS_MAX} issuers at most")]
+    #[error("at most {OIDC_ISSUERS_MAX} issuers can be configured")]
     TooMany,
     /// A key file belongs to no issuer, or to one that already has a file.
     #[error("{0:?} must have the form ISSUER=FILE, with an issuer of --oidc-issuer that has no other file")]
@@ -59,18 +59,18 @@ impl OidcConfig {
         if !matches || audiences.iter().any(String::is_empty) {
             return Err(OidcConfigError::Audiences(issuers.len(), audiences.len()));
         }
-        let mut taken: Vec<(String, Vec<String>)> = Vec::new();
+        let mut accepted: Vec<(String, Vec<String>)> = Vec::new();
         for (issuer, audience) in issuers.iter().zip(audiences.iter().cycle()) {
             if trusted(issuer).is_none() {
                 return Err(OidcConfigError::Address(issuer.clone()));
             }
-            match taken.iter_mut().find(|(known, _)| known == issuer) {
+            match accepted.iter_mut().find(|(known, _)| known == issuer) {
                 Some((_, known)) => known.push(audience.clone()),
-                None => taken.push((issuer.clone(), vec![audience.clone()])),
+                None => accepted.push((issuer.clone(), vec![audience.clone()])),
             }
         }
-        match taken.len() <= OIDC_ISSUERS_MAX {
-            true => Ok(Self { issuers: taken, algorithms, ..Self::default() }),
+        match accepted.len() <= OIDC_ISSUERS_MAX {
+            true => Ok(Self { issuers: accepted, algorithms, ..Self::default() }),
             false => Err(OidcConfigError::TooMany),
         }
     }
@@ -95,7 +95,7 @@ impl OidcConfig {
         };
         let file = PathBuf::from(file);
         let keys = fetch::keys_in_file(&file).map_err(|error| OidcConfigError::KeyFile(error.to_string()))?;
-        if KeySet::of(keys, &self.algorithms).is_empty() {
+        if KeySet::new(keys, &self.algorithms).is_empty() {
             return Err(OidcConfigError::NoUsableKey(file));
         }
         match self.key_files.insert(issuer.clone(), file) {

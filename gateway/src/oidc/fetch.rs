@@ -17,16 +17,16 @@ use crate::outbound::{self, CaBundle, certificate_advice, root_cause, trusted};
 pub(super) enum FetchError {
     #[error("{url} does not answer: {cause}{advice}", url = .0, cause = root_cause(.1), advice = certificate_advice(.1, "--oidc-ca-file"))]
     Http(Url, #[source] reqwest::Error),
-    #[error("{0} answers {1}")]
+    #[error("{0} returned {1}")]
     Status(Url, reqwest::StatusCode),
     #[error("the document at {0} has more than {OIDC_DOCUMENT_BYTES_MAX} bytes")]
     TooLarge(Url),
-    #[error("the document at {0} is not understood: {1}")]
+    #[error("cannot parse the document at {0}: {1}")]
     Malformed(Url, #[source] serde_json::Error),
-    #[error("it calls itself {0:?}: name it so")]
-    Another(String),
-    #[error("its keys are at {0:?}, which is no place for them: they come by https")]
-    Place(String),
+    #[error("the discovery document names the issuer {0:?}; use that value in --oidc-issuer")]
+    IssuerMismatch(String),
+    #[error("refusing to fetch keys from {0:?}: the URL must use HTTPS")]
+    InsecureUrl(String),
     #[error("cannot use the key set in {0}: {1}")]
     File(PathBuf, String),
 }
@@ -38,7 +38,7 @@ struct Discovery {
 }
 
 #[derive(Deserialize)]
-struct Told {
+struct KeySetDocument {
     keys: Vec<Value>,
 }
 
@@ -51,36 +51,38 @@ pub(super) fn keys_in_file(path: &Path) -> Result<Vec<Value>, FetchError> {
     if read.map_err(|error| failed(error.to_string()))? > OIDC_DOCUMENT_BYTES_MAX {
         return Err(failed(format!("it has more than {OIDC_DOCUMENT_BYTES_MAX} bytes")));
     }
-    let set: Told = serde_json::from_slice(&bytes)
+    let set: KeySetDocument = serde_json::from_slice(&bytes)
         .map_err(|error| failed(format!("it is not a JSON object with a list of `keys` ({error})")))?;
     Ok(set.keys)
 }
 
 /// Fetches all keys that `issuer` publishes.
 pub(super) async fn keys(issuer: &str, ca: &CaBundle) -> Result<Vec<Value>, FetchError> {
-    let place = |address: &str| trusted(address).ok_or_else(|| FetchError::Place(address.to_owned()));
-    let at = place(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))?;
-    let found: Discovery = document(at.clone(), ca).await?;
+    let trusted_url =
+        |address: &str| trusted(address).ok_or_else(|| FetchError::InsecureUrl(address.to_owned()));
+    let discovery_url =
+        trusted_url(&format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/')))?;
+    let found: Discovery = fetch_json(discovery_url.clone(), ca).await?;
     if found.issuer != issuer {
-        return Err(FetchError::Another(found.issuer));
+        return Err(FetchError::IssuerMismatch(found.issuer));
     }
-    let from = place(&found.jwks_uri)?;
-    if at.scheme() == "https" && from.scheme() != "https" {
-        return Err(FetchError::Place(found.jwks_uri));
+    let keys_url = trusted_url(&found.jwks_uri)?;
+    if discovery_url.scheme() == "https" && keys_url.scheme() != "https" {
+        return Err(FetchError::InsecureUrl(found.jwks_uri));
     }
-    Ok(document::<Told>(from, ca).await?.keys)
+    Ok(fetch_json::<KeySetDocument>(keys_url, ca).await?.keys)
 }
 
-async fn document<T: DeserializeOwned>(url: Url, ca: &CaBundle) -> Result<T, FetchError> {
+async fn fetch_json<T: DeserializeOwned>(url: Url, ca: &CaBundle) -> Result<T, FetchError> {
     let failed = |error| FetchError::Http(url.clone(), error);
     // Use a new client each time. Fetches are too rare to benefit from pooled connections.
     let http = outbound::client(&url, ca).build().map_err(failed)?;
-    let mut answer = http.get(url.clone()).send().await.map_err(failed)?;
-    if !answer.status().is_success() {
-        return Err(FetchError::Status(url, answer.status()));
+    let mut response = http.get(url.clone()).send().await.map_err(failed)?;
+    if !response.status().is_success() {
+        return Err(FetchError::Status(url, response.status()));
     }
     let mut bytes = Vec::new();
-    while let Some(piece) = answer.chunk().await.map_err(failed)? {
+    while let Some(piece) = response.chunk().await.map_err(failed)? {
         if bytes.len() + piece.len() > OIDC_DOCUMENT_BYTES_MAX {
             return Err(FetchError::TooLarge(url));
         }

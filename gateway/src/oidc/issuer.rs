@@ -13,15 +13,15 @@ use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
 
 /// How the issuer responds to requests.
-pub enum Mood {
+pub enum Behaviour {
     /// Responds normally.
-    Well,
+    Healthy,
     /// Closes the connection without responding.
     Down,
     /// Reads the request and never responds.
     Silent,
     /// Sends this raw response to every request.
-    Says(String),
+    RawResponse(String),
 }
 
 /// A running issuer, which stops when dropped.
@@ -33,11 +33,11 @@ pub struct Issuer {
 }
 
 struct Shared {
-    mood: Mood,
+    behaviour: Behaviour,
     keys: Vec<Value>,
     /// Number of requests for its keys.
-    asked: usize,
-    is_over: bool,
+    key_requests: usize,
+    is_stopped: bool,
 }
 
 pub fn encoded(bytes: impl AsRef<[u8]>) -> String {
@@ -55,7 +55,7 @@ fn new_key() -> EcdsaKeyPair {
     EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, document.as_ref(), &random).unwrap()
 }
 
-fn told(id: &str, key: &EcdsaKeyPair) -> Value {
+fn jwk(id: &str, key: &EcdsaKeyPair) -> Value {
     let (x, y) = key.public_key().as_ref()[1..].split_at(32);
     json!({ "kty": "EC", "crv": "P-256", "use": "sig", "kid": id, "x": encoded(x), "y": encoded(y) })
 }
@@ -64,17 +64,22 @@ impl Issuer {
     pub fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let (address, key, key_id) = (listener.local_addr().unwrap(), new_key(), "first".to_owned());
-        let keys = vec![told(&key_id, &key)];
-        let shared = Arc::new(Mutex::new(Shared { mood: Mood::Well, keys, asked: 0, is_over: false }));
+        let keys = vec![jwk(&key_id, &key)];
+        let shared = Arc::new(Mutex::new(Shared {
+            behaviour: Behaviour::Healthy,
+            keys,
+            key_requests: 0,
+            is_stopped: false,
+        }));
         let issuer = Self { address, shared: shared.clone(), key, key_id };
         let name = issuer.name();
         std::thread::spawn(move || {
             let mut silent = Vec::new();
             for stream in listener.incoming().map_while(Result::ok) {
-                if shared.lock().unwrap().is_over {
+                if shared.lock().unwrap().is_stopped {
                     break;
                 }
-                silent.extend(answer(stream, &name, &shared));
+                silent.extend(respond(stream, &name, &shared));
             }
         });
         issuer
@@ -85,23 +90,23 @@ impl Issuer {
         format!("http://{}", self.address)
     }
 
-    pub fn set_mood(&self, mood: Mood) {
-        self.shared.lock().unwrap().mood = mood;
+    pub fn set_behaviour(&self, behaviour: Behaviour) {
+        self.shared.lock().unwrap().behaviour = behaviour;
     }
 
-    pub fn asked(&self) -> usize {
-        self.shared.lock().unwrap().asked
+    pub fn key_requests(&self) -> usize {
+        self.shared.lock().unwrap().key_requests
     }
 
     /// Publishes an additional key.
-    pub fn tell(&self, key: Value) {
+    pub fn publish(&self, key: Value) {
         self.shared.lock().unwrap().keys.push(key);
     }
 
     /// Switches to a new signing key, and publishes only that key.
     pub fn rotate(&mut self, id: &str) {
         (self.key, self.key_id) = (new_key(), id.to_owned());
-        self.shared.lock().unwrap().keys = vec![told(id, &self.key)];
+        self.shared.lock().unwrap().keys = vec![jwk(id, &self.key)];
     }
 
     pub fn head(&self) -> Value {
@@ -128,41 +133,41 @@ impl Issuer {
 
 impl Drop for Issuer {
     fn drop(&mut self) {
-        self.shared.lock().unwrap().is_over = true;
+        self.shared.lock().unwrap().is_stopped = true;
         // Wake the thread, which is blocked in `accept`.
         drop(TcpStream::connect(self.address));
     }
 }
 
 /// Serves one request. Returns the connection if it must stay open.
-fn answer(mut stream: TcpStream, name: &str, shared: &Mutex<Shared>) -> Option<TcpStream> {
+fn respond(mut stream: TcpStream, name: &str, shared: &Mutex<Shared>) -> Option<TcpStream> {
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    let (mut asked, mut piece) = (Vec::new(), [0; 1_024]);
-    while !asked.ends_with(b"\r\n\r\n") {
+    let (mut request, mut piece) = (Vec::new(), [0; 1_024]);
+    while !request.ends_with(b"\r\n\r\n") {
         match stream.read(&mut piece) {
             Ok(0) | Err(_) => return None,
-            Ok(length) => asked.extend_from_slice(&piece[..length]),
+            Ok(length) => request.extend_from_slice(&piece[..length]),
         }
     }
     let mut shared = shared.lock().unwrap();
-    let is_for = |path: &str| asked.starts_with(format!("GET {path} ").as_bytes());
+    let is_for = |path: &str| request.starts_with(format!("GET {path} ").as_bytes());
     let (status, body) = if is_for("/.well-known/openid-configuration") {
         ("200 OK", json!({ "issuer": name, "jwks_uri": format!("{name}/keys") }))
     } else if is_for("/keys") {
-        shared.asked += 1;
+        shared.key_requests += 1;
         ("200 OK", json!({ "keys": shared.keys }))
     } else {
         ("404 Not Found", Value::Null)
     };
     let body = body.to_string();
     let length = body.len();
-    let reply = match &shared.mood {
-        Mood::Well => {
+    let reply = match &shared.behaviour {
+        Behaviour::Healthy => {
             format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}")
         }
-        Mood::Down => return None,
-        Mood::Silent => return Some(stream),
-        Mood::Says(reply) => reply.clone(),
+        Behaviour::Down => return None,
+        Behaviour::Silent => return Some(stream),
+        Behaviour::RawResponse(reply) => reply.clone(),
     };
     drop(shared);
     // The client may already have disconnected.

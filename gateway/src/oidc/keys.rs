@@ -53,7 +53,7 @@ impl Algorithm {
 
 /// The name is not a supported algorithm.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("it is one of RS256, PS256, ES256, ES384 and EdDSA")]
+#[error("expected RS256, PS256, ES256, ES384 or EdDSA")]
 pub struct ParseAlgorithmError;
 
 impl FromStr for Algorithm {
@@ -68,17 +68,17 @@ impl FromStr for Algorithm {
 struct Key {
     id: String,
     algorithm: Algorithm,
-    public: Public,
+    public: PublicKey,
 }
 
-enum Public {
+enum PublicKey {
     Rsa(&'static RsaParameters, RsaPublicKeyComponents<Vec<u8>>),
     Other(UnparsedPublicKey<Vec<u8>>),
 }
 
 /// A JSON Web Key (RFC 7517).
 #[derive(Deserialize)]
-struct Told {
+struct JsonWebKey {
     kty: String,
     kid: String,
     #[serde(rename = "use")]
@@ -108,7 +108,7 @@ fn coordinate(text: &str, width: usize) -> Option<Vec<u8>> {
     Some([vec![0; width.checked_sub(digits.len())?], digits].concat())
 }
 
-impl Told {
+impl JsonWebKey {
     /// Returns the key's algorithm. An RSA key can use two, and defaults to RS256.
     fn algorithm(&self) -> Option<Algorithm> {
         let by_type = match (self.kty.as_str(), self.crv.as_deref()) {
@@ -119,24 +119,24 @@ impl Told {
             ("OKP", Some("Ed25519")) => Algorithm::EdDsa,
             _ => return None,
         };
-        let says_another = self.alg.as_deref().is_some_and(|alg| alg != by_type.name());
+        let is_mismatch = self.alg.as_deref().is_some_and(|alg| alg != by_type.name());
         // Some issuers list the private key's operation on the public key.
         let is_signing = |op: &String| op == "verify" || op == "sign";
         let signs = self.usage.as_deref().is_none_or(|usage| usage == "sig")
             && self.key_ops.as_ref().is_none_or(|ops| ops.iter().any(is_signing));
-        (signs && !says_another).then_some(by_type)
+        (signs && !is_mismatch).then_some(by_type)
     }
 
-    fn key(self, taken: &[Algorithm]) -> Option<Key> {
-        let algorithm = self.algorithm().filter(|algorithm| taken.contains(algorithm))?;
-        let rsa = |how| {
+    fn key(self, accepted: &[Algorithm]) -> Option<Key> {
+        let algorithm = self.algorithm().filter(|algorithm| accepted.contains(algorithm))?;
+        let rsa = |scheme| {
             let (n, e) = (integer(self.n.as_ref()?)?, integer(self.e.as_ref()?)?);
             OIDC_RSA_MODULUS_BYTES
                 .contains(&n.len())
-                .then_some(Public::Rsa(how, RsaPublicKeyComponents { n, e }))
+                .then_some(PublicKey::Rsa(scheme, RsaPublicKeyComponents { n, e }))
         };
-        let other = |how: &'static dyn VerificationAlgorithm, key| {
-            Some(Public::Other(UnparsedPublicKey::new(how, key)))
+        let other = |scheme: &'static dyn VerificationAlgorithm, key| {
+            Some(PublicKey::Other(UnparsedPublicKey::new(scheme, key)))
         };
         // An uncompressed point: the byte 4, then both coordinates.
         let point = |width| {
@@ -160,10 +160,10 @@ impl Told {
 pub(super) struct KeySet(Vec<Key>);
 
 impl KeySet {
-    /// Keeps the usable keys in `told` whose algorithm is in `taken`, and ignores the others.
-    pub fn of(told: Vec<Value>, taken: &[Algorithm]) -> Self {
-        let read = |value| serde_json::from_value::<Told>(value).ok()?.key(taken);
-        Self(told.into_iter().take(OIDC_KEYS_MAX).filter_map(read).collect())
+    /// Keeps the usable keys in `published` whose algorithm is in `accepted`, and ignores the others.
+    pub fn new(published: Vec<Value>, accepted: &[Algorithm]) -> Self {
+        let read = |value| serde_json::from_value::<JsonWebKey>(value).ok()?.key(accepted);
+        Self(published.into_iter().take(OIDC_KEYS_MAX).filter_map(read).collect())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -176,11 +176,16 @@ impl KeySet {
     }
 
     /// Verifies a signature with the key that has this ID and algorithm.
-    pub fn have_signed(&self, (id, algorithm): (&str, Algorithm), message: &[u8], signature: &[u8]) -> bool {
+    pub fn verify_signature(
+        &self,
+        (id, algorithm): (&str, Algorithm),
+        message: &[u8],
+        signature: &[u8],
+    ) -> bool {
         self.0.iter().filter(|key| key.id == id && key.algorithm == algorithm).any(|key| {
             let verified = match &key.public {
-                Public::Rsa(how, key) => key.verify(how, message, signature),
-                Public::Other(key) => key.verify(message, signature),
+                PublicKey::Rsa(scheme, key) => key.verify(scheme, message, signature),
+                PublicKey::Other(key) => key.verify(message, signature),
             };
             verified.is_ok()
         })
@@ -192,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_coordinate_gets_the_width_of_its_curve() {
+    fn coordinate_is_padded_to_the_curve_width() {
         let decoded = |bytes: &[u8]| coordinate(&BASE64_URL_SAFE_NO_PAD.encode(bytes), 3);
         for bytes in [&[1, 2][..], &[0, 1, 2], &[0, 0, 1, 2]] {
             assert_eq!(decoded(bytes), Some(vec![0, 1, 2]));

@@ -27,26 +27,26 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use crate::app::App;
+use crate::fair_share::try_acquire;
 use crate::limits::{
-    OIDC_ASK_PAUSE, OIDC_FETCH_TIMEOUT, OIDC_KEYS_FRESH, OIDC_KEYS_KEPT, OIDC_TOKEN_BYTES_MAX,
+    OIDC_FETCH_INTERVAL_MIN, OIDC_FETCH_TIMEOUT, OIDC_KEYS_TTL, OIDC_REFRESH_INTERVAL, OIDC_TOKEN_BYTES_MAX,
     OIDC_WAITING_MAX,
 };
 use crate::outbound::CaBundle;
 use fetch::FetchError;
 use keys::{KeySet, USABLE_KEY};
-use token::Signed;
+use token::Jwt;
 
 pub use config::{OidcConfig, OidcConfigError};
 pub use keys::{Algorithm, ParseAlgorithmError};
 
 /// The cached keys of an issuer.
 #[derive(Default)]
-struct Known {
+struct KeyCache {
     /// The last fetched keys, and the time of that fetch.
     keys: Option<(Arc<KeySet>, Duration)>,
     /// Whether the last fetch succeeded.
-    is_answering: bool,
+    is_reachable: bool,
 }
 
 struct Issuer {
@@ -57,14 +57,14 @@ struct Issuer {
     key_file: Option<PathBuf>,
     ca: CaBundle,
     clock: SharedClock,
-    known: Mutex<Known>,
+    cached: Mutex<KeyCache>,
     /// Time of the last fetch triggered by an unknown key. The lock is held during such a fetch and the pause
     /// before it, so that other requests wait for its result.
-    asked: Arc<tokio::sync::Mutex<Option<Duration>>>,
+    last_fetch: Arc<tokio::sync::Mutex<Option<Duration>>>,
 }
 
-fn refused(why: &str) -> Failure {
-    Failure::new(ErrorCode::Unauthenticated, format!("the bearer token opens nothing: {why}"))
+fn unauthenticated(reason: &str) -> Failure {
+    Failure::new(ErrorCode::Unauthenticated, format!("the bearer token is invalid: {reason}"))
 }
 
 impl Issuer {
@@ -76,72 +76,76 @@ impl Issuer {
     }
 
     /// Fetches the issuer's keys. If that fails, the cached keys remain valid.
-    async fn ask(&self) {
-        let told = tokio::time::timeout(OIDC_FETCH_TIMEOUT, self.load_keys()).await;
-        let problem = match told {
-            Ok(Ok(told)) => {
-                let keys = KeySet::of(told, &self.algorithms);
+    async fn refresh(&self) {
+        let fetched = tokio::time::timeout(OIDC_FETCH_TIMEOUT, self.load_keys()).await;
+        let problem = match fetched {
+            Ok(Ok(fetched)) => {
+                let keys = KeySet::new(fetched, &self.algorithms);
                 if keys.is_empty() {
                     tracing::warn!(issuer = self.name, "token issuer has no usable key: {USABLE_KEY}");
                 }
                 // Accept an empty set too, since withdrawn keys may have been stolen.
                 let keys = Some((Arc::new(keys), self.clock.monotonic()));
-                *self.known.lock() = Known { keys, is_answering: true };
+                *self.cached.lock() = KeyCache { keys, is_reachable: true };
                 return;
             }
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "it did not answer in time".to_owned(),
+            Err(_) => "the request timed out".to_owned(),
         };
         tracing::warn!(
             issuer = self.name,
             problem,
             "cannot load the keys of a token issuer; cached keys stay valid"
         );
-        self.known.lock().is_answering = false;
+        self.cached.lock().is_reachable = false;
     }
 
     /// Returns the cached keys if they are still valid and include `id`.
     fn keys_with(&self, id: &str) -> Option<Arc<KeySet>> {
-        let known = self.known.lock();
-        let (keys, since) = known.keys.as_ref()?;
-        let is_good = self.clock.monotonic() < *since + OIDC_KEYS_KEPT && keys.has(id);
-        is_good.then(|| Arc::clone(keys))
+        let cached = self.cached.lock();
+        let (keys, since) = cached.keys.as_ref()?;
+        let is_valid = self.clock.monotonic() < *since + OIDC_KEYS_TTL && keys.has(id);
+        is_valid.then(|| Arc::clone(keys))
     }
 
     /// Like `keys_with`, but fetches the keys if `id` is unknown. Fetches are rate-limited against forged key
     /// IDs, and all requests that arrived before a fetch share its result. Recent forged tokens can delay a
     /// valid one, but never cause it to be rejected.
-    async fn find_key(self: &Arc<Self>, id: &str, places: &Arc<Semaphore>) -> Result<Arc<KeySet>, Failure> {
+    async fn find_key(
+        self: &Arc<Self>,
+        id: &str,
+        wait_permits: &Arc<Semaphore>,
+    ) -> Result<Arc<KeySet>, Failure> {
         if let Some(keys) = self.keys_with(id) {
             return Ok(keys);
         }
-        let came = self.clock.monotonic();
-        let _place = App::enter(places)?;
-        let mut asked = Arc::clone(&self.asked).lock_owned().await;
-        if self.keys_with(id).is_none() && asked.is_none_or(|before| before < came) {
-            let next = asked.map_or(Duration::ZERO, |before| before + OIDC_ASK_PAUSE);
+        let arrived = self.clock.monotonic();
+        let _permit = try_acquire(wait_permits)?;
+        let mut last_fetch = Arc::clone(&self.last_fetch).lock_owned().await;
+        if self.keys_with(id).is_none() && last_fetch.is_none_or(|before| before < arrived) {
+            let next = last_fetch.map_or(Duration::ZERO, |before| before + OIDC_FETCH_INTERVAL_MIN);
             let pause = next.saturating_sub(self.clock.monotonic());
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
-            *asked = Some(self.clock.monotonic());
+            *last_fetch = Some(self.clock.monotonic());
             let issuer = Arc::clone(self);
             // Fetch in a separate task, so that a client disconnect does not cancel it for the other waiters.
-            let asking = tokio::spawn(async move {
-                let _asked = asked;
-                issuer.ask().await;
+            let fetching = tokio::spawn(async move {
+                let _last_fetch = last_fetch;
+                issuer.refresh().await;
             });
             // A panic counts as a fetch without a result.
-            let _ = asking.await;
+            let _ = fetching.await;
         }
         match self.keys_with(id) {
             Some(keys) => Ok(keys),
-            None if self.known.lock().is_answering => {
-                Err(refused(&format!("its issuer has no usable key with its `kid`; {USABLE_KEY}")))
+            None if self.cached.lock().is_reachable => {
+                Err(unauthenticated(&format!("its issuer has no usable key with its `kid`; {USABLE_KEY}")))
             }
             None => {
-                let text = "the issuer of the bearer token does not tell its keys now: try again in a moment";
-                Err(Failure::new(ErrorCode::Unavailable, text))
+                let message = "cannot fetch the keys of the bearer token's issuer; try again later";
+                Err(Failure::new(ErrorCode::Unavailable, message))
             }
         }
     }
@@ -153,7 +157,7 @@ pub(crate) struct Issuers {
     clock: SharedClock,
     /// One permit per request waiting for an issuer. This is limited because each also holds one of the
     /// gateway's shared request permits.
-    places: Arc<Semaphore>,
+    wait_permits: Arc<Semaphore>,
 }
 
 impl Issuers {
@@ -166,20 +170,20 @@ impl Issuers {
                 key_file: config.key_files.get(name).cloned(),
                 ca: config.ca.clone(),
                 clock: clock.clone(),
-                known: Mutex::default(),
-                asked: Arc::default(),
+                cached: Mutex::default(),
+                last_fetch: Arc::default(),
             })
         };
         let all = config.issuers.iter().map(issuer).collect();
-        Self { all, clock: clock.clone(), places: Arc::new(Semaphore::new(OIDC_WAITING_MAX)) }
+        Self { all, clock: clock.clone(), wait_permits: Arc::new(Semaphore::new(OIDC_WAITING_MAX)) }
     }
 
     /// Fetches all keys at startup and then periodically, so that withdrawn keys soon stop working. Never
     /// returns.
-    pub(crate) async fn keep_fresh(&self) {
+    pub(crate) async fn refresh_periodically(&self) {
         while !self.all.is_empty() {
-            join_all(self.all.iter().map(|issuer| issuer.ask())).await;
-            tokio::time::sleep(OIDC_KEYS_FRESH).await;
+            join_all(self.all.iter().map(|issuer| issuer.refresh())).await;
+            tokio::time::sleep(OIDC_REFRESH_INTERVAL).await;
         }
         std::future::pending().await
     }
@@ -189,13 +193,14 @@ impl Issuers {
     /// # Errors
     /// Returns `precondition_failed`, listing the configured issuers.
     pub(crate) fn check(&self, issuer: &str) -> Result<(), Failure> {
-        let names: Vec<_> = self.all.iter().map(|known| known.name.as_str()).collect();
+        let names: Vec<_> = self.all.iter().map(|cached| cached.name.as_str()).collect();
         let text = match names.as_slice() {
             names if names.contains(&issuer) => return Ok(()),
-            [] => {
-                "no tokens of other issuers are taken here: start the gateways with --oidc-issuer".to_owned()
-            }
-            names => format!("no tokens of {issuer:?} are taken here, only of {}", names.join(", ")),
+            [] => "no external issuer is configured; start the gateways with --oidc-issuer".to_owned(),
+            names => format!(
+                "issuer {issuer:?} is not configured; the configured issuers are {}",
+                names.join(", ")
+            ),
         };
         Err(Failure::new(ErrorCode::PreconditionFailed, text))
     }
@@ -207,21 +212,21 @@ impl Issuers {
     /// Returns `unauthenticated` for an invalid token, `unavailable` if the issuer's keys are needed and
     /// cannot be fetched, or `overloaded`.
     pub(crate) async fn verify(&self, token: &str) -> Result<Option<([u8; 32], u64)>, Failure> {
-        if self.all.is_empty() || !token::is_signed(token) {
+        if self.all.is_empty() || !token::looks_like_jwt(token) {
             return Ok(None);
         }
         if token.len() > OIDC_TOKEN_BYTES_MAX {
-            return Err(refused("it is too long"));
+            return Err(unauthenticated("it is too long"));
         }
-        let signed = Signed::read(token).map_err(refused)?;
-        let issuer = self.all.iter().find(|issuer| issuer.name == signed.claims.iss);
-        let issuer = issuer.ok_or_else(|| refused("tokens of its issuer are not taken here"))?;
+        let jwt = Jwt::read(token).map_err(unauthenticated)?;
+        let issuer = self.all.iter().find(|issuer| issuer.name == jwt.claims.iss);
+        let issuer = issuer.ok_or_else(|| unauthenticated("its issuer is not configured"))?;
         // Do the cheap checks first, so that an expired token never triggers a fetch.
-        let ends_ms = signed.ends_ms(&issuer.audiences, self.clock.wall_ms()).map_err(refused)?;
-        if !signed.is_by(issuer.find_key(&signed.key, &self.places).await?.as_ref()) {
-            return Err(refused("its issuer has not signed it"));
+        let expires_ms = jwt.expires_ms(&issuer.audiences, self.clock.wall_ms()).map_err(unauthenticated)?;
+        if !jwt.is_signed_by(issuer.find_key(&jwt.key, &self.wait_permits).await?.as_ref()) {
+            return Err(unauthenticated("its signature does not match"));
         }
-        let identity = Identity { issuer: signed.claims.iss, subject: signed.claims.sub };
-        Ok(Some((identity.token_hash(), ends_ms)))
+        let identity = Identity { issuer: jwt.claims.iss, subject: jwt.claims.sub };
+        Ok(Some((identity.token_hash(), expires_ms)))
     }
 }

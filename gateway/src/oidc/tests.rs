@@ -12,7 +12,7 @@ use ring::signature::{
 use ring::{digest, hmac};
 use serde_json::{Value, json};
 
-use super::issuer::{Issuer, Mood, encoded, message};
+use super::issuer::{Behaviour, Issuer, encoded, message};
 use super::*;
 use crate::limits::{OIDC_DOCUMENT_BYTES_MAX, OIDC_ISSUERS_MAX};
 
@@ -32,7 +32,7 @@ async fn code(issuers: &Issuers, token: &str) -> ErrorCode {
             assert!(!failure.message.contains(token), "{failure}");
             failure.code
         }
-        Ok(found) => panic!("{token} was taken for {found:?}"),
+        Ok(found) => panic!("{token} was accepted as {found:?}"),
     }
 }
 
@@ -47,12 +47,12 @@ fn with(object: &Value, name: &str, value: Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_good_token_is_an_identity_and_any_other_is_nothing() {
+async fn only_valid_tokens_yield_an_identity() {
     let issuer = Issuer::start();
     let (issuers, clock) = issuers(&issuer, &Algorithm::ALL);
     let (head, claims) = (issuer.head(), issuer.claims("ann", AUDIENCE));
     let known = Identity { issuer: issuer.name(), subject: "ann".to_owned() }.token_hash();
-    let ends_ms = claims["exp"].as_u64().unwrap() * 1_000 + 60_000;
+    let expires_ms = claims["exp"].as_u64().unwrap() * 1_000 + 60_000;
     let now = clock.wall_ms() as f64 / 1_000.0;
     for (name, good) in [
         ("aud", json!(["other", AUDIENCE])),
@@ -61,13 +61,13 @@ async fn a_good_token_is_an_identity_and_any_other_is_nothing() {
         ("more", json!({ "groups": ["a"] })),
     ] {
         let token = issuer.sign(&head, &with(&claims, name, good));
-        assert_eq!(issuers.verify(&token).await, Ok(Some((known, ends_ms))), "{name}");
+        assert_eq!(issuers.verify(&token).await, Ok(Some((known, expires_ms))), "{name}");
     }
     for typ in ["at+jwt", "application/at+jwt", "Application/AT+JWT", "application/jwt"] {
         let token = issuer.sign(&with(&head, "typ", json!(typ)), &claims);
-        assert_eq!(issuers.verify(&token).await, Ok(Some((known, ends_ms))), "{typ}");
+        assert_eq!(issuers.verify(&token).await, Ok(Some((known, expires_ms))), "{typ}");
     }
-    assert_eq!(issuers.verify("hay_0123").await, Ok(None), "a key is none of its business");
+    assert_eq!(issuers.verify("hay_0123").await, Ok(None), "an API key is not an external token");
 
     for (name, bad) in [
         ("iss", json!(format!("{}/", issuer.name()))),
@@ -134,13 +134,13 @@ async fn a_good_token_is_an_identity_and_any_other_is_nothing() {
 }
 
 #[tokio::test]
-async fn an_hour_between_the_clocks_is_too_much() {
+async fn excessive_clock_skew_is_rejected() {
     let issuer = Issuer::start();
     let (issuers, clock) = issuers(&issuer, &[Algorithm::Es256]);
     let (now_ms, token) = (clock.wall_ms(), issuer.token("ann", AUDIENCE));
-    for (off_by_s, is_good) in [(-3_600_i64, false), (-50, true), (0, true), (3_500, true), (3_700, false)] {
+    for (off_by_s, is_valid) in [(-3_600_i64, false), (-50, true), (0, true), (3_500, true), (3_700, false)] {
         clock.set_wall_ms(now_ms.saturating_add_signed(off_by_s * 1_000));
-        assert_eq!(issuers.verify(&token).await.is_ok(), is_good, "{off_by_s} s");
+        assert_eq!(issuers.verify(&token).await.is_ok(), is_valid, "{off_by_s} s");
     }
 }
 
@@ -153,32 +153,32 @@ impl Rsa {
         Self(RsaKeyPair::from_der(key).unwrap())
     }
 
-    fn told(&self, id: &str) -> Value {
+    fn jwk(&self, id: &str) -> Value {
         let public: RsaPublicKeyComponents<Vec<u8>> = self.0.public().into();
         json!({ "kty": "RSA", "kid": id, "n": encoded(public.n), "e": encoded(public.e) })
     }
 
-    fn sign(&self, how: &'static dyn RsaEncoding, head: &Value, claims: &Value) -> String {
+    fn sign(&self, padding: &'static dyn RsaEncoding, head: &Value, claims: &Value) -> String {
         let message = message(head, claims);
         let mut signature = vec![0; self.0.public().modulus_len()];
-        self.0.sign(how, &SystemRandom::new(), message.as_bytes(), &mut signature).unwrap();
+        self.0.sign(padding, &SystemRandom::new(), message.as_bytes(), &mut signature).unwrap();
         format!("{message}.{}", encoded(signature))
     }
 }
 
 #[tokio::test]
-async fn no_token_chooses_how_it_is_verified() {
+async fn token_cannot_choose_its_algorithm() {
     let (issuer, rsa) = (Issuer::start(), Rsa::new());
     let edwards = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).unwrap();
     let edwards = Ed25519KeyPair::from_pkcs8(edwards.as_ref()).unwrap();
     let public = encoded(edwards.public_key());
-    issuer.tell(json!({ "kty": "OKP", "crv": "Ed25519", "kid": "edwards", "x": public }));
-    issuer.tell(rsa.told("rsa"));
-    issuer.tell(with(&rsa.told("pss"), "alg", json!("PS256")));
-    issuer.tell(with(&rsa.told("encrypts"), "use", json!("enc")));
-    issuer.tell(with(&rsa.told("wraps"), "key_ops", json!(["wrapKey"])));
+    issuer.publish(json!({ "kty": "OKP", "crv": "Ed25519", "kid": "edwards", "x": public }));
+    issuer.publish(rsa.jwk("rsa"));
+    issuer.publish(with(&rsa.jwk("pss"), "alg", json!("PS256")));
+    issuer.publish(with(&rsa.jwk("encrypts"), "use", json!("enc")));
+    issuer.publish(with(&rsa.jwk("wraps"), "key_ops", json!(["wrapKey"])));
     // A symmetric key that the issuer publishes by mistake must be ignored.
-    issuer.tell(json!({ "kty": "oct", "kid": "secret", "alg": "HS256", "k": encoded("secret") }));
+    issuer.publish(json!({ "kty": "oct", "kid": "secret", "alg": "HS256", "k": encoded("secret") }));
     let (all, _) = issuers(&issuer, &Algorithm::ALL);
     let claims = issuer.claims("ann", AUDIENCE);
     let head = |alg: &str, kid: &str| json!({ "alg": alg, "kid": kid });
@@ -195,7 +195,7 @@ async fn no_token_chooses_how_it_is_verified() {
     }
 
     // Try HMAC with the public keys as the secret.
-    let known = rsa.told("rsa")["n"].as_str().unwrap().to_owned();
+    let known = rsa.jwk("rsa")["n"].as_str().unwrap().to_owned();
     let by_secret = |secret: &[u8], kid: &str| {
         let message = message(&head("HS256", kid), &claims);
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
@@ -230,107 +230,108 @@ async fn no_token_chooses_how_it_is_verified() {
 }
 
 #[tokio::test]
-async fn an_issuer_is_asked_for_new_keys_but_not_for_each_that_is_made_up() {
+async fn unknown_key_fetches_are_rate_limited() {
     let mut issuer = Issuer::start();
     let (issuers, clock) = issuers(&issuer, &[Algorithm::Es256]);
     let first = issuer.token("ann", AUDIENCE);
     assert!(issuers.verify(&first).await.is_ok());
     assert!(issuers.verify(&first).await.is_ok());
-    assert_eq!(issuer.asked(), 1);
-    clock.advance(OIDC_ASK_PAUSE);
+    assert_eq!(issuer.key_requests(), 1);
+    clock.advance(OIDC_FETCH_INTERVAL_MIN);
     issuer.rotate("second");
     let second = issuer.token("ann", AUDIENCE);
     assert!(issuers.verify(&second).await.is_ok());
     // A key that is no longer published is no longer accepted.
     assert_eq!(code(&issuers, &first).await, ErrorCode::Unauthenticated);
     let head = with(&issuer.head(), "kid", json!("made up"));
-    let made_up = issuer.sign(&head, &issuer.claims("ann", AUDIENCE));
-    for result in join_all((0..20).map(|_| issuers.verify(&made_up))).await {
+    let forged = issuer.sign(&head, &issuer.claims("ann", AUDIENCE));
+    for result in join_all((0..20).map(|_| issuers.verify(&forged))).await {
         assert_eq!(result.unwrap_err().code, ErrorCode::Unauthenticated);
     }
-    assert_eq!(issuer.asked(), 2);
-    clock.advance(OIDC_ASK_PAUSE);
-    assert_eq!(code(&issuers, &made_up).await, ErrorCode::Unauthenticated);
-    assert_eq!(issuer.asked(), 3);
+    assert_eq!(issuer.key_requests(), 2);
+    clock.advance(OIDC_FETCH_INTERVAL_MIN);
+    assert_eq!(code(&issuers, &forged).await, ErrorCode::Unauthenticated);
+    assert_eq!(issuer.key_requests(), 3);
 }
 
 #[tokio::test]
-async fn a_new_key_is_found_right_after_others_have_made_some_up() {
+async fn new_key_is_found_after_forged_key_ids() {
     let mut issuer = Issuer::start();
     let (issuers, clock) = issuers(&issuer, &[Algorithm::Es256]);
-    let made_up =
-        issuer.sign(&with(&issuer.head(), "kid", json!("made up")), &issuer.claims("eve", AUDIENCE));
-    assert_eq!(code(&issuers, &made_up).await, ErrorCode::Unauthenticated);
+    let forged = issuer.sign(&with(&issuer.head(), "kid", json!("made up")), &issuer.claims("eve", AUDIENCE));
+    assert_eq!(code(&issuers, &forged).await, ErrorCode::Unauthenticated);
     issuer.rotate("second");
     clock.advance(Duration::from_millis(1));
     let new = issuer.token("ann", AUDIENCE);
     let (others, found) =
-        futures::join!(join_all((0..20).map(|_| issuers.verify(&made_up))), issuers.verify(&new));
+        futures::join!(join_all((0..20).map(|_| issuers.verify(&forged))), issuers.verify(&new));
     assert!(matches!(found, Ok(Some(_))), "{found:?}");
     assert!(others.iter().all(Result::is_err));
-    assert_eq!(issuer.asked(), 2, "one answer is for all");
+    assert_eq!(issuer.key_requests(), 2, "all waiters share one fetch");
 }
 
 #[tokio::test]
-async fn known_keys_go_on_to_serve_while_an_issuer_does_not_tell_them() {
+async fn cached_keys_survive_an_issuer_outage() {
     let mut issuer = Issuer::start();
     let (issuers, clock) = issuers(&issuer, &[Algorithm::Es256]);
     let known = issuer.token("ann", AUDIENCE);
     assert!(issuers.verify(&known).await.is_ok());
     issuer.rotate("second");
     let unknown = issuer.token("ann", AUDIENCE);
-    let ok = |body: &str| Mood::Says(format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}"));
+    let ok =
+        |body: &str| Behaviour::RawResponse(format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}"));
     let elsewhere = format!("location: {}/keys\r\ncontent-length: 0", issuer.name());
     let document = |name: &str, keys: &str| ok(&json!({ "issuer": name, "jwks_uri": keys }).to_string());
-    for (mood, why) in [
-        (Mood::Down, "does not answer"),
-        (Mood::Says(format!("HTTP/1.1 302 Found\r\n{elsewhere}\r\n\r\n")), "answers 302"),
-        (document("https://id.example", "https://id.example/keys"), "calls itself"),
-        (document(&issuer.name(), "http://id.example/keys"), "no place for them"),
+    for (behaviour, reason) in [
+        (Behaviour::Down, "does not answer"),
+        (Behaviour::RawResponse(format!("HTTP/1.1 302 Found\r\n{elsewhere}\r\n\r\n")), "returned 302"),
+        (document("https://id.example", "https://id.example/keys"), "names the issuer"),
+        (document(&issuer.name(), "http://id.example/keys"), "must use HTTPS"),
         (ok(&" ".repeat(OIDC_DOCUMENT_BYTES_MAX + 1)), "more than"),
-        (ok("{}"), "not understood"),
+        (ok("{}"), "cannot parse"),
     ] {
-        issuer.set_mood(mood);
-        let refused = fetch::keys(&issuer.name(), &CaBundle::default()).await.unwrap_err().to_string();
-        assert!(refused.contains(why), "{refused}");
-        clock.advance(OIDC_ASK_PAUSE);
+        issuer.set_behaviour(behaviour);
+        let error = fetch::keys(&issuer.name(), &CaBundle::default()).await.unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+        clock.advance(OIDC_FETCH_INTERVAL_MIN);
         for _ in 0..2 {
-            assert_eq!(code(&issuers, &unknown).await, ErrorCode::Unavailable, "{why}");
+            assert_eq!(code(&issuers, &unknown).await, ErrorCode::Unavailable, "{reason}");
         }
         assert!(issuers.verify(&known).await.is_ok());
     }
     // Cached keys do expire. Otherwise a key's thief could block the issuer to hide its withdrawal.
     let now_ms = clock.wall_ms();
-    clock.advance(OIDC_KEYS_KEPT);
+    clock.advance(OIDC_KEYS_TTL);
     clock.set_wall_ms(now_ms);
     assert_eq!(code(&issuers, &known).await, ErrorCode::Unavailable);
 }
 
 #[tokio::test]
-async fn an_issuer_that_tells_no_key_any_more_has_withdrawn_all() {
+async fn empty_key_set_withdraws_all_keys() {
     let issuer = Issuer::start();
     let (issuers, _) = issuers(&issuer, &[Algorithm::Es256]);
     let token = issuer.token("ann", AUDIENCE);
     assert!(issuers.verify(&token).await.is_ok());
     // One body serves as both the discovery document and the key set.
     let none = json!({ "issuer": issuer.name(), "jwks_uri": format!("{}/keys", issuer.name()), "keys": [] });
-    issuer.set_mood(Mood::Says(format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{none}")));
-    issuers.all[0].ask().await;
+    issuer
+        .set_behaviour(Behaviour::RawResponse(format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{none}")));
+    issuers.all[0].refresh().await;
     assert_eq!(code(&issuers, &token).await, ErrorCode::Unauthenticated);
 }
 
 /// The paused clock advances automatically when all tasks wait.
 #[tokio::test(start_paused = true)]
-async fn nobody_waits_for_ever_for_an_issuer_that_says_nothing() {
+async fn silent_issuer_times_out() {
     let issuer = Issuer::start();
-    issuer.set_mood(Mood::Silent);
+    issuer.set_behaviour(Behaviour::Silent);
     let (issuers, _) = issuers(&issuer, &[Algorithm::Es256]);
     let token = issuer.token("ann", AUDIENCE);
     assert_eq!(code(&issuers, &token).await, ErrorCode::Unavailable);
 }
 
 #[tokio::test]
-async fn whoever_goes_away_does_not_keep_others_from_a_new_key() {
+async fn disconnect_does_not_cancel_a_shared_fetch() {
     let issuer = Issuer::start();
     let (issuers, _) = issuers(&issuer, &[Algorithm::Es256]);
     let token = issuer.token("ann", AUDIENCE);
@@ -338,11 +339,11 @@ async fn whoever_goes_away_does_not_keep_others_from_a_new_key() {
     assert!(first.as_mut().now_or_never().is_none());
     drop(first);
     assert!(issuers.verify(&token).await.is_ok());
-    assert_eq!(issuer.asked(), 1);
+    assert_eq!(issuer.key_requests(), 1);
 }
 
 #[test]
-fn issuers_are_named_as_they_can_be_trusted() {
+fn issuer_configuration_is_validated() {
     let config = |issuers: &[&str], audiences: &[&str]| {
         let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         OidcConfig::new(&owned(issuers), &owned(audiences), vec![Algorithm::Rs256])
@@ -361,11 +362,11 @@ fn issuers_are_named_as_they_can_be_trusted() {
     let wrong: [(&[&str], &[&str]); 4] =
         [(&[one], &[]), (&[], &["a"]), (&[one], &["a", "b"]), (&[one], &[""])];
     for (issuers, audiences) in wrong {
-        let refused = config(issuers, audiences);
-        assert_eq!(refused, Err(OidcConfigError::Audiences(issuers.len(), audiences.len())));
+        let error = config(issuers, audiences);
+        assert_eq!(error, Err(OidcConfigError::Audiences(issuers.len(), audiences.len())));
     }
-    for far in ["http://id.example", "http://10.0.0.1", "ftp://localhost", "id.example", ""] {
-        assert_eq!(config(&[far], &["a"]), Err(OidcConfigError::Address(far.to_owned())));
+    for remote_issuer in ["http://id.example", "http://10.0.0.1", "ftp://localhost", "id.example", ""] {
+        assert_eq!(config(&[remote_issuer], &["a"]), Err(OidcConfigError::Address(remote_issuer.to_owned())));
     }
     let many: Vec<String> = (0..=OIDC_ISSUERS_MAX).map(|n| format!("https://{n}.example")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
@@ -373,7 +374,7 @@ fn issuers_are_named_as_they_can_be_trusted() {
 }
 
 #[tokio::test]
-async fn rsa_keys_are_accepted_in_the_encodings_that_issuers_use() {
+async fn nonstandard_rsa_encodings_are_accepted() {
     let (issuer, rsa) = (Issuer::start(), Rsa::new());
     let RsaPublicKeyComponents::<Vec<u8>> { n, e } = rsa.0.public().into();
     let signed = |bytes: &[u8]| encoded([&[0], bytes].concat());
@@ -384,7 +385,7 @@ async fn rsa_keys_are_accepted_in_the_encodings_that_issuers_use() {
         ("1024 bits", "n", encoded(&n[..128])),
     ];
     for (id, field, value) in &keys {
-        issuer.tell(with(&rsa.told(id), field, json!(value)));
+        issuer.publish(with(&rsa.jwk(id), field, json!(value)));
     }
     let (issuers, _) = issuers(&issuer, &[Algorithm::Rs256]);
     let claims = issuer.claims("ann", AUDIENCE);
@@ -392,15 +393,15 @@ async fn rsa_keys_are_accepted_in_the_encodings_that_issuers_use() {
     for (id, ..) in &keys[..3] {
         assert!(matches!(issuers.verify(&token(*id)).await, Ok(Some(_))), "{id}");
     }
-    let refused = issuers.verify(&token("1024 bits")).await.unwrap_err();
-    assert!(refused.message.contains("2048 to 8192 bits"), "{refused}");
+    let error = issuers.verify(&token("1024 bits")).await.unwrap_err();
+    assert!(error.message.contains("2048 to 8192 bits"), "{error}");
 }
 
 #[tokio::test]
-async fn a_key_file_replaces_discovery_and_is_reread() {
+async fn key_file_replaces_discovery_and_is_reread() {
     let (issuer, other, rsa) = (Issuer::start(), Issuer::start(), Rsa::new());
     let file = tempfile::NamedTempFile::new().unwrap();
-    let publish = |id| std::fs::write(&file, json!({ "keys": [rsa.told(id)] }).to_string()).unwrap();
+    let publish = |id| std::fs::write(&file, json!({ "keys": [rsa.jwk(id)] }).to_string()).unwrap();
     publish("old");
     let config =
         OidcConfig::new(&[other.name(), issuer.name()], &[AUDIENCE.to_owned()], Algorithm::ALL.to_vec());
@@ -416,10 +417,10 @@ async fn a_key_file_replaces_discovery_and_is_reread() {
     assert_eq!(code(&issuers, &token("old", &other)).await, ErrorCode::Unauthenticated);
     assert!(matches!(issuers.verify(&other.token("ann", AUDIENCE)).await, Ok(Some(_))));
     publish("new");
-    clock.advance(OIDC_ASK_PAUSE);
+    clock.advance(OIDC_FETCH_INTERVAL_MIN);
     assert!(matches!(issuers.verify(&token("new", &issuer)).await, Ok(Some(_))));
     assert_eq!(code(&issuers, &token("old", &issuer)).await, ErrorCode::Unauthenticated);
-    assert_eq!(issuer.asked(), 0);
+    assert_eq!(issuer.key_requests(), 0);
 
     let bare = file.path().to_str().unwrap();
     assert!(matches!(config.clone().with_key_file(bare), Err(OidcConfigError::KeyFileIssuer(_))));

@@ -10,13 +10,13 @@ use super::keys::{Algorithm, KeySet};
 use crate::limits::OIDC_LEEWAY;
 
 /// Whether a bearer token looks like a JWT. The cluster's own tokens never contain a dot.
-pub(super) fn is_signed(token: &str) -> bool {
+pub(super) fn looks_like_jwt(token: &str) -> bool {
     token.contains('.')
 }
 
 /// The JWT header.
 #[derive(Deserialize)]
-struct Head {
+struct JwtHeader {
     alg: String,
     kid: String,
     typ: Option<String>,
@@ -46,7 +46,7 @@ pub(super) struct Claims {
 }
 
 /// A parsed token that has not been verified yet.
-pub(super) struct Signed<'t> {
+pub(super) struct Jwt<'t> {
     /// ID of the signing key.
     pub key: String,
     pub claims: Claims,
@@ -70,17 +70,17 @@ fn ms(seconds: f64) -> u64 {
     (seconds * 1_000.0) as u64
 }
 
-impl<'t> Signed<'t> {
+impl<'t> Jwt<'t> {
     /// Parses a token.
     ///
     /// # Errors
     /// Returns the reason why the token is malformed or unsupported.
     pub fn read(token: &'t str) -> Result<Self, &'static str> {
-        let malformed = "it is no JWT, or lacks one of kid, iss, sub, aud and exp";
+        let malformed = "it is not a JWT, or lacks one of kid, iss, sub, aud and exp";
         let (message, signature) = token.rsplit_once('.').ok_or(malformed)?;
         let (head, claims) = message.split_once('.').ok_or(malformed)?;
-        let Head { alg, kid, typ, crit } = decoded(head).ok_or(malformed)?;
-        let algorithm = alg.parse().map_err(|_| "it is signed in a way that is not taken here")?;
+        let JwtHeader { alg, kid, typ, crit } = decoded(head).ok_or(malformed)?;
+        let algorithm = alg.parse().map_err(|_| "its signature algorithm is not supported")?;
         // Other kinds of token, such as logout tokens, have the same signing key and audience.
         if !typ.as_deref().is_none_or(is_access_type) {
             return Err("its `typ` is neither JWT nor at+jwt");
@@ -91,14 +91,14 @@ impl<'t> Signed<'t> {
         let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).map_err(|_| malformed)?;
         let claims: Claims = decoded(claims).ok_or(malformed)?;
         if claims.events.is_some() {
-            return Err("it tells of something that has happened, and opens nothing");
+            return Err("it is a security event token, which grants no access");
         }
         Ok(Self { key: kid, claims, algorithm, message: message.as_bytes(), signature })
     }
 
     /// Whether one of `keys` signed the token.
-    pub fn is_by(&self, keys: &KeySet) -> bool {
-        keys.have_signed((&self.key, self.algorithm), self.message, &self.signature)
+    pub fn is_signed_by(&self, keys: &KeySet) -> bool {
+        keys.verify_signature((&self.key, self.algorithm), self.message, &self.signature)
     }
 
     /// Checks that the token is currently valid for one of `audiences`, and returns its expiry in Unix
@@ -106,7 +106,7 @@ impl<'t> Signed<'t> {
     ///
     /// # Errors
     /// Returns the reason why it is not valid.
-    pub fn ends_ms(&self, audiences: &[String], now_ms: u64) -> Result<u64, &'static str> {
+    pub fn expires_ms(&self, audiences: &[String], now_ms: u64) -> Result<u64, &'static str> {
         let Claims { aud, exp, nbf, iat, .. } = &self.claims;
         let is_for = |name: &String| audiences.contains(name);
         let is_for_us = match aud {
@@ -114,17 +114,17 @@ impl<'t> Signed<'t> {
             Audience::Several(names) => names.iter().any(is_for),
         };
         let leeway = OIDC_LEEWAY.as_millis() as u64;
-        let ends_ms = ms(*exp).saturating_add(leeway);
-        let begins_ms = [nbf, iat].into_iter().flatten().map(|at| ms(*at)).max().unwrap_or_default();
+        let expires_ms = ms(*exp).saturating_add(leeway);
+        let valid_from_ms = [nbf, iat].into_iter().flatten().map(|at| ms(*at)).max().unwrap_or_default();
         if !is_for_us {
             return Err("it is for another audience");
         }
-        if ends_ms <= now_ms {
-            return Err("its time is over: get another one");
+        if expires_ms <= now_ms {
+            return Err("it has expired; request a new one");
         }
-        if begins_ms > now_ms.saturating_add(leeway) {
-            return Err("its time has not come yet: the clocks of its issuer and of this gateway differ");
+        if valid_from_ms > now_ms.saturating_add(leeway) {
+            return Err("it is not valid yet; check the clocks of its issuer and of this gateway");
         }
-        Ok(ends_ms)
+        Ok(expires_ms)
     }
 }

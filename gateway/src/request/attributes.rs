@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hay_client::filer::Attributes;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{CONTENT_TYPE_BYTES_MAX, USER_METADATA_BYTES_MAX, USER_METADATA_PAIRS_MAX};
 use http::header::CONTENT_TYPE;
@@ -10,79 +11,68 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 /// The prefix of headers that carry user metadata.
 pub(crate) const USER_METADATA_PREFIX: &str = "x-haystore-meta-";
 
-/// Attributes that are stored with the entry as given.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct WrittenAttributes {
-    /// `Content-Type`.
-    pub(crate) content_type: Option<String>,
-    /// Lower-case names without the prefix, sorted, unique.
-    pub(crate) user_metadata: Vec<(String, String)>,
-}
-
-impl WrittenAttributes {
-    /// Parses the headers of a PUT.
-    ///
-    /// # Errors
-    /// Returns `invalid_argument` for a repeated or non-UTF-8 header, and `too_large` beyond the limits.
-    pub(crate) fn parse(headers: &HeaderMap) -> Result<Self, Failure> {
-        if headers.get_all(CONTENT_TYPE).iter().count() > 1 {
-            return Err(Failure::new(ErrorCode::InvalidArgument, "Content-Type stands more than once"));
-        }
-        let content_type = headers.get(CONTENT_TYPE).map(|v| text(&CONTENT_TYPE, v)).transpose()?;
-        if content_type.as_ref().is_some_and(|t| t.len() > CONTENT_TYPE_BYTES_MAX) {
-            return Err(Failure::new(
-                ErrorCode::TooLarge,
-                format!("Content-Type may have {CONTENT_TYPE_BYTES_MAX} bytes"),
-            ));
-        }
-        let mut user_metadata = Vec::new();
-        let mut bytes = 0;
-        for (name, value) in headers {
-            let Some(short) = name.as_str().strip_prefix(USER_METADATA_PREFIX) else { continue };
-            if short.is_empty() {
-                return Err(Failure::new(
-                    ErrorCode::InvalidArgument,
-                    "X-Haystore-Meta- needs a name behind it",
-                ));
-            }
-            let value = text(name, value)?;
-            bytes += short.len() + value.len();
-            user_metadata.push((short.to_owned(), value));
-        }
-        if user_metadata.len() > USER_METADATA_PAIRS_MAX || bytes > USER_METADATA_BYTES_MAX {
-            return Err(Failure::new(
-                ErrorCode::TooLarge,
-                format!(
-                    "user metadata may have {USER_METADATA_PAIRS_MAX} pairs and {USER_METADATA_BYTES_MAX} bytes in all"
-                ),
-            ));
-        }
-        user_metadata.sort();
-        let twice = user_metadata.iter().zip(user_metadata.iter().skip(1)).find(|(a, b)| a.0 == b.0);
-        if let Some(((name, _), _)) = twice {
+/// Parses the headers of a PUT.
+///
+/// # Errors
+/// Returns `invalid_argument` for a repeated or non-UTF-8 header, and `too_large` beyond the limits.
+pub(crate) fn parse_attributes(headers: &HeaderMap) -> Result<Attributes, Failure> {
+    if headers.get_all(CONTENT_TYPE).iter().count() > 1 {
+        return Err(Failure::new(ErrorCode::InvalidArgument, "Content-Type occurs more than once"));
+    }
+    let content_type = headers.get(CONTENT_TYPE).map(|v| text(&CONTENT_TYPE, v)).transpose()?;
+    if content_type.as_ref().is_some_and(|t| t.len() > CONTENT_TYPE_BYTES_MAX) {
+        return Err(Failure::new(
+            ErrorCode::TooLarge,
+            format!("Content-Type exceeds the limit of {CONTENT_TYPE_BYTES_MAX} bytes"),
+        ));
+    }
+    let mut user_metadata = Vec::new();
+    let mut bytes = 0;
+    for (name, value) in headers {
+        let Some(key) = name.as_str().strip_prefix(USER_METADATA_PREFIX) else { continue };
+        if key.is_empty() {
             return Err(Failure::new(
                 ErrorCode::InvalidArgument,
-                format!("{USER_METADATA_PREFIX}{name} stands more than once"),
+                "X-Haystore-Meta- must be followed by a name",
             ));
         }
-        Ok(Self { content_type, user_metadata })
+        let value = text(name, value)?;
+        bytes += key.len() + value.len();
+        user_metadata.push((key.to_owned(), value));
     }
+    if user_metadata.len() > USER_METADATA_PAIRS_MAX || bytes > USER_METADATA_BYTES_MAX {
+        return Err(Failure::new(
+            ErrorCode::TooLarge,
+            format!(
+                "user metadata exceeds the limit of {USER_METADATA_PAIRS_MAX} pairs or {USER_METADATA_BYTES_MAX} bytes"
+            ),
+        ));
+    }
+    user_metadata.sort();
+    let duplicate = user_metadata.iter().zip(user_metadata.iter().skip(1)).find(|(a, b)| a.0 == b.0);
+    if let Some(((name, _), _)) = duplicate {
+        return Err(Failure::new(
+            ErrorCode::InvalidArgument,
+            format!("{USER_METADATA_PREFIX}{name} occurs more than once"),
+        ));
+    }
+    Ok(Attributes { content_type, user_metadata })
 }
 
 /// Normalises user metadata from a JSON body.
 ///
 /// # Errors
 /// Returns `invalid_argument` if two names differ only in case.
-pub(crate) fn metadata_pairs(said: &BTreeMap<String, String>) -> Result<Vec<(String, String)>, Failure> {
+pub(crate) fn metadata_pairs(metadata: &BTreeMap<String, String>) -> Result<Vec<(String, String)>, Failure> {
     let mut pairs: Vec<(String, String)> =
-        said.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect();
+        metadata.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect();
     pairs.sort();
     pairs.dedup_by(|one, other| one.0 == other.0);
-    match pairs.len() == said.len() {
+    match pairs.len() == metadata.len() {
         true => Ok(pairs),
         false => {
-            let text = "a name of `metadata` stands twice, in other letters";
-            Err(Failure::new(ErrorCode::InvalidArgument, text))
+            let message = "two names in `metadata` differ only in case";
+            Err(Failure::new(ErrorCode::InvalidArgument, message))
         }
     }
 }
@@ -116,8 +106,8 @@ mod tests {
     }
 
     #[test]
-    fn metadata_is_sorted_and_comes_back_as_given() {
-        let parsed = WrittenAttributes::parse(&headers(&[
+    fn metadata_is_sorted_and_round_trips() {
+        let parsed = parse_attributes(&headers(&[
             ("x-haystore-meta-zeta", b"1"),
             ("content-type", b"text/plain; charset=utf-8"),
             ("x-haystore-meta-alpha", "ä €".as_bytes()),
@@ -131,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_metadata_is_refused() {
+    fn invalid_metadata_is_rejected() {
         let long = vec![b'x'; USER_METADATA_BYTES_MAX];
         let long_type = vec![b'x'; CONTENT_TYPE_BYTES_MAX + 1];
         for (pairs, code) in [
@@ -144,12 +134,7 @@ mod tests {
             (vec![("x-haystore-meta-a", long.as_slice())], ErrorCode::TooLarge),
             (vec![("content-type", long_type.as_slice())], ErrorCode::TooLarge),
         ] {
-            assert_eq!(
-                WrittenAttributes::parse(&headers(&pairs)).unwrap_err().code,
-                code,
-                "{:?}",
-                pairs[0].0
-            );
+            assert_eq!(parse_attributes(&headers(&pairs)).unwrap_err().code, code, "{:?}", pairs[0].0);
         }
         let mut many = HeaderMap::new();
         for i in 0..=USER_METADATA_PAIRS_MAX {
@@ -158,6 +143,6 @@ mod tests {
                 HeaderValue::from_static("v"),
             );
         }
-        assert_eq!(WrittenAttributes::parse(&many).unwrap_err().code, ErrorCode::TooLarge);
+        assert_eq!(parse_attributes(&many).unwrap_err().code, ErrorCode::TooLarge);
     }
 }

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::time::{Duration, UNIX_EPOCH};
 
+use hay_client::filer::Condition;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use http::HeaderMap;
@@ -27,7 +28,7 @@ pub(crate) enum Tags {
 }
 
 impl Tags {
-    fn holds(&self, hash: Option<ContentHash>) -> Option<bool> {
+    fn matches_hash(&self, hash: Option<ContentHash>) -> Option<bool> {
         match self {
             Self::Absent => None,
             Self::Any => Some(true),
@@ -49,7 +50,7 @@ pub(crate) struct Conditions {
 
 /// The result of evaluating a read's preconditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum PreconditionOutcome {
     /// Respond as if there were no precondition.
     Proceed,
     /// 304: the client's copy is current.
@@ -81,7 +82,7 @@ impl Conditions {
         if headers.contains_key(IF_UNMODIFIED_SINCE) {
             return Err(Failure::new(
                 ErrorCode::InvalidArgument,
-                "If-Unmodified-Since is not supported on writes: use If-Match with the ETag",
+                "If-Unmodified-Since is not supported on writes; use If-Match with the ETag",
             ));
         }
         Self::parse(headers)
@@ -93,38 +94,61 @@ impl Conditions {
     }
 
     /// Whether `If-Match` must fail, because it lists no tag that the gateway could have issued.
-    pub(crate) fn can_never_hold(&self) -> bool {
+    pub(crate) fn is_unsatisfiable(&self) -> bool {
         matches!(&self.if_match, Tags::Listed(hashes) if hashes.is_empty())
     }
 
+    /// Converts the preconditions to the filer's form.
+    pub(crate) fn to_write_condition(&self) -> Condition {
+        let listed = |tags: &Tags| match tags {
+            Tags::Listed(hashes) => hashes.clone(),
+            Tags::Absent | Tags::Any => Vec::new(),
+        };
+        Condition {
+            if_match: listed(&self.if_match),
+            if_match_any: self.if_match == Tags::Any,
+            if_none_match: listed(&self.if_none_match),
+            if_none_match_any: self.if_none_match == Tags::Any,
+        }
+    }
+
     /// Evaluates the preconditions for a directory, which has no ETag or date. Date conditions are ignored.
-    pub(crate) fn judge_bare(&self) -> Verdict {
-        match (self.if_match.holds(None), self.if_none_match.holds(None)) {
-            (Some(false), _) => Verdict::Failed,
-            (_, Some(true)) => Verdict::NotModified,
-            _ => Verdict::Proceed,
+    pub(crate) fn evaluate_for_directory(&self) -> PreconditionOutcome {
+        match (self.if_match.matches_hash(None), self.if_none_match.matches_hash(None)) {
+            (Some(false), _) => PreconditionOutcome::Failed,
+            (_, Some(true)) => PreconditionOutcome::NotModified,
+            _ => PreconditionOutcome::Proceed,
         }
     }
 
     /// Evaluates the preconditions for GET or HEAD of an existing file, in the order of RFC 9110, section
     /// 13.2.2.
-    pub(crate) fn judge_read(&self, hash: Option<ContentHash>, modified_ms: u64) -> Verdict {
+    pub(crate) fn evaluate_for_file(
+        &self,
+        hash: Option<ContentHash>,
+        modified_ms: u64,
+    ) -> PreconditionOutcome {
         let seconds = modified_ms / 1000;
-        match (self.if_match.holds(hash), self.unmodified_since_ms) {
-            (Some(false), _) => return Verdict::Failed,
-            (None, Some(since)) if seconds > since / 1000 => return Verdict::Failed,
+        match (self.if_match.matches_hash(hash), self.unmodified_since_ms) {
+            (Some(false), _) => return PreconditionOutcome::Failed,
+            (None, Some(since)) if seconds > since / 1000 => return PreconditionOutcome::Failed,
             _ => {}
         }
-        match (self.if_none_match.holds(hash), self.modified_since_ms) {
-            (Some(true), _) => Verdict::NotModified,
-            (None, Some(since)) if seconds <= since / 1000 => Verdict::NotModified,
-            _ => Verdict::Proceed,
+        match (self.if_none_match.matches_hash(hash), self.modified_since_ms) {
+            (Some(true), _) => PreconditionOutcome::NotModified,
+            (None, Some(since)) if seconds <= since / 1000 => PreconditionOutcome::NotModified,
+            _ => PreconditionOutcome::Proceed,
         }
     }
 }
 
+/// The error for [`Conditions::is_unsatisfiable`].
+pub(crate) fn unsatisfiable_if_match() -> Failure {
+    Failure::new(ErrorCode::PreconditionFailed, "If-Match lists no ETag that a file can have")
+}
+
 /// Whether `If-Range` is absent or matches the file's strong ETag or exact date (section 13.1.5).
-pub(crate) fn if_range_holds(headers: &HeaderMap, hash: Option<ContentHash>, modified_ms: u64) -> bool {
+pub(crate) fn if_range_matches(headers: &HeaderMap, hash: Option<ContentHash>, modified_ms: u64) -> bool {
     let Some(value) = headers.get(IF_RANGE) else { return true };
     let Ok(text) = value.to_str() else { return false };
     let text = text.trim();
@@ -151,14 +175,16 @@ enum Strength {
 }
 
 fn tags(headers: &HeaderMap, name: HeaderName, strength: Strength) -> Result<Tags, Failure> {
-    let bad = |why: &str| Failure::new(ErrorCode::InvalidArgument, format!("{name} can't be used: {why}"));
+    let invalid_argument =
+        |reason: &str| Failure::new(ErrorCode::InvalidArgument, format!("invalid {name}: {reason}"));
     let mut lines = headers.get_all(&name).iter().peekable();
     if lines.peek().is_none() {
         return Ok(Tags::Absent);
     }
     let (mut hashes, mut count, mut any) = (Vec::new(), 0, false);
     for line in lines {
-        let mut rest = std::str::from_utf8(line.as_bytes()).map_err(|_| bad("it is not UTF-8"))?;
+        let mut rest =
+            std::str::from_utf8(line.as_bytes()).map_err(|_| invalid_argument("it is not UTF-8"))?;
         loop {
             rest = rest.trim_start_matches([' ', '\t', ',']);
             if rest.is_empty() {
@@ -166,12 +192,13 @@ fn tags(headers: &HeaderMap, name: HeaderName, strength: Strength) -> Result<Tag
             }
             count += 1;
             if count > TAGS_MAX {
-                return Err(bad("it lists too many tags"));
+                return Err(invalid_argument("it lists too many tags"));
             }
             if let Some(after) = rest.strip_prefix('*') {
                 (any, rest) = (true, after);
             } else {
-                let (weak, tag, after) = one_tag(rest).ok_or_else(|| bad("a tag stands in double quotes"))?;
+                let (weak, tag, after) =
+                    split_tag(rest).ok_or_else(|| invalid_argument("each tag must be in double quotes"))?;
                 if !(weak && strength == Strength::Strong) {
                     hashes.extend(tag.parse::<ContentHash>().ok());
                 }
@@ -179,19 +206,19 @@ fn tags(headers: &HeaderMap, name: HeaderName, strength: Strength) -> Result<Tag
             }
             rest = rest.trim_start_matches([' ', '\t']);
             if !rest.is_empty() && !rest.starts_with(',') {
-                return Err(bad("tags are separated by commas"));
+                return Err(invalid_argument("tags must be separated by commas"));
             }
         }
     }
     match (any, count) {
-        (_, 0) => Err(bad("it is empty")),
+        (_, 0) => Err(invalid_argument("it is empty")),
         (true, 1) => Ok(Tags::Any),
-        (true, _) => Err(bad("* stands alone")),
+        (true, _) => Err(invalid_argument("* cannot be combined with other tags")),
         (false, _) => Ok(Tags::Listed(hashes)),
     }
 }
 
-fn one_tag(text: &str) -> Option<(bool, &str, &str)> {
+fn split_tag(text: &str) -> Option<(bool, &str, &str)> {
     let (weak, text) = text.strip_prefix("W/").map_or((false, text), |t| (true, t));
     let (tag, after) = text.strip_prefix('"')?.split_once('"')?;
     Some((weak, tag, after))
@@ -231,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn tag_lists() {
+    fn tag_lists_are_parsed() {
         let (a, b) = (entity_tag(A), entity_tag(B));
         let weak = format!("W/{a}");
         for (text, strong, loose) in [
@@ -248,7 +275,7 @@ mod tests {
             let parsed = Conditions::parse(&headers(&[(IF_MATCH, &text), (IF_NONE_MATCH, &text)])).unwrap();
             assert_eq!(parsed.if_match, Tags::Listed(strong.clone()), "{text}");
             assert_eq!(parsed.if_none_match, Tags::Listed(loose), "{text}");
-            assert_eq!(parsed.can_never_hold(), strong.is_empty(), "{text}");
+            assert_eq!(parsed.is_unsatisfiable(), strong.is_empty(), "{text}");
         }
         let two_lines = headers(&[(IF_MATCH, &a), (IF_MATCH, &b)]);
         assert_eq!(Conditions::parse(&two_lines).unwrap().if_match, Tags::Listed(vec![A, B]));
@@ -257,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_lists_are_refused() {
+    fn malformed_tag_lists_are_rejected() {
         for text in ["", ",", "abc", "\"a", "a\"", "*, \"a\"", "\"a\" \"b\"", "**", "w/\"a\"", "W/abc"] {
             assert!(Conditions::parse(&headers(&[(IF_MATCH, text)])).is_err(), "{text:?}");
         }
@@ -266,13 +293,13 @@ mod tests {
     }
 
     #[test]
-    fn reads_are_judged_in_the_order_of_the_rfc() {
+    fn read_preconditions_follow_rfc_order() {
         let (a, b) = (entity_tag(A), entity_tag(B));
         let modified_ms = 1_700_000_000_500;
         let (before, same, after) =
             (http_date(modified_ms - 10_000), http_date(modified_ms), http_date(modified_ms + 10_000));
         let weak = format!("W/{a}");
-        use Verdict::{Failed, NotModified, Proceed};
+        use PreconditionOutcome::{Failed, NotModified, Proceed};
         for (pairs, expected) in [
             (vec![], Proceed),
             (vec![(IF_MATCH, a.as_str())], Proceed),
@@ -295,14 +322,14 @@ mod tests {
             (vec![(IF_MATCH, b.as_str()), (IF_NONE_MATCH, a.as_str())], Failed),
         ] {
             let parsed = Conditions::parse(&headers(&pairs)).unwrap();
-            assert_eq!(parsed.judge_read(Some(A), modified_ms), expected, "{pairs:?}");
+            assert_eq!(parsed.evaluate_for_file(Some(A), modified_ms), expected, "{pairs:?}");
         }
     }
 
     #[test]
     fn if_range_needs_the_strong_tag_or_the_exact_date() {
         let modified_ms = 1_700_000_000_500;
-        for (text, holds) in [
+        for (text, matches_hash) in [
             (entity_tag(A), true),
             (entity_tag(B), false),
             (format!("W/{}", entity_tag(A)), false),
@@ -310,13 +337,17 @@ mod tests {
             (http_date(modified_ms + 1000), false),
             ("nonsense".into(), false),
         ] {
-            assert_eq!(if_range_holds(&headers(&[(IF_RANGE, &text)]), Some(A), modified_ms), holds, "{text}");
+            assert_eq!(
+                if_range_matches(&headers(&[(IF_RANGE, &text)]), Some(A), modified_ms),
+                matches_hash,
+                "{text}"
+            );
         }
-        assert!(if_range_holds(&HeaderMap::new(), Some(A), modified_ms));
+        assert!(if_range_matches(&HeaderMap::new(), Some(A), modified_ms));
     }
 
     #[test]
-    fn dates_on_writes_are_refused_not_ignored() {
+    fn date_precondition_on_write_is_rejected() {
         let date = http_date(1_700_000_000_000);
         assert!(Conditions::parse_for_write(&headers(&[(IF_UNMODIFIED_SINCE, &date)])).is_err());
     }

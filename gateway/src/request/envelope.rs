@@ -4,13 +4,13 @@ use hay_common::error::ErrorCode;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 
-use crate::reply::Refusal;
+use crate::reply::HttpError;
 
 /// Checks the headers of a request whose body is file data.
 ///
 /// # Errors
 /// Returns 415 for a multipart form or a content coding.
-pub(crate) fn check(headers: &HeaderMap) -> Result<(), Refusal> {
+pub(crate) fn check(headers: &HeaderMap) -> Result<(), HttpError> {
     let is_form = |value: &HeaderValue| {
         let media = value.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default();
         media.trim_ascii().eq_ignore_ascii_case(b"multipart/form-data")
@@ -24,5 +24,5 @@ pub(crate) fn check(headers: &HeaderMap) -> Result<(), Refusal> {
     } else {
         return Ok(());
     };
-    Err(Refusal::new(ErrorCode::InvalidArgument, message).with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE))
+    Err(HttpError::new(ErrorCode::InvalidArgument, message).with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE))
 }

@@ -5,7 +5,7 @@ use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 
 use crate::limits::{BODY_RATE_WINDOW, DRAINED_BODY_BYTES_MAX, HTTP_JSON_BYTES_MAX};
-use crate::reply::Refusal;
+use crate::reply::HttpError;
 use crate::request::unread::RequestBody;
 
 /// Reads and parses a JSON body. Authenticate the caller first, so that the gateway never waits for an
@@ -13,25 +13,25 @@ use crate::request::unread::RequestBody;
 ///
 /// # Errors
 /// Returns `too_large`, `too_slow` or `incomplete_body`, or `invalid_argument` with the parse error.
-pub(crate) async fn read<T: DeserializeOwned>(body: RequestBody) -> Result<T, Refusal> {
+pub(crate) async fn read<T: DeserializeOwned>(body: RequestBody) -> Result<T, HttpError> {
     serde_json::from_slice(&bytes(body).await?)
-        .map_err(|error| Refusal::new(ErrorCode::InvalidArgument, format!("the body can't be used: {error}")))
+        .map_err(|error| HttpError::new(ErrorCode::InvalidArgument, format!("invalid JSON body: {error}")))
 }
 
 /// Reads a small body without parsing it.
 ///
 /// # Errors
 /// Returns `too_large`, `too_slow` or `incomplete_body`.
-pub(crate) async fn bytes(body: RequestBody) -> Result<Vec<u8>, Refusal> {
-    let late = |_| Refusal::new(ErrorCode::TooSlow, "the body did not come to its end");
-    tokio::time::timeout(BODY_RATE_WINDOW, whole(body)).await.map_err(late)?
+pub(crate) async fn bytes(body: RequestBody) -> Result<Vec<u8>, HttpError> {
+    let timed_out = |_| HttpError::new(ErrorCode::TooSlow, "timed out waiting for the end of the body");
+    tokio::time::timeout(BODY_RATE_WINDOW, collect_limited(body)).await.map_err(timed_out)?
 }
 
-async fn whole(mut body: RequestBody) -> Result<Vec<u8>, Refusal> {
+async fn collect_limited(mut body: RequestBody) -> Result<Vec<u8>, HttpError> {
     let (mut bytes, mut length) = (Vec::new(), 0);
     while let Some(frame) = body.frame().await {
         let frame =
-            frame.map_err(|_| Refusal::new(ErrorCode::IncompleteBody, "the body ended early").closing())?;
+            frame.map_err(|_| HttpError::new(ErrorCode::IncompleteBody, "the body ended early").closing())?;
         let data = frame.into_data().unwrap_or_default();
         length += data.len();
         if length <= HTTP_JSON_BYTES_MAX {
@@ -45,6 +45,9 @@ async fn whole(mut body: RequestBody) -> Result<Vec<u8>, Refusal> {
     if length > HTTP_JSON_BYTES_MAX { Err(too_large()) } else { Ok(bytes) }
 }
 
-fn too_large() -> Refusal {
-    Refusal::new(ErrorCode::TooLarge, format!("a body of JSON has at most {HTTP_JSON_BYTES_MAX} bytes"))
+fn too_large() -> HttpError {
+    HttpError::new(
+        ErrorCode::TooLarge,
+        format!("the JSON body exceeds the limit of {HTTP_JSON_BYTES_MAX} bytes"),
+    )
 }

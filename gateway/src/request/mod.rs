@@ -4,10 +4,15 @@ pub(crate) mod attributes;
 pub(crate) mod conditions;
 pub(crate) mod digest;
 pub(crate) mod envelope;
+pub(crate) mod expiry;
+pub(crate) mod headers;
 pub(crate) mod idempotency;
 pub(crate) mod json;
-pub(crate) mod moment;
 pub(crate) mod path;
 pub(crate) mod query;
 pub(crate) mod range;
 pub(crate) mod unread;
+
+/// Marks a request that holds an upload permit instead of a request permit.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct IsUpload;

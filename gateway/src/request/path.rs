@@ -13,7 +13,7 @@ use percent_encoding::percent_decode_str;
 /// Path prefix that selects another tenant's tree.
 const TENANT_PREFIX: &str = "tenant:";
 /// The directory in which shared namespaces are mounted.
-pub(crate) const MOUNTS: &str = "shared/";
+pub(crate) const MOUNT_DIRECTORY: &str = "shared/";
 
 /// A path within one tree. It has no leading slash, and a trailing slash denotes a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,20 +30,20 @@ impl TreePath {
     /// # Errors
     /// Returns `invalid_path`, naming the violated rule.
     pub(crate) fn parse(raw: &str) -> Result<Self, Failure> {
-        Self::of_text(&decode(raw)?)
+        Self::validate(&decode(raw)?)
     }
 
     /// Parses a path that is not percent-encoded, as in JSON. A leading slash is optional.
     ///
     /// # Errors
     /// See [`TreePath::parse`].
-    pub(crate) fn of_json(text: &str) -> Result<Self, Failure> {
-        Self::of_text(text.strip_prefix('/').unwrap_or(text))
+    pub(crate) fn parse_unencoded(text: &str) -> Result<Self, Failure> {
+        Self::validate(text.strip_prefix('/').unwrap_or(text))
     }
 
-    fn of_text(decoded: &str) -> Result<Self, Failure> {
+    fn validate(decoded: &str) -> Result<Self, Failure> {
         if decoded.contains('\0') {
-            return Err(invalid("it holds a NUL byte"));
+            return Err(invalid("it contains a NUL byte"));
         }
         let (tenant, text) = split_tenant(decoded)?;
         check(text)?;
@@ -55,39 +55,44 @@ impl TreePath {
         &self.text
     }
 
+    /// Like [`TreePath::as_str`], without a copy.
+    pub(crate) fn into_string(self) -> String {
+        self.text
+    }
+
     /// The tenant named by a `/tenant:NAME/` prefix, if any.
     pub(crate) fn tenant(&self) -> Option<&str> {
         self.tenant.as_deref()
     }
 
     /// The tenant and mount prefix as the caller wrote it. Empty for the caller's own tree.
-    pub(crate) fn front(&self) -> String {
+    pub(crate) fn tree_prefix(&self) -> String {
         let tenant = self.tenant.as_ref().map(|name| format!("{TENANT_PREFIX}{name}/")).unwrap_or_default();
         tenant + self.mount.as_deref().unwrap_or_default()
     }
 
     /// The number of segments below the mount directory, or `None` if the path is not strictly below it.
-    pub(crate) fn names_below_mounts(&self) -> Option<usize> {
-        let below = self.text.strip_prefix(MOUNTS)?;
+    pub(crate) fn depth_below_mounts(&self) -> Option<usize> {
+        let below = self.text.strip_prefix(MOUNT_DIRECTORY)?;
         let below = below.strip_suffix('/').unwrap_or(below);
         (!below.is_empty()).then(|| below.split('/').count())
     }
 
     /// The shared namespace that the path might name, if it was not resolved to a mounted one.
-    pub(crate) fn name_at_mounts(&self) -> Option<&str> {
-        let below = self.text.strip_prefix(MOUNTS).filter(|_| self.mount.is_none())?;
+    pub(crate) fn unmounted_namespace(&self) -> Option<&str> {
+        let below = self.text.strip_prefix(MOUNT_DIRECTORY).filter(|_| self.mount.is_none())?;
         below.split('/').next().filter(|name| !name.is_empty())
     }
 
     /// Rebases the path onto the shared namespace mounted within it. `path` is the part below the mount.
-    pub(crate) fn behind_its_mount(self, path: String) -> Self {
-        let front = self.text.strip_suffix(path.as_str()).unwrap_or(&self.text);
-        let mount = Some(format!("{}/", front.trim_end_matches('/')));
+    pub(crate) fn rebase_on_mount(self, path: String) -> Self {
+        let mount_path = self.text.strip_suffix(path.as_str()).unwrap_or(&self.text);
+        let mount = Some(format!("{}/", mount_path.trim_end_matches('/')));
         Self { text: path, mount, ..self }
     }
 
     /// Removes a trailing slash.
-    pub(crate) fn into_named(mut self) -> Self {
+    pub(crate) fn without_trailing_slash(mut self) -> Self {
         self.text.truncate(self.text.trim_end_matches('/').len());
         self
     }
@@ -116,6 +121,11 @@ impl TreePath {
     }
 }
 
+/// The error for file data sent to a directory's path.
+pub(crate) fn directory_has_no_content() -> Failure {
+    Failure::new(ErrorCode::InvalidArgument, "the path ends in a slash, but a directory cannot have content")
+}
+
 /// Decodes `%XX` escapes once. Rejects malformed escapes and invalid UTF-8.
 pub(crate) fn decode(raw: &str) -> Result<Cow<'_, str>, Failure> {
     let mut rest = raw.as_bytes();
@@ -134,7 +144,7 @@ fn split_tenant(decoded: &str) -> Result<(Option<String>, &str), Failure> {
     let Some(named) = decoded.strip_prefix(TENANT_PREFIX) else { return Ok((None, decoded)) };
     let (name, rest) = named.split_once('/').unwrap_or((named, ""));
     if name.is_empty() || name.len() > SEGMENT_BYTES_MAX {
-        return Err(invalid("\"tenant:\" in front of a path is reserved and needs a tenant's name"));
+        return Err(invalid("the prefix \"tenant:\" is reserved and must be followed by a tenant name"));
     }
     Ok((Some(name.to_owned()), rest))
 }
@@ -151,8 +161,8 @@ fn check(text: &str) -> Result<(), Failure> {
     for segment in segments.split('/') {
         depth += 1;
         match segment {
-            "" => return Err(invalid("it has an empty segment (two slashes in a row, or one in front)")),
-            "." | ".." => return Err(invalid("\".\" and \"..\" are no names")),
+            "" => return Err(invalid("it has an empty segment (a doubled or leading slash)")),
+            "." | ".." => return Err(invalid("\".\" and \"..\" are not allowed as names")),
             long if long.len() > SEGMENT_BYTES_MAX => {
                 return Err(invalid(&format!(
                     "a segment has {} bytes, at most {SEGMENT_BYTES_MAX} are allowed",
@@ -168,8 +178,8 @@ fn check(text: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-fn invalid(why: &str) -> Failure {
-    Failure::new(ErrorCode::InvalidPath, format!("the path can't be used: {why}"))
+fn invalid(reason: &str) -> Failure {
+    Failure::new(ErrorCode::InvalidPath, format!("invalid path: {reason}"))
 }
 
 #[cfg(test)]
@@ -182,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn good_paths_are_kept_as_given() {
+    fn valid_paths_are_kept_verbatim() {
         for (raw, expected) in [
             ("", ""),
             ("a", "a"),
@@ -210,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_paths_are_refused_in_every_encoding() {
+    fn invalid_paths_are_rejected_in_every_encoding() {
         for raw in [
             ".",
             "..",
@@ -260,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_hold_at_their_edge() {
+    fn limits_are_exact() {
         assert!(TreePath::parse(&"s".repeat(SEGMENT_BYTES_MAX)).is_ok());
         assert!(TreePath::parse(&"s".repeat(SEGMENT_BYTES_MAX + 1)).is_err());
         assert!(TreePath::parse(&vec!["d"; PATH_DEPTH_MAX].join("/")).is_ok());
@@ -274,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenant_in_front_names_the_tree() {
+    fn tenant_prefix_selects_the_tree() {
         for (raw, tenant, path) in [
             ("tenant:default/a/b", "default", "a/b"),
             ("tenant%3Adefault/a", "default", "a"),
@@ -284,14 +294,14 @@ mod tests {
         ] {
             let parsed = TreePath::parse(raw).unwrap();
             assert_eq!((parsed.tenant(), parsed.as_str()), (Some(tenant), path), "{raw:?}");
-            assert_eq!(parsed.front(), format!("tenant:{tenant}/"));
+            assert_eq!(parsed.tree_prefix(), format!("tenant:{tenant}/"));
         }
-        assert_eq!(TreePath::parse("a").unwrap().front(), "");
+        assert_eq!(TreePath::parse("a").unwrap().tree_prefix(), "");
         assert_eq!(TreePath::parse("a").unwrap().tenant(), None);
     }
 
     #[test]
-    fn only_what_leads_into_no_shared_namespace_may_mean_another() {
+    fn only_unresolved_paths_name_an_unmounted_namespace() {
         for (raw, name) in [
             ("shared/lab", Some("lab")),
             ("shared/lab/", Some("lab")),
@@ -300,15 +310,15 @@ mod tests {
             ("shared", None),
             ("a/shared/lab", None),
         ] {
-            assert_eq!(TreePath::parse(raw).unwrap().name_at_mounts(), name, "{raw}");
+            assert_eq!(TreePath::parse(raw).unwrap().unmounted_namespace(), name, "{raw}");
         }
         // The namespace has a directory with the same name as the mount directory.
-        let inside = TreePath::parse("shared/lab/shared/x").unwrap().behind_its_mount("shared/x".to_owned());
-        assert_eq!((inside.as_str(), inside.name_at_mounts()), ("shared/x", None));
+        let inside = TreePath::parse("shared/lab/shared/x").unwrap().rebase_on_mount("shared/x".to_owned());
+        assert_eq!((inside.as_str(), inside.unmounted_namespace()), ("shared/x", None));
     }
 
     #[test]
-    fn a_slash_at_the_end_means_a_directory() {
+    fn trailing_slash_denotes_a_directory() {
         assert!(TreePath::parse("").unwrap().is_root());
         assert!(TreePath::parse("a/").unwrap().is_directory());
         assert!(!TreePath::parse("a").unwrap().is_directory());
@@ -318,11 +328,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_passes_never_leaves_its_tree(raw in "([a-z./%0-9A-F]|%2e|%2f|%00){0,40}") {
+        fn accepted_path_never_leaves_its_tree(raw in "([a-z./%0-9A-F]|%2e|%2f|%00){0,40}") {
             if let Ok(path) = TreePath::parse(&raw) {
                 let inner = path.as_str().strip_suffix('/').unwrap_or(path.as_str());
-                let bad = |s: &str| s.is_empty() || s == "." || s == ".." || s.contains('\0');
-                prop_assert!(path.is_root() || !inner.split('/').any(bad));
+                let is_invalid = |s: &str| s.is_empty() || s == "." || s == ".." || s.contains('\0');
+                prop_assert!(path.is_root() || !inner.split('/').any(is_invalid));
             }
         }
     }

@@ -12,14 +12,18 @@ impl Query {
     /// Decodes `a=b&c=d` with form encoding, in which `+` is a space.
     ///
     /// # Errors
-    /// Returns `invalid_argument` for a malformed escape or a repeated name.
+    /// Returns `invalid_argument` for a malformed escape, invalid UTF-8 or a repeated name.
     pub(crate) fn parse(raw: Option<&str>) -> Result<Self, Failure> {
+        let raw = raw.unwrap_or("");
+        // `form_urlencoded` would keep malformed escapes and replace invalid UTF-8.
+        if path::decode(raw).is_err() {
+            let message = "the query string is not percent-encoded UTF-8";
+            return Err(Failure::new(ErrorCode::InvalidArgument, message));
+        }
         let mut pairs: Vec<(String, String)> = Vec::new();
-        for pair in raw.unwrap_or("").split('&').filter(|p| !p.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let (name, value) = (decode(name)?, decode(value)?);
+        for (name, value) in form_urlencoded::parse(raw.as_bytes()).into_owned() {
             if pairs.iter().any(|(n, _)| *n == name) {
-                return Err(bad(&name, "stands more than once"));
+                return Err(invalid_argument(&name, "occurs more than once"));
             }
             pairs.push((name, value));
         }
@@ -34,10 +38,10 @@ impl Query {
     /// Returns the value of a required parameter.
     ///
     /// # Errors
-    /// Returns `invalid_argument` with the message `how` if it is missing or empty.
-    pub(crate) fn required(&self, name: &str, how: &str) -> Result<&str, Failure> {
+    /// Returns `invalid_argument` with the message `usage` if it is missing or empty.
+    pub(crate) fn required(&self, name: &str, usage: &str) -> Result<&str, Failure> {
         let text = self.text(name).filter(|text| !text.is_empty());
-        text.ok_or_else(|| Failure::new(ErrorCode::InvalidArgument, how))
+        text.ok_or_else(|| Failure::new(ErrorCode::InvalidArgument, usage))
     }
 
     /// Returns a boolean parameter. An absent name means false, and a name without a value means true.
@@ -48,7 +52,7 @@ impl Query {
         match self.text(name) {
             None | Some("false" | "0") => Ok(false),
             Some("" | "true" | "1") => Ok(true),
-            Some(_) => Err(bad(name, "takes true or false")),
+            Some(_) => Err(invalid_argument(name, "must be true or false")),
         }
     }
 
@@ -72,20 +76,14 @@ impl Query {
         let Some(text) = self.text(name) else { return Ok(default) };
         match text.parse() {
             Ok(n) if (min..=max).contains(&n) => Ok(n),
-            _ => Err(bad(name, &format!("takes a number from {min} to {max}"))),
+            _ => Err(invalid_argument(name, &format!("must be a number from {min} to {max}"))),
         }
     }
 }
 
-fn decode(text: &str) -> Result<String, Failure> {
-    path::decode(&text.replace('+', " ")).map(std::borrow::Cow::into_owned).map_err(|_| {
-        Failure::new(ErrorCode::InvalidArgument, "the query string is not percent-encoded UTF-8")
-    })
-}
-
-fn bad(name: &str, why: &str) -> Failure {
+fn invalid_argument(name: &str, reason: &str) -> Failure {
     let name: String = name.chars().take(40).collect();
-    Failure::new(ErrorCode::InvalidArgument, format!("the parameter {name:?} {why}"))
+    Failure::new(ErrorCode::InvalidArgument, format!("parameter {name:?} {reason}"))
 }
 
 #[cfg(test)]
@@ -93,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_decoded_as_forms_are() {
+    fn values_use_form_decoding() {
         let query = Query::parse(Some("after=a%2Fb+c%2B&recursive&limit=10&&x=")).unwrap();
         assert_eq!(query.text("after"), Some("a/b c+"));
         assert!(query.flag("recursive").unwrap());
@@ -107,10 +105,12 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_read_is_refused() {
+    fn malformed_queries_are_rejected() {
         assert!(Query::parse(Some("a=%zz")).is_err());
         assert!(Query::parse(Some("a=%ff")).is_err());
+        assert!(Query::parse(Some("a=%c3&%a4=b")).is_err(), "a character split between two pairs");
         assert!(Query::parse(Some("a=1&a=2")).is_err());
+        assert!(Query::parse(Some("a=1&%61=2")).is_err());
         let query = Query::parse(Some("limit=11&zero=0&flag=yes&neg=-1")).unwrap();
         assert!(query.count("limit", 5, 10).is_err());
         assert!(query.count("zero", 5, 10).is_err());

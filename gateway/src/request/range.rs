@@ -5,7 +5,7 @@ use std::ops::Range;
 use http::HeaderMap;
 use http::header::RANGE;
 
-use crate::limits::{RANGES_JOINED_BYTES, RANGES_MAX};
+use crate::limits::{RANGE_MERGE_GAP_BYTES, RANGES_MAX};
 
 /// One requested range, before the file size is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(crate) enum Span {
 /// The ranges of a `Range` header, in request order. Empty means the whole file: the header is absent,
 /// malformed or has too many ranges.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct RangeAsk(Vec<Span>);
+pub(crate) struct RangeRequest(Vec<Span>);
 
 /// The bytes to send from a file of known size.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,9 +34,9 @@ pub(crate) enum Selection {
     Unsatisfiable,
 }
 
-impl RangeAsk {
+impl RangeRequest {
     /// Parses the header. A malformed one is ignored as in RFC 9110, and so is a repeated one.
-    pub(crate) fn of(headers: &HeaderMap) -> Self {
+    pub(crate) fn parse(headers: &HeaderMap) -> Self {
         let mut lines = headers.get_all(RANGE).iter();
         match (lines.next(), lines.next()) {
             (Some(line), None) => Self(line.to_str().ok().and_then(parse_text).unwrap_or_default()),
@@ -58,11 +58,11 @@ impl RangeAsk {
     /// sent twice.
     pub(crate) fn select(&self, size: u64) -> Selection {
         // `Content-Range` cannot describe a range of an empty file.
-        let is_nothing = size == 0 && self.0.iter().any(|span| matches!(span, Span::Suffix(1..)));
-        if self.is_whole() || is_nothing {
+        let is_empty_suffix = size == 0 && self.0.iter().any(|span| matches!(span, Span::Suffix(1..)));
+        if self.is_whole() || is_empty_suffix {
             return Selection::Whole;
         }
-        let mut parts = joined(self.0.iter().filter_map(|span| span.within(size)));
+        let mut parts = merged(self.0.iter().filter_map(|span| span.within(size)));
         match (parts.pop(), parts.is_empty()) {
             (None, _) => Selection::Unsatisfiable,
             (Some(only), true) => Selection::Part(only),
@@ -87,21 +87,21 @@ impl Span {
 
 /// Merges ranges that overlap, or whose gap is cheaper to send than another part. A merged range takes the
 /// position of its earliest member, since the request order may matter to the client.
-fn joined(parts: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
+fn merged(parts: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
     let mut sorted: Vec<(usize, Range<u64>)> = parts.enumerate().collect();
     sorted.sort_by_key(|(_, part)| part.start);
-    let mut joined: Vec<(usize, Range<u64>)> = Vec::new();
-    for (place, part) in sorted {
-        match joined.last_mut() {
-            Some((first, before)) if part.start <= before.end.saturating_add(RANGES_JOINED_BYTES) => {
-                *first = place.min(*first);
+    let mut merged: Vec<(usize, Range<u64>)> = Vec::new();
+    for (index, part) in sorted {
+        match merged.last_mut() {
+            Some((first, before)) if part.start <= before.end.saturating_add(RANGE_MERGE_GAP_BYTES) => {
+                *first = index.min(*first);
                 before.end = part.end.max(before.end);
             }
-            _ => joined.push((place, part)),
+            _ => merged.push((index, part)),
         }
     }
-    joined.sort_by_key(|(place, _)| *place);
-    joined.into_iter().map(|(_, part)| part).collect()
+    merged.sort_by_key(|(index, _)| *index);
+    merged.into_iter().map(|(_, part)| part).collect()
 }
 
 /// Formats a non-empty range of a file of `size` bytes for `Content-Range`.
@@ -151,18 +151,18 @@ mod tests {
         for line in lines {
             headers.append(RANGE, HeaderValue::from_bytes(line).unwrap());
         }
-        RangeAsk::of(&headers).0
+        RangeRequest::parse(&headers).0
     }
 
     #[test]
-    fn a_header_that_stands_twice_is_ignored() {
+    fn repeated_header_is_ignored() {
         assert_eq!(of(&[b"bytes=0-1"]), [From(0, Some(1))]);
         assert_eq!(of(&[b"bytes=0-1", b"bytes=4-5"]), []);
         assert_eq!(of(&[b"bytes=0-1", b"bytes=0-1"]), []);
     }
 
     #[test]
-    fn headers_are_read_as_the_rfc_has_it() {
+    fn header_is_parsed_as_in_the_rfc() {
         assert_eq!(of(&[]), []);
         for (text, expected) in [
             ("bytes=0-0", vec![From(0, Some(0))]),
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn more_ranges_than_anybody_needs_are_ignored() {
+    fn too_many_ranges_are_ignored() {
         let header = |count: usize| format!("bytes={}", vec!["0-0"; count].join(","));
         assert_eq!(of(&[header(RANGES_MAX).as_bytes()]).len(), RANGES_MAX);
         assert_eq!(of(&[header(RANGES_MAX + 1).as_bytes()]), []);
@@ -213,8 +213,8 @@ mod tests {
     #[test]
     fn selections_stay_inside_the_file() {
         use Selection::{Part, Unsatisfiable, Whole};
-        assert_eq!(RangeAsk::default().select(0), Whole);
-        for (ask, size, expected) in [
+        assert_eq!(RangeRequest::default().select(0), Whole);
+        for (request, size, expected) in [
             (From(0, None), 10, Part(0..10)),
             (From(9, None), 10, Part(9..10)),
             (From(10, None), 10, Unsatisfiable),
@@ -228,17 +228,18 @@ mod tests {
             (Suffix(0), 10, Unsatisfiable),
             (Suffix(3), 0, Whole),
         ] {
-            assert_eq!(RangeAsk(vec![ask]).select(size), expected, "{ask:?} of {size}");
+            assert_eq!(RangeRequest(vec![request]).select(size), expected, "{request:?} of {size}");
         }
     }
 
     #[test]
-    fn parts_stand_in_the_order_in_which_they_were_asked_for() {
-        let ask = RangeAsk(vec![Suffix(10), From(2_000, Some(2_009)), From(0, Some(4)), From(3, Some(9))]);
-        assert_eq!(ask.select(10_000), Selection::Parts(vec![9_990..10_000, 2_000..2_010, 0..10]));
-        let close = RangeAsk(vec![From(0, Some(9)), From(10 + RANGES_JOINED_BYTES, None)]);
+    fn parts_keep_request_order() {
+        let request =
+            RangeRequest(vec![Suffix(10), From(2_000, Some(2_009)), From(0, Some(4)), From(3, Some(9))]);
+        assert_eq!(request.select(10_000), Selection::Parts(vec![9_990..10_000, 2_000..2_010, 0..10]));
+        let close = RangeRequest(vec![From(0, Some(9)), From(10 + RANGE_MERGE_GAP_BYTES, None)]);
         assert_eq!(close.select(10_000), Selection::Part(0..10_000));
-        let beyond = RangeAsk(vec![From(20_000, None), From(5, Some(5))]);
+        let beyond = RangeRequest(vec![From(20_000, None), From(5, Some(5))]);
         assert_eq!(beyond.select(10_000), Selection::Part(5..6));
     }
 
@@ -261,25 +262,25 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_byte_that_is_asked_for_comes_once(spans in prop::collection::vec(span(), 1..8), size in 1..2_500_u64) {
-            let parts = match RangeAsk(spans.clone()).select(size) {
-                Selection::Whole => panic!("a part is asked for"),
+        fn every_requested_byte_is_sent_once(spans in prop::collection::vec(span(), 1..8), size in 1..2_500_u64) {
+            let parts = match RangeRequest(spans.clone()).select(size) {
+                Selection::Whole => panic!("a range was requested"),
                 Selection::Part(part) => vec![part],
                 Selection::Parts(parts) => { assert!(parts.len() > 1); parts }
                 Selection::Unsatisfiable => Vec::new(),
             };
-            let asked = |byte: u64| spans.iter().any(|span| is_in(byte, *span, size));
+            let requested = |byte: u64| spans.iter().any(|span| is_in(byte, *span, size));
             let mut others = 0;
             for byte in 0..size {
                 let times = parts.iter().filter(|part| part.contains(&byte)).count();
                 // Unrequested bytes are sent only in gaps that are cheaper than another part.
-                others = if asked(byte) || times == 0 { 0 } else { others + 1 };
-                prop_assert!(times == usize::from(asked(byte) || others > 0), "byte {byte}: {times} times");
-                prop_assert!(others <= RANGES_JOINED_BYTES, "byte {byte}");
+                others = if requested(byte) || times == 0 { 0 } else { others + 1 };
+                prop_assert!(times == usize::from(requested(byte) || others > 0), "byte {byte}: {times} times");
+                prop_assert!(others <= RANGE_MERGE_GAP_BYTES, "byte {byte}");
             }
             for part in &parts {
-                prop_assert!(part.end <= size && asked(part.start) && asked(part.end - 1), "{part:?}");
-                let close = |other: &Range<u64>| other != part && other.start >= part.start && other.start <= part.end + RANGES_JOINED_BYTES;
+                prop_assert!(part.end <= size && requested(part.start) && requested(part.end - 1), "{part:?}");
+                let close = |other: &Range<u64>| other != part && other.start >= part.start && other.start <= part.end + RANGE_MERGE_GAP_BYTES;
                 prop_assert!(!parts.iter().any(close), "{part:?} of {parts:?}");
             }
         }

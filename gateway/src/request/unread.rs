@@ -18,61 +18,70 @@ use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::task::TaskTracker;
 
-use crate::limits::{DRAINED_BODY_BYTES_MAX, DRAINED_BODY_TIME, UNREAD_BODY_PATIENCE};
-use crate::portions::Taken;
+use crate::fair_share::SharePermit;
+use crate::limits::{DRAINED_BODY_BYTES_MAX, DRAINED_BODY_TIMEOUT, UNREAD_BODY_TIMEOUT};
 use crate::reply::Reply;
-use crate::server::usage::InWork;
+use crate::server::activity::InFlight;
 
 /// A request body. If it is dropped before its end, the remainder goes to its `Unread`.
 pub(crate) struct RequestBody<B: Body = Incoming> {
-    /// `None` for a `given` body, and during drop.
+    /// `None` for an in-memory body, and during drop.
     body: Option<B>,
     /// Whether the body has been polled, which sends `100 Continue` to a client that expects it.
-    was_asked: bool,
+    was_polled: bool,
     ended: bool,
-    back: Option<Back<B>>,
+    return_slot: Option<ReturnSlot<B>>,
     /// The data of an in-memory body that did not come from a connection.
-    given: Option<Bytes>,
+    buffered: Option<Bytes>,
     /// The request's concurrency permits.
-    _places: Option<Places>,
+    _permits: Option<Permits>,
 }
 
 /// A gateway-wide permit, and the caller's share of that limit.
-type Places = (Option<Arc<OwnedSemaphorePermit>>, Arc<Taken>);
+type Permits = (Option<Arc<OwnedSemaphorePermit>>, Arc<SharePermit>);
 
-/// The slot that receives a dropped body, together with `was_asked`.
-type Back<B> = Arc<Mutex<Option<(B, bool)>>>;
+/// The slot that receives a dropped body, together with `was_polled`.
+type ReturnSlot<B> = Arc<Mutex<Option<(B, bool)>>>;
 
 /// Receives the unread remainder of a body.
 pub(crate) struct Unread<B = Incoming> {
-    back: Option<Back<B>>,
+    return_slot: Option<ReturnSlot<B>>,
     /// Whether the client waits for `100 Continue` before it sends the body.
-    waits: bool,
+    expects_continue: bool,
     version: Version,
 }
 
 impl<B: Body> RequestBody<B> {
     pub(crate) fn new(body: B, head: &Parts) -> (Self, Unread<B>) {
-        let back = (!body.is_end_stream()).then(Arc::default);
-        let unread =
-            Unread { back: back.clone(), waits: head.headers.contains_key(EXPECT), version: head.version };
-        let request =
-            Self { body: Some(body), was_asked: false, ended: false, back, given: None, _places: None };
+        let return_slot = (!body.is_end_stream()).then(Arc::default);
+        let unread = Unread {
+            return_slot: return_slot.clone(),
+            expects_continue: head.headers.contains_key(EXPECT),
+            version: head.version,
+        };
+        let request = Self {
+            body: Some(body),
+            was_polled: false,
+            ended: false,
+            return_slot,
+            buffered: None,
+            _permits: None,
+        };
         (request, unread)
     }
 
     /// Holds these permits until the body is dropped. A task that receives the body can outlive the handler
     /// after a disconnect, so one client could otherwise leave unlimited uploads running.
-    pub(crate) fn keep(&mut self, places: Places) {
-        self._places = Some(places);
+    pub(crate) fn keep(&mut self, permits: Permits) {
+        self._permits = Some(permits);
     }
 }
 
 impl RequestBody {
     /// Wraps a body that is already in memory.
-    pub(crate) fn given(bytes: Bytes) -> Self {
-        let given = Some(bytes).filter(|bytes| !bytes.is_empty());
-        Self { body: None, was_asked: false, ended: true, back: None, given, _places: None }
+    pub(crate) fn from_bytes(bytes: Bytes) -> Self {
+        let buffered = Some(bytes).filter(|bytes| !bytes.is_empty());
+        Self { body: None, was_polled: false, ended: true, return_slot: None, buffered, _permits: None }
     }
 }
 
@@ -84,10 +93,10 @@ impl<B: Body<Data = Bytes> + Unpin> Body for RequestBody<B> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        if let Some(bytes) = self.given.take() {
+        if let Some(bytes) = self.buffered.take() {
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }
-        self.was_asked = true;
+        self.was_polled = true;
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
         let frame = ready!(Pin::new(body).poll_frame(cx));
         // No frame follows the end of the body or an error.
@@ -96,11 +105,11 @@ impl<B: Body<Data = Bytes> + Unpin> Body for RequestBody<B> {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.given.is_none() && self.body.as_ref().is_none_or(Body::is_end_stream)
+        self.buffered.is_none() && self.body.as_ref().is_none_or(Body::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        match &self.given {
+        match &self.buffered {
             Some(bytes) => SizeHint::with_exact(bytes.len() as u64),
             None => self.body.as_ref().map(Body::size_hint).unwrap_or_default(),
         }
@@ -109,11 +118,11 @@ impl<B: Body<Data = Bytes> + Unpin> Body for RequestBody<B> {
 
 impl<B: Body> Drop for RequestBody<B> {
     fn drop(&mut self) {
-        if let (Some(body), Some(back)) = (self.body.take(), &self.back)
+        if let (Some(body), Some(return_slot)) = (self.body.take(), &self.return_slot)
             && !self.ended
             && !body.is_end_stream()
         {
-            *back.lock() = Some((body, self.was_asked));
+            *return_slot.lock() = Some((body, self.was_polled));
         }
     }
 }
@@ -127,15 +136,18 @@ where
     /// and keeps draining in the background, so that a client that is still sending sees the response instead
     /// of a reset. The connection counts as busy meanwhile. A body that is still waiting for `100 Continue`
     /// is not read.
-    pub(crate) async fn settle(self, reply: &mut Reply, tasks: &TaskTracker, in_work: &InWork) {
-        let Some((mut body, was_asked)) = self.back.and_then(|back| back.lock().take()) else { return };
-        let waits = self.waits && !was_asked;
+    pub(crate) async fn settle(self, reply: &mut Reply, tasks: &TaskTracker, in_flight: &InFlight) {
+        let Some((mut body, was_polled)) = self.return_slot.and_then(|return_slot| return_slot.lock().take())
+        else {
+            return;
+        };
+        let expects_continue = self.expects_continue && !was_polled;
         if reply.headers().contains_key(CONNECTION) {
             return;
         }
-        let mut left = DRAINED_BODY_BYTES_MAX;
-        if !waits {
-            let reading = tokio::time::timeout(UNREAD_BODY_PATIENCE, read_off(&mut body, &mut left));
+        let mut remaining = DRAINED_BODY_BYTES_MAX;
+        if !expects_continue {
+            let reading = tokio::time::timeout(UNREAD_BODY_TIMEOUT, drain(&mut body, &mut remaining));
             if matches!(reading.await, Ok(true)) {
                 return;
             }
@@ -144,22 +156,22 @@ where
         if self.version < Version::HTTP_2 {
             reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        if !waits && left > 0 {
-            let in_work = in_work.clone();
+        if !expects_continue && remaining > 0 {
+            let in_flight = in_flight.clone();
             tasks.spawn(async move {
-                let _in_work = in_work;
+                let _in_flight = in_flight;
                 // The body is dropped whatever the result.
-                let _ = tokio::time::timeout(DRAINED_BODY_TIME, read_off(&mut body, &mut left)).await;
+                let _ = tokio::time::timeout(DRAINED_BODY_TIMEOUT, drain(&mut body, &mut remaining)).await;
             });
         }
     }
 }
 
-/// Discards up to `left` bytes. Returns whether the body ended within them.
-async fn read_off<B: Body<Data = Bytes> + Unpin>(body: &mut B, left: &mut usize) -> bool {
-    while *left > 0 {
+/// Discards up to `remaining` bytes. Returns whether the body ended within them.
+async fn drain<B: Body<Data = Bytes> + Unpin>(body: &mut B, remaining: &mut usize) -> bool {
+    while *remaining > 0 {
         match body.frame().await {
-            Some(Ok(frame)) => *left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len)),
+            Some(Ok(frame)) => *remaining = remaining.saturating_sub(frame.data_ref().map_or(0, Bytes::len)),
             Some(Err(_)) | None => return true,
         }
     }
@@ -179,8 +191,8 @@ mod tests {
 
     use super::*;
     use crate::memory::gauge::BufferGauge;
-    use crate::reply::Refusal;
-    use crate::server::usage::Usage;
+    use crate::reply::HttpError;
+    use crate::server::activity::Activity;
 
     type Frames = mpsc::UnboundedReceiver<Bytes>;
 
@@ -191,21 +203,21 @@ mod tests {
     }
 
     fn refusal() -> Reply {
-        Refusal::new(ErrorCode::Forbidden, "no").into_reply()
+        HttpError::new(ErrorCode::Forbidden, "no").into_reply()
     }
 
-    fn says_close<T>(reply: &Response<T>) -> bool {
+    fn closes_connection<T>(reply: &Response<T>) -> bool {
         reply.headers().get(CONNECTION).is_some_and(|value| value == "close")
     }
 
     #[tokio::test]
-    async fn an_answer_ends_the_connection_unless_the_body_is_over() {
+    async fn unfinished_body_closes_the_connection() {
         let part = Bytes::from(vec![7; 1 << 20]);
         let too_many = DRAINED_BODY_BYTES_MAX / part.len() + 1;
-        let in_work = Usage::new(BufferGauge::default(), ManualClock::at(0)).begin();
+        let in_flight = Activity::new(BufferGauge::default(), ManualClock::at(0)).begin();
         // (parts sent, whether more may follow, expects 100 Continue, received it, response closes the
         // connection)
-        for (parts, open, expect, is_told, closes) in [
+        for (parts, open, expect, announces_close, closes) in [
             (3, false, false, false, false),
             (3, true, false, false, true),
             (too_many, false, false, false, true),
@@ -221,13 +233,17 @@ mod tests {
             }
             let (head, ()) = head.body(()).unwrap().into_parts();
             let (mut request, unread) = RequestBody::new(body(frames), &head);
-            if is_told {
+            if announces_close {
                 request.frame().await.unwrap().unwrap();
             }
             drop(request);
             let (mut reply, tasks) = (refusal(), TaskTracker::new());
-            unread.settle(&mut reply, &tasks, &in_work).await;
-            assert_eq!(says_close(&reply), closes, "{parts} parts, more to come: {open}, waits: {expect}");
+            unread.settle(&mut reply, &tasks, &in_flight).await;
+            assert_eq!(
+                closes_connection(&reply),
+                closes,
+                "{parts} parts, more to come: {open}, waits: {expect}"
+            );
             drop(sender);
             tasks.close();
             tasks.wait().await;
@@ -235,30 +251,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_read_behind_an_answer_counts_as_no_head_and_then_the_connection_rests() {
-        let (heads, clock) = (BufferGauge::default(), ManualClock::at(0));
-        let usage = Usage::new(heads.clone(), clock.clone());
-        let in_work = usage.begin();
+    async fn background_drain_keeps_the_connection_busy() {
+        let (partial_headers, clock) = (BufferGauge::default(), ManualClock::at(0));
+        let activity = Activity::new(partial_headers.clone(), clock.clone());
+        let in_flight = activity.begin();
         let (sender, frames) = mpsc::unbounded_channel();
         let (head, ()) = Request::new(()).into_parts();
         let (request, unread) = RequestBody::new(body(frames), &head);
         drop(request);
         let (mut reply, tasks) = (refusal(), TaskTracker::new());
-        unread.settle(&mut reply, &tasks, &in_work).await;
-        drop((reply, in_work));
+        unread.settle(&mut reply, &tasks, &in_flight).await;
+        drop((reply, in_flight));
         clock.advance(Duration::from_secs(1));
-        usage.note_read(1 << 20).unwrap();
-        assert_eq!((heads.held(), usage.idle_for()), (0, Duration::ZERO));
+        activity.record_read(1 << 20).unwrap();
+        assert_eq!((partial_headers.held(), activity.idle_for()), (0, Duration::ZERO));
         drop(sender);
         tasks.close();
         tasks.wait().await;
         clock.advance(Duration::from_secs(1));
-        usage.note_read(10).unwrap();
-        assert_eq!((heads.held(), usage.idle_for()), (10, Duration::from_secs(1)));
+        activity.record_read(10).unwrap();
+        assert_eq!((partial_headers.held(), activity.idle_for()), (10, Duration::from_secs(1)));
     }
 
     #[tokio::test]
-    async fn a_body_that_was_read_to_its_end_says_nothing() {
+    async fn fully_read_body_keeps_the_connection() {
         let (sender, frames) = mpsc::unbounded_channel();
         sender.send(Bytes::from_static(b"all")).unwrap();
         drop(sender);
@@ -266,8 +282,8 @@ mod tests {
         let (request, unread) = RequestBody::new(body(frames), &head);
         assert_eq!(request.collect().await.unwrap().to_bytes(), "all");
         let mut reply = refusal();
-        let in_work = Usage::new(BufferGauge::default(), ManualClock::at(0)).begin();
-        unread.settle(&mut reply, &TaskTracker::new(), &in_work).await;
-        assert!(!says_close(&reply));
+        let in_flight = Activity::new(BufferGauge::default(), ManualClock::at(0)).begin();
+        unread.settle(&mut reply, &TaskTracker::new(), &in_flight).await;
+        assert!(!closes_connection(&reply));
     }
 }

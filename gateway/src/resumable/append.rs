@@ -12,14 +12,14 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::REFS_PER_ROW_MAX;
 use http_body::Body;
 
+use super::data::{Target, add_to_upload, last_chunk};
 use super::piece::receive;
-use super::stored::{Target, give, last_chunk};
-use super::{CHUNK, Ongoing, path_of};
+use super::{CHUNK, UploadHandle, path_of};
 use crate::app::App;
-use crate::ingest::chunk::{Chunker, FullChunk};
+use crate::ingest::chunk::{BufferedChunk, Chunker};
 use crate::ingest::digest::Digest;
-use crate::ingest::large::Gathering;
-use crate::ingest::store::{Place, chunk_of, hash_of, own_or_append_at};
+use crate::ingest::large::BodyIngest;
+use crate::ingest::store::{Destination, chunk_of, hash_of, reuse_or_append};
 
 /// Maximum pieces of a partial chunk. One more causes them to be merged.
 const PARTS_MAX: u64 = REFS_PER_ROW_MAX as u64 - 1;
@@ -35,15 +35,15 @@ pub(crate) struct Appended {
 
 /// Returns the offset of the next chunk to store: the end of the upload for another piece, or the start of
 /// the partial chunk if that will be replaced.
-fn begins_at(upload: &Upload, coming: Option<u64>) -> u64 {
-    let had = upload.seen.bytes;
-    let full = had - had % CHUNK;
-    let parts = u64::from(upload.seen.chunks).saturating_sub(had / CHUNK);
-    let stays_small = |coming: u64| {
-        let end = had.saturating_add(coming);
-        coming == 0 || (parts < PARTS_MAX && end < full + CHUNK && upload.size != Some(end))
+fn next_chunk_offset(upload: &Upload, incoming: Option<u64>) -> u64 {
+    let received_bytes = upload.progress.bytes;
+    let full = received_bytes - received_bytes % CHUNK;
+    let parts = u64::from(upload.progress.chunks).saturating_sub(received_bytes / CHUNK);
+    let stays_partial = |incoming: u64| {
+        let end = received_bytes.saturating_add(incoming);
+        incoming == 0 || (parts < PARTS_MAX && end < full + CHUNK && upload.size != Some(end))
     };
-    if coming.is_some_and(stays_small) { had } else { full }
+    if incoming.is_some_and(stays_partial) { received_bytes } else { full }
 }
 
 /// Appends a body to an upload, keeping the received data if the body is interrupted. Must run in its own
@@ -53,43 +53,44 @@ fn begins_at(upload: &Upload, coming: Option<u64>) -> u64 {
 /// Fails only if the append cannot start. Later errors are returned in `Appended`.
 pub(crate) async fn append<B>(
     app: &Arc<App>,
-    at: &Ongoing,
+    handle: &UploadHandle,
     upload: &Upload,
     mut chunker: Chunker<B>,
 ) -> Result<Appended, Failure>
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    let (had, offset) = (upload.seen.bytes, begins_at(upload, chunker.announced()));
-    if offset < had {
-        chunker.begin_with(last_chunk(app, &at.caller, upload).await?);
+    let (received_bytes, offset) =
+        (upload.progress.bytes, next_chunk_offset(upload, chunker.declared_length()));
+    if offset < received_bytes {
+        chunker.prepend(last_chunk(app, &handle.caller, upload).await?);
     }
     let session = app.deps.filer.session().await?;
-    let mut going = Going { app, at, upload, session, offset, end: had };
+    let mut state = AppendState { app, handle, upload, session, offset, end: received_bytes };
     let mut waiting = None;
     loop {
         // Receive the next chunk while the previous one is being stored.
-        let coming = async { Ok::<_, Failure>(chunker.next().await) };
-        let fault = match tokio::try_join!(coming, going.store(waiting.take())) {
+        let incoming = async { Ok::<_, Failure>(chunker.next().await) };
+        let fault = match tokio::try_join!(incoming, state.store(waiting.take())) {
             Ok((Ok(Some(chunk)), ())) => {
                 waiting = Some(chunk);
                 continue;
             }
-            Ok((Ok(None), ())) => return Ok(Appended { end: going.end, fault: None }),
+            Ok((Ok(None), ())) => return Ok(Appended { end: state.end, fault: None }),
             Ok((Err(fault), ())) => {
-                let rest = chunker.rest().await;
-                going.store(rest).await.err().unwrap_or_else(|| fault.into())
+                let rest = chunker.take_partial().await;
+                state.store(rest).await.err().unwrap_or_else(|| fault.into())
             }
             Err(failure) => failure,
         };
-        return Ok(Appended { end: going.end, fault: Some(fault) });
+        return Ok(Appended { end: state.end, fault: Some(fault) });
     }
 }
 
 /// The state of an append in progress.
-struct Going<'a> {
+struct AppendState<'a> {
     app: &'a App,
-    at: &'a Ongoing,
+    handle: &'a UploadHandle,
     upload: &'a Upload,
     session: Arc<Session>,
     /// Offset of the next chunk.
@@ -98,8 +99,8 @@ struct Going<'a> {
     end: u64,
 }
 
-impl Going<'_> {
-    async fn store(&mut self, full: Option<FullChunk>) -> Result<(), Failure> {
+impl AppendState<'_> {
+    async fn store(&mut self, full: Option<BufferedChunk>) -> Result<(), Failure> {
         let Some(mut full) = full else { return Ok(()) };
         let end = self.offset + full.data.len() as u64;
         // The chunk may contain only bytes that were already stored.
@@ -108,10 +109,11 @@ impl Going<'_> {
         }
         self.app.meters.received_bytes.increment(end - self.end);
         let chunk = chunk_of(hash_of(&full.data).await?, &full.data)?;
-        let place = Place::beside(path_of(self.upload), end - self.end);
-        let reference = own_or_append_at(self.app, &self.at.caller, (chunk, place), &mut full).await?;
-        let target = Target { upload: self.at.id, offset: self.offset, behind: Some(self.end) };
-        give(self.app, (&self.at.caller, &self.session), target, (reference, &mut full)).await?;
+        let destination = Destination::adding(path_of(self.upload), end - self.end);
+        let reference =
+            reuse_or_append(self.app, &self.handle.caller, (chunk, destination), &mut full).await?;
+        let target = Target { upload: self.handle.id, offset: self.offset, expected_size: Some(self.end) };
+        add_to_upload(self.app, (&self.handle.caller, &self.session), target, (reference, &mut full)).await?;
         (self.offset, self.end) = (end, end);
         Ok(())
     }
@@ -121,9 +123,9 @@ impl Going<'_> {
 ///
 /// # Errors
 /// Returns `digest_mismatch`, or any error from the body, the volume servers or the filer.
-pub(crate) async fn append_whole<B>(
+pub(crate) async fn append_atomically<B>(
     app: &Arc<App>,
-    at: &Ongoing,
+    handle: &UploadHandle,
     upload: &Upload,
     digest: Digest,
     mut chunker: Chunker<B>,
@@ -131,31 +133,30 @@ pub(crate) async fn append_whole<B>(
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    let (had, announced) = (upload.seen.bytes, chunker.announced());
-    let offset = begins_at(upload, announced);
+    let (received_bytes, declared_length) = (upload.progress.bytes, chunker.declared_length());
+    let offset = next_chunk_offset(upload, declared_length);
     // One command must be able to adopt all the chunks.
-    let most = REFS_PER_ROW_MAX as u64 * CHUNK;
-    if announced.is_none_or(|coming| coming > most - CHUNK) {
-        let text = format!(
-            "bytes with a checksum come with their Content-Length, and at most {} at once",
-            most - CHUNK
-        );
-        return Err(Failure::new(ErrorCode::TooLarge, text));
+    let size_max = REFS_PER_ROW_MAX as u64 * CHUNK;
+    if declared_length.is_none_or(|incoming| incoming > size_max - CHUNK) {
+        let message =
+            format!("a body with a checksum needs a Content-Length of at most {} bytes", size_max - CHUNK);
+        return Err(Failure::new(ErrorCode::TooLarge, message));
     }
-    if offset < had {
-        chunker.begin_with(last_chunk(app, &at.caller, upload).await?);
+    if offset < received_bytes {
+        chunker.prepend(last_chunk(app, &handle.caller, upload).await?);
     }
-    let gathering = Gathering {
+    let ingest = BodyIngest {
         app: Arc::clone(app),
-        caller: at.caller,
+        caller: handle.caller,
         session: app.deps.filer.session().await?,
-        announced: None,
+        declared_length: None,
         digest: Some(digest),
-        before: (had - offset) as usize,
-        most,
+        prefix_bytes: (received_bytes - offset) as usize,
+        size_max,
         path: path_of(upload).map(str::to_owned),
         is_put: false,
     };
-    receive(gathering, &mut chunker, Target { upload: at.id, offset, behind: Some(had) }).await?;
-    Ok(Appended { end: had + announced.unwrap_or_default(), fault: None })
+    receive(ingest, &mut chunker, Target { upload: handle.id, offset, expected_size: Some(received_bytes) })
+        .await?;
+    Ok(Appended { end: received_bytes + declared_length.unwrap_or_default(), fault: None })
 }

@@ -2,14 +2,14 @@
 //! continue it.
 
 pub(crate) mod append;
-pub(crate) mod check;
 pub(crate) mod complete;
-mod cut;
+pub(crate) mod data;
 pub(crate) mod piece;
 pub(crate) mod ranges;
-pub(crate) mod stored;
+mod rechunk;
+pub(crate) mod rereads;
 
-use hay_client::filer::{FoundUpload, NewUpload, PutFile, Upload};
+use hay_client::filer::{BeginUpload, PutFile, Upload, UploadStatus};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ManifestId, PrincipalId, TenantId, UploadId};
 use hay_common::limits::CHUNK_BYTES_MAX;
@@ -17,14 +17,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::app::{App, token};
 use crate::auth::Authenticated;
-use crate::ingest::behind::behind;
+use crate::ingest::links::follow_link;
 
 /// Size of a full chunk in bytes.
 pub(crate) const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
 
 /// Gateway data that the filer stores with an upload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Note {
+pub(crate) struct UploadNote {
     /// The requested path, with its tree prefix. A link may have resolved it to another path.
     pub(crate) path: String,
     /// The tus `Upload-Metadata` header.
@@ -34,13 +34,13 @@ pub(crate) struct Note {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) concat: String,
     /// The content hash of the chunks as sent, if the file was rechunked.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(crate) sent: String,
+    #[serde(rename = "sent", default, skip_serializing_if = "String::is_empty")]
+    pub(crate) fixed_chunk_hash: String,
 }
 
-impl Note {
-    /// The inverse of [`Note::to_text`].
-    pub(crate) fn of(text: &str) -> Self {
+impl UploadNote {
+    /// The inverse of [`UploadNote::to_text`].
+    pub(crate) fn parse(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_default()
     }
 
@@ -52,33 +52,33 @@ impl Note {
 
 /// A handle to an upload, as identified in a URL.
 #[derive(Clone, Copy)]
-pub(crate) struct Ongoing {
+pub(crate) struct UploadHandle {
     pub(crate) id: UploadId,
     /// The caller, switched to the destination's tree.
     pub(crate) caller: Authenticated,
     /// The principal that started the upload, in handles given to the tree's managers. They may only abort
     /// it.
-    pub(crate) begun_by: Option<PrincipalId>,
+    pub(crate) started_by: Option<PrincipalId>,
 }
 
-impl Ongoing {
-    /// The inverse of [`Ongoing::name`].
+impl UploadHandle {
+    /// The inverse of [`UploadHandle::name`].
     ///
     /// # Errors
     /// Returns `not_found` for a malformed name.
     pub(crate) fn parse(caller: Authenticated, name: &str) -> Result<Self, Failure> {
-        let unknown = || Failure::new(ErrorCode::NotFound, "there is no such upload");
+        let unknown = || Failure::new(ErrorCode::NotFound, "upload not found");
         let (name, by) = name.split_once('-').map_or((name, None), |(name, by)| (name, Some(by)));
-        let begun_by = by.map(|by| {
+        let started_by = by.map(|by| {
             let bytes = hex::decode(by).unwrap_or_default();
             PrincipalId::from_slice(&bytes).ok_or_else(unknown)
         });
-        let begun_by = begun_by.transpose()?;
+        let started_by = started_by.transpose()?;
         let bytes = hex::decode(name).unwrap_or_default();
         let (id, tree) = bytes.split_at_checked(16).unwrap_or_default();
         match (UploadId::from_slice(id), TenantId::from_slice(tree)) {
-            (Some(id), None) if tree.is_empty() => Ok(Self { id, caller, begun_by }),
-            (Some(id), Some(tree)) => Ok(Self { id, caller: caller.in_tree(tree), begun_by }),
+            (Some(id), None) if tree.is_empty() => Ok(Self { id, caller, started_by }),
+            (Some(id), Some(tree)) => Ok(Self { id, caller: caller.in_tree(tree), started_by }),
             _ => Err(unknown()),
         }
     }
@@ -87,33 +87,34 @@ impl Ongoing {
     /// request.
     ///
     /// # Errors
-    /// Returns `unauthenticated`. See also [`Ongoing::parse`].
+    /// Returns `unauthenticated`. See also [`UploadHandle::parse`].
     pub(crate) async fn named(app: &App, caller: Authenticated, name: &str) -> Result<Self, Failure> {
         app.whoami(&caller).await?;
         Self::parse(caller, name)
     }
 
-    /// Formats the name used in URLs: the ID, the tree if it is not the caller's own, and `begun_by` if it is
-    /// set.
+    /// Formats the name used in URLs: the ID, the tree if it is not the caller's own, and `started_by` if it
+    /// is set.
     pub(crate) fn name(&self) -> String {
         let tree = self.caller.tree().map(|tree| hex::encode(tree.as_bytes())).unwrap_or_default();
-        let begun_by = self.begun_by.map(|id| format!("-{}", hex::encode(id.as_bytes()))).unwrap_or_default();
-        hex::encode(self.id.as_bytes()) + &tree + &begun_by
+        let started_by =
+            self.started_by.map(|id| format!("-{}", hex::encode(id.as_bytes()))).unwrap_or_default();
+        hex::encode(self.id.as_bytes()) + &tree + &started_by
     }
 
     /// Aborts the upload.
     ///
     /// # Errors
-    /// See [`Ongoing::open`].
+    /// See [`UploadHandle::open`].
     pub(crate) async fn abort(&self, app: &App) -> Result<(), Failure> {
-        app.deps.filer.abort_upload(token(&self.caller), self.id, self.begun_by).await
+        app.deps.filer.abort_upload(token(&self.caller), self.id, self.started_by).await
     }
 
     /// Fetches the upload's state.
     ///
     /// # Errors
     /// Returns `not_found`, also for another principal's upload.
-    pub(crate) async fn find(&self, app: &App) -> Result<FoundUpload, Failure> {
+    pub(crate) async fn find(&self, app: &App) -> Result<UploadStatus, Failure> {
         app.deps.filer.upload(token(&self.caller), self.id).await
     }
 
@@ -123,14 +124,14 @@ impl Ongoing {
     /// Returns `upload_conflict` if it is complete.
     pub(crate) async fn open(&self, app: &App) -> Result<Upload, Failure> {
         match self.find(app).await? {
-            FoundUpload::Open(upload) => Ok(upload),
-            FoundUpload::Done(..) => Err(is_complete()),
+            UploadStatus::Open(upload) => Ok(upload),
+            UploadStatus::Done { .. } => Err(already_complete()),
         }
     }
 }
 
-fn is_complete() -> Failure {
-    Failure::new(ErrorCode::UploadConflict, "the upload is complete: it takes nothing more")
+fn already_complete() -> Failure {
+    Failure::new(ErrorCode::UploadConflict, "the upload is already complete")
 }
 
 /// The manifest that holds an upload's chunks.
@@ -144,16 +145,20 @@ fn path_of(upload: &Upload) -> Option<&str> {
 }
 
 /// Starts an upload, following a link in its path.
-pub(crate) async fn begin(app: &App, caller: Authenticated, new: NewUpload) -> Result<Ongoing, Failure> {
-    let id = new.id;
-    let (begun, caller) = match app.deps.filer.begin_upload(token(&caller), new.clone()).await {
-        Err(refused) if refused.code == ErrorCode::IsLink => {
-            let (path, there) = behind(app, &caller, &new.put.path, refused).await?;
-            let new = NewUpload { put: PutFile { path, ..new.put }, ..new };
-            (app.deps.filer.begin_upload(token(&there), new).await?, there)
+pub(crate) async fn begin(
+    app: &App,
+    caller: Authenticated,
+    new: BeginUpload,
+) -> Result<UploadHandle, Failure> {
+    let id = new.upload;
+    let (existing_id, caller) = match app.deps.filer.begin_upload(token(&caller), new.clone()).await {
+        Err(error) if error.code == ErrorCode::IsLink => {
+            let (path, target_caller) = follow_link(app, &caller, &new.file.path, error).await?;
+            let new = BeginUpload { file: PutFile { path, ..new.file }, ..new };
+            (app.deps.filer.begin_upload(token(&target_caller), new).await?, target_caller)
         }
-        begun => (begun?, caller),
+        result => (result?, caller),
     };
     // An idempotent retry gets the ID of the original upload.
-    Ok(Ongoing { id: begun.unwrap_or(id), caller, begun_by: None })
+    Ok(UploadHandle { id: existing_id.unwrap_or(id), caller, started_by: None })
 }

@@ -3,102 +3,105 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hay_client::filer::{Arrived, Upload};
+use hay_client::filer::{ChunkSource, Upload};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ManifestId;
 use hay_common::limits::FILE_BYTES_MAX;
 use http_body::Body;
 
-use super::stored::{Target, give};
-use super::{Ongoing, path_of};
+use super::data::{Target, add_to_upload};
+use super::{UploadHandle, path_of};
 use crate::app::{App, token};
 use crate::ingest::chunk::Chunker;
 use crate::ingest::digest::Digest;
-use crate::ingest::large::{Gathering, counted};
+use crate::ingest::large::{BodyIngest, rejected_bytes};
 
 /// Returns a piece's offset in the file and its length. The length is exact if the total size is known, and
 /// otherwise a maximum.
 ///
 /// # Errors
 /// Returns `invalid_argument` if the number is out of range, and `upload_conflict` for a sequential upload.
-pub(crate) fn place_of(upload: &Upload, number: u64) -> Result<(u64, u64), Failure> {
+pub(crate) fn piece_bounds(upload: &Upload, number: u64) -> Result<(u64, u64), Failure> {
     let Some(piece) = upload.piece_bytes.map(u64::from) else {
-        let text = "this upload comes in order, and has no chunks with numbers: see docs/uploads.md";
-        return Err(Failure::new(ErrorCode::UploadConflict, text));
+        let message = "this upload is sequential and has no numbered chunks; see docs/uploads.md";
+        return Err(Failure::new(ErrorCode::UploadConflict, message));
     };
     let size = upload.size.unwrap_or(FILE_BYTES_MAX);
     match number.checked_mul(piece).filter(|offset| *offset < size) {
         Some(offset) => Ok((offset, piece.min(size - offset))),
         None => Err(Failure::new(
             ErrorCode::InvalidArgument,
-            format!("there is no chunk {number}: the upload has {}, from 0 on", size.div_ceil(piece)),
+            format!(
+                "chunk {number} is out of range: the upload has {} chunks, numbered from 0",
+                size.div_ceil(piece)
+            ),
         )),
     }
 }
 
-/// Checks a piece's `length` against the expected length `most`.
+/// Checks a piece's `length` against the expected length `size_max`.
 ///
 /// # Errors
 /// Returns `invalid_argument` on a mismatch.
-pub(crate) fn check_length(upload: &Upload, (length, most): (u64, u64)) -> Result<(), Failure> {
-    if length == most || (upload.size.is_none() && (1..most).contains(&length)) {
+pub(crate) fn check_length(upload: &Upload, (length, size_max): (u64, u64)) -> Result<(), Failure> {
+    if length == size_max || (upload.size.is_none() && (1..size_max).contains(&length)) {
         return Ok(());
     }
-    let text = format!("this chunk has {most} bytes, and {length} are sent");
-    Err(Failure::new(ErrorCode::InvalidArgument, text))
+    let message = format!("this chunk must have {size_max} bytes, but the body has {length}");
+    Err(Failure::new(ErrorCode::InvalidArgument, message))
 }
 
-/// Receives a body and adds it to an upload atomically. Must run in its own task, like [`Gathering::run`].
+/// Receives a body and adds it to an upload atomically. Must run in its own task, like [`BodyIngest::run`].
 pub(super) async fn receive<B>(
-    gathering: Gathering,
+    ingest: BodyIngest,
     chunker: &mut Chunker<B>,
     target: Target,
 ) -> Result<(), Failure>
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    let manifest = ManifestId::from_random(gathering.app.deps.random.u128());
-    let outcome = gathering.run(manifest, chunker).await?;
-    let Gathering { app, caller, session, .. } = &gathering;
+    let manifest = ManifestId::from_random(ingest.app.deps.random.u128());
+    let outcome = ingest.run(manifest, chunker).await?;
+    let BodyIngest { app, caller, session, .. } = &ingest;
     if let Some(mut single) = outcome.single {
         let chunk = (single.reference, &mut single.arrived.chunk);
-        return give(app, (caller, session), target, chunk).await;
+        return add_to_upload(app, (caller, session), target, chunk).await;
     }
     if outcome.referenced == 0 {
-        return Err(Failure::new(ErrorCode::InvalidArgument, "a chunk has at least one byte"));
+        return Err(Failure::new(ErrorCode::InvalidArgument, "a chunk must not be empty"));
     }
-    let take = target.take(Arrived::Gathered(manifest));
-    let taken = app.deps.filer.take_chunks(token(caller), session, take).await;
-    if let Err(refused) = &taken {
-        gathering.discard(Some((manifest, counted(refused, outcome.stored_bytes))), Vec::new()).await;
+    let command = target.command(ChunkSource::Manifest(manifest));
+    let taken = app.deps.filer.add_chunks(token(caller), session, command).await;
+    if let Err(error) = &taken {
+        ingest.discard(Some((manifest, rejected_bytes(error, outcome.stored_bytes))), Vec::new()).await;
     }
     taken
 }
 
-/// Receives the piece at `offset`, which has at most `most` bytes.
+/// Receives the piece at `offset`, which has at most `size_max` bytes.
 ///
 /// # Errors
 /// Returns any error from the body, the volume servers or the filer. The upload is then unchanged.
-pub(crate) async fn take<B>(
+pub(crate) async fn store<B>(
     app: &Arc<App>,
-    (at, upload): (&Ongoing, &Upload),
-    (offset, most): (u64, u64),
+    (handle, upload): (&UploadHandle, &Upload),
+    (offset, size_max): (u64, u64),
     digest: Option<[u8; 32]>,
     mut chunker: Chunker<B>,
 ) -> Result<(), Failure>
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    let gathering = Gathering {
+    let ingest = BodyIngest {
         app: Arc::clone(app),
-        caller: at.caller,
+        caller: handle.caller,
         session: app.deps.filer.session().await?,
-        announced: chunker.announced(),
+        declared_length: chunker.declared_length(),
         digest: digest.map(Digest::Sha256),
-        before: 0,
-        most,
+        prefix_bytes: 0,
+        size_max,
         path: path_of(upload).map(str::to_owned),
         is_put: false,
     };
-    receive(gathering, &mut chunker, Target { upload: at.id, offset, behind: None }).await
+    receive(ingest, &mut chunker, Target { upload: handle.id, offset, expected_size: None }).await
 }

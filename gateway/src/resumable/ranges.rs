@@ -1,19 +1,19 @@
 //! Reports which pieces of an upload have been received.
 
-use hay_client::filer::{Upload, UploadRun};
+use hay_client::filer::{Run, Upload};
 use hay_common::error::{ErrorCode, Failure};
 
-use super::Ongoing;
+use super::UploadHandle;
 use crate::app::{App, token};
 
 /// Maximum ranges listed in an error message.
-const NAMED_MAX: usize = 16;
+const LISTED_RANGES_MAX: usize = 16;
 
 /// An inclusive range of piece numbers.
 pub(crate) type Range = (u64, u64);
 
 /// Returns the pieces that a run of chunks covers.
-fn pieces(run: &UploadRun, piece_bytes: u64) -> Range {
+fn pieces(run: &Run, piece_bytes: u64) -> Range {
     (run.offset / piece_bytes, (run.offset + run.bytes).saturating_sub(1) / piece_bytes)
 }
 
@@ -29,7 +29,7 @@ fn push(ranges: &mut Vec<Range>, (first, last): Range) {
 /// continue if there are more.
 pub(crate) async fn received(
     app: &App,
-    at: &Ongoing,
+    handle: &UploadHandle,
     upload: &Upload,
     mut from: u32,
     max: usize,
@@ -37,7 +37,7 @@ pub(crate) async fn received(
     let piece_bytes = upload.piece_bytes.map_or(u64::MAX, u64::from);
     let mut ranges = Vec::new();
     loop {
-        let page = app.deps.filer.upload_chunks(token(&at.caller), at.id, from, false).await?;
+        let page = app.deps.filer.upload_chunks(token(&handle.caller), handle.id, from, false).await?;
         for run in &page.runs {
             let before = ranges.len();
             push(&mut ranges, pieces(run, piece_bytes));
@@ -69,29 +69,36 @@ pub(crate) fn missing(received: &[Range], count: u64) -> Vec<Range> {
 }
 
 /// Formats ranges for an error message, as in `0, 2 to 7`.
-fn named(ranges: &[Range]) -> String {
+fn format_ranges(ranges: &[Range]) -> String {
     let name =
         |(first, last): &Range| if first == last { first.to_string() } else { format!("{first} to {last}") };
-    let names: Vec<String> = ranges.iter().take(NAMED_MAX).map(name).collect();
-    names.join(", ") + if ranges.len() > NAMED_MAX { " and others" } else { "" }
+    let names: Vec<String> = ranges.iter().take(LISTED_RANGES_MAX).map(name).collect();
+    names.join(", ") + if ranges.len() > LISTED_RANGES_MAX { " and others" } else { "" }
 }
 
 /// Builds the error that explains what an upload is missing.
 ///
 /// # Errors
 /// Fails if the received ranges cannot be fetched.
-pub(crate) async fn why_incomplete(app: &App, at: &Ongoing, upload: &Upload) -> Result<Failure, Failure> {
-    let bytes = upload.seen.bytes;
+pub(crate) async fn incomplete_error(
+    app: &App,
+    handle: &UploadHandle,
+    upload: &Upload,
+) -> Result<Failure, Failure> {
+    let bytes = upload.progress.bytes;
     let Some(piece_bytes) = upload.piece_bytes.map(u64::from) else {
         let of = upload.size.map(|size| format!(" of {size}")).unwrap_or_default();
-        return Ok(Failure::new(ErrorCode::UploadIncomplete, format!("only {bytes} bytes{of} have come")));
+        return Ok(Failure::new(
+            ErrorCode::UploadIncomplete,
+            format!("only {bytes} bytes{of} have been received"),
+        ));
     };
-    let (received, next) = received(app, at, upload, 0, usize::MAX).await?;
+    let (received, next) = received(app, handle, upload, 0, usize::MAX).await?;
     let last = received.last().map_or(0, |(_, last)| last + 1);
     let count = upload.size.map_or(last, |size| size.div_ceil(piece_bytes));
     let text = match missing(&received, count).as_slice() {
-        [] if next.is_none() => "a chunk before the last one has less bytes than the others".to_owned(),
-        ranges => format!("of {count} chunks these have not come: {}", named(ranges)),
+        [] if next.is_none() => "a chunk other than the last is shorter than the chunk size".to_owned(),
+        ranges => format!("missing chunks (of {count}): {}", format_ranges(ranges)),
     };
     Ok(Failure::new(ErrorCode::UploadIncomplete, text))
 }
@@ -101,8 +108,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_named_by_what_has_come_of_them() {
-        let run = |offset, bytes| UploadRun { first: 0, chunks: 1, offset, bytes };
+    fn received_and_missing_ranges_are_computed() {
+        let run = |offset, bytes| Run { first: 0, chunks: 1, offset, bytes };
         for (run, expected) in
             [(run(0, 10), (0, 0)), (run(0, 11), (0, 1)), (run(20, 5), (2, 2)), (run(20, 35), (2, 5))]
         {
@@ -117,8 +124,8 @@ mod tests {
         assert_eq!(missing(&ranges, 10), [(3, 3), (8, 8)]);
         assert_eq!(missing(&[], 3), [(0, 2)]);
         assert_eq!(missing(&[], 0), []);
-        assert_eq!(named(&[(3, 3), (8, 9)]), "3, 8 to 9");
+        assert_eq!(format_ranges(&[(3, 3), (8, 9)]), "3, 8 to 9");
         let many: Vec<Range> = (0..17).map(|n| (2 * n, 2 * n)).collect();
-        assert!(named(&many).ends_with("28, 30 and others"));
+        assert!(format_ranges(&many).ends_with("28, 30 and others"));
     }
 }

@@ -7,82 +7,72 @@
 use std::sync::Arc;
 
 use futures::{FutureExt, Stream, StreamExt};
-use hay_client::filer::{Caller, List, Page, Resolved};
-use hay_client::on_its_own;
+use hay_api::{self as api, ArchiveFormat};
+use hay_client::filer::{Caller, ListQuery, Page, Resolved};
+use hay_client::run_in_task;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::limits::{ARCHIVE_LACKS_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_INLINE_MAX};
+use hay_common::limits::{ARCHIVE_SKIPPED_REPORT_BYTES_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_INLINE_MAX};
 use hay_common::model::{EntryInfo, EntryKind};
 use http::header::{CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE, TRAILER};
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use tokio::sync::{mpsc, oneshot};
 
-use super::read::{content, wanted};
-use super::table::{Operation, Who, run};
-use super::{Ask, tree};
+use super::table::{AccessLevel, HttpRequest, Operation, handler};
+use super::tree;
 use crate::app::{App, token};
-use crate::archive::{Archive, ArchiveFormat, Member, entry_name};
+use crate::archive::{Archive, ArchiveEntry, entry_name, index_bytes};
 use crate::auth::Authenticated;
-use crate::download::relay::{Piece, pass, relay, send};
-use crate::limits::{ARCHIVE_FILES_AHEAD, ARCHIVE_INDEX_BYTES_MAX, DOWNLOAD_PIECE_BYTES};
-use crate::memory::archives::ArchivePlace;
+use crate::download::producer::{StreamItem, forward, send, spawn_producer};
+use crate::limits::{ARCHIVE_INDEX_BYTES_MAX, ARCHIVE_PREFETCH_FILES, DOWNLOAD_PIECE_BYTES};
+use crate::memory::archives::ArchivePermit;
 use crate::meters::RouteLabel;
+use crate::operations::read::{ChunkPage, FoundEntry, read_range};
 use crate::reply::entry::sandbox;
-use crate::reply::{Refusal, Reply, ReplyBody};
+use crate::reply::{HttpError, Reply, ReplyBody};
 use crate::request::json;
 use crate::request::path::TreePath;
 
 /// Trailer with the number of files omitted from the archive.
-const LEFT_OUT: HeaderName = HeaderName::from_static("x-haystore-left-out");
+const OMITTED_TRAILER: HeaderName = HeaderName::from_static("x-haystore-left-out");
 
-pub(super) fn calls() -> Vec<Operation> {
+pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::post("/api/nfs/archive", "archiveDirectory", Who::Viewer)
-            .to(run!(call => archive(call.app, call.caller, call.ask)))
-            .takes::<Archiving>()
-            .gives_bytes(ArchiveFormat::Tar.media_type(), [200])
-            .gives_bytes(ArchiveFormat::Zip.media_type(), [200])
-            .about("Streams a directory tree as a tar or zip archive.")
-            .fails([ErrorCode::NotDirectory, ErrorCode::TooLarge, ErrorCode::Overloaded])
+        Operation::post("/api/nfs/archive", "archiveDirectory", AccessLevel::Viewer)
+            .handler(handler!(call => archive(call.app, call.caller, call.request)))
+            .json_body::<api::ArchiveRequest>()
+            .binary_response(ArchiveFormat::Tar.media_type(), [200])
+            .binary_response(ArchiveFormat::Zip.media_type(), [200])
+            .summary("Streams a directory tree as a tar or zip archive.")
+            .errors([ErrorCode::NotDirectory, ErrorCode::TooLarge, ErrorCode::Overloaded])
             .label(RouteLabel::Get),
     ]
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct Archiving {
-    /// The directory to archive. Entry names are relative to it.
-    path: String,
-    #[serde(default)]
-    format: ArchiveFormat,
-}
-
-async fn archive(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, Refusal> {
+async fn archive(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
-    let Archiving { path, format } = json::read(ask.body).await?;
-    let (path, caller) = tree::open(app, caller, TreePath::of_json(&path)?).await?;
-    let named = format!("{}{}", path.front(), path.as_str());
-    let mut place = app.archives.place()?;
+    let api::ArchiveRequest { path, format } = json::read(request.body).await?;
+    let (path, caller) = tree::open(app, caller, TreePath::parse_unencoded(&path)?).await?;
+    let full_path = format!("{}{}", path.tree_prefix(), path.as_str());
+    let mut permit = app.archives.acquire()?;
     let directory = path.into_directory().as_str().to_owned();
-    let folder = Arc::new(Folder { app: Arc::clone(app), caller, directory });
-    let first = folder.list(None, LIST_PAGE_INLINE_MAX).await?;
+    let source = Arc::new(ArchiveSource { app: Arc::clone(app), caller, directory });
+    let first = source.list(None, LIST_PAGE_INLINE_MAX).await?;
     if format == ArchiveFormat::Zip {
-        place.reserve(folder.remembered(format, &first).await?)?;
+        permit.reserve(source.index_size(format, &first).await?)?;
     }
-    let (closing, trailers) = oneshot::channel();
+    let (trailer_sender, trailers) = oneshot::channel();
     let archive = Archive::new(format);
-    let (lacks, renamed) = (Report::default(), Report::default());
-    let work = Sending { folder, format, archive, place, remembered: 0, lacks, renamed };
-    let stream = relay(1, |sender| work.run(first, sender, closing)).await?;
-    let mut reply = Response::new(ReplyBody::open(stream, trailers));
+    let (omitted, renamed) = (Report::default(), Report::default());
+    let work = ArchiveWriter { source, format, archive, permit, index_size: 0, omitted, renamed };
+    let stream = spawn_producer(1, |sender| work.run(first, sender, trailer_sender)).await?;
+    let mut reply = Response::new(ReplyBody::chunked(stream, trailers));
     let headers = reply.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(format.media_type()));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     sandbox(headers);
-    headers.insert(TRAILER, HeaderValue::from(LEFT_OUT));
-    if let Ok(value) = HeaderValue::try_from(disposition(&named, format)) {
+    headers.insert(TRAILER, HeaderValue::from(OMITTED_TRAILER));
+    if let Ok(value) = HeaderValue::try_from(disposition(&full_path, format)) {
         headers.insert(CONTENT_DISPOSITION, value);
     }
     Ok(reply)
@@ -92,29 +82,34 @@ async fn archive(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Repl
 fn disposition(directory: &str, format: ArchiveFormat) -> String {
     let name = directory.trim_end_matches('/').rsplit('/').next().filter(|name| !name.is_empty());
     let name = utf8_percent_encode(name.unwrap_or("files"), NON_ALPHANUMERIC);
-    format!("attachment; filename*=UTF-8''{name}.{}", format.ending())
+    format!("attachment; filename*=UTF-8''{name}.{}", format.extension())
 }
 
 /// The directory being archived, and the caller who reads it.
-struct Folder {
+struct ArchiveSource {
     app: Arc<App>,
     caller: Authenticated,
     directory: String,
 }
 
-impl Folder {
+impl ArchiveSource {
     /// Returns the caller for a filer request. Token expiry is checked here because the filer does not know
     /// it.
-    fn asks(&self) -> Result<Caller, Failure> {
-        self.caller.is_still_good(self.app.deps.clock.as_ref())?;
+    fn checked_caller(&self) -> Result<Caller, Failure> {
+        self.caller.check_not_expired(self.app.deps.clock.as_ref())?;
         Ok(token(&self.caller))
     }
 
     async fn list(&self, after: Option<String>, limit: usize) -> Result<Page, Failure> {
-        let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-        let ask =
-            List { directory: self.directory.clone(), prefix: String::new(), recursive: true, limit, after };
-        self.app.deps.filer.list(self.asks()?, ask).await
+        let after = after.unwrap_or_default();
+        let query = ListQuery {
+            directory: self.directory.clone(),
+            prefix: String::new(),
+            recursive: true,
+            limit,
+            after,
+        };
+        self.app.deps.filer.list(self.checked_caller()?, query).await
     }
 
     fn relative<'p>(&self, path: &'p str) -> &'p str {
@@ -127,14 +122,14 @@ impl Folder {
     }
 
     /// Computes the size in bytes of the archive's in-memory index. Stops listing once the limit is exceeded.
-    async fn remembered(&self, format: ArchiveFormat, first: &Page) -> Result<usize, Failure> {
-        let of = |page: &Page| -> usize {
-            page.entries.iter().map(|entry| format.remembers(self.relative(&entry.path))).sum()
+    async fn index_size(&self, format: ArchiveFormat, first: &Page) -> Result<usize, Failure> {
+        let page_bytes = |page: &Page| -> usize {
+            page.entries.iter().map(|entry| index_bytes(format, self.relative(&entry.path))).sum()
         };
-        let (mut bytes, mut after) = (of(first), self.next(first));
+        let (mut bytes, mut after) = (page_bytes(first), self.next(first));
         while after.is_some() && bytes <= ARCHIVE_INDEX_BYTES_MAX {
             let page = self.list(after, LIST_PAGE_DEFAULT).await?;
-            bytes += of(&page);
+            bytes += page_bytes(&page);
             after = self.next(&page);
         }
         Ok(bytes)
@@ -143,41 +138,45 @@ impl Folder {
     /// Resolves the current version of a file and opens its content.
     async fn open(&self, path: String) -> Result<(EntryInfo, ReplyBody), Failure> {
         let filer = &self.app.deps.filer;
-        let Resolved { entry, chunks } = filer.resolve(self.asks()?, wanted(&path, None, false)).await?;
+        let Resolved { entry, chunks } =
+            filer.resolve(self.checked_caller()?, path.clone(), ChunkPage::at(0).into()).await?;
         if entry.kind != EntryKind::File || entry.link.is_some() {
-            return Err(Failure::new(ErrorCode::IsLink, "something else has its place by now"));
+            return Err(Failure::new(ErrorCode::IsLink, "the file was replaced by another kind of entry"));
         }
         let body = match entry.size {
             0 => ReplyBody::empty(),
-            size => content(&self.app, &self.caller, path, entry.clone(), chunks, 0..size).await?,
+            size => {
+                let file = FoundEntry { entry: entry.clone(), chunks, path, caller: self.caller };
+                read_range(&self.app, file, 0..size).await?.into()
+            }
         };
         Ok((entry, body))
     }
 }
 
 /// The fields of a listed entry that the archive needs.
-struct Listed {
+struct ListedEntry {
     path: String,
     kind: EntryKind,
     size: u64,
     modified_ms: u64,
     /// For a file: the listing withheld its content hash, because the caller may not read it.
-    is_closed: bool,
+    is_unreadable: bool,
 }
 
 /// Yields entries in order, opening several small files ahead. Each open runs in its own task: buffered
 /// futures are not polled while the client is slow, and could hold resources that other requests need.
-fn opened_ahead<T, F>(
-    listed: Vec<Listed>,
+fn prefetch_files<T, F>(
+    listed: Vec<ListedEntry>,
     open: impl Fn(String) -> F + Send,
-) -> impl Stream<Item = (Listed, Option<Result<T, Failure>>)> + Send + Unpin
+) -> impl Stream<Item = (ListedEntry, Option<Result<T, Failure>>)> + Send + Unpin
 where
     T: Send + 'static,
     F: Future<Output = Result<T, Failure>> + Send + 'static,
 {
-    let opening = move |entry: Listed| {
+    let opening = move |entry: ListedEntry| {
         let is_small = entry.kind == EntryKind::File && entry.size <= DOWNLOAD_PIECE_BYTES as u64;
-        let opening = is_small.then(|| on_its_own(open(entry.path.clone())));
+        let opening = is_small.then(|| run_in_task(open(entry.path.clone())));
         async move {
             let opened = match opening {
                 Some(opening) => Some(opening.await),
@@ -187,7 +186,7 @@ where
         }
         .boxed()
     };
-    futures::stream::iter(listed).map(opening).buffered(ARCHIVE_FILES_AHEAD)
+    futures::stream::iter(listed).map(opening).buffered(ARCHIVE_PREFETCH_FILES)
 }
 
 /// A list of entries, one per line, that is appended to the archive. Its text is bounded; its count is exact.
@@ -198,9 +197,9 @@ struct Report {
 }
 
 impl Report {
-    fn note(&mut self, line: &str) {
+    fn push(&mut self, line: &str) {
         self.count += 1;
-        if self.text.len() < ARCHIVE_LACKS_BYTES_MAX {
+        if self.text.len() < ARCHIVE_SKIPPED_REPORT_BYTES_MAX {
             self.text.extend([line, "\n"]);
         }
     }
@@ -208,8 +207,8 @@ impl Report {
 
 /// Whether a file that failed to open may be skipped. Transient errors and errors that would affect all files
 /// abort the archive instead.
-fn may_lack(why: &Failure, is_closed: bool) -> bool {
-    match why.code {
+fn may_skip(reason: &Failure, is_unreadable: bool) -> bool {
+    match reason.code {
         ErrorCode::NotFound
         | ErrorCode::IsDirectory
         | ErrorCode::NotDirectory
@@ -217,37 +216,37 @@ fn may_lack(why: &Failure, is_closed: bool) -> bool {
         | ErrorCode::ShareWithdrawn
         | ErrorCode::Corrupt => true,
         // If the listing showed the file as readable, the caller has since lost access to the directory.
-        ErrorCode::Forbidden => is_closed,
+        ErrorCode::Forbidden => is_unreadable,
         _ => false,
     }
 }
 
 /// State of an archive being streamed.
-struct Sending {
-    folder: Arc<Folder>,
+struct ArchiveWriter {
+    source: Arc<ArchiveSource>,
     format: ArchiveFormat,
     archive: Archive,
-    place: ArchivePlace,
+    permit: ArchivePermit,
     /// Current size of the in-memory index, in bytes.
-    remembered: usize,
+    index_size: usize,
     /// Files omitted from the archive.
-    lacks: Report,
+    omitted: Report,
     /// Entries whose names were changed to be safe.
     renamed: Report,
 }
 
-impl Sending {
+impl ArchiveWriter {
     async fn run(
         mut self,
         mut page: Page,
-        sender: mpsc::Sender<Piece>,
-        closing: oneshot::Sender<HeaderMap>,
+        sender: mpsc::Sender<StreamItem>,
+        trailer_sender: oneshot::Sender<HeaderMap>,
     ) -> Result<(), Failure> {
         loop {
-            let after = self.folder.next(&page);
+            let after = self.source.next(&page);
             self.send_page(page, &sender).await?;
             let Some(after) = after else { break };
-            page = self.folder.list(Some(after), LIST_PAGE_INLINE_MAX).await?;
+            page = self.source.list(Some(after), LIST_PAGE_INLINE_MAX).await?;
         }
         let Report { count, text } = &self.renamed;
         if *count > 0 {
@@ -255,43 +254,46 @@ impl Sending {
             self.send_report("renamed", text, &sender).await?;
         }
         // Clients look for this report in the last entry.
-        let Report { count, text } = &self.lacks;
+        let Report { count, text } = &self.omitted;
         if *count > 0 {
             let text = format!("{count} files could not be read and are not in this archive:\n{text}");
             self.send_report("left-out", text, &sender).await?;
         }
         // Clients that ignore trailers find the same information in the archive.
-        let _ = closing.send(HeaderMap::from_iter([(LEFT_OUT, HeaderValue::from(self.lacks.count))]));
+        let _ = trailer_sender
+            .send(HeaderMap::from_iter([(OMITTED_TRAILER, HeaderValue::from(self.omitted.count))]));
         send(&sender, self.archive.end()).await
     }
 
-    async fn send_page(&mut self, page: Page, sender: &mpsc::Sender<Piece>) -> Result<(), Failure> {
+    async fn send_page(&mut self, page: Page, sender: &mpsc::Sender<StreamItem>) -> Result<(), Failure> {
         // Drop the other fields, so that they do not occupy memory while the client is slow.
-        let listed = page.entries.into_iter().map(|entry| Listed {
+        let listed = page.entries.into_iter().map(|entry| ListedEntry {
             path: entry.path,
             kind: entry.kind,
             size: entry.size,
             modified_ms: entry.modified_ms,
-            is_closed: entry.content_hash.is_none(),
+            is_unreadable: entry.content_hash.is_none(),
         });
-        let folder = Arc::clone(&self.folder);
-        let reader = Arc::clone(&folder);
-        let mut opened = opened_ahead(listed.collect(), move |path| {
+        let source = Arc::clone(&self.source);
+        let reader = Arc::clone(&source);
+        let mut opened = prefetch_files(listed.collect(), move |path| {
             let reader = Arc::clone(&reader);
             async move { reader.open(path).await }
         });
         while let Some((entry, opened)) = opened.next().await {
-            let (name, is_closed) = (folder.relative(&entry.path), entry.is_closed);
+            let (name, is_unreadable) = (source.relative(&entry.path), entry.is_unreadable);
             match (entry.kind, opened) {
                 (EntryKind::Directory, _) => {
-                    let member = Member { name, size: 0, modified_ms: entry.modified_ms };
-                    let head = self.head(member)?;
+                    let archive_entry = ArchiveEntry { name, size: 0, modified_ms: entry.modified_ms };
+                    let head = self.head(archive_entry)?;
                     send(sender, head).await?;
                 }
-                (EntryKind::File, Some(opened)) => self.send_file((name, is_closed), opened, sender).await?,
+                (EntryKind::File, Some(opened)) => {
+                    self.send_file((name, is_unreadable), opened, sender).await?
+                }
                 (EntryKind::File, None) => {
-                    let opened = folder.open(entry.path.clone()).await;
-                    self.send_file((name, is_closed), opened, sender).await?;
+                    let opened = source.open(entry.path.clone()).await;
+                    self.send_file((name, is_unreadable), opened, sender).await?;
                 }
                 // Like a recursive listing, an archive does not follow links or mounts.
                 (EntryKind::Symlink | EntryKind::Mount, _) => {}
@@ -302,37 +304,37 @@ impl Sending {
 
     async fn send_file(
         &mut self,
-        (name, is_closed): (&str, bool),
+        (name, is_unreadable): (&str, bool),
         opened: Result<(EntryInfo, ReplyBody), Failure>,
-        sender: &mpsc::Sender<Piece>,
+        sender: &mpsc::Sender<StreamItem>,
     ) -> Result<(), Failure> {
         let (entry, body) = match opened {
             Ok(opened) => opened,
-            Err(why) if may_lack(&why, is_closed) => {
-                self.lacks.note(&format!("{name}: {}: {}", why.code, why.message));
+            Err(reason) if may_skip(&reason, is_unreadable) => {
+                self.omitted.push(&format!("{name}: {}: {}", reason.code, reason.message));
                 return Ok(());
             }
-            Err(why) => return Err(why),
+            Err(reason) => return Err(reason),
         };
-        let head = self.head(Member { name, size: entry.size, modified_ms: entry.modified_ms })?;
+        let head = self.head(ArchiveEntry { name, size: entry.size, modified_ms: entry.modified_ms })?;
         send(sender, head).await?;
-        pass(sender, body, |bytes| self.archive.data(bytes)).await?;
+        forward(sender, body, |bytes| self.archive.data(bytes)).await?;
         self.send_tail(sender).await
     }
 
-    fn head(&mut self, member: Member<'_>) -> Result<Vec<u8>, Failure> {
-        let name = entry_name(member.name);
-        if name != member.name {
-            self.renamed.note(&name);
+    fn head(&mut self, archive_entry: ArchiveEntry<'_>) -> Result<Vec<u8>, Failure> {
+        let name = entry_name(archive_entry.name);
+        if name != archive_entry.name {
+            self.renamed.push(&name);
         }
-        let member = Member { name: &name, ..member };
+        let archive_entry = ArchiveEntry { name: &name, ..archive_entry };
         // Files may have been added since the index size was computed.
-        self.remembered += self.format.remembers(member.name);
-        self.place.reserve(self.remembered)?;
-        Ok(self.archive.head(member))
+        self.index_size += index_bytes(self.format, archive_entry.name);
+        self.permit.reserve(self.index_size)?;
+        Ok(self.archive.head(archive_entry))
     }
 
-    async fn send_tail(&mut self, sender: &mpsc::Sender<Piece>) -> Result<(), Failure> {
+    async fn send_tail(&mut self, sender: &mpsc::Sender<StreamItem>) -> Result<(), Failure> {
         match self.archive.tail() {
             tail if tail.is_empty() => Ok(()),
             tail => send(sender, tail).await,
@@ -344,14 +346,14 @@ impl Sending {
         &mut self,
         kind: &str,
         text: String,
-        sender: &mpsc::Sender<Piece>,
+        sender: &mpsc::Sender<StreamItem>,
     ) -> Result<(), Failure> {
-        let deps = &self.folder.app.deps;
+        let deps = &self.source.app.deps;
         let name = format!("haystore-{kind}-{:08x}.txt", deps.random.u32());
         let modified_ms = deps.clock.wall_ms();
-        let head = self.head(Member { name: &name, size: text.len() as u64, modified_ms })?;
+        let head = self.head(ArchiveEntry { name: &name, size: text.len() as u64, modified_ms })?;
         send(sender, head).await?;
-        pass(sender, ReplyBody::whole(text.into()), |bytes| self.archive.data(bytes)).await?;
+        forward(sender, ReplyBody::full(text.into()), |bytes| self.archive.data(bytes)).await?;
         self.send_tail(sender).await
     }
 }
@@ -365,7 +367,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_browser_is_told_a_name_that_can_be_kept() {
+    fn download_name_is_percent_encoded() {
         for (directory, expected) in [
             ("photos/2026/", "2026.zip"),
             ("", "files.zip"),
@@ -378,16 +380,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_waits_for_its_turn_keeps_nothing_from_others() {
-        let file = |path: &str| Listed {
+    async fn prefetch_progresses_while_the_client_is_slow() {
+        let file = |path: &str| ListedEntry {
             path: path.into(),
             kind: EntryKind::File,
             size: 1,
             modified_ms: 0,
-            is_closed: false,
+            is_unreadable: false,
         };
         let needed = Arc::new(tokio::sync::Mutex::new(()));
-        let mut files = opened_ahead(["a", "b", "c"].map(file).into(), |_| {
+        let mut files = prefetch_files(["a", "b", "c"].map(file).into(), |_| {
             let needed = Arc::clone(&needed);
             async move {
                 let _held = needed.lock().await;
@@ -399,38 +401,44 @@ mod tests {
         assert!(first.path == "a" && matches!(opened, Some(Ok(()))));
         // Simulate a slow client by not polling the stream.
         let others = tokio::time::timeout(Duration::from_secs(30), needed.lock()).await;
-        assert!(others.is_ok(), "one that waits has it");
+        assert!(others.is_ok(), "a prefetched open still holds the lock");
     }
 
     #[tokio::test]
-    async fn a_token_that_is_over_opens_no_further_file() {
-        let app = crate::faults::app_alone();
+    async fn expired_token_stops_the_archive() {
+        let app = crate::faults::test_app();
         let token = app.tokens.issue([1; 32], 1_001, app.deps.random.as_ref());
         let token = HeaderValue::try_from(format!("Bearer {token}")).unwrap();
         let headers = HeaderMap::from_iter([(http::header::AUTHORIZATION, token)]);
         // The token was valid when the archive started.
         let then = ManualClock::at(1_000);
-        let shown = Authenticated::from_headers(&headers, (&app.tokens, &app.issuers), then.as_ref());
-        let caller = shown.await.unwrap();
-        let folder = Folder { app, caller, directory: String::new() };
-        let listed = folder.list(None, 1).await.err().map(|refused| refused.code);
-        let opened = folder.open("a".to_owned()).await.err().map(|refused| refused.code);
+        let authenticated = Authenticated::from_headers(&headers, (&app.tokens, &app.issuers), then.as_ref());
+        let caller = authenticated.await.unwrap();
+        let source = ArchiveSource { app, caller, directory: String::new() };
+        let listed = source.list(None, 1).await.err().map(|error| error.code);
+        let opened = source.open("a".to_owned()).await.err().map(|error| error.code);
         assert_eq!((listed, opened), (Some(ErrorCode::Unauthenticated), Some(ErrorCode::Unauthenticated)));
     }
 
     #[test]
-    fn a_file_is_left_out_that_is_closed_and_none_when_all_are() {
-        let lacks = |code, is_closed| may_lack(&Failure::new(code, "refused"), is_closed);
-        assert_eq!([true, false].map(|is_closed| lacks(ErrorCode::Forbidden, is_closed)), [true, false]);
-        assert_eq!([true, false].map(|is_closed| lacks(ErrorCode::NotFound, is_closed)), [true; 2]);
-        assert_eq!([true, false].map(|is_closed| lacks(ErrorCode::Unavailable, is_closed)), [false; 2]);
+    fn only_per_file_errors_are_skipped() {
+        let omitted = |code, is_unreadable| may_skip(&Failure::new(code, "refused"), is_unreadable);
+        assert_eq!(
+            [true, false].map(|is_unreadable| omitted(ErrorCode::Forbidden, is_unreadable)),
+            [true, false]
+        );
+        assert_eq!([true, false].map(|is_unreadable| omitted(ErrorCode::NotFound, is_unreadable)), [true; 2]);
+        assert_eq!(
+            [true, false].map(|is_unreadable| omitted(ErrorCode::Unavailable, is_unreadable)),
+            [false; 2]
+        );
     }
 
     #[test]
-    fn what_is_said_of_missing_files_has_an_end() {
-        let mut lacks = Report::default();
-        (0..100_000).for_each(|_| lacks.note("name: corrupt: damaged"));
-        assert_eq!(lacks.count, 100_000);
-        assert!(lacks.text.len() < 2 * ARCHIVE_LACKS_BYTES_MAX);
+    fn report_text_is_bounded() {
+        let mut omitted = Report::default();
+        (0..100_000).for_each(|_| omitted.push("name: corrupt: damaged"));
+        assert_eq!(omitted.count, 100_000);
+        assert!(omitted.text.len() < 2 * ARCHIVE_SKIPPED_REPORT_BYTES_MAX);
     }
 }

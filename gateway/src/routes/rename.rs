@@ -2,33 +2,32 @@
 
 use std::sync::Arc;
 
-use hay_client::filer::{Idempotency, Intent, Rename};
+use hay_api as api;
+use hay_client::filer::Intent;
 use hay_common::error::ErrorCode;
 use http::StatusCode;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
-use super::table::{Operation, Parameter, Who, run};
-use super::{Ask, tree};
-use crate::app::{App, token};
+use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
+use super::tree;
+use crate::app::App;
 use crate::auth::Authenticated;
-use crate::ingest::{condition_print, write_condition};
-use crate::reply::{self, Refusal, Reply};
-use crate::request::conditions::{Conditions, Tags};
-use crate::request::idempotency::{self, Fingerprint};
+use crate::operations::entries::{RenameParams, rename_entry};
+use crate::reply::{self, HttpError, Reply};
+use crate::request::conditions::{Conditions, Tags, unsatisfiable_if_match};
+use crate::request::idempotency;
 use crate::request::json;
 use crate::request::path::TreePath;
 
-pub(super) fn calls() -> Vec<Operation> {
+pub(super) fn operations() -> Vec<Operation> {
     vec![
-        Operation::post("/api/nfs/rename", "rename", Who::Editor)
-            .to(run!(call => rename(call.app, call.caller, call.ask)))
-            .takes::<Renaming>()
-            .answers::<RenamedJson>(200)
-            .about("Renames a file or directory atomically.")
+        Operation::post("/api/nfs/rename", "rename", AccessLevel::Editor)
+            .handler(handler!(call => rename(call.app, call.caller, call.request)))
+            .json_body::<api::RenameRequest>()
+            .json_response::<api::RenameResult>(200)
+            .summary("Renames a file or directory atomically.")
             .headers([Parameter::text("If-Match", "A list of ETags, or `*`. The file at `from` must match.")])
-            .once()
-            .fails([
+            .idempotent()
+            .errors([
                 ErrorCode::AlreadyExists,
                 ErrorCode::IsDirectory,
                 ErrorCode::NotDirectory,
@@ -41,61 +40,35 @@ pub(super) fn calls() -> Vec<Operation> {
     ]
 }
 
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct Renaming {
-    from: String,
-    to: String,
-    #[serde(default)]
-    replace: bool,
-}
-
-/// The result of a rename.
-#[derive(Serialize, JsonSchema)]
-struct RenamedJson {
-    from: String,
-    to: String,
-    /// Whether an existing entry at `to` was replaced.
-    replaced: bool,
-}
-
 /// Renames the entry at `from`, to which `If-Match` applies.
-pub(super) async fn rename(app: &Arc<App>, caller: Authenticated, ask: Ask) -> Result<Reply, Refusal> {
-    let headers = &ask.head.headers;
+pub(super) async fn rename(
+    app: &Arc<App>,
+    caller: Authenticated,
+    request: HttpRequest,
+) -> Result<Reply, HttpError> {
+    let headers = &request.head.headers;
     app.whoami(&caller).await?;
     let conditions = Conditions::parse_for_write(headers)?;
     if conditions.if_none_match != Tags::Absent {
-        let hint =
-            "If-None-Match says nothing here: what is there stays, unless the body says \"replace\": true";
-        return Err(Refusal::new(ErrorCode::InvalidArgument, hint));
+        let message = "If-None-Match is not supported for a rename; the destination is replaced only with \"replace\": true";
+        return Err(HttpError::new(ErrorCode::InvalidArgument, message));
     }
-    if conditions.can_never_hold() {
-        return Err(Refusal::new(
-            ErrorCode::PreconditionFailed,
-            "If-Match names no ETag that a file can have",
-        ));
+    if conditions.is_unsatisfiable() {
+        return Err(unsatisfiable_if_match().into());
     }
-    let key = idempotency::key(headers)?;
-    let Renaming { from, to, replace } = json::read(ask.body).await?;
-    let (from, of_from) = tree::open_for(app, caller, TreePath::of_json(&from)?, Intent::Write).await?;
-    let (to, of_to) = tree::open_for(app, caller, TreePath::of_json(&to)?, Intent::Write).await?;
-    if of_from.tree() != of_to.tree() {
-        let hint = "a rename stays inside the tree of one tenant: copy the file, and remove it here";
-        return Err(Refusal::new(ErrorCode::InvalidArgument, hint));
+    let idempotency_key = idempotency::key(headers)?;
+    let api::RenameRequest { from, to, replace } = json::read(request.body).await?;
+    let (from, from_caller) =
+        tree::open_for(app, caller, TreePath::parse_unencoded(&from)?, Intent::Write).await?;
+    let (to, to_caller) = tree::open_for(app, caller, TreePath::parse_unencoded(&to)?, Intent::Write).await?;
+    if from_caller.tree() != to_caller.tree() {
+        let message =
+            "cannot rename between tenants or shared namespaces; copy the file and delete the original";
+        return Err(HttpError::new(ErrorCode::InvalidArgument, message));
     }
-    let condition = write_condition(&conditions);
-    let print = Fingerprint::of("RENAME").in_tree(of_from.tree()).with(from.as_str().as_bytes());
-    let print = print.with(to.as_str().as_bytes()).with(&[u8::from(replace)]);
-    let fingerprint = condition_print(print, &condition).finish();
-    let wanted = Rename {
-        from: from.as_str().to_owned(),
-        to: to.as_str().to_owned(),
-        replace,
-        condition,
-        directories: app.deps.random.u128(),
-        idempotency: key.map(|key| Idempotency { key, fingerprint }),
-    };
-    let replaced = app.deps.filer.rename(token(&of_from), wanted).await?;
-    let [from, to] = [from, to].map(|path| format!("{}{}", path.front(), path.as_str()));
-    Ok(reply::json(StatusCode::OK, &RenamedJson { from, to, replaced }))
+    let condition = conditions.to_write_condition();
+    let params = RenameParams { from: from.as_str(), to: to.as_str(), replace, condition, idempotency_key };
+    let replaced = rename_entry(app, &from_caller, params).await?;
+    let [from, to] = [from, to].map(|path| format!("{}{}", path.tree_prefix(), path.as_str()));
+    Ok(reply::json(StatusCode::OK, &api::RenameResult { from, to, replaced }))
 }

@@ -10,24 +10,26 @@ use hyper_util::server::conn::auto;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-use super::places::{Place, Places};
+use super::activity::Activity;
+use super::connection_limit::{ConnectionLimit, ConnectionPermit};
 use super::service::serve;
-use super::stall::{StallWatch, Watched};
-use super::usage::Usage;
+use super::stall::{MonitoredStream, StallTimer};
 use crate::app::App;
-use crate::ingest::body::STOPPING_PATIENCE;
-use crate::limits::{HTTP_HEADER_BYTES_MAX, HTTP_WRITE_STALL, HTTP2_STREAM_WINDOW_BYTES, HTTP2_STREAMS_MAX};
+use crate::ingest::body::SHUTDOWN_STALL_TIMEOUT;
+use crate::limits::{
+    HTTP_HEADER_BYTES_MAX, HTTP_WRITE_STALL_TIMEOUT, HTTP2_STREAM_WINDOW_BYTES, HTTP2_STREAMS_MAX,
+};
 
 /// Pause after a failed accept, which usually means that the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Interval at which a connection is checked for a stalled client.
-const STALL_LOOK: Duration = Duration::from_secs(15);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// The same interval during shutdown.
-const STOPPING_LOOK: Duration = Duration::from_millis(500);
+const SHUTDOWN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Serves until `shutdown`, then waits up to the grace period for requests in flight.
 pub(crate) async fn run(app: Arc<App>, listener: TcpListener, shutdown: CancellationToken) {
-    let places = Places::new(app.config.connections_max);
+    let limit = ConnectionLimit::new(app.config.connections_max);
     let builder = Arc::new(builder(app.config.idle_timeout));
     loop {
         let accepted = tokio::select! {
@@ -36,16 +38,22 @@ pub(crate) async fn run(app: Arc<App>, listener: TcpListener, shutdown: Cancella
         };
         match accepted {
             Ok((stream, _)) => {
-                let usage = Usage::new(app.heads.clone(), app.deps.clock.clone());
-                let place = tokio::select! {
+                let activity = Activity::new(app.partial_headers.clone(), app.deps.clock.clone());
+                let connection_permit = tokio::select! {
                     () = shutdown.cancelled() => break,
-                    place = places.take(&usage) => place,
+                    connection_permit = limit.take(&activity) => connection_permit,
                 };
                 let (shared, builder) = (Arc::clone(&app), Arc::clone(&builder));
-                app.tasks.spawn(connection(shared, builder, stream, (usage, place), shutdown.clone()));
+                app.tasks.spawn(connection(
+                    shared,
+                    builder,
+                    stream,
+                    (activity, connection_permit),
+                    shutdown.clone(),
+                ));
             }
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                tracing::warn!(%error, "cannot accept connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -53,7 +61,7 @@ pub(crate) async fn run(app: Arc<App>, listener: TcpListener, shutdown: Cancella
     drop(listener);
     app.tasks.close();
     if tokio::time::timeout(app.config.shutdown_grace, app.tasks.wait()).await.is_err() {
-        tracing::warn!(left = app.tasks.len(), "connections are cut: the grace of the shutdown is over");
+        tracing::warn!(tasks = app.tasks.len(), "shutdown grace period expired; closing connections");
     }
 }
 
@@ -79,21 +87,21 @@ fn builder(idle_timeout: Duration) -> auto::Builder<TokioExecutor> {
 }
 
 enum Idleness {
-    Fine,
+    Active,
     /// No request within the idle timeout.
-    Rested,
+    TimedOut,
     /// No request was received within the header timeout.
     NeverUsed,
 }
 
-fn idleness(app: &App, usage: &Usage) -> Idleness {
-    let idle = usage.idle_for();
-    if !usage.had_requests() && idle >= app.config.header_timeout {
+fn idleness(app: &App, activity: &Activity) -> Idleness {
+    let idle = activity.idle_for();
+    if !activity.had_requests() && idle >= app.config.header_timeout {
         Idleness::NeverUsed
     } else if idle >= app.config.idle_timeout {
-        Idleness::Rested
+        Idleness::TimedOut
     } else {
-        Idleness::Fine
+        Idleness::Active
     }
 }
 
@@ -101,62 +109,62 @@ async fn connection(
     app: Arc<App>,
     builder: Arc<auto::Builder<TokioExecutor>>,
     stream: TcpStream,
-    (usage, place): (Arc<Usage>, Place),
+    (activity, connection_permit): (Arc<Activity>, ConnectionPermit),
     shutdown: CancellationToken,
 ) {
     app.meters.connections.increment(1.0);
     // Small responses must not wait for the client's TCP acknowledgements.
     if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "TCP_NODELAY could not be set");
+        tracing::debug!(%error, "cannot set TCP_NODELAY");
     }
-    let watch = StallWatch::new(app.deps.clock.clone());
-    let io = TokioIo::new(Watched::new(stream, watch.clone(), Arc::clone(&usage)));
+    let stall_timer = StallTimer::new(app.deps.clock.clone());
+    let io = TokioIo::new(MonitoredStream::new(stream, stall_timer.clone(), Arc::clone(&activity)));
     let service = service_fn({
-        let (app, usage) = (Arc::clone(&app), Arc::clone(&usage));
+        let (app, activity) = (Arc::clone(&app), Arc::clone(&activity));
         // The connection always reserves space for the handler's future. Boxing it keeps idle connections
         // small.
-        move |request| Box::pin(serve(Arc::clone(&app), usage.begin(), request))
+        move |request| Box::pin(serve(Arc::clone(&app), activity.begin(), request))
     });
     let mut served = pin!(builder.serve_connection(io, service));
-    let (mut ending, mut leaving) = (false, false);
-    let look = STALL_LOOK.min(app.config.header_timeout);
+    let (mut is_shutting_down, mut is_closing) = (false, false);
+    let check_interval = STALL_CHECK_INTERVAL.min(app.config.header_timeout);
     let ended = loop {
         tokio::select! {
             ended = served.as_mut() => break ended,
-            () = shutdown.cancelled(), if !ending => {
-                ending = true;
+            () = shutdown.cancelled(), if !is_shutting_down => {
+                is_shutting_down = true;
                 served.as_mut().graceful_shutdown();
             }
-            () = usage.wanted(), if !ending => match usage.idle_for().is_zero() {
+            () = activity.close_requested(), if !is_shutting_down => match activity.idle_for().is_zero() {
                 true => {}
                 // Shut down gracefully first, as for an idle connection below.
-                false if usage.had_requests() && !leaving => {
-                    leaving = true;
+                false if activity.had_requests() && !is_closing => {
+                    is_closing = true;
                     served.as_mut().graceful_shutdown();
                 }
                 false => break Ok(()),
             },
-            () = tokio::time::sleep(if ending { STOPPING_LOOK } else { look }) => {
-                let patience = if ending { STOPPING_PATIENCE } else { HTTP_WRITE_STALL };
-                if watch.stalled_for() >= patience {
-                    tracing::info!("a client takes nothing of its answer: the connection is cut");
+            () = tokio::time::sleep(if is_shutting_down { SHUTDOWN_CHECK_INTERVAL } else { check_interval }) => {
+                let stall_timeout = if is_shutting_down { SHUTDOWN_STALL_TIMEOUT } else { HTTP_WRITE_STALL_TIMEOUT };
+                if stall_timer.stalled_for() >= stall_timeout {
+                    tracing::info!("closing connection of stalled client");
                     break Ok(());
                 }
-                match idleness(&app, &usage) {
-                    Idleness::Fine => leaving = false,
+                match idleness(&app, &activity) {
+                    Idleness::Active => is_closing = false,
                     // On HTTP/2, send GOAWAY first, because a request may already be in transit.
-                    Idleness::Rested if !leaving => {
-                        leaving = true;
+                    Idleness::TimedOut if !is_closing => {
+                        is_closing = true;
                         served.as_mut().graceful_shutdown();
                     }
-                    Idleness::Rested | Idleness::NeverUsed => break Ok(()),
+                    Idleness::TimedOut | Idleness::NeverUsed => break Ok(()),
                 }
             }
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "a connection ended with an error");
+        tracing::debug!(%error, "connection failed");
     }
     app.meters.connections.decrement(1.0);
-    drop(place);
+    drop(connection_permit);
 }

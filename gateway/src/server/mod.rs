@@ -1,8 +1,8 @@
 //! The HTTP server: accepts, serves and closes connections.
 
 pub(crate) mod accept;
-pub(crate) mod places;
+pub(crate) mod activity;
+pub(crate) mod connection_limit;
 pub(crate) mod request_id;
 pub(crate) mod service;
 pub(crate) mod stall;
-pub(crate) mod usage;

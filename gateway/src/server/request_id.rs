@@ -21,7 +21,7 @@ mod tests {
     use http::HeaderValue;
 
     #[test]
-    fn only_sane_ids_are_taken_over() {
+    fn only_well_formed_ids_are_adopted() {
         let random = SeededRandom::shared(1);
         let of = |value: &'static str| {
             let mut map = HeaderMap::new();

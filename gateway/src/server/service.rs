@@ -11,66 +11,69 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Vers
 use hyper::body::Incoming;
 use tracing::Instrument;
 
+use super::activity::InFlight;
 use super::request_id::{REQUEST_ID, request_id};
-use super::usage::InWork;
 use crate::app::App;
+use crate::fair_share::try_acquire;
 use crate::limits::{HTTP_HEADER_BYTES_MAX, HTTP_HEADERS_MAX};
 use crate::meters::RouteLabel;
-use crate::reply::{Refusal, Reply};
+use crate::reply::{HttpError, Reply};
+use crate::request::IsUpload;
 use crate::request::unread::RequestBody;
 use crate::{grpc, routes};
-
-/// Marks a request that holds an upload permit instead of a request permit.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Receives;
 
 /// Serves one request. Never fails, because errors become responses.
 pub(crate) async fn serve(
     app: Arc<App>,
-    in_work: InWork,
+    in_flight: InFlight,
     request: Request<Incoming>,
 ) -> Result<Reply, Infallible> {
     let started = app.deps.clock.monotonic();
     let id = request_id(request.headers(), app.deps.random.as_ref());
     let is_head = request.method() == Method::HEAD;
-    let without = if grpc::is_call(&request) { RouteLabel::Admin } else { RouteLabel::Refused };
-    let label = routes::label(request.method(), request.uri().path()).unwrap_or(without);
+    let fallback_label = if grpc::is_call(&request) { RouteLabel::Admin } else { RouteLabel::Refused };
+    let label = routes::label(request.method(), request.uri().path()).unwrap_or(fallback_label);
     // Health checks are always admitted, since they matter most under load.
-    let always = label == RouteLabel::Operations;
+    let always_admit = label == RouteLabel::Operations;
     let context = RequestContext::new(id);
     let span = tracing::debug_span!("http", request_id = %id, method = %request.method(), path = request.uri().path());
-    let receives = label == RouteLabel::Put || request.method() == Method::PUT;
+    let is_upload = label == RouteLabel::Put || request.method() == Method::PUT;
     let mut reply =
-        admitted(&app, &in_work, (always, receives), request, context.clone(), span.clone()).await;
-    reply.body_mut().keep_connection(in_work);
+        admit_and_route(&app, &in_flight, (always_admit, is_upload), request, context.clone(), span.clone())
+            .await;
+    reply.body_mut().hold_connection(in_flight);
     if is_head {
-        without_bytes(&mut reply);
+        into_length_only(&mut reply);
     }
     // Without this header, a browser may reuse a response for another token.
     reply.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     if let Ok(value) = HeaderValue::try_from(id.to_string()) {
         reply.headers_mut().insert(HeaderName::from_static(REQUEST_ID), value);
     }
-    let took = app.deps.clock.monotonic().saturating_sub(started);
-    app.meters.answered(label, reply.status(), took, context.calls());
+    let elapsed = app.deps.clock.monotonic().saturating_sub(started);
+    app.meters.record_request(label, reply.status(), elapsed, context.calls());
     let _entered = span.enter();
     if reply.status().is_server_error() {
-        tracing::warn!(status = reply.status().as_u16(), took_ms = took.as_millis() as u64, "answered");
+        tracing::warn!(
+            status = reply.status().as_u16(),
+            took_ms = elapsed.as_millis() as u64,
+            "request failed"
+        );
     } else {
         tracing::debug!(
             status = reply.status().as_u16(),
-            inner_calls = context.calls(),
-            took_us = took.as_micros() as u64,
-            "answered"
+            internal_calls = context.calls(),
+            took_us = elapsed.as_micros() as u64,
+            "request finished"
         );
     }
     Ok(reply)
 }
 
-async fn admitted(
+async fn admit_and_route(
     app: &Arc<App>,
-    in_work: &InWork,
-    (always, receives): (bool, bool),
+    in_flight: &InFlight,
+    (always_admit, is_upload): (bool, bool),
     mut request: Request<Incoming>,
     context: RequestContext,
     span: tracing::Span,
@@ -79,61 +82,62 @@ async fn admitted(
         return refusal.into_reply();
     }
     // An upload takes a request permit only once its body has arrived. Until then, the client sets the pace.
-    let places = if receives { &app.bodies } else { &app.requests };
-    if receives {
-        request.extensions_mut().insert(Receives);
+    let limit = if is_upload { &app.bodies } else { &app.requests };
+    if is_upload {
+        request.extensions_mut().insert(IsUpload);
     }
-    let permit = match App::enter(places) {
+    let permit = match try_acquire(limit) {
         Ok(permit) => Some(Arc::new(permit)),
-        Err(_) if always => None,
+        Err(_) if always_admit => None,
         Err(failure) => {
             let (head, body) = request.into_parts();
             let (body, unread) = RequestBody::new(body, &head);
             drop(body);
-            let mut reply = Refusal::from(failure).into_reply();
-            unread.settle(&mut reply, &app.tasks, in_work).await;
+            let mut reply = HttpError::from(failure).into_reply();
+            unread.settle(&mut reply, &app.tasks, in_flight).await;
             return reply;
         }
     };
-    let answered = routes::answer(app, in_work, permit.clone(), request);
-    let mut reply = context.scope(answered).instrument(span).await;
+    let record_request = routes::answer(app, in_flight, permit.clone(), request);
+    let mut reply = context.scope(record_request).instrument(span).await;
     // Hold the permit until the last byte has been handed to the connection.
     reply.body_mut().keep(permit);
     reply
 }
 
-fn check_headers(headers: &HeaderMap) -> Result<(), Refusal> {
+fn check_headers(headers: &HeaderMap) -> Result<(), HttpError> {
     let bytes: usize = headers.iter().map(|(n, v)| n.as_str().len() + v.len() + 4).sum();
     if headers.len() <= HTTP_HEADERS_MAX && bytes <= HTTP_HEADER_BYTES_MAX {
         return Ok(());
     }
-    let hint =
-        format!("a request may have {HTTP_HEADERS_MAX} headers and {HTTP_HEADER_BYTES_MAX} bytes of them");
-    Err(Refusal::new(ErrorCode::TooLarge, hint)
+    let message = format!(
+        "the request exceeds the limit of {HTTP_HEADERS_MAX} headers or {HTTP_HEADER_BYTES_MAX} header bytes"
+    );
+    Err(HttpError::new(ErrorCode::TooLarge, message)
         .with_status(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
         .closing())
 }
 
 /// Rejects what hyper accepts but HTTP/1.1 forbids: a missing or repeated `Host` (RFC 9112, section 3.2).
 /// Also rejects unsupported transfer codings.
-fn check_message<B>(request: &Request<B>) -> Result<(), Refusal> {
+fn check_message<B>(request: &Request<B>) -> Result<(), HttpError> {
     let headers = request.headers();
     let hosts = headers.get_all(HOST).iter().count();
     if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
-        let hint = "HTTP/1.1 wants exactly one Host header";
-        return Err(Refusal::new(ErrorCode::InvalidArgument, hint).closing());
+        let message = "HTTP/1.1 requires exactly one Host header";
+        return Err(HttpError::new(ErrorCode::InvalidArgument, message).closing());
     }
     if headers.get_all(TRANSFER_ENCODING).iter().any(|v| !v.as_bytes().eq_ignore_ascii_case(b"chunked")) {
-        let hint = "no transfer coding but chunked is supported";
-        let refusal = Refusal::new(ErrorCode::InvalidArgument, hint);
+        let message = "only the chunked transfer coding is supported";
+        let refusal = HttpError::new(ErrorCode::InvalidArgument, message);
         return Err(refusal.with_status(StatusCode::NOT_IMPLEMENTED).closing());
     }
     Ok(())
 }
 
 /// Turns a response into that of a HEAD request: the same `Content-Length`, but no body.
-fn without_bytes(reply: &mut Reply) {
-    let body = std::mem::take(reply.body_mut()).without_bytes();
+fn into_length_only(reply: &mut Reply) {
+    let body = std::mem::take(reply.body_mut()).into_length_only();
     let has_length = !matches!(reply.status(), StatusCode::NOT_MODIFIED | StatusCode::NO_CONTENT);
     if has_length && !reply.headers().contains_key(CONTENT_LENGTH) {
         reply.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(body.length()));

@@ -10,19 +10,19 @@ use std::time::Duration;
 use hay_common::clock::SharedClock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::usage::Usage;
+use super::activity::Activity;
 
 /// When the pending write first blocked, in milliseconds on the monotonic clock. `u64::MAX` if none is
 /// blocked.
 #[derive(Clone)]
-pub(crate) struct StallWatch {
+pub(crate) struct StallTimer {
     since_ms: Arc<AtomicU64>,
     clock: SharedClock,
 }
 
 const NOT_STALLED: u64 = u64::MAX;
 
-impl StallWatch {
+impl StallTimer {
     pub(crate) fn new(clock: SharedClock) -> Self {
         Self { since_ms: Arc::new(AtomicU64::new(NOT_STALLED)), clock }
     }
@@ -35,7 +35,7 @@ impl StallWatch {
         }
     }
 
-    fn note<T>(&self, poll: &Poll<io::Result<T>>) {
+    fn record<T>(&self, poll: &Poll<io::Result<T>>) {
         if poll.is_ready() {
             self.since_ms.store(NOT_STALLED, Ordering::Relaxed);
         } else if self.since_ms.load(Ordering::Relaxed) == NOT_STALLED {
@@ -46,19 +46,19 @@ impl StallWatch {
 }
 
 /// A stream that reports its reads and blocked writes.
-pub(crate) struct Watched<S> {
+pub(crate) struct MonitoredStream<S> {
     inner: S,
-    watch: StallWatch,
-    usage: Arc<Usage>,
+    stall_timer: StallTimer,
+    activity: Arc<Activity>,
 }
 
-impl<S> Watched<S> {
-    pub(crate) fn new(inner: S, watch: StallWatch, usage: Arc<Usage>) -> Self {
-        Self { inner, watch, usage }
+impl<S> MonitoredStream<S> {
+    pub(crate) fn new(inner: S, stall_timer: StallTimer, activity: Arc<Activity>) -> Self {
+        Self { inner, stall_timer, activity }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for MonitoredStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -66,16 +66,16 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let poll = Pin::new(&mut self.inner).poll_read(cx, buf);
-        self.usage.note_read(buf.filled().len().saturating_sub(before))?;
+        self.activity.record_read(buf.filled().len().saturating_sub(before))?;
         poll
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for MonitoredStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let poll = Pin::new(&mut self.inner).poll_write(cx, buf);
-        self.watch.note(&poll);
-        self.usage.note_write(poll.is_pending());
+        self.stall_timer.record(&poll);
+        self.activity.record_write(poll.is_pending());
         poll
     }
 
@@ -85,8 +85,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let poll = Pin::new(&mut self.inner).poll_write_vectored(cx, bufs);
-        self.watch.note(&poll);
-        self.usage.note_write(poll.is_pending());
+        self.stall_timer.record(&poll);
+        self.activity.record_write(poll.is_pending());
         poll
     }
 
@@ -111,22 +111,25 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[tokio::test]
-    async fn a_reader_that_takes_nothing_is_seen() {
+    async fn blocked_write_is_detected() {
         let clock = ManualClock::at(0);
-        let watch = StallWatch::new(clock.clone());
+        let stall_timer = StallTimer::new(clock.clone());
         let (near, mut far) = tokio::io::duplex(8);
-        let usage = Usage::new(BufferGauge::default(), clock.clone());
-        let mut near = Watched::new(near, watch.clone(), Arc::clone(&usage));
+        let activity = Activity::new(BufferGauge::default(), clock.clone());
+        let mut near = MonitoredStream::new(near, stall_timer.clone(), Arc::clone(&activity));
         near.write_all(b"12345678").await.unwrap();
-        assert_eq!(watch.stalled_for(), Duration::ZERO);
+        assert_eq!(stall_timer.stalled_for(), Duration::ZERO);
         let mut blocked = Box::pin(near.write_all(b"9"));
         assert!(futures::poll!(&mut blocked).is_pending());
         clock.advance(Duration::from_secs(7));
         assert!(futures::poll!(&mut blocked).is_pending());
-        assert_eq!(watch.stalled_for(), Duration::from_secs(7));
-        assert_eq!(usage.idle_for(), Duration::ZERO, "it is not done with the answer");
+        assert_eq!(stall_timer.stalled_for(), Duration::from_secs(7));
+        assert_eq!(activity.idle_for(), Duration::ZERO, "a connection with a blocked write is not idle");
         far.read_u8().await.unwrap();
         blocked.await.unwrap();
-        assert_eq!((watch.stalled_for(), usage.idle_for()), (Duration::ZERO, Duration::from_secs(7)));
+        assert_eq!(
+            (stall_timer.stalled_for(), activity.idle_for()),
+            (Duration::ZERO, Duration::from_secs(7))
+        );
     }
 }

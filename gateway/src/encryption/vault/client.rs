@@ -9,7 +9,7 @@ use reqwest::{Client, Method, StatusCode, Url};
 use serde_json::Value;
 
 use super::{VaultConfig, VaultError, unavailable};
-use crate::limits::{VAULT_ANSWER_BYTES_MAX, VAULT_TIMEOUT};
+use crate::limits::{VAULT_RESPONSE_BYTES_MAX, VAULT_TIMEOUT};
 use crate::outbound::{self, certificate_advice, root_cause};
 
 pub(super) struct VaultClient {
@@ -65,9 +65,9 @@ impl VaultClient {
         let mut response = request.send().await.map_err(unreachable)?;
         let (status, mut bytes) = (response.status(), Vec::new());
         while let Some(piece) = response.chunk().await.map_err(unreachable)? {
-            if bytes.len() + piece.len() > VAULT_ANSWER_BYTES_MAX {
+            if bytes.len() + piece.len() > VAULT_RESPONSE_BYTES_MAX {
                 return Err(unavailable(format!(
-                    "Vault's response to {path} exceeds {VAULT_ANSWER_BYTES_MAX} bytes; check --vault-address"
+                    "Vault's response to {path} exceeds {VAULT_RESPONSE_BYTES_MAX} bytes; check --vault-address"
                 )));
             }
             bytes.extend_from_slice(&piece);
@@ -98,9 +98,9 @@ fn unreachable(error: reqwest::Error) -> Failure {
     let error = error.without_url();
     let cause = root_cause(&error);
     tracing::warn!(%cause, "Vault request failed");
-    let of_system = cause.downcast_ref::<io::Error>().filter(|cause| cause.raw_os_error().is_some());
+    let os_error = cause.downcast_ref::<io::Error>().filter(|cause| cause.raw_os_error().is_some());
     let detail =
-        of_system.map_or_else(|| certificate_advice(&error, "--vault-ca-file"), |os| format!(": {os}"));
+        os_error.map_or_else(|| certificate_advice(&error, "--vault-ca-file"), |os| format!(": {os}"));
     Failure::new(ErrorCode::Unavailable, format!("the gateway cannot reach Vault{detail}"))
 }
 

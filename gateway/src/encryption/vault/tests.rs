@@ -19,7 +19,7 @@ struct Transit {
     version: u32,
     token: &'static str,
     /// If set, every request fails with this status.
-    refuses: Option<StatusCode>,
+    failure_status: Option<StatusCode>,
     /// The only namespace that has the engine. Empty for the root.
     namespace: &'static str,
     /// The token of each renewal request.
@@ -27,7 +27,8 @@ struct Transit {
 }
 
 fn transit() -> Arc<Mutex<Transit>> {
-    let transit = Transit { version: 1, token: "s.good", refuses: None, namespace: "", renewals: Vec::new() };
+    let transit =
+        Transit { version: 1, token: "s.good", failure_status: None, namespace: "", renewals: Vec::new() };
     Arc::new(Mutex::new(transit))
 }
 
@@ -38,23 +39,23 @@ fn config(address: &str, key: &str, token_file: &Path) -> VaultConfig {
 
 impl Transit {
     /// Reverses the text instead of encrypting it, since secrecy is not under test.
-    fn answer(&mut self, place: &str, [token, namespace]: [&str; 2], asked: &Value) -> (StatusCode, Value) {
-        if place == "/v1/auth/token/renew-self" {
+    fn respond(&mut self, path: &str, [token, namespace]: [&str; 2], payload: &Value) -> (StatusCode, Value) {
+        if path == "/v1/auth/token/renew-self" {
             self.renewals.push(token.to_owned());
         }
-        let refused = |status, why: &str| (status, json!({ "errors": [why] }));
-        if let Some(status) = self.refuses {
-            return refused(status, "not now");
+        let error = |status, reason: &str| (status, json!({ "errors": [reason] }));
+        if let Some(status) = self.failure_status {
+            return error(status, "not now");
         }
         if token != self.token || namespace != self.namespace {
-            return refused(StatusCode::FORBIDDEN, "permission denied");
+            return error(StatusCode::FORBIDDEN, "permission denied");
         }
-        let text = |name: &str| asked[name].as_str().unwrap_or_default().to_owned();
-        match place {
+        let text = |name: &str| payload[name].as_str().unwrap_or_default().to_owned();
+        match path {
             "/v1/auth/token/renew-self" => (StatusCode::OK, json!({ "auth": { "lease_duration": 3 } })),
             "/v1/transit/encrypt/disk" => {
-                let turned: String = text("plaintext").chars().rev().collect();
-                let ciphertext = format!("vault:v{}:{turned}", self.version);
+                let reversed: String = text("plaintext").chars().rev().collect();
+                let ciphertext = format!("vault:v{}:{reversed}", self.version);
                 (StatusCode::OK, json!({ "data": { "ciphertext": ciphertext, "key_version": self.version } }))
             }
             "/v1/transit/decrypt/disk" => {
@@ -62,12 +63,12 @@ impl Transit {
                 let mut parts = ciphertext.splitn(3, ':').skip(1);
                 let version = parts.next().and_then(|version| version[1..].parse::<u32>().ok());
                 if version.is_none_or(|version| version > self.version) {
-                    return refused(StatusCode::BAD_REQUEST, "invalid ciphertext: version is too new");
+                    return error(StatusCode::BAD_REQUEST, "invalid ciphertext: version is too new");
                 }
                 let plaintext: String = parts.next().unwrap_or_default().chars().rev().collect();
                 (StatusCode::OK, json!({ "data": { "plaintext": plaintext } }))
             }
-            _ => refused(StatusCode::NOT_FOUND, "no handler for route"),
+            _ => error(StatusCode::NOT_FOUND, "no handler for route"),
         }
     }
 }
@@ -78,28 +79,28 @@ async fn serve(transit: Arc<Mutex<Transit>>) -> String {
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
             let transit = transit.clone();
-            let answer = service_fn(move |request: Request<Incoming>| {
+            let respond = service_fn(move |request: Request<Incoming>| {
                 let transit = transit.clone();
                 async move {
                     let (head, body) = request.into_parts();
                     let body = body.collect().await.unwrap().to_bytes();
-                    let asked = serde_json::from_slice(&body).unwrap_or_default();
+                    let payload = serde_json::from_slice(&body).unwrap_or_default();
                     let headers = ["x-vault-token", "x-vault-namespace"]
                         .map(|name| head.headers.get(name).map_or("", |value| value.to_str().unwrap()));
-                    let (status, told) = transit.lock().answer(head.uri.path(), headers, &asked);
+                    let (status, reported) = transit.lock().respond(head.uri.path(), headers, &payload);
                     let reply =
-                        Response::builder().status(status).body(Full::new(Bytes::from(told.to_string())));
+                        Response::builder().status(status).body(Full::new(Bytes::from(reported.to_string())));
                     Ok::<_, std::convert::Infallible>(reply.unwrap())
                 }
             });
-            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), answer));
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), respond));
         }
     });
     address
 }
 
 #[tokio::test]
-async fn vault_wraps_and_opens_and_says_why_not() {
+async fn wrap_and_unwrap_round_trip_and_report_errors() {
     let transit = transit();
     let (address, dir) = (serve(transit.clone()).await, tempfile::tempdir().unwrap());
     let token_file = dir.path().join("token");
@@ -120,32 +121,29 @@ async fn vault_wraps_and_opens_and_says_why_not() {
     assert!(keys.unwrap(&foreign).await.unwrap_err().message.contains("local:0123"));
     // A rotated token is picked up without a restart.
     transit.lock().token = "s.new";
-    let refused = keys.unwrap(&first).await.unwrap_err();
-    assert_eq!(refused.code, ErrorCode::KeyUnavailable);
-    assert!(
-        refused.message.contains("permission denied") && !refused.message.contains("s.good"),
-        "{refused}"
-    );
+    let error = keys.unwrap(&first).await.unwrap_err();
+    assert_eq!(error.code, ErrorCode::KeyUnavailable);
+    assert!(error.message.contains("permission denied") && !error.message.contains("s.good"), "{error}");
     std::fs::write(&token_file, "\n").unwrap();
     assert!(keys.unwrap(&first).await.unwrap_err().message.contains("must contain one line"));
     std::fs::write(&token_file, "s.new").unwrap();
     assert_eq!(keys.unwrap(&first).await, Ok([3; 32]));
     for status in [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS] {
-        transit.lock().refuses = Some(status);
-        let refused = keys.unwrap(&first).await.unwrap_err();
-        assert_eq!(refused.code, ErrorCode::Unavailable, "it may be back soon");
+        transit.lock().failure_status = Some(status);
+        let error = keys.unwrap(&first).await.unwrap_err();
+        assert_eq!(error.code, ErrorCode::Unavailable, "the failure is transient");
     }
     let unknown = VaultKeys::new(config(&address, "other", &token_file)).unwrap();
-    transit.lock().refuses = None;
+    transit.lock().failure_status = None;
     assert!(unknown.wrap(id, [3; 32]).await.unwrap_err().message.contains("no handler"));
 }
 
 #[tokio::test]
-async fn why_vault_does_not_answer_is_said() {
+async fn connection_error_names_its_cause() {
     // A port that is bound but not listening refuses connections.
-    let taken = tokio::net::TcpSocket::new_v4().unwrap();
-    taken.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let address = format!("http://name:hidden@{}", taken.local_addr().unwrap());
+    let accepted = tokio::net::TcpSocket::new_v4().unwrap();
+    accepted.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = format!("http://name:hidden@{}", accepted.local_addr().unwrap());
     let dir = tempfile::tempdir().unwrap();
     let token_file = dir.path().join("token");
     std::fs::write(&token_file, "s.good").unwrap();
@@ -159,7 +157,7 @@ async fn why_vault_does_not_answer_is_said() {
 }
 
 #[test]
-fn secrets_go_to_no_place_where_others_could_read_them() {
+fn insecure_configuration_is_rejected() {
     let new = |address: &str, key: &str| VaultKeys::new(config(address, key, Path::new(""))).map(drop);
     assert!(new("https://vault.example:8200", "disk").is_ok());
     for (address, key) in [("http://vault.example:8200", "disk"), ("https://v", "a/b"), ("https://v", "..")] {
@@ -168,7 +166,7 @@ fn secrets_go_to_no_place_where_others_could_read_them() {
 }
 
 #[tokio::test]
-async fn the_namespace_is_sent() {
+async fn namespace_header_is_sent() {
     let (transit, file) = (transit(), tempfile::NamedTempFile::new().unwrap());
     transit.lock().namespace = "admin/storage";
     std::fs::write(&file, "s.good").unwrap();
@@ -178,15 +176,15 @@ async fn the_namespace_is_sent() {
     };
     let id = DomainKeyId::from_random(4);
     assert!(keys(Some("admin/storage")).unwrap().wrap(id, [3; 32]).await.is_ok());
-    let refused = keys(None).unwrap().wrap(id, [3; 32]).await.unwrap_err();
-    assert!(refused.message.contains("--vault-namespace"), "{refused}");
+    let error = keys(None).unwrap().wrap(id, [3; 32]).await.unwrap_err();
+    assert!(error.message.contains("--vault-namespace"), "{error}");
     assert!(matches!(keys(Some("a\nb")), Err(VaultError::Namespace(_))));
 }
 
 #[tokio::test]
-async fn renewal_survives_an_outage_repeats_and_follows_the_file() {
+async fn renewal_survives_an_outage_and_follows_the_token_file() {
     let (transit, file) = (transit(), tempfile::NamedTempFile::new().unwrap());
-    transit.lock().refuses = Some(StatusCode::SERVICE_UNAVAILABLE);
+    transit.lock().failure_status = Some(StatusCode::SERVICE_UNAVAILABLE);
     std::fs::write(&file, "s.good").unwrap();
     let keys = VaultKeys::new(config(&serve(transit.clone()).await, "disk", file.path())).unwrap();
     let renewed = async |token: &str, times: usize| {
@@ -196,7 +194,7 @@ async fn renewal_survives_an_outage_repeats_and_follows_the_file() {
     };
     let steps = async {
         renewed("s.good", 1).await;
-        transit.lock().refuses = None;
+        transit.lock().failure_status = None;
         renewed("s.good", 3).await;
         transit.lock().token = "s.new";
         std::fs::write(&file, "s.new").unwrap();

@@ -1,11 +1,11 @@
 use super::*;
 use crate::ingest::body::tests::rules;
-use crate::ingest::body::{BodyFault, BodyReader};
+use crate::ingest::body::{BodyError, BodyReader};
 use crate::ingest::chunk::{Chunker, Start};
-use crate::memory::aside::AsideRoom;
-use crate::memory::aside::tests::{Fault, FaultyDisk};
 use crate::memory::gauge::BufferGauge;
-use crate::memory::ledger::{AsideLimits, LedgerLimits};
+use crate::memory::ledger::{LedgerLimits, SpillLimits};
+use crate::memory::spill::SpillDir;
+use crate::memory::spill::tests::{Fault, FaultyDisk};
 use futures::StreamExt;
 use hay_common::clock::ManualClock;
 use hay_common::error::{ErrorCode, Failure};
@@ -20,10 +20,10 @@ const CHUNK: usize = 300_000;
 const OPEN: usize = 2 * CHUNK;
 
 /// The chunks of a body, or its error.
-type Received = Result<Vec<Vec<u8>>, BodyFault>;
+type Received = Result<Vec<Vec<u8>>, BodyError>;
 
 /// A budget that fits one body, and that any competing upload needs entirely.
-struct Tight {
+struct TightBudget {
     memory: UploadMemory,
     clock: Arc<ManualClock>,
     gauge: BufferGauge,
@@ -31,53 +31,57 @@ struct Tight {
     _dir: tempfile::TempDir,
 }
 
-fn tight() -> Tight {
+fn tight_budget() -> TightBudget {
     let (clock, gauge, disk) = (ManualClock::at(0), BufferGauge::default(), FaultyDisk::new());
     let dir = tempfile::tempdir().unwrap();
-    let room = AsideRoom::open(Arc::new(disk.clone()), dir.path().to_owned(), 0).unwrap();
+    let spill_dir = SpillDir::open(Arc::new(disk.clone()), dir.path().to_owned(), 0).unwrap();
     let limits = LedgerLimits {
         small_bytes: SMALL_BODY_BYTES_MAX,
-        small_each: SMALL_BODY_BYTES_MAX,
-        open_bytes: OPEN,
+        small_buffer_max: SMALL_BODY_BYTES_MAX,
+        growing_bytes: OPEN,
         slots: 0,
         park_idle: Duration::from_millis(10),
         pressure_idle: Duration::from_secs(1),
         wait_max: Duration::from_secs(60),
-        aside: AsideLimits {
+        spill: SpillLimits {
             bytes: 64 * MIB,
-            at_once: 4,
-            worth: 8 * KIB,
-            each: CHUNK,
+            concurrency: 4,
+            preferred_min: 8 * KIB,
+            buffer_max: CHUNK,
             pause: Duration::from_secs(1),
         },
     };
-    let memory = UploadMemory::new(limits, clock.clone(), gauge.clone(), Some(room));
-    Tight { memory, clock, gauge, disk, _dir: dir }
+    let memory = UploadMemory::new(limits, clock.clone(), gauge.clone(), Some(spill_dir));
+    TightBudget { memory, clock, gauge, disk, _dir: dir }
 }
 
-impl Tight {
+impl TightBudget {
     /// Simulates competing uploads that take each pool's whole memory in turn, while the clock advances.
-    async fn others_come(&self, step: Duration) {
+    async fn apply_pressure(&self, step: Duration) {
         for bytes in [SMALL_BODY_BYTES_MAX, OPEN] {
             // Let the body receive what was sent first.
-            tokio::time::sleep(MOMENT / 20).await;
+            tokio::time::sleep(STEP / 20).await;
             // Time out and retry: without slots, a request that kept waiting would block the body queued
             // after it.
-            while tokio::time::timeout(MOMENT / 8, self.memory.share().grow(bytes)).await.is_err() {
+            while tokio::time::timeout(STEP / 8, self.memory.share().grow(bytes)).await.is_err() {
                 self.clock.advance(step);
-                tokio::time::sleep(MOMENT / 20).await;
+                tokio::time::sleep(STEP / 20).await;
             }
         }
     }
 
     /// Receives a body in a background task, which returns its chunks or its error.
-    fn receive(&self, announced: Option<u64>) -> (UnboundedSender<Bytes>, tokio::task::JoinHandle<Received>) {
+    fn receive(
+        &self,
+        declared_length: Option<u64>,
+    ) -> (UnboundedSender<Bytes>, tokio::task::JoinHandle<Received>) {
         let (sender, receiver) = unbounded_channel::<Bytes>();
         let frames = futures::stream::unfold(receiver, |mut receiver| async move {
             let bytes = receiver.recv().await?;
             Some((Ok::<_, &'static str>(Frame::data(bytes)), receiver))
         });
-        let reader = BodyReader::new(StreamBody::new(frames.boxed()), announced, rules(), self.clock.clone());
+        let reader =
+            BodyReader::new(StreamBody::new(frames.boxed()), declared_length, rules(), self.clock.clone());
         let mut chunker = Chunker::new(reader, self.memory.clone(), CHUNK);
         let received = tokio::spawn(async move {
             let mut chunks = Vec::new();
@@ -94,19 +98,19 @@ impl Tight {
     }
 }
 
-const MOMENT: Duration = Duration::from_millis(20);
+const STEP: Duration = Duration::from_millis(20);
 
 #[tokio::test]
-async fn chunks_are_the_same_wherever_they_are_set_aside() {
+async fn spilling_does_not_change_chunks() {
     let mut times = 0;
     for seed in 0..60 {
-        let tight = tight();
+        let tight_budget = tight_budget();
         let random = SeededRandom::shared(seed);
         let edges = [1, 30_000, 65_535, 65_536, 65_537, 299_999, 300_000, 300_001, 600_000, 1_000_000];
         let mut bytes = vec![0; edges[seed as usize % edges.len()]];
         random.fill(&mut bytes);
-        let announced = random.u32().is_multiple_of(2).then_some(bytes.len() as u64);
-        let (sender, received) = tight.receive(announced);
+        let declared_length = random.u32().is_multiple_of(2).then_some(bytes.len() as u64);
+        let (sender, received) = tight_budget.receive(declared_length);
         let mut rest = bytes.as_slice();
         while !rest.is_empty() {
             let longest = [100, 5_000, 70_000][random.u32() as usize % 3];
@@ -114,128 +118,132 @@ async fn chunks_are_the_same_wherever_they_are_set_aside() {
             sender.send(Bytes::copy_from_slice(frame)).unwrap();
             rest = after;
             if rest.is_empty() || random.u32().is_multiple_of(8) {
-                tight.others_come(MOMENT).await;
+                tight_budget.apply_pressure(STEP).await;
             }
         }
         drop(sender);
         let chunks = received.await.unwrap().unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
         assert!(chunks.iter().rev().skip(1).all(|c| c.len() == CHUNK), "seed {seed}");
-        assert!(chunks.concat() == bytes, "seed {seed}: other bytes");
-        times += tight.memory.times_aside();
-        assert_eq!((tight.memory.aside_bytes(), tight.gauge.held()), (0, 0), "seed {seed}");
+        assert!(chunks.concat() == bytes, "seed {seed}: data differs");
+        times += tight_budget.memory.spill_count();
+        assert_eq!((tight_budget.memory.spilled_bytes(), tight_budget.gauge.held()), (0, 0), "seed {seed}");
     }
-    assert!(times > 100, "set aside only {times} times");
+    assert!(times > 100, "spilled only {times} times");
 }
 
 /// Receives a body that stalls after 200,000 bytes under memory pressure and then resumes, with the given
 /// disk faults.
 async fn stalled_while(at_write: Fault, at_read: Fault) -> Received {
-    let tight = tight();
-    let (sender, received) = tight.receive(None);
+    let tight_budget = tight_budget();
+    let (sender, received) = tight_budget.receive(None);
     sender.send(Bytes::from(vec![1; 200_000])).unwrap();
-    tight.disk.set(at_write);
-    tight.others_come(Duration::from_millis(100)).await;
-    tight.disk.set(at_read);
+    tight_budget.disk.set(at_write);
+    tight_budget.apply_pressure(Duration::from_millis(100)).await;
+    tight_budget.disk.set(at_read);
     // The send fails if the body was evicted.
     _ = sender.send(Bytes::from(vec![2; 50_000]));
     drop(sender);
-    let came = received.await.unwrap();
-    assert_eq!((tight.memory.aside_bytes(), tight.gauge.held()), (0, 0), "{at_write:?} {at_read:?}");
-    came
+    let received_chunks = received.await.unwrap();
+    assert_eq!(
+        (tight_budget.memory.spilled_bytes(), tight_budget.gauge.held()),
+        (0, 0),
+        "{at_write:?} {at_read:?}"
+    );
+    received_chunks
 }
 
 #[tokio::test]
-async fn a_disk_that_takes_nothing_costs_the_stalled_one_its_buffer_and_nobody_else() {
+async fn failing_disk_evicts_only_the_stalled_body() {
     for fault in [Fault::Write, Fault::Open, Fault::Free(100_000)] {
-        assert_eq!(stalled_while(fault, Fault::None).await, Err(BodyFault::TooSlow(4096)), "{fault:?}");
+        assert_eq!(stalled_while(fault, Fault::None).await, Err(BodyError::TooSlow(4096)), "{fault:?}");
     }
 }
 
 #[tokio::test]
-async fn a_disk_that_hangs_costs_a_stalled_one_its_buffer_and_nobody_waits_for_it() {
-    let tight = tight();
+async fn hung_disk_evicts_a_stalled_body_and_blocks_no_waiter() {
+    let tight_budget = tight_budget();
     let mut stalled = Vec::new();
     for byte in [1, 2] {
-        let (sender, received) = tight.receive(None);
+        let (sender, received) = tight_budget.receive(None);
         sender.send(Bytes::from(vec![byte; 200_000])).unwrap();
-        tokio::time::sleep(MOMENT).await;
-        tight.clock.advance(Duration::from_millis(20));
+        tokio::time::sleep(STEP).await;
+        tight_budget.clock.advance(Duration::from_millis(20));
         stalled.push((sender, received));
     }
-    tight.disk.set(Fault::Hang);
-    let mut working = tight.memory.share();
+    tight_budget.disk.set(Fault::Hang);
+    let mut working = tight_budget.memory.share();
     {
         let mut grown = std::pin::pin!(working.grow(CHUNK));
         let mut steps = 0;
-        while tokio::time::timeout(MOMENT / 4, &mut grown).await.is_err() {
+        while tokio::time::timeout(STEP / 4, &mut grown).await.is_err() {
             steps += 1;
-            assert!(steps < 50, "it waits for a file that is not written");
-            tight.clock.advance(Duration::from_millis(100));
+            assert!(steps < 50, "the waiter is blocked by a hung spill");
+            tight_budget.clock.advance(Duration::from_millis(100));
         }
     }
     let (_, second) = stalled.pop().unwrap();
-    assert_eq!(second.await.unwrap(), Err(BodyFault::TooSlow(4096)));
+    assert_eq!(second.await.unwrap(), Err(BodyError::TooSlow(4096)));
     // The write finishes after all, and no data is lost.
     let (sender, first) = stalled.pop().unwrap();
-    tight.disk.set(Fault::None);
+    tight_budget.disk.set(Fault::None);
     sender.send(Bytes::from(vec![3; 50_000])).unwrap();
     drop(sender);
     assert_eq!(first.await.unwrap().unwrap().concat(), [vec![1; 200_000], vec![3; 50_000]].concat());
-    assert_eq!(tight.memory.times_aside(), 1);
+    assert_eq!(tight_budget.memory.spill_count(), 1);
 }
 
 #[tokio::test]
-async fn what_comes_while_setting_aside_fails_ends_the_idleness() {
-    let tight = tight();
-    let (sender, received) = tight.receive(None);
+async fn data_during_a_failed_spill_ends_idleness() {
+    let tight_budget = tight_budget();
+    let (sender, received) = tight_budget.receive(None);
     sender.send(Bytes::from(vec![1; 200_000])).unwrap();
-    tokio::time::sleep(MOMENT).await;
-    tight.clock.advance(Duration::from_millis(950));
-    tight.disk.set(Fault::Hang);
-    let mut working = tight.memory.share();
+    tokio::time::sleep(STEP).await;
+    tight_budget.clock.advance(Duration::from_millis(950));
+    tight_budget.disk.set(Fault::Hang);
+    let mut working = tight_budget.memory.share();
     {
         let mut grown = std::pin::pin!(working.grow(OPEN));
-        assert!(tokio::time::timeout(MOMENT, &mut grown).await.is_err());
-        assert!(tight.memory.aside_bytes() > 0, "it is on its way");
+        assert!(tokio::time::timeout(STEP, &mut grown).await.is_err());
+        assert!(tight_budget.memory.spilled_bytes() > 0, "the spill is pending");
         sender.send(Bytes::from(vec![2; 1_000])).unwrap();
-        tight.disk.set(Fault::Write);
-        while tight.memory.aside_bytes() > 0 {
-            assert!(tokio::time::timeout(MOMENT / 20, &mut grown).await.is_err());
+        tight_budget.disk.set(Fault::Write);
+        while tight_budget.memory.spilled_bytes() > 0 {
+            assert!(tokio::time::timeout(STEP / 20, &mut grown).await.is_err());
         }
         // Spilling is suspended for a second, and a body idle for less than that must not be evicted.
-        tight.disk.set(Fault::None);
-        tight.clock.advance(Duration::from_millis(900));
-        assert!(tokio::time::timeout(MOMENT, &mut grown).await.is_err(), "one that delivers lost its buffer");
-        tight.clock.advance(Duration::from_millis(100));
+        tight_budget.disk.set(Fault::None);
+        tight_budget.clock.advance(Duration::from_millis(900));
+        assert!(tokio::time::timeout(STEP, &mut grown).await.is_err(), "an active body was evicted");
+        tight_budget.clock.advance(Duration::from_millis(100));
         grown.await.unwrap();
     }
     drop(working);
     drop(sender);
     assert_eq!(received.await.unwrap().unwrap().concat(), [vec![1; 200_000], vec![2; 1_000]].concat());
-    assert_eq!(tight.memory.times_aside(), 1);
+    assert_eq!(tight_budget.memory.spill_count(), 1);
 }
 
 #[tokio::test]
-async fn what_comes_back_damaged_is_never_stored() {
+async fn corrupt_spill_is_never_stored() {
     let whole = stalled_while(Fault::None, Fault::None).await.unwrap();
     assert_eq!(whole.concat(), [vec![1; 200_000], vec![2; 50_000]].concat());
     for fault in [Fault::Flip, Fault::Short] {
         let lost = stalled_while(Fault::None, fault).await.unwrap_err();
-        assert_eq!(lost, BodyFault::AsideLost, "{fault:?}");
+        assert_eq!(lost, BodyError::SpillLost, "{fault:?}");
         assert_eq!(Failure::from(lost).code, ErrorCode::Unavailable);
     }
 }
 
 #[tokio::test]
-async fn a_body_that_is_given_up_leaves_nothing_behind() {
-    let tight = tight();
-    let (sender, received) = tight.receive(None);
+async fn dropped_body_releases_memory_and_spill_file() {
+    let tight_budget = tight_budget();
+    let (sender, received) = tight_budget.receive(None);
     sender.send(Bytes::from(vec![1; 200_000])).unwrap();
-    tight.others_come(MOMENT).await;
-    assert_eq!(tight.memory.aside_bytes(), 200_000);
-    assert_eq!(tight.gauge.held(), 0);
+    tight_budget.apply_pressure(STEP).await;
+    assert_eq!(tight_budget.memory.spilled_bytes(), 200_000);
+    assert_eq!(tight_budget.gauge.held(), 0);
     received.abort();
     assert!(received.await.is_err());
-    assert_eq!(tight.memory.aside_bytes(), 0);
+    assert_eq!(tight_budget.memory.spilled_bytes(), 0);
     drop(sender);
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{Holder, HolderId, Place};
+use super::{Holder, HolderId, Pool};
 
-type InOrder = BTreeSet<(Duration, HolderId)>;
+type TimeOrdered = BTreeSet<(Duration, HolderId)>;
 
 /// Maintained alongside the holders, so that choosing among thousands needs no scan.
 #[derive(Debug, Default)]
@@ -18,15 +18,15 @@ pub(super) struct IdleIndex {
 #[derive(Debug, Default)]
 struct Queues {
     /// Ordered by when they became idle.
-    idle: InOrder,
+    idle: TimeOrdered,
     /// The subset that only trickles, ordered by when they became slow.
-    slow: InOrder,
+    slow: TimeOrdered,
 }
 
 impl IdleIndex {
     pub(super) fn insert(&mut self, id: HolderId, holder: &Holder) {
-        let Some(since) = holder.takeable_since() else { return };
-        let queues = self.at_mut(holder.place);
+        let Some(since) = holder.reclaimable_since() else { return };
+        let queues = self.at_mut(holder.pool);
         queues.idle.insert((since, id));
         if let Some(slow) = holder.slow_since {
             queues.slow.insert((slow, id));
@@ -34,8 +34,8 @@ impl IdleIndex {
     }
 
     pub(super) fn remove(&mut self, id: HolderId, holder: &Holder) {
-        let Some(since) = holder.takeable_since() else { return };
-        let queues = self.at_mut(holder.place);
+        let Some(since) = holder.reclaimable_since() else { return };
+        let queues = self.at_mut(holder.pool);
         queues.idle.remove(&(since, id));
         if let Some(slow) = holder.slow_since {
             queues.slow.remove(&(slow, id));
@@ -44,17 +44,17 @@ impl IdleIndex {
 
     /// Returns the candidates in these pools: first slow buffers, longest slow first, and then those idle
     /// since `until` or earlier, longest idle first.
-    pub(super) fn takeable(
+    pub(super) fn reclaimable(
         &self,
-        places: &'static [Place],
+        pools: &'static [Pool],
         until: Option<Duration>,
     ) -> impl Iterator<Item = HolderId> {
-        let slow = places.iter().flat_map(|p| self.at(*p).slow.iter().copied());
-        let mut slow: Vec<_> = slow.take(LOOKED_AT_MAX).collect();
+        let slow = pools.iter().flat_map(|p| self.at(*p).slow.iter().copied());
+        let mut slow: Vec<_> = slow.take(CANDIDATES_MAX).collect();
         slow.sort_unstable();
-        let idle = places.iter().flat_map(|p| {
-            let ripe = |(since, _): &&(Duration, HolderId)| until.is_some_and(|u| *since <= u);
-            self.at(*p).idle.iter().take_while(ripe).take(LOOKED_AT_MAX).copied()
+        let idle = pools.iter().flat_map(|p| {
+            let is_idle_long_enough = |(since, _): &&(Duration, HolderId)| until.is_some_and(|u| *since <= u);
+            self.at(*p).idle.iter().take_while(is_idle_long_enough).take(CANDIDATES_MAX).copied()
         });
         let mut idle: Vec<_> = idle.collect();
         idle.sort_unstable();
@@ -62,8 +62,8 @@ impl IdleIndex {
     }
 
     /// Returns the buffers in one pool that have been idle since `until` or earlier.
-    pub(super) fn idle_in(&self, place: Place, until: Duration) -> impl Iterator<Item = HolderId> {
-        self.at(place).idle.iter().take_while(move |(since, _)| *since <= until).map(|(_, id)| *id)
+    pub(super) fn idle_in(&self, pool: Pool, until: Duration) -> impl Iterator<Item = HolderId> {
+        self.at(pool).idle.iter().take_while(move |(since, _)| *since <= until).map(|(_, id)| *id)
     }
 
     /// Whether no buffer is idle.
@@ -73,22 +73,22 @@ impl IdleIndex {
         all.iter().all(|q| q.idle.is_empty() && q.slow.is_empty())
     }
 
-    fn at(&self, place: Place) -> &Queues {
-        match place {
-            Place::Small => &self.small,
-            Place::Open => &self.open,
-            Place::Slot => &self.slot,
+    fn at(&self, pool: Pool) -> &Queues {
+        match pool {
+            Pool::Small => &self.small,
+            Pool::Growing => &self.open,
+            Pool::Slot => &self.slot,
         }
     }
 
-    fn at_mut(&mut self, place: Place) -> &mut Queues {
-        match place {
-            Place::Small => &mut self.small,
-            Place::Open => &mut self.open,
-            Place::Slot => &mut self.slot,
+    fn at_mut(&mut self, pool: Pool) -> &mut Queues {
+        match pool {
+            Pool::Small => &mut self.small,
+            Pool::Growing => &mut self.open,
+            Pool::Slot => &mut self.slot,
         }
     }
 }
 
 /// Maximum candidates taken from each queue.
-const LOOKED_AT_MAX: usize = 8;
+const CANDIDATES_MAX: usize = 8;

@@ -1,0 +1,187 @@
+//! Compression and encryption of chunks, with pooled codec contexts, blocking threads for large chunks and a
+//! memory budget for the output.
+
+mod encryption;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hay_common::codec::{Decoder, Encoder, Part, stored_bytes_max};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::limits::CHUNK_BYTES_MAX;
+use hay_common::model::Codec;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::config::GatewayConfig;
+use crate::encryption::format::ciphertext_bytes;
+use crate::ingest::chunk::BufferedChunk;
+use crate::limits::{CODEC_CONTEXTS_MAX, SMALL_BODY_BYTES_MAX};
+use crate::memory::gauge::{BufferGauge, Held};
+use crate::memory::uploads::Lease;
+
+/// Larger contents are coded on the blocking pool. This size takes about 100 µs, and the handoff about half
+/// of that.
+const INLINE_BYTES_MAX: usize = SMALL_BODY_BYTES_MAX;
+
+/// Memory reservations for a chunk's input and output.
+type Reservations = (Option<Arc<Lease>>, Held, OwnedSemaphorePermit);
+
+/// Compresses, encrypts, decrypts and decompresses a gateway's chunks.
+pub(crate) struct ChunkCodec {
+    compression_enabled: bool,
+    encoders: ContextPool<Encoder>,
+    decoders: ContextPool<Decoder>,
+    /// Budget for output buffers, in bytes. Waiters already have a complete chunk, and holders wait only for
+    /// a thread, so chunks cannot deadlock.
+    output_budget: Arc<Semaphore>,
+    gauge: BufferGauge,
+}
+
+impl ChunkCodec {
+    /// Sizes the output budget from `config`, with at least enough for one chunk.
+    pub(crate) fn new(config: &GatewayConfig, gauge: BufferGauge) -> Arc<Self> {
+        let output_budget = config.coding_bytes().max(ciphertext_bytes(CHUNK_BYTES_MAX));
+        Arc::new(Self {
+            compression_enabled: config.compress,
+            encoders: ContextPool::default(),
+            decoders: ContextPool::default(),
+            output_budget: Arc::new(Semaphore::new(output_budget)),
+            gauge,
+        })
+    }
+
+    /// Compresses a chunk if that saves space. The result replaces the input in the chunk's own memory until
+    /// the chunk is stored and referenced.
+    pub(crate) async fn compress(self: &Arc<Self>, chunk: &mut BufferedChunk) {
+        let is_plain = chunk.codec == Codec::PLAIN;
+        if !is_plain
+            || !self.compression_enabled
+            || !self.encoders.with_context(|e| e.is_promising(&chunk.data))
+        {
+            return;
+        }
+        let this = Arc::clone(self);
+        let encode = move |plain: &[u8]| this.encoders.with_context(|e| e.encode(plain));
+        // If the thread failed, the chunk is stored uncompressed.
+        if let Ok((Some(data), _reservations)) =
+            self.work(chunk, stored_bytes_max(chunk.data.len()), encode).await
+        {
+            chunk.recode(Codec::ZSTD, data.into());
+        }
+    }
+
+    /// Runs `work` on a chunk's data, on the blocking pool if it is large. `bytes` is the maximum output
+    /// size.
+    async fn work<T: Send + 'static>(
+        self: &Arc<Self>,
+        chunk: &BufferedChunk,
+        bytes: usize,
+        work: impl FnOnce(&[u8]) -> T + Send + 'static,
+    ) -> Result<(T, Option<Reservations>), Failure> {
+        if chunk.data.len() <= INLINE_BYTES_MAX {
+            return Ok((work(&chunk.data), None));
+        }
+        let task_failed = || Failure::new(ErrorCode::Internal, "the task that encodes a chunk failed");
+        let output_budget = Arc::clone(&self.output_budget).acquire_many_owned(bytes as u32).await;
+        let output_budget = output_budget.map_err(|_| task_failed())?;
+        let thread_permit = self.encoders.thread_permit().await;
+        let data = chunk.data.clone();
+        // Aborting an upload does not stop the thread, so input and output stay charged until it finishes.
+        // The permit is dropped last, so its next holder finds them already uncharged.
+        let reservations = (chunk.lease(), self.gauge.hold(bytes), output_budget);
+        let work = move || {
+            let _thread_permit = thread_permit;
+            (work(&data), Some(reservations))
+        };
+        tokio::task::spawn_blocking(work).await.map_err(|_| task_failed())
+    }
+
+    /// Decompresses part of a chunk from its stored bytes.
+    ///
+    /// # Errors
+    /// Returns `corrupt` if the data cannot be decoded.
+    pub(crate) async fn decode(self: &Arc<Self>, stored: Bytes, part: Part) -> Result<Bytes, Failure> {
+        let decoded = if part.content.len() <= INLINE_BYTES_MAX {
+            self.decoders.with_context(|d| d.part(&stored, &part))
+        } else {
+            let (this, thread_permit) = (Arc::clone(self), self.decoders.thread_permit().await);
+            let work = tokio::task::spawn_blocking(move || {
+                let _thread_permit = thread_permit;
+                this.decoders.with_context(|d| d.part(&stored, &part))
+            });
+            work.await
+                .map_err(|_| Failure::new(ErrorCode::Internal, "the task that decompresses a chunk failed"))?
+        };
+        decoded.map(Bytes::from).map_err(|error| Failure::new(ErrorCode::Corrupt, error.to_string()))
+    }
+}
+
+/// A pool of idle codec contexts, since creating one costs more than coding a small content. Also limits the
+/// number of coding threads: more threads than cores are no faster, and each holds a context, a stack and its
+/// data.
+struct ContextPool<T> {
+    spare: Mutex<Vec<T>>,
+    threads: Arc<Semaphore>,
+}
+
+impl<T> Default for ContextPool<T> {
+    fn default() -> Self {
+        Self { spare: Mutex::new(Vec::new()), threads: Arc::new(Semaphore::new(CODEC_CONTEXTS_MAX)) }
+    }
+}
+
+impl<T: Default> ContextPool<T> {
+    fn with_context<R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
+        let spare = self.spare.lock().pop();
+        let mut context = spare.unwrap_or_default();
+        let result = work(&mut context);
+        let mut spare = self.spare.lock();
+        if spare.len() < CODEC_CONTEXTS_MAX {
+            spare.push(context);
+        }
+        result
+    }
+
+    /// Takes a permit to be held while a thread works. Holders wait for nothing else.
+    async fn thread_permit(&self) -> Option<OwnedSemaphorePermit> {
+        // The semaphore is never closed.
+        Arc::clone(&self.threads).acquire_owned().await.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use futures::FutureExt;
+    use hay_common::clock::SystemClock;
+
+    use super::*;
+    use crate::memory::uploads::UploadMemory;
+
+    #[test]
+    fn memory_stays_charged_until_the_thread_finishes() {
+        // Occupy the only blocking thread, so that the next job queues.
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        let (resume, wait) = mpsc::channel::<()>();
+        runtime.spawn_blocking(move || wait.recv());
+        runtime.block_on(async {
+            let (config, gauge) = (GatewayConfig::default(), BufferGauge::default());
+            let chunk_codec = ChunkCodec::new(&config, gauge.clone());
+            let memory = UploadMemory::new(config.ledger(), SystemClock::shared(), gauge.clone(), None);
+            let plain = vec![7_u8; 1_000_000];
+            let mut share = memory.share();
+            share.grow(plain.len()).await.unwrap();
+            let mut chunk = BufferedChunk::new(plain.into(), Some(share), None);
+            assert!(chunk_codec.compress(&mut chunk).now_or_never().is_none());
+            drop(chunk);
+            assert_eq!(gauge.held(), 1_000_000 + stored_bytes_max(1_000_000) as u64);
+            assert_eq!(chunk_codec.encoders.threads.available_permits(), CODEC_CONTEXTS_MAX - 1);
+            resume.send(()).unwrap();
+            gauge.emptied().await;
+            let all = chunk_codec.output_budget.acquire_many(config.coding_bytes() as u32).await;
+            assert!(all.is_ok(), "the budget is released");
+        });
+    }
+}

@@ -1,0 +1,77 @@
+//! Prefetches the rest of a large file's manifest while its first chunks are sent.
+//!
+//! Deleting or replacing a file removes its manifest immediately, but its contents remain for the garbage
+//! collection grace period. The prefetched pages let a download in progress finish. While the manifest
+//! exists, each page is still requested again when it is needed, so that the filer rechecks access.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use hay_common::limits::GC_GRACE;
+use hay_common::model::LocatedChunk;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::plan::Plan;
+
+/// Prefetched manifest pages that follow those in the plan.
+#[derive(Default)]
+pub(crate) struct PrefetchedPages {
+    pages: VecDeque<Page>,
+    /// When the manifest was found to be deleted, on the monotonic clock.
+    deleted_at: Option<Duration>,
+}
+
+struct Page {
+    chunks: Vec<LocatedChunk>,
+    _permits: OwnedSemaphorePermit,
+}
+
+impl PrefetchedPages {
+    /// Returns the number of the next chunk to prefetch, if the download needs more.
+    pub(crate) fn next_to_fetch(&self, plan: &Plan) -> Option<u32> {
+        if self.deleted_at.is_some() {
+            // The manifest is gone, so nothing more can be fetched.
+            return None;
+        }
+        match self.pages.back().and_then(|page| page.chunks.last()) {
+            Some(last) if plan.ends_within(last) => None,
+            Some(last) => last.number.checked_add(1),
+            None => plan.first_unfetched(),
+        }
+    }
+
+    /// Stores a page together with the permits that account for it.
+    pub(crate) fn keep(&mut self, chunks: Vec<LocatedChunk>, permits: OwnedSemaphorePermit) {
+        self.pages.push_back(Page { chunks, _permits: permits });
+    }
+
+    /// Takes the page that starts with chunk `number`, if it was prefetched, and discards earlier pages.
+    pub(crate) fn take(&mut self, number: u32) -> Option<Vec<LocatedChunk>> {
+        while let Some(page) = self.pages.pop_front() {
+            match page.chunks.first() {
+                Some(first) if first.number < number => {}
+                Some(first) if first.number == number => return Some(page.chunks),
+                _ => return None,
+            }
+        }
+        None
+    }
+
+    /// Records that the manifest is gone, and returns whether its contents are still within the grace period.
+    pub(crate) fn is_within_grace_period(&mut self, now: Duration) -> bool {
+        now.saturating_sub(*self.deleted_at.get_or_insert(now)) < GC_GRACE
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleted_file_is_readable_for_the_grace_period() {
+        let mut prefetch = PrefetchedPages::default();
+        let failure = Duration::from_secs(5);
+        let later = [Duration::ZERO, GC_GRACE / 2, GC_GRACE];
+        assert_eq!(later.map(|later| prefetch.is_within_grace_period(failure + later)), [true, true, false]);
+    }
+}

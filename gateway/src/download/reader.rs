@@ -1,0 +1,410 @@
+//! Reads a range of one chunk, with retries and failover between replicas and copies.
+
+mod encoded;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
+use hay_client::volume::{Data, NeedleRange, Parts};
+use hay_client::{ReplicaAddresses, VolumeClient};
+use hay_common::codec::Frames;
+use hay_common::error::{ErrorCode, Failure, Remedy};
+use hay_common::ids::{ContentHash, ManifestId};
+use hay_common::limits::RPC_BULK_PART_BYTES;
+use hay_common::model::{Codec, LocatedChunk, Location};
+use hay_common::retry::RetryPolicy;
+
+use super::plan::ChunkSlice;
+use crate::app::{App, token};
+use crate::auth::Authenticated;
+use crate::limits::READ_RETRY_TIMEOUT;
+
+/// Backoff for a temporarily unreadable range, for up to [`READ_RETRY_TIMEOUT`]. The location may be stale,
+/// or the only live server may be restarting.
+const READ_RETRY: RetryPolicy = RetryPolicy {
+    attempts_max: u32::MAX,
+    initial_delay: Duration::from_millis(20),
+    max_delay: Duration::from_millis(500),
+};
+
+/// Maximum attempts when all replicas report the needle missing or corrupt. The location may be stale.
+const DAMAGED_ATTEMPTS_MAX: u32 = 4;
+
+/// How long a response waits for a damaged copy to be reported to the filer.
+const DAMAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Identifies the file being downloaded, so that its chunks can be located again.
+#[derive(Debug, Clone)]
+pub(crate) struct FileRef {
+    pub(crate) path: String,
+    pub(crate) content_hash: Option<ContentHash>,
+    pub(crate) manifest: Option<ManifestId>,
+}
+
+/// Downloads a range of a chunk into one buffer. The range must fit one internal message.
+///
+/// # Errors
+/// Returns the error of the last attempt.
+pub(crate) async fn read_whole(
+    app: &App,
+    caller: &Authenticated,
+    source: &FileRef,
+    range: ChunkSlice,
+) -> Result<Bytes, Failure> {
+    let weight = app.read_weight(caller).await;
+    let mut reader = Reader::new(app, caller, source, range).with_weight(weight);
+    loop {
+        match reader.try_whole().await {
+            Ok(bytes) => return Ok(bytes),
+            Err(failure) => reader.recover(failure).await?,
+        }
+    }
+}
+
+/// Streams a range of a chunk, and resumes from another replica if a read is interrupted.
+pub(crate) struct Reader<'a> {
+    app: &'a App,
+    caller: &'a Authenticated,
+    source: &'a FileRef,
+    range: ChunkSlice,
+    /// How many times the read counts towards the heat of the chunk.
+    weight: u32,
+    /// Whether the range is larger than one RPC part.
+    is_bulk: bool,
+    /// Set for a slow client: each part is fetched separately, and no read stream stays open.
+    fetch_by_part: bool,
+    stream: Option<Parts>,
+    /// The frame table of a compressed chunk, once it has been read.
+    frames: Option<Frames>,
+    /// If nonzero, selects the single replica to try next after a decoding failure.
+    replica_index: usize,
+    /// Failures since data last arrived. `failing_since` is the time of the first.
+    attempt: u32,
+    failing_since: Option<Duration>,
+}
+
+impl<'a> Reader<'a> {
+    /// Creates a reader that leaves no heat, as suits the gateway's own reads.
+    pub(crate) fn new(
+        app: &'a App,
+        caller: &'a Authenticated,
+        source: &'a FileRef,
+        range: ChunkSlice,
+    ) -> Self {
+        Self {
+            app,
+            caller,
+            source,
+            is_bulk: range.end.saturating_sub(range.start) as usize > RPC_BULK_PART_BYTES,
+            range,
+            weight: 0,
+            fetch_by_part: false,
+            stream: None,
+            frames: None,
+            replica_index: 0,
+            attempt: 0,
+            failing_since: None,
+        }
+    }
+
+    /// Makes the read count `weight` times towards the heat of the chunk.
+    pub(crate) fn with_weight(self, weight: u32) -> Self {
+        Self { weight, ..self }
+    }
+
+    fn volumes(&self) -> VolumeClient {
+        self.app.deps.volumes.with_weight(self.weight)
+    }
+
+    /// Returns the next piece, or `None` at the end of the range.
+    ///
+    /// # Errors
+    /// Returns the error of the last attempt.
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+        while self.range.start < self.range.end {
+            match self.try_next().await {
+                Ok(bytes) => {
+                    let remaining = self.range.end - self.range.start;
+                    let received = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+                    if received > remaining {
+                        return Err(Failure::new(
+                            ErrorCode::Internal,
+                            "a volume server sent more bytes than requested",
+                        ));
+                    }
+                    self.range.start += received;
+                    self.attempt = 0;
+                    self.failing_since = None;
+                    return Ok(Some(bytes));
+                }
+                Err(failure) => {
+                    self.stream = None;
+                    self.recover(failure).await?;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Bytes remaining.
+    pub(crate) fn remaining(&self) -> u32 {
+        self.range.end.saturating_sub(self.range.start)
+    }
+
+    /// Memory needed to read the remainder. One read never uses more than one RPC part of it.
+    pub(crate) fn memory_needed(&self) -> usize {
+        let LocatedChunk { chunk, copy, .. } = &self.range.located;
+        match copy.codec {
+            Codec::PLAIN => self.remaining() as usize,
+            // Both the stored and the decoded bytes.
+            _ => copy.stored_bytes as usize + chunk.size as usize,
+        }
+    }
+
+    /// Takes the open read stream from the volume server.
+    pub(crate) fn take_stream(&mut self) -> Option<Parts> {
+        self.stream.take()
+    }
+
+    /// Closes the read stream because the client has stalled, and fetches the rest part by part. Unread data
+    /// occupies the connection that all reads from that volume server share, so a few stalled streams would
+    /// block the others.
+    pub(crate) fn suspend(&mut self) {
+        self.stream = None;
+        self.fetch_by_part = true;
+    }
+
+    /// Rewinds by `bytes`, so that they are read again.
+    pub(crate) fn rewind(&mut self, bytes: usize) {
+        if bytes > 0 {
+            self.stream = None;
+            self.range.start = self.range.start.saturating_sub(u32::try_from(bytes).unwrap_or(u32::MAX));
+        }
+    }
+
+    async fn try_next(&mut self) -> Result<Bytes, Failure> {
+        if self.is_encoded()? {
+            return self.next_decoded().await;
+        }
+        if let Some(bytes) = self.staged(self.range.start..self.range.end)? {
+            return Ok(bytes);
+        }
+        if self.fetch_by_part {
+            let part_end = self.range.start.saturating_add(RPC_BULK_PART_BYTES as u32);
+            let range = self.needle_range(self.range.start..part_end.min(self.range.end))?;
+            let replicas = self.app.deps.master.locate(range.volume).await?;
+            return read_part(self.volumes(), replicas, range).await;
+        }
+        if self.stream.is_none() {
+            let range = self.needle_range(self.range.start..self.range.end)?;
+            let app = self.app;
+            match read(app, self.volumes(), range).await? {
+                Data::Whole(bytes) => return self.check_length(bytes),
+                Data::Parts(parts) => self.stream = Some(parts),
+            }
+        }
+        let Some(parts) = self.stream.as_mut() else { return Err(truncated_read()) };
+        loop {
+            match parts.next().await {
+                Some(Ok(bytes)) if bytes.is_empty() => {}
+                Some(piece) => return piece,
+                None => return Err(truncated_read()),
+            }
+        }
+    }
+
+    async fn try_whole(&mut self) -> Result<Bytes, Failure> {
+        if self.is_encoded()? {
+            let bytes = self.next_decoded().await?;
+            return self.check_length(bytes);
+        }
+        if let Some(bytes) = self.staged(self.range.start..self.range.end)? {
+            return self.check_length(bytes);
+        }
+        let range = self.needle_range(self.range.start..self.range.end)?;
+        let replicas = self.app.deps.master.locate(range.volume).await?;
+        let bytes = self.volumes().read_whole(&replicas, range).await?;
+        self.check_length(bytes)
+    }
+
+    fn check_length(&self, bytes: Bytes) -> Result<Bytes, Failure> {
+        match bytes.len() == (self.range.end - self.range.start) as usize {
+            true => Ok(bytes),
+            false => Err(truncated_read()),
+        }
+    }
+
+    /// Whether the stored data is compressed or encrypted.
+    fn is_encoded(&self) -> Result<bool, Failure> {
+        let codec = self.range.located.copy.codec;
+        match codec.inner() {
+            Codec::PLAIN => Ok(codec.seal().is_some()),
+            Codec::ZSTD => Ok(true),
+            _ => {
+                let message = format!(
+                    "a chunk has unknown codec {}: it was stored by a newer gateway; upgrade this one",
+                    codec.number()
+                );
+                Err(Failure::new(ErrorCode::Internal, message))
+            }
+        }
+    }
+
+    /// Returns this range of the stored data if the content is staged. The filer sends staged bytes with the
+    /// chunk.
+    fn staged(&self, stored: Range<u32>) -> Result<Option<Bytes>, Failure> {
+        let Some(staged) = &self.range.located.staged else { return Ok(None) };
+        let data =
+            staged.verified().filter(|data| stored.start <= stored.end && stored.end as usize <= data.len());
+        match data {
+            Some(data) => Ok(Some(data.slice(stored.start as usize..stored.end as usize))),
+            None => {
+                Err(Failure::new(ErrorCode::Corrupt, "staged content from the filer failed its checksum"))
+            }
+        }
+    }
+
+    /// Builds the read request for this range of the needle's data.
+    fn needle_range(&self, stored: Range<u32>) -> Result<NeedleRange, Failure> {
+        let located = &self.range.located;
+        match located.copy.location {
+            Location::Volume { volume, cookie } => Ok(NeedleRange {
+                volume,
+                key: located.copy.codec.needle_key(&located.chunk.hash),
+                cookie,
+                offset: stored.start,
+                length: stored.end - stored.start,
+            }),
+            Location::Staged { .. } => Err(Failure::new(
+                ErrorCode::Unavailable,
+                "the filer returned staged content without its bytes",
+            )),
+        }
+    }
+
+    /// Converts a final failure into the client's error. The file exists in the filer, so a missing needle is
+    /// corruption and must not look like a missing file. Reports the copy as damaged, so that the next PUT of
+    /// the content stores a new one.
+    async fn final_error(&mut self, failure: Failure) -> Failure {
+        if !matches!(failure.code, ErrorCode::NotFound | ErrorCode::Corrupt) {
+            return failure;
+        }
+        let LocatedChunk { chunk, copy, .. } = &self.range.located;
+        let report = self.app.deps.filer.report_damaged(token(self.caller), chunk.hash, copy.id);
+        let report_result = tokio::time::timeout(DAMAGE_REPORT_TIMEOUT, report).await;
+        let volume = match copy.location {
+            Location::Volume { volume, .. } => Some(tracing::field::display(volume)),
+            Location::Staged { .. } => None,
+        };
+        tracing::error!(
+            hash = %chunk.hash,
+            copy = %copy.id,
+            volume,
+            reported = matches!(report_result, Ok(Ok(()))),
+            reason = %failure.message,
+            "chunk copy damaged"
+        );
+        Failure::new(
+            ErrorCode::Corrupt,
+            format!("cannot read a stored chunk of the file: {}", failure.message),
+        )
+    }
+
+    /// Returns the delay before the next attempt, or `None` if retrying will not help.
+    fn pause(&mut self, code: ErrorCode) -> Option<Duration> {
+        let now = self.app.deps.clock.monotonic();
+        let failing = now.saturating_sub(*self.failing_since.get_or_insert(now));
+        let is_retryable = match code {
+            ErrorCode::NotFound | ErrorCode::Corrupt => self.attempt < DAMAGED_ATTEMPTS_MAX,
+            code => {
+                matches!(code.remedy(), Remedy::Refresh | Remedy::RetryLater) && failing < READ_RETRY_TIMEOUT
+            }
+        };
+        READ_RETRY.pause(self.attempt, self.app.deps.random.as_ref()).filter(|_| is_retryable)
+    }
+
+    /// Prepares the next attempt, or gives up and returns the error.
+    async fn recover(&mut self, failure: Failure) -> Result<(), Failure> {
+        self.attempt += 1;
+        let Some(pause) = self.pause(failure.code) else { return Err(self.final_error(failure).await) };
+        if let Location::Volume { volume, .. } = self.range.located.copy.location {
+            self.app.deps.master.forget(volume);
+        }
+        // The first retry only refreshes the volume's location. Later ones also check whether the copy has
+        // moved.
+        if self.attempt > 1 {
+            tokio::time::sleep(pause).await;
+            let found = relocate(self.app, self.caller, self.source, &self.range.located).await;
+            match found {
+                Ok(Some(located)) => self.range.located = located,
+                Ok(None) => {}
+                // Access was revoked during the read.
+                Err(error)
+                    if matches!(
+                        error.code,
+                        ErrorCode::Unauthenticated | ErrorCode::Forbidden | ErrorCode::ShareWithdrawn
+                    ) =>
+                {
+                    return Err(error);
+                }
+                // The old location may still work, because a deleted file's needles remain for a grace
+                // period.
+                Err(lookup_error) => {
+                    tracing::debug!(code = %lookup_error.code, "cannot refresh chunk location")
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads a range of up to one RPC part in one call, and streams a larger one. No piece exceeds one part.
+async fn read(app: &App, volumes: VolumeClient, range: NeedleRange) -> Result<Data, Failure> {
+    let replicas = app.deps.master.locate(range.volume).await?;
+    match range.length as usize <= RPC_BULK_PART_BYTES {
+        true => volumes.read_whole(&replicas, range).await.map(Data::Whole),
+        false => volumes.read_parts(&replicas, range).await.map(Data::Parts),
+    }
+}
+
+/// Reads up to one RPC part into one buffer, over the bulk connection.
+async fn read_part(
+    volumes: VolumeClient,
+    replicas: ReplicaAddresses,
+    range: NeedleRange,
+) -> Result<Bytes, Failure> {
+    let parts: Vec<Bytes> = volumes.read_parts(replicas, range).await?.try_collect().await?;
+    Ok(match parts.as_slice() {
+        // The usual case, unless the volume server is short of memory.
+        [only] => only.clone(),
+        several => Bytes::from(several.concat()),
+    })
+}
+
+/// Asks the filer for the chunk's current location.
+async fn relocate(
+    app: &App,
+    caller: &Authenticated,
+    source: &FileRef,
+    old: &LocatedChunk,
+) -> Result<Option<LocatedChunk>, Failure> {
+    let filer = &app.deps.filer;
+    let chunks = match source.manifest {
+        Some(manifest) => filer.read_manifest(token(caller), manifest, old.number, 1).await?,
+        None => {
+            let range = hay_client::filer::ChunkRange { offset: old.offset, suffix: None, count: 1 };
+            let resolved = filer.resolve(token(caller), source.path.clone(), range).await?;
+            if resolved.entry.content_hash != source.content_hash {
+                return Ok(None);
+            }
+            resolved.chunks
+        }
+    };
+    Ok(chunks.into_iter().find(|c| c.number == old.number && c.chunk == old.chunk))
+}
+
+fn truncated_read() -> Failure {
+    Failure::new(ErrorCode::Unavailable, "a read from a volume server ended early")
+}

@@ -1,0 +1,187 @@
+//! Streams a download of more than one piece. A task reads ahead while the connection sends.
+//!
+//! Each part is charged to the shared budget until the connection has written it, and is requested only after
+//! the client has consumed an earlier one. A volume server accounts for a needle's memory only while the read
+//! stream is open, so the stream stays open until its last part is written.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::ManifestId;
+use hay_common::limits::{REFS_PER_ROW_MAX, RPC_BULK_PART_BYTES};
+use hay_common::model::LocatedChunk;
+use tokio::sync::mpsc::{self, Permit};
+
+use super::plan::{ChunkSlice, Plan};
+use super::prefetch::PrefetchedPages;
+use super::producer::{PartStream, StreamItem, spawn_producer};
+use super::reader::{FileRef, Reader};
+use crate::app::{App, token};
+use crate::auth::Authenticated;
+use crate::limits::{DOWNLOAD_PIECE_BYTES, DOWNLOAD_PREFETCH_BYTES};
+use crate::memory::downloads::{PartMemory, attach_guard};
+
+/// How long a client has to consume a part held in transit memory. The remainder is dropped and read again
+/// later.
+const TRANSIT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a read stream stays open for a stalled client.
+const STALLED_READ_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A download in progress.
+pub(crate) struct Download {
+    pub(crate) app: Arc<App>,
+    pub(crate) caller: Authenticated,
+    pub(crate) source: FileRef,
+    pub(crate) plan: Plan,
+}
+
+impl Download {
+    /// Starts reading and waits for the first bytes, so that an immediate failure becomes an error response
+    /// instead of an aborted body.
+    ///
+    /// # Errors
+    /// Returns the error of the first read.
+    pub(crate) async fn start(self) -> Result<PartStream, Failure> {
+        // The extra slot is for the part being read.
+        let depth = (DOWNLOAD_PREFETCH_BYTES / RPC_BULK_PART_BYTES).max(1) + 1;
+        spawn_producer(depth, |sender| async move { self.run(&sender).await }).await
+    }
+
+    async fn run(mut self, sender: &mpsc::Sender<StreamItem>) -> Result<(), Failure> {
+        let (mut is_slow, mut prefetch) = (false, PrefetchedPages::default());
+        loop {
+            if let Some(number) = self.plan.missing() {
+                self.fetch_chunks(number, &mut prefetch).await?;
+            }
+            let next = self.plan.next().map_err(|gap| Failure::new(ErrorCode::Corrupt, gap.to_string()))?;
+            let Some(range) = next else { return Ok(()) };
+            let mut sending = pin!(self.send_chunk(range, sender, &mut is_slow));
+            let is_connected = tokio::select! {
+                biased;
+                () = self.prefetch_page(&mut prefetch) => sending.await,
+                // Prefetching can wait: an unresponsive filer must not delay chunks that are already known.
+                sent = &mut sending => sent,
+            };
+            if !is_connected? {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn fetch_chunks(&mut self, number: u32, prefetch: &mut PrefetchedPages) -> Result<(), Failure> {
+        let Some(manifest) = self.source.manifest else {
+            return Err(Failure::new(ErrorCode::Corrupt, "the file's chunks do not cover its size"));
+        };
+        let chunks = match (self.page(manifest, number).await, prefetch.take(number)) {
+            // The file was deleted or replaced during the download. A loss of access would give a different
+            // error.
+            (Err(failure), Some(prefetched))
+                if failure.code == ErrorCode::NotFound
+                    && prefetch.is_within_grace_period(self.app.deps.clock.monotonic()) =>
+            {
+                prefetched
+            }
+            (page, _) => page?,
+        };
+        if chunks.first().is_none_or(|c| c.number != number) {
+            return Err(Failure::new(
+                ErrorCode::Corrupt,
+                format!("the chunk list of the file ends before chunk {number}"),
+            ));
+        }
+        self.plan.extend(chunks);
+        Ok(())
+    }
+
+    async fn page(&self, manifest: ManifestId, number: u32) -> Result<Vec<LocatedChunk>, Failure> {
+        let count = u32::try_from(REFS_PER_ROW_MAX).unwrap_or(u32::MAX);
+        self.app.deps.filer.read_manifest(token(&self.caller), manifest, number, count).await
+    }
+
+    /// Prefetches one manifest page, if there is one and the budget allows. Errors are ignored until the page
+    /// is needed.
+    async fn prefetch_page(&self, prefetch: &mut PrefetchedPages) {
+        let (Some(manifest), Some(number)) = (self.source.manifest, prefetch.next_to_fetch(&self.plan))
+        else {
+            return;
+        };
+        let Some(permits) = self.app.downloads.try_reserve_chunks(REFS_PER_ROW_MAX) else { return };
+        if let Ok(chunks) = self.page(manifest, number).await
+            && chunks.first().is_some_and(|c| c.number == number)
+        {
+            prefetch.keep(chunks, permits);
+        }
+    }
+
+    /// Sends one chunk range. Returns false if the client has disconnected. `is_slow` records whether it has
+    /// ever stalled.
+    async fn send_chunk(
+        &self,
+        range: ChunkSlice,
+        sender: &mpsc::Sender<StreamItem>,
+        is_slow: &mut bool,
+    ) -> Result<bool, Failure> {
+        let weight = self.app.read_weight(&self.caller).await;
+        let mut reader = Reader::new(&self.app, &self.caller, &self.source, range).with_weight(weight);
+        if *is_slow {
+            reader.suspend();
+        }
+        while reader.remaining() > 0 {
+            // Wait for the client before reserving memory, so that a stalled client holds none.
+            let slot = match tokio::time::timeout(STALLED_READ_TIMEOUT, sender.reserve()).await {
+                Ok(slot) => slot,
+                Err(_) => {
+                    *is_slow = true;
+                    reader.suspend();
+                    sender.reserve().await
+                }
+            };
+            let Ok(slot) = slot else { return Ok(false) };
+            let reservation = self.app.downloads.reserve(reader.memory_needed()).await;
+            let Some(part) = reader.next().await? else { break };
+            match reservation {
+                PartMemory::ReadAhead(mut reservation) => {
+                    reservation.shrink(part.len());
+                    let read_stream = if reader.remaining() == 0 { reader.take_stream() } else { None };
+                    slot.send(Ok(attach_guard(part, (reservation, read_stream))));
+                }
+                PartMemory::Transit(reservation) => {
+                    let Some(sent) = self.send_copied(&part, slot, sender).await else { return Ok(false) };
+                    reader.rewind(part.len() - sent);
+                    drop(reservation);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Sends as much of a part as the client consumes within [`TRANSIT_TIMEOUT`]. Pieces are copied, because
+    /// a slice would keep the whole part in memory. Returns the number of bytes sent, or `None` if the client
+    /// has disconnected.
+    async fn send_copied(
+        &self,
+        part: &Bytes,
+        slot: Permit<'_, StreamItem>,
+        sender: &mpsc::Sender<StreamItem>,
+    ) -> Option<usize> {
+        let mut deadline = pin!(tokio::time::sleep(TRANSIT_TIMEOUT));
+        let (mut slot, mut rest) = (slot, part.clone());
+        loop {
+            let piece = rest.split_to(rest.len().min(DOWNLOAD_PIECE_BYTES));
+            let reservation = self.app.downloads.count_piece(piece.len());
+            slot.send(Ok(attach_guard(Bytes::copy_from_slice(&piece), reservation)));
+            if rest.is_empty() {
+                return Some(part.len());
+            }
+            slot = tokio::select! {
+                biased;
+                next = sender.reserve() => next.ok()?,
+                () = &mut deadline => return Some(part.len() - rest.len()),
+            };
+        }
+    }
+}

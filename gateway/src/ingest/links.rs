@@ -1,0 +1,28 @@
+//! Writes through links.
+
+use hay_common::error::{ErrorCode, Failure};
+
+use crate::app::{App, token};
+use crate::auth::Authenticated;
+
+/// If a write to `path` was `error` because of a link there or in an ancestor, follows the link. Returns
+/// the destination path and the caller in its tree.
+///
+/// # Errors
+/// Returns the original error if there is no link that the caller may follow, or else `link_revoked` or
+/// `link_dangling`.
+pub(crate) async fn follow_link(
+    app: &App,
+    caller: &Authenticated,
+    path: &str,
+    error: Failure,
+) -> Result<(String, Authenticated), Failure> {
+    if error.code != ErrorCode::IsLink {
+        return Err(error);
+    }
+    match app.deps.filer.follow_link(token(caller), path).await {
+        Ok((tree, path)) => Ok((path, caller.in_tree(tree))),
+        Err(lookup_error) if lookup_error.code == ErrorCode::NotFound => Err(error),
+        Err(failure) => Err(failure),
+    }
+}

@@ -1,0 +1,170 @@
+//! Server-side copy and concatenation.
+
+use std::sync::Arc;
+
+use hay_client::filer::{Attributes, Condition, Idempotency, NewIds, Put, PutFile, SourceFile};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::ContentHash;
+use hay_common::model::{EntryInfo, EntryKind};
+
+use super::read::{ChunkPage, FoundEntry, Lookup, look_up};
+use crate::app::App;
+use crate::auth::Authenticated;
+use crate::compose::{Origin, Piece, Target, build_file, retry_on_conflict};
+use crate::fingerprint::Fingerprint;
+use crate::tasks::run_detached;
+
+/// The file that a copy, concatenation or patch writes.
+pub(crate) struct Destination {
+    /// The caller, switched to the destination's tree.
+    pub(crate) caller: Authenticated,
+    pub(crate) path: String,
+    pub(crate) condition: Condition,
+    pub(crate) idempotency_key: Option<String>,
+}
+
+impl Destination {
+    /// Starts the fingerprint that identifies an idempotent retry. The handler adds the sources, as its
+    /// protocol spells them.
+    pub(crate) fn fingerprint(&self, operation: &str) -> Fingerprint {
+        Fingerprint::new(operation)
+            .in_tree(self.caller.tree())
+            .with(self.path.as_bytes())
+            .with_condition(&self.condition)
+    }
+
+    /// Builds the write, without its content.
+    pub(crate) fn target(&self, app: &App, attributes: Attributes, fingerprint: Fingerprint) -> Target {
+        let fingerprint = fingerprint.finish();
+        let put = PutFile {
+            condition: self.condition.clone(),
+            idempotency: self.idempotency_key.clone().map(|key| Idempotency { key, fingerprint }),
+            ..PutFile::new(self.path.clone(), attributes, NewIds::generate(app.deps.random.as_ref()))
+        };
+        Target { caller: self.caller, put }
+    }
+}
+
+/// An inclusive byte range. Without `last`, it extends to the end of the file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ByteRange {
+    pub(crate) first: u64,
+    pub(crate) last: Option<u64>,
+}
+
+impl ByteRange {
+    /// Returns the start and exclusive end of the range in a file of `size` bytes.
+    fn within(self, size: u64) -> Result<(u64, u64), Failure> {
+        let end = self.last.map_or(size, |last| last.saturating_add(1));
+        if self.first < end && end <= size {
+            return Ok((self.first, end));
+        }
+        let message = format!("the range to copy extends beyond the source file of {size} bytes");
+        Err(Failure::new(ErrorCode::RangeNotSatisfiable, message))
+    }
+}
+
+/// A source file of a copy or concatenation.
+pub(crate) struct CopySource {
+    pub(crate) file: Lookup,
+    pub(crate) range: Option<ByteRange>,
+    /// The content hash that the file must have.
+    pub(crate) if_match: Option<ContentHash>,
+}
+
+impl CopySource {
+    /// Looks up the source and checks its content hash and range.
+    async fn resolve(&self, app: &App) -> Result<(EntryInfo, Piece, SourceFile), Failure> {
+        // Requesting a chunk counts as a read, so cross-tenant access is audited.
+        let found = look_up(app, self.file.clone(), ChunkPage::at(0).limit(1)).await?;
+        let Some(FoundEntry { entry, path, caller, .. }) =
+            found.filter(|found| found.entry.kind == EntryKind::File)
+        else {
+            let message = format!("source {:?} is a directory; copy its files one by one", self.file.path);
+            return Err(Failure::new(ErrorCode::IsDirectory, message));
+        };
+        if self.if_match.is_some_and(|hash| entry.content_hash != Some(hash)) {
+            let message = format!("source {:?} does not have the required ETag", self.file.path);
+            return Err(Failure::new(ErrorCode::PreconditionFailed, message));
+        }
+        let (origin, version) = Origin::file(caller, path, &entry)?;
+        let piece = match self.range {
+            None => origin.whole(),
+            Some(range) => {
+                let (start, end) = range.within(entry.size)?;
+                origin.part(start, end)
+            }
+        };
+        Ok((entry, piece, version))
+    }
+}
+
+/// Copies a file or a range of it, even if the client disconnects. The content type and user metadata are
+/// inherited unless `target` sets them.
+pub(crate) async fn copy_file(
+    app: &Arc<App>,
+    caller: Authenticated,
+    source: CopySource,
+    target: Target,
+) -> Result<Put, Failure> {
+    let task_app = Arc::clone(app);
+    let work = async move {
+        let (app, overrides) = (&task_app, &target.put.attributes());
+        let _permit = app.acquire_request_permit(&caller).await?;
+        let attempt = || async {
+            let (entry, piece, version) = source.resolve(app).await?;
+            let attributes = Attributes {
+                content_type: overrides.content_type.clone().or(entry.content_type),
+                user_metadata: match overrides.user_metadata.is_empty() {
+                    true => entry.user_metadata,
+                    false => overrides.user_metadata.clone(),
+                },
+            };
+            let put = target.put.clone().with_attributes(attributes);
+            build_file(app, &Target { put, caller: target.caller }, &[piece], &[version]).await
+        };
+        retry_on_conflict(app, &target, attempt).await
+    };
+    run_detached(app, work).await?
+}
+
+/// Concatenates files or ranges of them, even if the client disconnects.
+pub(crate) async fn concatenate_files(
+    app: &Arc<App>,
+    caller: Authenticated,
+    sources: Vec<CopySource>,
+    target: Target,
+) -> Result<Put, Failure> {
+    let task_app = Arc::clone(app);
+    let work = async move {
+        let app = &task_app;
+        let _permit = app.acquire_request_permit(&caller).await?;
+        let attempt = || async {
+            let (mut pieces, mut versions) = (Vec::new(), Vec::new());
+            for source in &sources {
+                let (_, piece, version) = source.resolve(app).await?;
+                pieces.push(piece);
+                versions.push(version);
+            }
+            build_file(app, &target, &pieces, &versions).await
+        };
+        retry_on_conflict(app, &target, attempt).await
+    };
+    run_detached(app, work).await?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn range_must_lie_within_the_source() {
+        let within = |first, last, size| ByteRange { first, last }.within(size).ok();
+        assert_eq!(within(0, None, 10), Some((0, 10)));
+        assert_eq!(within(9, Some(9), 10), Some((9, 10)));
+        for (first, last, size) in [(10, None, 10), (0, Some(10), 10), (0, None, 0), (0, Some(u64::MAX), 10)]
+        {
+            assert_eq!(within(first, last, size), None, "{first}-{last:?} of {size}");
+        }
+    }
+}

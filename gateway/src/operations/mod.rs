@@ -1,0 +1,10 @@
+//! File operations, independent of the protocol that requests them.
+//!
+//! A handler parses its request, calls one operation and formats the result. Operations take plain arguments
+//! and byte streams, and return domain values and errors. They handle no headers, queries or status codes.
+//! A path is relative to the tree that the caller operates on, and must already be valid.
+
+pub(crate) mod copy;
+pub(crate) mod entries;
+pub(crate) mod read;
+pub(crate) mod store;

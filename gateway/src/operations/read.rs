@@ -1,0 +1,207 @@
+//! Looks up files and reads byte ranges of them.
+//!
+//! A read has two steps, so that a handler can evaluate preconditions and ranges between them: [`look_up`]
+//! returns the entry, and [`read_range`] its bytes.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hay_client::filer::{ChunkRange, ResolveItem, Resolved};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::limits::{KIB, REFS_PER_ROW_MAX};
+use hay_common::model::{EntryInfo, EntryKind, LocatedChunk};
+
+use crate::app::{App, token};
+use crate::auth::Authenticated;
+use crate::download::plan::{Plan, end_of};
+use crate::download::producer::PartStream;
+use crate::download::reader::{FileRef, read_whole};
+use crate::download::stream::Download;
+use crate::limits::DOWNLOAD_PIECE_BYTES;
+use crate::memory::downloads::attach_guard;
+
+/// Reads up to this size are not charged to the download memory budget.
+const UNCOUNTED_BYTES_MAX: usize = 16 * KIB;
+
+/// A path to look up, and the caller who reads it.
+#[derive(Clone)]
+pub(crate) struct Lookup {
+    /// Empty for the root. A trailing slash denotes a directory.
+    pub(crate) path: String,
+    pub(crate) caller: Authenticated,
+    /// If not empty, the name of the tenant whose tree has the path. The filer resolves it in the same call.
+    pub(crate) tenant: String,
+}
+
+impl Lookup {
+    /// A path in the tree that `caller` operates on.
+    pub(crate) fn new(path: String, caller: Authenticated) -> Self {
+        Self { path, caller, tenant: String::new() }
+    }
+}
+
+/// Selects the chunks that a lookup returns with the entry, from the same snapshot.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ChunkPage {
+    offset: u64,
+    suffix: Option<u64>,
+    limit: u32,
+}
+
+impl ChunkPage {
+    /// A full page, starting with the chunk that contains byte `offset`.
+    pub(crate) fn at(offset: u64) -> Self {
+        Self { offset, suffix: None, limit: u32::try_from(REFS_PER_ROW_MAX).unwrap_or(u32::MAX) }
+    }
+
+    /// A full page, starting `bytes` before the end of the file.
+    pub(crate) fn suffix(bytes: u64) -> Self {
+        Self { suffix: Some(bytes), ..Self::at(0) }
+    }
+
+    /// Returns at most `limit` chunks instead of a full page.
+    pub(crate) fn limit(self, limit: u32) -> Self {
+        Self { limit, ..self }
+    }
+}
+
+/// An entry with the requested chunks.
+#[derive(Clone)]
+pub(crate) struct FoundEntry {
+    pub(crate) entry: EntryInfo,
+    pub(crate) chunks: Vec<LocatedChunk>,
+    /// The path and caller for further filer calls. They differ from the lookup's if a link was followed.
+    pub(crate) path: String,
+    pub(crate) caller: Authenticated,
+}
+
+/// The bytes of a range.
+pub(crate) enum FileData {
+    Buffered(Bytes),
+    /// The consumer must treat a stream that does not yield exactly `length` bytes as failed.
+    Streamed {
+        length: u64,
+        stream: PartStream,
+    },
+}
+
+impl From<ChunkPage> for ChunkRange {
+    fn from(page: ChunkPage) -> Self {
+        Self { offset: page.offset, suffix: page.suffix, count: page.limit }
+    }
+}
+
+/// Looks up a path, following a link. Returns `None` for a directory for which the filer returns no entry.
+///
+/// # Errors
+/// Returns the filer's error, or `not_directory` for a file path with a trailing slash.
+pub(crate) async fn look_up(
+    app: &App,
+    lookup: Lookup,
+    page: ChunkPage,
+) -> Result<Option<FoundEntry>, Failure> {
+    let Lookup { path, caller, tenant } = lookup;
+    if path.is_empty() {
+        app.whoami(&caller).await?;
+        return Ok(None);
+    }
+    let tenant = Some(tenant).filter(|name| !name.is_empty());
+    let item = ResolveItem { caller: token(&caller), path: path.clone(), chunks: page.into(), tenant };
+    let resolved = app.deps.filer.resolve_item(item).await;
+    let (Resolved { entry, chunks }, tree) = match resolved {
+        // A directory named without its trailing slash.
+        Err(failure) if failure.code == ErrorCode::IsDirectory => return Ok(None),
+        resolved => resolved?,
+    };
+    if path.ends_with('/') && entry.kind != EntryKind::Directory {
+        return Err(Failure::new(ErrorCode::NotDirectory, "the path ends in a slash, but names a file"));
+    }
+    // Later calls name the tree by ID, and each checks access again.
+    let caller = tree.map_or(caller, |tree| caller.in_tree(tree));
+    let (path, caller) = match &entry.link {
+        Some(link) => (link.path.clone(), caller.in_tree(link.tenant)),
+        None => (path, caller),
+    };
+    Ok(Some(FoundEntry { entry, chunks, path, caller }))
+}
+
+/// Opens a non-empty byte range of a file.
+///
+/// # Errors
+/// Fails if the first bytes cannot be read. Later errors end the stream.
+pub(crate) async fn read_range(
+    app: &Arc<App>,
+    file: FoundEntry,
+    Range { start, end }: Range<u64>,
+) -> Result<FileData, Failure> {
+    let FoundEntry { entry, mut chunks, path, caller } = file;
+    let length = end - start;
+    let source = FileRef { path, content_hash: entry.content_hash, manifest: entry.manifest };
+    // The lookup's page may start before or after this range.
+    chunks.retain(|chunk| end_of(chunk) > start);
+    if chunks.first().is_none_or(|chunk| chunk.offset > start) {
+        chunks = fetch_chunks(app, &caller, &source, start).await?;
+    }
+    app.meters.sent_bytes.increment(length);
+    let mut plan = Plan::new(start, end, chunks);
+    // With very small chunks, the filer may not have listed all of them. Only a `Download` fetches the rest.
+    if length <= DOWNLOAD_PIECE_BYTES as u64 && plan.first_unfetched().is_none() {
+        return read_buffered(app, &caller, &source, &mut plan, length).await.map(FileData::Buffered);
+    }
+    let download = Download { app: Arc::clone(app), caller, source, plan };
+    Ok(FileData::Streamed { length, stream: download.start().await? })
+}
+
+/// Fetches the chunks from `start` on, and checks that the file has not been replaced.
+async fn fetch_chunks(
+    app: &App,
+    caller: &Authenticated,
+    source: &FileRef,
+    start: u64,
+) -> Result<Vec<LocatedChunk>, Failure> {
+    let resolved =
+        app.deps.filer.resolve(token(caller), source.path.clone(), ChunkPage::at(start).into()).await?;
+    if resolved.entry.content_hash != source.content_hash {
+        return Err(file_replaced());
+    }
+    Ok(resolved.chunks)
+}
+
+/// The error for a file that was replaced during a read.
+pub(crate) fn file_replaced() -> Failure {
+    Failure::new(ErrorCode::Unavailable, "the file was replaced during the read; try again")
+}
+
+/// Reads a short range into memory. All its chunks must be known. This usually takes one read, or two across
+/// a chunk boundary.
+async fn read_buffered(
+    app: &App,
+    caller: &Authenticated,
+    source: &FileRef,
+    plan: &mut Plan,
+    length: u64,
+) -> Result<Bytes, Failure> {
+    let corrupt = || Failure::new(ErrorCode::Corrupt, "the file's chunks do not cover its size");
+    let mut joined = Vec::new();
+    let bytes = loop {
+        let range = plan.next().map_err(|gap| Failure::new(ErrorCode::Corrupt, gap.to_string()))?;
+        let bytes = read_whole(app, caller, source, range.ok_or_else(corrupt)?).await?;
+        match (plan.is_done(), joined.is_empty()) {
+            (true, true) => break bytes,
+            (true, false) => {
+                joined.extend_from_slice(&bytes);
+                break Bytes::from(joined);
+            }
+            (false, _) => joined.extend_from_slice(&bytes),
+        }
+    };
+    if bytes.len() as u64 != length {
+        return Err(corrupt());
+    }
+    if bytes.len() <= UNCOUNTED_BYTES_MAX {
+        return Ok(bytes);
+    }
+    let reservation = app.downloads.count_piece(bytes.len());
+    Ok(attach_guard(bytes, reservation))
+}

@@ -1,0 +1,205 @@
+//! Adds stored chunks to an upload, and reads its data back.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hay_client::filer::{AddChunks, ChunkRef, ChunkSource, Session, Upload};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::UploadId;
+use hay_common::limits::{REFS_PER_ROW_MAX, RPC_STREAM_DEPTH};
+use hay_common::model::{Chunk, LocatedChunk};
+use sha2::{Digest as _, Sha256};
+use tokio::sync::mpsc;
+
+use super::{CHUNK, UploadHandle, manifest_of};
+use crate::app::{App, token};
+use crate::auth::Authenticated;
+use crate::download::plan::ChunkSlice;
+use crate::download::reader::{FileRef, Reader};
+use crate::ingest::body::BodyError;
+use crate::ingest::chunk::BufferedChunk;
+use crate::ingest::digest::{Digest, StreamingDigest, check_digest};
+use crate::ingest::store::commit_reference;
+use crate::memory::buffer::{BufferError, ChunkBuffer};
+use crate::memory::downloads::attach_guard;
+
+/// The position in an upload at which chunks are added.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Target {
+    pub(super) upload: UploadId,
+    /// Offset in the file.
+    pub(super) offset: u64,
+    /// For a sequential upload, the size that it must currently have.
+    pub(super) expected_size: Option<u64>,
+}
+
+impl Target {
+    pub(super) fn command(self, chunks: ChunkSource) -> AddChunks {
+        AddChunks { upload: self.upload, offset: self.offset, expected_bytes: self.expected_size, chunks }
+    }
+}
+
+/// Adds a stored chunk to an upload. If its copy has disappeared, appends the chunk again and retries.
+///
+/// # Errors
+/// Returns the error of the last attempt.
+pub(super) async fn add_to_upload(
+    app: &App,
+    (caller, session): (&Authenticated, &Arc<Session>),
+    target: Target,
+    stored: (ChunkRef, &mut BufferedChunk),
+) -> Result<(), Failure> {
+    let add_to_upload = |reference| {
+        let command = target.command(ChunkSource::Inline(vec![reference]));
+        app.deps.filer.add_chunks(token(caller), session, command)
+    };
+    commit_reference(app, stored, add_to_upload).await
+}
+
+/// Returns an upload's data as a download source.
+pub(crate) fn source_of(upload: &Upload) -> FileRef {
+    FileRef { path: String::new(), content_hash: None, manifest: Some(manifest_of(upload)) }
+}
+
+/// Returns a reader for one whole chunk of an upload.
+pub(super) fn reader<'a>(
+    app: &'a App,
+    caller: &'a Authenticated,
+    source: &'a FileRef,
+    located: LocatedChunk,
+) -> Reader<'a> {
+    let end = located.chunk.size;
+    Reader::new(app, caller, source, ChunkSlice { located, start: 0, end })
+}
+
+/// Reads the next part. It is charged to the download budget until it is dropped.
+///
+/// # Errors
+/// Returns the error of the last attempt.
+pub(crate) async fn next_part(app: &App, reader: &mut Reader<'_>) -> Result<Option<Bytes>, Failure> {
+    if reader.remaining() == 0 {
+        return Ok(None);
+    }
+    let reservation = app.downloads.reserve(reader.memory_needed()).await;
+    Ok(reader.next().await?.map(|part| attach_guard(part, reservation)))
+}
+
+/// Sends all of an upload's data to `parts` in file order, and stops early if the receiver is dropped.
+///
+/// Set `for_rechunking` if the data will be stored again. Parts are then copied, so that a task waiting for
+/// upload memory holds no download memory. Each chunk's hash is also verified before its last part is sent,
+/// because corrupt data would otherwise get a valid new hash.
+///
+/// # Errors
+/// Returns `upload_conflict` if the upload changed, `unavailable` during shutdown, `corrupt`, or any error
+/// from the filer or the volume servers.
+pub(super) async fn read_all(
+    app: &App,
+    (handle, upload): (&UploadHandle, &Upload),
+    parts: &mpsc::Sender<Bytes>,
+    for_rechunking: bool,
+) -> Result<(), Failure> {
+    let source = source_of(upload);
+    let (mut number, count) = (0, u32::try_from(REFS_PER_ROW_MAX).unwrap_or(u32::MAX));
+    while number < upload.progress.chunks {
+        let page =
+            app.deps.filer.read_manifest(token(&handle.caller), manifest_of(upload), number, count).await?;
+        let Some(last) = page.last() else {
+            return Err(Failure::new(ErrorCode::UploadConflict, "the upload changed while it was read"));
+        };
+        number = last.number + 1;
+        for located in page {
+            if app.is_stopping() {
+                let message = "the server is shutting down; complete the upload again";
+                return Err(Failure::new(ErrorCode::Unavailable, message));
+            }
+            let hash = located.chunk.hash;
+            let mut reader = reader(app, &handle.caller, &source, located);
+            let mut digest = for_rechunking.then(|| StreamingDigest::new(Digest::FixedChunkHash));
+            while let Some(mut part) = next_part(app, &mut reader).await? {
+                if let Some(mut running) = digest.take() {
+                    part = Bytes::copy_from_slice(&part);
+                    running.update(part.clone()).await?;
+                    if reader.remaining() > 0 {
+                        digest = Some(running);
+                    } else if running.check().await? != Some(hash) {
+                        let message = format!(
+                            "chunk {hash} failed verification when it was reread; complete the upload again"
+                        );
+                        return Err(Failure::new(ErrorCode::Corrupt, message));
+                    }
+                }
+                if parts.send(part).await.is_err() {
+                    return Ok(());
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Rereads an upload and compares its SHA-256 with `digest`.
+///
+/// # Errors
+/// Returns `digest_mismatch`, or any error from the filer or the volume servers.
+pub(super) async fn verify_upload_digest(
+    app: &App,
+    handle: &UploadHandle,
+    (upload, first): (&Upload, Option<Chunk>),
+    digest: [u8; 32],
+) -> Result<(), Failure> {
+    if let (1, Some(only)) = (upload.progress.chunks, first) {
+        return check_digest(Some(digest), only.hash.0);
+    }
+    let (parts, mut waiting) = mpsc::channel::<Bytes>(RPC_STREAM_DEPTH);
+    let hashing = tokio::task::spawn_blocking(move || {
+        let mut hasher = Sha256::new();
+        while let Some(part) = waiting.blocking_recv() {
+            hasher.update(&part);
+        }
+        hasher.finalize().into()
+    });
+    read_all(app, (handle, upload), &parts, false).await?;
+    drop(parts);
+    let found = hashing
+        .await
+        .map_err(|_| Failure::new(ErrorCode::Internal, "the task that hashes the upload failed"))?;
+    check_digest(Some(digest), found)
+}
+
+/// Reads the pieces of a sequential upload's partial last chunk into one buffer.
+///
+/// # Errors
+/// Fails if there is no memory for the chunk or it cannot be read.
+pub(super) async fn last_chunk(
+    app: &App,
+    caller: &Authenticated,
+    upload: &Upload,
+) -> Result<ChunkBuffer, Failure> {
+    let (full, bytes) = (upload.progress.bytes / CHUNK, (upload.progress.bytes % CHUNK) as usize);
+    let mut buffer = ChunkBuffer::new(&app.uploads);
+    // Reserve everything first, because a task that holds download memory must never wait for upload memory.
+    buffer.reserve(bytes).await.map_err(buffer_failure)?;
+    let count = u32::try_from(REFS_PER_ROW_MAX).unwrap_or(u32::MAX);
+    let first = u32::try_from(full).unwrap_or(u32::MAX);
+    let parts = app.deps.filer.read_manifest(token(caller), manifest_of(upload), first, count).await?;
+    let source = source_of(upload);
+    for located in parts {
+        let mut reader = reader(app, caller, &source, located);
+        while let Some(mut part) = next_part(app, &mut reader).await? {
+            buffer.take(&mut part, bytes, None).await.map_err(buffer_failure)?;
+        }
+    }
+    match buffer.len() == bytes {
+        true => Ok(buffer),
+        false => Err(Failure::new(ErrorCode::UploadConflict, "another request is appending to the upload")),
+    }
+}
+
+/// Converts the loss of a buffer into the client's error.
+pub(crate) fn buffer_failure(cause: BufferError) -> Failure {
+    match cause {
+        BufferError::SpillLost => BodyError::SpillLost.into(),
+        BufferError::Evicted | BufferError::OutOfMemory => BodyError::OutOfMemory.into(),
+    }
+}

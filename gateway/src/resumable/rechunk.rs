@@ -1,0 +1,156 @@
+//! Rechunks an upload whose destination uses content-defined chunking.
+//!
+//! An upload's chunks have the client's boundaries and arrive in any order. At completion, the data is reread
+//! and stored as new chunks, except those that the tenant already has. One command then publishes the file
+//! and discards the upload. A failure before that leaves the upload intact.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hay_client::filer::{Attributes, BeginResult, NewIds, Put, PutFile, Session, Upload};
+use hay_common::chunking::Chunking;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{ContentHash, ManifestId};
+use hay_common::limits::{CDC_CHUNK_BYTES_MIN, CHUNK_BYTES_MAX, FILE_BYTES_MAX, RPC_BULK_TIMEOUT};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use tokio::sync::mpsc;
+
+use super::data::read_all;
+use super::{UploadHandle, UploadNote, path_of};
+use crate::app::{App, token};
+use crate::ingest::body::{BodyReader, BodyRules, EndDetection, SHUTDOWN_STALL_TIMEOUT};
+use crate::ingest::boundaries::BoundaryFinder;
+use crate::ingest::chunk::Chunker;
+use crate::ingest::digest::Digest;
+use crate::ingest::large::BodyIngest;
+use crate::limits::RECHUNK_BYTES_MAX;
+use crate::memory::rate::RateLimits;
+
+/// A pending rechunking of an upload.
+pub(super) struct Rechunking {
+    finder: BoundaryFinder,
+    session: Arc<Session>,
+}
+
+/// Whether quota or disks cannot hold the file alongside the upload. The file then keeps its original chunks.
+pub(super) fn is_out_of_space(failure: &Failure) -> bool {
+    matches!(failure.code, ErrorCode::QuotaExceeded | ErrorCode::StorageFull)
+}
+
+impl Rechunking {
+    /// Prepares to rechunk an upload, or returns `None` if it keeps its original chunks.
+    ///
+    /// # Errors
+    /// Returns any error that a PUT of the file would get.
+    pub(super) async fn prepare(
+        app: &App,
+        handle: &UploadHandle,
+        upload: &Upload,
+    ) -> Result<Option<Self>, Failure> {
+        let bytes = upload.progress.bytes;
+        let is_eligible = (CDC_CHUNK_BYTES_MIN as u64 + 1..=RECHUNK_BYTES_MAX).contains(&bytes);
+        let Some(path) = path_of(upload).filter(|_| is_eligible) else { return Ok(None) };
+        let put =
+            PutFile::new(path.to_owned(), Attributes::default(), NewIds::generate(app.deps.random.as_ref()));
+        let session = app.deps.filer.session().await?;
+        match app.deps.filer.begin(token(&handle.caller), &session.ticket(), &put, None, Some(bytes)).await {
+            Ok(BeginResult::Proceed { seal, chunking: Chunking::Content, .. }) => {
+                Ok(Some(Self { finder: app.boundary_finder(seal.as_ref()).await?, session }))
+            }
+            Ok(_) => Ok(None),
+            Err(full) if is_out_of_space(&full) => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Rereads and rechunks an upload, then publishes its file. `fixed_chunk_hash` is the content hash of the
+    /// original chunks. Must run in its own task, so that a client that disconnects finds the file when it
+    /// retries.
+    ///
+    /// # Errors
+    /// Returns `digest_mismatch`, `upload_conflict` if data arrived meanwhile, or any error from the filer or
+    /// the volume servers.
+    pub(super) async fn run(
+        self,
+        app: &Arc<App>,
+        handle: &UploadHandle,
+        upload: &Upload,
+        fixed_chunk_hash: ContentHash,
+    ) -> Result<Put, Failure> {
+        let manifest = ManifestId::from_random(app.deps.random.u128());
+        let ingest = BodyIngest {
+            app: Arc::clone(app),
+            caller: handle.caller,
+            session: self.session,
+            declared_length: None,
+            digest: upload.digest.map(Digest::Sha256),
+            prefix_bytes: 0,
+            size_max: FILE_BYTES_MAX,
+            path: path_of(upload).map(str::to_owned),
+            is_put: false,
+        };
+        let (parts, mut incoming) = mpsc::channel::<Bytes>(1);
+        let body = StreamBody::new(futures::stream::poll_fn(move |cx| {
+            incoming.poll_recv(cx).map(|part| part.map(|part| Ok::<_, Failure>(Frame::data(part))))
+        }));
+        let reader = BodyReader::new(body, Some(upload.progress.bytes), rules(app), app.deps.clock.clone());
+        let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK_BYTES_MAX);
+        chunker.use_content_defined_chunks(self.finder);
+        let storing = async {
+            let stored = ingest.run(manifest, &mut chunker).await;
+            // Dropping the chunker stops the reader.
+            drop(chunker);
+            stored
+        };
+        let reading = async move {
+            let read = read_all(app, (handle, upload), &parts, true).await;
+            drop(parts);
+            read
+        };
+        let (read, stored) = tokio::join!(reading, storing);
+        // Prefer the read error, which explains a truncated body.
+        let mut outcome = stored.map_err(|failure| read.err().unwrap_or(failure))?;
+        let note = UploadNote {
+            fixed_chunk_hash: fixed_chunk_hash.to_string(),
+            ..UploadNote::parse(&upload.client_metadata)
+        }
+        .to_text();
+        let put = match outcome.content(manifest) {
+            Ok((hash, content)) => {
+                let (caller, session) = (token(&handle.caller), &ingest.session);
+                let put =
+                    app.deps.filer.complete_rechunked_upload(caller, session, upload, (content, note)).await;
+                put.and_then(|put| with_content(put, hash))
+            }
+            Err(failure) => Err(failure),
+        };
+        ingest.abandon_unless_published(manifest, &outcome, &put).await;
+        put
+    }
+}
+
+/// Checks that the file has the expected content. Another gateway may have completed the upload first with
+/// different data.
+fn with_content(put: Put, hash: ContentHash) -> Result<Put, Failure> {
+    match put.entry.content_hash == Some(hash) {
+        true => Ok(put),
+        false => Err(Failure::new(
+            ErrorCode::UploadConflict,
+            "the upload was already completed with different content",
+        )),
+    }
+}
+
+/// Body rules for data read from volume servers, which is limited only by the RPC timeout.
+fn rules(app: &App) -> BodyRules {
+    let rate = RateLimits { bytes_per_s_min: 1, window: RPC_BULK_TIMEOUT };
+    let stopping = app.stopping.clone();
+    BodyRules {
+        rate,
+        pressure: rate,
+        end: EndDetection::Framing,
+        stopping,
+        shutdown_stall_timeout: SHUTDOWN_STALL_TIMEOUT,
+    }
+}

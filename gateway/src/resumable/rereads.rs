@@ -1,0 +1,183 @@
+//! Limits the rereading of uploads at completion, to verify a digest or to rechunk. Only one request rereads
+//! an upload at a time, and a digest is verified only while a client waits for it.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{TenantId, UploadId};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use crate::limits::RECHUNK_CONCURRENCY;
+use crate::path_locks::PathLocks;
+
+/// The uploads being reread, each with a token that is cancelled when the read ends.
+pub(crate) struct Rereads {
+    in_progress: Mutex<HashMap<UploadId, CancellationToken>>,
+    /// One permit per upload being rechunked.
+    rechunk_permits: Semaphore,
+    /// A per-tenant lock, taken before the permit. Otherwise a tenant that completes many uploads could block
+    /// all others for hours.
+    tenant_locks: PathLocks,
+}
+
+impl Default for Rereads {
+    fn default() -> Self {
+        Self {
+            in_progress: Mutex::default(),
+            rechunk_permits: Semaphore::new(RECHUNK_CONCURRENCY),
+            tenant_locks: PathLocks::default(),
+        }
+    }
+}
+
+/// Registers an upload as being reread until dropped.
+struct Registration<'c>(&'c Rereads, UploadId);
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        if let Some(finished) = self.0.in_progress.lock().remove(&self.1) {
+            finished.cancel();
+        }
+    }
+}
+
+impl Rereads {
+    /// Registers an upload. If it is already being reread, returns the token that signals the end of that
+    /// read.
+    fn register(&self, upload: UploadId) -> Result<Registration<'_>, CancellationToken> {
+        match self.in_progress.lock().entry(upload) {
+            Entry::Occupied(entry) => Err(entry.get().clone()),
+            Entry::Vacant(free) => {
+                free.insert(CancellationToken::new());
+                Ok(Registration(self, upload))
+            }
+        }
+    }
+
+    /// Runs `work` to rechunk an upload into `tree`, even if the client disconnects. If another request is
+    /// already rereading the upload, waits for it and returns `None`.
+    ///
+    /// # Errors
+    /// Returns `unavailable` if the client disconnects during that wait. Otherwise each abandoned request
+    /// could cause another full read.
+    pub(super) async fn rechunk<T>(
+        &self,
+        (tree, upload): (TenantId, UploadId),
+        disconnected: &CancellationToken,
+        work: impl Future<Output = T>,
+    ) -> Result<Option<T>, Failure> {
+        let _registration = match self.register(upload) {
+            Ok(registration) => registration,
+            Err(finished) => {
+                return tokio::select! {
+                    biased;
+                    () = disconnected.cancelled() => Err(client_disconnected()),
+                    () = finished.cancelled() => Ok(None),
+                };
+            }
+        };
+        let _tenant_lock = self.tenant_locks.acquire((tree, String::new())).await;
+        // The semaphore is never closed.
+        let _permit = self.rechunk_permits.acquire().await;
+        Ok(Some(work.await))
+    }
+
+    /// Runs `check`, and cancels it if the client disconnects.
+    ///
+    /// # Errors
+    /// Returns `overloaded` while another request is checking the upload, or the error of `check`.
+    pub(super) async fn run(
+        &self,
+        upload: UploadId,
+        disconnected: &CancellationToken,
+        check: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), Failure> {
+        let _registration = self.register(upload).map_err(|_| {
+            let message = "another request is verifying the upload's SHA-256; try again later";
+            Failure::new(ErrorCode::Overloaded, message)
+        })?;
+        tokio::select! {
+            checked = check => checked,
+            () = disconnected.cancelled() => Err(client_disconnected()),
+        }
+    }
+}
+
+pub(super) fn client_disconnected() -> Failure {
+    Failure::new(ErrorCode::Unavailable, "the client has disconnected")
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn digest_check_is_exclusive_and_ends_on_disconnect() {
+        let (rereads, one, disconnected) =
+            (Rereads::default(), UploadId::from_random(1), CancellationToken::new());
+        let code = |result: Result<(), Failure>| result.map_err(|failure| failure.code);
+        let nested = async {
+            let again = rereads.run(one, &disconnected, async { panic!("it is being read") }).await;
+            assert_eq!(code(again), Err(ErrorCode::Overloaded));
+            rereads.run(UploadId::from_random(2), &disconnected, async { Ok(()) }).await
+        };
+        assert_eq!(code(rereads.run(one, &disconnected, nested).await), Ok(()));
+        let disconnect = async {
+            disconnected.cancel();
+            std::future::pending().await
+        };
+        assert_eq!(code(rereads.run(one, &disconnected, disconnect).await), Err(ErrorCode::Unavailable));
+        let next = CancellationToken::new();
+        assert_eq!(
+            code(rereads.run(one, &next, async { Ok(()) }).await),
+            Ok(()),
+            "the upload is unregistered"
+        );
+    }
+
+    #[tokio::test]
+    async fn second_request_waits_for_rechunking() {
+        let (rereads, one) = (Rereads::default(), (TenantId::from_random(1), UploadId::from_random(1)));
+        let (here, disconnected) = (CancellationToken::new(), CancellationToken::new());
+        let (done, wait) = tokio::sync::oneshot::channel();
+        let mut first = Box::pin(rereads.rechunk(one, &disconnected, wait));
+        assert!(futures::poll!(&mut first).is_pending());
+        let again =
+            |client| Box::pin(rereads.rechunk(one, client, async { panic!("it is being rechunked") }));
+        let (mut second, mut third) = (again(&here), again(&disconnected));
+        assert!(futures::poll!(&mut second).is_pending() && futures::poll!(&mut third).is_pending());
+        disconnected.cancel();
+        assert!(third.await.is_err_and(|failure| failure.code == ErrorCode::Unavailable));
+        assert!(futures::poll!(&mut first).is_pending(), "rechunking continues after a disconnect");
+        done.send(7).unwrap();
+        assert_eq!(first.await.unwrap(), Some(Ok(7)));
+        assert_eq!(second.await.unwrap(), None::<()>);
+        assert_eq!(
+            rereads.rechunk(one, &here, async { 8 }).await.unwrap(),
+            Some(8),
+            "the upload is unregistered"
+        );
+    }
+
+    #[tokio::test]
+    async fn one_tenant_cannot_block_rechunking() {
+        let (rereads, here) = (Rereads::default(), CancellationToken::new());
+        let registration = |tenant, n| (TenantId::from_random(tenant), UploadId::from_random(n));
+        let mut many: Vec<_> = (0..2 * RECHUNK_CONCURRENCY as u128)
+            .map(|n| Box::pin(rereads.rechunk(registration(1, n), &here, std::future::pending::<()>())))
+            .collect();
+        for one in &mut many {
+            assert!(futures::poll!(one).is_pending());
+        }
+        let other = rereads
+            .rechunk(registration(2, 100), &here, async { 7 })
+            .now_or_never()
+            .expect("a permit is left");
+        assert_eq!(other.unwrap(), Some(7));
+    }
+}

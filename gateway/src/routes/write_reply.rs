@@ -1,0 +1,34 @@
+//! The responses common to all routes that write a file.
+
+use hay_client::filer::Put;
+use hay_common::error::Failure;
+use http::StatusCode;
+
+use crate::app::App;
+use crate::operations::store::StoreError;
+use crate::reply::entry::{entry_json, validators};
+use crate::reply::{self, HttpError, Reply};
+use crate::request::path::TreePath;
+
+/// Builds the success response. The entry has the requested path, even if a link was followed.
+pub(super) fn written_entry(mut put: Put, path: &TreePath) -> Reply {
+    if put.entry.path != path.as_str() {
+        path.as_str().clone_into(&mut put.entry.path);
+    }
+    let status = if put.created { StatusCode::CREATED } else { StatusCode::OK };
+    let (hash, modified_ms) = (put.entry.content_hash, put.entry.modified_ms);
+    let mut reply = reply::json(status, &entry_json(put.entry, &path.tree_prefix()));
+    validators(hash, modified_ms, reply.headers_mut());
+    reply
+}
+
+/// Builds the error response for a failure while a body was being received.
+pub(super) fn receive_error(app: &App, failure: Failure) -> HttpError {
+    StoreError::while_receiving(app, failure).into()
+}
+
+impl From<StoreError> for HttpError {
+    fn from(StoreError { failure, stream_abandoned }: StoreError) -> Self {
+        if stream_abandoned { Self::from(failure).closing() } else { failure.into() }
+    }
+}
