@@ -289,8 +289,8 @@ impl MasterCore {
         let (state, live) = (self.shared.state.read(), self.live.lock());
         let found = ids.iter().filter_map(|id| state.volumes.get(id).map(|volume| (*id, volume)));
         let volumes = found.map(|(id, volume)| self.describe(&state, &live, id, volume)).collect();
-        // Clients treat a missing volume with an id up to `last_assigned` as dropped, so return 0 unless that is
-        // certain.
+        // Clients treat a missing volume with an id up to `last_assigned` as dropped, so return 0 unless that
+        // is certain.
         let all_known = ids.iter().all(|id| state.volumes.contains_key(id) || state.is_dropped(*id));
         let last_assigned = VolumeId(if all_known { state.last_volume } else { 0 });
         Ok(MapPage { volumes, version: state.version, more: false, last_assigned })
@@ -361,8 +361,8 @@ impl MasterCore {
         MapPage { volumes, version, more, last_assigned: VolumeId(state.last_volume) }
     }
 
-    /// Runs `plan` ([`crate::plan::repair`] or [`crate::plan::cancel_repair`]) for a sealed volume and commits the
-    /// result. With `dry_run`, only returns the plan.
+    /// Runs `plan` ([`crate::plan::repair`] or [`crate::plan::cancel_repair`]) for a sealed volume and
+    /// commits the result. With `dry_run`, only returns the plan.
     ///
     /// # Errors
     /// See [`RepairError`].

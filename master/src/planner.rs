@@ -156,9 +156,9 @@ impl Planner {
         Next::Idle(HEARTBEAT_INTERVAL)
     }
 
-    /// Starts catch-up repairs for volumes whose replicas have differed for a long time, or where one has lost
-    /// data. The usual cause is an append that failed on one replica. It was never acknowledged, so it needs
-    /// no operator. Each replica gets one attempt, and differences that remain are shown in the status.
+    /// Starts catch-up repairs for volumes whose replicas have differed for a long time, or where one has
+    /// lost data. The usual cause is an append that failed on one replica. It was never acknowledged, so it
+    /// needs no operator. Each replica gets one attempt, and differences that remain are shown in the status.
     async fn start_catch_ups(&mut self, volumes: Vec<VolumeId>) {
         let (core, attempts) = (&self.core, &mut self.term_state.catch_up_attempts);
         for id in volumes {

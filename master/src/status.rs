@@ -3,7 +3,7 @@
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::limits::HEARTBEAT_DISCONNECT_GRACE;
 use hay_common::model::VolumeState;
-use hay_common::units::counted;
+use hay_common::units::pluralize;
 use hay_consensus::GroupStatus;
 use parking_lot::MutexGuard;
 
@@ -322,7 +322,7 @@ fn unreadable_warning(survey: &Survey) -> String {
     format!(
         "no intact replica is available for {}: {}. Files stored there may be unreadable. `hay volume show ID` gives the \
          cause; bring back the missing servers or disks. `hay fsck --cluster` lists the affected contents",
-        counted(survey.unreadable as u64, "volume", "volumes"),
+        pluralize(survey.unreadable as u64, "volume", "volumes"),
         unreadable_ids(survey)
     )
 }

@@ -1,6 +1,7 @@
 //! Tests of a complete master through its service trait. Volume servers are simulated as heartbeat streams.
 
 mod adoption;
+mod jobs;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -88,9 +88,9 @@ impl LogCompactor {
     }
 }
 
-/// Returns the last index to purge. This is `snapshot_bound`, or `least` if a lagging member has only the entries up
-/// to that index. Such a member needs the later entries, even if it first receives a snapshot. It is ignored
-/// once the log exceeds the entry or byte limit.
+/// Returns the last index to purge. This is `snapshot_bound`, or `least` if a lagging member has only the
+/// entries up to that index. Such a member needs the later entries, even if it first receives a snapshot. It
+/// is ignored once the log exceeds the entry or byte limit.
 fn purge_upto(snapshot_bound: u64, least: Option<u64>, (entries, bytes): (u64, u64)) -> u64 {
     let is_too_long = entries > LOG_RETAINED_ENTRIES_MAX || bytes > LOG_RETAINED_BYTES_MAX;
     least.filter(|_| !is_too_long).map_or(snapshot_bound, |least| least.min(snapshot_bound))

@@ -67,8 +67,8 @@ pub const RAFT_SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between keepalive messages from a receiver that is installing a snapshot.
 pub const RAFT_SNAPSHOT_KEEPALIVE: Duration = Duration::from_secs(1);
 /// Maximum messages with entries that a member has in progress or queued, each up to
-/// [`REPLICATION_MESSAGE_BYTES_MAX`]. Further ones are rejected, so that a member with a stalled disk does not
-/// accumulate the leader's retries in memory.
+/// [`REPLICATION_MESSAGE_BYTES_MAX`]. Further ones are rejected, so that a member with a stalled disk does
+/// not accumulate the leader's retries in memory.
 pub const RAFT_APPENDS_WAITING_MAX: usize = 2;
 /// Maximum heartbeats and vote requests that a member has in progress or queued.
 pub const RAFT_CALLS_WAITING_MAX: usize = 64;

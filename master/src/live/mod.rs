@@ -151,7 +151,8 @@ pub struct LiveState {
     growth_backoffs: Backoffs<(String, SizeClass)>,
     /// The map version up to which changes have been sent to the affected servers.
     confirmed_version: u64,
-    /// Volumes whose presence, health or needle digest changed on some server since the last `take_changed_volumes`.
+    /// Volumes whose presence, health or needle digest changed on some server since the last
+    /// `take_changed_volumes`.
     changed_volumes: BTreeSet<VolumeId>,
     pub moves: MoveHistory,
 }

@@ -1,4 +1,5 @@
-//! Orders the deletion of what moves have left behind: the replicas of former members, and then their objects.
+//! Orders the deletion of what moves have left behind: the replicas of former members, and then their
+//! objects.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::tiers::{BUCKET_LABEL, Cleanup, CleanupKind};

@@ -60,8 +60,9 @@ fn is_ready(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
         && volume.members.iter().all(|member| accepts_appends(member.node))
 }
 
-/// Selects volumes whose garbage is urgently needed as free space on one of their servers, and can be compacted
-/// there. If that leaves writers without a volume, they get one of [last resort](super::last_resort).
+/// Selects volumes whose garbage is urgently needed as free space on one of their servers, and can be
+/// compacted there. If that leaves writers without a volume, they get one of [last
+/// resort](super::last_resort).
 fn on_full_disks(view: &View<'_>, open: &[OpenVolume<'_>]) -> BTreeSet<VolumeId> {
     let is_needed = |id: VolumeId, node: NodeId| {
         let (Some(live), Some(report)) = (view.live.node(node), view.live.report(node, id, view.now)) else {
@@ -69,7 +70,7 @@ fn on_full_disks(view: &View<'_>, open: &[OpenVolume<'_>]) -> BTreeSet<VolumeId>
         };
         let (garbage, free) = (report.garbage_bytes, live.disk_free_bytes);
         !view.has_space(node)
-            && is_garbage_urgent(garbage, live.free_bytes, view.room_bytes(live))
+            && is_garbage_urgent(garbage, live.free_bytes, view.headroom_bytes(live))
             && is_worth_reclaiming(garbage, report.size_bytes)
             && report.size_bytes.saturating_sub(garbage) <= free - compaction_floor(free, live.reserve_bytes)
     };

@@ -95,9 +95,9 @@ fn interleave_classes(new: Vec<NewVolume>) -> Vec<NewVolume> {
     numbered.into_iter().map(|(_, volume)| volume).collect()
 }
 
-/// Plans volumes on the healthy servers, `healthy`, which are a subset of the candidates, `servers`. A placement
-/// that shares a zone or rack only because a server is suspected is used only if writers have no other
-/// volume, since placement is permanent.
+/// Plans volumes on the healthy servers, `healthy`, which are a subset of the candidates, `servers`. A
+/// placement that shares a zone or rack only because a server is suspected is used only if writers have no
+/// other volume, since placement is permanent.
 fn grow(
     view: &View<'_>,
     census: &mut Census,

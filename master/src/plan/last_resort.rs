@@ -1,7 +1,7 @@
 //! Creates volumes on nearly full disks when writers have no others.
 //!
-//! [`growth`](super::growth) needs much free space for a volume. Without this fallback, a disk with less would
-//! stay unwritable once its volumes are sealed, however much was deleted.
+//! [`growth`](super::growth) needs much free space for a volume. Without this fallback, a disk with less
+//! would stay unwritable once its volumes are sealed, however much was deleted.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
@@ -14,7 +14,8 @@ use super::view::{FillLevel, SIZES, View};
 use crate::limits::LAST_RESORT_SPARE_BYTES;
 use crate::state::{NewVolume, Volume};
 
-/// Plans one volume for each size class that has none with free space, if too few servers can get ordinary ones.
+/// Plans one volume for each size class that has none with free space, if too few servers can get ordinary
+/// ones.
 pub(super) fn last_resort(view: &View<'_>) -> Vec<NewVolume> {
     let replicas = usize::from(view.state.configuration.replicas);
     if is_demoting(view) || tiers(view).values().any(|servers| servers.len() >= replicas) {

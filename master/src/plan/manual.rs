@@ -64,7 +64,7 @@ fn has_space_for_another(view: &View<'_>, new: &[NewVolume], node: NodeId) -> bo
     let planned = new.iter().filter(|volume| volume.nodes.contains(&node)).count() as u64;
     view.live
         .node(node)
-        .is_some_and(|live| live.free_bytes >= view.room_bytes(live).saturating_mul(planned + 1))
+        .is_some_and(|live| live.free_bytes >= view.headroom_bytes(live).saturating_mul(planned + 1))
 }
 
 /// Why a volume cannot be sealed now.

@@ -193,7 +193,7 @@ pub(super) fn bytes_in(view: &View<'_>, id: VolumeId, volume: &Volume, tier: &st
 pub(super) fn spare_bytes(view: &View<'_>, node: NodeId) -> u64 {
     view.live
         .node(node)
-        .map_or(0, |live_node| live_node.free_bytes.saturating_sub(view.room_bytes(live_node)))
+        .map_or(0, |live_node| live_node.free_bytes.saturating_sub(view.headroom_bytes(live_node)))
 }
 
 /// The servers of a tier that can receive volumes now.

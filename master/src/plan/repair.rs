@@ -314,7 +314,7 @@ impl<'a> Planner<'a> {
     fn space_after_copy(&self, node: NodeId, held: u64) -> Option<u64> {
         let missing_data = self.view.size(self.id, self.volume).saturating_sub(held);
         let live_node = self.view.live.node(node)?;
-        live_node.free_bytes.checked_sub(self.view.room_bytes(live_node).saturating_add(missing_data))
+        live_node.free_bytes.checked_sub(self.view.headroom_bytes(live_node).saturating_add(missing_data))
     }
 
     /// Whether a member has no running fill and has space for the data that it is missing.

@@ -98,9 +98,9 @@ impl ServerStatus {
 }
 
 impl HealthTracker {
-    /// Rechecks the volumes in `changed_reports`, those changed in the map since the last call, and those on servers
-    /// whose status changed. Apart from `changed_reports`, it checks at most `limit` and leaves the rest for later
-    /// calls, so that a large map does not block other work. Returns the number checked.
+    /// Rechecks the volumes in `changed_reports`, those changed in the map since the last call, and those on
+    /// servers whose status changed. Apart from `changed_reports`, it checks at most `limit` and leaves the
+    /// rest for later calls, so that a large map does not block other work. Returns the number checked.
     pub fn update(&mut self, view: &View<'_>, changed_reports: BTreeSet<VolumeId>, limit: usize) -> usize {
         let (mut due, before) = (changed_reports, self.version);
         for node in view.state.nodes.keys() {
@@ -193,8 +193,8 @@ fn is_divergent(view: &View<'_>, id: VolumeId) -> bool {
     view.state.volumes.get(&id).is_some_and(|volume| !divergent(view, id, volume).is_empty())
 }
 
-/// Whether every replica is on a dead server, is missing, was rolled back or has corrupt needles. This includes
-/// writable volumes, because a volume without a surviving replica is never sealed.
+/// Whether every replica is on a dead server, is missing, was rolled back or has corrupt needles. This
+/// includes writable volumes, because a volume without a surviving replica is never sealed.
 fn is_unreadable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
     let is_intact = |node: NodeId| match ServerStatus::of(view, node) {
         ServerStatus::Reporting(_) => {

@@ -39,7 +39,7 @@ fn usage(view: &View<'_>, node: NodeId) -> (u64, u64) {
     };
     let usable = live_node
         .total_bytes
-        .saturating_sub(live_node.reserve_bytes.saturating_add(view.room_bytes(live_node)));
+        .saturating_sub(live_node.reserve_bytes.saturating_add(view.headroom_bytes(live_node)));
     (live_node.total_bytes.saturating_sub(live_node.disk_free_bytes), usable)
 }
 

@@ -87,11 +87,11 @@ impl View<'_> {
     }
 
     /// Free space above its reserve that a server needs to get a new volume.
-    pub(super) fn room_bytes(&self, live_node: &LiveNode) -> u64 {
+    pub(super) fn headroom_bytes(&self, live_node: &LiveNode) -> u64 {
         live_node
             .tiering
             .as_ref()
-            .and_then(|tiering| tiering.room_bytes)
+            .and_then(|tiering| tiering.headroom_bytes)
             .unwrap_or(self.policy.free_bytes_min)
     }
 
@@ -127,7 +127,7 @@ impl View<'_> {
     /// Whether a server has enough free space above its reserve. A server that has only just run out rejects
     /// appends itself.
     pub(super) fn has_space(&self, node: NodeId) -> bool {
-        self.live.node(node).is_some_and(|live| live.free_bytes >= self.room_bytes(live))
+        self.live.node(node).is_some_and(|live| live.free_bytes >= self.headroom_bytes(live))
     }
 
     /// Size of the largest reported replica.
@@ -162,8 +162,8 @@ impl View<'_> {
         let live_bytes_max = live.reserve_bytes / 2;
         let bytes = live_bytes_max.saturating_mul(100) / (100 - COMPACT_GARBAGE_PERCENT);
         let count = (live.volumes.count() as u64).max(VOLUMES_PER_DISK_TARGET);
-        let bytes = bytes.max(self.room_bytes(live)).saturating_mul(count) / VOLUMES_PER_DISK_TARGET;
-        bytes.min(live.total_bytes / VOLUMES_PER_DISK_MIN).max(self.room_bytes(live))
+        let bytes = bytes.max(self.headroom_bytes(live)).saturating_mul(count) / VOLUMES_PER_DISK_TARGET;
+        bytes.min(live.total_bytes / VOLUMES_PER_DISK_MIN).max(self.headroom_bytes(live))
     }
 
     /// Whether a volume has reached `percent` of its target size.

@@ -63,9 +63,9 @@ pub enum Command {
     },
     /// Starts a fill of a sealed volume. Raises the epoch, so that earlier reports can be recognised.
     ///
-    /// The planner now uses [`Command::Fill`] and [`Command::RepairInPlace`] instead. With this command, a target
-    /// that is already a member stops being a replica. It is also refused while the only replica is being
-    /// repaired in place.
+    /// The planner now uses [`Command::Fill`] and [`Command::RepairInPlace`] instead. With this command, a
+    /// target that is already a member stops being a replica. It is also refused while the only replica is
+    /// being repaired in place.
     Repair {
         volume: VolumeId,
         /// The expected epoch. A mismatch means that the members changed after planning.
@@ -156,8 +156,8 @@ pub enum Command {
     ForceRecovery,
     /// Adds servers that hold data under a sealed volume's id as members.
     ///
-    /// The planner now uses [`Command::AdoptMixed`] instead. After this command, a repair could drop one of the new
-    /// members before the others had copied its needles.
+    /// The planner now uses [`Command::AdoptMixed`] instead. After this command, a repair could drop one of
+    /// the new members before the others had copied its needles.
     Merge {
         volume: VolumeId,
         /// The highest epoch that the servers reported.

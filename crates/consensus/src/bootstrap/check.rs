@@ -1,5 +1,5 @@
-//! A caller's check that runs before a group is bootstrapped with empty state. Members that have state, or that
-//! join an existing group, never run it.
+//! A caller's check that runs before a group is bootstrapped with empty state. Members that have state, or
+//! that join an existing group, never run it.
 
 use std::fmt;
 use std::sync::Arc;

@@ -51,8 +51,8 @@ impl World {
         assert_eq!(self.apply(volume, MoveStep::Begin(goal)), Outcome::Done);
     }
 
-    /// Executes plans, checking after each that no volume has lost a replica. Running servers also persist new
-    /// epochs and audit their stubs.
+    /// Executes plans, checking after each that no volume has lost a replica. Running servers also persist
+    /// new epochs and audit their stubs.
     pub(super) fn run_moves(&mut self) {
         for _ in 0..40 {
             self.step();

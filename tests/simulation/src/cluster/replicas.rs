@@ -39,7 +39,8 @@ fn is_fenced(failure: &Failure) -> bool {
 }
 
 impl InterceptedServer {
-    /// Counts fencing rejections and returns the result to send, which hides them under `Sabotage::IgnoreFence`.
+    /// Counts fencing rejections and returns the result to send, which hides them under
+    /// `Sabotage::IgnoreFence`.
     fn filter_rejection(&self, refusal: Option<Failure>) -> Option<Failure> {
         if !refusal.as_ref().is_some_and(is_fenced) {
             return refusal;

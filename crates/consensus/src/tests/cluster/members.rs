@@ -73,8 +73,8 @@ async fn unsafe_membership_changes_are_rejected() {
     alone.end().await;
 }
 
-/// Tries to remove `live_member`. A dead member counts as reachable for a short time, so its contact is cleared
-/// instead of waiting.
+/// Tries to remove `live_member`. A dead member counts as reachable for a short time, so its contact is
+/// cleared instead of waiting.
 async fn remove_without_quorum(cluster: &Cluster, leader: usize, live_member: MemberId) -> MembersError {
     let group = cluster.group(leader);
     let dead: Vec<u64> = {
