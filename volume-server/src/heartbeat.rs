@@ -11,45 +11,50 @@ use futures::StreamExt;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Remedy};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{HEARTBEAT_EVERY, HEARTBEAT_GONE, HEARTBEAT_VOLUMES_MAX, RPC_STREAM_DEPTH};
+use hay_common::limits::{
+    HEARTBEAT_DISCONNECT_GRACE, HEARTBEAT_INTERVAL, HEARTBEAT_VOLUMES_MAX, RPC_STREAM_DEPTH,
+};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use hay_proto::rpc::DynMaster;
 use tokio::sync::{mpsc, watch};
 
+use crate::command_queue::{CommandQueue, QueuedCommand};
+use crate::config::VolumeServerConfig;
 use crate::grpc::heartbeat::{self as wire, Command, Report};
-use crate::orders::{Order, Orders};
 use crate::replicate::{Confirmation, Replication};
-use crate::server::{VolumeServerConfig, stopping};
+use crate::shutdown::stopping;
 use crate::store::{Store, VolumeInfo};
 
 /// The backoff for reconnecting to a master. The server retries forever.
 const RECONNECT: RetryPolicy = RetryPolicy {
     attempts_max: u32::MAX,
-    pause_first: Duration::from_millis(50),
-    pause_max: Duration::from_millis(500),
+    initial_delay: Duration::from_millis(50),
+    max_delay: Duration::from_millis(500),
 };
 
 /// Why a stream to a master ended.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+enum StreamEnd {
     #[error("{0}")]
     Refused(hay_common::error::Failure),
     #[error("the master closed the stream")]
     Closed,
-    #[error("the master did not answer for {} s", HEARTBEAT_GONE.as_secs())]
-    Silent,
-    #[error("this server has not done yet what the masters said before")]
-    Behind,
-    #[error("this server stops")]
+    #[error("the master did not answer for {} s", HEARTBEAT_DISCONNECT_GRACE.as_secs())]
+    TimedOut,
+    #[error("the command queue is full")]
+    QueueFull,
+    #[error("the server is shutting down")]
     Stopping,
 }
 
-impl Ended {
+impl StreamEnd {
     /// The reason, if the masters reject this server altogether. Such a rejection is not transient.
-    fn refusal(&self) -> Option<String> {
+    fn rejection_reason(&self) -> Option<String> {
         match self {
-            Self::Refused(failure) if failure.code == ErrorCode::CredentialRefused || self.disowns() => {
+            Self::Refused(failure)
+                if failure.code == ErrorCode::CredentialRefused || self.is_membership_rejection() =>
+            {
                 Some(failure.message.clone())
             }
             _ => None,
@@ -58,17 +63,17 @@ impl Ended {
 
     /// Whether the leader authenticated this server and rejected it as a member of the cluster. A refused
     /// credential does not count: that master may have a wrong clock, and may not be the leader.
-    fn disowns(&self) -> bool {
+    fn is_membership_rejection(&self) -> bool {
         matches!(self, Self::Refused(failure) if failure.code.remedy() == Remedy::FixRequest)
     }
 }
 
 /// Heartbeat state published to the rest of the process.
-pub(crate) struct Told {
+pub(crate) struct HeartbeatStatus {
     /// When a master last answered, on the monotonic clock.
-    pub heard: watch::Sender<Option<Duration>>,
+    pub last_contact: watch::Sender<Option<Duration>>,
     /// Why the masters reject this server, if they do.
-    pub refused: watch::Sender<Option<String>>,
+    pub rejection: watch::Sender<Option<String>>,
 }
 
 /// The heartbeat task, which tracks what has been reported to the masters.
@@ -76,10 +81,10 @@ pub(crate) struct Heartbeat {
     config: VolumeServerConfig,
     store: Arc<Store>,
     replication: Arc<Replication>,
-    orders: Arc<Orders>,
+    queue: Arc<CommandQueue>,
     clock: SharedClock,
     random: SharedRandom,
-    told: Told,
+    status: HeartbeatStatus,
     /// A random id for this run of the server.
     instance: u128,
     sequence: u64,
@@ -90,36 +95,36 @@ pub(crate) struct Heartbeat {
 impl Heartbeat {
     pub fn new(
         config: VolumeServerConfig,
-        own: (Arc<Store>, Arc<Replication>, Arc<Orders>),
+        components: (Arc<Store>, Arc<Replication>, Arc<CommandQueue>),
         clock: SharedClock,
         random: SharedRandom,
-        told: Told,
+        status: HeartbeatStatus,
     ) -> Self {
-        let (store, replication, orders) = own;
+        let (store, replication, queue) = components;
         let instance = random.u128();
         let reported = HashMap::new();
-        Self { config, store, replication, orders, clock, random, told, instance, sequence: 0, reported }
+        Self { config, store, replication, queue, clock, random, status, instance, sequence: 0, reported }
     }
 
     /// Runs until `stopped` is set.
     pub async fn run(mut self, master: DynMaster, mut stopped: watch::Receiver<bool>) {
         let mut attempt = 0;
         loop {
-            let before = *self.told.heard.borrow();
+            let before = *self.status.last_contact.borrow();
             let ended = self.stream(&master, &mut stopped).await;
-            if matches!(ended, Ended::Stopping) {
+            if matches!(ended, StreamEnd::Stopping) {
                 return;
             }
-            if ended.disowns() {
-                self.replication.disown();
+            if ended.is_membership_rejection() {
+                self.replication.mark_rejected();
             }
-            self.told.refused.send_replace(ended.refusal());
-            if *self.told.heard.borrow() != before {
+            self.status.rejection.send_replace(ended.rejection_reason());
+            if *self.status.last_contact.borrow() != before {
                 attempt = 0;
             }
             attempt += 1;
-            let pause = RECONNECT.pause(attempt, self.random.as_ref()).unwrap_or(RECONNECT.pause_max);
-            tracing::warn!(reason = %ended, again_ms = pause.as_millis() as u64, "the heartbeat ended");
+            let pause = RECONNECT.pause(attempt, self.random.as_ref()).unwrap_or(RECONNECT.max_delay);
+            tracing::warn!(reason = %ended, retry_ms = pause.as_millis() as u64, "heartbeat stream closed");
             tokio::select! {
                 () = stopping(&mut stopped) => return,
                 () = tokio::time::sleep(pause) => {}
@@ -127,37 +132,37 @@ impl Heartbeat {
         }
     }
 
-    async fn stream(&mut self, master: &DynMaster, stopped: &mut watch::Receiver<bool>) -> Ended {
+    async fn stream(&mut self, master: &DynMaster, stopped: &mut watch::Receiver<bool>) -> StreamEnd {
         let (reports, outgoing) = mpsc::channel(RPC_STREAM_DEPTH);
-        self.orders.begin();
+        self.queue.begin();
         let first = self.reports(true, &HashSet::new());
         // Send and open concurrently: the first report may need more messages than the channel can buffer.
         let opened = async { tokio::join!(send(&reports, first), wire::open(master, outgoing)) };
         let opened = tokio::select! {
-            () = stopping(stopped) => return Ended::Stopping,
+            () = stopping(stopped) => return StreamEnd::Stopping,
             opened = opened => opened,
         };
         let mut commands = match opened {
-            (_, Err(failure)) => return Ended::Refused(failure),
+            (_, Err(failure)) => return StreamEnd::Refused(failure),
             (Err(ended), Ok(_)) => return ended,
             (Ok(()), Ok(commands)) => commands,
         };
-        let mut ticks = tokio::time::interval(HEARTBEAT_EVERY);
+        let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut quiet_since = self.clock.monotonic();
-        let (replication, orders) = (self.replication.clone(), self.orders.clone());
+        let mut last_message_at = self.clock.monotonic();
+        let (replication, queue) = (self.replication.clone(), self.queue.clone());
         loop {
             let due = tokio::select! {
                 // Check for commands before the timer. After a process pause both are ready, and the master
                 // must not be taken for silent.
                 biased;
-                () = stopping(stopped) => return Ended::Stopping,
+                () = stopping(stopped) => return StreamEnd::Stopping,
                 command = commands.next() => {
-                    quiet_since = self.clock.monotonic();
+                    last_message_at = self.clock.monotonic();
                     match command {
-                        None => return Ended::Closed,
-                        Some(Err(failure)) => return Ended::Refused(failure),
-                        Some(Ok(command)) => match self.obey(command) {
+                        None => return StreamEnd::Closed,
+                        Some(Err(failure)) => return StreamEnd::Refused(failure),
+                        Some(Ok(command)) => match self.handle_command(command) {
                             Ok(true) => self.reports(true, &HashSet::new()),
                             Ok(false) => continue,
                             Err(ended) => return ended,
@@ -165,13 +170,13 @@ impl Heartbeat {
                     }
                 }
                 // Report at once when a command completes, a replica fails or a fill ends.
-                named = orders.done() => self.reports(false, &named),
-                () = replication.news.notified() => self.reports(false, &HashSet::new()),
+                touched = queue.done() => self.reports(false, &touched),
+                () = replication.report_now.notified() => self.reports(false, &HashSet::new()),
                 _ = ticks.tick() => {
                     // A master answers every report. Give up on a partitioned or paused master sooner than
                     // the masters give up on a server, because there may be a new leader.
-                    if self.clock.monotonic().saturating_sub(quiet_since) > HEARTBEAT_GONE {
-                        return Ended::Silent;
+                    if self.clock.monotonic().saturating_sub(last_message_at) > HEARTBEAT_DISCONNECT_GRACE {
+                        return StreamEnd::TimedOut;
                     }
                     self.reports(false, &HashSet::new())
                 }
@@ -183,56 +188,54 @@ impl Heartbeat {
     }
 
     /// Handles a command, queueing any disk work. Returns whether a full report is due.
-    fn obey(&mut self, command: Command) -> Result<bool, Ended> {
-        self.replication.own_again();
-        self.told.refused.send_if_modified(|refused| refused.take().is_some());
-        self.told.heard.send_replace(Some(self.clock.monotonic()));
+    fn handle_command(&mut self, command: Command) -> Result<bool, StreamEnd> {
+        self.replication.clear_rejected();
+        self.status.rejection.send_if_modified(|rejection| rejection.take().is_some());
+        self.status.last_contact.send_replace(Some(self.clock.monotonic()));
         let order = match command {
             Command::Acknowledge(settings) => {
                 self.replication.tiers.configure(settings);
                 return Ok(false);
             }
-            Command::CleanUp(order) => Order::CleanUp(order),
+            Command::CleanUp(order) => QueuedCommand::CleanUp(order),
             Command::Unknown => {
-                tracing::warn!(
-                    "the masters are newer and ask for something that this server does not know: upgrade it"
-                );
+                tracing::warn!("unknown master command ignored; upgrade this volume server");
                 return Ok(false);
             }
             Command::FullReport => return Ok(true),
             Command::Create { volume, epoch, class, members } => {
-                Order::Create { volume, epoch, class, members }
+                QueuedCommand::Create { volume, epoch, class, members }
             }
-            Command::Seal { volume, epoch } => Order::Seal { volume, epoch },
-            Command::Fill(fill) => Order::Fill(fill),
+            Command::Seal { volume, epoch } => QueuedCommand::Seal { volume, epoch },
+            Command::Fill(fill) => QueuedCommand::Fill(fill),
             Command::Confirm(confirmations) => {
-                let left: Vec<Confirmation> =
-                    confirmations.into_iter().filter(|said| self.replication.hear(said)).collect();
-                if !left.is_empty() && self.orders.give(Order::Confirm(left)).is_err() {
+                let pending: Vec<Confirmation> = confirmations
+                    .into_iter()
+                    .filter(|confirmation| self.replication.record_confirmation(confirmation))
+                    .collect();
+                if !pending.is_empty() && self.queue.push(QueuedCommand::Confirm(pending)).is_err() {
                     // Confirmations are repeated only on a new stream, so reconnect.
-                    return Err(Ended::Behind);
+                    return Err(StreamEnd::QueueFull);
                 }
                 return Ok(false);
             }
         };
-        if self.orders.give(order).is_err() {
-            tracing::warn!(
-                "more commands wait than this server may have before it; the master says this one again"
-            );
+        if self.queue.push(order).is_err() {
+            tracing::warn!("command queue full; the master will repeat the command");
         }
         Ok(false)
     }
 
-    /// Builds a report of all volumes, or of those that changed or are in `named`, split into as many
+    /// Builds a report of all volumes, or of those that changed or are in `touched`, split into as many
     /// messages as needed. Only the first message of a full report sets `full`. A message with the maximum
     /// number of volumes signals that more follow.
-    fn reports(&mut self, full: bool, named: &HashSet<VolumeId>) -> Vec<Report> {
+    fn reports(&mut self, full: bool, touched: &HashSet<VolumeId>) -> Vec<Report> {
         let infos = self.replication.infos();
         let digest = hay_common::model::volumes_digest(infos.iter().map(|i| (i.id, i.epoch, i.state)));
-        let removed = if full { Vec::new() } else { self.gone(&infos) };
+        let removed = if full { Vec::new() } else { self.removed_volumes(&infos) };
         let volumes = infos.iter().filter_map(|info| {
             let before = self.reported.get(&info.id);
-            let is_due = full || named.contains(&info.id) || before != Some(info);
+            let is_due = full || touched.contains(&info.id) || before != Some(info);
             // The store counts reads since startup, but a report carries the reads since the last report.
             let reads = info.reads.saturating_sub(before.map_or(0, |b| b.reads));
             is_due.then(|| VolumeInfo { reads, ..info.clone() })
@@ -272,9 +275,9 @@ impl Heartbeat {
     }
 
     /// The volumes that have disappeared since the last report.
-    fn gone(&self, infos: &[VolumeInfo]) -> Vec<VolumeId> {
-        let there: HashSet<VolumeId> = infos.iter().map(|i| i.id).collect();
-        self.reported.keys().copied().filter(|id| !there.contains(id)).collect()
+    fn removed_volumes(&self, infos: &[VolumeInfo]) -> Vec<VolumeId> {
+        let present: HashSet<VolumeId> = infos.iter().map(|i| i.id).collect();
+        self.reported.keys().copied().filter(|id| !present.contains(id)).collect()
     }
 }
 
@@ -294,12 +297,12 @@ fn parts<T>(mut all: Vec<T>, max: usize) -> Vec<Vec<T>> {
 }
 
 /// Sends the reports, with a timeout for each.
-async fn send(reports: &mpsc::Sender<Report>, due: Vec<Report>) -> Result<(), Ended> {
+async fn send(reports: &mpsc::Sender<Report>, due: Vec<Report>) -> Result<(), StreamEnd> {
     for report in due {
-        match tokio::time::timeout(HEARTBEAT_GONE, reports.send(report)).await {
+        match tokio::time::timeout(HEARTBEAT_DISCONNECT_GRACE, reports.send(report)).await {
             Ok(Ok(())) => {}
-            Ok(Err(_)) => return Err(Ended::Closed),
-            Err(_) => return Err(Ended::Silent),
+            Ok(Err(_)) => return Err(StreamEnd::Closed),
+            Err(_) => return Err(StreamEnd::TimedOut),
         }
     }
     Ok(())
@@ -310,7 +313,7 @@ mod tests {
     use super::parts;
 
     #[test]
-    fn the_last_part_is_the_one_that_is_not_full() {
+    fn last_report_part_is_never_full() {
         assert_eq!(parts(Vec::<u8>::new(), 3), [[0; 0]]);
         assert_eq!(parts(vec![1, 2], 3), [vec![1, 2]]);
         assert_eq!(parts(vec![1, 2, 3], 3), [vec![1, 2, 3], vec![]]);

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use hay_common::limits::{KIB, MIB, NEEDLE_BYTES_MAX};
+use hay_common::limits::{HEARTBEAT_INTERVAL, KIB, MIB, NEEDLE_BYTES_MAX};
 
 // ---- volumes ----
 
 /// A volume is zero-filled ahead by at most its written size, or by this much if that is more. Volumes are
 /// created by the dozen while writers wait for one of them.
-pub const ZERO_AHEAD_BYTES_FIRST: u64 = 4 * MIB as u64;
+pub const ZERO_AHEAD_BYTES_INITIAL: u64 = 4 * MIB as u64;
 /// Maximum size of one group commit.
 pub const APPEND_BATCH_BYTES_MAX: usize = 16 * MIB;
 /// Maximum bytes of appends queued for one volume.
@@ -28,7 +28,7 @@ pub const READ_STREAMS_BYTES_MAX: usize = 64 * MIB;
 /// copied and checksummed.
 pub const READ_PART_BYTES: usize = 256 * KIB;
 /// The number of part buffers that a server keeps for reuse.
-pub const READ_PARTS_SPARE: usize = 16;
+pub const READ_PART_BUFFERS_POOLED: usize = 16;
 /// Memory budget for the needles and replies of one server's batched reads. Further batches wait.
 pub const READ_BATCHES_BYTES_MAX: usize = 64 * MIB;
 /// The sync interval of a volume with async durability.
@@ -50,25 +50,25 @@ pub const INDEX_CHANGES_SEALED_MAX: usize = 1_024;
 /// Rows read at a time when scanning an on-disk index.
 pub const INDEX_SCAN_ROWS: usize = 4_096;
 /// How often a server recomputes its totals of stored data and index size.
-pub const STORE_FIGURES_EVERY: Duration = Duration::from_secs(10);
+pub const STORE_STATS_EVERY: Duration = Duration::from_secs(10);
 /// Maximum threads doing blocking reads on one server.
 pub const BLOCKING_READS_MAX: usize = 64;
 
-// ---- background work of volume servers ----
+// ---- maintenance: compaction and scrubbing ----
 
-/// Default disk rate limit for one server's background jobs.
-pub const CHORE_BYTES_PER_S: u64 = 32 * MIB as u64;
-/// After each step, a background job sleeps for at least this multiple of the step's duration.
-pub const CHORE_REST_FACTOR: u32 = 2;
-/// How often the volumes are checked for due background jobs.
-pub const CHORES_LOOK: Duration = Duration::from_secs(60);
-/// Like `CHORES_LOOK`, while the disk is nearly full.
-pub const CHORES_POLL_WHEN_FULL: Duration = Duration::from_secs(1);
-/// The initial retry delay of a failed background job. It doubles with each failure, unless the job only
+/// Default disk rate limit for one server's maintenance tasks.
+pub const MAINTENANCE_BYTES_PER_S: u64 = 32 * MIB as u64;
+/// After each step, a maintenance task sleeps for at least this multiple of the step's duration.
+pub const MAINTENANCE_PAUSE_FACTOR: u32 = 2;
+/// How often the volumes are checked for due maintenance tasks.
+pub const MAINTENANCE_POLL: Duration = Duration::from_secs(60);
+/// Like `MAINTENANCE_POLL`, while the disk is nearly full.
+pub const MAINTENANCE_POLL_WHEN_FULL: Duration = Duration::from_secs(1);
+/// The initial retry delay of a failed maintenance task. It doubles with each failure, unless the task only
 /// lacked free space.
-pub const CHORE_AGAIN: Duration = Duration::from_secs(60);
-/// The maximum retry delay of a failed background job.
-pub const CHORE_AGAIN_MAX: Duration = Duration::from_secs(24 * 3600);
+pub const MAINTENANCE_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The maximum retry delay of a failed maintenance task.
+pub const MAINTENANCE_RETRY_DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Bytes read by one compaction step, unless a single needle needs more.
 pub const COMPACT_STEP_BYTES: u64 = 4 * MIB as u64;
 /// Maximum corrupt locations that a compaction fixes from other replicas. A volume with more needs a repair.
@@ -76,7 +76,7 @@ pub const COMPACT_DAMAGED_MAX: usize = 1_000;
 /// Default interval between scrubs of a volume.
 pub const SCRUB_EVERY: Duration = Duration::from_secs(14 * 24 * 3600);
 /// A scrub saves its progress after this many bytes.
-pub const SCRUB_NOTE_BYTES: u64 = 64 * MIB as u64;
+pub const SCRUB_SAVE_BYTES: u64 = 64 * MIB as u64;
 
 // ---- replication ----
 
@@ -90,13 +90,13 @@ pub const LIST_PAGE_TIME: Duration = Duration::from_secs(2);
 /// Small needles copied per call. On a slow disk each may cost two reads.
 pub const FILL_BATCH_ITEMS: usize = 64;
 /// Concurrent fills per server. Further ones are skipped until the masters repeat the command.
-pub const FILLS_AT_ONCE: usize = 1;
+pub const CONCURRENT_FILLS_MAX: usize = 1;
 /// The rate limit of a server's fills.
 pub const FILL_BYTES_PER_S: u64 = 64 * MIB as u64;
-/// The maximum retry delay of a failed fill. The delay starts at `HEARTBEAT_COMMAND_AGAIN` and doubles.
-pub const FILL_AGAIN_MAX: Duration = Duration::from_secs(60);
+/// The maximum retry delay of a failed fill. The delay starts at `COMMAND_RESEND_INTERVAL` and doubles.
+pub const FILL_RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of unreadable needles that a fill tracks by name.
-pub const FILL_UNREAD_MAX: usize = 10_000;
+pub const FILL_UNREADABLE_MAX: usize = 10_000;
 
 // ---- tiers ----
 
@@ -114,6 +114,8 @@ pub const TIER_READS_BYTES_MAX: usize = 64 * MIB;
 pub const BUCKET_PROBE_EVERY: Duration = Duration::from_secs(2);
 /// Interval at which the stubs of an unchanged volume are compared with the bucket's listing.
 pub const BUCKET_AUDIT_EVERY: Duration = Duration::from_secs(24 * 3600);
+/// How often the cold volumes are checked for a due audit.
+pub const BUCKET_AUDIT_POLL: Duration = Duration::from_millis(HEARTBEAT_INTERVAL.as_millis() as u64 / 2);
 /// Interval at which changed volume heat is written to disk.
 pub const HEAT_SAVE_EVERY: Duration = Duration::from_secs(60);
 /// Number of segment files of a full cache of promoted copies.
@@ -123,6 +125,6 @@ pub const PROMOTED_SEGMENT_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600
 /// Maximum needles waiting to be promoted. Further ones are skipped until they are read again.
 pub const PROMOTIONS_WAITING_MAX: usize = 1_024;
 /// A waiting promotion keeps data up to this size in memory. Larger needles are read again.
-pub const PROMOTION_HELD_BYTES_MAX: usize = 32 * KIB;
+pub const PROMOTION_BUFFERED_BYTES_MAX: usize = 32 * KIB;
 /// Maximum counters in the sketch of needle heat, of two bytes each.
 pub const SKETCH_COUNTERS_MAX: usize = 1 << 24;

@@ -8,9 +8,10 @@ use hay_client::Peers;
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::ids::NodeId;
-use hay_common::limits::{FREE_SPACE_CHECK, HEARTBEAT_TIMEOUT};
+use hay_common::limits::HEARTBEAT_TIMEOUT;
 use hay_common::random::SharedRandom;
 use hay_common::tiers::Tier;
+use hay_jobs::JobBoard;
 use hay_proto::rpc::DynMaster;
 use hay_proto::rpc::credential::PublicKey;
 use hay_proto::rpc::lease::LeaseVerifier;
@@ -18,29 +19,15 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
-use crate::chores::Chores;
-use crate::heartbeat::{Heartbeat, Told};
-use crate::limits::{
-    APPEND_STREAMS_BYTES_MAX, READ_BATCHES_BYTES_MAX, READ_STREAMS_BYTES_MAX, STORE_FIGURES_EVERY,
-};
-use crate::orders::Orders;
+use crate::command_queue::CommandQueue;
+use crate::config::VolumeServerConfig;
+use crate::heartbeat::{Heartbeat, HeartbeatStatus};
+use crate::limits::{APPEND_STREAMS_BYTES_MAX, READ_BATCHES_BYTES_MAX, READ_STREAMS_BYTES_MAX};
+use crate::maintenance::{Maintenance, MaintenanceJob};
 use crate::replicate::Replication;
-use crate::store::{Store, StoreConfig, StoreError};
-use crate::tiers::{TierRole, Tiers};
-
-/// The configuration of a volume server.
-#[derive(Debug, Clone)]
-pub struct VolumeServerConfig {
-    pub store: StoreConfig,
-    /// The address at which other services reach this server.
-    pub address: String,
-    /// The server's rack, for replica placement. Empty if not set.
-    pub rack: String,
-    /// The server's zone, for replica placement. Empty if not set.
-    pub zone: String,
-    /// The storage tier of its disk: `hot`, `warm` or `cold`.
-    pub tier: String,
-}
+use crate::store::{Store, StoreError};
+use crate::store_jobs;
+use crate::tiers::{self, TierRole, Tiers};
 
 /// The external dependencies of a volume server.
 pub struct Deps {
@@ -60,10 +47,10 @@ pub struct Deps {
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory is unusable.
-    #[error("the volumes can't be opened")]
+    #[error("cannot open the volumes")]
     Store(#[source] StoreError),
     /// The thread that opened the store failed.
-    #[error("a thread of the program failed while the volumes were opened")]
+    #[error("internal error: the thread that opens the volumes panicked")]
     Thread,
 }
 
@@ -71,7 +58,8 @@ pub enum StartError {
 pub struct VolumeServer {
     pub(crate) store: Arc<Store>,
     pub(crate) replication: Arc<Replication>,
-    chores: Arc<Chores>,
+    maintenance: Arc<Maintenance>,
+    pub(crate) jobs: JobBoard,
     pub(crate) tiers: Arc<Tiers>,
     pub(crate) leases: LeaseVerifier,
     pub(crate) clock: SharedClock,
@@ -84,9 +72,9 @@ pub struct VolumeServer {
     /// Memory budget for batched reads. It is separate because stream readers may stall for minutes.
     pub(crate) batch_budget: Arc<Semaphore>,
     /// When a master last answered, on the monotonic clock.
-    heard: watch::Receiver<Option<Duration>>,
+    last_contact: watch::Receiver<Option<Duration>>,
     /// Why the masters reject this server, if they do.
-    refused: watch::Receiver<Option<String>>,
+    rejection: watch::Receiver<Option<String>>,
     stop: watch::Sender<bool>,
     /// Set when any of the server's long-running tasks has ended.
     ended: watch::Receiver<bool>,
@@ -122,43 +110,51 @@ impl VolumeServer {
     ) -> Result<Arc<Self>, StartError> {
         if role.configured {
             let tier =
-                if role.draining { "retired" } else { Tier::of_label(&config.tier).map_or("", Tier::name) };
+                if role.draining { "retired" } else { Tier::from_label(&config.tier).map_or("", Tier::name) };
             config.store.gauge_labels.push(metrics::Label::new("tier", tier));
         }
         let Deps { disk, clock, random, lease_key, master, peers } = deps;
-        let (own_clock, own_random, store_config) = (clock.clone(), random.clone(), config.store.clone());
-        let (cluster, on) = (config.store.cluster, disk.clone());
+        let (store_clock, store_random, store_config) = (clock.clone(), random.clone(), config.store.clone());
+        let (cluster, host_disk) = (config.store.cluster, disk.clone());
         let label = config.tier.clone();
-        let opening = move || {
-            let store = Arc::new(Store::open(store_config, disk, own_clock.clone(), own_random.clone())?);
-            Ok((Tiers::open(role, &label, store.clone(), own_clock, own_random), store))
+        let open = move || {
+            let store = Arc::new(Store::open(store_config, disk, store_clock.clone(), store_random.clone())?);
+            Ok((Tiers::open(role, &label, store.clone(), store_clock, store_random), store))
         };
-        let opened = hay_blocking::blocking(on.as_ref(), opening).await.map_err(|_| StartError::Thread)?;
+        let opened =
+            hay_blocking::blocking(host_disk.as_ref(), open).await.map_err(|_| StartError::Thread)?;
         let (tiers, store) = opened.map_err(StartError::Store)?;
         let (stop, stopped) = watch::channel(false);
-        let (hears, heard) = watch::channel(None);
-        let (refuses, refused) = watch::channel(None);
-        let replication =
-            Replication::new(store.clone(), tiers.clone(), peers(store.node()), clock.clone(), heard.clone());
-        let told = Told { heard: hears, refused: refuses };
-        let chores = Chores::new(replication.clone(), clock.clone(), &config.store);
-        let orders = Orders::new(replication.clone());
-        let own = (store.clone(), replication.clone(), orders.clone());
-        let heartbeat = Heartbeat::new(config, own, clock.clone(), random, told);
+        let (last_contact_tx, last_contact) = watch::channel(None);
+        let (rejection_tx, rejection) = watch::channel(None);
+        let replication = Replication::new(
+            store.clone(),
+            tiers.clone(),
+            peers(store.node()),
+            clock.clone(),
+            last_contact.clone(),
+        );
+        let status = HeartbeatStatus { last_contact: last_contact_tx, rejection: rejection_tx };
+        let maintenance = Maintenance::new(replication.clone(), clock.clone(), &config.store);
+        let queue = CommandQueue::new(replication.clone());
+        let parts = (store.clone(), replication.clone(), queue.clone());
+        let heartbeat = Heartbeat::new(config, parts, clock.clone(), random, status);
         let master = master(store.node());
-        let (ends, ended) = watch::channel(false);
+        let (task_ended, ended) = watch::channel(false);
+        let jobs = JobBoard::new(clock.clone());
         let tasks = vec![
-            spawn(&ends, heartbeat.run(master, stopped.clone())),
-            spawn(&ends, orders.run(stopped.clone())),
-            spawn(&ends, repeat(FREE_SPACE_CHECK, store.clone(), stopped.clone(), Store::refresh_space)),
-            spawn(&ends, tiers.clone().run(stopped.clone())),
-            spawn(&ends, chores.clone().run(stopped.clone())),
-            spawn(&ends, repeat(STORE_FIGURES_EVERY, store.clone(), stopped, Store::tell_figures)),
+            spawn(&task_ended, heartbeat.run(master, stopped.clone())),
+            spawn(&task_ended, queue.run(stopped.clone())),
+            spawn(&task_ended, jobs.run(MaintenanceJob::new(maintenance.clone()), stopped.clone())),
+            spawn(&task_ended, store_jobs::refresh_space(&jobs, store.clone(), stopped.clone())),
+            spawn(&task_ended, store_jobs::publish_stats(&jobs, store.clone(), stopped.clone())),
+            spawn(&task_ended, tiers::jobs::run(&jobs, tiers.clone(), stopped)),
         ];
         Ok(Arc::new(Self {
             store,
             replication,
-            chores,
+            maintenance,
+            jobs,
             tiers,
             leases: LeaseVerifier::new(cluster, lease_key),
             clock,
@@ -166,8 +162,8 @@ impl VolumeServer {
             replica_budget: Arc::new(Semaphore::new(APPEND_STREAMS_BYTES_MAX)),
             read_budget: Arc::new(Semaphore::new(READ_STREAMS_BYTES_MAX)),
             batch_budget: Arc::new(Semaphore::new(READ_BATCHES_BYTES_MAX)),
-            heard,
-            refused,
+            last_contact,
+            rejection,
             stop,
             ended,
             tasks: Mutex::new(tasks),
@@ -183,15 +179,15 @@ impl VolumeServer {
         &self.store
     }
 
-    /// The background job scheduler.
-    pub fn chores(&self) -> &Arc<Chores> {
-        &self.chores
+    /// The scheduler of compactions and scrubs.
+    pub fn maintenance(&self) -> &Arc<Maintenance> {
+        &self.maintenance
     }
 
     /// The readiness check. The error describes why the server is not ready.
     pub fn ready(&self) -> Result<(), String> {
         self.ready_to_read()?;
-        if !self.store.has_room() {
+        if !self.store.has_free_space() {
             return Err(self.store.describe_full());
         }
         Ok(())
@@ -200,13 +196,16 @@ impl VolumeServer {
     /// Like [`VolumeServer::ready`], but a full disk does not count.
     pub fn ready_to_read(&self) -> Result<(), String> {
         if *self.ended.borrow() {
-            return Err("a task of this server has ended".to_owned());
+            return Err("a background task of this server has stopped; check the log and restart the server"
+                .to_owned());
         }
-        if let Some(reason) = &*self.refused.borrow() {
-            return Err(format!("the masters refuse this server: {reason}"));
+        if let Some(reason) = &*self.rejection.borrow() {
+            return Err(format!("the masters reject this server: {reason}"));
         }
-        let Some(heard) = *self.heard.borrow() else { return Err("no master has answered yet".to_owned()) };
-        let ago = self.clock.monotonic().saturating_sub(heard);
+        let Some(last_contact) = *self.last_contact.borrow() else {
+            return Err("no master has answered yet".to_owned());
+        };
+        let ago = self.clock.monotonic().saturating_sub(last_contact);
         if ago > HEARTBEAT_TIMEOUT {
             return Err(format!("no master has answered for {} s", ago.as_secs()));
         }
@@ -230,49 +229,30 @@ impl VolumeServer {
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
             if task.await.is_err() {
-                tracing::error!("a task of the volume server had failed");
+                tracing::error!("background task panicked");
             }
         }
         let store = self.store.clone();
         if self.store.blocking(move || store.close()).await.is_err() {
-            tracing::error!("closing the volumes failed; the next start recovers them");
+            tracing::error!("cannot close volumes; the next start will recover them");
         }
     }
 }
 
-/// Spawns a task that sets `ends` when it finishes, even by a panic.
-fn spawn(ends: &watch::Sender<bool>, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-    struct Ends(watch::Sender<bool>);
-    impl Drop for Ends {
+/// Spawns a task that sets `task_ended` when it finishes, even by a panic.
+fn spawn(
+    task_ended: &watch::Sender<bool>,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> JoinHandle<()> {
+    struct SetOnDrop(watch::Sender<bool>);
+    impl Drop for SetOnDrop {
         fn drop(&mut self) {
             self.0.send_replace(true);
         }
     }
-    let ends = Ends(ends.clone());
+    let task_ended = SetOnDrop(task_ended.clone());
     tokio::spawn(async move {
-        let _ends = ends;
+        let _guard = task_ended;
         task.await;
     })
-}
-
-/// Runs `work` on a blocking thread immediately and then periodically, until the server stops.
-async fn repeat(every: Duration, store: Arc<Store>, mut stopped: watch::Receiver<bool>, work: fn(&Store)) {
-    let mut ticks = tokio::time::interval(every);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = stopping(&mut stopped) => return,
-            _ = ticks.tick() => {}
-        }
-        let own = store.clone();
-        if store.blocking(move || work(&own)).await.is_err() {
-            tracing::error!("looking at the store or its disk failed");
-        }
-    }
-}
-
-/// Returns when the server stops or is dropped.
-pub(crate) async fn stopping(stopped: &mut watch::Receiver<bool>) {
-    // Drop the returned guard here, so that it is not held in a `select!`.
-    let _ = stopped.wait_for(|stop| *stop).await;
 }

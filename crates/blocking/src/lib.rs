@@ -2,7 +2,7 @@
 //! whose calls take no real time, it runs inline on the async runtime, so that a seed always gives the same
 //! history.
 //!
-//! [`Disk::takes`] selects the mode.
+//! [`Disk::simulated_latency`] selects the mode.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,10 +20,10 @@ pub fn blocking<T: Send + 'static>(
     disk: &dyn Disk,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
-    match disk.takes() {
+    match disk.simulated_latency() {
         None => tokio::task::spawn_blocking(work),
-        Some(time) => tokio::spawn(async move {
-            pass(time).await;
+        Some(latency) => tokio::spawn(async move {
+            simulate_latency(latency).await;
             work()
         }),
     }
@@ -31,9 +31,9 @@ pub fn blocking<T: Send + 'static>(
 
 /// Sleeps for a simulated duration. A zero duration returns at once, because a timer would round it up to a
 /// real millisecond.
-pub async fn pass(time: Duration) {
-    if !time.is_zero() {
-        tokio::time::sleep(time).await;
+pub async fn simulate_latency(latency: Duration) {
+    if !latency.is_zero() {
+        tokio::time::sleep(latency).await;
     }
 }
 
@@ -41,8 +41,12 @@ pub async fn pass(time: Duration) {
 ///
 /// # Errors
 /// Fails without running `work` if the thread cannot be spawned.
-pub fn beside(disk: &dyn Disk, name: String, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    match disk.takes() {
+pub fn spawn_background(
+    disk: &dyn Disk,
+    name: String,
+    work: impl FnOnce() + Send + 'static,
+) -> io::Result<()> {
+    match disk.simulated_latency() {
         None => std::thread::Builder::new().name(name).spawn(work).map(drop),
         Some(_) => {
             work();
@@ -52,69 +56,71 @@ pub fn beside(disk: &dyn Disk, name: String, work: impl FnOnce() + Send + 'stati
 }
 
 /// An actor's message handler. Returns `Break` to stop the actor.
-type Carry<T> = Box<dyn FnMut(T) -> ControlFlow<()> + Send>;
+type Handler<T> = Box<dyn FnMut(T) -> ControlFlow<()> + Send>;
 
-/// Handle to an actor that owns mutable state and processes messages ("orders") one at a time. Clones refer
+/// Handle to an actor that owns mutable state and processes messages one at a time. Clones refer
 /// to the same actor.
 ///
 /// The queue is unbounded, so a sender must either wait for a reply before its next message or send rarely.
 /// An actor must not send messages to itself.
-pub struct Orders<T>(Way<T>);
+pub struct Actor<T>(Mode<T>);
 
-enum Way<T> {
-    Thread { orders: mpsc::Sender<T>, thread: Arc<Mutex<Option<std::thread::JoinHandle<()>>>> },
-    InTurn(Arc<InTurn<T>>),
+enum Mode<T> {
+    Thread { sender: mpsc::Sender<T>, thread: Arc<Mutex<Option<std::thread::JoinHandle<()>>>> },
+    Inline(Arc<Inline<T>>),
 }
 
-impl<T> Clone for Orders<T> {
+impl<T> Clone for Actor<T> {
     fn clone(&self) -> Self {
         Self(match &self.0 {
-            Way::Thread { orders, thread } => Way::Thread { orders: orders.clone(), thread: thread.clone() },
-            Way::InTurn(turn) => Way::InTurn(turn.clone()),
+            Mode::Thread { sender, thread } => {
+                Mode::Thread { sender: sender.clone(), thread: thread.clone() }
+            }
+            Mode::Inline(inline) => Mode::Inline(inline.clone()),
         })
     }
 }
 
-impl<T: Send + 'static> Orders<T> {
-    /// Starts the actor, which calls `carry` for each message until it returns `Break`. If all handles are
+impl<T: Send + 'static> Actor<T> {
+    /// Starts the actor, which calls `handler` for each message until it returns `Break`. If all handles are
     /// dropped, the actor receives `last()` as its final message. In a simulation it does not: dropped
     /// handles mean that the process was killed, and the actor with it.
     ///
     /// # Errors
     /// Fails if the thread cannot be spawned.
-    pub fn to(
+    pub fn spawn(
         disk: &SharedDisk,
         name: String,
         last: fn() -> T,
-        mut carry: impl FnMut(T) -> ControlFlow<()> + Send + 'static,
+        mut handler: impl FnMut(T) -> ControlFlow<()> + Send + 'static,
     ) -> io::Result<Self> {
-        if disk.takes().is_some() {
-            let owner = Mutex::new(Some(Box::new(carry) as Carry<T>));
-            let turn = InTurn { disk: disk.clone(), owner, waiting: Mutex::default() };
-            return Ok(Self(Way::InTurn(Arc::new(turn))));
+        if disk.simulated_latency().is_some() {
+            let handler_slot = Mutex::new(Some(Box::new(handler) as Handler<T>));
+            let inline = Inline { disk: disk.clone(), handler_slot, mailbox: Mutex::default() };
+            return Ok(Self(Mode::Inline(Arc::new(inline))));
         }
-        let (orders, queue) = mpsc::channel();
-        let run = move || while carry(queue.recv().unwrap_or_else(|_| last())).is_continue() {};
+        let (sender, queue) = mpsc::channel();
+        let run = move || while handler(queue.recv().unwrap_or_else(|_| last())).is_continue() {};
         let thread = std::thread::Builder::new().name(name).spawn(run)?;
-        Ok(Self(Way::Thread { orders, thread: Arc::new(Mutex::new(Some(thread))) }))
+        Ok(Self(Mode::Thread { sender, thread: Arc::new(Mutex::new(Some(thread))) }))
     }
 
     /// Queues a message. Messages are processed in order.
     ///
     /// # Errors
     /// Fails and drops the message if the actor has stopped.
-    pub fn give(&self, order: T) -> Result<(), Ended> {
+    pub fn send(&self, message: T) -> Result<(), Stopped> {
         match &self.0 {
-            Way::Thread { orders, .. } => orders.send(order).map_err(|_| Ended),
-            Way::InTurn(turn) => turn.give(order),
+            Mode::Thread { sender, .. } => sender.send(message).map_err(|_| Stopped),
+            Mode::Inline(inline) => inline.send(message),
         }
     }
 
     /// In a simulation, processes all queued messages before returning. Otherwise does nothing, since the
     /// actor's thread is already processing them.
     pub fn catch_up(&self) {
-        if let Way::InTurn(turn) = &self.0 {
-            turn.carry_out();
+        if let Mode::Inline(inline) = &self.0 {
+            inline.drain();
         }
     }
 
@@ -122,18 +128,18 @@ impl<T: Send + 'static> Orders<T> {
     ///
     /// # Errors
     /// Fails if the actor panicked.
-    pub fn end(&self, last: T) -> std::thread::Result<()> {
+    pub fn stop(&self, last: T) -> std::thread::Result<()> {
         match &self.0 {
-            Way::Thread { orders, thread } => {
+            Mode::Thread { sender, thread } => {
                 // The send fails only if the actor has already stopped.
-                let _ = orders.send(last);
+                let _ = sender.send(last);
                 // Join while holding the lock, so that concurrent callers also wait for the thread to exit.
                 let mut thread = thread.lock();
                 thread.take().map_or(Ok(()), std::thread::JoinHandle::join)
             }
-            Way::InTurn(turn) => {
-                turn.waiting.lock().push_back(last);
-                turn.carry_out();
+            Mode::Inline(inline) => {
+                inline.mailbox.lock().push_back(last);
+                inline.drain();
                 Ok(())
             }
         }
@@ -142,46 +148,46 @@ impl<T: Send + 'static> Orders<T> {
 
 /// The actor has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("it has ended")]
-pub struct Ended;
+#[error("the actor has stopped")]
+pub struct Stopped;
 
 /// An actor in a simulation. It runs on the async runtime instead of its own thread.
-struct InTurn<T> {
+struct Inline<T> {
     disk: SharedDisk,
     /// `None` once the actor has stopped.
-    owner: Mutex<Option<Carry<T>>>,
-    waiting: Mutex<VecDeque<T>>,
+    handler_slot: Mutex<Option<Handler<T>>>,
+    mailbox: Mutex<VecDeque<T>>,
 }
 
-impl<T: Send + 'static> InTurn<T> {
-    fn give(self: &Arc<Self>, order: T) -> Result<(), Ended> {
-        if self.owner.lock().is_none() {
-            return Err(Ended);
+impl<T: Send + 'static> Inline<T> {
+    fn send(self: &Arc<Self>, message: T) -> Result<(), Stopped> {
+        if self.handler_slot.lock().is_none() {
+            return Err(Stopped);
         }
         let is_first = {
-            let mut waiting = self.waiting.lock();
-            waiting.push_back(order);
-            waiting.len() == 1
+            let mut mailbox = self.mailbox.lock();
+            mailbox.push_back(message);
+            mailbox.len() == 1
         };
         if is_first {
-            let (turn, time) = (self.clone(), self.disk.takes().unwrap_or_default());
+            let (inline, latency) = (self.clone(), self.disk.simulated_latency().unwrap_or_default());
             tokio::spawn(async move {
-                pass(time).await;
-                turn.carry_out();
+                simulate_latency(latency).await;
+                inline.drain();
             });
         }
         Ok(())
     }
 
-    fn carry_out(&self) {
-        let mut owner = self.owner.lock();
-        while let Some(carry) = owner.as_mut() {
-            let Some(order) = self.waiting.lock().pop_front() else { return };
-            if carry(order).is_break() {
-                *owner = None;
+    fn drain(&self) {
+        let mut handler_slot = self.handler_slot.lock();
+        while let Some(handler) = handler_slot.as_mut() {
+            let Some(message) = self.mailbox.lock().pop_front() else { return };
+            if handler(message).is_break() {
+                *handler_slot = None;
             }
         }
-        self.waiting.lock().clear();
+        self.mailbox.lock().clear();
     }
 }
 

@@ -23,8 +23,8 @@ impl Disk for Simulated {
     fn file_len(&self, path: &Path) -> io::Result<Option<u64>> {
         RealDisk.file_len(path)
     }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        RealDisk.rename(from, to)
+    fn rename(&self, from: &Path, spawn: &Path) -> io::Result<()> {
+        RealDisk.rename(from, spawn)
     }
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         RealDisk.remove_file(path)
@@ -38,7 +38,7 @@ impl Disk for Simulated {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
         RealDisk.lock(path)
     }
-    fn takes(&self) -> Option<Duration> {
+    fn simulated_latency(&self) -> Option<Duration> {
         Some(Duration::from_millis(1))
     }
 }
@@ -48,74 +48,77 @@ fn both() -> [SharedDisk; 2] {
 }
 
 /// An actor that records its messages and stops on 0.
-fn owner(disk: &SharedDisk) -> (Orders<u32>, Arc<Mutex<Vec<u32>>>) {
+fn recording_actor(disk: &SharedDisk) -> (Actor<u32>, Arc<Mutex<Vec<u32>>>) {
     let seen = Arc::new(Mutex::new(Vec::new()));
-    let noted = seen.clone();
-    let carry = move |order| {
-        noted.lock().push(order);
-        if order == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    let recorded = seen.clone();
+    let handler = move |message| {
+        recorded.lock().push(message);
+        if message == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
-    (Orders::to(disk, "owner".to_owned(), || 0, carry).unwrap(), seen)
+    (Actor::spawn(disk, "actor".to_owned(), || 0, handler).unwrap(), seen)
 }
 
 #[tokio::test]
-async fn orders_are_carried_out_one_after_the_other_up_to_the_last() {
+async fn actor_handles_messages_in_order_until_stopped() {
     for disk in both() {
-        let (orders, seen) = owner(&disk);
-        (1..100).for_each(|order| orders.give(order).unwrap());
-        let ending = orders.clone();
-        tokio::task::spawn_blocking(move || ending.end(0).unwrap()).await.unwrap();
+        let (sender, seen) = recording_actor(&disk);
+        (1..100).for_each(|message| sender.send(message).unwrap());
+        let ending = sender.clone();
+        tokio::task::spawn_blocking(move || ending.stop(0).unwrap()).await.unwrap();
         assert_eq!(*seen.lock(), (1..100).chain([0]).collect::<Vec<_>>());
-        assert_eq!(orders.give(5), Err(Ended));
-        orders.end(0).unwrap();
+        assert_eq!(sender.send(5), Err(Stopped));
+        sender.stop(0).unwrap();
         assert_eq!(seen.lock().len(), 100);
     }
 }
 
 #[test]
-fn whoever_ends_an_owner_waits_until_it_has_ended() {
-    let has_begun = Arc::new(AtomicBool::new(false));
+fn stop_waits_for_the_actor_to_exit() {
+    let has_started = Arc::new(AtomicBool::new(false));
     let has_ended = Arc::new(AtomicBool::new(false));
-    let (begins, ends) = (has_begun.clone(), has_ended.clone());
-    let carry = move |()| {
+    let (begins, ends) = (has_started.clone(), has_ended.clone());
+    let handler = move |()| {
         begins.store(true, Ordering::SeqCst);
         std::thread::sleep(Duration::from_millis(50));
         ends.store(true, Ordering::SeqCst);
         ControlFlow::Break(())
     };
-    let orders = Orders::to(&RealDisk::shared(), "slow".to_owned(), || (), carry).unwrap();
-    let first = orders.clone();
-    let ending = std::thread::spawn(move || first.end(()).unwrap());
-    while !has_begun.load(Ordering::SeqCst) {
+    let sender = Actor::spawn(&RealDisk::shared(), "slow".to_owned(), || (), handler).unwrap();
+    let first = sender.clone();
+    let ending = std::thread::spawn(move || first.stop(()).unwrap());
+    while !has_started.load(Ordering::SeqCst) {
         std::thread::yield_now();
     }
-    orders.end(()).unwrap();
+    sender.stop(()).unwrap();
     assert!(has_ended.load(Ordering::SeqCst));
     ending.join().unwrap();
 }
 
 #[tokio::test]
-async fn in_turn_orders_are_carried_out_without_anybody_waiting() {
-    let (orders, seen) = owner(&both()[1]);
-    orders.give(1).unwrap();
-    orders.give(2).unwrap();
-    assert!(seen.lock().is_empty(), "not before its turn");
+async fn inline_actor_runs_without_a_waiting_caller() {
+    let (sender, seen) = recording_actor(&both()[1]);
+    sender.send(1).unwrap();
+    sender.send(2).unwrap();
+    assert!(seen.lock().is_empty(), "no message is handled before the runtime runs the actor");
     while seen.lock().len() < 2 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    orders.give(3).unwrap();
-    orders.catch_up();
+    sender.send(3).unwrap();
+    sender.catch_up();
     assert_eq!(*seen.lock(), [1, 2, 3]);
 }
 
 #[tokio::test]
-async fn blocking_work_is_done_though_nobody_waits_for_it() {
+async fn blocking_work_runs_after_handle_is_dropped() {
     for disk in both() {
         let done = Arc::new(AtomicBool::new(false));
-        let (own, beside_too) = (done.clone(), Arc::new(AtomicBool::new(false)));
-        drop(blocking(disk.as_ref(), move || own.store(true, Ordering::SeqCst)));
-        let own = beside_too.clone();
-        beside(disk.as_ref(), "beside".to_owned(), move || own.store(true, Ordering::SeqCst)).unwrap();
+        let (shared, beside_too) = (done.clone(), Arc::new(AtomicBool::new(false)));
+        drop(blocking(disk.as_ref(), move || shared.store(true, Ordering::SeqCst)));
+        let shared = beside_too.clone();
+        spawn_background(disk.as_ref(), "background".to_owned(), move || {
+            shared.store(true, Ordering::SeqCst)
+        })
+        .unwrap();
         while !done.load(Ordering::SeqCst) || !beside_too.load(Ordering::SeqCst) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

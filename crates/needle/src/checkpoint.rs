@@ -9,9 +9,9 @@ use std::ops::Range;
 use hay_common::ids::{Incarnation, VolumeId};
 use hay_common::limits::VOLUME_BYTES_MAX;
 
-use crate::codec::{Fields, push_crc};
-use crate::head::{Head, Unfit};
-use crate::index::{CLASSES, ENTRY_BYTES, Entry, Lengths, place_of};
+use crate::codec::{FieldReader, push_crc};
+use crate::file_header::{FileHeader, FileHeaderError};
+use crate::index::{CLASSES, ENTRY_BYTES, Entry, Lengths, location_of};
 use crate::{ALIGN_BYTES, Index, SUPERBLOCK_BYTES, Totals};
 
 const MAGIC: [u8; 8] = *b"HAYCHKPT";
@@ -44,24 +44,24 @@ pub struct Checkpoint {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
     /// The magic does not match.
-    #[error("it is not a checkpoint")]
+    #[error("not a checkpoint file")]
     NotACheckpoint,
-    #[error("its format version is {0}, this program knows version {VERSION} only")]
+    #[error("format version is {0}, but this release supports only version {VERSION}")]
     Version(u16),
     /// A checksum does not match, or a field is invalid.
-    #[error("it is damaged")]
+    #[error("the file is corrupt")]
     Damaged,
     /// The checkpoint belongs to another volume or incarnation.
-    #[error("it belongs to another writing of the volume")]
+    #[error("the file belongs to another incarnation of the volume")]
     Foreign,
 }
 
-impl From<Unfit> for CheckpointError {
-    fn from(unfit: Unfit) -> Self {
-        match unfit {
-            Unfit::Kind => Self::NotACheckpoint,
-            Unfit::Version(version) => Self::Version(version),
-            Unfit::Damaged => Self::Damaged,
+impl From<FileHeaderError> for CheckpointError {
+    fn from(error: FileHeaderError) -> Self {
+        match error {
+            FileHeaderError::Magic => Self::NotACheckpoint,
+            FileHeaderError::Version(version) => Self::Version(version),
+            FileHeaderError::Damaged => Self::Damaged,
         }
     }
 }
@@ -75,16 +75,16 @@ pub struct Section {
 
 impl Checkpoint {
     /// Size of the header, which precedes the sections.
-    pub const HEAD_BYTES: usize = 48 + 4 * CLASSES + 4 * Index::SHARDS + 4;
+    pub const HEADER_BYTES: usize = 48 + 4 * CLASSES + 4 * Index::SHARDS + 4;
 
     /// Size in bytes of a checkpoint with `entries` needles.
-    pub fn len_of(entries: usize) -> u64 {
-        (Self::HEAD_BYTES + entries * ENTRY_BYTES + 4 * Index::SHARDS) as u64
+    pub fn encoded_len(entries: usize) -> u64 {
+        (Self::HEADER_BYTES + entries * ENTRY_BYTES + 4 * Index::SHARDS) as u64
     }
 
     /// Encodes one shard and returns it with its entry count, or `None` if the shard is packed. Omits needles
     /// at or beyond `covered`, which were appended after the checkpoint began.
-    pub fn section(&self, index: &Index, shard: usize) -> Option<(Vec<u8>, u32)> {
+    pub fn encode_section(&self, index: &Index, shard: usize) -> Option<(Vec<u8>, u32)> {
         let mut out = Vec::new();
         for entry in index.entries(shard)?.filter(|entry| offset_of(entry) < self.covered) {
             out.extend_from_slice(&entry);
@@ -97,9 +97,9 @@ impl Checkpoint {
 
     /// Encodes the header. `counts` holds the entry count of each section, so the sections must be encoded
     /// first.
-    pub fn head(&self, totals: &Totals, counts: &[u32]) -> Vec<u8> {
-        let first = Head { own: [0; 2], volume: self.volume, incarnation: self.incarnation };
-        let mut out = first.encode(MAGIC, VERSION);
+    pub fn encode_header(&self, totals: &Totals, counts: &[u32]) -> Vec<u8> {
+        let file_header = FileHeader { flags: [0; 2], volume: self.volume, incarnation: self.incarnation };
+        let mut out = file_header.encode(MAGIC, VERSION);
         out.extend_from_slice(&self.covered.to_le_bytes());
         out.extend_from_slice(&self.garbage.to_le_bytes());
         for number in totals.lengths.0.iter().chain(counts) {
@@ -113,14 +113,14 @@ impl Checkpoint {
     pub fn encode(&self, index: &Index) -> Option<Vec<u8>> {
         let (mut sections, mut counts) = (Vec::new(), Vec::with_capacity(Index::SHARDS));
         for shard in 0..Index::SHARDS {
-            let (bytes, count) = self.section(index, shard)?;
+            let (bytes, count) = self.encode_section(index, shard)?;
             sections.extend_from_slice(&bytes);
             counts.push(count);
         }
-        Some([self.head(index.totals(), &counts), sections].concat())
+        Some([self.encode_header(index.totals(), &counts), sections].concat())
     }
 
-    /// Decodes the first [`Checkpoint::HEAD_BYTES`] of a file of `file_len` bytes, which must belong to
+    /// Decodes the first [`Checkpoint::HEADER_BYTES`] of a file of `file_len` bytes, which must belong to
     /// `volume` and `incarnation`. Returns the header, an empty index and the sections to load into it.
     pub fn decode(
         bytes: &[u8],
@@ -135,36 +135,41 @@ impl Checkpoint {
 
     /// Like `decode`, but accepts any volume and incarnation, so it never returns `Foreign`.
     pub fn decode_any(bytes: &[u8], file_len: u64) -> Result<(Self, Index, Vec<Section>), CheckpointError> {
-        let (first, fields) = Head::decode(bytes.get(..Self::HEAD_BYTES).unwrap_or(bytes), MAGIC, VERSION)?;
-        let (head, index, sections) = Self::fields(first, fields).ok_or(CheckpointError::Damaged)?;
+        let (file_header, fields) =
+            FileHeader::decode(bytes.get(..Self::HEADER_BYTES).unwrap_or(bytes), MAGIC, VERSION)?;
+        let (head, index, sections) =
+            Self::decode_fields(file_header, fields).ok_or(CheckpointError::Damaged)?;
         if sections.last().is_none_or(|last| last.range.end != file_len) {
             return Err(CheckpointError::Damaged);
         }
         Ok((head, index, sections))
     }
 
-    fn fields(first: Head, mut fields: Fields<'_>) -> Option<(Self, Index, Vec<Section>)> {
-        let Head { own, volume, incarnation } = first;
+    fn decode_fields(
+        file_header: FileHeader,
+        mut fields: FieldReader<'_>,
+    ) -> Option<(Self, Index, Vec<Section>)> {
+        let FileHeader { flags, volume, incarnation } = file_header;
         let (covered, garbage) = (fields.u64()?, fields.u64()?);
         let mut lengths = Lengths::default();
         for longest in &mut lengths.0 {
             *longest = fields.u32()?;
         }
-        let mut end = Self::HEAD_BYTES as u64;
+        let mut end = Self::HEADER_BYTES as u64;
         let mut sections = Vec::with_capacity(Index::SHARDS);
         for shard in 0..Index::SHARDS {
             let start = end;
             end += u64::from(fields.u32()?) * ENTRY_BYTES as u64 + 4;
             sections.push(Section { shard, range: start..end });
         }
-        let fits = own == [0; 2]
+        let is_valid = flags == [0; 2]
             && (SUPERBLOCK_BYTES as u64..=VOLUME_BYTES_MAX).contains(&covered)
             && covered.is_multiple_of(ALIGN_BYTES as u64)
             // Garbage is counted by length upper bounds, which are less than twice the real length.
             && garbage <= 2 * covered
-            && lengths.are_possible();
+            && lengths.are_valid();
         let head = Self { volume, incarnation, covered, garbage };
-        fits.then(|| (head, Index::with_lengths(lengths), sections))
+        is_valid.then(|| (head, Index::with_lengths(lengths), sections))
     }
 
     /// Verifies the bytes of one section and loads its entries into `index`.
@@ -175,10 +180,11 @@ impl Checkpoint {
         }
         let (entries, rest) = body.as_chunks::<ENTRY_BYTES>();
         // The checksum matched, so an invalid entry means a bug in the writer. Reject it anyway.
-        let places = SUPERBLOCK_BYTES as u64..self.covered;
-        let fits =
-            |entry: &Entry| places.contains(&offset_of(entry)) && usize::from(place_of(entry).0) < CLASSES;
-        let is_loaded = rest.is_empty() && entries.iter().all(fits) && index.load(section.shard, entries);
+        let offsets = SUPERBLOCK_BYTES as u64..self.covered;
+        let is_valid = |entry: &Entry| {
+            offsets.contains(&offset_of(entry)) && usize::from(location_of(entry).0) < CLASSES
+        };
+        let is_loaded = rest.is_empty() && entries.iter().all(is_valid) && index.load(section.shard, entries);
         if is_loaded { Ok(()) } else { Err(CheckpointError::Damaged) }
     }
 
@@ -192,5 +198,5 @@ impl Checkpoint {
 }
 
 fn offset_of(entry: &Entry) -> u64 {
-    u64::from(place_of(entry).1) * ALIGN_BYTES as u64
+    u64::from(location_of(entry).1) * ALIGN_BYTES as u64
 }

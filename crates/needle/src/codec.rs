@@ -1,9 +1,9 @@
 //! Sequential encoding and decoding of fields, without slice indexing that could panic.
 
 /// Reads fixed fields from the front of a slice.
-pub(crate) struct Fields<'a>(pub &'a [u8]);
+pub(crate) struct FieldReader<'a>(pub &'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> FieldReader<'a> {
     pub fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (head, rest) = self.0.split_first_chunk::<N>()?;
         self.0 = rest;
@@ -38,12 +38,12 @@ impl<'a> Fields<'a> {
 }
 
 /// Writes fields to the front of a slice, which must be large enough.
-pub(crate) struct Room<'a>(pub &'a mut [u8]);
+pub(crate) struct FieldWriter<'a>(pub &'a mut [u8]);
 
-impl Room<'_> {
+impl FieldWriter<'_> {
     pub fn put(&mut self, bytes: &[u8]) {
-        if let Some((place, rest)) = std::mem::take(&mut self.0).split_at_mut_checked(bytes.len()) {
-            place.copy_from_slice(bytes);
+        if let Some((target, rest)) = std::mem::take(&mut self.0).split_at_mut_checked(bytes.len()) {
+            target.copy_from_slice(bytes);
             self.0 = rest;
         }
     }
@@ -56,7 +56,7 @@ pub(crate) fn push_crc(bytes: &mut Vec<u8>) {
 }
 
 /// Verifies a trailing CRC32C and returns the bytes before it.
-pub(crate) fn checked(bytes: &[u8]) -> Option<&[u8]> {
+pub(crate) fn verify_crc(bytes: &[u8]) -> Option<&[u8]> {
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     (crc32c::crc32c(body) == u32::from_le_bytes(*crc)).then_some(body)
 }

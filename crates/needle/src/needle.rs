@@ -2,7 +2,7 @@
 
 use hay_common::ids::{Cookie, NeedleKey};
 
-use crate::sums::{StoredSums, front_len};
+use crate::checksums::{StoredChecksums, prefix_len};
 use crate::{HEADER_BYTES, Header, HeaderError, NeedleHeader, Seeds};
 
 /// Why the bytes read are not the requested needle.
@@ -12,10 +12,10 @@ pub enum NeedleError {
     #[error("{0}")]
     Header(HeaderError),
     /// The header is valid but belongs to another record: a hash collision in the index.
-    #[error("another record stands there")]
+    #[error("the offset holds a different record")]
     Other,
     /// The record is shorter than its header specifies.
-    #[error("the record is cut short")]
+    #[error("the record is truncated")]
     Short,
     /// A block checksum does not match.
     #[error("the data's checksum does not match")]
@@ -24,12 +24,12 @@ pub enum NeedleError {
 
 /// The part of a needle's record before the data: the header and block checksums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Front<'a> {
+pub struct NeedlePrefix<'a> {
     pub needle: NeedleHeader,
-    pub sums: StoredSums<'a>,
+    pub checksums: StoredChecksums<'a>,
 }
 
-impl<'a> Front<'a> {
+impl<'a> NeedlePrefix<'a> {
     /// Decodes the header and block checksums of the named needle. `record` holds the bytes at file offset
     /// `offset`.
     ///
@@ -47,8 +47,9 @@ impl<'a> Front<'a> {
         let (header, checksum) = Header::decode(head, seeds, offset).map_err(NeedleError::Header)?;
         match header {
             Header::Needle(needle) if needle.key == key && needle.cookie == cookie => {
-                let sums = StoredSums::new(checksum, needle.length, rest).ok_or(NeedleError::Short)?;
-                Ok(Self { needle, sums })
+                let checksums =
+                    StoredChecksums::new(checksum, needle.length, rest).ok_or(NeedleError::Short)?;
+                Ok(Self { needle, checksums })
             }
             _ => Err(NeedleError::Other),
         }
@@ -57,8 +58,8 @@ impl<'a> Front<'a> {
     /// Verifies and returns the needle's data. `record` must hold the whole record.
     #[inline]
     pub fn data(&self, record: &'a [u8]) -> Result<&'a [u8], NeedleError> {
-        let start = front_len(self.needle.length);
+        let start = prefix_len(self.needle.length);
         let data = record.get(start..start + self.needle.length as usize).ok_or(NeedleError::Short)?;
-        if self.sums.fit(0, data) { Ok(data) } else { Err(NeedleError::Data) }
+        if self.checksums.verify(0, data) { Ok(data) } else { Err(NeedleError::Data) }
     }
 }

@@ -23,7 +23,7 @@
 use hay_common::ids::{Cookie, NeedleKey};
 use hay_common::limits::NEEDLE_BYTES_MAX;
 
-use crate::codec::{Fields, Room, all_zero};
+use crate::codec::{FieldReader, FieldWriter, all_zero};
 use crate::{ALIGN_BYTES, SUPERBLOCK_BYTES, Seeds};
 
 pub const HEADER_BYTES: usize = 32;
@@ -100,7 +100,7 @@ pub enum HeaderError {
     Unknown { version: u8, flags: u16 },
     /// The checksum matches, but a field has an impossible value.
     #[error("the header's fields contradict one another")]
-    Fields,
+    InvalidFields,
 }
 
 impl Header {
@@ -115,26 +115,26 @@ impl Header {
     /// Encodes the header for a record at `offset`, which is part of the checksum.
     pub fn encode(&self, seeds: Seeds, offset: u64) -> [u8; HEADER_BYTES] {
         let mut body = [0; HEADER_BYTES - 4];
-        self.fill(Room(&mut body));
+        self.fill(FieldWriter(&mut body));
         let mut out = [0; HEADER_BYTES];
-        let mut room = Room(&mut out);
-        room.put(&body);
-        room.put(&seeds.header(offset, &body).to_le_bytes());
+        let mut writer = FieldWriter(&mut out);
+        writer.put(&body);
+        writer.put(&seeds.header(offset, &body).to_le_bytes());
         out
     }
 
     /// Writes every field except the checksum.
-    fn fill(&self, mut out: Room<'_>) {
+    fn fill(&self, mut out: FieldWriter<'_>) {
         out.put(&[MAGIC, VERSION]);
         match self {
             Self::Needle(needle) => {
                 let flags = KIND_NEEDLE | u16::from(needle.codec) << 4;
                 out.put(&flags.to_le_bytes());
-                identity(out, needle.key, needle.cookie, needle.length);
+                write_name(out, needle.key, needle.cookie, needle.length);
             }
             Self::Tombstone { key, cookie, offset } => {
                 out.put(&KIND_TOMBSTONE.to_le_bytes());
-                identity(out, *key, *cookie, (offset / ALIGN_BYTES as u64) as u32);
+                write_name(out, *key, *cookie, (offset / ALIGN_BYTES as u64) as u32);
             }
             Self::Batch(batch) => {
                 out.put(&KIND_BATCH.to_le_bytes());
@@ -150,58 +150,59 @@ impl Header {
     /// checksums.
     #[inline]
     pub fn decode(bytes: &[u8; HEADER_BYTES], seeds: Seeds, offset: u64) -> Result<(Self, u32), HeaderError> {
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         match fields.u8() {
             Some(MAGIC) => {}
             _ if all_zero(bytes) => return Err(HeaderError::Zeros),
             _ => return Err(HeaderError::Magic),
         }
         let (Some(body), Some(checksum)) = (bytes.first_chunk(), bytes.last_chunk()) else {
-            return Err(HeaderError::Fields);
+            return Err(HeaderError::InvalidFields);
         };
         let checksum = u32::from_le_bytes(*checksum);
         if seeds.header(offset, body) != checksum {
             return Err(HeaderError::Checksum);
         }
-        let header = Self::fields(fields, offset).unwrap_or(Err(HeaderError::Fields))?;
+        let header = Self::decode_fields(fields, offset).unwrap_or(Err(HeaderError::InvalidFields))?;
         Ok((header, checksum))
     }
 
-    fn fields(mut fields: Fields<'_>, offset: u64) -> Option<Result<Self, HeaderError>> {
+    fn decode_fields(mut fields: FieldReader<'_>, offset: u64) -> Option<Result<Self, HeaderError>> {
         let version = fields.u8()?;
         let flags = fields.u16()?;
         let unknown = Some(Err(HeaderError::Unknown { version, flags }));
         if version != VERSION {
             return unknown;
         }
-        let fitting = |header, fits: bool| Some(fits.then_some(header).ok_or(HeaderError::Fields));
+        let validated =
+            |header, is_valid: bool| Some(is_valid.then_some(header).ok_or(HeaderError::InvalidFields));
         match (flags & 0xf, u8::try_from(flags >> 4)) {
             (KIND_NEEDLE, Ok(codec)) => {
-                let (cookie, key, length) = identity_of(&mut fields)?;
+                let (cookie, key, length) = read_name(&mut fields)?;
                 let needle = NeedleHeader { key, cookie, codec, length };
-                fitting(Self::Needle(needle), length as usize <= NEEDLE_BYTES_MAX)
+                validated(Self::Needle(needle), length as usize <= NEEDLE_BYTES_MAX)
             }
             (KIND_TOMBSTONE, Ok(0)) => {
-                let (cookie, key, unit) = identity_of(&mut fields)?;
+                let (cookie, key, unit) = read_name(&mut fields)?;
                 let offset = u64::from(unit) * ALIGN_BYTES as u64;
-                fitting(Self::Tombstone { key, cookie, offset }, offset >= SUPERBLOCK_BYTES as u64)
+                validated(Self::Tombstone { key, cookie, offset }, offset >= SUPERBLOCK_BYTES as u64)
             }
             (KIND_BATCH, Ok(0)) => {
                 let (records, synced, bytes) = (fields.u32()?, fields.u64()?, fields.u32()?);
                 let batch = Batch { records, synced, bytes, time_ms: fields.u64()? };
-                fitting(Self::Batch(batch), synced <= offset)
+                validated(Self::Batch(batch), synced <= offset)
             }
             _ => unknown,
         }
     }
 }
 
-fn identity(mut out: Room<'_>, key: NeedleKey, cookie: Cookie, last: u32) {
+fn write_name(mut out: FieldWriter<'_>, key: NeedleKey, cookie: Cookie, last: u32) {
     out.put(&cookie.0.to_le_bytes());
     out.put(&key.0.to_be_bytes());
     out.put(&last.to_le_bytes());
 }
 
-fn identity_of(fields: &mut Fields<'_>) -> Option<(Cookie, NeedleKey, u32)> {
+fn read_name(fields: &mut FieldReader<'_>) -> Option<(Cookie, NeedleKey, u32)> {
     Some((Cookie(fields.u32()?), NeedleKey(fields.u128_be()?), fields.u32()?))
 }

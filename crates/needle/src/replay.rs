@@ -11,17 +11,17 @@
 
 use std::ops::Range;
 
+use crate::checksums::record_len;
 use crate::codec::all_zero;
 use crate::scan::{Step, resync, step};
-use crate::sums::record_len;
-use crate::{ALIGN_BYTES, Entries, HEADER_BYTES, Header, HeaderError, NeedleHeader, Seeds};
+use crate::{ALIGN_BYTES, HEADER_BYTES, Header, HeaderError, IndexWriter, NeedleHeader, Seeds};
 
 /// The window size, unless a record needs more.
 const WINDOW_BYTES: usize = 1 << 20;
 /// Maximum number of corrupt ranges that are listed. The rest are only counted.
-const NAMED_MAX: usize = 16;
+const LISTED_RANGES_MAX: usize = 16;
 /// Maximum number of re-reads. Each costs a window, and a disk that needs more is clearly faulty.
-pub(crate) const DOUBTS_MAX: u32 = 256;
+pub(crate) const REREADS_MAX: u32 = 256;
 
 /// An unreadable range of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,12 +30,12 @@ pub struct Damage {
     /// A human-readable description.
     pub reason: String,
     /// The names of the needles in this range are unknown.
-    pub nameless: bool,
+    pub names_unknown: bool,
 }
 
 /// A record with a valid header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seen {
+pub struct ScannedRecord {
     pub offset: u64,
     pub header: Header,
     /// Whether the data is valid too.
@@ -72,10 +72,10 @@ enum Mode {
     Records,
     /// Only zeros have been read since `from`.
     Zeros { from: u64 },
-    /// Searching for the next valid header. The damage is `unjudged.last()`, unless it is already classified.
-    Lost,
+    /// Searching for the next valid header. The damage is `unclassified.last()`, unless it is already classified.
+    Resyncing,
     /// The end of the file was reached.
-    Over { clean_from: Option<u64> },
+    End { clean_from: Option<u64> },
 }
 
 /// The state of a replay.
@@ -90,11 +90,11 @@ pub struct Replay {
     corrupt: Vec<Damage>,
     corrupt_count: u64,
     lost: bool,
-    unjudged: Vec<Damage>,
-    waiting: Vec<(u64, Header)>,
+    unclassified: Vec<Damage>,
+    held_back: Vec<(u64, Header)>,
     /// The offset of the last read that found no valid record, and whether it found zeros.
-    doubted: Option<(u64, bool)>,
-    doubts_left: u32,
+    last_bad_read: Option<(u64, bool)>,
+    rereads_left: u32,
     records: u64,
     garbage: u64,
     time_ms: u64,
@@ -110,14 +110,14 @@ impl Replay {
             file_len,
             window: WINDOW_BYTES,
             synced,
-            mode: if from < file_len { Mode::Records } else { Mode::Over { clean_from: None } },
+            mode: if from < file_len { Mode::Records } else { Mode::End { clean_from: None } },
             corrupt: Vec::new(),
             corrupt_count: 0,
             lost: false,
-            unjudged: Vec::new(),
-            waiting: Vec::new(),
-            doubted: None,
-            doubts_left: DOUBTS_MAX,
+            unclassified: Vec::new(),
+            held_back: Vec::new(),
+            last_bad_read: None,
+            rereads_left: REREADS_MAX,
             records: 0,
             garbage: 0,
             time_ms: 0,
@@ -125,37 +125,42 @@ impl Replay {
     }
 
     /// Returns the byte range to read next, or `None` at the end. A range may be requested again.
-    pub fn wants(&self) -> Option<Range<u64>> {
+    pub fn next_range(&self) -> Option<Range<u64>> {
         match self.mode {
-            Mode::Over { .. } => None,
+            Mode::End { .. } => None,
             _ => Some(self.at..self.file_len.min(self.at + self.window as u64)),
         }
     }
 
     /// Returns the current offset if only valid records precede it, otherwise `None`.
-    pub fn whole_to(&self) -> Option<u64> {
-        let is_whole = matches!(self.mode, Mode::Records | Mode::Over { clean_from: None });
-        (is_whole && self.unjudged.is_empty() && self.corrupt_count == 0).then_some(self.at)
+    pub fn intact_end(&self) -> Option<u64> {
+        let is_intact = matches!(self.mode, Mode::Records | Mode::End { clean_from: None });
+        (is_intact && self.unclassified.is_empty() && self.corrupt_count == 0).then_some(self.at)
     }
 
-    /// Consumes the whole range that [`Replay::wants`] returned, and applies to `index` the records that
+    /// Consumes the whole range that [`Replay::next_range`] returned, and applies to `index` the records that
     /// cannot be part of a torn tail.
-    pub fn feed(&mut self, window: &[u8], index: &mut dyn Entries) {
-        self.feed_and_tell(window, index, &mut |_| {});
+    pub fn feed(&mut self, window: &[u8], index: &mut dyn IndexWriter) {
+        self.feed_with_visitor(window, index, &mut |_| {});
     }
 
-    /// Like `feed`, and calls `seen` in file order for every record with a valid header, including those held
+    /// Like `feed`, and calls `visit` in file order for every record with a valid header, including those held
     /// back.
-    pub fn feed_and_tell(&mut self, window: &[u8], index: &mut dyn Entries, seen: &mut dyn FnMut(Seen)) {
+    pub fn feed_with_visitor(
+        &mut self,
+        window: &[u8],
+        index: &mut dyn IndexWriter,
+        visit: &mut dyn FnMut(ScannedRecord),
+    ) {
         let is_last = self.at + window.len() as u64 >= self.file_len;
         let mut rest = window;
         self.window = WINDOW_BYTES;
         while !rest.is_empty() {
             let advanced = match self.mode {
-                Mode::Records => self.record(rest, is_last, index, seen),
+                Mode::Records => self.record(rest, is_last, index, visit),
                 Mode::Zeros { from } => self.zeros(rest, from),
-                Mode::Lost => self.search(rest, is_last),
-                Mode::Over { .. } => None,
+                Mode::Resyncing => self.search(rest, is_last),
+                Mode::End { .. } => None,
             };
             let Some(advanced) = advanced else { return };
             self.at += advanced as u64;
@@ -166,7 +171,7 @@ impl Replay {
                 Mode::Zeros { from } => Some(from),
                 _ => None,
             };
-            self.mode = Mode::Over { clean_from };
+            self.mode = Mode::End { clean_from };
         }
     }
 
@@ -176,8 +181,8 @@ impl Replay {
         &mut self,
         rest: &[u8],
         is_last: bool,
-        index: &mut dyn Entries,
-        seen: &mut dyn FnMut(Seen),
+        index: &mut dyn IndexWriter,
+        visit: &mut dyn FnMut(ScannedRecord),
     ) -> Option<usize> {
         let found = step(self.seeds, self.at, rest);
         if let Step::More(needed) = found
@@ -186,15 +191,15 @@ impl Replay {
             self.window = needed.max(WINDOW_BYTES);
             return None;
         }
-        if !matches!(found, Step::Record { intact: true, .. }) && self.is_doubtful(found == Step::Zeros) {
+        if !matches!(found, Step::Record { intact: true, .. }) && self.needs_reread(found == Step::Zeros) {
             return None;
         }
         match found {
             Step::Record { header, len, intact } => {
-                seen(Seen { offset: self.at, header, intact });
+                visit(ScannedRecord { offset: self.at, header, intact });
                 if !intact {
                     let range = self.at..self.at + len as u64;
-                    self.damaged(range, "the data's checksum does not match", false);
+                    self.record_damage(range, "the data's checksum does not match", false);
                 }
                 self.take(header, index);
                 Some(len)
@@ -203,46 +208,46 @@ impl Replay {
                 self.mode = Mode::Zeros { from: self.at };
                 Some(0)
             }
-            Step::More(_) => Some(self.lose(rest, "the file ends inside a record")),
+            Step::More(_) => Some(self.lose_sync(rest, "the file ends inside a record")),
             // The checksum matches, so this is not a torn write. A newer program wrote the record and may
             // have acknowledged it.
-            Step::Damage(error @ (HeaderError::Unknown { .. } | HeaderError::Fields)) => {
-                self.convict(Damage {
+            Step::Damage(error @ (HeaderError::Unknown { .. } | HeaderError::InvalidFields)) => {
+                self.record_corruption(Damage {
                     range: self.at..self.file_len,
                     reason: error.to_string(),
-                    nameless: true,
+                    names_unknown: true,
                 });
-                Some(self.search_on(rest))
+                Some(self.start_resync(rest))
             }
-            Step::Damage(error) => Some(self.lose(rest, &error.to_string())),
+            Step::Damage(error) => Some(self.lose_sync(rest, &error.to_string())),
         }
     }
 
     /// Whether this position must be read again, because the previous read did not give the same result
     /// (zeros, or another invalid record).
-    fn is_doubtful(&mut self, is_zeros: bool) -> bool {
+    fn needs_reread(&mut self, is_zeros: bool) -> bool {
         let found = Some((self.at, is_zeros));
-        if self.doubted == found {
+        if self.last_bad_read == found {
             return false;
         }
-        if self.doubts_left == 0 {
+        if self.rereads_left == 0 {
             // No re-reads are left, so unknown needles may be lost here.
             self.lost = true;
             return false;
         }
-        self.doubts_left -= 1;
-        self.doubted = found;
+        self.rereads_left -= 1;
+        self.last_bad_read = found;
         true
     }
 
-    fn lose(&mut self, rest: &[u8], reason: &str) -> usize {
-        self.damaged(self.at..self.file_len, reason, true);
-        self.search_on(rest)
+    fn lose_sync(&mut self, rest: &[u8], reason: &str) -> usize {
+        self.record_damage(self.at..self.file_len, reason, true);
+        self.start_resync(rest)
     }
 
     /// Starts searching for a record at the next aligned offset.
-    fn search_on(&mut self, rest: &[u8]) -> usize {
-        self.mode = Mode::Lost;
+    fn start_resync(&mut self, rest: &[u8]) -> usize {
+        self.mode = Mode::Resyncing;
         ALIGN_BYTES.min(rest.len())
     }
 
@@ -256,11 +261,11 @@ impl Replay {
         if zeros > 0 {
             return Some(zeros);
         }
-        if self.is_doubtful(false) {
+        if self.needs_reread(false) {
             return None;
         }
-        self.damaged(from..self.file_len, "zeros stand where a record was", true);
-        self.mode = Mode::Lost;
+        self.record_damage(from..self.file_len, "zeros stand where a record was", true);
+        self.mode = Mode::Resyncing;
         Some(0)
     }
 
@@ -271,7 +276,7 @@ impl Replay {
                 let found = self.at + distance as u64;
                 let file_len = self.file_len;
                 let is_open = |damage: &&mut Damage| damage.range.end == file_len;
-                let open = self.unjudged.last_mut().filter(is_open);
+                let open = self.unclassified.last_mut().filter(is_open);
                 if let Some(open) = open.or(self.corrupt.last_mut().filter(is_open)) {
                     open.range.end = found;
                 }
@@ -286,51 +291,51 @@ impl Replay {
         }
     }
 
-    fn damaged(&mut self, range: Range<u64>, reason: &str, nameless: bool) {
-        let damage = Damage { range, reason: reason.to_owned(), nameless };
+    fn record_damage(&mut self, range: Range<u64>, reason: &str, names_unknown: bool) {
+        let damage = Damage { range, reason: reason.to_owned(), names_unknown };
         if damage.range.start < self.synced {
-            self.convict(damage);
+            self.record_corruption(damage);
         } else {
-            self.unjudged.push(damage);
+            self.unclassified.push(damage);
         }
     }
 
-    fn convict(&mut self, damage: Damage) {
+    fn record_corruption(&mut self, damage: Damage) {
         self.corrupt_count += 1;
-        self.lost |= damage.nameless;
-        if self.corrupt.len() < NAMED_MAX {
+        self.lost |= damage.names_unknown;
+        if self.corrupt.len() < LISTED_RANGES_MAX {
             self.corrupt.push(damage);
         }
     }
 
-    fn take(&mut self, header: Header, index: &mut dyn Entries) {
+    fn take(&mut self, header: Header, index: &mut dyn IndexWriter) {
         if let Header::Batch(batch) = header {
             self.synced = self.synced.max(batch.synced);
             self.time_ms = batch.time_ms;
-            self.judge(index);
+            self.classify_damage(index);
         }
-        if self.unjudged.is_empty() {
-            self.enter(self.at, header, index);
+        if self.unclassified.is_empty() {
+            self.apply(self.at, header, index);
         } else {
-            self.waiting.push((self.at, header));
+            self.held_back.push((self.at, header));
         }
     }
 
     /// Called when the synced length may have grown. Classifies damage below it as corruption, and applies
     /// the records that this damage held back.
-    fn judge(&mut self, index: &mut dyn Entries) {
-        let below = self.unjudged.partition_point(|d| d.range.start < self.synced);
-        for damage in self.unjudged.drain(..below).collect::<Vec<_>>() {
-            self.convict(damage);
+    fn classify_damage(&mut self, index: &mut dyn IndexWriter) {
+        let below = self.unclassified.partition_point(|d| d.range.start < self.synced);
+        for damage in self.unclassified.drain(..below).collect::<Vec<_>>() {
+            self.record_corruption(damage);
         }
-        let certain_to = self.unjudged.first().map_or(u64::MAX, |d| d.range.start);
-        let certain = self.waiting.partition_point(|(offset, _)| *offset < certain_to);
-        for (offset, header) in self.waiting.drain(..certain).collect::<Vec<_>>() {
-            self.enter(offset, header, index);
+        let safe_end = self.unclassified.first().map_or(u64::MAX, |d| d.range.start);
+        let safe = self.held_back.partition_point(|(offset, _)| *offset < safe_end);
+        for (offset, header) in self.held_back.drain(..safe).collect::<Vec<_>>() {
+            self.apply(offset, header, index);
         }
     }
 
-    fn enter(&mut self, offset: u64, header: Header, index: &mut dyn Entries) {
+    fn apply(&mut self, offset: u64, header: Header, index: &mut dyn IndexWriter) {
         match header {
             Header::Needle(NeedleHeader { key, cookie, length, .. }) => {
                 index.insert(self.seeds.name(key, cookie), offset, length);
@@ -347,20 +352,20 @@ impl Replay {
         }
     }
 
-    /// Returns the outcome. Call this after [`Replay::wants`] returns `None`.
+    /// Returns the outcome. Call this after [`Replay::next_range`] returns `None`.
     pub fn finish(mut self) -> Outcome {
         let clean_from = match self.mode {
-            Mode::Over { clean_from } => clean_from,
+            Mode::End { clean_from } => clean_from,
             _ => None,
         };
-        let torn = self.unjudged.first().map(|d| d.range.start);
+        let torn = self.unclassified.first().map(|d| d.range.start);
         let end = torn.or(clean_from).unwrap_or(self.at);
-        let stands = end.min(self.file_len);
-        if stands < self.synced && self.corrupt.last().is_none_or(|d| d.range.end < self.synced) {
-            self.convict(Damage {
-                range: stands..self.synced,
+        let valid_end = end.min(self.file_len);
+        if valid_end < self.synced && self.corrupt.last().is_none_or(|d| d.range.end < self.synced) {
+            self.record_corruption(Damage {
+                range: valid_end..self.synced,
                 reason: "the file ends below what was synced".to_owned(),
-                nameless: true,
+                names_unknown: true,
             });
         }
         Outcome {

@@ -17,20 +17,20 @@
 use hay_common::ids::{Incarnation, VolumeId};
 use hay_common::limits::VOLUME_BYTES_MAX;
 
-use crate::codec::{Fields, checked, push_crc};
-use crate::index::{Entry, Lengths, entry, places};
+use crate::codec::{FieldReader, push_crc, verify_crc};
+use crate::index::{Entry, Lengths, entry, locations};
 use crate::{ALIGN_BYTES, Checkpoint, CheckpointError, Index, NameHash, SUPERBLOCK_BYTES, Totals};
 
 const VERSION: u16 = 1;
-const PREFIX_BYTES: usize = 12;
+const KEY_PREFIX_BYTES: usize = 12;
 
 /// The key prefix of one incarnation of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RowKeys([u8; PREFIX_BYTES]);
+pub struct RowKeys([u8; KEY_PREFIX_BYTES]);
 
 impl RowKeys {
     /// Sorts after every key.
-    pub const END: [u8; PREFIX_BYTES + 6] = [0xff; PREFIX_BYTES + 6];
+    pub const END: [u8; KEY_PREFIX_BYTES + 6] = [0xff; KEY_PREFIX_BYTES + 6];
 
     pub fn new(volume: VolumeId, incarnation: Incarnation) -> Self {
         let [a, b, c, d] = volume.0.to_be_bytes();
@@ -39,7 +39,7 @@ impl RowKeys {
     }
 
     /// Extracts the prefix from a key.
-    pub fn of_key(key: &[u8]) -> Option<Self> {
+    pub fn from_key(key: &[u8]) -> Option<Self> {
         key.first_chunk().copied().map(Self)
     }
 
@@ -49,7 +49,7 @@ impl RowKeys {
     }
 
     /// The key of the header row, which sorts before the needle rows.
-    pub fn head(&self) -> &[u8] {
+    pub fn header(&self) -> &[u8] {
         &self.0
     }
 
@@ -60,7 +60,7 @@ impl RowKeys {
 
     /// The key of the row for a name hash.
     pub fn of(&self, name: NameHash) -> Vec<u8> {
-        [&self.0[..], &[name.shard], &name.rest.to_be_bytes()].concat()
+        [&self.0[..], &[name.shard], &name.hash.to_be_bytes()].concat()
     }
 
     /// The key range of one shard.
@@ -72,15 +72,15 @@ impl RowKeys {
 
     /// Extracts the name hash from the key of a needle row.
     pub fn name(key: &[u8]) -> Option<NameHash> {
-        let (_, name) = key.split_at_checked(PREFIX_BYTES)?;
+        let (_, name) = key.split_at_checked(KEY_PREFIX_BYTES)?;
         let [shard, a, b, c, d] = <[u8; 5]>::try_from(name).ok()?;
-        Some(NameHash { shard, rest: u32::from_be_bytes([a, b, c, d]) })
+        Some(NameHash { shard, hash: u32::from_be_bytes([a, b, c, d]) })
     }
 }
 
 impl Checkpoint {
     /// Encodes the header row for an index with these totals.
-    pub fn row(&self, totals: &Totals) -> Vec<u8> {
+    pub fn encode_row(&self, totals: &Totals) -> Vec<u8> {
         let mut out = Vec::new();
         out.extend_from_slice(&VERSION.to_le_bytes());
         out.extend_from_slice(&[0; 2]);
@@ -96,19 +96,19 @@ impl Checkpoint {
     }
 
     /// Decodes a header row, which must belong to `volume` and `incarnation`.
-    pub fn of_row(
+    pub fn decode_row(
         bytes: &[u8],
         volume: VolumeId,
         incarnation: Incarnation,
     ) -> Result<(Self, Totals), CheckpointError> {
-        let body = checked(bytes).ok_or(CheckpointError::Damaged)?;
-        let (head, totals) = fields(Fields(body)).unwrap_or(Err(CheckpointError::Damaged))?;
-        let is_ours = head.volume == volume && head.incarnation == incarnation;
-        if is_ours { Ok((head, totals)) } else { Err(CheckpointError::Foreign) }
+        let body = verify_crc(bytes).ok_or(CheckpointError::Damaged)?;
+        let (header, totals) = decode_fields(FieldReader(body)).unwrap_or(Err(CheckpointError::Damaged))?;
+        let is_ours = header.volume == volume && header.incarnation == incarnation;
+        if is_ours { Ok((header, totals)) } else { Err(CheckpointError::Foreign) }
     }
 }
 
-fn fields(mut fields: Fields<'_>) -> Option<Result<(Checkpoint, Totals), CheckpointError>> {
+fn decode_fields(mut fields: FieldReader<'_>) -> Option<Result<(Checkpoint, Totals), CheckpointError>> {
     let version = fields.u16()?;
     if version != VERSION {
         return Some(Err(CheckpointError::Version(version)));
@@ -126,12 +126,12 @@ fn fields(mut fields: Fields<'_>) -> Option<Result<(Checkpoint, Totals), Checkpo
         *digest = fields.u64()?;
     }
     totals.digest = totals.digests.iter().fold(0, |sum, digest| sum ^ digest);
-    let fits = zero == 0
+    let is_valid = zero == 0
         && (SUPERBLOCK_BYTES as u64..=VOLUME_BYTES_MAX).contains(&covered)
         && covered.is_multiple_of(ALIGN_BYTES as u64)
-        && lengths.are_possible();
+        && lengths.are_valid();
     totals.lengths = lengths;
-    fits.then_some(Ok((Checkpoint { volume, incarnation, covered, garbage }, totals)))
+    is_valid.then_some(Ok((Checkpoint { volume, incarnation, covered, garbage }, totals)))
 }
 
 impl Index {
@@ -145,7 +145,7 @@ impl Index {
         let mut entries: Vec<Entry> = Vec::new();
         for (key, row) in rows {
             let Some(name) = RowKeys::name(key) else { return false };
-            entries.extend(places(row).map(|(class, unit)| entry(name.rest, class, unit)));
+            entries.extend(locations(row).map(|(class, unit)| entry(name.hash, class, unit)));
         }
         self.load(shard, &entries)
     }

@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
+use crate::checksums::{StoredChecksums, prefix_len};
 use crate::codec::all_zero;
-use crate::sums::{StoredSums, front_len};
 use crate::{ALIGN_BYTES, HEADER_BYTES, Header, HeaderError, NeedleHeader, Seeds};
 
 /// The result of decoding the front of a window.
@@ -47,9 +47,9 @@ pub fn step(seeds: Seeds, offset: u64, window: &[u8]) -> Step {
 }
 
 fn is_intact(checksum: u32, length: u32, rest: &[u8]) -> Option<bool> {
-    let sums = StoredSums::new(checksum, length, rest)?;
-    let (data, padding) = rest.get(front_len(length) - HEADER_BYTES..)?.split_at_checked(length as usize)?;
-    Some(sums.fit(0, data) && all_zero(padding))
+    let checksums = StoredChecksums::new(checksum, length, rest)?;
+    let (data, padding) = rest.get(prefix_len(length) - HEADER_BYTES..)?.split_at_checked(length as usize)?;
+    Some(checksums.verify(0, data) && all_zero(padding))
 }
 
 /// Returns the distance to the first valid header in `window`, which begins at the aligned `offset`.
@@ -65,7 +65,7 @@ pub fn resync(seeds: Seeds, offset: u64, window: &[u8]) -> Option<usize> {
 
 /// A corrupt range that once held valid records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Flaw {
+pub struct CorruptRange {
     pub range: Range<u64>,
     /// The needle whose data is corrupt, if its header is valid. Otherwise the range may have held any
     /// needles.
@@ -84,7 +84,13 @@ pub struct Verified {
 /// Verifies every checksum in `window`, which begins with a record at `offset`. The window must lie in a
 /// range that once held only valid records, such as the acknowledged part of the file. `is_last` marks the
 /// end of that range.
-pub fn verify(seeds: Seeds, offset: u64, window: &[u8], is_last: bool, flaws: &mut Vec<Flaw>) -> Verified {
+pub fn verify(
+    seeds: Seeds,
+    offset: u64,
+    window: &[u8],
+    is_last: bool,
+    corrupt_ranges: &mut Vec<CorruptRange>,
+) -> Verified {
     let mut bytes = 0;
     while let Some(rest) = window.get(bytes..).filter(|rest| !rest.is_empty()) {
         let at = offset + bytes as u64;
@@ -96,10 +102,10 @@ pub fn verify(seeds: Seeds, offset: u64, window: &[u8], is_last: bool, flaws: &m
             Step::Record { header: Header::Needle(needle), len, .. } => (len, Some(needle)),
             Step::More(next_bytes_min) if !is_last => return Verified { bytes, next_bytes_min },
             Step::Record { .. } | Step::More(_) | Step::Zeros | Step::Damage(_) => {
-                (to_next(seeds, at, rest, is_last), None)
+                (distance_to_next(seeds, at, rest, is_last), None)
             }
         };
-        flaws.push(Flaw { range: at..at + len as u64, needle });
+        corrupt_ranges.push(CorruptRange { range: at..at + len as u64, needle });
         bytes += len;
     }
     Verified { bytes, next_bytes_min: HEADER_BYTES }
@@ -107,9 +113,9 @@ pub fn verify(seeds: Seeds, offset: u64, window: &[u8], is_last: bool, flaws: &m
 
 /// Returns the distance from an invalid record to the next valid one, or to where the search resumes in the
 /// next window.
-fn to_next(seeds: Seeds, offset: u64, rest: &[u8], is_last: bool) -> usize {
-    let behind = rest.get(ALIGN_BYTES..).unwrap_or_default();
-    let distance = match resync(seeds, offset + ALIGN_BYTES as u64, behind) {
+fn distance_to_next(seeds: Seeds, offset: u64, rest: &[u8], is_last: bool) -> usize {
+    let tail = rest.get(ALIGN_BYTES..).unwrap_or_default();
+    let distance = match resync(seeds, offset + ALIGN_BYTES as u64, tail) {
         Some(distance) => ALIGN_BYTES + distance,
         None if is_last => rest.len(),
         // A header may begin in the last bytes and end in the next window.

@@ -8,8 +8,8 @@ use hay_common::ids::{Incarnation, VolumeId};
 use hay_common::limits::VOLUME_BYTES_MAX;
 
 use crate::ALIGN_BYTES;
-use crate::codec::{Fields, push_crc};
-use crate::head::{Head, Unfit};
+use crate::codec::{FieldReader, push_crc};
+use crate::file_header::{FileHeader, FileHeaderError};
 use crate::limits::DAMAGED_NEEDLES_MAX;
 
 const MAGIC: [u8; 8] = *b"HAYSCRUB";
@@ -39,24 +39,24 @@ pub struct Scrub {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ScrubError {
     /// The magic does not match.
-    #[error("it does not say how a volume was read through")]
+    #[error("not a scrub file")]
     NotAScrub,
-    #[error("its format version is {0}, this program knows version {VERSION} only")]
+    #[error("format version is {0}, but this release supports only version {VERSION}")]
     Version(u16),
     /// The checksum does not match, or a field is invalid.
-    #[error("it is damaged")]
+    #[error("the file is corrupt")]
     Damaged,
     /// The file belongs to another volume or incarnation.
-    #[error("it belongs to another writing of the volume")]
+    #[error("the file belongs to another incarnation of the volume")]
     Foreign,
 }
 
-impl From<Unfit> for ScrubError {
-    fn from(unfit: Unfit) -> Self {
-        match unfit {
-            Unfit::Kind => Self::NotAScrub,
-            Unfit::Version(version) => Self::Version(version),
-            Unfit::Damaged => Self::Damaged,
+impl From<FileHeaderError> for ScrubError {
+    fn from(error: FileHeaderError) -> Self {
+        match error {
+            FileHeaderError::Magic => Self::NotAScrub,
+            FileHeaderError::Version(version) => Self::Version(version),
+            FileHeaderError::Damaged => Self::Damaged,
         }
     }
 }
@@ -80,7 +80,7 @@ impl Scrub {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let head = Head { own: [0; 2], volume: self.volume, incarnation: self.incarnation };
+        let head = FileHeader { flags: [0; 2], volume: self.volume, incarnation: self.incarnation };
         let mut out = head.encode(MAGIC, VERSION);
         out.extend_from_slice(&self.at.to_le_bytes());
         out.extend_from_slice(&self.ended_ms.to_le_bytes());
@@ -93,24 +93,24 @@ impl Scrub {
 
     /// Decodes a whole file, which must belong to `volume` and `incarnation`.
     pub fn decode(bytes: &[u8], volume: VolumeId, incarnation: Incarnation) -> Result<Self, ScrubError> {
-        let (head, fields) = Head::decode(bytes, MAGIC, VERSION)?;
-        let found = Self::fields(head, fields).ok_or(ScrubError::Damaged)?;
+        let (head, fields) = FileHeader::decode(bytes, MAGIC, VERSION)?;
+        let found = Self::decode_fields(head, fields).ok_or(ScrubError::Damaged)?;
         let is_ours = found.volume == volume && found.incarnation == incarnation;
         if is_ours { Ok(found) } else { Err(ScrubError::Foreign) }
     }
 
-    fn fields(head: Head, mut fields: Fields<'_>) -> Option<Self> {
-        let Head { own, volume, incarnation } = head;
+    fn decode_fields(head: FileHeader, mut fields: FieldReader<'_>) -> Option<Self> {
+        let FileHeader { flags, volume, incarnation } = head;
         let (at, ended_ms) = (fields.u64()?, fields.u64()?);
         let (offsets, rest) = fields.0.as_chunks::<4>();
         let offset = |unit: &[u8; 4]| u64::from(u32::from_le_bytes(*unit)) * ALIGN_BYTES as u64;
         let damaged: BTreeSet<u64> = offsets.iter().map(offset).collect();
-        let fits = own == [0; 2]
+        let is_valid = flags == [0; 2]
             && rest.is_empty()
             && at <= VOLUME_BYTES_MAX
             && at.is_multiple_of(ALIGN_BYTES as u64)
             && damaged.len() == offsets.len()
             && damaged.len() <= DAMAGED_NEEDLES_MAX;
-        fits.then_some(Self { volume, incarnation, at, ended_ms, damaged })
+        is_valid.then_some(Self { volume, incarnation, at, ended_ms, damaged })
     }
 }

@@ -3,7 +3,7 @@
 use hay_common::ids::{Cookie, Incarnation, NeedleKey, VolumeId};
 
 use crate::HEADER_BYTES;
-use crate::codec::Room;
+use crate::codec::FieldWriter;
 
 /// Seeds for one file's checksums: the CRC32C of incarnation, volume id and offset.
 ///
@@ -24,7 +24,7 @@ impl Seeds {
 
     /// Derives the seeds of the deletion journal, so that journal records never verify in the data file, and
     /// vice versa.
-    pub fn of_journal(self) -> Self {
+    pub fn for_journal(self) -> Self {
         Self { file: crc32c::crc32c_append(self.file, b"tombstones"), ..self }
     }
 
@@ -32,9 +32,9 @@ impl Seeds {
     /// hashed in one call, because call overhead dominates for so few bytes.
     pub fn header(self, offset: u64, body: &[u8; HEADER_BYTES - 4]) -> u32 {
         let mut bytes = [0; HEADER_BYTES + 4];
-        let mut room = Room(&mut bytes);
-        room.put(&offset.to_le_bytes());
-        room.put(body);
+        let mut writer = FieldWriter(&mut bytes);
+        writer.put(&offset.to_le_bytes());
+        writer.put(body);
         crc32c::crc32c_append(self.file, &bytes)
     }
 
@@ -52,21 +52,21 @@ pub struct NameHash {
     /// The index shard, from 0 to 255.
     pub(crate) shard: u8,
     /// The remaining 32 bits, which identify the needle within the shard.
-    pub(crate) rest: u32,
+    pub(crate) hash: u32,
 }
 
 impl NameHash {
     /// This function is part of the file format, because checkpoints store its result.
     pub fn new(volume: VolumeId, key: NeedleKey, cookie: Cookie) -> Self {
-        let place = u64::from(volume.0) << 32 | u64::from(cookie.0);
+        let volume_and_cookie = u64::from(volume.0) << 32 | u64::from(cookie.0);
         let key = fold((key.0 >> 64) as u64 ^ 0x9e37_79b9_7f4a_7c15, key.0 as u64 ^ 0xd6e8_feb8_6659_fd93);
-        let hash = fold(key ^ place, 0xa076_1d64_78bd_642f);
-        Self { shard: (hash >> 56) as u8, rest: (hash >> 24) as u32 }
+        let hash = fold(key ^ volume_and_cookie, 0xa076_1d64_78bd_642f);
+        Self { shard: (hash >> 56) as u8, hash: (hash >> 24) as u32 }
     }
 
     /// This name's contribution to an order-independent digest.
     pub(crate) fn digest(self) -> u64 {
-        let name = u64::from(self.shard) << 32 | u64::from(self.rest);
+        let name = u64::from(self.shard) << 32 | u64::from(self.hash);
         fold(name ^ 0xe703_7ed1_a0b4_28db, 0x8ebc_6af0_9c88_c6e3)
     }
 }

@@ -4,8 +4,8 @@
 use hay_common::ids::{Epoch, Incarnation, NodeId, VolumeId};
 use hay_common::model::SizeClass;
 
-use crate::codec::{Fields, push_crc};
-use crate::head::{Head, Unfit};
+use crate::codec::{FieldReader, push_crc};
+use crate::file_header::{FileHeader, FileHeaderError};
 
 const MAGIC: [u8; 8] = *b"HAYSTATE";
 /// Version 1 was never released.
@@ -62,21 +62,21 @@ pub struct State {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
     /// The magic does not match.
-    #[error("it is not a state file of a volume")]
+    #[error("not a volume state file")]
     NotAState,
-    #[error("its format version is {0}, this program knows version {VERSION} only")]
+    #[error("format version is {0}, but this release supports only version {VERSION}")]
     Version(u16),
     /// The checksum does not match, or a field is invalid.
-    #[error("it is damaged")]
+    #[error("the file is corrupt")]
     Damaged,
 }
 
-impl From<Unfit> for StateError {
-    fn from(unfit: Unfit) -> Self {
-        match unfit {
-            Unfit::Kind => Self::NotAState,
-            Unfit::Version(version) => Self::Version(version),
-            Unfit::Damaged => Self::Damaged,
+impl From<FileHeaderError> for StateError {
+    fn from(error: FileHeaderError) -> Self {
+        match error {
+            FileHeaderError::Magic => Self::NotAState,
+            FileHeaderError::Version(version) => Self::Version(version),
+            FileHeaderError::Damaged => Self::Damaged,
         }
     }
 }
@@ -85,7 +85,7 @@ impl State {
     /// Encodes the file, truncating the reason to 1 KiB.
     pub fn encode(&self) -> Vec<u8> {
         let reason = self.read_only.as_deref().unwrap_or_default();
-        let cut = reason.floor_char_boundary(REASON_BYTES_MAX);
+        let reason_len = reason.floor_char_boundary(REASON_BYTES_MAX);
         let members = self.members.get(..MEMBERS_MAX).unwrap_or(&self.members);
         let set = [
             (SEALED, self.sealed.is_some()),
@@ -96,38 +96,39 @@ impl State {
             (LARGE, self.class == SizeClass::Large),
         ];
         let set = set.into_iter().filter(|(_, is_set)| *is_set).fold(0, |all, (bit, _)| all | bit);
-        let own = [set, members.len() as u8];
-        let mut out = Head { own, volume: self.volume, incarnation: self.incarnation }.encode(MAGIC, VERSION);
+        let flags = [set, members.len() as u8];
+        let mut out =
+            FileHeader { flags, volume: self.volume, incarnation: self.incarnation }.encode(MAGIC, VERSION);
         out.extend_from_slice(&self.epoch.0.to_le_bytes());
         out.extend_from_slice(&self.sealed.unwrap_or(0).to_le_bytes());
         members.iter().for_each(|node| out.extend_from_slice(node.as_bytes()));
-        out.extend_from_slice(reason.get(..cut).unwrap_or_default().as_bytes());
+        out.extend_from_slice(reason.get(..reason_len).unwrap_or_default().as_bytes());
         push_crc(&mut out);
         out
     }
 
     /// Decodes a whole state file.
     pub fn decode(bytes: &[u8]) -> Result<Self, StateError> {
-        let (head, fields) = Head::decode(bytes, MAGIC, VERSION)?;
-        Self::fields(head, fields).ok_or(StateError::Damaged)
+        let (head, fields) = FileHeader::decode(bytes, MAGIC, VERSION)?;
+        Self::decode_fields(head, fields).ok_or(StateError::Damaged)
     }
 
     /// Decodes a state file by correcting one flipped bit. Returns `None` if the file is intact or has worse
     /// damage. Valid files of equal length differ in at least four bits, so the correction is unambiguous and
     /// two flipped bits are never mistaken for one.
-    pub fn mended(bytes: &[u8]) -> Option<Self> {
+    pub fn correct_bit_flip(bytes: &[u8]) -> Option<Self> {
         if bytes.len() > FILE_BYTES_MAX || Self::decode(bytes).is_ok() {
             return None;
         }
         (0..8 * bytes.len()).find_map(|bit| {
-            let mut mended = bytes.to_vec();
-            *mended.get_mut(bit / 8)? ^= 1 << (bit % 8);
-            Self::decode(&mended).ok()
+            let mut corrected = bytes.to_vec();
+            *corrected.get_mut(bit / 8)? ^= 1 << (bit % 8);
+            Self::decode(&corrected).ok()
         })
     }
 
-    fn fields(head: Head, mut fields: Fields<'_>) -> Option<Self> {
-        let Head { own: [set, count], volume, incarnation } = head;
+    fn decode_fields(head: FileHeader, mut fields: FieldReader<'_>) -> Option<Self> {
+        let FileHeader { flags: [set, count], volume, incarnation } = head;
         let epoch = Epoch(fields.u64()?);
         let length = fields.u64()?;
         let members: Option<Vec<NodeId>> =
@@ -135,12 +136,12 @@ impl State {
         let members = members?;
         let reason = std::str::from_utf8(fields.0).ok()?;
         let has = |bit| set & bit != 0;
-        let fits = set < LARGE << 1
+        let is_valid = set < LARGE << 1
             && members.len() <= MEMBERS_MAX
             && (has(SEALED) || length == 0)
             && (has(HAS_REASON) || reason.is_empty())
             && reason.len() <= REASON_BYTES_MAX;
-        fits.then(|| Self {
+        is_valid.then(|| Self {
             volume,
             incarnation,
             class: if has(LARGE) { SizeClass::Large } else { SizeClass::Small },

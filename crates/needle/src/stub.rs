@@ -11,8 +11,8 @@ use hay_common::checksum::crc32c;
 use hay_common::ids::{Epoch, Incarnation};
 use hay_common::tiers::ObjectName;
 
-use crate::codec::Fields;
-use crate::{BLOCK_BYTES, Sums};
+use crate::codec::FieldReader;
+use crate::{BLOCK_BYTES, BlockChecksums};
 
 /// The codec of a stub. No content has it, because it sets both encryption flags.
 pub const STUB_CODEC: u8 = 255;
@@ -25,13 +25,19 @@ pub struct Stub {
     pub length: u32,
     pub object: ObjectName,
     pub offset: u32,
-    sums: Vec<u32>,
+    checksums: Vec<u32>,
 }
 
 impl Stub {
     /// Describes the data with these checksums at `offset` of `object`.
-    pub fn new(codec: u8, sums: &Sums, object: ObjectName, offset: u32) -> Self {
-        Self { codec, length: sums.len() as u32, object, offset, sums: sums.blocks().collect() }
+    pub fn new(codec: u8, checksums: &BlockChecksums, object: ObjectName, offset: u32) -> Self {
+        Self {
+            codec,
+            length: checksums.len() as u32,
+            object,
+            offset,
+            checksums: checksums.blocks().collect(),
+        }
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -41,20 +47,20 @@ impl Stub {
         out.extend_from_slice(&self.object.epoch.0.to_le_bytes());
         out.extend_from_slice(self.object.file.as_bytes());
         out.extend_from_slice(&self.object.nonce.to_le_bytes());
-        self.sums.iter().for_each(|sum| out.extend_from_slice(&sum.to_le_bytes()));
+        self.checksums.iter().for_each(|sum| out.extend_from_slice(&sum.to_le_bytes()));
         out
     }
 
     /// Returns `None` for another version or a wrong length. The needle's own checksum covers the bytes.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         fields.u8().filter(|version| *version == VERSION)?;
         let (codec, length, offset) = (fields.u8()?, fields.u32()?, fields.u32()?);
         let (epoch, file) = (Epoch(fields.u64()?), Incarnation::from_slice(fields.bytes(16)?)?);
         let object = ObjectName { epoch, file, nonce: fields.u64()? };
-        let sums =
+        let checksums =
             (0..(length as usize).div_ceil(BLOCK_BYTES)).map(|_| fields.u32()).collect::<Option<_>>()?;
-        fields.0.is_empty().then_some(Self { codec, length, object, offset, sums })
+        fields.0.is_empty().then_some(Self { codec, length, object, offset, checksums })
     }
 
     /// The part of the object to fetch for a range of the data: the whole blocks that contain it.
@@ -67,9 +73,9 @@ impl Stub {
     /// Verifies the fetched [`Stub::extent`] of `range`, and returns the position of `range` within it.
     pub fn verify(&self, range: &Range<usize>, fetched: &[u8]) -> Option<Range<usize>> {
         let (extent, skipped) = (self.extent(range), range.start % BLOCK_BYTES);
-        let sums = self.sums.get(range.start / BLOCK_BYTES..)?;
+        let checksums = self.checksums.get(range.start / BLOCK_BYTES..)?;
         let is_intact = fetched.len() as u64 == extent.end - extent.start
-            && fetched.chunks(BLOCK_BYTES).zip(sums).all(|(block, sum)| crc32c(block) == *sum);
+            && fetched.chunks(BLOCK_BYTES).zip(checksums).all(|(block, sum)| crc32c(block) == *sum);
         is_intact.then_some(skipped..skipped + range.len())
     }
 }
@@ -81,11 +87,11 @@ mod tests {
     fn stub_of(data: &[u8]) -> Stub {
         let object =
             ObjectName { epoch: Epoch(3), file: Incarnation::from_slice(&[9; 16]).unwrap(), nonce: 7 };
-        Stub::new(1, &Sums::of([data]), object, 256)
+        Stub::new(1, &BlockChecksums::of([data]), object, 256)
     }
 
     #[test]
-    fn golden_bytes_of_a_stub() {
+    fn stub_golden_bytes() {
         let stub = stub_of(b"123456789");
         let head = [1, 1, 9, 0, 0, 0, 0, 1, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0];
         let bytes = [&head[..], &[9; 16], &[7, 0, 0, 0, 0, 0, 0, 0], &[0x83, 0x92, 0x06, 0xe3]].concat();
@@ -95,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_verified_by_its_blocks() {
+    fn range_is_verified_by_its_blocks() {
         let data: Vec<u8> = (0..3 * BLOCK_BYTES + 5).map(|n| (n % 251) as u8).collect();
         let stub = stub_of(&data);
         for range in [0..1, 70_000..140_000, data.len() - 1..data.len(), 0..data.len()] {

@@ -4,25 +4,25 @@
 /// A source of choices. The same sequence gives the same history.
 #[derive(Debug, Clone)]
 pub struct Choices {
-    given: Vec<u32>,
+    scripted: Vec<u32>,
     /// Each choice made so far and its number of alternatives, recorded for enumeration.
     made: Vec<(u32, u32)>,
-    then: Then,
+    then: Strategy,
 }
 
-/// How to choose once the `given` choices are used up.
+/// How to choose once the `scripted` choices are used up.
 #[derive(Debug, Clone, Copy)]
-enum Then {
+enum Strategy {
     First,
     Last,
-    Drawn { state: u64, lean: Lean },
+    Random { state: u64, bias: Bias },
 }
 
 /// The bias of random choices. With uniform choices all long sequences would look alike, whereas most power
 /// losses lose almost everything or almost nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Lean {
-    Even,
+enum Bias {
+    Uniform,
     First,
     Last,
 }
@@ -30,32 +30,32 @@ enum Lean {
 impl Choices {
     /// Draws choices pseudo-randomly from `seed`.
     pub fn seeded(seed: u64) -> Self {
-        Self::then(Then::Drawn { state: seed, lean: Lean::Even })
+        Self::then(Strategy::Random { state: seed, bias: Bias::Uniform })
     }
 
     /// Always picks the first alternative: nothing fails, and no unsynced data survives.
     pub fn first() -> Self {
-        Self::then(Then::First)
+        Self::then(Strategy::First)
     }
 
     /// Always picks the last alternative: all unsynced data survives.
     pub fn last() -> Self {
-        Self::then(Then::Last)
+        Self::then(Strategy::Last)
     }
 
-    fn then(then: Then) -> Self {
-        Self { given: Vec::new(), made: Vec::new(), then }
+    fn then(then: Strategy) -> Self {
+        Self { scripted: Vec::new(), made: Vec::new(), then }
     }
 
     /// Picks a number in `0..alternatives`, or 0 if there are none.
-    pub fn of(&mut self, alternatives: u32) -> u32 {
+    pub fn below(&mut self, alternatives: u32) -> u32 {
         let last = alternatives.saturating_sub(1);
-        let chosen = match (self.given.get(self.made.len()), &mut self.then) {
-            (Some(given), _) => (*given).min(last),
-            (None, Then::First) => 0,
-            (None, Then::Last) => last,
+        let chosen = match (self.scripted.get(self.made.len()), &mut self.then) {
+            (Some(scripted), _) => (*scripted).min(last),
+            (None, Strategy::First) => 0,
+            (None, Strategy::Last) => last,
             // Not recorded, because a seeded sequence can be long.
-            (None, Then::Drawn { state, lean }) => return draw(state, *lean, alternatives),
+            (None, Strategy::Random { state, bias }) => return draw(state, *bias, alternatives),
         };
         self.made.push((chosen, alternatives));
         chosen
@@ -63,20 +63,20 @@ impl Choices {
 
     /// Makes a yes-or-no choice.
     pub fn flip(&mut self) -> bool {
-        self.of(2) == 1
+        self.below(2) == 1
     }
 
     /// Returns true with a probability of 1 in `times`, or never if `times` is 0.
-    pub fn once_in(&mut self, times: u32) -> bool {
-        times > 0 && self.of(times) == times - 1
+    pub fn one_in(&mut self, times: u32) -> bool {
+        times > 0 && self.below(times) == times - 1
     }
 
     /// Returns the next sequence in depth-first order, or `None` after the last.
     fn next(mut self) -> Option<Self> {
         while let Some((chosen, alternatives)) = self.made.pop() {
             if chosen + 1 < alternatives {
-                let given = self.made.iter().map(|(chosen, _)| *chosen).chain([chosen + 1]).collect();
-                return Some(Self { given, ..Self::first() });
+                let scripted = self.made.iter().map(|(chosen, _)| *chosen).chain([chosen + 1]).collect();
+                return Some(Self { scripted, ..Self::first() });
             }
         }
         None
@@ -84,19 +84,19 @@ impl Choices {
 }
 
 /// Calls `run` with every possible sequence of choices, and returns the number of runs. If the first run
-/// shows that there are more than `most` sequences, makes only `most` runs: all first alternatives, all last
+/// shows that there are more than `limit` sequences, makes only `limit` runs: all first alternatives, all last
 /// alternatives, and random ones.
-pub fn explore(most: usize, mut run: impl FnMut(&mut Choices)) -> usize {
+pub fn explore(limit: usize, mut run: impl FnMut(&mut Choices)) -> usize {
     let mut choices = Choices::first();
     run(&mut choices);
     let all = choices.made.iter().try_fold(1usize, |all, (_, of)| all.checked_mul((*of).max(1) as usize));
-    if all.is_none_or(|all| all > most) {
+    if all.is_none_or(|all| all > limit) {
         run(&mut Choices::last());
-        for seed in 2..most.max(2) as u64 {
-            let lean = [Lean::Even, Lean::First, Lean::Last].get(seed as usize % 3).copied();
-            run(&mut Choices::then(Then::Drawn { state: seed, lean: lean.unwrap_or(Lean::Even) }));
+        for seed in 2..limit.max(2) as u64 {
+            let bias = [Bias::Uniform, Bias::First, Bias::Last].get(seed as usize % 3).copied();
+            run(&mut Choices::then(Strategy::Random { state: seed, bias: bias.unwrap_or(Bias::Uniform) }));
         }
-        return most.max(2);
+        return limit.max(2);
     }
     let mut runs = 1;
     while let Some(next) = choices.next() {
@@ -107,10 +107,10 @@ pub fn explore(most: usize, mut run: impl FnMut(&mut Choices)) -> usize {
     runs
 }
 
-fn draw(state: &mut u64, lean: Lean, alternatives: u32) -> u32 {
+fn draw(state: &mut u64, bias: Bias, alternatives: u32) -> u32 {
     let last = alternatives.saturating_sub(1);
-    if lean != Lean::Even && !number(state).is_multiple_of(8) {
-        return if lean == Lean::First { 0 } else { last };
+    if bias != Bias::Uniform && !number(state).is_multiple_of(8) {
+        return if bias == Bias::First { 0 } else { last };
     }
     (number(state) % u64::from(alternatives.max(1))) as u32
 }
@@ -119,10 +119,10 @@ fn draw(state: &mut u64, lean: Lean, alternatives: u32) -> u32 {
 /// here so that a library upgrade cannot change what a seed produces.
 fn number(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    mixed(*state)
+    mix(*state)
 }
 
-pub(crate) fn mixed(number: u64) -> u64 {
+pub(crate) fn mix(number: u64) -> u64 {
     let z = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     z ^ (z >> 31)
@@ -135,18 +135,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_sequence_is_tried_once_where_later_choices_depend_on_earlier_ones_too() {
+    fn explore_enumerates_dependent_choices_once() {
         let mut seen = BTreeSet::new();
         let runs = explore(100, |choices| {
-            let first = choices.of(3);
-            let second = if first == 1 { choices.of(4) } else { 9 };
+            let first = choices.below(3);
+            let second = if first == 1 { choices.below(4) } else { 9 };
             assert!(seen.insert((first, second, choices.flip())));
         });
         assert_eq!((runs, seen.len()), (12, 12));
     }
 
     #[test]
-    fn of_too_many_sequences_the_extremes_and_different_drawn_ones_are_tried() {
+    fn explore_samples_when_over_the_limit() {
         let mut seen = BTreeSet::new();
         let runs = explore(50, |choices| {
             seen.insert((0..40).map(|_| choices.flip()).collect::<Vec<_>>());
@@ -156,10 +156,10 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_gives_the_same_choices_each_time() {
+    fn same_seed_gives_same_choices() {
         let drawn = |seed| {
             let mut choices = Choices::seeded(seed);
-            (0..100).map(|n| choices.of(n + 1)).collect::<Vec<_>>()
+            (0..100).map(|n| choices.below(n + 1)).collect::<Vec<_>>()
         };
         assert_eq!(drawn(3), drawn(3));
         assert_ne!(drawn(3), drawn(4));

@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 use std::io;
 
 use crate::image::add;
-use crate::running::Call;
-use crate::{Death, Moment, State};
+use crate::process::Call;
+use crate::{CrashKind, Snapshot, State};
 
 /// The error that a failing call returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl Failure {
 
 /// Fault rates. A value of N injects the fault in one of N applicable calls; 0 disables it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Odds {
+pub struct FaultRates {
     /// A call fails with `EIO`.
     pub io: u32,
     /// A modifying call fails with `ENOSPC`.
@@ -53,71 +53,71 @@ pub struct Misreads {
 
 /// The outcome of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum Outcome {
     Done,
     Fails(Failure),
     /// The process crashes before the call returns.
-    Dies(Death),
+    Crashes(CrashKind),
 }
 
 impl State {
     /// Invalidates all handles and locks of the current process.
-    pub(crate) fn switch_off(&mut self) {
-        self.run += 1;
+    pub(crate) fn invalidate_handles(&mut self) {
+        self.generation += 1;
         self.locked.clear();
     }
 
     /// Crashes the process. A power loss also discards an arbitrary part of the unsynced data.
-    pub(crate) fn die(&mut self, death: Death) {
-        self.switch_off();
-        self.dies_in = None;
-        self.has_died = true;
-        if death == Death::PowerLost {
+    pub(crate) fn crash(&mut self, crash_kind: CrashKind) {
+        self.invalidate_handles();
+        self.scheduled_crash = None;
+        self.has_crashed = true;
+        if crash_kind == CrashKind::PowerLost {
             self.image.lose_power(&mut self.choices);
         }
     }
 
     /// Decides the outcome of a call and adds it to the trace.
-    pub(crate) fn meet(&mut self, call: Call, path: &OsStr, place: [u64; 2]) -> Fate {
+    pub(crate) fn intercept(&mut self, call: Call, path: &OsStr, position: [u64; 2]) -> Outcome {
         self.calls += 1;
         if call.changes() {
-            self.keep_moment(call);
+            self.record_snapshot(call);
         }
-        let fate = self.fate(call);
+        let outcome = self.outcome(call);
         self.trace = add(self.trace, path.as_encoded_bytes());
-        for word in [call as u64, place[0], place[1], fate.number()] {
+        for word in [call as u64, position[0], position[1], outcome.number()] {
             self.trace = add(self.trace, &word.to_le_bytes());
         }
-        tracing::debug!(number = self.calls, ?call, path = %path.display(), ?place, ?fate);
-        fate
+        tracing::debug!(number = self.calls, ?call, path = %path.display(), ?position, ?outcome);
+        outcome
     }
 
-    pub(crate) fn keep_moment(&mut self, before: Call) {
-        if let Some(moments) = &mut self.moments {
-            moments.push(Moment { before, image: self.image.clone() });
+    pub(crate) fn record_snapshot(&mut self, before: Call) {
+        if let Some(snapshots) = &mut self.snapshots {
+            snapshots.push(Snapshot { before, image: self.image.clone() });
         }
     }
 
-    fn fate(&mut self, call: Call) -> Fate {
+    fn outcome(&mut self, call: Call) -> Outcome {
         if call.changes()
-            && let Some((left, death)) = &mut self.dies_in
+            && let Some((left, crash_kind)) = &mut self.scheduled_crash
         {
             *left -= 1;
             if *left == 0 {
-                return Fate::Dies(*death);
+                return Outcome::Crashes(*crash_kind);
             }
         }
-        if let Some((_, failure)) = self.fails.take_if(|(number, _)| *number == self.calls) {
-            return Fate::Fails(failure);
+        if let Some((_, failure)) = self.scheduled_failure.take_if(|(number, _)| *number == self.calls) {
+            return Outcome::Fails(failure);
         }
-        let odds = self.odds;
-        if self.choices.once_in(odds.io) {
-            return Fate::Fails(Failure::Io);
+        let fault_rates = self.fault_rates;
+        if self.choices.one_in(fault_rates.io) {
+            return Outcome::Fails(Failure::Io);
         }
-        if call.changes() && self.choices.once_in(odds.full) {
-            return Fate::Fails(Failure::Full);
+        if call.changes() && self.choices.one_in(fault_rates.full) {
+            return Outcome::Fails(Failure::Full);
         }
-        Fate::Done
+        Outcome::Done
     }
 
     /// Applies the scripted misreads to this read.
@@ -134,23 +134,23 @@ impl State {
     }
 
     /// Chooses how many bytes of a failed or interrupted write take effect: none, some or all.
-    pub(crate) fn part(&mut self, bytes: u64) -> u64 {
-        match self.choices.of(4) {
+    pub(crate) fn partial_len(&mut self, bytes: u64) -> u64 {
+        match self.choices.below(4) {
             0 => 0,
             1 => bytes,
-            _ => u64::from(self.choices.of(u32::try_from(bytes).unwrap_or(u32::MAX))),
+            _ => u64::from(self.choices.below(u32::try_from(bytes).unwrap_or(u32::MAX))),
         }
     }
 }
 
-impl Fate {
+impl Outcome {
     fn number(self) -> u64 {
         match self {
             Self::Done => 0,
             Self::Fails(Failure::Io) => 1,
             Self::Fails(Failure::Full) => 2,
-            Self::Dies(Death::Killed) => 3,
-            Self::Dies(Death::PowerLost) => 4,
+            Self::Crashes(CrashKind::Killed) => 3,
+            Self::Crashes(CrashKind::PowerLost) => 4,
         }
     }
 }

@@ -72,7 +72,7 @@ pub(crate) struct File {
     /// Blocks discarded by a failed sync. Reads still see them, but no later sync writes them.
     dropped: Vec<(u64, Block)>,
     /// Whether the medium has corrupted any of the file.
-    pub is_spoiled: bool,
+    pub is_corrupt: bool,
 }
 
 impl File {
@@ -84,9 +84,9 @@ impl File {
         self.cached.read(buf, offset)
     }
 
-    /// Writes at most the first `most` bytes.
-    pub fn write(&mut self, parts: &[IoSlice<'_>], offset: u64, most: u64) {
-        let end = offset + parts.iter().map(|part| part.len() as u64).sum::<u64>().min(most);
+    /// Writes at most the first `limit` bytes.
+    pub fn write(&mut self, parts: &[IoSlice<'_>], offset: u64, limit: u64) {
+        let end = offset + parts.iter().map(|part| part.len() as u64).sum::<u64>().min(limit);
         if end == offset {
             // An empty write does not extend the file.
             return;
@@ -168,7 +168,7 @@ impl File {
 
     /// Simulates a disk that lies about syncing large files: only the length and the first blocks become
     /// durable.
-    pub fn pretend_to_sync(&mut self) {
+    pub fn fake_sync(&mut self) {
         let is_safe = |change: &Change| !matches!(change, Change::Block(HEAD_BLOCKS.., _));
         let (safe, left) = std::mem::take(&mut self.unsynced).into_iter().partition(is_safe);
         self.unsynced = safe;
@@ -203,7 +203,7 @@ impl File {
             return;
         }
         let lengths = self.unsynced.iter().filter(|change| matches!(change, Change::Length(_))).count();
-        let mut lengths_left = choices.of(lengths as u32 + 1);
+        let mut lengths_left = choices.below(lengths as u32 + 1);
         let dropped = self.dropped.drain(..).map(|(number, block)| Change::Block(number, block));
         for change in dropped.chain(self.unsynced.drain(..)) {
             match change {
@@ -225,10 +225,10 @@ impl File {
     }
 
     /// Silently corrupts a block on the medium.
-    pub fn spoil(&mut self, number: u64, spoil: impl FnOnce(&mut [u8; BLOCK_BYTES])) {
-        self.is_spoiled = true;
+    pub fn corrupt(&mut self, number: u64, corrupt: impl FnOnce(&mut [u8; BLOCK_BYTES])) {
+        self.is_corrupt = true;
         let mut block = self.block(number);
-        spoil(&mut block);
+        corrupt(&mut block);
         let block = Arc::new(block);
         self.durable.blocks.insert(number, block.clone());
         self.cached.blocks.insert(number, block);

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use crate::Choices;
 
-/// The number of seeds to run: `full` under `make soak`, a twentieth under `make check`, otherwise a quarter.
+/// The number of seeds to run: `full` under `create soak`, a twentieth under `create check`, otherwise a quarter.
 pub fn seed_count(full: u64) -> u64 {
     let is_set = |name| std::env::var_os(name).is_some();
     match (is_set("HAY_SOAK"), is_set("HAY_QUICK")) {
@@ -23,54 +23,57 @@ pub fn seed_count(full: u64) -> u64 {
 /// `HAY_SEEDS` overrides the number of seeds and `HAY_FIRST_SEED` the first one. `HAY_SEED` runs a single
 /// seed.
 pub fn each_seed(full: u64, mut run: impl FnMut(&mut Choices)) {
-    let one = told("HAY_SEED");
-    let first = one.or_else(|| told("HAY_FIRST_SEED")).unwrap_or(0);
-    let count = if one.is_some() { 1 } else { told("HAY_SEEDS").unwrap_or(seed_count(full)) };
+    let one = env_number("HAY_SEED");
+    let first = one.or_else(|| env_number("HAY_FIRST_SEED")).unwrap_or(0);
+    let count = if one.is_some() { 1 } else { env_number("HAY_SEEDS").unwrap_or(seed_count(full)) };
     for seed in first..first.saturating_add(count) {
         let _is_printed = Seed(seed);
         run(&mut Choices::seeded(seed));
     }
 }
 
-#[expect(clippy::expect_used, reason = "a test that is told nonsense must not do the usual thing instead")]
-fn told(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("seeds are numbers"))
+#[expect(clippy::expect_used, reason = "an invalid test setting must fail instead of using the default")]
+fn env_number(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect("seeds must be numbers"))
 }
 
 struct Seed(u64);
 
 impl Drop for Seed {
-    #[expect(clippy::print_stderr, reason = "a test shows it when it fails, and only tests use this crate")]
+    #[expect(
+        clippy::print_stderr,
+        reason = "only tests use this crate, and they print the output on failure"
+    )]
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("this was seed {0}: HAY_SEED={0} runs it alone", self.0);
+            eprintln!("failed with seed {0}; run it alone with HAY_SEED={0}", self.0);
         }
     }
 }
 
 /// Applies one to four random mutations.
 pub fn damage(bytes: &mut Vec<u8>, choices: &mut Choices) {
-    for _ in 0..=choices.of(4) {
+    for _ in 0..=choices.below(4) {
         change(bytes, choices);
     }
 }
 
 fn change(bytes: &mut Vec<u8>, choices: &mut Choices) {
-    let (place, other) = (block(bytes.len(), choices), block(bytes.len(), choices));
+    let (location, other) = (block(bytes.len(), choices), block(bytes.len(), choices));
     let held = |range: &Range<usize>| bytes.get(range.clone()).unwrap_or_default().to_vec();
-    let (own, others) = (held(&place), held(&other));
-    match choices.of(12) {
-        0 | 1 => flip(bytes, place.start, choices),
-        2..=4 => set_number(bytes, place.start, choices),
-        5 => bytes.truncate(place.start),
-        6 => drop(bytes.drain(place)),
-        7 => write(bytes, place.start, &vec![0; place.len()]),
+    let (own, others) = (held(&location), held(&other));
+    match choices.below(12) {
+        0 | 1 => flip(bytes, location.start, choices),
+        2..=4 => set_number(bytes, location.start, choices),
+        5 => bytes.truncate(location.start),
+        6 => drop(bytes.drain(location)),
+        7 => write(bytes, location.start, &vec![0; location.len()]),
         8 => bytes.resize(bytes.len() + other.len(), 0),
         // Copy another range over this one, or insert it here.
-        9 => write(bytes, place.start, &others),
-        10 => drop(bytes.splice(place.start..place.start, others)),
+        9 => write(bytes, location.start, &others),
+        10 => drop(bytes.splice(location.start..location.start, others)),
         _ => {
-            write(bytes, place.start, &others);
+            write(bytes, location.start, &others);
             write(bytes, other.start, &own);
         }
     }
@@ -78,9 +81,9 @@ fn change(bytes: &mut Vec<u8>, choices: &mut Choices) {
 
 /// Picks a range aligned to a random power of two, so that it tends to match fields, records and disk blocks.
 fn block(len: usize, choices: &mut Choices) -> Range<usize> {
-    let unit = 1usize << choices.of(10);
-    let start = (unit * choices.of((len / unit) as u32 + 1) as usize).min(len);
-    let end = (start + unit * (1 + choices.of(8) as usize)).min(len);
+    let unit = 1usize << choices.below(10);
+    let start = (unit * choices.below((len / unit) as u32 + 1) as usize).min(len);
+    let end = (start + unit * (1 + choices.below(8) as usize)).min(len);
     start..end
 }
 
@@ -91,26 +94,26 @@ fn write(bytes: &mut [u8], at: usize, new: &[u8]) {
 
 fn flip(bytes: &mut [u8], at: usize, choices: &mut Choices) {
     if let Some(byte) = bytes.get_mut(at) {
-        *byte ^= 1 << choices.of(8);
+        *byte ^= 1 << choices.below(8);
     }
 }
 
 /// Overwrites an integer of up to eight bytes, favouring edge-case values.
 fn set_number(bytes: &mut [u8], at: usize, choices: &mut Choices) {
     let len = bytes.len() as u64;
-    let width = 1usize << choices.of(4);
+    let width = 1usize << choices.below(4);
     let mut was = [0; 8];
     was.iter_mut().zip(bytes.iter().skip(at).take(width)).for_each(|(to, from)| *to = *from);
     let was = u64::from_le_bytes(was);
-    let number = match choices.of(8) {
+    let number = match choices.below(8) {
         0 => 0,
         1 => u64::MAX,
         2 => len,
         3 => was.wrapping_add(1),
         4 => was.wrapping_sub(1),
-        5 => 1 << choices.of(64),
-        6 => u64::from(choices.of(256)),
-        _ => u64::from(choices.of(u32::MAX)) << choices.of(32),
+        5 => 1 << choices.below(64),
+        6 => u64::from(choices.below(256)),
+        _ => u64::from(choices.below(u32::MAX)) << choices.below(32),
     };
     write(bytes, at, number.to_le_bytes().get(..width).unwrap_or_default());
 }
@@ -122,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_damages_alike_each_time_and_another_one_otherwise() {
+    fn damage_depends_only_on_the_seed() {
         let whole: Vec<u8> = (0..3000u32).map(|n| (n * 7) as u8).collect();
         let damaged = || {
             let mut all = Vec::new();

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::choices::mixed;
+use crate::choices::mix;
 use crate::file::{BLOCK_BYTES, File};
 use crate::{Choices, error};
 
@@ -56,7 +56,7 @@ impl Image {
     /// An image with only the root directory.
     pub(crate) fn empty() -> Self {
         let mut image = Self::default();
-        image.make_dirs(Path::new("/"));
+        image.create_dirs(Path::new("/"));
         image
     }
 
@@ -74,14 +74,14 @@ impl Image {
             }
         }
         self.names = self.durable.clone();
-        self.forget_closed();
+        self.drop_unlinked();
         for file in self.files.values_mut().filter(|file| file.has_unsynced()) {
             Arc::make_mut(file).lose_power(choices);
         }
     }
 
     /// Drops files that have no name and cannot regain one in a crash. Call it only when no file is open.
-    pub(crate) fn forget_closed(&mut self) {
+    pub(crate) fn drop_unlinked(&mut self) {
         let changed = self.unsynced.iter().filter_map(|change| match change {
             Change::Made(_, file) | Change::Moved(_, _, file) => Some(file),
             Change::Removed(_) => None,
@@ -109,7 +109,7 @@ impl Image {
     /// Permanently flips one bit of a file, on the medium and in the cache.
     pub fn flip_bit(&mut self, path: &Path, bit: u64) {
         let (byte, number) = ((bit / 8) as usize % BLOCK_BYTES, bit / 8 / BLOCK_BYTES as u64);
-        self.spoil(path, number, |block| {
+        self.corrupt(path, number, |block| {
             if let Some(byte) = block.get_mut(byte) {
                 *byte ^= 1 << (bit % 8);
             }
@@ -119,18 +119,18 @@ impl Image {
     /// Permanently replaces a block of a file with a block from another location.
     pub fn misplace(&mut self, path: &Path, block: u64, other: &Path, other_block: u64) {
         let found = self.at(other).map_or([0; BLOCK_BYTES], |file| file.block(other_block));
-        self.spoil(path, block, |block| *block = found);
+        self.corrupt(path, block, |block| *block = found);
     }
 
-    fn spoil(&mut self, path: &Path, number: u64, spoil: impl FnOnce(&mut [u8; BLOCK_BYTES])) {
+    fn corrupt(&mut self, path: &Path, number: u64, corrupt: impl FnOnce(&mut [u8; BLOCK_BYTES])) {
         if let Some(file) = self.names.get(path.as_os_str()).and_then(|file| self.files.get_mut(file)) {
-            Arc::make_mut(file).spoil(number, spoil);
+            Arc::make_mut(file).corrupt(number, corrupt);
         }
     }
 
     /// Whether the file has ever been permanently corrupted.
-    pub fn is_spoiled(&self, path: &Path) -> bool {
-        self.at(path).is_some_and(|file| file.is_spoiled)
+    pub fn is_corrupt(&self, path: &Path) -> bool {
+        self.at(path).is_some_and(|file| file.is_corrupt)
     }
 
     /// A digest of all names and lengths, and of the contents of the files for which `counts` returns true.
@@ -138,7 +138,7 @@ impl Image {
         let mut digest = 0;
         for (path, file) in self.names.iter().filter_map(|(path, file)| Some((path, self.files.get(file)?))) {
             digest = add(digest, path.as_encoded_bytes());
-            digest = mixed(digest ^ file.len());
+            digest = mix(digest ^ file.len());
             if counts(Path::new(path)) {
                 digest = file.blocks().fold(digest, |digest, (number, block)| add(digest ^ number, block));
             }
@@ -156,14 +156,14 @@ impl Image {
 
     /// Looks up a file by id. It may have been unlinked since it was opened.
     pub(crate) fn file(&self, file: FileId) -> io::Result<&File> {
-        self.files.get(&file).map(|file| &**file).ok_or_else(error::absent)
+        self.files.get(&file).map(|file| &**file).ok_or_else(error::not_found)
     }
 
     pub(crate) fn file_mut(&mut self, file: FileId) -> io::Result<&mut File> {
-        self.files.get_mut(&file).map(Arc::make_mut).ok_or_else(error::absent)
+        self.files.get_mut(&file).map(Arc::make_mut).ok_or_else(error::not_found)
     }
 
-    pub(crate) fn make_dirs(&mut self, path: &Path) {
+    pub(crate) fn create_dirs(&mut self, path: &Path) {
         self.dirs.extend(path.ancestors().map(|dir| dir.as_os_str().to_owned()));
     }
 
@@ -171,12 +171,12 @@ impl Image {
         self.dirs.contains(path.as_os_str())
     }
 
-    pub(crate) fn make(&mut self, path: &Path) -> io::Result<FileId> {
+    pub(crate) fn create(&mut self, path: &Path) -> io::Result<FileId> {
         if self.names.contains_key(path.as_os_str()) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         if !path.parent().is_some_and(|dir| self.has_dir(dir)) {
-            return Err(error::absent());
+            return Err(error::not_found());
         }
         self.made += 1;
         self.files.insert(self.made, Arc::default());
@@ -185,13 +185,13 @@ impl Image {
     }
 
     pub(crate) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        let file = self.find(from).ok_or_else(error::absent)?;
+        let file = self.find(from).ok_or_else(error::not_found)?;
         self.change(Change::Moved(from.as_os_str().to_owned(), to.as_os_str().to_owned(), file));
         Ok(())
     }
 
     pub(crate) fn remove(&mut self, path: &Path) -> io::Result<()> {
-        self.find(path).ok_or_else(error::absent)?;
+        self.find(path).ok_or_else(error::not_found)?;
         self.change(Change::Removed(path.as_os_str().to_owned()));
         Ok(())
     }
@@ -203,7 +203,7 @@ impl Image {
 
     pub(crate) fn sync_dir(&mut self, dir: &Path) -> io::Result<()> {
         if !self.has_dir(dir) {
-            return Err(error::absent());
+            return Err(error::not_found());
         }
         let (synced, left) = std::mem::take(&mut self.unsynced).into_iter().partition(|c| c.is_in(dir));
         self.unsynced = left;
@@ -228,6 +228,6 @@ pub(crate) fn add(digest: u64, bytes: &[u8]) -> u64 {
     bytes.chunks(8).fold(digest, |digest, piece| {
         let mut word = [0; 8];
         word.iter_mut().zip(piece).for_each(|(to, from)| *to = *from);
-        mixed(digest.rotate_left(7) ^ u64::from_le_bytes(word))
+        mix(digest.rotate_left(7) ^ u64::from_le_bytes(word))
     })
 }

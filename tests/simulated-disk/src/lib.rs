@@ -21,7 +21,7 @@
 //! **Page cache.** A non-blocking read of data that is not fully cached returns nothing or a prefix.
 //!
 //! Directories themselves are durable as soon as they are created. A disk that falsely reports a sync is
-//! outside the model, since no single replica survives that. [`SimulatedDisk::lie`] simulates one only to
+//! outside the model, since no single replica survives that. [`SimulatedDisk::fake_syncs`] simulates one only to
 //! verify that a test would detect a missing sync.
 //!
 //! # Use
@@ -30,13 +30,13 @@
 //! snapshots the disk before each change, and [`explore`] restarts from every state that a crash at that
 //! point could leave. Long workloads draw their choices from a seed.
 //!
-//! All calls return at once and run inline ([`Disk::takes`]), so the same choices give the same history.
+//! All calls return at once and run inline ([`Disk::simulated_latency`]), so the same choices give the same history.
 //! [`SimulatedDisk::trace`] returns a digest of it, and each call is logged at `debug`. A simulation with its
-//! own clock can add latency with [`SimulatedDisk::slow_down`].
+//! own clock can add latency with [`SimulatedDisk::set_latency`].
 //!
 //! [`damage`] applies seeded corruption to bytes that do not come from a disk.
 //!
-//! [`Disk::takes`]: hay_common::disk::Disk::takes
+//! [`Disk::simulated_latency`]: hay_common::disk::Disk::takes
 
 mod choices;
 mod error;
@@ -44,7 +44,7 @@ mod faults;
 mod file;
 mod fuzz;
 mod image;
-mod running;
+mod process;
 #[cfg(test)]
 mod tests;
 
@@ -57,15 +57,15 @@ use hay_common::disk::SharedDisk;
 use parking_lot::Mutex;
 
 pub use choices::{Choices, explore};
-pub use faults::{Failure, Misreads, Odds};
+pub use faults::{Failure, FaultRates, Misreads};
 pub use file::BLOCK_BYTES;
 pub use fuzz::{damage, each_seed, seed_count};
 pub use image::Image;
-pub use running::Call;
+pub use process::Call;
 
 /// A snapshot of the disk taken just before a modifying call.
 #[derive(Debug, Clone)]
-pub struct Moment {
+pub struct Snapshot {
     /// The call that was about to run.
     pub before: Call,
     pub image: Image,
@@ -73,7 +73,7 @@ pub struct Moment {
 
 /// The kind of crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Death {
+pub enum CrashKind {
     /// Only the process dies, and its files keep all written data.
     Killed,
     /// The machine loses power, and any part of the unsynced data may be lost.
@@ -82,9 +82,9 @@ pub enum Death {
 
 /// The files for which the disk falsely reports a successful sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lie {
+pub enum FalseSync {
     /// Files opened under a name with this suffix.
-    Named(&'static str),
+    Suffix(&'static str),
     /// Large files, such as preallocated volumes and logs. Their length and first bytes are still synced,
     /// because losing the header that identifies the file would expose the lie at once.
     Large,
@@ -94,24 +94,24 @@ struct State {
     image: Image,
     choices: Choices,
     /// The generation number of the process that may use the disk.
-    run: u64,
+    generation: u64,
     locked: BTreeSet<OsString>,
-    odds: Odds,
+    fault_rates: FaultRates,
     /// The sequence number of a call that will fail, and its error.
-    fails: Option<(u64, Failure)>,
+    scheduled_failure: Option<(u64, Failure)>,
     /// Countdown of modifying calls. The process crashes during the last one.
-    dies_in: Option<(u32, Death)>,
-    has_died: bool,
+    scheduled_crash: Option<(u32, CrashKind)>,
+    has_crashed: bool,
     is_full: bool,
     misreads: Option<Misreads>,
     /// Whether the previous read returned data from another location.
     has_misread: bool,
-    lie: Option<Lie>,
+    false_sync: Option<FalseSync>,
     /// Maximum latency of a piece of work.
-    slowness: Duration,
+    latency_max: Duration,
     calls: u64,
     trace: u64,
-    moments: Option<Vec<Moment>>,
+    snapshots: Option<Vec<Snapshot>>,
 }
 
 /// The disk of one machine. Clones refer to the same disk.
@@ -129,20 +129,20 @@ impl SimulatedDisk {
         Self(Arc::new(Mutex::new(State {
             image,
             choices,
-            run: 0,
+            generation: 0,
             locked: BTreeSet::new(),
-            odds: Odds::default(),
-            fails: None,
-            dies_in: None,
-            has_died: false,
+            fault_rates: FaultRates::default(),
+            scheduled_failure: None,
+            scheduled_crash: None,
+            has_crashed: false,
             is_full: false,
             misreads: None,
             has_misread: false,
-            lie: None,
-            slowness: Duration::ZERO,
+            false_sync: None,
+            latency_max: Duration::ZERO,
             calls: 0,
             trace: 0,
-            moments: None,
+            snapshots: None,
         })))
     }
 
@@ -150,55 +150,55 @@ impl SimulatedDisk {
     /// fail.
     pub fn start(&self) -> SharedDisk {
         let mut state = self.0.lock();
-        state.switch_off();
-        state.has_died = false;
-        state.image.forget_closed();
-        Arc::new(running::Running { disk: self.clone(), run: state.run })
+        state.invalidate_handles();
+        state.has_crashed = false;
+        state.image.drop_unlinked();
+        Arc::new(process::ProcessDisk { disk: self.clone(), generation: state.generation })
     }
 
     /// Cuts the power, which kills the process and loses an arbitrary part of the unsynced data.
     pub fn lose_power(&self) {
         let mut state = self.0.lock();
-        state.switch_off();
+        state.invalidate_handles();
         let State { image, choices, .. } = &mut *state;
         image.lose_power(choices);
     }
 
     /// Schedules a crash during the Nth modifying call from now, whichever process makes it. An interrupted
     /// write may write any prefix. `None` cancels the crash.
-    pub fn die_in(&self, changes: Option<(u32, Death)>) {
-        self.0.lock().dies_in = changes.map(|(changes, death)| (changes.max(1), death));
+    pub fn schedule_crash(&self, changes: Option<(u32, CrashKind)>) {
+        self.0.lock().scheduled_crash = changes.map(|(changes, crash_kind)| (changes.max(1), crash_kind));
     }
 
     /// Crashes the process now, unless it has already crashed.
-    pub fn end(&self, death: Death) {
+    pub fn crash(&self, crash_kind: CrashKind) {
         let mut state = self.0.lock();
-        if !state.has_died {
-            state.die(death);
+        if !state.has_crashed {
+            state.crash(crash_kind);
         }
     }
 
-    /// Whether the process has crashed, and no new one has started or been announced with `plug_in`.
-    pub fn has_died(&self) -> bool {
-        self.0.lock().has_died
+    /// Whether the process has crashed, and no new one has started or been announced with `power_on`.
+    pub fn has_crashed(&self) -> bool {
+        self.0.lock().has_crashed
     }
 
     /// Announces that a new process will start soon.
-    pub fn plug_in(&self) {
-        self.0.lock().has_died = false;
+    pub fn power_on(&self) {
+        self.0.lock().has_crashed = false;
     }
 
     /// Replaces the disk with an empty one.
     pub fn wipe(&self) {
         let mut state = self.0.lock();
-        state.switch_off();
-        state.dies_in = None;
+        state.invalidate_handles();
+        state.scheduled_crash = None;
         state.image = Image::empty();
     }
 
     /// Sets the maximum latency of a piece of work.
-    pub fn slow_down(&self, slowness: Duration) {
-        self.0.lock().slowness = slowness;
+    pub fn set_latency(&self, latency_max: Duration) {
+        self.0.lock().latency_max = latency_max;
     }
 
     /// Returns a snapshot of the disk's contents.
@@ -207,19 +207,19 @@ impl SimulatedDisk {
     }
 
     /// Silently modifies the disk's contents.
-    pub fn spoil(&self, spoil: impl FnOnce(&mut Image)) {
-        spoil(&mut self.0.lock().image);
+    pub fn corrupt(&self, corrupt: impl FnOnce(&mut Image)) {
+        corrupt(&mut self.0.lock().image);
     }
 
     /// Sets the rates of random faults.
-    pub fn set_odds(&self, odds: Odds) {
-        self.0.lock().odds = odds;
+    pub fn set_fault_rates(&self, fault_rates: FaultRates) {
+        self.0.lock().fault_rates = fault_rates;
     }
 
     /// Makes one call fail after `calls` further calls.
     pub fn fail_after(&self, calls: u64, failure: Failure) {
         let mut state = self.0.lock();
-        state.fails = Some((state.calls + calls + 1, failure));
+        state.scheduled_failure = Some((state.calls + calls + 1, failure));
     }
 
     /// Schedules a run of reads that return wrong bytes.
@@ -233,23 +233,23 @@ impl SimulatedDisk {
     }
 
     /// Sets whether the disk is full, so that files cannot grow.
-    pub fn fill_up(&self, is_full: bool) {
+    pub fn set_full(&self, is_full: bool) {
         self.0.lock().is_full = is_full;
     }
 
     /// Makes the disk falsely report successful syncs from now on.
-    pub fn lie(&self, about: Lie) {
-        self.0.lock().lie = Some(about);
+    pub fn fake_syncs(&self, scope: FalseSync) {
+        self.0.lock().false_sync = Some(scope);
     }
 
-    /// Snapshots the disk before each change, until [`SimulatedDisk::moments`] is called.
+    /// Snapshots the disk before each change, until [`SimulatedDisk::take_snapshots`] is called.
     pub fn record(&self) {
-        self.0.lock().moments = Some(Vec::new());
+        self.0.lock().snapshots = Some(Vec::new());
     }
 
     /// Stops recording and returns the snapshots.
-    pub fn moments(&self) -> Vec<Moment> {
-        self.0.lock().moments.take().unwrap_or_default()
+    pub fn take_snapshots(&self) -> Vec<Snapshot> {
+        self.0.lock().snapshots.take().unwrap_or_default()
     }
 
     /// The number of calls so far.

@@ -37,7 +37,7 @@ fn content(disk: &dyn Disk, name: &str) -> Option<Vec<u8>> {
 }
 
 /// Returns every content that the file could have after a power loss.
-fn left(image: &Image, name: &str) -> BTreeSet<Option<Vec<u8>>> {
+fn survivors(image: &Image, name: &str) -> BTreeSet<Option<Vec<u8>>> {
     let mut seen = BTreeSet::new();
     explore(10_000, |choices| {
         let disk = SimulatedDisk::with(image.after_power_loss(choices), Choices::first());
@@ -47,7 +47,7 @@ fn left(image: &Image, name: &str) -> BTreeSet<Option<Vec<u8>>> {
 }
 
 #[test]
-fn what_is_written_is_read_wherever_it_begins_and_ends() {
+fn unaligned_writes_read_back() {
     let (_, process) = new();
     let file = process.open(&path("f"), OpenMode::CreateNew).unwrap();
     let mut expected = vec![0; 4000];
@@ -60,7 +60,7 @@ fn what_is_written_is_read_wherever_it_begins_and_ends() {
         expected[from..to].copy_from_slice(&bytes);
     }
     assert_eq!(content(process.as_ref(), "f").unwrap(), expected);
-    file.zero_ahead(600, 1700).unwrap();
+    file.preallocate_zeros(600, 1700).unwrap();
     file.set_len(3000).unwrap();
     file.set_len(3500).unwrap();
     expected[600..1700].fill(0);
@@ -72,23 +72,23 @@ fn what_is_written_is_read_wherever_it_begins_and_ends() {
 }
 
 #[test]
-fn whatever_is_done_to_a_file_it_reads_like_any_other() {
+fn file_matches_a_reference_model() {
     let (_, process) = new();
     let file = process.open(&path("f"), OpenMode::CreateNew).unwrap();
     let mut drawn = Choices::seeded(5);
     let mut expected: Vec<u8> = Vec::new();
     for step in 0..3000 {
-        let (at, len) = (drawn.of(5000) as usize, 1 + drawn.of(2000) as usize);
-        match drawn.of(10) {
+        let (at, len) = (drawn.below(5000) as usize, 1 + drawn.below(2000) as usize);
+        match drawn.below(10) {
             0..6 => {
-                let bytes: Vec<u8> = (0..len).map(|_| drawn.of(256) as u8).collect();
+                let bytes: Vec<u8> = (0..len).map(|_| drawn.below(256) as u8).collect();
                 write(file.as_ref(), &[], at + 9000);
                 write(file.as_ref(), &bytes, at);
                 expected.resize(expected.len().max(at + len), 0);
                 expected[at..at + len].copy_from_slice(&bytes);
             }
             6..8 => {
-                file.zero_ahead(at as u64, (at + len) as u64).unwrap();
+                file.preallocate_zeros(at as u64, (at + len) as u64).unwrap();
                 expected.resize(expected.len().max(at + len), 0);
                 expected[at..at + len].fill(0);
             }
@@ -102,18 +102,22 @@ fn whatever_is_done_to_a_file_it_reads_like_any_other() {
 }
 
 #[test]
-fn of_what_is_not_synced_any_part_survives_and_all_of_what_is() {
+fn power_loss_keeps_synced_and_any_unsynced_blocks() {
     let (disk, process) = new();
     let file = process.open(&path("f"), OpenMode::CreateNew).unwrap();
     write(file.as_ref(), &[1; 3 * BLOCK], 0);
     file.sync_data().unwrap();
-    assert_eq!(left(&disk.image(), "f"), [None, Some(vec![1; 3 * BLOCK])].into(), "its name is not synced");
+    assert_eq!(
+        survivors(&disk.image(), "f"),
+        [None, Some(vec![1; 3 * BLOCK])].into(),
+        "its name is not synced"
+    );
     process.sync_dir(Path::new("/d")).unwrap();
-    assert_eq!(left(&disk.image(), "f").len(), 1);
+    assert_eq!(survivors(&disk.image(), "f").len(), 1);
     // Write two blocks, one of them twice.
     write(file.as_ref(), &[2; 2 * BLOCK], BLOCK);
     write(file.as_ref(), &[3; BLOCK], BLOCK);
-    let found = left(&disk.image(), "f");
+    let found = survivors(&disk.image(), "f");
     let blocks = |found: &Option<Vec<u8>>| {
         let bytes = found.as_ref().unwrap();
         assert!(
@@ -126,11 +130,11 @@ fn of_what_is_not_synced_any_part_survives_and_all_of_what_is() {
     assert_eq!(found, [(1, 1, 1), (1, 1, 2), (1, 2, 1), (1, 2, 2), (1, 3, 1), (1, 3, 2)].into());
     // Killing the process loses nothing.
     assert_eq!(content(disk.start().as_ref(), "f").unwrap()[BLOCK], 3);
-    assert!(file.sync_data().is_err(), "who was killed does nothing any more");
+    assert!(file.sync_data().is_err(), "calls of a killed process must fail");
 }
 
 #[test]
-fn a_length_that_is_lost_takes_the_bytes_with_it_and_they_never_come_back() {
+fn lost_length_change_discards_its_bytes() {
     let (disk, process) = new();
     let file = process.open(&path("f"), OpenMode::CreateNew).unwrap();
     write(file.as_ref(), &[1; 100], 0);
@@ -139,7 +143,7 @@ fn a_length_that_is_lost_takes_the_bytes_with_it_and_they_never_come_back() {
     write(file.as_ref(), &[2; 100], 100);
     file.set_len(50).unwrap();
     file.set_len(150).unwrap();
-    let found = left(&disk.image(), "f");
+    let found = survivors(&disk.image(), "f");
     let lengths: BTreeSet<usize> = found.iter().map(|bytes| bytes.as_ref().unwrap().len()).collect();
     assert_eq!(lengths, [50, 100, 150, 200].into());
     let longest = found.iter().flatten().find(|bytes| bytes.len() == 150).unwrap();
@@ -147,25 +151,25 @@ fn a_length_that_is_lost_takes_the_bytes_with_it_and_they_never_come_back() {
 }
 
 #[test]
-fn a_published_file_is_the_old_one_or_the_new_one() {
+fn atomic_publish_leaves_old_or_new_file() {
     let (disk, process) = new();
     atomic_publish(process.as_ref(), &path("f"), &[1; 700]).unwrap();
     disk.record();
     atomic_publish(process.as_ref(), &path("f"), &[2; 1300]).unwrap();
     let mut found = BTreeSet::new();
-    let moments = disk.moments();
-    assert_eq!(moments.last().unwrap().before, Call::SyncDir);
-    moments.iter().for_each(|moment| found.extend(left(&moment.image, "f")));
+    let snapshots = disk.take_snapshots();
+    assert_eq!(snapshots.last().unwrap().before, Call::SyncDir);
+    snapshots.iter().for_each(|snapshot| found.extend(survivors(&snapshot.image, "f")));
     assert_eq!(found, [Some(vec![1; 700]), Some(vec![2; 1300])].into());
-    assert_eq!(left(&disk.image(), "f"), [Some(vec![2; 1300])].into());
+    assert_eq!(survivors(&disk.image(), "f"), [Some(vec![2; 1300])].into());
     // Without the sync of the temporary file, the result may be neither version.
-    disk.lie(Lie::Named(".new"));
+    disk.fake_syncs(FalseSync::Suffix(".new"));
     atomic_publish(process.as_ref(), &path("f"), &[3; 1300]).unwrap();
-    assert!(left(&disk.image(), "f").len() > 2);
+    assert!(survivors(&disk.image(), "f").len() > 2);
 }
 
 #[test]
-fn after_a_failed_sync_later_ones_succeed_and_write_nothing_of_it() {
+fn sync_after_failed_sync_writes_nothing() {
     for (choices, seen) in [(Choices::first(), 2), (Choices::last(), 1)] {
         let (disk, process) = new();
         let file = process.open(&path("f"), OpenMode::CreateNew).unwrap();
@@ -182,58 +186,58 @@ fn after_a_failed_sync_later_ones_succeed_and_write_nothing_of_it() {
         write(file.as_ref(), &[3; BLOCK], BLOCK);
         file.sync_data().unwrap();
         let found: BTreeSet<_> =
-            left(&disk.image(), "f").into_iter().flatten().map(|b| (b[0], b[BLOCK])).collect();
+            survivors(&disk.image(), "f").into_iter().flatten().map(|b| (b[0], b[BLOCK])).collect();
         assert!(found.contains(&(1, 3)), "{found:?}");
         assert!(found.iter().all(|(_, other)| *other == 3));
     }
 }
 
 #[test]
-fn every_call_fails_when_it_is_told_to_and_a_full_disk_keeps_a_first_part() {
+fn injected_failures_and_partial_writes_on_full_disk() {
     let (disk, process) = new();
     disk.fail_after(1, Failure::Full);
     let file = process.open(&path("f"), OpenMode::CreateNew).unwrap();
     let error = file.write_all_at(&[IoSlice::new(&[1; 2000])], 0).unwrap_err();
     assert!(hay_common::disk::is_full(&error));
     write(file.as_ref(), &[1; 2000], 0);
-    disk.fill_up(true);
+    disk.set_full(true);
     assert!(file.write_all_at(&[IoSlice::new(&[2; 2000])], 1000).is_err());
     let bytes = content(process.as_ref(), "f").unwrap();
     assert_eq!((bytes.len(), bytes[999], bytes[1000]), (2000, 1, 2));
     assert!(process.open(&path("g"), OpenMode::CreateNew).is_err());
-    assert!(file.zero_ahead(2000, 5000).is_err() && process.space(Path::new("/d")).unwrap().free == 0);
-    disk.fill_up(false);
-    file.zero_ahead(2000, 5000).unwrap();
+    assert!(file.preallocate_zeros(2000, 5000).is_err() && process.space(Path::new("/d")).unwrap().free == 0);
+    disk.set_full(false);
+    file.preallocate_zeros(2000, 5000).unwrap();
     assert_eq!(file.len().unwrap(), 5000);
 }
 
 #[test]
-fn bad_media_change_what_is_read_once_or_for_good() {
+fn media_faults_are_transient_or_permanent() {
     let (disk, process) = new();
     let file = process.open(&path("f"), OpenMode::CreateNew).unwrap();
     write(file.as_ref(), &[1; BLOCK], 0);
     write(file.as_ref(), &[2; BLOCK], BLOCK);
-    disk.spoil(|image| image.flip_bit(&path("f"), 8 * 3 + 1));
+    disk.corrupt(|image| image.flip_bit(&path("f"), 8 * 3 + 1));
     assert_eq!(content(process.as_ref(), "f").unwrap()[..5], [1, 1, 1, 3, 1]);
-    disk.spoil(|image| image.misplace(&path("f"), 0, &path("f"), 1));
+    disk.corrupt(|image| image.misplace(&path("f"), 0, &path("f"), 1));
     assert_eq!(content(process.as_ref(), "f").unwrap()[0], 2);
-    disk.set_odds(Odds { misread: 1, ..Odds::default() });
+    disk.set_fault_rates(FaultRates { misread: 1, ..FaultRates::default() });
     let mut other = [0; 10];
     file.read_at(&mut other, 0).unwrap();
-    disk.set_odds(Odds::default());
+    disk.set_fault_rates(FaultRates::default());
     assert_eq!(content(process.as_ref(), "f").unwrap(), [2; 2 * BLOCK]);
 }
 
 #[test]
-fn a_process_dies_in_the_middle_of_a_write_and_the_next_finds_a_part() {
+fn crash_during_write_leaves_a_prefix() {
     let mut found = BTreeSet::new();
     for seed in 0..100 {
         let disk = SimulatedDisk::new(Choices::seeded(seed));
         let process = disk.start();
         process.create_dir_all(Path::new("/d")).unwrap();
         let file = process.open(&path("f"), OpenMode::CreateNew).unwrap();
-        disk.die_in(Some((1, Death::Killed)));
-        assert!(file.write_all_at(&[IoSlice::new(&[1; 2000])], 0).is_err() && disk.has_died());
+        disk.schedule_crash(Some((1, CrashKind::Killed)));
+        assert!(file.write_all_at(&[IoSlice::new(&[1; 2000])], 0).is_err() && disk.has_crashed());
         assert!(process.file_len(&path("f")).is_err());
         found.insert(content(disk.start().as_ref(), "f").unwrap().len());
     }
@@ -241,12 +245,12 @@ fn a_process_dies_in_the_middle_of_a_write_and_the_next_finds_a_part() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_trace() {
+fn same_seed_gives_same_trace() {
     let run = |seed| {
         let disk = SimulatedDisk::new(Choices::seeded(seed));
         let process = disk.start();
         process.create_dir_all(Path::new("/d")).unwrap();
-        disk.set_odds(Odds { io: 5, full: 7, ..Odds::default() });
+        disk.set_fault_rates(FaultRates { io: 5, full: 7, ..FaultRates::default() });
         for n in 0..50u8 {
             let _ = atomic_publish(process.as_ref(), &path("f"), &[n; 900]);
         }
@@ -258,19 +262,19 @@ fn the_same_seed_gives_the_same_trace() {
 }
 
 #[test]
-fn a_machine_loses_its_power_in_the_middle_of_a_change_and_keeps_what_was_synced() {
+fn scheduled_power_loss_keeps_synced_data() {
     let mut seen = BTreeSet::new();
     for seed in 0..200 {
         let disk = SimulatedDisk::new(Choices::seeded(seed));
         let process = disk.start();
         process.create_dir_all(Path::new("/d")).unwrap();
         atomic_publish(process.as_ref(), &path("f"), b"one").unwrap();
-        disk.die_in(Some((1 + (seed % 6) as u32, Death::PowerLost)));
+        disk.schedule_crash(Some((1 + (seed % 6) as u32, CrashKind::PowerLost)));
         let is_published = atomic_publish(process.as_ref(), &path("f"), b"two!").is_ok();
-        disk.end(Death::PowerLost);
-        assert!(disk.has_died() && process.file_len(&path("f")).is_err());
-        disk.plug_in();
-        assert!(!disk.has_died());
+        disk.crash(CrashKind::PowerLost);
+        assert!(disk.has_crashed() && process.file_len(&path("f")).is_err());
+        disk.power_on();
+        assert!(!disk.has_crashed());
         let there = content(disk.start().as_ref(), "f").unwrap();
         assert!(there == b"two!" || there == b"one" && !is_published, "{there:?}");
         seen.insert((there, is_published));
@@ -279,30 +283,30 @@ fn a_machine_loses_its_power_in_the_middle_of_a_change_and_keeps_what_was_synced
 }
 
 #[test]
-fn who_is_killed_loses_nothing_but_its_locks_and_a_lost_disk_comes_back_empty() {
+fn kill_releases_locks_and_wipe_empties_the_disk() {
     let (disk, process) = new();
     let held = process.lock(&path("lock")).unwrap();
     assert_eq!(process.lock(&path("lock")).err().unwrap().kind(), ErrorKind::WouldBlock);
     write(process.open(&path("f"), OpenMode::CreateNew).unwrap().as_ref(), b"x", 0);
-    disk.end(Death::Killed);
+    disk.crash(CrashKind::Killed);
     let process = disk.start();
     let again = process.lock(&path("lock")).unwrap();
     drop(held);
-    assert!(process.lock(&path("lock")).is_err(), "a lock of the process before is not this one's");
+    assert!(process.lock(&path("lock")).is_err(), "a killed process must not release its successor's lock");
     drop(again);
     assert_eq!(content(process.as_ref(), "f").unwrap(), b"x");
-    disk.end(Death::PowerLost);
+    disk.crash(CrashKind::PowerLost);
     disk.wipe();
     assert!(disk.start().read_dir(Path::new("/d")).is_err());
 }
 
 #[test]
-fn a_disk_that_lies_about_large_files_keeps_what_says_whose_they_are() {
+fn false_sync_of_large_file_keeps_its_header() {
     let (disk, process) = new();
     let file = process.open(&path("f"), OpenMode::CreateNew).unwrap();
-    file.zero_ahead(0, 512 << 10).unwrap();
+    file.preallocate_zeros(0, 512 << 10).unwrap();
     process.sync_dir(Path::new("/d")).unwrap();
-    disk.lie(Lie::Large);
+    disk.fake_syncs(FalseSync::Large);
     write(file.as_ref(), &[1; 600], 0);
     write(file.as_ref(), &[2; 600], 300 << 10);
     file.sync_data().unwrap();
@@ -312,12 +316,12 @@ fn a_disk_that_lies_about_large_files_keeps_what_says_whose_they_are() {
 }
 
 #[test]
-fn a_slow_disk_says_how_long_it_takes() {
+fn slow_disk_reports_its_latency() {
     let (disk, process) = new();
-    assert_eq!(process.takes(), Some(Duration::ZERO));
+    assert_eq!(process.simulated_latency(), Some(Duration::ZERO));
     let disk = SimulatedDisk::with(disk.image(), Choices::seeded(1));
-    disk.slow_down(Duration::from_millis(3));
+    disk.set_latency(Duration::from_millis(3));
     let process = disk.start();
-    let taken: BTreeSet<_> = (0..100).map(|_| process.takes().unwrap()).collect();
+    let taken: BTreeSet<_> = (0..100).map(|_| process.simulated_latency().unwrap()).collect();
     assert!(taken.len() > 50 && taken.last().unwrap() <= &Duration::from_millis(3), "{taken:?}");
 }

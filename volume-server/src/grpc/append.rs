@@ -5,7 +5,7 @@ use futures::future::join_all;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Epoch, NeedleKey, VolumeId};
 use hay_common::limits::{NEEDLE_BYTES_MAX, RPC_BATCH_ITEMS_MAX};
-use hay_needle::Sums;
+use hay_needle::BlockChecksums;
 use hay_proto::convert::WireId;
 use hay_proto::rpc::lease::{LeaseError, LeaseToken};
 use hay_proto::rpc::to_failure;
@@ -14,10 +14,10 @@ use tonic::Streaming;
 
 use super::failure;
 use crate::server::VolumeServer;
-use crate::store::{Answers, AppendError, NewNeedle};
+use crate::store::{AppendError, AppendResults, NewNeedle};
 
 /// The minimum average size of a stream's parts, which keeps the list of parts small relative to the data.
-const PART_BYTES_LEAST: usize = 4096;
+const PART_BYTES_MIN: usize = 4096;
 
 pub(super) fn invalid(text: impl Into<String>) -> Failure {
     Failure::new(ErrorCode::InvalidArgument, text)
@@ -30,24 +30,27 @@ impl VolumeServer {
         request: v1::AppendBatchRequest,
     ) -> Result<Vec<Result<(), Failure>>, Failure> {
         if request.items.len() > RPC_BATCH_ITEMS_MAX {
-            return Err(invalid(format!("a batch has at most {RPC_BATCH_ITEMS_MAX} items")));
+            return Err(invalid(format!("the batch exceeds the limit of {RPC_BATCH_ITEMS_MAX} items")));
         }
         let lease = self.leases.verify(&request.lease)?;
-        let mut grouped = Grouped::with_capacity(request.items.len());
+        let mut grouped = AppendsByVolume::with_capacity(request.items.len());
         for item in request.items {
             let volume = VolumeId(item.volume);
             match needle(&lease, item) {
                 Ok(needle) => grouped.add(volume, needle),
-                Err(failure) => grouped.refuse(failure),
+                Err(failure) => grouped.reject(failure),
             }
         }
         let results = grouped.append(|volume, needles| self.replication.append(volume, needles)).await;
-        Ok(results.into_iter().map(|result| result.map_err(|failure| self.with_space(failure))).collect())
+        Ok(results
+            .into_iter()
+            .map(|result| result.map_err(|failure| self.add_space_details(failure)))
+            .collect())
     }
 
     /// Adds the free space and the reserve to a `storage_full` error. That code always refers to this server's
     /// disk, and writers rely on it: another replica's full disk makes the volume unwritable instead.
-    pub(super) fn with_space(&self, failure: Failure) -> Failure {
+    pub(super) fn add_space_details(&self, failure: Failure) -> Failure {
         match failure.code {
             ErrorCode::StorageFull => Failure::new(failure.code, self.store.describe_full()),
             _ => failure,
@@ -57,7 +60,7 @@ impl VolumeServer {
     /// Appends one streamed needle. Nothing is stored unless the end message arrives and matches the data.
     pub(super) async fn append_stream(&self, mut parts: Streaming<v1::AppendPart>) -> Result<(), Failure> {
         let Some(Part::Head(head)) = next(&mut parts).await? else {
-            return Err(invalid("an append begins with its head"));
+            return Err(invalid("the append stream does not start with a head message"));
         };
         let length = head.length as usize;
         if length > NEEDLE_BYTES_MAX {
@@ -68,46 +71,46 @@ impl VolumeServer {
         let key = NeedleKey::from_wire("append_head.key", &head.key)?;
         // Check before receiving the data, since most rejections are already known.
         self.store.may_append(volume, epoch).map_err(failure::append)?;
-        let mut room = None;
+        let mut volume_budget = None;
         if let Some(state) = self.store.state(volume) {
-            self.replication.may_lead(volume, &state).map_err(failure::append)?;
+            self.replication.may_forward(volume, &state).map_err(failure::append)?;
             // Take the per-replica budget before the shared one. An append that waits for an unresponsive
             // replica must not hold memory that other volumes need.
-            room = self.replication.room(volume, &state, head.length).await;
+            volume_budget = self.replication.reserve_append_budget(volume, &state, head.length).await;
             // That replica may have been marked as failed during the wait.
-            self.replication.may_lead(volume, &state).map_err(failure::append)?;
+            self.replication.may_forward(volume, &state).map_err(failure::append)?;
         }
         let closing = || failure::append(AppendError::Closing);
         let permits = self.append_budget.clone().acquire_many_owned(head.length).await;
         let budget = permits.map_err(|_| closing())?;
-        let (data, sums) = receive(&mut parts, length).await?;
-        let needle = NewNeedle::new(epoch, key, Cookie(head.cookie), head.codec, data, Some(sums))
+        let (data, checksums) = receive(&mut parts, length).await?;
+        let needle = NewNeedle::new(epoch, key, Cookie(head.cookie), head.codec, data, Some(checksums))
             .map_err(failure::append)?;
         // The task owns the permits. If the writer cancels because another volume succeeded, the budget must
         // stay reserved while the data is still in flight to an unresponsive replica.
         let replication = self.replication.clone();
         let task = tokio::spawn(async move {
-            let answers = replication.append(volume, vec![needle]).await;
-            drop((budget, room));
-            answers
+            let outcomes = replication.append(volume, vec![needle]).await;
+            drop((budget, volume_budget));
+            outcomes
         });
-        let answer = task.await.ok().and_then(|mut answers| answers.pop());
-        answer.unwrap_or(Err(AppendError::Closing)).map_err(failure::append)
+        let outcome = task.await.ok().and_then(|mut outcomes| outcomes.pop());
+        outcome.unwrap_or(Err(AppendError::Closing)).map_err(failure::append)
     }
 }
 
 /// The needles of a batch grouped by volume, with a result slot for each.
-pub(super) struct Grouped {
+pub(super) struct AppendsByVolume {
     results: Vec<Result<(), Failure>>,
     volumes: Vec<(VolumeId, Vec<usize>, Vec<NewNeedle>)>,
 }
 
-impl Grouped {
+impl AppendsByVolume {
     pub fn with_capacity(items: usize) -> Self {
         Self { results: Vec::with_capacity(items), volumes: Vec::with_capacity(1) }
     }
 
-    pub fn refuse(&mut self, failure: Failure) {
+    pub fn reject(&mut self, failure: Failure) {
         self.results.push(Err(failure));
     }
 
@@ -116,8 +119,8 @@ impl Grouped {
         self.results.push(Ok(()));
         // A batch rarely names more than one volume, so a linear search is faster than a map.
         match self.volumes.iter_mut().find(|(id, _, _)| *id == volume) {
-            Some((_, places, needles)) => {
-                places.push(at);
+            Some((_, positions, needles)) => {
+                positions.push(at);
                 needles.push(needle);
             }
             None => self.volumes.push((volume, vec![at], vec![needle])),
@@ -125,18 +128,18 @@ impl Grouped {
     }
 
     /// Appends to all volumes concurrently.
-    pub async fn append<F: Future<Output = Answers>>(
+    pub async fn append<F: Future<Output = AppendResults>>(
         self,
         append: impl Fn(VolumeId, Vec<NewNeedle>) -> F,
     ) -> Vec<Result<(), Failure>> {
         let Self { mut results, volumes } = self;
-        let appends = volumes.into_iter().map(|(volume, places, needles)| {
-            let answers = append(volume, needles);
-            async move { (places, answers.await) }
+        let appends = volumes.into_iter().map(|(volume, positions, needles)| {
+            let outcomes = append(volume, needles);
+            async move { (positions, outcomes.await) }
         });
-        for (places, answers) in join_all(appends).await {
-            for (at, answer) in places.into_iter().zip(answers) {
-                if let (Some(result), Err(error)) = (results.get_mut(at), answer) {
+        for (positions, outcomes) in join_all(appends).await {
+            for (at, outcome) in positions.into_iter().zip(outcomes) {
+                if let (Some(result), Err(error)) = (results.get_mut(at), outcome) {
                     *result = Err(failure::append(error));
                 }
             }
@@ -160,7 +163,9 @@ pub(super) async fn next(parts: &mut Streaming<v1::AppendPart>) -> Result<Option
     match message {
         None => Ok(None),
         Some(v1::AppendPart { part: Some(part) }) => Ok(Some(part)),
-        Some(v1::AppendPart { part: None }) => Err(invalid("a part of an append is of an unknown kind")),
+        Some(v1::AppendPart { part: None }) => {
+            Err(invalid("the append stream contains a message of an unknown kind"))
+        }
     }
 }
 
@@ -168,38 +173,39 @@ pub(super) async fn next(parts: &mut Streaming<v1::AppendPart>) -> Result<Option
 pub(super) async fn receive(
     parts: &mut Streaming<v1::AppendPart>,
     length: usize,
-) -> Result<(Vec<Bytes>, Sums), Failure> {
-    let cut = |got: usize| {
-        let text = format!("the append ended after {got} of {length} bytes; nothing was stored");
+) -> Result<(Vec<Bytes>, BlockChecksums), Failure> {
+    let incomplete = |received: usize| {
+        let text = format!("the append ended after {received} of {length} bytes; nothing was stored");
         Failure::new(ErrorCode::IncompleteBody, text)
     };
-    let (mut data, mut got, mut sums) = (Vec::new(), 0, Sums::default());
+    let (mut data, mut received, mut checksums) = (Vec::new(), 0, BlockChecksums::default());
     loop {
         match next(parts).await? {
             // A cancelled call also ends this way, so a stream without an end message is never stored.
-            None => return Err(cut(got)),
-            Some(Part::Head(_)) => return Err(invalid("an append has one head")),
+            None => return Err(incomplete(received)),
+            Some(Part::Head(_)) => return Err(invalid("the append stream contains a second head message")),
             Some(Part::Data(part)) => {
-                got += part.len();
-                if got > length {
-                    return Err(invalid(format!("the append goes on beyond its {length} bytes")));
+                received += part.len();
+                if received > length {
+                    return Err(invalid(format!(
+                        "the append stream exceeds its declared length of {length} bytes"
+                    )));
                 }
-                if data.len() > length / PART_BYTES_LEAST + 1 {
-                    return Err(invalid("the append comes in too small parts"));
+                if data.len() > length / PART_BYTES_MIN + 1 {
+                    return Err(invalid("the parts of the append stream are too small"));
                 }
-                sums.add(&part);
+                checksums.add(&part);
                 data.push(part);
             }
             Some(Part::End(end)) => {
-                if got != length || end.length as usize != length {
-                    return Err(cut(got));
+                if received != length || end.length as usize != length {
+                    return Err(incomplete(received));
                 }
-                if end.crc32c != sums.total() {
-                    let text =
-                        "the data that arrived do not have the sum that the sender gave; nothing was stored";
+                if end.crc32c != checksums.total() {
+                    let text = "the received data does not match the sender's checksum; nothing was stored";
                     return Err(Failure::new(ErrorCode::DigestMismatch, text));
                 }
-                return Ok((data, sums));
+                return Ok((data, checksums));
             }
         }
     }

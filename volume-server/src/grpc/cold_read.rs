@@ -9,7 +9,7 @@ use hay_needle::{BLOCK_BYTES, STUB_CODEC, Stub};
 use hay_proto::v1;
 
 use super::failure;
-use super::read::{Wanted, paid, too_much};
+use super::read::{ReadRequest, reply_too_large, with_permit};
 use crate::limits::TIER_READS_BYTES_MAX;
 use crate::server::VolumeServer;
 use crate::store::{Located, Name, Needle, ReadError, Span};
@@ -17,19 +17,19 @@ use crate::tiers::{Cold, decode_stub};
 
 /// Where the bytes of a read are.
 enum Resolved {
-    Here(Needle),
+    Local(Needle),
     Bucket(Stub, Range<usize>),
 }
 
 impl VolumeServer {
-    async fn resolve(&self, wanted: &Wanted, located: Located) -> Result<Resolved, Failure> {
-        let stored = located.read(Span::ALL).await.map_err(|error| self.refusal(error))?;
-        let range = |length| wanted.span.within(length).map_err(failure::read);
+    async fn resolve(&self, request: &ReadRequest, located: Located) -> Result<Resolved, Failure> {
+        let stored = located.read(Span::ALL).await.map_err(|error| self.read_failure(error))?;
+        let range = |length| request.span.within(length).map_err(failure::read);
         if stored.codec != STUB_CODEC {
-            return Ok(Resolved::Here(Needle { data: stored.data.slice(range(stored.length)?), ..stored }));
+            return Ok(Resolved::Local(Needle { data: stored.data.slice(range(stored.length)?), ..stored }));
         }
-        if wanted.stub {
-            return Ok(Resolved::Here(stored));
+        if request.stub {
+            return Ok(Resolved::Local(stored));
         }
         let stub = decode_stub(&stored)?;
         let range = range(stub.length)?;
@@ -40,19 +40,19 @@ impl VolumeServer {
     pub(super) async fn read_cold(
         &self,
         cold: &Cold,
-        wanted: &Wanted,
+        request: &ReadRequest,
         located: Located,
     ) -> Result<Needle, Failure> {
-        let (stub, range) = match self.resolve(wanted, located).await? {
-            Resolved::Here(needle) => return Ok(needle),
+        let (stub, range) = match self.resolve(request, located).await? {
+            Resolved::Local(needle) => return Ok(needle),
             Resolved::Bucket(stub, range) => (stub, range),
         };
         let permit = cold.budget.clone().acquire_many_owned((range.len() + 2 * BLOCK_BYTES) as u32).await;
         let permit = permit.map_err(|_| failure::read(ReadError::Closing))?;
-        let needle = cold.fetch(wanted.id.volume, &[(stub, range)]).await.pop();
+        let needle = cold.fetch(request.id.volume, &[(stub, range)]).await.pop();
         let needle = needle.ok_or_else(|| failure::read(ReadError::Closing))??;
-        self.count_read(wanted, &needle);
-        Ok(Needle { data: paid(needle.data, permit), ..needle })
+        self.count_read(request, &needle);
+        Ok(Needle { data: with_permit(needle.data, permit), ..needle })
     }
 
     /// Reads a batch. Its stubs are fetched together, so that a move needs few requests.
@@ -64,30 +64,32 @@ impl VolumeServer {
     ) -> Vec<v1::ReadResult> {
         let failed =
             |failure: Failure| v1::ReadResult { failure: Some(failure.into()), ..Default::default() };
-        let (mut results, mut remote, mut room) = (Vec::new(), Vec::new(), RPC_MESSAGE_BYTES_MAX);
+        let (mut results, mut remote, mut reply_bytes_left) = (Vec::new(), Vec::new(), RPC_MESSAGE_BYTES_MAX);
         for item in items {
             let read = async {
-                let wanted = Wanted::new(item, is_client)?;
-                let located = self.locate(&wanted).await?;
-                if wanted.locate {
-                    return Ok(self.serving_tier(&wanted).await);
+                let request = ReadRequest::new(item, is_client)?;
+                let located = self.locate(&request).await?;
+                if request.locate {
+                    return Ok(self.serving_tier(&request).await);
                 }
-                let promoted = match wanted.weight {
-                    Some(weight) => self.tiers.read_promoted(wanted.id, wanted.span, weight).await,
+                let promoted = match request.weight {
+                    Some(weight) => self.tiers.read_promoted(request.id, request.span, weight).await,
                     None => None,
                 };
                 let resolved = match promoted {
-                    Some(needle) => Resolved::Here(needle),
-                    None => self.resolve(&wanted, located).await?,
+                    Some(needle) => Resolved::Local(needle),
+                    None => self.resolve(&request, located).await?,
                 };
                 match resolved {
-                    Resolved::Here(needle) => {
-                        room = room.checked_sub(needle.data.len()).ok_or_else(too_much)?;
-                        Ok(wanted.result(needle))
+                    Resolved::Local(needle) => {
+                        reply_bytes_left =
+                            reply_bytes_left.checked_sub(needle.data.len()).ok_or_else(reply_too_large)?;
+                        Ok(request.result(needle))
                     }
                     Resolved::Bucket(stub, range) => {
-                        room = room.checked_sub(range.len()).ok_or_else(too_much)?;
-                        remote.push((results.len(), wanted, (stub, range)));
+                        reply_bytes_left =
+                            reply_bytes_left.checked_sub(range.len()).ok_or_else(reply_too_large)?;
+                        remote.push((results.len(), request, (stub, range)));
                         Ok(failed(failure::read(ReadError::Closing)))
                     }
                 }
@@ -102,14 +104,14 @@ impl VolumeServer {
             let Ok(_budget) = cold.budget.acquire_many(bytes.min(TIER_READS_BYTES_MAX) as u32).await else {
                 break;
             };
-            for ((at, wanted, _), needle) in
+            for ((at, request, _), needle) in
                 same_volume.iter().zip(cold.fetch(first.id.volume, &ranges).await)
             {
                 let Some(result) = results.get_mut(*at) else { continue };
                 *result = match needle {
                     Ok(needle) => {
-                        self.count_read(wanted, &needle);
-                        wanted.result(needle)
+                        self.count_read(request, &needle);
+                        request.result(needle)
                     }
                     Err(error) => failed(error.into()),
                 };

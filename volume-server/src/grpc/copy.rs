@@ -5,14 +5,13 @@ use futures::StreamExt;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
 use hay_common::limits::{APPEND_UNARY_BYTES_MAX, LIST_NEEDLES_PAGE_MAX};
-use hay_needle::{STUB_CODEC, Sums};
+use hay_needle::{BlockChecksums, STUB_CODEC};
 use hay_proto::convert::WireId;
-use hay_proto::rpc::{DynVolume, alone, to_failure};
+use hay_proto::rpc::{DynVolume, to_failure, use_own_stream};
 use hay_proto::v1;
 use tonic::Request;
 
-/// A needle's key, cookie and data length.
-pub(crate) type Name = (NeedleKey, Cookie, u32);
+use crate::store::Name;
 
 /// What a source returns for a needle whose data is in the bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +22,7 @@ pub(crate) enum Form {
 
 /// A listing cursor: the offset of the next page, and the source's incarnation to which it refers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct Cursor {
     incarnation: Bytes,
     offset: u64,
 }
@@ -32,7 +31,7 @@ pub(crate) struct Place {
 pub(crate) struct Page {
     pub names: Vec<Name>,
     /// `None` on the last page.
-    pub next: Option<Place>,
+    pub next: Option<Cursor>,
     pub incomplete: bool,
 }
 
@@ -41,20 +40,24 @@ pub(crate) struct Copied {
     pub name: Name,
     pub codec: u32,
     pub parts: Vec<Bytes>,
-    pub sums: Sums,
+    pub checksums: BlockChecksums,
 }
 
 /// Lists one page. Restarts from the first page if the source has compacted the volume, which changes its
 /// offsets.
-pub(crate) async fn list(source: &DynVolume, volume: VolumeId, from: Option<Place>) -> Result<Page, Failure> {
+pub(crate) async fn list(
+    source: &DynVolume,
+    volume: VolumeId,
+    from: Option<Cursor>,
+) -> Result<Page, Failure> {
     let limit = LIST_NEEDLES_PAGE_MAX as u32;
     let page = |from| async move {
         let request = v1::ListNeedlesRequest { volume: volume.0, from, limit, ..Default::default() };
         let reply = source.list_needles(Request::new(request)).await;
         reply.map(tonic::Response::into_inner).map_err(|status| to_failure(&status))
     };
-    let mut reply = page(from.as_ref().map_or(0, |place| place.offset)).await?;
-    if from.is_some_and(|place| place.incarnation != reply.incarnation) {
+    let mut reply = page(from.as_ref().map_or(0, |cursor| cursor.offset)).await?;
+    if from.is_some_and(|cursor| cursor.incarnation != reply.incarnation) {
         reply = page(0).await?;
     }
     let name = |needle: v1::ListedNeedle| -> Result<Name, Failure> {
@@ -63,7 +66,7 @@ pub(crate) async fn list(source: &DynVolume, volume: VolumeId, from: Option<Plac
     };
     let names = reply.needles.into_iter().map(name).collect::<Result<_, _>>()?;
     let incarnation = reply.incarnation;
-    let next = reply.next.map(|offset| Place { incarnation, offset });
+    let next = reply.next.map(|offset| Cursor { incarnation, offset });
     Ok(Page { names, next, incomplete: reply.incomplete })
 }
 
@@ -97,7 +100,7 @@ pub(crate) async fn read_one(
         return read_large(source, volume, name).await;
     }
     let read = read_small(source, volume, &[name]).await?.pop();
-    read.unwrap_or_else(|| Err(Failure::new(ErrorCode::Unavailable, "a source answered with nothing")))
+    read.unwrap_or_else(|| Err(Failure::new(ErrorCode::Unavailable, "the source replica returned no result")))
 }
 
 /// Reads small needles in one call. Each succeeds or fails independently.
@@ -108,17 +111,20 @@ pub(crate) async fn read_small(
 ) -> Result<Vec<Result<Copied, Failure>>, Failure> {
     let items = names.iter().map(|name| item(volume, *name)).collect();
     let mut request = Request::new(v1::ReadBatchRequest { items });
-    alone(&mut request);
+    use_own_stream(&mut request);
     let reply = source.read_batch(request).await;
     let results = reply.map_err(|status| to_failure(&status))?.into_inner().results;
     if results.len() != names.len() {
-        return Err(Failure::new(ErrorCode::Unavailable, "a source answered with another number of needles"));
+        return Err(Failure::new(
+            ErrorCode::Unavailable,
+            "the source replica returned the wrong number of needles",
+        ));
     }
     let checked = names.iter().zip(results).map(|(name, result)| match result.failure {
         Some(failure) => Err(failure.into()),
         None => {
             check(&result.data, result.crc32c)?;
-            whole(*name, result.codec, vec![result.data])
+            assemble(*name, result.codec, vec![result.data])
         }
     });
     Ok(checked.collect())
@@ -138,21 +144,24 @@ pub(crate) async fn read_large(
         codec = part.codec;
         parts.push(part.data);
     }
-    whole(name, codec, parts)
+    assemble(name, codec, parts)
 }
 
-fn check(data: &Bytes, sum: Option<u32>) -> Result<(), Failure> {
-    match sum == Some(crc32c::crc32c(data)) {
+fn check(data: &Bytes, checksum: Option<u32>) -> Result<(), Failure> {
+    match checksum == Some(crc32c::crc32c(data)) {
         true => Ok(()),
-        false => Err(Failure::new(ErrorCode::DigestMismatch, "a needle arrived other than it was sent")),
+        false => Err(Failure::new(ErrorCode::DigestMismatch, "a needle was corrupted in transit")),
     }
 }
 
-fn whole(name: Name, codec: u32, parts: Vec<Bytes>) -> Result<Copied, Failure> {
+fn assemble(name: Name, codec: u32, parts: Vec<Bytes>) -> Result<Copied, Failure> {
     // A listing has the length of the data, not of its stub.
     if codec != u32::from(STUB_CODEC) && parts.iter().map(Bytes::len).sum::<usize>() != name.2 as usize {
-        return Err(Failure::new(ErrorCode::Unavailable, "a needle arrived with another length than listed"));
+        return Err(Failure::new(
+            ErrorCode::Unavailable,
+            "a needle's length differs from the source replica's listing",
+        ));
     }
-    let sums = Sums::of(parts.iter().map(|part| &part[..]));
-    Ok(Copied { name, codec, parts, sums })
+    let checksums = BlockChecksums::of(parts.iter().map(|part| &part[..]));
+    Ok(Copied { name, codec, parts, checksums })
 }

@@ -20,7 +20,7 @@ impl VolumeServer {
         request: v1::DeleteBatchRequest,
     ) -> Result<Vec<Result<(), Failure>>, Failure> {
         if request.needles.len() > RPC_BATCH_ITEMS_MAX {
-            let text = format!("a batch has at most {RPC_BATCH_ITEMS_MAX} items");
+            let text = format!("the batch exceeds the limit of {RPC_BATCH_ITEMS_MAX} items");
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
         let name = |name: &v1::NeedleName| -> Result<Name, Failure> {
@@ -33,7 +33,9 @@ impl VolumeServer {
             delete(&replication, volume, &names, &mut results);
             results
         });
-        deleting.await.map_err(|_| Failure::new(ErrorCode::Internal, "deleting needles ended early"))
+        deleting.await.map_err(|_| {
+            Failure::new(ErrorCode::Internal, "internal error: the thread that deletes needles panicked")
+        })
     }
 }
 
@@ -45,32 +47,32 @@ fn delete(
     names: &[Name],
     results: &mut Vec<Result<(), Failure>>,
 ) {
-    let refused = match delete_together(replication, volume, names) {
+    let failure_of_all = match delete_together(replication, volume, names) {
         Ok(()) => return results.extend(names.iter().map(|_| Ok(()))),
         Err(DeleteError::Io { .. }) if names.len() > 1 => {
             // Usually a corrupt record, which could be any needle with that hash. Bisect to isolate the
             // affected names.
-            let (one, other) = names.split_at(names.len() / 2);
-            delete(replication, volume, one, results);
-            return delete(replication, volume, other, results);
+            let (first_half, second_half) = names.split_at(names.len() / 2);
+            delete(replication, volume, first_half, results);
+            return delete(replication, volume, second_half, results);
         }
         Err(error) => failure::delete(error),
     };
-    results.extend(names.iter().map(|_| Err(refused.clone())));
+    results.extend(names.iter().map(|_| Err(failure_of_all.clone())));
 }
 
 fn delete_together(replication: &Replication, volume: VolumeId, names: &[Name]) -> Result<(), DeleteError> {
     // The caller forgets a needle once every replica reports it deleted. A stale or filling replica must not
     // report that, because a needle missing here may still be copied in.
-    let may_say_so = || match replication.store().state(volume) {
-        Some(_) if !replication.may_say_absent(volume) => Err(AppendError::Unconfirmed(volume)),
+    let check_confirmed = || match replication.store().state(volume) {
+        Some(_) if !replication.may_report_absent(volume) => Err(AppendError::Unconfirmed(volume)),
         _ => Ok(()),
     };
-    may_say_so()?;
+    check_confirmed()?;
     match replication.store().delete(volume, names.to_vec()) {
         // `Lost` means that the needle is not among the readable records. If it becomes readable again, it is
         // an orphan and is collected as one.
-        Ok(_) | Err(DeleteError::Lost { .. }) => Ok(may_say_so()?),
+        Ok(_) | Err(DeleteError::Lost { .. }) => Ok(check_confirmed()?),
         Err(error) => Err(error),
     }
 }

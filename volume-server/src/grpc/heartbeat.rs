@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
 
-use crate::replicate::standing::Part;
-use crate::replicate::{CleanupOrder, Confirmation, Fill, Member};
+use crate::replicate::status::Membership;
+use crate::replicate::{CleanupCommand, Confirmation, Fill, Member};
 use crate::store::VolumeInfo;
 
 /// A volume server's status report to the masters.
@@ -47,7 +47,7 @@ pub(crate) enum Command {
     Seal { volume: VolumeId, epoch: Epoch },
     FullReport,
     Acknowledge(Option<HeatSettings>),
-    CleanUp(CleanupOrder),
+    CleanUp(CleanupCommand),
     Confirm(Vec<Confirmation>),
     Fill(Fill),
     Unknown,
@@ -123,8 +123,8 @@ fn command(message: v1::HeartbeatCommand) -> Result<Command, Failure> {
         },
         Wire::Seal(seal) => Command::Seal { volume: VolumeId(seal.volume), epoch: Epoch(seal.epoch) },
         Wire::FullReport(_) => Command::FullReport,
-        Wire::Acknowledge(heard) => Command::Acknowledge(heard.heat_settings.map(Into::into)),
-        Wire::Release(release) => Command::CleanUp(CleanupOrder {
+        Wire::Acknowledge(ack) => Command::Acknowledge(ack.heat_settings.map(Into::into)),
+        Wire::Release(release) => Command::CleanUp(CleanupCommand {
             cleanup: Cleanup {
                 kind: CleanupKind::Release,
                 volume: VolumeId(release.volume),
@@ -132,7 +132,7 @@ fn command(message: v1::HeartbeatCommand) -> Result<Command, Failure> {
             },
             members: Some(members(release.members)?).filter(|_| !release.dropped),
         }),
-        Wire::Purge(purge) => Command::CleanUp(CleanupOrder {
+        Wire::Purge(purge) => Command::CleanUp(CleanupCommand {
             cleanup: Cleanup {
                 kind: CleanupKind::Purge,
                 volume: VolumeId(purge.volume),
@@ -164,17 +164,17 @@ fn members(peers: Vec<v1::VolumePeer>) -> Result<Vec<Member>, ConvertError> {
 }
 
 fn confirmation(confirmed: v1::ConfirmedVolume) -> Result<Confirmation, ConvertError> {
-    let part = match (confirmed.stranger, confirmed.filling) {
-        (true, _) if confirmed.gone => Part::Gone,
-        (true, _) => Part::Stranger,
-        (false, true) => Part::Filling,
-        (false, false) => Part::Whole,
+    let membership = match (confirmed.stranger, confirmed.filling) {
+        (true, _) if confirmed.gone => Membership::Dropped,
+        (true, _) => Membership::NonMember,
+        (false, true) => Membership::Filling,
+        (false, false) => Membership::Member,
     };
     Ok(Confirmation {
         volume: VolumeId(confirmed.volume),
         epoch: Epoch(confirmed.epoch),
         state: volume_state("confirmed_volume.state", confirmed.state)?,
-        part,
+        membership,
         members: members(confirmed.members)?,
     })
 }

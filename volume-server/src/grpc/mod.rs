@@ -1,14 +1,15 @@
 //! The gRPC volume service: converts between messages and calls to the core.
 
 mod append;
-mod chore;
 mod cold_read;
 pub(crate) mod copy;
 mod delete;
 pub(crate) mod failure;
+pub(crate) mod forward;
 pub(crate) mod heartbeat;
+mod maintenance;
 mod read;
-pub(crate) mod replicate;
+mod replicate;
 
 use bytes::Bytes;
 use hay_common::model::Durability;
@@ -38,7 +39,7 @@ impl Volume for VolumeServer {
     ) -> Result<Response<v1::AppendReply>, Status> {
         self.append_stream(request.into_inner())
             .await
-            .map_err(|failure| to_status(self.with_space(failure)))?;
+            .map_err(|failure| to_status(self.add_space_details(failure)))?;
         Ok(Response::new(v1::AppendReply {}))
     }
 
@@ -63,7 +64,7 @@ impl Volume for VolumeServer {
         request: Request<v1::ReplicateBatchRequest>,
     ) -> Result<Response<v1::ReplicateBatchReply>, Status> {
         let from = replicate::sender(&request).map_err(to_status)?;
-        let results = self.follow_items(from, request.into_inner()).await.map_err(to_status)?;
+        let results = self.store_forwarded_batch(from, request.into_inner()).await.map_err(to_status)?;
         Ok(Response::new(v1::ReplicateBatchReply { results: append_results(results) }))
     }
 
@@ -73,7 +74,7 @@ impl Volume for VolumeServer {
     ) -> Result<Response<v1::ReplicateReply>, Status> {
         let from = replicate::sender(&request).map_err(to_status)?;
         let mut parts = request.into_inner();
-        let stored = self.follow_stream(from, &mut parts).await;
+        let stored = self.store_forwarded_stream(from, &mut parts).await;
         if stored.is_err() {
             // A reply sent before the request stream ends may be lost when the stream closes.
             replicate::drain(&mut parts).await;
@@ -89,7 +90,7 @@ impl Volume for VolumeServer {
     }
 
     async fn chore(&self, request: Request<v1::ChoreRequest>) -> Result<Response<v1::ChoreReply>, Status> {
-        self.ask_for_chore(request).map(Response::new).map_err(to_status)
+        self.request_maintenance(request).map(Response::new).map_err(to_status)
     }
 
     async fn delete_batch(
@@ -119,6 +120,7 @@ impl Volume for VolumeServer {
             free_bytes: space.free,
             total_bytes: space.total,
             durability: durability.to_owned(),
+            background_jobs: self.jobs.status().into_iter().map(Into::into).collect(),
             ready: ready.is_ok(),
             not_ready_reason: ready.err().unwrap_or_default(),
         }))
@@ -141,7 +143,7 @@ fn broken_report(broken: &crate::store::BrokenVolume) -> v1::VolumeReport {
         id: broken.id.0,
         class: v1::SizeClass::Small.into(),
         state: v1::VolumeState::Sealed.into(),
-        read_only_reason: format!("it can't be opened: {}", broken.reason),
+        read_only_reason: format!("cannot be opened: {}", broken.reason),
         incarnation: Bytes::from_static(&[0; 16]),
         ..v1::VolumeReport::default()
     }

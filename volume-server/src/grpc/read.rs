@@ -22,7 +22,7 @@ use crate::store::{Located, Needle, NeedleParts, ReadError, Span, Store};
 use crate::tiers::NeedleId;
 
 /// The number of concurrent reads per batch.
-const READS_AT_ONCE: usize = 8;
+const CONCURRENT_READS_MAX: usize = 8;
 
 // A reply retains less than twice the bytes that it returns of a needle, so a single batch always fits the
 // budget.
@@ -30,7 +30,7 @@ const _: () = assert!(4 * RPC_MESSAGE_BYTES_MAX <= READ_BATCHES_BYTES_MAX);
 
 /// A parsed `ReadItem`.
 #[derive(Clone, Copy)]
-pub(super) struct Wanted {
+pub(super) struct ReadRequest {
     pub id: NeedleId,
     pub span: Span,
     checksum: bool,
@@ -42,7 +42,7 @@ pub(super) struct Wanted {
     pub locate: bool,
 }
 
-impl Wanted {
+impl ReadRequest {
     pub fn new(item: &v1::ReadItem, is_client: bool) -> Result<Self, Failure> {
         let key = NeedleKey::from_wire("read_item.key", &item.key)?;
         Ok(Self {
@@ -75,13 +75,13 @@ fn part(data: Bytes, codec: u8, checksum: bool) -> v1::ReadPart {
 
 impl VolumeServer {
     /// Looks up the needle in the index.
-    pub(super) async fn locate(&self, wanted: &Wanted) -> Result<Located, Failure> {
-        let located = self.store.locate(wanted.id.volume, wanted.id.key, wanted.id.cookie).await;
-        located.map_err(|error| self.refusal(error))
+    pub(super) async fn locate(&self, request: &ReadRequest) -> Result<Located, Failure> {
+        let located = self.store.locate(request.id.volume, request.id.key, request.id.cookie).await;
+        located.map_err(|error| self.read_failure(error))
     }
 
-    pub(super) fn refusal(&self, error: ReadError) -> Failure {
-        refusal(&self.store, &self.replication, error)
+    pub(super) fn read_failure(&self, error: ReadError) -> Failure {
+        read_failure(&self.store, &self.replication, error)
     }
 
     /// Each item succeeds or fails independently.
@@ -91,36 +91,36 @@ impl VolumeServer {
         is_client: bool,
     ) -> Result<Vec<v1::ReadResult>, Failure> {
         if items.len() > RPC_BATCH_ITEMS_MAX {
-            let text = format!("a batch has at most {RPC_BATCH_ITEMS_MAX} items");
+            let text = format!("the batch exceeds the limit of {RPC_BATCH_ITEMS_MAX} items");
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
         if let Some(cold) = &self.tiers.cold {
             return Ok(Box::pin(self.read_cold_items(cold, &items, is_client)).await);
         }
         // The index overestimates lengths by up to a quarter, so the exact limit is enforced after reading.
-        let mut room = 2 * RPC_MESSAGE_BYTES_MAX;
+        let mut reply_bytes_left = 2 * RPC_MESSAGE_BYTES_MAX;
         let mut planned = Vec::with_capacity(items.len());
         for item in &items {
-            planned.push(plan(self, item, is_client, &mut room).await);
+            planned.push(plan(self, item, is_client, &mut reply_bytes_left).await);
         }
-        let held = planned.iter().flatten().map(Planned::held_bytes).sum::<usize>();
-        let held = held.min(READ_BATCHES_BYTES_MAX);
+        let buffer_bytes = planned.iter().flatten().map(Planned::buffer_bytes).sum::<usize>();
+        let buffer_bytes = buffer_bytes.min(READ_BATCHES_BYTES_MAX);
         // Acquire the whole budget at once, because batches holding partial budgets could deadlock. It is
         // released when the reply is returned to the caller, which then owns the bytes.
-        let budget = self.batch_budget.acquire_many(held as u32).await;
+        let budget = self.batch_budget.acquire_many(buffer_bytes as u32).await;
         let _budget = budget.map_err(|_| failure::read(ReadError::Closing))?;
         let mut results = Vec::with_capacity(planned.len());
         let mut reads =
-            stream::iter(planned).map(|planned| self.read_planned(planned)).buffered(READS_AT_ONCE);
+            stream::iter(planned).map(|planned| self.read_planned(planned)).buffered(CONCURRENT_READS_MAX);
         // A message has additional space for its ids and texts.
-        let mut room = RPC_MESSAGE_BYTES_MAX;
+        let mut reply_bytes_left = RPC_MESSAGE_BYTES_MAX;
         while let Some(read) = reads.next().await {
-            let read = read.and_then(|read| match room.checked_sub(read.data.len()) {
+            let read = read.and_then(|read| match reply_bytes_left.checked_sub(read.data.len()) {
                 Some(rest) => {
-                    room = rest;
+                    reply_bytes_left = rest;
                     Ok(read)
                 }
-                None => Err(too_much()),
+                None => Err(reply_too_large()),
             });
             results.push(read.unwrap_or_else(|failure| v1::ReadResult {
                 failure: Some(failure.into()),
@@ -131,75 +131,75 @@ impl VolumeServer {
     }
 
     async fn read_planned(&self, planned: Result<Planned, Failure>) -> Result<v1::ReadResult, Failure> {
-        let Planned { located, wanted } = planned?;
+        let Planned { located, request } = planned?;
         // Box the rare paths, because a future is as large as its largest state and gets moved.
-        if wanted.locate {
-            return Ok(Box::pin(self.serving_tier(&wanted)).await);
+        if request.locate {
+            return Ok(Box::pin(self.serving_tier(&request)).await);
         }
-        if let (Some(weight), Some(_)) = (wanted.weight, self.tiers.promoted())
-            && let Some(needle) = Box::pin(self.tiers.read_promoted(wanted.id, wanted.span, weight)).await
+        if let (Some(weight), Some(_)) = (request.weight, self.tiers.promoted())
+            && let Some(needle) = Box::pin(self.tiers.read_promoted(request.id, request.span, weight)).await
         {
-            return Ok(wanted.result(needle));
+            return Ok(request.result(needle));
         }
-        let needle = located.read(wanted.span).await.map_err(|error| self.refusal(error))?;
-        self.count_read(&wanted, &needle);
-        Ok(wanted.result(needle))
+        let needle = located.read(request.span).await.map_err(|error| self.read_failure(error))?;
+        self.count_read(&request, &needle);
+        Ok(request.result(needle))
     }
 
     /// The reply to an item with `locate`.
-    pub(super) async fn serving_tier(&self, wanted: &Wanted) -> v1::ReadResult {
+    pub(super) async fn serving_tier(&self, request: &ReadRequest) -> v1::ReadResult {
         let tier = match self.tiers.promoted() {
-            Some(promoted) if promoted.length_max(wanted.id).await.is_some() => Tier::Hot,
+            Some(promoted) if promoted.length_max(request.id).await.is_some() => Tier::Hot,
             _ => self.tiers.tier,
         };
         v1::ReadResult { tier: tier.name().to_owned(), ..Default::default() }
     }
 
     /// Counts a read that no promoted copy served.
-    pub(super) fn count_read(&self, wanted: &Wanted, needle: &Needle) {
-        if let Some(weight) = wanted.weight {
-            let whole = Some(needle).filter(|needle| needle.data.len() == needle.length as usize);
-            self.tiers.count_read(wanted.id, weight, (needle.data.len(), needle.length), whole);
+    pub(super) fn count_read(&self, request: &ReadRequest, needle: &Needle) {
+        if let Some(weight) = request.weight {
+            let full_needle = Some(needle).filter(|needle| needle.data.len() == needle.length as usize);
+            self.tiers.count_read(request.id, weight, (needle.data.len(), needle.length), full_needle);
         }
     }
 
     /// Reads a stream's range from a promoted copy, if there is one.
-    async fn promoted_source(&self, wanted: &Wanted) -> Option<Source> {
-        let (weight, promoted) = (wanted.weight?, self.tiers.promoted()?);
-        let bytes = wanted.span.bytes_max(promoted.length_max(wanted.id).await?);
+    async fn promoted_source(&self, request: &ReadRequest) -> Option<Source> {
+        let (weight, promoted) = (request.weight?, self.tiers.promoted()?);
+        let bytes = request.span.bytes_max(promoted.length_max(request.id).await?);
         let permit = promoted.budget().clone().acquire_many_owned(bytes as u32).await.ok()?;
-        let needle = self.tiers.read_promoted(wanted.id, wanted.span, weight).await?;
-        Some(Source::Held { codec: needle.codec, data: paid(needle.data, permit) })
+        let needle = self.tiers.read_promoted(request.id, request.span, weight).await?;
+        Some(Source::Memory { codec: needle.codec, data: with_permit(needle.data, permit) })
     }
 
-    async fn source(&self, wanted: &Wanted) -> Result<Source, Failure> {
+    async fn source(&self, request: &ReadRequest) -> Result<Source, Failure> {
         // The index comes first, so that a delete also hides the promoted copy.
-        let located = self.locate(wanted).await?;
-        if let Some(source) = Box::pin(self.promoted_source(wanted)).await {
+        let located = self.locate(request).await?;
+        if let Some(source) = Box::pin(self.promoted_source(request)).await {
             return Ok(source);
         }
         if let Some(cold) = &self.tiers.cold {
-            let needle = Box::pin(self.read_cold(cold, wanted, located)).await?;
-            return Ok(Source::Held { codec: needle.codec, data: needle.data });
+            let needle = Box::pin(self.read_cold(cold, request, located)).await?;
+            return Ok(Source::Memory { codec: needle.codec, data: needle.data });
         }
-        let span = wanted.span;
+        let span = request.span;
         // Readers may stall for minutes. While the budget lasts, a reader buffers its whole range, or one
         // large part of a long range. Other readers use small parts and are slower.
-        let held = located.held_bytes(span) as u32;
+        let buffer_bytes = located.buffer_bytes(span) as u32;
         let permit = match span.bytes_max(located.length_max()) <= RPC_BULK_PART_BYTES {
-            true => self.read_budget.clone().try_acquire_many_owned(held).ok(),
+            true => self.read_budget.clone().try_acquire_many_owned(buffer_bytes).ok(),
             false => None,
         };
         Ok(match permit {
             Some(permit) => {
-                let needle = located.read(span).await.map_err(|error| self.refusal(error))?;
-                self.count_read(wanted, &needle);
-                Source::Held { codec: needle.codec, data: paid(needle.data, permit) }
+                let needle = located.read(span).await.map_err(|error| self.read_failure(error))?;
+                self.count_read(request, &needle);
+                Source::Memory { codec: needle.codec, data: with_permit(needle.data, permit) }
             }
             None => {
-                let parts = located.parts(span).await.map_err(|error| self.refusal(error))?;
-                if let Some(weight) = wanted.weight {
-                    self.tiers.count_read(wanted.id, weight, (parts.wanted_bytes(), parts.length()), None);
+                let parts = located.parts(span).await.map_err(|error| self.read_failure(error))?;
+                if let Some(weight) = request.weight {
+                    self.tiers.count_read(request.id, weight, (parts.range_len(), parts.length()), None);
                 }
                 let budget = self.read_budget.clone();
                 Source::Parts {
@@ -218,8 +218,8 @@ impl VolumeServer {
         item: &v1::ReadItem,
         is_client: bool,
     ) -> Result<BoxStream<v1::ReadPart>, Failure> {
-        let wanted = Wanted::new(item, is_client)?;
-        let (source, checksum) = (self.source(&wanted).await?, wanted.checksum);
+        let request = ReadRequest::new(item, is_client)?;
+        let (source, checksum) = (self.source(&request).await?, request.checksum);
         let range = 0..source.len();
         if range.is_empty() {
             let empty = part(Bytes::new(), source.codec(), checksum);
@@ -244,12 +244,14 @@ impl VolumeServer {
 /// Converts a read error. A caller records a needle as lost when every replica reports it corrupt or absent,
 /// so only a confirmed replica may report that. What an unconfirmed one has lost may be intact on the current
 /// members.
-fn refusal(store: &Store, replication: &Replication, error: ReadError) -> Failure {
+fn read_failure(store: &Store, replication: &Replication, error: ReadError) -> Failure {
     failure::read(match error {
-        ReadError::Absent(id) if !replication.may_say_absent(id) => ReadError::Unconfirmed(id),
+        ReadError::Absent(id) if !replication.may_report_absent(id) => ReadError::Unconfirmed(id),
         // The volume is being copied here, so the caller should ask its sources.
-        ReadError::Lost(id) if store.filling_in(id).is_some() => ReadError::Unconfirmed(id),
-        ReadError::Lost(id) | ReadError::Corrupt { volume: id, .. } if !replication.may_say_damaged(id) => {
+        ReadError::Lost(id) if store.fill_epoch(id).is_some() => ReadError::Unconfirmed(id),
+        ReadError::Lost(id) | ReadError::Corrupt { volume: id, .. }
+            if !replication.may_report_corrupt(id) =>
+        {
             ReadError::Unconfirmed(id)
         }
         error => error,
@@ -257,30 +259,30 @@ fn refusal(store: &Store, replication: &Replication, error: ReadError) -> Failur
 }
 
 /// Bytes that release their memory budget when the last slice of them is dropped.
-struct Held {
+struct BudgetedBytes {
     data: Bytes,
     _permit: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for BudgetedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
 }
 
 /// Attaches `permit` to `data`.
-pub(super) fn paid(data: Bytes, mut permit: OwnedSemaphorePermit) -> Bytes {
-    let held = permit.num_permits();
+pub(super) fn with_permit(data: Bytes, mut permit: OwnedSemaphorePermit) -> Bytes {
+    let buffer_bytes = permit.num_permits();
     // A range that is less than half of the bytes read has been copied out, so release the excess.
-    if data.len() < held / 2 {
-        drop(permit.split(held - data.len()));
+    if data.len() < buffer_bytes / 2 {
+        drop(permit.split(buffer_bytes - data.len()));
     }
-    Bytes::from_owner(Held { data, _permit: permit })
+    Bytes::from_owner(BudgetedBytes { data, _permit: permit })
 }
 
 /// The requested range, either in memory or still on disk.
 enum Source {
-    Held {
+    Memory {
         data: Bytes,
         codec: u8,
     },
@@ -296,31 +298,31 @@ enum Source {
 impl Source {
     fn codec(&self) -> u8 {
         match self {
-            Self::Held { codec, .. } => *codec,
+            Self::Memory { codec, .. } => *codec,
             Self::Parts { parts, .. } => parts.codec(),
         }
     }
 
     fn len(&self) -> usize {
         match self {
-            Self::Held { data, .. } => data.len(),
-            Self::Parts { parts, .. } => parts.wanted_bytes(),
+            Self::Memory { data, .. } => data.len(),
+            Self::Parts { parts, .. } => parts.range_len(),
         }
     }
 
     /// Returns the first part of `range`.
     async fn part(&self, range: Range<usize>) -> Result<Bytes, Failure> {
         match self {
-            Self::Held { data, .. } => {
+            Self::Memory { data, .. } => {
                 Ok(data.slice(range.start..range.start + range.len().min(RPC_BULK_PART_BYTES)))
             }
             Self::Parts { parts, budget, store, replication } => {
                 let permit = budget.clone().try_acquire_many_owned(READ_PART_BYTES as u32).ok();
-                let most = if permit.is_some() { READ_PART_BYTES } else { 0 };
-                let read = parts.read(range.start, most).await;
-                let data = read.map_err(|error| refusal(store, replication, error))?;
+                let part_bytes_max = if permit.is_some() { READ_PART_BYTES } else { 0 };
+                let read = parts.read(range.start, part_bytes_max).await;
+                let data = read.map_err(|error| read_failure(store, replication, error))?;
                 Ok(match permit {
-                    Some(permit) => paid(data, permit),
+                    Some(permit) => with_permit(data, permit),
                     None => data,
                 })
             }
@@ -331,29 +333,33 @@ impl Source {
 /// A batch item that has been located and may fit in the reply.
 struct Planned {
     located: Located,
-    wanted: Wanted,
+    request: ReadRequest,
 }
 
 impl Planned {
-    fn held_bytes(&self) -> usize {
-        self.located.held_bytes(self.wanted.span)
+    fn buffer_bytes(&self) -> usize {
+        self.located.buffer_bytes(self.request.span)
     }
 }
 
-pub(super) fn too_much() -> Failure {
-    let text = format!("the answer would be over {RPC_MESSAGE_BYTES_MAX} bytes: ask for less, or by Read");
+pub(super) fn reply_too_large() -> Failure {
+    let text = format!(
+        "the reply would exceed {RPC_MESSAGE_BYTES_MAX} bytes; request less data or use the streaming Read call"
+    );
     Failure::new(ErrorCode::TooLarge, text)
 }
 
-/// Locates an item using only the index, and subtracts its maximum reply size from `room`.
+/// Locates an item using only the index, and subtracts its maximum reply size from `reply_bytes_left`.
 async fn plan(
     server: &VolumeServer,
     item: &v1::ReadItem,
     is_client: bool,
-    room: &mut usize,
+    reply_bytes_left: &mut usize,
 ) -> Result<Planned, Failure> {
-    let wanted = Wanted::new(item, is_client)?;
-    let located = server.locate(&wanted).await?;
-    *room = room.checked_sub(wanted.span.bytes_max(located.length_max())).ok_or_else(too_much)?;
-    Ok(Planned { located, wanted })
+    let request = ReadRequest::new(item, is_client)?;
+    let located = server.locate(&request).await?;
+    *reply_bytes_left = reply_bytes_left
+        .checked_sub(request.span.bytes_max(located.length_max()))
+        .ok_or_else(reply_too_large)?;
+    Ok(Planned { located, request })
 }

@@ -1,83 +1,19 @@
-//! Both ends of the replication calls, which forward needles from the server that received an append to the
-//! other replicas. Also lists needle names for repair.
+//! Handlers for other replicas: storing the needles that they forward, and listing needle names for repair.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use futures::stream;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Epoch, NeedleKey, NodeId, VolumeId};
 use hay_common::limits::{LIST_NEEDLES_PAGE_MAX, NEEDLE_BYTES_MAX, RPC_BATCH_ITEMS_MAX};
-use hay_needle::Sums;
+use hay_needle::BlockChecksums;
 use hay_proto::convert::{WireId, required};
+use hay_proto::rpc::Peer;
 use hay_proto::rpc::credential::CredentialError;
-use hay_proto::rpc::{DynVolume, Peer, in_process, set_timeout, to_failure};
 use hay_proto::v1::{self, append_part::Part};
 use tonic::{Request, Streaming};
 
-use super::append::{Grouped, invalid, next, receive};
+use super::append::{AppendsByVolume, invalid, next, receive};
 use super::failure;
 use crate::server::VolumeServer;
-use crate::store::{Answers, AppendError, NewNeedle};
-
-/// Sends small needles and returns one result for each, in order.
-pub(crate) async fn send_batch(
-    server: &DynVolume,
-    volume: VolumeId,
-    needles: Vec<NewNeedle>,
-    timeout: Duration,
-) -> Result<Vec<Result<(), Failure>>, Failure> {
-    let items = needles.into_iter().map(|needle| item(volume, needle)).collect();
-    let mut request = Request::new(v1::ReplicateBatchRequest { items });
-    set_timeout(&mut request, timeout);
-    let reply = server.replicate_batch(request).await.map_err(|status| to_failure(&status))?;
-    let results = reply.into_inner().results.into_iter();
-    Ok(results.map(|result| result.failure.map_or(Ok(()), |failure| Err(failure.into()))).collect())
-}
-
-fn item(volume: VolumeId, needle: NewNeedle) -> v1::ReplicateItem {
-    let NewNeedle { epoch, key, cookie, codec, mut parts, sums, .. } = needle;
-    let data = match parts.len() {
-        1 => parts.pop().unwrap_or_default(),
-        // A small needle that arrived as a stream. This is rare, and the copy is cheap.
-        _ => Bytes::from(parts.concat()),
-    };
-    let item = v1::AppendItem {
-        volume: volume.0,
-        epoch: epoch.0,
-        key: key.to_wire(),
-        cookie: cookie.0,
-        codec: u32::from(codec),
-        data,
-    };
-    v1::ReplicateItem { item: Some(item), crc32c: sums.total() }
-}
-
-/// Streams a large needle in its original parts, without copying. The inner result is the replica's reply.
-pub(crate) async fn send_stream(
-    server: &DynVolume,
-    volume: VolumeId,
-    needle: NewNeedle,
-    timeout: Duration,
-) -> Result<Result<(), Failure>, Failure> {
-    let NewNeedle { epoch, key, cookie, codec, parts, length, sums } = needle;
-    let head = Part::Head(v1::AppendHead {
-        lease: Bytes::new(),
-        volume: volume.0,
-        epoch: epoch.0,
-        key: key.to_wire(),
-        cookie: cookie.0,
-        codec: u32::from(codec),
-        length,
-    });
-    let end = Part::End(v1::AppendEnd { length, crc32c: sums.total() });
-    let parts = [head].into_iter().chain(parts.into_iter().map(Part::Data)).chain([end]);
-    let parts = parts.map(|part| Ok(v1::AppendPart { part: Some(part) }));
-    let mut request = Request::new(in_process(stream::iter(parts)));
-    set_timeout(&mut request, timeout);
-    let reply = server.replicate(request).await.map_err(|status| to_failure(&status))?;
-    Ok(reply.into_inner().failure.map_or(Ok(()), |failure| Err(failure.into())))
-}
+use crate::store::{AppendError, AppendResults, NewNeedle};
 
 /// Reads and discards the rest of a rejected needle's stream.
 pub(super) async fn drain(parts: &mut Streaming<v1::AppendPart>) {
@@ -99,33 +35,35 @@ pub(super) fn sender<T>(request: &Request<T>) -> Result<NodeId, Failure> {
 
 impl VolumeServer {
     /// Stores needles forwarded by another replica. Each succeeds or fails independently.
-    pub(super) async fn follow_items(
+    pub(super) async fn store_forwarded_batch(
         &self,
         from: NodeId,
         request: v1::ReplicateBatchRequest,
     ) -> Result<Vec<Result<(), Failure>>, Failure> {
         if request.items.len() > RPC_BATCH_ITEMS_MAX {
-            return Err(invalid(format!("a batch has at most {RPC_BATCH_ITEMS_MAX} items")));
+            return Err(invalid(format!("the batch exceeds the limit of {RPC_BATCH_ITEMS_MAX} items")));
         }
-        let mut grouped = Grouped::with_capacity(request.items.len());
+        let mut grouped = AppendsByVolume::with_capacity(request.items.len());
         for sent in request.items {
-            match self.followed(from, sent) {
+            match self.parse_forwarded(from, sent) {
                 Ok((volume, needle)) => grouped.add(volume, needle),
-                Err(failure) => grouped.refuse(failure),
+                Err(failure) => grouped.reject(failure),
             }
         }
-        Ok(grouped.append(|volume, needles| self.stored(volume, needles)).await)
+        Ok(grouped.append(|volume, needles| self.store_locally(volume, needles)).await)
     }
 
     /// Appends locally. If the volume was sealed in a higher epoch, returns `StaleEpoch` instead of `Sealed`,
     /// which the sender would treat as a replica failure.
-    async fn stored(&self, volume: VolumeId, needles: Vec<NewNeedle>) -> Answers {
+    async fn store_locally(&self, volume: VolumeId, needles: Vec<NewNeedle>) -> AppendResults {
         let epochs: Vec<Epoch> = needles.iter().map(NewNeedle::epoch).collect();
-        let answers = self.store.append(volume, needles).await.into_iter().zip(epochs);
-        answers.map(|(answer, given)| answer.map_err(|error| self.fenced(given, error))).collect()
+        let outcomes = self.store.append(volume, needles).await.into_iter().zip(epochs);
+        outcomes
+            .map(|(outcome, given)| outcome.map_err(|error| self.stale_epoch_if_fenced(given, error)))
+            .collect()
     }
 
-    fn fenced(&self, given: Epoch, error: AppendError) -> AppendError {
+    fn stale_epoch_if_fenced(&self, given: Epoch, error: AppendError) -> AppendError {
         match error {
             AppendError::Sealed(volume) => match self.store.state(volume) {
                 Some(state) if state.epoch > given => {
@@ -137,28 +75,33 @@ impl VolumeServer {
         }
     }
 
-    fn followed(&self, from: NodeId, sent: v1::ReplicateItem) -> Result<(VolumeId, NewNeedle), Failure> {
+    fn parse_forwarded(
+        &self,
+        from: NodeId,
+        sent: v1::ReplicateItem,
+    ) -> Result<(VolumeId, NewNeedle), Failure> {
         let item = required("replicate_item.item", sent.item)?;
         let (volume, epoch) = (VolumeId(item.volume), Epoch(item.epoch));
-        self.replication.may_follow(volume, from).map_err(failure::append)?;
+        self.replication.may_accept_forwarded(volume, from).map_err(failure::append)?;
         let key = NeedleKey::from_wire("append_item.key", &item.key)?;
-        let sums = Sums::of([&item.data[..]]);
-        if sums.total() != sent.crc32c {
-            let text = "the data that arrived do not have the sum that the other replica gave";
+        let checksums = BlockChecksums::of([&item.data[..]]);
+        if checksums.total() != sent.crc32c {
+            let text = "the received data does not match the forwarding replica's checksum";
             return Err(Failure::new(ErrorCode::DigestMismatch, text));
         }
-        let needle = NewNeedle::new(epoch, key, Cookie(item.cookie), item.codec, vec![item.data], Some(sums));
+        let needle =
+            NewNeedle::new(epoch, key, Cookie(item.cookie), item.codec, vec![item.data], Some(checksums));
         Ok((volume, needle.map_err(failure::append)?))
     }
 
     /// Stores a large needle forwarded by another replica.
-    pub(super) async fn follow_stream(
+    pub(super) async fn store_forwarded_stream(
         &self,
         from: NodeId,
         parts: &mut Streaming<v1::AppendPart>,
     ) -> Result<(), Failure> {
         let Some(Part::Head(head)) = next(parts).await? else {
-            return Err(invalid("an append begins with its head"));
+            return Err(invalid("the append stream does not start with a head message"));
         };
         let length = head.length as usize;
         if length > NEEDLE_BYTES_MAX {
@@ -166,18 +109,18 @@ impl VolumeServer {
         }
         let (volume, epoch) = (VolumeId(head.volume), Epoch(head.epoch));
         let key = NeedleKey::from_wire("append_head.key", &head.key)?;
-        self.replication.may_follow(volume, from).map_err(failure::append)?;
+        self.replication.may_accept_forwarded(volume, from).map_err(failure::append)?;
         let allowed = self.store.may_append(volume, epoch);
-        allowed.map_err(|error| failure::append(self.fenced(epoch, error)))?;
+        allowed.map_err(|error| failure::append(self.stale_epoch_if_fenced(epoch, error)))?;
         // Use a separate budget. Two servers whose client streams waited for each other's append budget would
         // deadlock.
         let permits = self.replica_budget.clone().acquire_many_owned(head.length).await;
         let _budget = permits.map_err(|_| failure::append(AppendError::Closing))?;
-        let (data, sums) = receive(parts, length).await?;
-        let needle = NewNeedle::new(epoch, key, Cookie(head.cookie), head.codec, data, Some(sums))
+        let (data, checksums) = receive(parts, length).await?;
+        let needle = NewNeedle::new(epoch, key, Cookie(head.cookie), head.codec, data, Some(checksums))
             .map_err(failure::append)?;
-        let answer = self.stored(volume, vec![needle]).await.pop();
-        answer.unwrap_or(Err(AppendError::Closing)).map_err(failure::append)
+        let outcome = self.store_locally(volume, vec![needle]).await.pop();
+        outcome.unwrap_or(Err(AppendError::Closing)).map_err(failure::append)
     }
 
     /// Lists a page of needle names for a replica that is being filled. Only a sealed, confirmed replica may
@@ -188,16 +131,18 @@ impl VolumeServer {
     ) -> Result<v1::ListNeedlesReply, Failure> {
         let volume = VolumeId(request.volume);
         if !request.as_it_stands && !self.replication.may_list(volume) {
-            let text = format!("volume {volume} is not a sealed and confirmed replica here");
+            let text = format!("volume {volume} is not a sealed and confirmed replica on this server");
             return Err(Failure::new(ErrorCode::Unavailable, text));
         }
         let limit = (request.limit as usize).clamp(1, LIST_NEEDLES_PAGE_MAX);
         let store = self.store.clone();
         let names = self
             .store
-            .blocking(move || store.names_and_ages(volume, (request.from, request.from_ms), limit))
+            .blocking(move || store.names_with_times(volume, (request.from, request.from_ms), limit))
             .await;
-        let names = names.map_err(|_| Failure::new(ErrorCode::Internal, "listing needles did not end"))?;
+        let names = names.map_err(|_| {
+            Failure::new(ErrorCode::Internal, "internal error: the thread that lists needles panicked")
+        })?;
         let mut names = names.map_err(failure::read)?;
         self.set_data_lengths(volume, &mut names.names).await;
         let ages = names.stored_ms.into_iter();

@@ -11,21 +11,21 @@ use hay_needle::State;
 use tokio::sync::oneshot;
 
 use super::Replication;
-use super::lane::Lane;
-use super::standing::is_sole;
-use crate::grpc::replicate as wire;
+use super::send_queue::SendQueue;
+use super::status::is_unreplicated;
+use crate::grpc::forward;
 use crate::limits::REPLICATE_BYTES_PER_S_MIN;
-use crate::store::{Answers, AppendError, NewNeedle};
+use crate::store::{AppendError, AppendResults, NewNeedle};
 
 impl Replication {
     /// Stores needles on this server and on every other replica. A needle succeeds only if all of them stored
     /// it.
-    pub async fn append(self: &Arc<Self>, id: VolumeId, needles: Vec<NewNeedle>) -> Answers {
+    pub async fn append(self: &Arc<Self>, id: VolumeId, needles: Vec<NewNeedle>) -> AppendResults {
         let Some(state) = self.store.state(id) else {
             return vec![Err(AppendError::NoVolume(id)); needles.len()];
         };
-        if is_sole(&state) {
-            return match self.may_alone(id) {
+        if is_unreplicated(&state) {
+            return match self.check_unreplicated_append(id) {
                 Ok(()) => self.store.append(id, needles).await,
                 Err(error) => vec![Err(error); needles.len()],
             };
@@ -36,22 +36,22 @@ impl Replication {
         }
         let others = self.send_to_others(id, &state, &admitted);
         let own = async {
-            let answers = self.store.append(id, admitted).await;
-            if answers.contains(&Err(AppendError::StorageFull)) {
+            let replies = self.store.append(id, admitted).await;
+            if replies.contains(&Err(AppendError::StorageFull)) {
                 // Writers must move to a volume whose replicas all have free space.
-                self.stop(id, state.epoch, self.node, "the disk of this server is full");
+                self.stop(id, state.epoch, self.node, "the volume server's disk is full");
             }
-            answers
+            replies
         };
         // Run the local and remote appends concurrently, so that their sync latencies overlap.
         let (own, others) = tokio::join!(own, join_all(others));
-        let mut places = results.iter_mut().filter(|result| result.is_ok());
+        let mut pending = results.iter_mut().filter(|result| result.is_ok());
         for (at, own) in own.into_iter().enumerate() {
-            let there =
-                others.iter().map(|answers| answers.get(at).cloned().unwrap_or(Err(AppendError::Closing)));
-            let all = [own.map_err(|error| elsewhere(id, error))].into_iter().chain(there);
-            if let Some(place) = places.next() {
-                *place = all.fold(Ok(()), Result::and);
+            let remote =
+                others.iter().map(|replies| replies.get(at).cloned().unwrap_or(Err(AppendError::Closing)));
+            let all = [own.map_err(|error| as_replica_failure(id, error))].into_iter().chain(remote);
+            if let Some(result_slot) = pending.next() {
+                *result_slot = all.fold(Ok(()), Result::and);
             }
         }
         results
@@ -59,9 +59,9 @@ impl Replication {
 
     /// Returns a result per needle with the rejections filled in, and the needles to store. This runs before
     /// anything is sent, so that a needle with the wrong epoch does not look like a replica failure.
-    fn admit(&self, id: VolumeId, state: &State, needles: Vec<NewNeedle>) -> (Answers, Vec<NewNeedle>) {
+    fn admit(&self, id: VolumeId, state: &State, needles: Vec<NewNeedle>) -> (AppendResults, Vec<NewNeedle>) {
         let count = needles.len();
-        let allowed = match self.may_lead(id, state) {
+        let allowed = match self.may_forward(id, state) {
             _ if state.sealed.is_some() => Err(AppendError::Sealed(id)),
             allowed => allowed,
         };
@@ -91,33 +91,33 @@ impl Replication {
         id: VolumeId,
         state: &State,
         needles: &[NewNeedle],
-    ) -> Vec<impl Future<Output = Answers> + use<>> {
+    ) -> Vec<impl Future<Output = AppendResults> + use<>> {
         let is_large = needles.iter().any(|needle| needle.length() > APPEND_UNARY_BYTES_MAX);
         let others = state.members.iter().filter(|node| **node != self.node);
         let count = needles.len();
         let sent = others.map(|node| match is_large {
             true => self.send_large(id, *node, needles),
-            false => self.lane(id, *node).send(self, needles.to_vec()),
+            false => self.send_queue(id, *node).send(self, needles.to_vec()),
         });
         sent.map(|sent| async move {
             match sent {
                 // The sending task always replies, so a missing reply means a bug.
-                Ok(answers) => answers.await.unwrap_or_else(|_| vec![Err(AppendError::Closing); count]),
+                Ok(replies) => replies.await.unwrap_or_else(|_| vec![Err(AppendError::Closing); count]),
                 Err(error) => vec![Err(error); count],
             }
         })
         .collect()
     }
 
-    fn lane(&self, id: VolumeId, node: NodeId) -> Arc<Lane> {
+    fn send_queue(&self, id: VolumeId, node: NodeId) -> Arc<SendQueue> {
         let entry = self.entry(id);
         let mut entry = entry.lock();
-        if let Some(lane) = entry.lanes.iter().find(|lane| lane.node == node) {
-            return lane.clone();
+        if let Some(send_queue) = entry.send_queues.iter().find(|send_queue| send_queue.node == node) {
+            return send_queue.clone();
         }
-        let lane = Lane::new(id, node);
-        entry.lanes.push(lane.clone());
-        lane
+        let send_queue = SendQueue::new(id, node);
+        entry.send_queues.push(send_queue.clone());
+        send_queue
     }
 
     /// Sends each large needle as its own stream. The append stream budget limits their number. A separate
@@ -127,48 +127,55 @@ impl Replication {
         id: VolumeId,
         node: NodeId,
         needles: &[NewNeedle],
-    ) -> Result<oneshot::Receiver<Answers>, AppendError> {
-        let (reply, answers) = oneshot::channel();
+    ) -> Result<oneshot::Receiver<AppendResults>, AppendError> {
+        let (reply, replies) = oneshot::channel();
         let (own, needles) = (self.clone(), needles.to_vec());
         tokio::spawn(async move {
             let sent = needles.into_iter().map(|needle| own.send_stream(id, node, needle));
             // The caller may have cancelled.
             let _ = reply.send(join_all(sent).await);
         });
-        Ok(answers)
+        Ok(replies)
     }
 
     async fn send_stream(&self, id: VolumeId, node: NodeId, needle: NewNeedle) -> Result<(), AppendError> {
         let epoch = needle.epoch();
         let deadline = stream_deadline(needle.length());
-        let call = async { wire::send_stream(&self.peer(node)?, id, needle, deadline).await };
+        let call = async { forward::send_stream(&self.peer(node)?, id, needle, deadline).await };
         match tokio::time::timeout(deadline, call).await {
-            Ok(Ok(answer)) => answer.map_err(|failure| self.refused(id, epoch, node, failure)),
+            Ok(Ok(reply_result)) => reply_result.map_err(|failure| self.refused(id, epoch, node, failure)),
             Ok(Err(failure)) => Err(self.failed(id, epoch, node, failure)),
-            Err(_) => Err(self.failed(id, epoch, node, too_slow())),
+            Err(_) => Err(self.failed(id, epoch, node, timed_out())),
         }
     }
 
     /// Sends small needles in one call. Their epochs may differ.
-    pub(super) async fn send_batch(&self, id: VolumeId, node: NodeId, needles: Vec<NewNeedle>) -> Answers {
+    pub(super) async fn send_batch(
+        &self,
+        id: VolumeId,
+        node: NodeId,
+        needles: Vec<NewNeedle>,
+    ) -> AppendResults {
         let epochs: Vec<Epoch> = needles.iter().map(NewNeedle::epoch).collect();
-        let call = async { wire::send_batch(&self.peer(node)?, id, needles, REPLICATE_TIMEOUT).await };
+        let call = async { forward::send_batch(&self.peer(node)?, id, needles, REPLICATE_TIMEOUT).await };
         let sent = match tokio::time::timeout(REPLICATE_TIMEOUT, call).await {
             Ok(Ok(results)) if results.len() == epochs.len() => {
-                let judged = results.into_iter().zip(epochs);
-                return judged
+                let with_epochs = results.into_iter().zip(epochs);
+                return with_epochs
                     .map(|(sent, epoch)| sent.map_err(|f| self.refused(id, epoch, node, f)))
                     .collect();
             }
             Ok(Ok(results)) => {
-                let text = format!("it answered {} needles with {} results", epochs.len(), results.len());
+                let text = format!("sent {} needles but received {} results", epochs.len(), results.len());
                 vec![Err(Failure::new(ErrorCode::Unavailable, text)); epochs.len()]
             }
             Ok(Err(failure)) => vec![Err(failure); epochs.len()],
-            Err(_) => vec![Err(too_slow()); epochs.len()],
+            Err(_) => vec![Err(timed_out()); epochs.len()],
         };
-        let judged = sent.into_iter().zip(epochs);
-        judged.map(|(sent, epoch)| sent.map_err(|failure| self.failed(id, epoch, node, failure))).collect()
+        let with_epochs = sent.into_iter().zip(epochs);
+        with_epochs
+            .map(|(sent, epoch)| sent.map_err(|failure| self.failed(id, epoch, node, failure)))
+            .collect()
     }
 
     /// Interprets a replica's rejection of one needle. `Unavailable` means that the replica is still
@@ -195,7 +202,7 @@ impl Replication {
                 AppendError::ReplicaRefused { volume: id, reason: failure.message }
             }
             _ => {
-                let reason = format!("replica {} failed: {}", self.named(node), failure.message);
+                let reason = format!("replica {} failed: {}", self.describe_node(node), failure.message);
                 self.stop(id, epoch, node, &reason);
                 AppendError::ReplicaFailed { volume: id, reason }
             }
@@ -208,15 +215,15 @@ fn stream_deadline(bytes: usize) -> Duration {
     REPLICATE_TIMEOUT + Duration::from_millis(bytes as u64 * 1000 / REPLICATE_BYTES_PER_S_MIN)
 }
 
-fn too_slow() -> Failure {
-    Failure::new(ErrorCode::DeadlineExceeded, "it did not answer in time")
+fn timed_out() -> Failure {
+    Failure::new(ErrorCode::DeadlineExceeded, "the request timed out")
 }
 
 /// Reports a full local disk as a replica failure, so that the writer retries on another volume.
-fn elsewhere(id: VolumeId, error: AppendError) -> AppendError {
+fn as_replica_failure(id: VolumeId, error: AppendError) -> AppendError {
     match error {
         AppendError::StorageFull => {
-            AppendError::ReplicaFailed { volume: id, reason: "the disk of this server is full".to_owned() }
+            AppendError::ReplicaFailed { volume: id, reason: "the volume server's disk is full".to_owned() }
         }
         error => error,
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::limits::{
-    APPEND_UNARY_BYTES_MAX, APPENDS_WAITING_MAX, FILL_FAILURES_MAX, LIST_NEEDLES_PAGE_MAX,
+    APPEND_UNARY_BYTES_MAX, APPENDS_QUEUED_MAX, FILL_FAILURES_MAX, LIST_NEEDLES_PAGE_MAX,
     RPC_MESSAGE_BYTES_MAX,
 };
 use hay_common::model::SizeClass;
@@ -19,16 +19,16 @@ use hay_common::tiers::MoveOptions;
 use hay_proto::rpc::DynVolume;
 use tokio::sync::watch;
 
-use super::outcome::{FillError, Work};
+use super::fill_progress::{FillError, FillProgress};
 use super::{Member, Replication};
-use crate::grpc::copy::{self, Copied, Form, Name};
+use crate::grpc::copy::{self, Copied, Form};
 use crate::grpc::failure;
 use crate::limits::FILL_BATCH_ITEMS;
-use crate::server::stopping;
-use crate::store::{AppendError, Begun, NewNeedle, StoreError};
+use crate::shutdown::stopping;
+use crate::store::{AppendError, FillStart, Name, NewNeedle, StoreError};
 
 /// Listing attempts for a source that has not yet learned the repair's epoch.
-const LIST_TRIES: u32 = 5;
+const LIST_ATTEMPTS: u32 = 5;
 /// The pause between those attempts.
 const LIST_PAUSE: Duration = Duration::from_millis(400);
 
@@ -50,122 +50,131 @@ pub(crate) struct Fill {
 
 /// Whether a source's listing covered all needles of the volume.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Listed {
-    Whole,
+enum Listing {
+    Complete,
     Incomplete,
 }
 
 impl Replication {
     /// Whether the fill may start now. Masters repeat the command, so a failed fill needs its own backoff.
     pub fn is_fill_due(&self, fill: &Fill) -> bool {
-        let Some(entry) = self.known(fill.volume) else { return true };
+        let Some(entry) = self.existing_entry(fill.volume) else { return true };
         entry.lock().filled.is_due(fill.epoch, self.clock.monotonic())
     }
 
     /// Starts a fill in the background. Does nothing if another fill is running, since the masters repeat the
     /// command.
     pub fn fill(self: &Arc<Self>, fill: Fill, mut stopped: watch::Receiver<bool>) {
-        let Ok(place) = self.fills.clone().try_acquire_owned() else { return };
+        let Ok(permit) = self.fills.clone().try_acquire_owned() else { return };
         *self.filling.lock() = Some(fill.volume);
         let own = self.clone();
-        let tries = {
+        let attempts = {
             let entry = self.entry(fill.volume);
             let filled = &mut entry.lock().filled;
             filled.begin(fill.epoch);
-            filled.unread
+            filled.unreadable
         };
-        self.learn(&fill.members);
-        self.learn(&fill.sources);
+        self.record_addresses(&fill.members);
+        self.record_addresses(&fill.sources);
         tokio::spawn(async move {
-            let _place = place;
+            let _permit = permit;
             let filled = tokio::select! {
                 () = stopping(&mut stopped) => return,
-                filled = own.fill_now(&fill, tries) => filled,
+                filled = own.run_fill(&fill, attempts) => filled,
             };
             if let Err(error) = &filled {
-                tracing::warn!(volume = %fill.volume, %error, "the volume could not be filled yet");
-                own.clear_up(fill.volume, error).await;
+                tracing::warn!(volume = %fill.volume, %error, "volume copy failed; will retry");
+                own.clean_up_fill(fill.volume, error).await;
             }
-            own.entry(fill.volume).lock().filled.ended(fill.epoch, filled, own.clock.monotonic());
+            own.entry(fill.volume).lock().filled.finish(fill.epoch, filled, own.clock.monotonic());
             *own.filling.lock() = None;
-            own.news.notify_one();
+            own.report_now.notify_one();
         });
     }
 
     /// Cleans up after a fill that will not resume: a rebuild that ran out of space, or a fill that the
     /// masters cancelled.
-    async fn clear_up(self: &Arc<Self>, volume: VolumeId, error: &FillError) {
+    async fn clean_up_fill(self: &Arc<Self>, volume: VolumeId, error: &FillError) {
         let cleared = match error {
-            FillError::GivenUp => self.blocking(move |own| own.store.abort_fill(volume)).await,
-            error if error.is_want_of_room() => {
+            FillError::Cancelled => self.blocking(move |own| own.store.abort_fill(volume)).await,
+            error if error.is_out_of_space() => {
                 self.blocking(move |own| own.store.abort_rebuild(volume)).await
             }
             _ => return,
         };
         if let Err(error) = cleared {
-            tracing::warn!(%volume, %error, "what a fill has left could not be removed");
+            tracing::warn!(%volume, %error, "cannot delete the files of a cancelled copy");
         }
     }
 
     /// Fails if the masters cancelled the fill, which they do by confirming this server in another role in
     /// the fill's epoch.
-    pub(super) fn still_wanted(&self, volume: VolumeId, epoch: Epoch) -> Result<(), FillError> {
-        match self.known(volume).is_some_and(|entry| entry.lock().standing.has_no_fill(epoch)) {
-            true => Err(FillError::GivenUp),
+    pub(super) fn check_not_cancelled(&self, volume: VolumeId, epoch: Epoch) -> Result<(), FillError> {
+        match self.existing_entry(volume).is_some_and(|entry| entry.lock().status.is_fill_ended(epoch)) {
+            true => Err(FillError::Cancelled),
             false => Ok(()),
         }
     }
 
-    /// Runs the fill, and returns a description of any needles that are still missing. `tries` counts earlier
+    /// Runs the fill, and returns a description of any needles that are still missing. `attempts` counts earlier
     /// attempts that failed on unreadable needles.
-    async fn fill_now(self: &Arc<Self>, fill: &Fill, tries: u32) -> Result<Option<String>, FillError> {
+    async fn run_fill(self: &Arc<Self>, fill: &Fill, attempts: u32) -> Result<Option<String>, FillError> {
         let nodes: Vec<NodeId> = fill.members.iter().map(|member| member.node).collect();
         let Fill { volume, epoch, class, size_bytes, .. } = *fill;
-        self.still_wanted(volume, epoch)?;
+        self.check_not_cancelled(volume, epoch)?;
         let begin = move |own: &Self| own.store.begin_fill(volume, epoch, class, &nodes, size_bytes);
-        let begun = self.blocking(begin).await?;
-        if begun == Begun::Done {
+        let start = self.blocking(begin).await?;
+        if start == FillStart::Done {
             let known = self.entry(volume).lock().filled.problem.take();
             return Ok(known);
         }
-        let mut work =
-            Work { is_mixed: fill.mixed, move_options: fill.move_options, ..Work::new(volume, epoch) };
+        let mut progress = FillProgress {
+            is_mixed: fill.mixed,
+            move_options: fill.move_options,
+            ..FillProgress::new(volume, epoch)
+        };
         if let Some(options) = fill.move_options {
-            return self.fill_for_move(fill, begun, options, &mut work).await.map(|()| None);
+            return self.fill_for_move(fill, start, options, &mut progress).await.map(|()| None);
         }
-        let (mut best, mut silent) = self.fill_from_all(fill, begun, &mut work).await?;
-        if work.and_more {
+        let (mut best, mut failed_sources) = self.fill_from_all(fill, start, &mut progress).await?;
+        if progress.has_overflowed {
             // Too many needles failed to track them all, and another source may have supplied some. A second
             // pass finds those that are really missing.
-            work.forget_unread();
-            (best, silent) = self.fill_from_all(fill, begun, &mut work).await?;
+            progress.clear_unreadable();
+            (best, failed_sources) = self.fill_from_all(fill, start, &mut progress).await?;
         }
-        let best = best.ok_or_else(|| FillError::NoSource(silent.join("; ")))?;
-        let unread = self.lacking(volume, work.unread.keys().copied().collect()).await?;
-        work.unread.retain(|name, _| unread.binary_search(name).is_ok());
-        let lacks = !work.unread.is_empty() || work.and_more || work.is_full;
-        if (best == Listed::Incomplete || lacks || fill.mixed) && !silent.is_empty() {
+        let best = best.ok_or_else(|| FillError::SourceFailed(failed_sources.join("; ")))?;
+        let unreadable = self.missing_locally(volume, progress.unreadable.keys().copied().collect()).await?;
+        progress.unreadable.retain(|name, _| unreadable.binary_search(name).is_ok());
+        let is_missing_needles =
+            !progress.unreadable.is_empty() || progress.has_overflowed || progress.is_full;
+        if (best == Listing::Incomplete || is_missing_needles || fill.mixed) && !failed_sources.is_empty() {
             // The source that did not answer may hold needles that the others lost or never had.
-            return Err(FillError::NoSource(silent.join("; ")));
+            return Err(FillError::SourceFailed(failed_sources.join("; ")));
         }
-        if let Some(why) = work.unread.values().flatten().next().filter(|_| tries < FILL_FAILURES_MAX) {
-            return Err(FillError::Unread(work.unread.len(), why.clone()));
+        if let Some(reason) =
+            progress.unreadable.values().flatten().next().filter(|_| attempts < FILL_FAILURES_MAX)
+        {
+            return Err(FillError::Unreadable(progress.unreadable.len(), reason.clone()));
         }
         // A replica that was complete before the fill stays complete, even if its sources are not.
-        let is_sure =
-            begun == Begun::Filling && self.store.state(volume).is_some_and(|state| !state.incomplete);
-        let incomplete = lacks || best == Listed::Incomplete && !is_sure;
-        let has_old_needles = self.store.version(volume).is_some_and(|(_, needles)| needles > work.copied);
-        if let Some(cold) = self.tiers.cold.as_ref().filter(|_| begun == Begun::Filling && has_old_needles) {
+        let was_complete =
+            start == FillStart::Filling && self.store.state(volume).is_some_and(|state| !state.incomplete);
+        let incomplete = is_missing_needles || best == Listing::Incomplete && !was_complete;
+        let has_old_needles =
+            self.store.version(volume).is_some_and(|(_, needles)| needles > progress.copied);
+        if let Some(cold) =
+            self.tiers.cold.as_ref().filter(|_| start == FillStart::Filling && has_old_needles)
+        {
             // They may be left from an earlier stay in the bucket, whose objects are gone.
             cold.audit(volume, false).await?;
         }
         self.blocking(move |own| own.store.finish_fill(volume, epoch, incomplete)).await?;
-        for (key, cookie, _) in work.unread.keys() {
-            tracing::error!(%volume, %key, cookie = cookie.0, "no copy could give this needle");
+        for (key, cookie, _) in progress.unreadable.keys() {
+            tracing::error!(%volume, %key, cookie = cookie.0, "needle unreadable on all replicas");
         }
-        tracing::info!(%volume, copied = work.copied, incomplete, "the volume is filled");
-        Ok(lacks.then(|| work.lacking()))
+        tracing::info!(%volume, copied = progress.copied, incomplete, "volume copied");
+        Ok(is_missing_needles.then(|| progress.describe_missing()))
     }
 
     /// Like a repair's fill, but the source is deleted afterwards, so anything less than a verified copy of every
@@ -173,30 +182,37 @@ impl Replication {
     async fn fill_for_move(
         self: &Arc<Self>,
         fill: &Fill,
-        begun: Begun,
+        start: FillStart,
         options: MoveOptions,
-        work: &mut Work,
+        progress: &mut FillProgress,
     ) -> Result<(), FillError> {
         let Fill { volume, epoch, .. } = *fill;
-        if begun == Begun::Anew {
-            return Err(FillError::Unverified("its file is damaged".to_owned()));
+        if start == FillStart::Rebuilding {
+            return Err(FillError::Unverified("its file is corrupt".to_owned()));
         }
         tracing::info!(%volume, %epoch, tier = self.tiers.tier.name(), "copy started");
-        let (best, silent) = self.fill_from_all(fill, begun, work).await?;
-        let best =
-            best.filter(|_| silent.is_empty()).ok_or_else(|| FillError::Incomplete(silent.join("; ")))?;
-        let unread = self.lacking(volume, work.unread.keys().copied().collect()).await?;
-        work.unread.retain(|name, _| unread.binary_search(name).is_ok());
-        if !work.unread.is_empty() || work.and_more {
+        let (best, failed_sources) = self.fill_from_all(fill, start, progress).await?;
+        let best = best
+            .filter(|_| failed_sources.is_empty())
+            .ok_or_else(|| FillError::Incomplete(failed_sources.join("; ")))?;
+        let unreadable = self.missing_locally(volume, progress.unreadable.keys().copied().collect()).await?;
+        progress.unreadable.retain(|name, _| unreadable.binary_search(name).is_ok());
+        if !progress.unreadable.is_empty() || progress.has_overflowed {
             return Err(FillError::Incomplete(
-                work.unread.values().flatten().next().cloned().unwrap_or_else(|| work.lacking()),
+                progress
+                    .unreadable
+                    .values()
+                    .flatten()
+                    .next()
+                    .cloned()
+                    .unwrap_or_else(|| progress.describe_missing()),
             ));
         }
         self.verify_copy(volume, epoch).await?;
-        self.still_wanted(volume, epoch)?;
+        self.check_not_cancelled(volume, epoch)?;
         self.blocking(move |own| {
             own.tiers.inherit_heat(volume, options.heat);
-            own.store.finish_fill(volume, epoch, best == Listed::Incomplete)
+            own.store.finish_fill(volume, epoch, best == Listing::Incomplete)
         })
         .await
     }
@@ -205,52 +221,55 @@ impl Replication {
     async fn fill_from_all(
         self: &Arc<Self>,
         fill: &Fill,
-        begun: Begun,
-        work: &mut Work,
-    ) -> Result<(Option<Listed>, Vec<String>), FillError> {
-        let own = match begun {
-            Begun::Anew => {
+        start: FillStart,
+        progress: &mut FillProgress,
+    ) -> Result<(Option<Listing>, Vec<String>), FillError> {
+        let own = match start {
+            FillStart::Rebuilding => {
                 // These may be the only copies of the local needles, so a full volume is an error here, not a
                 // reason to skip them.
-                work.is_mixed = false;
-                let own = self.fill_from_own(work).await?;
-                work.is_mixed = fill.mixed;
+                progress.is_mixed = false;
+                let own = self.fill_from_local(progress).await?;
+                progress.is_mixed = fill.mixed;
                 own
             }
-            Begun::Filling | Begun::Done => None,
+            FillStart::Filling | FillStart::Done => None,
         };
         // In a mixed volume, another replica being complete does not mean that it has this copy's needles.
-        let is_alone = fill.mixed && begun == Begun::Anew;
-        if is_alone && own.is_none() {
-            return Err(FillError::Unlisted);
+        let needs_local_listing = fill.mixed && start == FillStart::Rebuilding;
+        if needs_local_listing && own.is_none() {
+            return Err(FillError::LocalFileUnreadable);
         }
-        let (mut best, mut silent) = (own, Vec::new());
+        let (mut best, mut failed_sources) = (own, Vec::new());
         for source in fill.sources.iter().filter(|source| source.node != self.node) {
-            let listed = self.fill_from(source, work).await?;
-            self.store_needles(work, Vec::new(), true).await?;
+            let listed = self.fill_from(source, progress).await?;
+            self.store_needles(progress, Vec::new(), true).await?;
             match listed {
-                Ok(Listed::Whole) if !is_alone => best = Some(Listed::Whole),
-                Ok(Listed::Whole) => {}
-                Ok(Listed::Incomplete) => best = best.or(Some(Listed::Incomplete)),
-                Err(failure) => silent.push(format!("{}: {}", source.address, failure.message)),
+                Ok(Listing::Complete) if !needs_local_listing => best = Some(Listing::Complete),
+                Ok(Listing::Complete) => {}
+                Ok(Listing::Incomplete) => best = best.or(Some(Listing::Incomplete)),
+                Err(failure) => failed_sources.push(format!("{}: {}", source.address, failure.message)),
             }
         }
-        Ok((best, silent))
+        Ok((best, failed_sources))
     }
 
     pub(super) async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
+        progress: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, FillError> {
         let own = self.clone();
-        let done = self.store.blocking(move || work(&own)).await;
+        let done = self.store.blocking(move || progress(&own)).await;
         Ok(done.map_err(|_| FillError::Thread)??)
     }
 
     /// Copies the readable needles of the local file that is being rebuilt. Returns `None` if they cannot be
     /// listed.
-    async fn fill_from_own(self: &Arc<Self>, work: &mut Work) -> Result<Option<Listed>, FillError> {
-        let volume = work.volume;
+    async fn fill_from_local(
+        self: &Arc<Self>,
+        progress: &mut FillProgress,
+    ) -> Result<Option<Listing>, FillError> {
+        let volume = progress.volume;
         let was_filling = self.store.state(volume).is_none_or(|state| state.filling);
         let mut from = 0;
         let mut incomplete = false;
@@ -259,40 +278,40 @@ impl Replication {
             let page = self.store.blocking(move || own.store.names(volume, from, LIST_NEEDLES_PAGE_MAX));
             let Ok(page) = page.await.map_err(|_| FillError::Thread)? else { return Ok(None) };
             incomplete |= page.incomplete;
-            for batch in batches(self.lacking(volume, page.names).await?) {
-                let began = self.clock.monotonic();
+            for batch in batches(self.missing_locally(volume, page.names).await?) {
+                let started_at = self.clock.monotonic();
                 let mut needles = Vec::with_capacity(batch.len());
                 for name in batch {
                     match self.store.read(volume, name.0, name.1).await {
                         Ok(read) => {
                             let codec = u32::from(read.codec);
                             let parts = vec![read.data];
-                            needles.push(NewNeedle::new(work.epoch, name.0, name.1, codec, parts, None)?);
+                            needles.push(NewNeedle::new(progress.epoch, name.0, name.1, codec, parts, None)?);
                         }
-                        Err(error) => work.could_not_read(name, &failure::read(error)),
+                        Err(error) => progress.record_unreadable(name, &failure::read(error)),
                     }
                 }
-                self.put(work, needles, began).await?;
+                self.put(progress, needles, started_at).await?;
             }
             let Some(next) = page.next else {
-                let is_whole = !incomplete && !was_filling;
-                return Ok(Some(if is_whole { Listed::Whole } else { Listed::Incomplete }));
+                let is_complete = !incomplete && !was_filling;
+                return Ok(Some(if is_complete { Listing::Complete } else { Listing::Incomplete }));
             };
             from = next;
         }
     }
 
-    async fn lacking(
+    async fn missing_locally(
         self: &Arc<Self>,
         volume: VolumeId,
         mut names: Vec<Name>,
     ) -> Result<Vec<Name>, FillError> {
         let own = self.clone();
-        let looked = self.store.blocking(move || {
+        let filtered = self.store.blocking(move || {
             names.retain(|(key, cookie, _)| !own.store.has(volume, *key, *cookie));
             names
         });
-        looked.await.map_err(|_| FillError::Thread)
+        filtered.await.map_err(|_| FillError::Thread)
     }
 
     /// Copies every needle that the source lists and this server lacks. The inner error is the source's, so
@@ -300,36 +319,36 @@ impl Replication {
     async fn fill_from(
         self: &Arc<Self>,
         source: &Member,
-        work: &mut Work,
-    ) -> Result<Result<Listed, Failure>, FillError> {
+        progress: &mut FillProgress,
+    ) -> Result<Result<Listing, Failure>, FillError> {
         let server = match self.peers.volume(&source.address) {
             Ok(server) => server,
             Err(failure) => return Ok(Err(failure)),
         };
-        let volume = work.volume;
-        let (mut from, mut tries) = (None, 1);
+        let volume = progress.volume;
+        let (mut from, mut attempts) = (None, 1);
         let mut incomplete = false;
         loop {
             let page = match copy::list(&server, volume, from.clone()).await {
                 Ok(page) => page,
-                Err(failure) if failure.code == ErrorCode::Unavailable && tries < LIST_TRIES => {
-                    tries += 1;
+                Err(failure) if failure.code == ErrorCode::Unavailable && attempts < LIST_ATTEMPTS => {
+                    attempts += 1;
                     tokio::time::sleep(LIST_PAUSE).await;
                     continue;
                 }
                 Err(failure) => return Ok(Err(failure)),
             };
             incomplete |= page.incomplete;
-            for batch in batches(self.lacking(volume, page.names).await?) {
-                if work.is_full {
-                    return Ok(Ok(Listed::Incomplete));
+            for batch in batches(self.missing_locally(volume, page.names).await?) {
+                if progress.is_full {
+                    return Ok(Ok(Listing::Incomplete));
                 }
-                if let Err(failure) = self.copy_batch(&server, batch, work).await? {
+                if let Err(failure) = self.copy_batch(&server, batch, progress).await? {
                     return Ok(Err(failure));
                 }
             }
             if page.next.is_none() {
-                return Ok(Ok(if incomplete { Listed::Incomplete } else { Listed::Whole }));
+                return Ok(Ok(if incomplete { Listing::Incomplete } else { Listing::Complete }));
             }
             from = page.next;
         }
@@ -340,10 +359,10 @@ impl Replication {
         &self,
         server: &DynVolume,
         batch: Vec<Name>,
-        work: &mut Work,
+        progress: &mut FillProgress,
     ) -> Result<Result<(), Failure>, FillError> {
-        let began = self.clock.monotonic();
-        let Work { volume, epoch, .. } = *work;
+        let started_at = self.clock.monotonic();
+        let FillProgress { volume, epoch, .. } = *progress;
         let form = self.form();
         let read = match batch.as_slice() {
             [large] if large.2 as usize > APPEND_UNARY_BYTES_MAX => {
@@ -357,27 +376,32 @@ impl Replication {
         let mut needles = Vec::with_capacity(read.len());
         for (name, read) in batch.iter().zip(read) {
             match read {
-                Ok(Copied { name: (key, cookie, _), codec, parts, sums }) => {
-                    needles.push(NewNeedle::new(epoch, key, cookie, codec, parts, Some(sums))?);
+                Ok(Copied { name: (key, cookie, _), codec, parts, checksums }) => {
+                    needles.push(NewNeedle::new(epoch, key, cookie, codec, parts, Some(checksums))?);
                 }
-                Err(failure) => work.could_not_read(*name, &failure),
+                Err(failure) => progress.record_unreadable(*name, &failure),
             }
         }
-        self.put(work, needles, began).await.map(Ok)
+        self.put(progress, needles, started_at).await.map(Ok)
     }
 
-    /// Stores the needles read since `began`, then sleeps to enforce the fill rate limit.
-    async fn put(&self, work: &mut Work, needles: Vec<NewNeedle>, began: Duration) -> Result<(), FillError> {
-        self.still_wanted(work.volume, work.epoch)?;
+    /// Stores the needles read since `started_at`, then sleeps to enforce the fill rate limit.
+    async fn put(
+        &self,
+        progress: &mut FillProgress,
+        needles: Vec<NewNeedle>,
+        started_at: Duration,
+    ) -> Result<(), FillError> {
+        self.check_not_cancelled(progress.volume, progress.epoch)?;
         let bytes: u64 = needles.iter().map(|needle| needle.length() as u64).sum();
-        work.copied += needles.len() as u64;
-        self.store_needles(work, needles, false).await?;
-        if work.move_options.is_some() {
+        progress.copied += needles.len() as u64;
+        self.store_needles(progress, needles, false).await?;
+        if progress.move_options.is_some() {
             self.tiers.count_moved(bytes);
         }
         metrics::counter!("hay_volume_fill_bytes_total").increment(bytes);
-        let least = Duration::from_micros(bytes.saturating_mul(1_000_000) / work.bytes_per_s());
-        tokio::time::sleep(least.saturating_sub(self.clock.monotonic().saturating_sub(began))).await;
+        let at_rate = Duration::from_micros(bytes.saturating_mul(1_000_000) / progress.bytes_per_s());
+        tokio::time::sleep(at_rate.saturating_sub(self.clock.monotonic().saturating_sub(started_at))).await;
         Ok(())
     }
 
@@ -385,21 +409,23 @@ impl Replication {
     /// `flush`.
     async fn store_needles(
         &self,
-        work: &mut Work,
+        progress: &mut FillProgress,
         needles: Vec<NewNeedle>,
         flush: bool,
     ) -> Result<(), FillError> {
         let mut needles = match &self.tiers.cold {
-            Some(cold) => cold.pack((work.volume, work.epoch), &mut work.packer, needles, flush).await?,
+            Some(cold) => {
+                cold.pack((progress.volume, progress.epoch), &mut progress.packer, needles, flush).await?
+            }
             None => needles,
         };
         while !needles.is_empty() {
-            let rest = needles.split_off(needles.len().min(APPENDS_WAITING_MAX));
-            for answer in self.store.fill(work.volume, std::mem::replace(&mut needles, rest)).await {
-                match answer {
+            let rest = needles.split_off(needles.len().min(APPENDS_QUEUED_MAX));
+            for result in self.store.fill(progress.volume, std::mem::replace(&mut needles, rest)).await {
+                match result {
                     // `Exists` means that the needle was listed twice.
                     Ok(()) | Err(AppendError::Exists { .. }) => {}
-                    Err(AppendError::Full(_)) if work.is_mixed => work.is_full = true,
+                    Err(AppendError::Full(_)) if progress.is_mixed => progress.is_full = true,
                     Err(error) => return Err(error.into()),
                 }
             }
@@ -416,25 +442,25 @@ impl Replication {
 /// Groups small needles into batches that fit one message. Each large needle is a batch of its own.
 fn batches(names: Vec<Name>) -> Vec<Vec<Name>> {
     let mut batches: Vec<Vec<Name>> = Vec::new();
-    let mut room = 0;
-    let mut places = 0;
+    let mut bytes_left = 0;
+    let mut items_left = 0;
     for name in names {
         let bytes = name.2 as usize;
         if bytes > APPEND_UNARY_BYTES_MAX {
             batches.push(vec![name]);
-            places = 0;
+            items_left = 0;
             continue;
         }
         match batches.last_mut() {
-            Some(batch) if places > 0 && bytes <= room => batch.push(name),
+            Some(batch) if items_left > 0 && bytes <= bytes_left => batch.push(name),
             _ => {
                 batches.push(vec![name]);
-                room = RPC_MESSAGE_BYTES_MAX;
-                places = FILL_BATCH_ITEMS;
+                bytes_left = RPC_MESSAGE_BYTES_MAX;
+                items_left = FILL_BATCH_ITEMS;
             }
         }
-        room = room.saturating_sub(bytes);
-        places -= 1;
+        bytes_left = bytes_left.saturating_sub(bytes);
+        items_left -= 1;
     }
     batches
 }

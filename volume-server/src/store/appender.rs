@@ -14,12 +14,12 @@ use hay_needle::SUPERBLOCK_BYTES;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::draft::{Draft, Rules};
+use super::batch_builder::{Admission, BatchBuilder};
 use super::error::{AppendError, At, DeleteError, StoreError};
-use super::gather::Company;
-use super::queue::{Answers, Control, NewNeedle, Submission, Work};
-use super::rules::{Rule, is_broken};
-use super::upkeep;
+use super::group_commit::GroupCommit;
+use super::housekeeping;
+use super::queue::{AppendResults, Control, NewNeedle, Submission, Work};
+use super::rules::{Rule, is_disabled};
 use super::volume::Volume;
 use crate::limits::ASYNC_SYNC_EVERY;
 
@@ -27,16 +27,16 @@ use crate::limits::ASYNC_SYNC_EVERY;
 pub(crate) fn start(volume: Arc<Volume>) -> io::Result<()> {
     let name = format!("append-{}", volume.id);
     let synced = volume.content.read().end;
-    let is_simulated = volume.shared.disk.takes().is_some();
+    let is_simulated = volume.shared.disk.simulated_latency().is_some();
     let appender = Appender {
         volume,
         synced,
-        company: Company::default(),
-        sync_took: Duration::ZERO,
+        group_commit: GroupCommit::default(),
+        sync_duration: Duration::ZERO,
         dirty_since: None,
     };
     if is_simulated {
-        in_turn(appender);
+        spawn_inline(appender);
         return Ok(());
     }
     std::thread::Builder::new().name(name).spawn(move || appender.run())?;
@@ -44,26 +44,26 @@ pub(crate) fn start(volume: Arc<Volume>) -> io::Result<()> {
 }
 
 /// Runs the appender as a task instead of a thread, so that a simulation can schedule it deterministically.
-/// The sender of a control command executes it itself ([`Volume::take_turn`]), because waiting for it would
+/// The sender of a control command executes it itself ([`Volume::run_inline_appender`]), because waiting for it would
 /// block the only thread.
-fn in_turn(appender: Appender) {
+fn spawn_inline(appender: Appender) {
     let volume = appender.volume.clone();
-    upkeep::zero_ahead_if_due(&volume);
+    housekeeping::zero_ahead_if_due(&volume);
     let appender = Arc::new(Mutex::new(appender));
     // An opened volume only ever has one appender, so this cannot fail.
-    let _ = volume.turn.set(Arc::downgrade(&appender));
-    volume.queue.bell();
+    let _ = volume.run_queued.set(Arc::downgrade(&appender));
+    volume.queue.notifier();
     tokio::spawn(async move {
         loop {
-            let patience = appender.lock().sync_due_in();
-            match patience {
-                None => volume.queue.bell().notified().await,
-                Some(patience) => {
-                    let _ = tokio::time::timeout(patience, volume.queue.bell().notified()).await;
+            let timeout = appender.lock().sync_due_in();
+            match timeout {
+                None => volume.queue.notifier().notified().await,
+                Some(timeout) => {
+                    let _ = tokio::time::timeout(timeout, volume.queue.notifier().notified()).await;
                 }
             }
-            hay_blocking::pass(volume.shared.disk.takes().unwrap_or_default()).await;
-            if appender.lock().turn().is_break() {
+            hay_blocking::simulate_latency(volume.shared.disk.simulated_latency().unwrap_or_default()).await;
+            if appender.lock().run_queued().is_break() {
                 return;
             }
         }
@@ -76,13 +76,13 @@ pub(crate) struct Appender {
     synced: u64,
     /// With async durability: when unsynced data was first seen, on the monotonic clock.
     dirty_since: Option<Duration>,
-    company: Company,
+    group_commit: GroupCommit,
     /// The duration of the last batch's sync.
-    sync_took: Duration,
+    sync_duration: Duration,
 }
 
 /// The callers of one batch, each with the results that it gets if the write succeeds.
-type Callers = Vec<(oneshot::Sender<Answers>, Answers)>;
+type Callers = Vec<(oneshot::Sender<AppendResults>, AppendResults)>;
 
 impl Drop for Appender {
     /// Fails the queued appends, so that a panic in this thread does not look like a slow queue.
@@ -93,10 +93,10 @@ impl Drop for Appender {
         self.volume.queue.close();
         loop {
             match self.volume.queue.take(Some(Duration::ZERO), None) {
-                Work::Append(left) => refuse(left, &self.unwritable()),
+                Work::Append(remaining) => reject_all(remaining, &self.unwritable()),
                 // Dropping the command signals to its sender that the appender is gone.
                 Work::Control(_) => {}
-                Work::Idle | Work::Over => return,
+                Work::Idle | Work::Closed => return,
             }
         }
     }
@@ -104,52 +104,52 @@ impl Drop for Appender {
 
 impl Appender {
     fn run(mut self) {
-        upkeep::zero_ahead_if_due(&self.volume);
+        housekeeping::zero_ahead_if_due(&self.volume);
         loop {
-            let patience = self.sync_due_in();
-            if patience == Some(Duration::ZERO) {
+            let timeout = self.sync_due_in();
+            if timeout == Some(Duration::ZERO) {
                 self.sync_if_dirty();
                 continue;
             }
-            let gather = self.company.gather();
-            let looks = self.company.looks();
-            if looks > 0 {
-                self.company.looked(self.volume.queue.look(looks));
+            let delay = self.group_commit.delay();
+            let polls = self.group_commit.polls();
+            if polls > 0 {
+                self.group_commit.record_poll(self.volume.queue.poll(polls));
             }
-            let work = self.volume.queue.take(patience, gather);
-            if self.carry_out(work).is_break() {
+            let work = self.volume.queue.take(timeout, delay);
+            if self.execute(work).is_break() {
                 return;
             }
         }
     }
 
     /// Processes all queued work without waiting for more. Used in simulations.
-    pub(crate) fn turn(&mut self) -> ControlFlow<()> {
+    pub(crate) fn run_queued(&mut self) -> ControlFlow<()> {
         loop {
             match self.volume.queue.take(Some(Duration::ZERO), None) {
                 Work::Idle if self.sync_due_in() != Some(Duration::ZERO) => return ControlFlow::Continue(()),
-                work => self.carry_out(work)?,
+                work => self.execute(work)?,
             }
         }
     }
 
-    fn carry_out(&mut self, work: Work) -> ControlFlow<()> {
+    fn execute(&mut self, work: Work) -> ControlFlow<()> {
         match work {
             Work::Append(submissions) => self.append(submissions),
             Work::Control(Control::Seal { epoch, done }) => {
                 let volume = self.volume.clone();
                 let _sealing = volume.sealing.lock();
                 let sealed = self.seal(epoch);
-                let is_over = sealed.is_ok();
-                if is_over {
+                let is_finished = sealed.is_ok();
+                if is_finished {
                     // Close the queue before replying, so that the next request finds no appender instead of
                     // one that is exiting.
                     self.volume.queue.close();
                 }
                 // The caller may have cancelled.
                 let _ = done.send(sealed);
-                if is_over {
-                    self.tidy();
+                if is_finished {
+                    self.finish_seal();
                     return ControlFlow::Break(());
                 }
             }
@@ -163,7 +163,7 @@ impl Appender {
                 return ControlFlow::Break(());
             }
             Work::Idle => self.sync_if_dirty(),
-            Work::Over => return ControlFlow::Break(()),
+            Work::Closed => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
     }
@@ -184,38 +184,38 @@ impl Appender {
     fn append(&mut self, submissions: Vec<Submission>) {
         let volume = self.volume.clone();
         // With async durability this batch may have no sync.
-        self.sync_took = Duration::ZERO;
+        self.sync_duration = Duration::ZERO;
         if let Err(error) = volume.writable().and_then(|()| self.raise_epoch(&submissions)) {
-            return refuse(submissions, &error);
+            return reject_all(submissions, &error);
         }
-        let (mut draft, callers) = self.draft(submissions);
-        let outcome = if draft.is_empty() { Ok(()) } else { self.commit(&mut draft) };
-        if outcome.is_ok() && !draft.is_empty() {
-            self.enter(&draft);
+        let (mut builder, callers) = self.builder(submissions);
+        let outcome = if builder.is_empty() { Ok(()) } else { self.commit(&mut builder) };
+        if outcome.is_ok() && !builder.is_empty() {
+            self.add_to_index(&builder);
         }
-        let needles = callers.iter().map(|(_, answers)| answers.len()).sum();
-        self.company.batch(needles, volume.queue.needles(), self.sync_took);
+        let needles = callers.iter().map(|(_, results)| results.len()).sum();
+        self.group_commit.batch(needles, volume.queue.needles(), self.sync_duration);
         let meters = &volume.shared.meters;
-        for (reply, mut answers) in callers {
+        for (reply, mut results) in callers {
             if let Err(error) = &outcome {
-                answers.iter_mut().filter(|a| a.is_ok()).for_each(|a| *a = Err(error.clone()));
+                results.iter_mut().filter(|a| a.is_ok()).for_each(|a| *a = Err(error.clone()));
             }
-            let refused = answers.iter().filter(|a| a.is_err()).count();
-            if refused > 0 {
-                meters.appends_refused.increment(refused as u64);
+            let rejected = results.iter().filter(|a| a.is_err()).count();
+            if rejected > 0 {
+                meters.appends_refused.increment(rejected as u64);
             }
             // If the caller has cancelled, its needle stays stored. A retry uses another cookie.
-            let _ = reply.send(answers);
+            let _ = reply.send(results);
         }
-        upkeep::zero_ahead_if_due(&volume);
-        upkeep::checkpoint_if_due(&volume);
+        housekeeping::zero_ahead_if_due(&volume);
+        housekeeping::checkpoint_if_due(&volume);
     }
 
     /// Persists a higher epoch before the append that carries it, so that lower epochs are still rejected
     /// after a crash.
     fn raise_epoch(&self, submissions: &[Submission]) -> Result<(), AppendError> {
         let highest = submissions.iter().flat_map(|s| &s.needles).map(|n| n.epoch).max().unwrap_or_default();
-        if highest <= self.volume.state.load().epoch || is_broken(Rule::EpochPersisted) {
+        if highest <= self.volume.state.load().epoch || is_disabled(Rule::EpochPersisted) {
             return Ok(());
         }
         self.volume.change_state(|state| state.epoch = state.epoch.max(highest)).map_err(|error| {
@@ -227,15 +227,15 @@ impl Appender {
         })
     }
 
-    fn draft(&self, submissions: Vec<Submission>) -> (Draft, Callers) {
+    fn builder(&self, submissions: Vec<Submission>) -> (BatchBuilder, Callers) {
         let volume = &self.volume;
         let epoch = volume.state.load().epoch;
         let start = volume.content.read().end;
         // A volume that is not zero-filled ahead has its `zeroed_to` below the end.
         let zeroed_to = volume.zero.zeroed_to().max(start);
         // This duplicate check almost never reads the disk, because the hash is not in the index.
-        let has = |key, cookie| {
-            volume.places(key, cookie).map(|places| !places.is_empty()).map_err(|error| {
+        let contains = |key, cookie| {
+            volume.find_slots(key, cookie).map(|found_slots| !found_slots.is_empty()).map_err(|error| {
                 // If it was the index that could not be read, the volume is already unwritable.
                 if volume.writable().is_ok() {
                     volume.fail(&format!("a record could not be read: {error}"));
@@ -244,82 +244,89 @@ impl Appender {
             })
         };
         // Space that is already zero-filled needs no more disk, but the reserve still applies.
-        let has_room_for =
-            |bytes: u64| volume.shared.space.has_room_for((start + bytes).saturating_sub(zeroed_to));
-        let rules = Rules {
+        let has_space_for =
+            |bytes: u64| volume.shared.space.has_space_for((start + bytes).saturating_sub(zeroed_to));
+        let admission = Admission {
             volume: volume.id,
             epoch,
-            has: &has,
+            contains: &contains,
             bytes_max: volume.shared.config.volume_bytes_max,
-            has_room_for: &has_room_for,
+            has_space_for: &has_space_for,
         };
-        let mut draft = Draft::new(volume.seeds, start);
-        draft.reserve(submissions.iter().flat_map(|submission| &submission.needles).map(NewNeedle::length));
+        let mut builder = BatchBuilder::new(volume.seeds, start);
+        builder.reserve(submissions.iter().flat_map(|submission| &submission.needles).map(NewNeedle::length));
         let callers = submissions.into_iter().map(|submission| {
-            let answers = submission.needles.into_iter().map(|needle| draft.add(needle, &rules)).collect();
-            (submission.reply, answers)
+            let results =
+                submission.needles.into_iter().map(|needle| builder.add(needle, &admission)).collect();
+            (submission.reply, results)
         });
         let callers = callers.collect();
-        (draft, callers)
+        (builder, callers)
     }
 
-    fn commit(&mut self, draft: &mut Draft) -> Result<(), AppendError> {
+    fn commit(&mut self, builder: &mut BatchBuilder) -> Result<(), AppendError> {
         let volume = self.volume.clone();
-        let is_there = draft.end() <= volume.zero.zeroed_to();
-        volume.zero.reach(draft.end());
-        let synced = if is_broken(Rule::SyncedLengthTold) { SUPERBLOCK_BYTES as u64 } else { self.synced };
-        draft.close(synced, volume.shared.clock.wall_ms());
-        if is_broken(Rule::CheckpointAfterData) {
-            self.enter(draft);
-            upkeep::checkpoint_now(&volume);
+        let is_preallocated = builder.end() <= volume.zero.zeroed_to();
+        volume.zero.reach(builder.end());
+        let synced =
+            if is_disabled(Rule::SyncedLengthRecorded) { SUPERBLOCK_BYTES as u64 } else { self.synced };
+        builder.close(synced, volume.shared.clock.wall_ms());
+        if is_disabled(Rule::CheckpointAfterData) {
+            self.add_to_index(builder);
+            housekeeping::checkpoint_now(&volume);
         }
         let is_synced = volume.shared.config.durability == Durability::Sync;
         // Combine the write and the sync only in preallocated space, where the disk cannot be full. An error
         // from the combined call does not show whether the write or the sync failed.
-        if is_synced && is_there && !is_broken(Rule::SyncBeforeAnswer) {
-            return self.write_synced(draft);
+        if is_synced && is_preallocated && !is_disabled(Rule::SyncBeforeAck) {
+            return self.write_synced(builder);
         }
-        if let Err(error) = volume.data.write_all_at(&draft.slices(), draft.start()) {
-            return Err(self.write_failed(&error, draft));
+        if let Err(error) = volume.data.write_all_at(&builder.slices(), builder.start()) {
+            return Err(self.write_failed(&error, builder));
         }
         if volume.class == SizeClass::Large {
-            volume.shared.space.take(draft.end() - draft.start());
+            volume.shared.space.take(builder.end() - builder.start());
         }
         if is_synced {
-            self.sync(draft.end())?;
+            self.sync(builder.end())?;
         }
         Ok(())
     }
 
-    fn write_synced(&mut self, draft: &Draft) -> Result<(), AppendError> {
-        let before = self.volume.shared.clock.monotonic();
-        match self.volume.data.write_synced_at(&draft.slices(), draft.start()) {
-            Ok(()) => self.sync_ended(draft.end(), before, Ok(())),
-            Err(SyncedWriteError::Write(error)) => Err(self.write_failed(&error, draft)),
-            Err(SyncedWriteError::Sync(error)) => self.sync_ended(draft.end(), before, Err(error)),
+    fn write_synced(&mut self, builder: &BatchBuilder) -> Result<(), AppendError> {
+        let started_at = self.volume.shared.clock.monotonic();
+        match self.volume.data.write_synced_at(&builder.slices(), builder.start()) {
+            Ok(()) => self.sync_ended(builder.end(), started_at, Ok(())),
+            Err(SyncedWriteError::Write(error)) => Err(self.write_failed(&error, builder)),
+            Err(SyncedWriteError::Sync(error)) => self.sync_ended(builder.end(), started_at, Err(error)),
         }
     }
 
     /// One `fdatasync`.
     fn sync(&mut self, end: u64) -> Result<(), AppendError> {
-        let before = self.volume.shared.clock.monotonic();
-        let synced = if is_broken(Rule::SyncBeforeAnswer) { Ok(()) } else { self.volume.data.sync_data() };
-        self.sync_ended(end, before, synced)
+        let started_at = self.volume.shared.clock.monotonic();
+        let synced = if is_disabled(Rule::SyncBeforeAck) { Ok(()) } else { self.volume.data.sync_data() };
+        self.sync_ended(end, started_at, synced)
     }
 
-    /// Handles the result of a sync that began at `before`. After an error the disk contents are unknown, so
+    /// Handles the result of a sync that began at `started_at`. After an error the disk contents are unknown, so
     /// the volume becomes read-only and the sync is never retried.
-    fn sync_ended(&mut self, end: u64, before: Duration, synced: io::Result<()>) -> Result<(), AppendError> {
+    fn sync_ended(
+        &mut self,
+        end: u64,
+        started_at: Duration,
+        synced: io::Result<()>,
+    ) -> Result<(), AppendError> {
         let meters = &self.volume.shared.meters;
-        self.sync_took = self.volume.shared.clock.monotonic().saturating_sub(before);
-        meters.sync_seconds.record(self.sync_took);
+        self.sync_duration = self.volume.shared.clock.monotonic().saturating_sub(started_at);
+        meters.sync_seconds.record(self.sync_duration);
         meters.syncs.increment(1);
         match synced {
             Ok(()) => {
                 self.synced = end;
                 Ok(())
             }
-            Err(_) if is_broken(Rule::FailedSyncIsFinal) => self.sync(end),
+            Err(_) if is_disabled(Rule::FailedSyncIsFinal) => self.sync(end),
             Err(error) => {
                 self.volume.fail(&format!("a sync failed: {error}"));
                 Err(self.unwritable())
@@ -329,42 +336,42 @@ impl Appender {
 
     /// A full disk is recoverable: the partial write is undone and the volume stays writable. Any other error
     /// makes it read-only.
-    fn write_failed(&self, error: &io::Error, draft: &Draft) -> AppendError {
+    fn write_failed(&self, error: &io::Error, builder: &BatchBuilder) -> AppendError {
         let volume = &self.volume;
         if !is_full(error) {
             volume.fail(&format!("a write failed: {error}"));
             return self.unwritable();
         }
         volume.shared.space.exhausted();
-        if let Err(undo_error) = undo(volume, draft) {
+        if let Err(undo_error) = undo(volume, builder) {
             volume.fail(&format!("a write met a full disk and could not be undone: {undo_error}"));
             return self.unwritable();
         }
-        tracing::warn!(volume = %volume.id, "the disk is full");
+        tracing::warn!(volume = %volume.id, "disk full");
         AppendError::StorageFull
     }
 
     fn delete(&mut self, names: &[(NeedleKey, Cookie)]) -> Result<usize, DeleteError> {
         let volume = self.volume.clone();
         volume.writable()?;
-        let places = volume.to_delete(names)?;
-        if places.is_empty() {
-            return volume.deleted(names, &places);
+        let found_slots = volume.slots_to_delete(names)?;
+        if found_slots.is_empty() {
+            return volume.deleted(names, &found_slots);
         }
-        let mut draft = Draft::new(volume.seeds, volume.content.read().end);
-        places.iter().for_each(|(key, cookie, slot)| draft.delete(*key, *cookie, slot.offset));
-        if draft.end() > volume.shared.config.volume_bytes_max {
+        let mut builder = BatchBuilder::new(volume.seeds, volume.content.read().end);
+        found_slots.iter().for_each(|(key, cookie, slot)| builder.delete(*key, *cookie, slot.offset));
+        if builder.end() > volume.shared.config.volume_bytes_max {
             return Err(AppendError::Full(volume.id).into());
         }
-        if !is_broken(Rule::TombstoneWritten) {
-            self.commit(&mut draft)?;
+        if !is_disabled(Rule::TombstoneWritten) {
+            self.commit(&mut builder)?;
         }
-        volume.forget(&places);
-        volume.content.write().end = draft.end();
-        if volume.content.read().index.is_long(false) {
-            upkeep::checkpoint_now(&volume);
+        volume.remove_entries(&found_slots);
+        volume.content.write().end = builder.end();
+        if volume.content.read().index.has_many_changes(false) {
+            housekeeping::checkpoint_now(&volume);
         }
-        volume.deleted(names, &places)
+        volume.deleted(names, &found_slots)
     }
 
     fn unwritable(&self) -> AppendError {
@@ -372,20 +379,20 @@ impl Appender {
     }
 
     /// Adds the batch to the index, which makes its needles readable.
-    fn enter(&self, draft: &Draft) {
-        let changing = self.volume.changing();
+    fn add_to_index(&self, builder: &BatchBuilder) {
+        let lock_index_changes = self.volume.lock_index_changes();
         let mut content = self.volume.content.write();
-        for entry in &draft.entries {
-            content.index.enter(entry.name, entry.offset, entry.length);
+        for entry in &builder.entries {
+            content.index.insert_stored(entry.name, entry.offset, entry.length);
         }
-        content.end = draft.end();
+        content.end = builder.end();
         drop(content);
-        drop(changing);
+        drop(lock_index_changes);
         let meters = &self.volume.shared.meters;
-        meters.appends.increment(draft.entries.len() as u64);
-        meters.append_bytes.increment(draft.data_bytes);
-        meters.appends_per_sync.record(draft.entries.len() as f64);
-        meters.bytes_per_sync.record((draft.end() - draft.start()) as f64);
+        meters.appends.increment(builder.entries.len() as u64);
+        meters.append_bytes.increment(builder.data_bytes);
+        meters.appends_per_sync.record(builder.entries.len() as f64);
+        meters.bytes_per_sync.record((builder.end() - builder.start()) as f64);
     }
 
     fn sync_if_dirty(&mut self) {
@@ -419,14 +426,14 @@ impl Appender {
 
     /// After a seal, truncates the file, writes a checkpoint and packs the index. May take long on a slow
     /// disk.
-    fn tidy(&self) {
+    fn finish_seal(&self) {
         let volume = &self.volume;
         volume.zero.stop();
         if volume.state.load().read_only.is_none() {
-            upkeep::truncate(volume, volume.content.read().end);
-            upkeep::checkpoint_now(volume);
+            housekeeping::truncate(volume, volume.content.read().end);
+            housekeeping::checkpoint_now(volume);
             if !volume.state.load().filling {
-                upkeep::pack(volume);
+                housekeeping::pack(volume);
                 (volume.shared.config.trim)();
             }
         }
@@ -436,34 +443,34 @@ impl Appender {
         self.volume.queue.close();
         loop {
             match self.volume.queue.take(Some(Duration::ZERO), None) {
-                Work::Append(left) => self.append(left),
+                Work::Append(remaining) => self.append(remaining),
                 Work::Control(Control::Seal { done, .. } | Control::Close { done }) => {
                     let _ = done.send(Err(StoreError::Closed(self.volume.id)));
                 }
                 Work::Control(Control::Delete { done, .. }) => {
                     let _ = done.send(Err(AppendError::Closing.into()));
                 }
-                Work::Idle | Work::Over => break,
+                Work::Idle | Work::Closed => break,
             }
         }
         self.sync_if_dirty();
         self.volume.zero.stop();
         if self.volume.state.load().read_only.is_none() {
-            upkeep::checkpoint_now(&self.volume);
+            housekeeping::checkpoint_now(&self.volume);
         }
         Ok(())
     }
 }
 
 /// Truncates the partial write that a full disk left after the last record.
-fn undo(volume: &Volume, draft: &Draft) -> io::Result<()> {
-    volume.zero.cut_to(draft.start(), || {
-        volume.data.set_len(draft.start())?;
+fn undo(volume: &Volume, builder: &BatchBuilder) -> io::Result<()> {
+    volume.zero.truncate_to(builder.start(), || {
+        volume.data.set_len(builder.start())?;
         volume.data.sync_data()
     })
 }
 
-fn refuse(submissions: Vec<Submission>, error: &AppendError) {
+fn reject_all(submissions: Vec<Submission>, error: &AppendError) {
     for submission in submissions {
         let _ = submission.reply.send(vec![Err(error.clone()); submission.needles.len()]);
     }

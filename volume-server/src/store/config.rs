@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use hay_common::ids::ClusterId;
 use hay_common::limits::{
-    COMPACT_GARBAGE_PERCENT, FREE_SPACE_RESERVE_BYTES, VOLUME_BYTES_MAX, VOLUME_ROOM_BYTES, ZERO_AHEAD_BYTES,
+    COMPACT_GARBAGE_PERCENT, FREE_SPACE_RESERVE_BYTES, PREALLOCATE_BYTES, VOLUME_BYTES_MAX,
+    VOLUME_HEADROOM_BYTES,
 };
 use hay_common::model::Durability;
 
-use crate::limits::{CHECKPOINT_EVERY_BYTES, CHORE_BYTES_PER_S, INDEX_CACHE_BYTES, SCRUB_EVERY};
+use crate::limits::{CHECKPOINT_EVERY_BYTES, INDEX_CACHE_BYTES, MAINTENANCE_BYTES_PER_S, SCRUB_EVERY};
 
 /// Where a server keeps its needle index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -44,15 +45,15 @@ pub struct StoreConfig {
     pub reserve_bytes: u64,
     /// Free space above the reserve that a new volume needs. A copy starts only if it leaves this much for
     /// writers, and stops when half of it is left.
-    pub room_bytes: u64,
+    pub headroom_bytes: u64,
     /// Called after an index shrinks, so that the allocator can return memory to the operating system.
     pub trim: fn(),
     /// A sealed volume is compacted when this percentage of its file is garbage.
     pub compact_garbage_percent: u64,
     /// The interval between scrubs of a volume. Zero scrubs only on request.
     pub scrub_every: Duration,
-    /// The disk rate limit of background jobs. With 0 there is no limit, but jobs still pause between steps.
-    pub chore_bytes_per_s: u64,
+    /// The disk rate limit of compaction and scrubbing. With 0 there is no limit, but they still pause between steps.
+    pub maintenance_bytes_per_s: u64,
     /// Labels that distinguish the gauges of several stores in one process.
     pub gauge_labels: Vec<metrics::Label>,
 }
@@ -64,18 +65,18 @@ impl StoreConfig {
             dir: dir.into(),
             cluster,
             durability: Durability::Sync,
-            zero_ahead_bytes: ZERO_AHEAD_BYTES,
+            zero_ahead_bytes: PREALLOCATE_BYTES,
             checkpoint_every_bytes: CHECKPOINT_EVERY_BYTES,
             volume_bytes_max: VOLUME_BYTES_MAX,
             needle_index: IndexMode::default(),
             index_cache_bytes: INDEX_CACHE_BYTES,
             reserve_bytes: FREE_SPACE_RESERVE_BYTES,
-            room_bytes: VOLUME_ROOM_BYTES,
+            headroom_bytes: VOLUME_HEADROOM_BYTES,
             gauge_labels: Vec::new(),
             trim: || (),
             compact_garbage_percent: COMPACT_GARBAGE_PERCENT,
             scrub_every: SCRUB_EVERY,
-            chore_bytes_per_s: CHORE_BYTES_PER_S,
+            maintenance_bytes_per_s: MAINTENANCE_BYTES_PER_S,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use hay_common::disk::is_full;
 use hay_common::ids::{ClusterId, Epoch, VolumeId};
 
-use super::read::Span;
+use super::span::Span;
 
 /// Why an append failed. The needle is not readable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -14,7 +14,7 @@ pub enum AppendError {
     #[error("volume {0} is not on this server")]
     NoVolume(VolumeId),
     /// The volume has seen a higher epoch.
-    #[error("the append carries epoch {given}, volume {volume} is at {current}: get a new write lease")]
+    #[error("the append has epoch {given}, but volume {volume} is at epoch {current}; get a new write lease")]
     StaleEpoch {
         volume: VolumeId,
         /// The append's epoch.
@@ -23,7 +23,7 @@ pub enum AppendError {
         current: Epoch,
     },
     /// A needle with this key and cookie already exists.
-    #[error("volume {volume} already holds a needle of that key and cookie: draw another cookie")]
+    #[error("volume {volume} already has a needle with this key and cookie; retry with another cookie")]
     Exists { volume: VolumeId },
     #[error("volume {0} is sealed")]
     Sealed(VolumeId),
@@ -34,25 +34,25 @@ pub enum AppendError {
     #[error("volume {0} is full")]
     Full(VolumeId),
     /// The needle exceeds the maximum size.
-    #[error("a needle of {bytes} bytes is over the limit of {max}")]
+    #[error("a needle of {bytes} bytes exceeds the limit of {max}")]
     TooLarge { bytes: usize, max: usize },
     /// The codec number does not fit in a record header.
-    #[error("codec {0} is over the limit of 255")]
+    #[error("codec {0} exceeds the limit of 255")]
     Codec(u32),
     /// Free disk space has fallen to the reserve.
-    #[error("the disk of this volume server is full up to its reserve")]
+    #[error("the volume server's disk is full: only its free-space reserve is left")]
     StorageFull,
     /// The volume's queue is full.
-    #[error("too many appends wait for volume {0}")]
+    #[error("too many appends are queued for volume {0}; retry later")]
     Overloaded(VolumeId),
     /// The server is shutting down.
     #[error("this volume server is shutting down")]
     Closing,
     /// The volume is replicated, and no master has confirmed this replica since startup.
-    #[error("volume {0} is not confirmed by a master yet; another volume takes the append")]
+    #[error("volume {0} is not confirmed by a master yet; retry on another volume")]
     Unconfirmed(VolumeId),
     /// The volume is being copied to this server.
-    #[error("volume {0} is being filled on this server")]
+    #[error("volume {0} is being copied to this server")]
     Filling(VolumeId),
     /// Another replica failed an append, so appends are stopped while the masters seal the volume.
     #[error("volume {volume} is read-only: {reason}")]
@@ -62,7 +62,7 @@ pub enum AppendError {
         reason: String,
     },
     /// Another replica rejected only this needle.
-    #[error("a replica of volume {volume} refused the needle: {reason}")]
+    #[error("a replica of volume {volume} rejected the needle: {reason}")]
     ReplicaRefused { volume: VolumeId, reason: String },
 }
 
@@ -71,21 +71,19 @@ pub enum AppendError {
 pub enum ReadError {
     #[error("volume {0} is not on this server")]
     NoVolume(VolumeId),
-    #[error("volume {0} holds no such needle")]
+    #[error("needle not found in volume {0}")]
     Absent(VolumeId),
     /// The needle is not in the index, but the volume has lost records with unknown names.
-    #[error(
-        "volume {0} holds no such needle that can be read; some of its records can't be: it may be one of them"
-    )]
+    #[error("needle not found in volume {0}, but it may be among the volume's unreadable records")]
     Lost(VolumeId),
     /// The needle is missing or corrupt here, but this replica may be incomplete or stale. The caller must
     /// try another.
     #[error(
-        "volume {0} has no such needle here that can be read, and this replica is not confirmed: ask another"
+        "the needle is missing or unreadable in this unconfirmed replica of volume {0}; try another replica"
     )]
     Unconfirmed(VolumeId),
     /// The stored bytes fail verification.
-    #[error("the needle at offset {offset} of volume {volume} is damaged: {reason}")]
+    #[error("the needle at offset {offset} of volume {volume} is corrupt: {reason}")]
     Corrupt {
         volume: VolumeId,
         /// The offset of the needle's record.
@@ -93,16 +91,16 @@ pub enum ReadError {
         reason: String,
     },
     /// The requested range extends beyond the needle.
-    #[error("{} in a needle of {length}", span.wanted())]
+    #[error("{span} is outside a needle of {length} bytes")]
     OutOfRange {
         span: Span,
         /// The needle's data length.
         length: u32,
     },
     /// The volume cannot be opened.
-    #[error("volume {volume} can't be opened on this server: {reason}")]
+    #[error("volume {volume} cannot be opened on this server: {reason}")]
     Broken { volume: VolumeId, reason: String },
-    #[error("volume {volume} could not be read at offset {offset}")]
+    #[error("cannot read volume {volume} at offset {offset}")]
     Io {
         volume: VolumeId,
         offset: u64,
@@ -121,11 +119,11 @@ pub enum DeleteError {
     #[error(transparent)]
     Refused(#[from] AppendError),
     /// The volume cannot be opened.
-    #[error("volume {volume} can't be opened on this server: {reason}")]
+    #[error("volume {volume} cannot be opened on this server: {reason}")]
     Broken { volume: VolumeId, reason: String },
     /// Some needles were not found, and the volume has lost records with unknown names.
     #[error(
-        "{deleted} needles of volume {volume} are deleted, the others were not found; they may be among records that can't be read"
+        "deleted {deleted} needles of volume {volume}; the others were not found, and may be among its unreadable records"
     )]
     Lost {
         volume: VolumeId,
@@ -133,7 +131,7 @@ pub enum DeleteError {
         deleted: usize,
     },
     /// Reading the records or writing the journal failed.
-    #[error("needles of volume {volume} could not be deleted")]
+    #[error("cannot delete needles of volume {volume}")]
     Io {
         volume: VolumeId,
         #[source]
@@ -148,21 +146,19 @@ pub enum StoreError {
     #[error("{0} is in use by another process")]
     InUse(PathBuf),
     /// The directory belongs to another cluster.
-    #[error(
-        "{dir} belongs to cluster {found}, this server to {own}: give this server a directory of its own"
-    )]
+    #[error("{dir} belongs to cluster {found}, but this server belongs to {expected}; use another directory")]
     ForeignCluster {
         dir: PathBuf,
         /// The directory's cluster.
         found: ClusterId,
         /// This server's cluster.
-        own: ClusterId,
+        expected: ClusterId,
     },
     /// A required file is missing.
-    #[error("{what} is missing in {dir}: {remedy}")]
+    #[error("{file} is missing in {dir}; {remedy}")]
     Missing {
         dir: PathBuf,
-        what: String,
+        file: String,
         /// What the operator should do.
         remedy: &'static str,
     },
@@ -171,27 +167,26 @@ pub enum StoreError {
     Unusable { path: PathBuf, reason: String },
     /// The volume exists with another size class.
     #[error("volume {0} exists with another size class")]
-    ClassDiffers(VolumeId),
+    ClassMismatch(VolumeId),
     #[error("volume {0} is not on this server")]
     NoVolume(VolumeId),
     /// The local volume cannot be the target of this fill.
-    #[error("volume {volume} can't be filled on this server: {reason}")]
+    #[error("cannot copy volume {volume} to this server: {reason}")]
     NotFillable { volume: VolumeId, reason: String },
     /// A fill cannot be cancelled because the volume cannot be opened. The next startup may find it still
     /// marked as filling.
     #[error(
-        "the fill of volume {volume} can't be given up, for the volume can't be opened on this server: {reason}"
+        "cannot cancel the copy of volume {volume}, because the volume cannot be opened on this server: {reason}"
     )]
-    NotGivenUp { volume: VolumeId, reason: String },
+    NotCancelled { volume: VolumeId, reason: String },
     /// The disk lacks space for the rest of the volume.
     #[error(
-        "there is no room for volume {volume}: {lacking} bytes are still to come, and the disk has {spare} above its \
-         free-space reserve, some of which are left to writers"
+        "not enough free space for volume {volume}: it needs {needed} more bytes, and the disk has {spare} above its free-space reserve, part of which is kept for writers"
     )]
-    NoRoom {
+    InsufficientSpace {
         volume: VolumeId,
         /// Bytes still to be written.
-        lacking: u64,
+        needed: u64,
         /// Free bytes above the reserve.
         spare: u64,
     },
@@ -208,16 +203,16 @@ pub enum StoreError {
 
 impl StoreError {
     /// Whether the cause is a lack of disk space.
-    pub fn is_want_of_room(&self) -> bool {
+    pub fn is_out_of_space(&self) -> bool {
         match self {
-            Self::NoRoom { .. } => true,
+            Self::InsufficientSpace { .. } => true,
             Self::Io { source, .. } => is_full(source),
             _ => false,
         }
     }
 
     /// Formats the error with its cause.
-    pub fn in_words(&self) -> String {
+    pub fn full_message(&self) -> String {
         let cause = std::error::Error::source(self).map(|cause| format!(": {cause}")).unwrap_or_default();
         format!("{self}{cause}")
     }
@@ -233,42 +228,42 @@ pub enum CompactError {
     #[error("volume {0} is not sealed on this server")]
     NotSealed(VolumeId),
     /// A rebuild of the volume is running, or an earlier rewrite left files that startup could not resolve.
-    #[error("another copy of volume {0} is being written on this server")]
-    InTheWay(VolumeId),
+    #[error("another rewrite of volume {0} is in progress on this server")]
+    RewriteInProgress(VolumeId),
     /// The compaction was cancelled by a master command or by shutdown.
-    #[error("it was given up for what the masters want of the volume")]
-    GivenUp,
+    #[error("the compaction was cancelled by a master command or by shutdown")]
+    Cancelled,
     /// The volume has more corruption than a compaction repairs.
-    #[error("too much of volume {0} can't be read: repair it")]
+    #[error("volume {0} has too much corruption to be compacted; run `hay volume repair {0}`")]
     TooMuchDamage(VolumeId),
     /// An unreadable range of the old file may hold unknown needles.
     #[error(
-        "places of volume {0} can't be read, and it is not known whose needles stood there: repair it; the old file stays for that"
+        "volume {0} has unreadable ranges that may hold unknown needles, so the old file is kept; run `hay volume repair {0}`"
     )]
     Lost(VolumeId),
     /// The new file failed verification, so the disk or the memory is faulty.
-    #[error("what was written of volume {0} was read back otherwise")]
-    ReadBack(VolumeId),
+    #[error("the compacted file of volume {0} failed verification; check the disk and the memory")]
+    VerificationFailed(VolumeId),
     /// The new file would lose a live needle or restore a deleted one.
     #[error(
-        "the compacted file of volume {0} would not hold the same needles; the next start reads the old one anew"
+        "the compacted file of volume {0} does not hold the same needles as the old file, which is kept; restart the server to reload it"
     )]
-    Differs(VolumeId),
+    IndexMismatch(VolumeId),
     /// The deletion journal is corrupt, and the index cannot substitute for it.
     #[error(
-        "not all deletions of volume {0} can be read: `hay volume repair` brings a whole copy; the old file stays"
+        "the deletion journal of volume {0} is corrupt, so the old file is kept; run `hay volume repair {0}`"
     )]
     Tombstones(VolumeId),
     /// The disk failed during the switch to the new file.
     #[error("volume {volume} is read-only: {reason}")]
-    Stranded { volume: VolumeId, reason: String },
+    SwitchFailed { volume: VolumeId, reason: String },
 }
 
 impl CompactError {
     /// Formats the error with its cause.
-    pub fn in_words(&self) -> String {
+    pub fn full_message(&self) -> String {
         match self {
-            Self::Store(error) => error.in_words(),
+            Self::Store(error) => error.full_message(),
             error => error.to_string(),
         }
     }

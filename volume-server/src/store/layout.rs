@@ -25,8 +25,8 @@ use hay_common::random::Random;
 
 use super::error::{At, StoreError};
 
-const NODE_HEAD: &str = "haystore volume server 1";
-const INVENTORY_HEAD: &str = "haystore volumes 1";
+const NODE_HEADER: &str = "haystore volume server 1";
+const INVENTORY_HEADER: &str = "haystore volumes 1";
 /// Enough for the inventory or the heat of `VOLUMES_MAX` volumes.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
@@ -48,7 +48,7 @@ impl VolumePaths {
     }
 
     /// The paths of a replacement, until it is renamed into place.
-    pub fn anew(dir: &Path, volume: VolumeId) -> Self {
+    pub fn rewrite(dir: &Path, volume: VolumeId) -> Self {
         Self::with_stem(dir, format!("{:08}.anew", volume.0))
     }
 
@@ -72,8 +72,8 @@ impl VolumePaths {
     }
 
     pub fn torn(&self, offset: u64, attempt: u32) -> PathBuf {
-        let again = if attempt == 0 { String::new() } else { format!("-{attempt}") };
-        self.dir.join(format!("{}.torn-{offset}{again}", self.stem))
+        let suffix = if attempt == 0 { String::new() } else { format!("-{attempt}") };
+        self.dir.join(format!("{}.torn-{offset}{suffix}", self.stem))
     }
 
     /// The path under which the old data is kept when incarnation `by` replaces it.
@@ -89,16 +89,16 @@ pub(crate) fn read_file(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Res
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(e),
     };
-    whole_file(file.as_ref(), bytes_max).map(Some)
+    read_all(file.as_ref(), bytes_max).map(Some)
 }
 
 /// Reads all of an open file.
-pub(crate) fn whole_file(file: &dyn DiskFile, bytes_max: u64) -> io::Result<Vec<u8>> {
+pub(crate) fn read_all(file: &dyn DiskFile, bytes_max: u64) -> io::Result<Vec<u8>> {
     let len = file.len()?;
     if len > bytes_max {
         return Err(io::Error::new(
             io::ErrorKind::FileTooLarge,
-            format!("{len} bytes are over the limit of {bytes_max}"),
+            format!("the file has {len} bytes, which exceeds the limit of {bytes_max}"),
         ));
     }
     let mut bytes = vec![0; len as usize];
@@ -106,32 +106,32 @@ pub(crate) fn whole_file(file: &dyn DiskFile, bytes_max: u64) -> io::Result<Vec<
     Ok(bytes)
 }
 
-const SUM: &str = "crc32c ";
+const CHECKSUM_PREFIX: &str = "crc32c ";
 
 /// Reads a text file, then verifies and strips the checksum in its last line.
 pub(super) fn text_file(disk: &dyn Disk, path: &Path) -> Result<Option<String>, StoreError> {
     let Some(bytes) = read_file(disk, path, FILE_BYTES_MAX).at(path)? else { return Ok(None) };
     let body = String::from_utf8(bytes).ok().and_then(|mut text| {
-        let (body, _) = text.rsplit_once(SUM)?;
+        let (body, _) = text.rsplit_once(CHECKSUM_PREFIX)?;
         // Compare the text, so that even another spelling of the same number counts as corruption.
-        let is_whole = text == summed(body);
+        let is_intact = text == with_checksum(body);
         let len = body.len();
         text.truncate(len);
-        is_whole.then_some(text)
+        is_intact.then_some(text)
     });
     body.map(Some).ok_or_else(|| StoreError::Unusable {
         path: path.to_owned(),
-        reason: "it is damaged, or from before the first release".to_owned(),
+        reason: "the file is corrupt or has a pre-release format".to_owned(),
     })
 }
 
 /// Appends the checksum line.
-fn summed(body: &str) -> String {
-    format!("{body}{SUM}{:08x}\n", crc32c::crc32c(body.as_bytes()))
+fn with_checksum(body: &str) -> String {
+    format!("{body}{CHECKSUM_PREFIX}{:08x}\n", crc32c::crc32c(body.as_bytes()))
 }
 
 pub(super) fn publish_text(disk: &dyn Disk, path: &Path, body: &str) -> Result<(), StoreError> {
-    atomic_publish(disk, path, summed(body).as_bytes()).at(path)
+    atomic_publish(disk, path, with_checksum(body).as_bytes()).at(path)
 }
 
 /// Reads the server id and cluster id. Returns `None` if there is no node file.
@@ -140,12 +140,12 @@ pub(crate) fn identity(disk: &dyn Disk, dir: &Path) -> Result<Option<(NodeId, Cl
     let Some(text) = text_file(disk, &path)? else { return Ok(None) };
     let unusable = |reason: &str| StoreError::Unusable { path: path.clone(), reason: reason.to_owned() };
     let mut lines = text.lines();
-    if lines.next() != Some(NODE_HEAD) {
-        return Err(unusable("it is not a node file of this version"));
+    if lines.next() != Some(NODE_HEADER) {
+        return Err(unusable("not a node file of a supported version"));
     }
     let node = lines.next().and_then(|l| l.strip_prefix("node ")).and_then(|t| t.parse().ok());
     let cluster = lines.next().and_then(|l| l.strip_prefix("cluster ")).and_then(|t| t.parse().ok());
-    node.zip(cluster).map(Some).ok_or_else(|| unusable("it is damaged"))
+    node.zip(cluster).map(Some).ok_or_else(|| unusable("the file is corrupt"))
 }
 
 /// Returns the server's id, creating it at the first startup. Fails if the directory belongs to another
@@ -153,29 +153,34 @@ pub(crate) fn identity(disk: &dyn Disk, dir: &Path) -> Result<Option<(NodeId, Cl
 pub(crate) fn node(
     disk: &dyn Disk,
     dir: &Path,
-    own: ClusterId,
+    expected: ClusterId,
     random: &dyn Random,
 ) -> Result<NodeId, StoreError> {
     match identity(disk, dir)? {
-        None => new_node(disk, dir, own, random),
-        Some((node, found)) if found == own => Ok(node),
-        Some((_, found)) => Err(StoreError::ForeignCluster { dir: dir.to_owned(), found, own }),
+        None => new_node(disk, dir, expected, random),
+        Some((node, found)) if found == expected => Ok(node),
+        Some((_, found)) => Err(StoreError::ForeignCluster { dir: dir.to_owned(), found, expected }),
     }
 }
 
-fn new_node(disk: &dyn Disk, dir: &Path, own: ClusterId, random: &dyn Random) -> Result<NodeId, StoreError> {
+fn new_node(
+    disk: &dyn Disk,
+    dir: &Path,
+    expected: ClusterId,
+    random: &dyn Random,
+) -> Result<NodeId, StoreError> {
     if data_files(disk, dir)?.next().is_some() {
         return Err(StoreError::Missing {
             dir: dir.to_owned(),
-            what: "the node file".to_owned(),
-            remedy: "the volumes there belong to a server whose identity is lost; restore the file `node`",
+            file: "the node file".to_owned(),
+            remedy: "restore the file `node`, which identifies the server that owns these volumes",
         });
     }
     // Write the inventory first, so that a node file without an inventory always means that the inventory was
     // lost.
     write_inventory(disk, dir, &BTreeSet::new())?;
     let node = NodeId::from_random(random.u128());
-    publish_text(disk, &dir.join("node"), &format!("{NODE_HEAD}\nnode {node}\ncluster {own}\n"))?;
+    publish_text(disk, &dir.join("node"), &format!("{NODE_HEADER}\nnode {node}\ncluster {expected}\n"))?;
     Ok(node)
 }
 
@@ -192,13 +197,13 @@ pub(crate) fn data_files(
 }
 
 /// The volumes that have `.anew` files.
-pub(crate) fn anew(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>, StoreError> {
+pub(crate) fn rewrites(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>, StoreError> {
     let names = disk.read_dir(dir).at(dir)?;
     let volume = |name: PathBuf| {
-        let (stem, ending) = name.to_str()?.split_once(".anew.")?;
-        let ending = ending.trim_end_matches(".new");
-        let is_one = ["vol", "state", "checkpoint", "tombstones"].contains(&ending);
-        if is_one { stem.parse().ok().map(VolumeId) } else { None }
+        let (stem, extension) = name.to_str()?.split_once(".anew.")?;
+        let extension = extension.trim_end_matches(".new");
+        let is_known = ["vol", "state", "checkpoint", "tombstones"].contains(&extension);
+        if is_known { stem.parse().ok().map(VolumeId) } else { None }
     };
     Ok(names.into_iter().filter_map(volume).collect())
 }
@@ -218,17 +223,16 @@ pub(crate) fn inventory(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId
     let path = dir.join("inventory");
     let missing = || StoreError::Missing {
         dir: dir.to_owned(),
-        what: "the inventory of volumes".to_owned(),
-        remedy: "was the directory emptied? Restore it, start with a new directory, or have `hay fsck --repair` make one of the \
-                 volumes that are there",
+        file: "the inventory of volumes".to_owned(),
+        remedy: "restore it, start with a new directory, or recreate it from the existing volumes with `hay fsck --repair`",
     };
     let text = text_file(disk, &path)?.ok_or_else(missing)?;
     let unusable = |reason: &str| StoreError::Unusable { path: path.clone(), reason: reason.to_owned() };
     let mut lines = text.lines();
-    if lines.next() != Some(INVENTORY_HEAD) {
-        return Err(unusable("it is not an inventory of this version"));
+    if lines.next() != Some(INVENTORY_HEADER) {
+        return Err(unusable("not an inventory of a supported version"));
     }
-    lines.map(|l| l.parse().map(VolumeId).map_err(|_| unusable("it names no volume"))).collect()
+    lines.map(|l| l.parse().map(VolumeId).map_err(|_| unusable("a line is not a volume id"))).collect()
 }
 
 /// Replaces the inventory.
@@ -237,7 +241,7 @@ pub(crate) fn write_inventory(
     dir: &Path,
     volumes: &BTreeSet<VolumeId>,
 ) -> Result<(), StoreError> {
-    let mut text = format!("{INVENTORY_HEAD}\n");
+    let mut text = format!("{INVENTORY_HEADER}\n");
     for volume in volumes {
         text.push_str(&format!("{volume}\n"));
     }

@@ -3,7 +3,7 @@
 use metrics::{Counter, Histogram, counter, histogram};
 
 /// Metric handles, looked up once so that an append does not search the registry.
-pub(crate) struct Meters {
+pub(crate) struct StoreMetrics {
     pub appends: Counter,
     pub append_bytes: Counter,
     pub appends_refused: Counter,
@@ -28,7 +28,7 @@ pub(crate) struct Meters {
     pub compaction_freed_bytes: Counter,
 }
 
-impl Meters {
+impl StoreMetrics {
     pub fn new() -> Self {
         Self {
             appends: counter!("hay_volume_appends_total"),

@@ -1,31 +1,33 @@
 //! The store: all volumes in one server's directory.
 
 mod appender;
+mod batch_builder;
 pub mod check;
 mod compact;
 mod config;
-mod draft;
 mod error;
-mod figures;
 mod fill;
-mod gather;
+mod group_commit;
+mod housekeeping;
 mod index;
+mod index_db;
 mod layout;
-mod looks;
+mod lookup;
 mod meters;
 mod names;
 mod parts;
 mod queue;
 mod read;
+mod read_polling;
 mod rebuild;
 mod recover;
 mod remove;
-mod rows;
 pub(crate) mod rules;
 mod scrub;
 mod space;
+mod span;
+mod stats;
 mod tombstones;
-mod upkeep;
 mod volume;
 mod zero;
 
@@ -43,32 +45,32 @@ use hay_needle::{RowKeys, State, Superblock};
 use parking_lot::{Mutex, RwLock};
 use tokio::task::JoinHandle;
 
-pub use compact::{Compacted, Lacking, Next};
+pub use compact::{CompactionStep, MissingNeedles, Next};
 pub use config::{IndexMode, StoreConfig};
 pub use error::{AppendError, CompactError, DeleteError, ReadError, StoreError};
-pub use figures::{Figures, Held};
-pub use fill::Begun;
+pub use fill::FillStart;
 pub use names::{Name, Names};
 pub use parts::NeedleParts;
-pub use queue::{Answers, NewNeedle};
-pub use read::{Located, Needle, Span};
+pub use queue::{AppendResults, NewNeedle};
+pub use read::{Located, Needle};
 pub use recover::BrokenVolume;
-pub use scrub::{Pass, Scrubbed};
+pub use scrub::{ScrubPass, ScrubStep};
+pub use span::Span;
+pub use stats::{StoreStats, VolumeTotals};
 pub use volume::VolumeInfo;
 
 use compact::Compaction;
 use error::At;
+use index_db::IndexDb;
 use layout::VolumePaths;
 use queue::Control;
 use recover::Opened;
-use rows::Rows;
-use rules::{Rule, is_broken};
+use rules::{Rule, is_disabled};
 use space::FreeSpace;
 use volume::{Shared, Volume};
 
 /// The operator warning about a kept `.replaced` file, whose space is never reclaimed automatically.
-const KEPT: &str = "the file from before it was written anew is kept, since the new one may lack needles; \
-                    remove it when none is missed";
+const REPLACED_FILE_WARNING: &str = "the data file from before a rewrite is kept, because the new file may be missing needles; remove it once you have checked that nothing is lost";
 
 /// All volumes of one directory, which stays locked against other processes while the store is open.
 pub struct Store {
@@ -85,7 +87,7 @@ pub struct Store {
     replaced: Mutex<Vec<Arc<Volume>>>,
     /// Volumes with `.anew` files that could not be resolved, and the reason. Those files stay untouched
     /// until the next startup.
-    unsettled: RwLock<BTreeMap<VolumeId, String>>,
+    unresolved_rewrites: RwLock<BTreeMap<VolumeId, String>>,
     /// The `.replaced` files found at startup, which are kept for the operator.
     kept: BTreeMap<VolumeId, PathBuf>,
     random: SharedRandom,
@@ -100,8 +102,8 @@ impl Drop for Store {
     fn drop(&mut self) {
         let volumes = self.volumes.get_mut().values().chain(self.rebuilds.get_mut().values());
         volumes.for_each(|volume| volume.queue.close());
-        if let Some(rows) = &self.shared.rows {
-            rows.close();
+        if let Some(index_db) = &self.shared.index_db {
+            index_db.close();
         }
     }
 }
@@ -125,20 +127,20 @@ impl Store {
         })?;
         // A killed process may have left renames that are visible but not durable. Sync them before relying
         // on them.
-        if !is_broken(Rule::NamesSyncedAtStart) {
+        if !is_disabled(Rule::RenamesSyncedAtStart) {
             disk.sync_dir(&dir).at(&dir)?;
         }
         let node = layout::node(disk.as_ref(), &dir, config.cluster, random.as_ref())?;
         let space = FreeSpace::new(disk.clone(), dir.clone(), config.reserve_bytes).at(&dir)?;
-        let unsettled = rebuild::settle(disk.as_ref(), &dir)?;
-        let rows = Rows::open(&config, &disk)?;
-        let shared = Arc::new(Shared::new(config, disk, clock, space, rows));
+        let unresolved_rewrites = rebuild::resolve_rewrites(disk.as_ref(), &dir)?;
+        let index_db = IndexDb::open(&config, &disk)?;
+        let shared = Arc::new(Shared::new(config, disk, clock, space, index_db));
         let kept = layout::replaced(shared.disk.as_ref(), &dir)?;
         for (volume, file) in &kept {
-            tracing::warn!(%volume, file = %file.display(), "{KEPT}");
+            tracing::warn!(%volume, file = %file.display(), "{REPLACED_FILE_WARNING}");
         }
-        let (volumes, broken) = open_all(&shared, &unsettled)?;
-        forget_old_rows(&shared, &volumes, &broken);
+        let (volumes, broken) = open_all(&shared, &unresolved_rewrites)?;
+        delete_stale_index_rows(&shared, &volumes, &broken);
         // Sealed volumes' indexes were loaded unpacked and then packed, so return the difference.
         (shared.config.trim)();
         Ok(Self {
@@ -149,7 +151,7 @@ impl Store {
             rebuilds: RwLock::default(),
             compaction: Mutex::default(),
             replaced: Mutex::default(),
-            unsettled: RwLock::new(unsettled),
+            unresolved_rewrites: RwLock::new(unresolved_rewrites),
             kept,
             random,
             creation: Mutex::new(()),
@@ -187,10 +189,10 @@ impl Store {
         class: SizeClass,
         members: &[NodeId],
     ) -> Result<(), StoreError> {
-        self.make(id, epoch, class, members, false)
+        self.create_volume(id, epoch, class, members, false)
     }
 
-    fn make(
+    fn create_volume(
         &self,
         id: VolumeId,
         epoch: Epoch,
@@ -198,14 +200,14 @@ impl Store {
         members: &[NodeId],
         filling: bool,
     ) -> Result<(), StoreError> {
-        let _one_at_a_time = self.creation.lock();
+        let _guard = self.creation.lock();
         let paths = VolumePaths::new(&self.shared.config.dir, id);
         if let Some(broken) = self.broken.read().get(&id) {
             return Err(StoreError::Unusable { path: paths.data, reason: broken.reason.clone() });
         }
         if let Some(volume) = self.volume(id) {
             if volume.class != class {
-                return Err(StoreError::ClassDiffers(id));
+                return Err(StoreError::ClassMismatch(id));
             }
             let raised = volume.change_state(|state| {
                 // Keep the members of a later epoch.
@@ -216,7 +218,7 @@ impl Store {
             });
             return raised.at(&paths.state);
         }
-        if let Some(reason) = self.unsettled.read().get(&id) {
+        if let Some(reason) = self.unresolved_rewrites.read().get(&id) {
             // Those files may be all that is left of the volume, and a startup would take them for leftovers
             // of the new one.
             return Err(StoreError::Unusable { path: paths.data, reason: reason.clone() });
@@ -226,7 +228,7 @@ impl Store {
             self.remove_files(&paths, Vec::new())?;
         }
         // Overwrite any files from an earlier attempt. They were never opened, so they hold no needles.
-        self.write_first(&paths, id, epoch, class, members, filling)?;
+        self.write_initial_files(&paths, id, epoch, class, members, filling)?;
         let disk = self.shared.disk.as_ref();
         let mut inventory = layout::inventory(disk, &self.shared.config.dir)?;
         inventory.insert(id);
@@ -243,7 +245,7 @@ impl Store {
 
     /// Writes a new volume's state file, then its superblock. A state file alone is harmless. A data file
     /// alone would be a replica that knows no other members, and would acknowledge unreplicated appends.
-    fn write_first(
+    fn write_initial_files(
         &self,
         paths: &VolumePaths,
         id: VolumeId,
@@ -254,11 +256,15 @@ impl Store {
     ) -> Result<(), StoreError> {
         let disk = self.shared.disk.as_ref();
         let incarnation = Incarnation::from_random(self.random.u128());
-        let (cluster, made_ms) = (self.shared.config.cluster, self.shared.clock.wall_ms());
-        let block = Superblock { cluster, volume: id, incarnation, epoch, class, made_ms };
+        let (cluster, created_ms) = (self.shared.config.cluster, self.shared.clock.wall_ms());
+        let block = Superblock { cluster, volume: id, incarnation, epoch, class, created_ms };
         // A volume created for a fill starts as incomplete, because the fill may be cancelled.
-        let state =
-            State { members: members.to_vec(), filling, incomplete: filling, ..recover::first_state(&block) };
+        let state = State {
+            members: members.to_vec(),
+            filling,
+            incomplete: filling,
+            ..recover::initial_state(&block)
+        };
         atomic_publish(disk, &paths.state, &state.encode()).at(&paths.state)?;
         atomic_publish(disk, &paths.data, &block.encode()).at(&paths.data)
     }
@@ -271,7 +277,7 @@ impl Store {
         let volume = self.volume(id).ok_or(StoreError::NoVolume(id))?;
         let (done, sealed) = mpsc::sync_channel(1);
         if volume.queue.control(Control::Seal { epoch, done }).is_ok() {
-            volume.take_turn();
+            volume.run_inline_appender();
             return sealed.recv().unwrap_or(Err(StoreError::Closed(id)));
         }
         // There is no appender: the volume is already sealed, or closed.
@@ -296,7 +302,7 @@ impl Store {
 
     /// Appends needles to one volume and returns a result for each, in order. Success means that the needle
     /// is stored with the configured durability.
-    pub async fn append(&self, id: VolumeId, needles: Vec<NewNeedle>) -> Answers {
+    pub async fn append(&self, id: VolumeId, needles: Vec<NewNeedle>) -> AppendResults {
         let count = needles.len();
         let submitted = match self.volume(id) {
             Some(volume) if volume.state.load().filling => Err(AppendError::Filling(id)),
@@ -305,7 +311,7 @@ impl Store {
         };
         match submitted {
             // The appender always replies, unless the server is shutting down.
-            Ok(answers) => answers.await.unwrap_or_else(|_| vec![Err(AppendError::Closing); count]),
+            Ok(results) => results.await.unwrap_or_else(|_| vec![Err(AppendError::Closing); count]),
             Err(error) => vec![Err(error); count],
         }
     }
@@ -318,7 +324,7 @@ impl Store {
         if epoch < current {
             return Err(AppendError::StaleEpoch { volume: id, given: epoch, current });
         }
-        if !self.has_room() {
+        if !self.has_free_space() {
             return Err(AppendError::StorageFull);
         }
         Ok(())
@@ -336,7 +342,7 @@ impl Store {
     /// error.
     pub async fn locate(&self, id: VolumeId, key: NeedleKey, cookie: Cookie) -> Result<Located, ReadError> {
         let volume = self.readable(id)?;
-        match volume.known(key, cookie) {
+        match volume.in_memory_candidates(key, cookie) {
             Some(slots) => Located::new(volume, (key, cookie), slots),
             // Box the rare path, because a future is as large as its largest state and gets moved.
             None => Box::pin(volume.locate(key, cookie)).await,
@@ -352,13 +358,15 @@ impl Store {
 
     /// Returns all open volumes, sorted by id.
     pub fn infos(&self) -> Vec<VolumeInfo> {
-        let unsettled = self.unsettled.read();
+        let unresolved_rewrites = self.unresolved_rewrites.read();
         let mut infos: Vec<_> = self.volumes.read().values().map(|volume| volume.info()).collect();
         for info in &mut infos {
-            let kept = || self.kept.get(&info.id).map(|file| format!("{KEPT}: {}", file.display()));
+            let kept =
+                || self.kept.get(&info.id).map(|file| format!("{REPLACED_FILE_WARNING}: {}", file.display()));
             // The note about a kept file must not hide a real problem with the volume.
-            let is_well = info.read_only.is_none() && !info.damaged;
-            info.fill_problem = unsettled.get(&info.id).cloned().or_else(|| kept().filter(|_| is_well));
+            let is_healthy = info.read_only.is_none() && !info.damaged;
+            info.fill_problem =
+                unresolved_rewrites.get(&info.id).cloned().or_else(|| kept().filter(|_| is_healthy));
         }
         for (id, new) in &*self.rebuilds.read() {
             match infos.iter_mut().find(|info| info.id == *id) {
@@ -381,26 +389,26 @@ impl Store {
         let space = self.shared.space.get();
         // After an index database failure nothing can be written, so report no free space to keep new volumes
         // away.
-        let has_failed = self.shared.rows.as_ref().is_some_and(|rows| rows.failure().is_some());
+        let has_failed = self.shared.index_db.as_ref().is_some_and(|index_db| index_db.failure().is_some());
         if has_failed { Space { free: 0, ..space } } else { space }
     }
 
     /// Whether free space is at or above the reserve.
-    pub fn has_room(&self) -> bool {
-        self.shared.space.has_room_for(0)
+    pub fn has_free_space(&self) -> bool {
+        self.shared.space.has_space_for(0)
     }
 
     /// Closes replaced files that have no more readers, and refreshes the free space. Blocks.
     pub fn refresh_space(&self) {
-        let unread = |volume: &mut Arc<Volume>| Arc::strong_count(volume) == 1;
-        let closed: Vec<_> = self.replaced.lock().extract_if(.., unread).collect();
+        let is_unused = |volume: &mut Arc<Volume>| Arc::strong_count(volume) == 1;
+        let closed: Vec<_> = self.replaced.lock().extract_if(.., is_unused).collect();
         if !closed.is_empty() {
-            closed.into_iter().for_each(|volume| volume.forget_rows());
+            closed.into_iter().for_each(|volume| volume.delete_index_rows());
             // Their indexes were freed too.
             (self.shared.config.trim)();
         }
         if let Err(error) = self.shared.space.refresh() {
-            tracing::warn!(%error, dir = %self.shared.config.dir.display(), "free space is not known");
+            tracing::warn!(%error, dir = %self.shared.config.dir.display(), "cannot query free space");
         }
     }
 
@@ -435,7 +443,7 @@ impl Store {
             .filter_map(|volume| {
                 let (done, closed) = mpsc::sync_channel(1);
                 let is_open = volume.queue.control(Control::Close { done }).is_ok();
-                volume.take_turn();
+                volume.run_inline_appender();
                 is_open.then_some((volume.id, closed))
             })
             .collect();
@@ -445,7 +453,7 @@ impl Store {
         }
         for (id, closed) in waits {
             if !matches!(closed.recv(), Ok(Ok(()))) {
-                tracing::warn!(volume = %id, "the volume was not closed cleanly; the next start replays it");
+                tracing::warn!(volume = %id, "volume not closed cleanly; the next start will replay it");
             }
         }
     }
@@ -468,30 +476,35 @@ impl Store {
 type Volumes = (HashMap<VolumeId, Arc<Volume>>, HashMap<VolumeId, BrokenVolume>);
 
 /// Opens all volumes. For a volume with unresolved `.anew` files, opens the old file if it is still in place.
-fn open_all(shared: &Arc<Shared>, unsettled: &BTreeMap<VolumeId, String>) -> Result<Volumes, StoreError> {
+fn open_all(
+    shared: &Arc<Shared>,
+    unresolved_rewrites: &BTreeMap<VolumeId, String>,
+) -> Result<Volumes, StoreError> {
     let disk = shared.disk.as_ref();
     let dir = &shared.config.dir;
-    let mut wanted = layout::inventory(disk, dir)?;
-    let there: Vec<_> = layout::data_files(disk, dir)?.collect();
-    if let Some(gone) = wanted.iter().find(|id| !there.contains(id) && !unsettled.contains_key(*id)) {
+    let mut listed = layout::inventory(disk, dir)?;
+    let present: Vec<_> = layout::data_files(disk, dir)?.collect();
+    if let Some(missing) =
+        listed.iter().find(|id| !present.contains(id) && !unresolved_rewrites.contains_key(*id))
+    {
         return Err(StoreError::Missing {
             dir: dir.clone(),
-            what: format!("the data file of volume {gone}"),
-            remedy: "restore it. If it is lost for good, remove the file `inventory`, and `hay fsck --repair` makes one without it",
+            file: format!("the data file of volume {missing}"),
+            remedy: "restore it. If it is permanently lost, remove the file `inventory` and recreate it with `hay fsck --repair`",
         });
     }
-    let known = wanted.len();
-    for id in there {
-        if wanted.contains(&id) || recover::is_made(disk, dir, id)? {
-            wanted.insert(id);
+    let listed_count = listed.len();
+    for id in present {
+        if listed.contains(&id) || recover::is_created(disk, dir, id)? {
+            listed.insert(id);
         }
     }
-    if wanted.len() > known {
+    if listed.len() > listed_count {
         // These volumes were created just before a crash.
-        layout::write_inventory(disk, dir, &wanted)?;
+        layout::write_inventory(disk, dir, &listed)?;
     }
     let (mut volumes, mut broken) = (HashMap::new(), HashMap::new());
-    for id in wanted {
+    for id in listed {
         match recover::open(shared, id)? {
             Opened::Volume(volume) => {
                 if volume.state.load().sealed.is_none() {
@@ -501,11 +514,12 @@ fn open_all(shared: &Arc<Shared>, unsettled: &BTreeMap<VolumeId, String>) -> Res
                 }
                 volumes.insert(id, volume);
             }
-            Opened::Broken(mut is_broken) => {
-                if let Some(reason) = unsettled.get(&id) {
-                    is_broken.reason = format!("{}; of a copy written anew: {reason}", is_broken.reason);
+            Opened::Broken(mut is_disabled) => {
+                if let Some(reason) = unresolved_rewrites.get(&id) {
+                    is_disabled.reason =
+                        format!("{}; its rewritten copy is unusable: {reason}", is_disabled.reason);
                 }
-                broken.insert(id, is_broken);
+                broken.insert(id, is_disabled);
             }
         }
     }
@@ -513,19 +527,19 @@ fn open_all(shared: &Arc<Shared>, unsettled: &BTreeMap<VolumeId, String>) -> Res
 }
 
 /// Deletes the on-disk index rows of files that were deleted or replaced.
-fn forget_old_rows(
+fn delete_stale_index_rows(
     shared: &Shared,
     volumes: &HashMap<VolumeId, Arc<Volume>>,
     broken: &HashMap<VolumeId, BrokenVolume>,
 ) {
-    let Some(rows) = &shared.rows else { return };
+    let Some(index_db) = &shared.index_db else { return };
     let is_known = |keys: &RowKeys| {
         let volume = volumes.get(&keys.volume());
         let is_open = volume.is_some_and(|volume| RowKeys::new(volume.id, volume.incarnation) == *keys);
         is_open || broken.contains_key(&keys.volume())
     };
-    if let Err(error) = rows.forget_others(is_known) {
-        tracing::warn!(%error, "rows of old indexes stay until the next start");
+    if let Err(error) = index_db.retain(is_known) {
+        tracing::warn!(%error, "cannot delete old index rows; the next start will retry");
     }
 }
 

@@ -36,11 +36,11 @@ pub struct Names {
 impl Store {
     /// Lists at most `limit` live needles at offset `from` or later, by reading their headers. Blocks.
     pub fn names(&self, id: VolumeId, from: u64, limit: usize) -> Result<Names, ReadError> {
-        self.names_and_ages(id, (from, 0), limit)
+        self.names_with_times(id, (from, 0), limit)
     }
 
     /// Like `names`, but takes the previous page's `next_ms` along with the offset.
-    pub fn names_and_ages(
+    pub fn names_with_times(
         &self,
         id: VolumeId,
         (from, from_ms): (u64, u64),
@@ -52,7 +52,7 @@ impl Store {
         let (mut names, mut stored_ms) = (Vec::new(), Vec::new());
         let (mut next, mut batch_ms, mut skipped) = (None, from_ms, false);
         let clock = &volume.shared.clock;
-        let began = clock.monotonic();
+        let started_at = clock.monotonic();
         while let Some((offset, header)) = headers.next().map_err(|source| failed(&volume, source))? {
             if std::mem::take(&mut headers.skipped) {
                 // The skipped range may have held a batch header.
@@ -62,7 +62,7 @@ impl Store {
                 batch_ms = batch.time_ms;
             }
             let Header::Needle(needle) = header else { continue };
-            if offset > from && clock.monotonic().saturating_sub(began) > LIST_PAGE_TIME {
+            if offset > from && clock.monotonic().saturating_sub(started_at) > LIST_PAGE_TIME {
                 next = Some(offset);
                 break;
             }
@@ -85,8 +85,8 @@ impl Store {
     /// Whether the needle is stored here, even with corrupt data. During a rebuild, checks the new file.
     /// Returns false on a read error. Blocks.
     pub fn has(&self, id: VolumeId, key: NeedleKey, cookie: Cookie) -> bool {
-        let places = self.growing(id).map(|volume| volume.places(key, cookie));
-        places.is_some_and(|places| places.is_ok_and(|places| !places.is_empty()))
+        let found_slots = self.fill_target(id).map(|volume| volume.find_slots(key, cookie));
+        found_slots.is_some_and(|found_slots| found_slots.is_ok_and(|found_slots| !found_slots.is_empty()))
     }
 }
 
@@ -110,14 +110,14 @@ impl Volume {
 
     /// Returns the slots of the needles with this name, confirmed by reading their headers. There is normally
     /// at most one, but a crash can leave two. Blocks.
-    pub(super) fn places(&self, key: NeedleKey, cookie: Cookie) -> io::Result<Vec<Slot>> {
-        let mut places = Vec::new();
+    pub(super) fn find_slots(&self, key: NeedleKey, cookie: Cookie) -> io::Result<Vec<Slot>> {
+        let mut found_slots = Vec::new();
         for slot in self.slots(key, cookie)? {
             if self.name_at(slot)? == Some((key, cookie)) {
-                places.push(slot);
+                found_slots.push(slot);
             }
         }
-        Ok(places)
+        Ok(found_slots)
     }
 }
 
@@ -158,29 +158,29 @@ impl<'a> Headers<'a> {
             if self.end.saturating_sub(self.at) < HEADER_BYTES as u64 {
                 return Ok(None);
             }
-            self.read_on()?;
+            self.read_next()?;
         };
         Ok(self.window.get(skip..).map(|rest| (self.at, rest)))
     }
 
     /// Reads the next window, up to the first read error. An unreadable sector at its start is skipped. If
     /// the file is shorter than expected, the scan ends there.
-    fn read_on(&mut self) -> io::Result<()> {
+    fn read_next(&mut self) -> io::Result<()> {
         self.window.resize(LIST_SCAN_BYTES.min((self.end - self.at) as usize), 0);
         self.window_at = self.at;
-        let (mut got, mut failed) = (0, None);
-        while let Some(rest) = self.window.get_mut(got..).filter(|rest| !rest.is_empty()) {
-            match self.file.read_at(rest, self.at + got as u64) {
+        let (mut filled, mut failed) = (0, None);
+        while let Some(rest) = self.window.get_mut(filled..).filter(|rest| !rest.is_empty()) {
+            match self.file.read_at(rest, self.at + filled as u64) {
                 Ok(0) => break,
-                Ok(read) => got += read,
+                Ok(read) => filled += read,
                 Err(error) => {
                     failed = Some(error);
                     break;
                 }
             }
         }
-        self.window.truncate(got);
-        if got >= HEADER_BYTES {
+        self.window.truncate(filled);
+        if filled >= HEADER_BYTES {
             return Ok(());
         }
         self.skipped = true;
@@ -208,8 +208,8 @@ impl<'a> Headers<'a> {
                 }
                 Err(_) => {
                     let step = hay_needle::ALIGN_BYTES;
-                    let behind = rest.get(step..).unwrap_or_default();
-                    let ahead = resync(seeds, at + step as u64, behind).map(|distance| distance + step);
+                    let following = rest.get(step..).unwrap_or_default();
+                    let ahead = resync(seeds, at + step as u64, following).map(|distance| distance + step);
                     // A header may begin in the last bytes of the window.
                     let all = (rest.len() - (HEADER_BYTES - step)) / step * step;
                     self.at += ahead.unwrap_or(all.max(step)) as u64;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_common::ids::{Cookie, Epoch, NeedleKey, VolumeId};
-use hay_common::limits::{APPENDS_WAITING_MAX, NEEDLE_BYTES_MAX};
-use hay_needle::Sums;
+use hay_common::limits::{APPENDS_QUEUED_MAX, NEEDLE_BYTES_MAX};
+use hay_needle::BlockChecksums;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, oneshot};
 
@@ -23,11 +23,11 @@ pub struct NewNeedle {
     pub(crate) codec: u8,
     pub(crate) parts: Vec<Bytes>,
     pub(crate) length: u32,
-    pub(crate) sums: Sums,
+    pub(crate) checksums: BlockChecksums,
 }
 
 impl NewNeedle {
-    /// Creates a needle from the concatenation of `parts`, without copying. Pass `sums` if the checksums are
+    /// Creates a needle from the concatenation of `parts`, without copying. Pass `checksums` if the checksums are
     /// already known.
     ///
     /// # Errors
@@ -38,7 +38,7 @@ impl NewNeedle {
         cookie: Cookie,
         codec: u32,
         parts: Vec<Bytes>,
-        sums: Option<Sums>,
+        checksums: Option<BlockChecksums>,
     ) -> Result<Self, AppendError> {
         let bytes = parts.iter().map(Bytes::len).sum::<usize>();
         if bytes > NEEDLE_BYTES_MAX {
@@ -46,8 +46,8 @@ impl NewNeedle {
         }
         let codec = u8::try_from(codec).map_err(|_| AppendError::Codec(codec))?;
         // Compute checksums on the caller's thread, because all callers share one appender.
-        let sums = sums.unwrap_or_else(|| Sums::of(parts.iter().map(|part| &part[..])));
-        Ok(Self { epoch, key, cookie, codec, parts, length: bytes as u32, sums })
+        let checksums = checksums.unwrap_or_else(|| BlockChecksums::of(parts.iter().map(|part| &part[..])));
+        Ok(Self { epoch, key, cookie, codec, parts, length: bytes as u32, checksums })
     }
 }
 
@@ -63,13 +63,13 @@ impl NewNeedle {
 }
 
 /// One result for each needle of a submission, in order.
-pub type Answers = Vec<Result<(), AppendError>>;
+pub type AppendResults = Vec<Result<(), AppendError>>;
 
 /// The needles of one caller, which get a single reply.
 #[derive(Debug)]
 pub(crate) struct Submission {
     pub needles: Vec<NewNeedle>,
-    pub reply: oneshot::Sender<Answers>,
+    pub reply: oneshot::Sender<AppendResults>,
 }
 
 impl Submission {
@@ -91,11 +91,11 @@ pub(crate) enum Control {
 
 /// A group-commit delay: how long appends wait for others to share their sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Gather {
+pub(crate) struct BatchDelay {
     /// The wait ends when this many needles are queued.
     pub needles: usize,
     /// The maximum wait.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// The appender's next piece of work.
@@ -106,33 +106,33 @@ pub(crate) enum Work {
     /// The wait timed out.
     Idle,
     /// The queue is closed and empty.
-    Over,
+    Closed,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct QueueState {
     appends: VecDeque<Submission>,
     needles: usize,
     bytes: usize,
     control: VecDeque<Control>,
     closed: bool,
     /// The appender is woken only when this many needles are queued.
-    wanted: usize,
+    wake_threshold: usize,
 }
 
 /// The queue of one volume.
 #[derive(Debug)]
 pub(crate) struct Queue {
     volume: VolumeId,
-    waiting: Mutex<Waiting>,
-    came: Condvar,
+    waiting: Mutex<QueueState>,
+    changed: Condvar,
     /// Wakes the appender in a simulation, where it is a task instead of a thread.
-    bell: OnceLock<Notify>,
+    notifier: OnceLock<Notify>,
 }
 
 impl Queue {
     pub fn new(volume: VolumeId) -> Self {
-        Self { volume, waiting: Mutex::default(), came: Condvar::new(), bell: OnceLock::new() }
+        Self { volume, waiting: Mutex::default(), changed: Condvar::new(), notifier: OnceLock::new() }
     }
 
     /// Enqueues needles, unless the queue is full or closed.
@@ -143,13 +143,13 @@ impl Queue {
             return Err(AppendError::Closing);
         }
         let needles = waiting.needles + submission.needles.len();
-        if needles > APPENDS_WAITING_MAX || waiting.bytes + bytes > APPENDS_WAITING_BYTES_MAX {
+        if needles > APPENDS_QUEUED_MAX || waiting.bytes + bytes > APPENDS_WAITING_BYTES_MAX {
             return Err(AppendError::Overloaded(self.volume));
         }
         waiting.needles = needles;
         waiting.bytes += bytes;
         waiting.appends.push_back(submission);
-        let is_enough = needles >= waiting.wanted;
+        let is_enough = needles >= waiting.wake_threshold;
         drop(waiting);
         if is_enough {
             self.wake();
@@ -170,15 +170,15 @@ impl Queue {
     }
 
     fn wake(&self) {
-        self.came.notify_one();
-        if let Some(bell) = self.bell.get() {
-            bell.notify_one();
+        self.changed.notify_one();
+        if let Some(notifier) = self.notifier.get() {
+            notifier.notify_one();
         }
     }
 
     /// The notifier for an appender that runs as a task.
-    pub fn bell(&self) -> &Notify {
-        self.bell.get_or_init(Notify::new)
+    pub fn notifier(&self) -> &Notify {
+        self.notifier.get_or_init(Notify::new)
     }
 
     /// The number of queued needles.
@@ -192,34 +192,34 @@ impl Queue {
         self.wake();
     }
 
-    /// Polls up to `looks` times, and returns whether there is work. The group-commit delay is separate and
+    /// Polls up to `polls` times, and returns whether there is work. The group-commit delay is separate and
     /// bounded by time, in [`Queue::take`].
-    pub fn look(&self, looks: u32) -> bool {
-        (0..looks).any(|_| {
+    pub fn poll(&self, polls: u32) -> bool {
+        (0..polls).any(|_| {
             let waiting = self.waiting.lock();
-            let has_come = !waiting.appends.is_empty() || !waiting.control.is_empty() || waiting.closed;
+            let is_ready = !waiting.appends.is_empty() || !waiting.control.is_empty() || waiting.closed;
             drop(waiting);
-            if !has_come {
+            if !is_ready {
                 std::thread::yield_now();
             }
-            has_come
+            is_ready
         })
     }
 
-    /// Returns the next command, or as many queued appends as fit in one batch. Waits for at most `patience`.
+    /// Returns the next command, or as many queued appends as fit in one batch. Waits for at most `timeout`.
     ///
     /// Commands overtake queued appends. After a seal those appends are rejected, which is safe because none
     /// is acknowledged yet. A close finishes them itself.
     ///
-    /// With `gather`, the batch is delayed to let more needles join it.
-    pub fn take(&self, patience: Option<Duration>, gather: Option<Gather>) -> Work {
+    /// With `delay`, the batch is delayed to let more needles join it.
+    pub fn take(&self, timeout: Option<Duration>, delay: Option<BatchDelay>) -> Work {
         let mut waiting = self.waiting.lock();
-        waiting.wanted = 0;
+        waiting.wake_threshold = 0;
         while waiting.appends.is_empty() && waiting.control.is_empty() && !waiting.closed {
-            match patience {
-                None => self.came.wait(&mut waiting),
-                Some(patience) => {
-                    if self.came.wait_for(&mut waiting, patience).timed_out() {
+            match timeout {
+                None => self.changed.wait(&mut waiting),
+                Some(timeout) => {
+                    if self.changed.wait_for(&mut waiting, timeout).timed_out() {
                         return Work::Idle;
                     }
                 }
@@ -229,14 +229,15 @@ impl Queue {
             return Work::Control(control);
         }
         if waiting.appends.is_empty() {
-            return Work::Over;
+            return Work::Closed;
         }
-        if let Some(gather) = gather {
-            waiting.wanted = gather.needles;
-            let is_short = |w: &mut Waiting| w.needles < w.wanted && w.control.is_empty() && !w.closed;
+        if let Some(delay) = delay {
+            waiting.wake_threshold = delay.needles;
+            let is_short =
+                |w: &mut QueueState| w.needles < w.wake_threshold && w.control.is_empty() && !w.closed;
             // Proceed with whatever is queued, whether or not the wait timed out.
-            let _ = self.came.wait_while_for(&mut waiting, is_short, gather.patience);
-            waiting.wanted = 0;
+            let _ = self.changed.wait_while_for(&mut waiting, is_short, delay.timeout);
+            waiting.wake_threshold = 0;
         }
         let mut batch = Vec::with_capacity(waiting.appends.len());
         let (mut bytes, mut needles) = (0, 0);

@@ -27,7 +27,7 @@ use super::fill::seal_filled;
 use super::layout::{self, VolumePaths, read_file};
 use super::queue::Control;
 use super::recover::{self, Opened};
-use super::rules::{Rule, is_broken};
+use super::rules::{Rule, is_disabled};
 use super::{Store, volume::Volume};
 
 impl Store {
@@ -45,35 +45,33 @@ impl Store {
         members: &[NodeId],
         size_bytes: u64,
     ) -> Result<(), StoreError> {
-        let _one_at_a_time = self.creation.lock();
-        if let Some(reason) = self.unsettled.read().get(&id) {
+        let _guard = self.creation.lock();
+        if let Some(reason) = self.unresolved_rewrites.read().get(&id) {
             // Those files may be all that is left of an earlier rebuild.
-            let reason = format!(
-                "files of a copy that was written anew are in the way, which this server could not use: {reason}"
-            );
+            let reason = format!("unusable files remain from an earlier rewrite: {reason}");
             return Err(StoreError::NotFillable { volume: id, reason });
         }
-        let paths = VolumePaths::anew(&self.shared.config.dir, id);
-        if let Some(begun) = self.rebuilt(id) {
+        let paths = VolumePaths::rewrite(&self.shared.config.dir, id);
+        if let Some(rebuild) = self.rebuilt(id) {
             // Resume a finished rebuild that only needs the switch, or a healthy unfinished one. A cancelled
             // one may have left files to delete.
-            let state = begun.state.load_full();
-            let is_sound = begun.class == class && state.read_only.is_none();
-            if !begun.retired.load(Ordering::Acquire) && (!state.filling || is_sound) {
+            let state = rebuild.state.load_full();
+            let is_healthy = rebuild.class == class && state.read_only.is_none();
+            if !rebuild.retired.load(Ordering::Acquire) && (!state.filling || is_healthy) {
                 if state.filling {
-                    self.needs_room(id, size_bytes, begun.content.read().end)?;
+                    self.check_space_for_fill(id, size_bytes, rebuild.content.read().end)?;
                 }
-                let told = begun.change_state(|state| {
+                let updated = rebuild.change_state(|state| {
                     state.epoch = state.epoch.max(epoch);
                     state.members = members.to_vec();
                 });
-                return told.at(&paths.state);
+                return updated.at(&paths.state);
             }
-            self.forget_rebuild(&begun)?;
+            self.discard_rebuild(&rebuild)?;
         }
-        self.needs_room(id, size_bytes, 0)?;
+        self.check_space_for_fill(id, size_bytes, 0)?;
         discard(self.shared.disk.as_ref(), &paths)?;
-        self.write_first(&paths, id, epoch, class, members, true)?;
+        self.write_initial_files(&paths, id, epoch, class, members, true)?;
         match recover::open_at(&self.shared, id, paths.clone())? {
             Opened::Volume(volume) => {
                 appender::start(volume.clone()).at(&paths.data)?;
@@ -108,18 +106,15 @@ impl Store {
             let reason = state.read_only.clone().unwrap_or_default();
             return Err(StoreError::NotFillable { volume: id, reason });
         }
-        let _one_at_a_time = self.creation.lock();
+        let _guard = self.creation.lock();
         if self.rebuilt(id).is_none_or(|known| !Arc::ptr_eq(&known, new)) {
-            return Err(StoreError::NotFillable {
-                volume: id,
-                reason: "it was given up meanwhile".to_owned(),
-            });
+            return Err(StoreError::NotFillable { volume: id, reason: "the copy was cancelled".to_owned() });
         }
         let old = self.volume(id);
         if let Some(old) = &old {
             retire(old);
         }
-        take_place(self.shared.disk.as_ref(), &self.shared.config.dir, &state)?;
+        rename_into_place(self.shared.disk.as_ref(), &self.shared.config.dir, &state)?;
         match recover::open(&self.shared, id)? {
             Opened::Volume(volume) => {
                 // The read count runs from server startup, across files.
@@ -141,18 +136,18 @@ impl Store {
     /// # Errors
     /// After an I/O error, the new files may still exist.
     pub fn abort_rebuild(&self, id: VolumeId) -> Result<(), StoreError> {
-        let _one_at_a_time = self.creation.lock();
-        match self.rebuilt(id).filter(|begun| begun.state.load().filling) {
-            Some(begun) => self.forget_rebuild(&begun),
+        let _guard = self.creation.lock();
+        match self.rebuilt(id).filter(|rebuild| rebuild.state.load().filling) {
+            Some(rebuild) => self.discard_rebuild(&rebuild),
             None => Ok(()),
         }
     }
 
-    pub(super) fn forget_rebuild(&self, begun: &Volume) -> Result<(), StoreError> {
-        retire(begun);
-        discard(self.shared.disk.as_ref(), &begun.paths)?;
-        self.rebuilds.write().remove(&begun.id);
-        begun.forget_rows();
+    pub(super) fn discard_rebuild(&self, rebuild: &Volume) -> Result<(), StoreError> {
+        retire(rebuild);
+        discard(self.shared.disk.as_ref(), &rebuild.paths)?;
+        self.rebuilds.write().remove(&rebuild.id);
+        rebuild.delete_index_rows();
         Ok(())
     }
 }
@@ -161,94 +156,97 @@ impl Store {
 pub(super) fn retire(volume: &Volume) {
     let (done, closed) = mpsc::sync_channel(1);
     if volume.queue.control(Control::Close { done }).is_ok() {
-        volume.take_turn();
+        volume.run_inline_appender();
         // The appender has exited, whether or not it replied.
         let _ = closed.recv();
     }
     volume.zero.stop();
     drop(volume.checkpointing.lock());
-    let _no_change_is_under_way = volume.state_change.lock();
+    let _state_guard = volume.state_change.lock();
     volume.retired.store(true, Ordering::Release);
 }
 
 /// Finishes or discards the rewrites that an earlier process left. If that fails, or the right action is
 /// unknown, the volume's files stay as they are and the reason is returned. Other volumes are unaffected.
-pub(super) fn settle(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<VolumeId, String>, StoreError> {
-    let settled = layout::anew(disk, dir)?.into_iter().filter_map(|id| {
-        let reason = settle_one(disk, dir, id).err()?.in_words();
-        tracing::error!(volume = %id, reason, "what was written anew of a volume can't be used, and stays as it is");
+pub(super) fn resolve_rewrites(
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<BTreeMap<VolumeId, String>, StoreError> {
+    let unresolved = layout::rewrites(disk, dir)?.into_iter().filter_map(|id| {
+        let reason = resolve_rewrite(disk, dir, id).err()?.full_message();
+        tracing::error!(volume = %id, reason, "rewritten volume is unusable; its files are kept");
         Some((id, reason))
     });
-    Ok(settled.collect())
+    Ok(unresolved.collect())
 }
 
-fn settle_one(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<(), StoreError> {
+fn resolve_rewrite(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<(), StoreError> {
     match ready(disk, dir, id)? {
-        Some(state) => take_place(disk, dir, &state),
+        Some(state) => rename_into_place(disk, dir, &state),
         None if is_orphan(disk, dir, id)? => Err(StoreError::Unusable {
-            path: VolumePaths::anew(dir, id).data,
-            reason: "it was being copied when its server died, and the file that it was to replace is gone: it may be all that is \
-                     left. Restore that file, or move this one away"
+            path: VolumePaths::rewrite(dir, id).data,
+            reason: "this rewrite was interrupted and the original file is missing, so it may be the only remaining data of the volume; restore the original, or move this file elsewhere"
                 .to_owned(),
         }),
-        None => discard(disk, &VolumePaths::anew(dir, id)),
+        None => discard(disk, &VolumePaths::rewrite(dir, id)),
     }
 }
 
 /// Whether the `.anew` data file holds records and the old data file is gone.
 pub(super) fn is_orphan(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<bool, StoreError> {
     let len = |path: &Path| disk.file_len(path).at(path);
-    let held = len(&VolumePaths::anew(dir, id).data)?.is_some_and(|len| len > SUPERBLOCK_BYTES as u64);
-    Ok(held && len(&VolumePaths::new(dir, id).data)?.is_none())
+    let has_records =
+        len(&VolumePaths::rewrite(dir, id).data)?.is_some_and(|len| len > SUPERBLOCK_BYTES as u64);
+    Ok(has_records && len(&VolumePaths::new(dir, id).data)?.is_none())
 }
 
 /// Returns the state of a rewrite that is finished and only needs the switch.
 pub(super) fn ready(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<Option<State>, StoreError> {
-    let path = VolumePaths::anew(dir, id).state;
+    let path = VolumePaths::rewrite(dir, id).state;
     let Some(bytes) = read_file(disk, &path, recover::STATE_BYTES_MAX).at(&path)? else { return Ok(None) };
     let unusable = |reason: String| StoreError::Unusable { path: path.clone(), reason };
     let state = State::decode(&bytes).map_err(|error| unusable(error.to_string()))?;
     match state.volume == id {
-        true => Ok((!state.filling || is_broken(Rule::WholeCopySurvives)).then_some(state)),
-        false => Err(unusable(format!("it is volume {}'s", state.volume))),
+        true => Ok((!state.filling || is_disabled(Rule::CompleteCopySurvives)).then_some(state)),
+        false => Err(unusable(format!("the file belongs to volume {}", state.volume))),
     }
 }
 
 /// Renames the new files into place. Skips those that an earlier attempt already moved.
-pub(super) fn take_place(disk: &dyn Disk, dir: &Path, state: &State) -> Result<(), StoreError> {
-    let (new, own) = (VolumePaths::anew(dir, state.volume), VolumePaths::new(dir, state.volume));
-    let move_over = |from: &Path, to: &Path| match disk.file_len(from).at(from)? {
+pub(super) fn rename_into_place(disk: &dyn Disk, dir: &Path, state: &State) -> Result<(), StoreError> {
+    let (new, current) = (VolumePaths::rewrite(dir, state.volume), VolumePaths::new(dir, state.volume));
+    let rename_if_exists = |from: &Path, to: &Path| match disk.file_len(from).at(from)? {
         Some(_) => disk.rename(from, to).at(from).map(|()| true),
         None => Ok(false),
     };
     // The old file may hold needles that the new one lacks, unless a compaction compared the two.
     let keeps = state.incomplete && !state.compacted;
     if keeps && disk.file_len(&new.data).at(&new.data)?.is_some() {
-        let kept = own.replaced(state.incarnation);
-        if move_over(&own.data, &kept)? {
+        let kept = current.replaced(state.incarnation);
+        if rename_if_exists(&current.data, &kept)? {
             tracing::warn!(
-                volume = %state.volume, kept_in = %kept.display(),
-                "a copy was written anew, and may lack needles; the old file is kept"
+                volume = %state.volume, file = %kept.display(),
+                "rebuilt volume may be missing needles; old file kept"
             );
         }
         // Sync this rename first. After a power failure the next one could survive alone and overwrite the
         // old file.
         disk.sync_dir(dir).at(dir)?;
     }
-    let is_moved = move_over(&new.data, &own.data)?;
+    let is_moved = rename_if_exists(&new.data, &current.data)?;
     disk.sync_dir(dir).at(dir)?;
     // These refer to offsets in the old file. An empty new file has no checkpoint to replace the old one.
-    let mut stale = vec![&own.tombstones];
+    let mut stale = vec![&current.tombstones];
     if is_moved && disk.file_len(&new.checkpoint).at(&new.checkpoint)?.is_none() {
-        stale.push(&own.checkpoint);
+        stale.push(&current.checkpoint);
     }
     for path in stale {
         if disk.file_len(path).at(path)?.is_some() {
             disk.remove_file(path).at(path)?;
         }
     }
-    move_over(&new.checkpoint, &own.checkpoint)?;
-    move_over(&new.state, &own.state)?;
+    rename_if_exists(&new.checkpoint, &current.checkpoint)?;
+    rename_if_exists(&new.state, &current.state)?;
     disk.sync_dir(dir).at(dir)?;
     discard(disk, &new)
 }

@@ -20,13 +20,13 @@ use hay_needle::{
 use parking_lot::{Mutex, RwLock};
 
 use super::error::{At, StoreError};
-use super::index::{NeedleIndex, RowIndex};
+use super::housekeeping;
+use super::index::{DiskIndex, NeedleIndex};
 use super::layout::{VolumePaths, read_file};
 use super::queue::Queue;
-use super::rules::{Rule, is_broken};
+use super::rules::{Rule, is_disabled};
 use super::scrub;
 use super::tombstones::Journal;
-use super::upkeep;
 use super::volume::{Content, Shared, Volume};
 use super::zero::ZeroAhead;
 use crate::limits::CHECKPOINT_PIECE_BYTES;
@@ -63,7 +63,7 @@ pub(crate) fn open(shared: &Arc<Shared>, id: VolumeId) -> Result<Opened, StoreEr
 pub(crate) fn open_at(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Opened, StoreError> {
     match try_open(shared, id, paths) {
         Err(StoreError::Io { path, source }) => {
-            Ok(broken(id, format!("{} could not be read or written: {source}", path.display())))
+            Ok(broken(id, format!("I/O error on {}: {source}", path.display())))
         }
         opened => opened,
     }
@@ -72,7 +72,7 @@ pub(crate) fn open_at(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) ->
 /// Whether a data file that is not in the inventory is a volume. An empty one without a state file is an
 /// interrupted creation by a version that wrote the data file first. Its members are unknown, so it is
 /// recreated on a master's command.
-pub(crate) fn is_made(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<bool, StoreError> {
+pub(crate) fn is_created(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<bool, StoreError> {
     let paths = VolumePaths::new(dir, id);
     let len = |path| disk.file_len(path).at(path);
     Ok(len(&paths.state)?.is_some() || len(&paths.data)?.is_some_and(|len| len > SUPERBLOCK_BYTES as u64))
@@ -80,7 +80,7 @@ pub(crate) fn is_made(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<bool,
 
 fn try_open(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Opened, StoreError> {
     let data = shared.disk.open(&paths.data, OpenMode::ReadWrite).at(&paths.data)?;
-    let upkeep = shared.disk.open(&paths.data, OpenMode::ReadWrite).at(&paths.data)?;
+    let background_file = shared.disk.open(&paths.data, OpenMode::ReadWrite).at(&paths.data)?;
     let (block, has_superblock) = match superblock(shared, id, &paths, data.as_ref())? {
         Ok(found) => found,
         Err(reason) => return Ok(broken(id, reason)),
@@ -93,20 +93,20 @@ fn try_open(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Op
     let (journal, garbage) = Journal::open(shared, &paths, block.seeds(), &mut found.content.index)?;
     found.content.index.replayed().at(&paths.checkpoint)?;
     found.content.garbage += garbage;
-    let Found { outcome, content, covered } = found;
+    let Replayed { outcome, content, covered } = found;
     let lost_tombstones = journal.damaged;
-    let volume = assemble(shared, paths, &block, state, (data, upkeep), journal, content);
+    let volume = assemble(shared, paths, &block, state, (data, background_file), journal, content);
     volume.scrub.store(Arc::new(scrub::load(shared.disk.as_ref(), &volume.paths, &block)));
     if !has_superblock {
         volume.lost_superblock();
     }
     volume.checkpoint_at.store(covered, Ordering::Relaxed);
-    match settle(&volume, &outcome, covered) {
+    match handle_outcome(&volume, &outcome, covered) {
         Ok(()) => {}
         // The volume itself is healthy, and the next startup may find enough space.
-        Err(error) if error.is_want_of_room() => return Err(error),
+        Err(error) if error.is_out_of_space() => return Err(error),
         Err(error) => {
-            volume.fail(&format!("what its last write left could not be settled: {}", error.in_words()));
+            volume.fail(&format!("what its last write left could not be settled: {}", error.full_message()));
         }
     }
     if lost_tombstones > 0 {
@@ -117,17 +117,17 @@ fn try_open(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Op
     let state = volume.state.load_full();
     let is_done = state.sealed.is_some() && !state.filling;
     // An on-disk index may have just been rebuilt. A checkpoint saves the next startup from repeating that.
-    if state.read_only.is_none() && (is_done || shared.rows.is_some()) {
-        upkeep::checkpoint_now(&volume);
+    if state.read_only.is_none() && (is_done || shared.index_db.is_some()) {
+        housekeeping::checkpoint_now(&volume);
     }
     if is_done {
-        upkeep::pack(&volume);
+        housekeeping::pack(&volume);
     }
     Ok(Opened::Volume(volume))
 }
 
 fn broken(id: VolumeId, reason: String) -> Opened {
-    tracing::error!(volume = %id, reason, "a volume can't be opened");
+    tracing::error!(volume = %id, reason, "cannot open volume");
     Opened::Broken(BrokenVolume { id, reason })
 }
 
@@ -148,45 +148,55 @@ fn superblock(
         Ok(Ok(block)) => Ok(Ok(block)),
         _ => read(),
     };
-    let remade = || remade(shared, id, paths, data).map(|block| (block, false));
-    let (block, is_whole) = match found {
+    let reconstruct_superblock =
+        || reconstruct_superblock(shared, id, paths, data).map(|block| (block, false));
+    let (block, is_intact) = match found {
         Ok(Ok(block)) => (block, true),
         Ok(Err(error @ SuperblockError::Version(_))) => {
             return Err(StoreError::Unusable { path: paths.data.clone(), reason: error.to_string() });
         }
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            return Ok(Err("its file is shorter than a superblock".to_owned()));
+            return Ok(Err("the data file is shorter than a superblock".to_owned()));
         }
-        Ok(Err(error)) => match remade() {
+        Ok(Err(error)) => match reconstruct_superblock() {
             Some(found) => found,
             None => return Ok(Err(error.to_string())),
         },
-        Err(error) => match remade() {
+        Err(error) => match reconstruct_superblock() {
             Some(found) => found,
             None => return Err(error).at(&paths.data),
         },
     };
-    let own = shared.config.cluster;
-    if block.cluster != own {
-        return Err(StoreError::ForeignCluster { dir: shared.config.dir.clone(), found: block.cluster, own });
+    let expected = shared.config.cluster;
+    if block.cluster != expected {
+        return Err(StoreError::ForeignCluster {
+            dir: shared.config.dir.clone(),
+            found: block.cluster,
+            expected,
+        });
     }
     if block.volume != id {
-        return Ok(Err(format!("its superblock says that it is volume {}", block.volume)));
+        return Ok(Err(format!("the superblock belongs to volume {}", block.volume)));
     }
-    Ok(Ok((block, is_whole)))
+    Ok(Ok((block, is_intact)))
 }
 
 /// Reconstructs the superblock from the state file, if the first record proves that both belong to the same
 /// incarnation.
-fn remade(shared: &Shared, id: VolumeId, paths: &VolumePaths, data: &dyn DiskFile) -> Option<Superblock> {
+fn reconstruct_superblock(
+    shared: &Shared,
+    id: VolumeId,
+    paths: &VolumePaths,
+    data: &dyn DiskFile,
+) -> Option<Superblock> {
     let bytes = read_file(shared.disk.as_ref(), &paths.state, STATE_BYTES_MAX).ok().flatten()?;
     let State { volume, incarnation, class, epoch, .. } = State::decode(&bytes).ok()?;
     let cluster = shared.config.cluster;
-    let block = Superblock { cluster, volume, incarnation, epoch, class, made_ms: 0 };
+    let block = Superblock { cluster, volume, incarnation, epoch, class, created_ms: 0 };
     let (mut head, first) = ([0; HEADER_BYTES], SUPERBLOCK_BYTES as u64);
     read_exact_at(data, &mut head, first).ok()?;
-    let is_its = volume == id && Header::decode(&head, block.seeds(), first).is_ok();
-    is_its.then_some(block)
+    let is_match = volume == id && Header::decode(&head, block.seeds(), first).is_ok();
+    is_match.then_some(block)
 }
 
 /// Reads the state file. It is required, because it lists the servers that must store each append.
@@ -198,11 +208,12 @@ fn state(
 ) -> Result<Result<State, String>, StoreError> {
     let is_empty = data.len().at(&paths.data)? <= SUPERBLOCK_BYTES as u64;
     let Some(bytes) = read_file(shared.disk.as_ref(), &paths.state, STATE_BYTES_MAX).at(&paths.state)? else {
-        return Ok(Err("its state file is missing".to_owned()));
+        return Ok(Err("the state file is missing".to_owned()));
     };
-    let found = State::decode(&bytes).or_else(|error| mended(shared, paths, block, &bytes).ok_or(error));
+    let found =
+        State::decode(&bytes).or_else(|error| correct_state(shared, paths, block, &bytes).ok_or(error));
     Ok(match found {
-        Ok(state) if is_of(&state, block) => Ok(state),
+        Ok(state) if belongs_to(&state, block) => Ok(state),
         // A repeated creation was interrupted between its two files, so nothing was ever appended.
         Ok(other) if other.volume == block.volume && is_empty => {
             let epoch = other.epoch.max(block.epoch);
@@ -210,41 +221,41 @@ fn state(
             atomic_publish(shared.disk.as_ref(), &paths.state, &state.encode()).at(&paths.state)?;
             Ok(state)
         }
-        Ok(_) => Err("its state file belongs to another writing of the volume".to_owned()),
-        Err(error) => Err(format!("its state file can't be used: {error}")),
+        Ok(_) => Err("the state file belongs to another incarnation of the volume".to_owned()),
+        Err(error) => Err(format!("the state file is unusable: {error}")),
     })
 }
 
 /// Corrects a flipped bit in the state file and rewrites the file, because a second flip could not be
 /// corrected.
-fn mended(shared: &Shared, paths: &VolumePaths, block: &Superblock, bytes: &[u8]) -> Option<State> {
-    let state = State::mended(bytes).filter(|state| is_of(state, block))?;
-    tracing::warn!(file = %paths.state.display(), "a bit of the file had flipped, and was put right");
+fn correct_state(shared: &Shared, paths: &VolumePaths, block: &Superblock, bytes: &[u8]) -> Option<State> {
+    let state = State::correct_bit_flip(bytes).filter(|state| belongs_to(state, block))?;
+    tracing::warn!(file = %paths.state.display(), "flipped bit corrected");
     if let Err(error) = atomic_publish(shared.disk.as_ref(), &paths.state, &state.encode()) {
-        tracing::warn!(file = %paths.state.display(), %error, "it could not be written anew; the next start puts it right again");
+        tracing::warn!(file = %paths.state.display(), %error, "cannot save the corrected file");
     }
     Some(state)
 }
 
 /// Whether the state and the superblock belong to the same volume and incarnation.
-pub(super) fn is_of(state: &State, block: &Superblock) -> bool {
+pub(super) fn belongs_to(state: &State, block: &Superblock) -> bool {
     (state.volume, state.incarnation) == (block.volume, block.incarnation)
 }
 
 /// Writes a replacement for a lost state file. The epoch, the members and any lost needles are unknown, so
 /// the volume is marked incomplete and stays read-only until it is rewritten.
-pub(super) fn make_state(shared: &Shared, id: VolumeId) -> Result<(), StoreError> {
+pub(super) fn recreate_state(shared: &Shared, id: VolumeId) -> Result<(), StoreError> {
     let paths = VolumePaths::new(&shared.config.dir, id);
     let data = shared.disk.open(&paths.data, OpenMode::Read).at(&paths.data)?;
     let unusable = |reason| StoreError::Unusable { path: paths.data.clone(), reason };
     let (block, _) = superblock(shared, id, &paths, data.as_ref())?.map_err(unusable)?;
     let reason = "its state file was lost, and a repair has made another; compaction writes the volume anew once it is sealed";
-    let state = State { read_only: Some(reason.to_owned()), incomplete: true, ..first_state(&block) };
+    let state = State { read_only: Some(reason.to_owned()), incomplete: true, ..initial_state(&block) };
     atomic_publish(shared.disk.as_ref(), &paths.state, &state.encode()).at(&paths.state)
 }
 
 /// The state of a new volume.
-pub(crate) fn first_state(block: &Superblock) -> State {
+pub(crate) fn initial_state(block: &Superblock) -> State {
     State {
         volume: block.volume,
         incarnation: block.incarnation,
@@ -260,7 +271,7 @@ pub(crate) fn first_state(block: &Superblock) -> State {
 }
 
 /// The result of replaying the records after a checkpoint.
-pub(super) struct Found {
+pub(super) struct Replayed {
     pub outcome: Outcome,
     pub content: Content,
     /// The file length that the checkpoint covers.
@@ -273,23 +284,23 @@ fn replay(
     block: &Superblock,
     state: &State,
     data: &dyn DiskFile,
-) -> Result<Found, StoreError> {
+) -> Result<Replayed, StoreError> {
     let (head, index) = checkpoint(shared, paths, block).at(&paths.checkpoint)?;
-    replay_behind(&head, index, block.seeds(), state.sealed, data).at(&paths.data)
+    replay_after(&head, index, block.seeds(), state.sealed, data).at(&paths.data)
 }
 
 /// Replays the records after a checkpoint into its index.
-pub(super) fn replay_behind(
+pub(super) fn replay_after(
     &Checkpoint { covered, garbage, .. }: &Checkpoint,
     mut index: NeedleIndex,
     seeds: Seeds,
     sealed: Option<u64>,
     data: &dyn DiskFile,
-) -> io::Result<Found> {
+) -> io::Result<Replayed> {
     let len = data.len()?;
     let mut replay = Replay::new(seeds, covered, len, covered.max(sealed.unwrap_or(0)));
     let mut window = Vec::new();
-    while let Some(range) = replay.wants() {
+    while let Some(range) = replay.next_range() {
         // A window is 1 MiB or one record, so the cast is lossless.
         window.resize((range.end - range.start) as usize, 0);
         read_exact_at(data, &mut window, range.start)?;
@@ -297,7 +308,7 @@ pub(super) fn replay_behind(
     }
     let outcome = replay.finish();
     let content = Content { index, end: outcome.end, garbage: garbage + outcome.garbage };
-    Ok(Found { outcome, content, covered })
+    Ok(Replayed { outcome, content, covered })
 }
 
 /// Loads the checkpoint of this file. If there is no usable one, returns an empty index, so that the whole
@@ -307,13 +318,13 @@ fn checkpoint(
     paths: &VolumePaths,
     block: &Superblock,
 ) -> io::Result<(Checkpoint, NeedleIndex)> {
-    if let Some(rows) = &shared.rows
-        && let Some((head, index)) = RowIndex::open(rows, block)?
+    if let Some(index_db) = &shared.index_db
+        && let Some((head, index)) = DiskIndex::open(index_db, block)?
     {
-        return Ok((head, NeedleIndex::Rows(index)));
+        return Ok((head, NeedleIndex::Disk(index)));
     }
     let found = read_checkpoint(shared.disk.as_ref(), &paths.checkpoint, block).unwrap_or_else(|error| {
-        tracing::warn!(volume = %block.volume, %error, "its checkpoint can't be used; the whole file is replayed");
+        tracing::warn!(volume = %block.volume, %error, "checkpoint unusable; replaying the whole volume");
         None
     });
     let (head, index) = found.unwrap_or_else(|| {
@@ -321,18 +332,18 @@ fn checkpoint(
         let covered = SUPERBLOCK_BYTES as u64;
         (Checkpoint { volume, incarnation, covered, garbage: 0 }, Index::new())
     });
-    Ok(match &shared.rows {
-        Some(rows) => (head, NeedleIndex::Rows(RowIndex::take_over(rows, block, &index)?)),
+    Ok(match &shared.index_db {
+        Some(index_db) => (head, NeedleIndex::Disk(DiskIndex::from_memory(index_db, block, &index)?)),
         None => (head, NeedleIndex::Memory(index)),
     })
 }
 
 /// Why a checkpoint is ignored.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Useless {
+pub(super) enum UnusableCheckpoint {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
-    #[error("it could not be read: {0}")]
+    #[error("cannot read the file: {0}")]
     Io(#[from] io::Error),
 }
 
@@ -341,13 +352,13 @@ pub(super) fn read_checkpoint(
     disk: &dyn Disk,
     path: &Path,
     block: &Superblock,
-) -> Result<Option<(Checkpoint, Index)>, Useless> {
+) -> Result<Option<(Checkpoint, Index)>, UnusableCheckpoint> {
     let file = match disk.open(path, OpenMode::Read) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened?,
     };
     let len = file.len()?;
-    let mut bytes = vec![0; Checkpoint::HEAD_BYTES.min(len as usize)];
+    let mut bytes = vec![0; Checkpoint::HEADER_BYTES.min(len as usize)];
     read_exact_at(file.as_ref(), &mut bytes, 0)?;
     let (head, mut index, sections) = Checkpoint::decode(&bytes, len, block.volume, block.incarnation)?;
     let mut window = 0..0;
@@ -359,8 +370,9 @@ pub(super) fn read_checkpoint(
             bytes.resize((window.end - window.start) as usize, 0);
             read_exact_at(file.as_ref(), &mut bytes, window.start)?;
         }
-        let own = (section.range.start - window.start) as usize..(section.range.end - window.start) as usize;
-        head.load(&section, bytes.get(own).unwrap_or_default(), &mut index)?;
+        let in_window =
+            (section.range.start - window.start) as usize..(section.range.end - window.start) as usize;
+        head.load(&section, bytes.get(in_window).unwrap_or_default(), &mut index)?;
     }
     Ok(Some((head, index)))
 }
@@ -371,7 +383,7 @@ pub(super) fn assemble(
     paths: VolumePaths,
     block: &Superblock,
     state: State,
-    (data, upkeep): (Arc<dyn DiskFile>, Arc<dyn DiskFile>),
+    (data, background_file): (Arc<dyn DiskFile>, Arc<dyn DiskFile>),
     journal: Journal,
     content: Content,
 ) -> Arc<Volume> {
@@ -387,22 +399,22 @@ pub(super) fn assemble(
         paths,
         shared: shared.clone(),
         data,
-        upkeep,
+        background_file,
         zero: ZeroAhead::new(content.end, ahead),
         content: RwLock::new(content),
         state: ArcSwap::from_pointee(state),
         state_change: Mutex::new(()),
         queue: Queue::new(block.volume),
-        turn: OnceLock::new(),
+        run_queued: OnceLock::new(),
         journal: Mutex::new(journal),
         sealing: Mutex::new(()),
         checkpoint_at: AtomicU64::new(SUPERBLOCK_BYTES as u64),
         checkpoint_due: AtomicBool::new(false),
         checkpointing: Mutex::new(()),
         reads: AtomicU64::new(0),
-        made_ms: block.made_ms,
+        created_ms: block.created_ms,
         scrub: ArcSwap::from_pointee(Scrub::new(block.volume, block.incarnation)),
-        looking: AtomicBool::new(false),
+        verifying: AtomicBool::new(false),
         damaged: AtomicBool::new(false),
         retired: AtomicBool::new(false),
     })
@@ -410,23 +422,23 @@ pub(super) fn assemble(
 
 /// Acts on the outcome of a replay. Corruption makes the volume read-only and leaves the file untouched. A
 /// torn tail is quarantined and truncated.
-fn settle(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<(), StoreError> {
+fn handle_outcome(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<(), StoreError> {
     // Persist the flag before truncation removes the evidence.
-    let is_lost = (outcome.lost || outcome.torn.is_some()) && !is_broken(Rule::LossRemembered);
+    let is_lost = (outcome.lost || outcome.torn.is_some()) && !is_disabled(Rule::LossRemembered);
     let marked = match is_lost {
         true => volume.mark_incomplete().at(&volume.paths.state),
         false => Ok(()),
     };
-    if let Some(damage) = outcome.corrupt.first().filter(|_| is_broken(Rule::SyncedTailKept)) {
+    if let Some(damage) = outcome.corrupt.first().filter(|_| is_disabled(Rule::SyncedTailKept)) {
         return volume.data.set_len(damage.range.start).at(&volume.paths.data);
     }
     if outcome.corrupt_count > 0 {
-        let (at, why) = outcome.corrupt.first().map_or((0, ""), |d| (d.range.start, d.reason.as_str()));
+        let (at, reason) = outcome.corrupt.first().map_or((0, ""), |d| (d.range.start, d.reason.as_str()));
         volume.shared.meters.corrupt.increment(outcome.corrupt_count);
         volume.damaged.store(true, Ordering::Relaxed);
-        let places = outcome.corrupt_count;
+        let ranges = outcome.corrupt_count;
         volume.fail(&format!(
-            "{places} damaged places below its synced length, the first at offset {at}: {why}"
+            "{ranges} damaged places below its synced length, the first at offset {at}: {reason}"
         ));
     }
     let state = volume.state.load();
@@ -439,18 +451,18 @@ fn settle(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<(), StoreE
     if let Some(torn) = outcome.torn {
         // The tail of a fill came from its sources, which still have it.
         if !state.filling {
-            set_aside(volume, torn)?;
+            quarantine_tail(volume, torn)?;
         }
         volume.data.set_len(torn).at(path)?;
-        return harden(volume.data.as_ref(), volume.seeds, outcome.synced.min(torn), torn).at(path);
+        return rewrite_and_sync(volume.data.as_ref(), volume.seeds, outcome.synced.min(torn), torn).at(path);
     }
     let len = volume.data.len().at(path)?;
     if state.sealed.is_some() && len > outcome.end {
-        upkeep::truncate(volume, outcome.end);
+        housekeeping::truncate(volume, outcome.end);
         return Ok(());
     }
     if outcome.end > covered {
-        harden(volume.data.as_ref(), volume.seeds, outcome.synced, outcome.end).at(path)?;
+        rewrite_and_sync(volume.data.as_ref(), volume.seeds, outcome.synced, outcome.end).at(path)?;
     }
     volume.zero.reach(len);
     Ok(())
@@ -461,30 +473,30 @@ fn settle(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<(), StoreE
 ///
 /// The bytes are rewritten first: after a failed sync the kernel treats such pages as clean, and another sync
 /// alone would falsely succeed. They are also verified again, so that a bad read is never written back.
-pub(super) fn harden(data: &dyn DiskFile, seeds: Seeds, from: u64, to: u64) -> io::Result<()> {
-    if is_broken(Rule::RecoveredTailSynced) {
+pub(super) fn rewrite_and_sync(data: &dyn DiskFile, seeds: Seeds, from: u64, to: u64) -> io::Result<()> {
+    if is_disabled(Rule::RecoveredTailSynced) {
         return Ok(());
     }
     let mut replay = Replay::new(seeds, from, to, from);
     let (mut window, mut index) = (Vec::new(), Index::new());
-    while let Some(range) = replay.wants() {
+    while let Some(range) = replay.next_range() {
         window.resize((range.end - range.start) as usize, 0);
         read_exact_at(data, &mut window, range.start)?;
         replay.feed(&window, &mut index);
-        let whole = replay.whole_to().and_then(|to| window.get(..(to - range.start) as usize));
-        let whole = whole.ok_or_else(|| io::Error::other("it is read otherwise than a moment before"))?;
-        data.write_all_at(&[IoSlice::new(whole)], range.start)?;
+        let intact = replay.intact_end().and_then(|to| window.get(..(to - range.start) as usize));
+        let intact = intact.ok_or_else(|| io::Error::other("it is read otherwise than a moment before"))?;
+        data.write_all_at(&[IoSlice::new(intact)], range.start)?;
     }
     data.sync_data()
 }
 
 /// Durably quarantines the bytes from `from` onward, without trailing zeros, in a file beside the volume.
 /// Creates no file if they are all zeros.
-pub(super) fn set_aside(volume: &Volume, from: u64) -> Result<(), StoreError> {
+pub(super) fn quarantine_tail(volume: &Volume, from: u64) -> Result<(), StoreError> {
     let path = &volume.paths.data;
     let disk = volume.shared.disk.as_ref();
     let mut to = from;
-    pieces(volume.data.as_ref(), from, volume.data.len().at(path)?, |at, piece| {
+    for_each_piece(volume.data.as_ref(), from, volume.data.len().at(path)?, |at, piece| {
         if let Some(last) = piece.iter().rposition(|b| *b != 0) {
             to = at + last as u64 + 1;
         }
@@ -495,31 +507,33 @@ pub(super) fn set_aside(volume: &Volume, from: u64) -> Result<(), StoreError> {
         return Ok(());
     }
     let mut attempt = 0;
-    let (beside, file) = loop {
-        let beside = volume.paths.torn(from, attempt);
-        match disk.open(&beside, OpenMode::CreateNew) {
-            Ok(file) => break (beside, file),
+    let (quarantine, file) = loop {
+        let quarantine = volume.paths.torn(from, attempt);
+        match disk.open(&quarantine, OpenMode::CreateNew) {
+            Ok(file) => break (quarantine, file),
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists && attempt < TORN_FILES_MAX => attempt += 1,
-            Err(e) => return Err(e).at(&beside),
+            Err(e) => return Err(e).at(&quarantine),
         }
     };
-    pieces(volume.data.as_ref(), from, to, |at, piece| file.write_all_at(&[IoSlice::new(piece)], at - from))
-        .at(&beside)?;
-    file.sync_data().at(&beside)?;
+    for_each_piece(volume.data.as_ref(), from, to, |at, piece| {
+        file.write_all_at(&[IoSlice::new(piece)], at - from)
+    })
+    .at(&quarantine)?;
+    file.sync_data().at(&quarantine)?;
     disk.sync_dir(&volume.paths.dir).at(&volume.paths.dir)?;
     volume.shared.meters.torn_tails.increment(1);
     tracing::warn!(
-        volume = %volume.id, offset = from, bytes = to - from, kept_in = %beside.display(),
-        "what follows the last whole record is set aside"
+        volume = %volume.id, offset = from, bytes = to - from, file = %quarantine.display(),
+        "torn tail quarantined"
     );
     Ok(())
 }
 
-fn pieces(
+fn for_each_piece(
     file: &dyn DiskFile,
     from: u64,
     to: u64,
-    mut each: impl FnMut(u64, &[u8]) -> io::Result<()>,
+    mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut piece = vec![0; PIECE_BYTES];
     let mut at = from;
@@ -527,7 +541,7 @@ fn pieces(
         let len = PIECE_BYTES.min(usize::try_from(to - at).unwrap_or(PIECE_BYTES));
         let part = piece.get_mut(..len).unwrap_or_default();
         read_exact_at(file, part, at)?;
-        each(at, part)?;
+        visit(at, part)?;
         at += len as u64;
     }
     Ok(())

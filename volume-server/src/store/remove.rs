@@ -13,32 +13,32 @@ use hay_needle::SUPERBLOCK_BYTES;
 use super::error::{At, StoreError};
 use super::layout::VolumePaths;
 use super::rebuild::retire;
-use super::rules::{Rule, is_broken};
+use super::rules::{Rule, is_disabled};
 use super::{Store, layout, volume::Volume};
 
 impl Store {
     /// Whether the volume exists here and has no records.
-    pub fn is_blank(&self, id: VolumeId) -> bool {
-        self.rebuilt(id).is_none() && self.volume(id).is_some_and(|volume| is_blank(&volume))
+    pub fn is_empty_volume(&self, id: VolumeId) -> bool {
+        self.rebuilt(id).is_none() && self.volume(id).is_some_and(|volume| is_empty_volume(&volume))
     }
 
     /// Seals and deletes a volume if it has no records. Returns whether it was deleted. Blocks.
     ///
     /// # Errors
     /// After an I/O error, the volume may still exist or may reappear at the next startup.
-    pub fn remove_blank(&self, id: VolumeId) -> Result<bool, StoreError> {
-        let Some(volume) = self.volume(id).filter(|_| self.is_blank(id)) else { return Ok(false) };
+    pub fn remove_empty_volume(&self, id: VolumeId) -> Result<bool, StoreError> {
+        let Some(volume) = self.volume(id).filter(|_| self.is_empty_volume(id)) else { return Ok(false) };
         self.seal(id, volume.state.load().epoch)?;
         // Wait for the appender, which may still be truncating the file after the seal.
         drop(volume.sealing.lock());
         drop(volume);
-        let _none_under_way = self.no_compaction_of(id);
-        let _one_at_a_time = self.creation.lock();
-        if !self.is_blank(id) {
+        let _no_compaction = self.block_compaction(id);
+        let _guard = self.creation.lock();
+        if !self.is_empty_volume(id) {
             return Ok(false);
         }
         self.remove(id, Vec::new())?;
-        tracing::info!(volume = %id, "a volume in which nothing was ever stored is deleted");
+        tracing::info!(volume = %id, "empty volume deleted");
         Ok(true)
     }
 
@@ -52,21 +52,21 @@ impl Store {
             // Wait for the appender, which may still be truncating the file after a seal.
             drop(volume.sealing.lock());
         }
-        let _no_compaction = self.no_compaction_of(id);
-        let _one_at_a_time = self.creation.lock();
-        if self.has_seen(id, epoch) {
+        let _no_compaction = self.block_compaction(id);
+        let _guard = self.creation.lock();
+        if self.has_reached_epoch(id, epoch) {
             return Ok(false);
         }
         if let Some(rebuilt) = self.rebuilt(id) {
-            self.forget_rebuild(&rebuilt)?;
+            self.discard_rebuild(&rebuilt)?;
         }
         self.remove(id, Vec::new()).map(|()| true)
     }
 
     /// Whether the local replica has persisted `epoch` or a later one.
-    pub fn has_seen(&self, id: VolumeId, epoch: Epoch) -> bool {
+    pub fn has_reached_epoch(&self, id: VolumeId, epoch: Epoch) -> bool {
         let mut files = self.volume(id).into_iter().chain(self.rebuilt(id));
-        files.any(|volume| volume.state.load().epoch >= epoch) && !is_broken(Rule::StaleReleaseIgnored)
+        files.any(|volume| volume.state.load().epoch >= epoch) && !is_disabled(Rule::StaleReleaseIgnored)
     }
 
     /// Deletes a volume of disposable copies, including its quarantined tails. Blocks.
@@ -74,7 +74,7 @@ impl Store {
         if let Some(volume) = self.volume(id) {
             drop(volume.sealing.lock());
         }
-        let _one_at_a_time = self.creation.lock();
+        let _guard = self.creation.lock();
         let (dir, prefix) = (&self.shared.config.dir, format!("{:08}.torn-", id.0));
         let names = self.shared.disk.read_dir(dir).at(dir)?.into_iter();
         let torn = names.filter(|name| name.to_string_lossy().starts_with(&prefix));
@@ -104,9 +104,9 @@ impl Store {
     /// Deletes a volume's files, the data first, and then `others`.
     pub(super) fn remove_files(&self, paths: &VolumePaths, others: Vec<PathBuf>) -> Result<(), StoreError> {
         let (disk, dir) = (self.shared.disk.as_ref(), &paths.dir);
-        let own = [&paths.data, &paths.checkpoint, &paths.scrub, &paths.tombstones, &paths.state];
-        let own = own.into_iter().flat_map(|path| [path.clone(), path.with_added_extension("new")]);
-        for path in own.chain(others) {
+        let files = [&paths.data, &paths.checkpoint, &paths.scrub, &paths.tombstones, &paths.state];
+        let files = files.into_iter().flat_map(|path| [path.clone(), path.with_added_extension("new")]);
+        for path in files.chain(others) {
             if disk.file_len(&path).at(&path)?.is_some() {
                 disk.remove_file(&path).at(&path)?;
                 disk.sync_dir(dir).at(dir)?;
@@ -117,9 +117,9 @@ impl Store {
 }
 
 /// A read-only or incomplete volume may have held needles, so it never counts as empty.
-fn is_blank(volume: &Volume) -> bool {
+fn is_empty_volume(volume: &Volume) -> bool {
     let state = volume.state.load();
-    let is_well = state.read_only.is_none() && !state.incomplete && !state.filling;
+    let is_healthy = state.read_only.is_none() && !state.incomplete && !state.filling;
     let content = volume.content.read();
-    is_well && content.index.totals().is_empty() && content.end == SUPERBLOCK_BYTES as u64
+    is_healthy && content.index.totals().is_empty() && content.end == SUPERBLOCK_BYTES as u64
 }

@@ -1,12 +1,12 @@
 //! Safety rules that tests can disable, to prove that a violation would be detected
-//! (`tests/simulated/broken_rules.rs`). Outside this crate's tests `is_broken` is constant, and the checks
+//! (`tests/simulated/disabled_rules.rs`). Outside this crate's tests `is_disabled` is constant, and the checks
 //! compile away.
 
 /// A safety rule of the store, checked where the code enforces it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// Appends are synced before they are acknowledged.
-    SyncBeforeAnswer,
+    SyncBeforeAck,
     /// A file is synced before it is renamed over another. The simulated disk breaks this rule.
     #[cfg(test)]
     SyncBeforeRename,
@@ -17,28 +17,28 @@ pub(crate) enum Rule {
     /// Reads verify the data's checksums.
     ChecksumCompared,
     /// Partial reads verify the checksums of their blocks.
-    BlockSumCompared,
+    BlockChecksumCompared,
     /// An append with an older epoch is rejected.
-    StaleEpochRefused,
+    StaleEpochRejected,
     /// A higher epoch is persisted before any of its appends is acknowledged.
     EpochPersisted,
     /// Every other state change, such as a seal, is persisted too.
     StatePersisted,
     /// An append with an existing needle name is rejected.
-    NameGivenOnce,
+    DuplicateNameRejected,
     /// An invalid record is read again before it counts as damage. The simulated disk breaks this rule.
     #[cfg(test)]
-    ReadAgain,
+    RereadOnDamage,
     /// A partly cached record is read from the disk.
-    CachedWhole,
+    PartialCacheHitIgnored,
     /// Damage below the synced length is never truncated.
     SyncedTailKept,
     /// Each batch header records the synced length.
-    SyncedLengthTold,
+    SyncedLengthRecorded,
     /// Records written by a killed process are synced before they are relied on.
     RecoveredTailSynced,
     /// Renames made by a killed process are synced before they are relied on.
-    NamesSyncedAtStart,
+    RenamesSyncedAtStart,
     /// A volume that is being filled is marked as not authoritative.
     FillingMarked,
     /// Truncated records may have been acknowledged, so their needles are not reported as absent.
@@ -52,40 +52,40 @@ pub(crate) enum Rule {
     /// Reads compare the record's key and cookie.
     NameCompared,
     /// After an interrupted rewrite, the complete file survives, whether old or new.
-    WholeCopySurvives,
+    CompleteCopySurvives,
     /// Compaction copies only intact data, and never gives corrupt data new checksums.
-    WholeCopied,
+    OnlyIntactDataCopied,
     /// A compacted file is synced before it replaces the old one.
     CompactionSynced,
     /// Needles deleted during a compaction stay deleted.
-    DeletionsRepeated,
+    DeletionsReapplied,
     /// A compacted file replaces the old one only if it holds the same needles.
     IndexesCompared,
     /// A moved copy is read back before its source may be deleted.
     CopyVerified,
     /// A replica is released only if the members answer for theirs.
     MembersChecked,
-    /// A release order from before a replica joined the volume again is ignored.
+    /// A release command from before a replica joined the volume again is ignored.
     StaleReleaseIgnored,
 }
 
 #[cfg(not(test))]
-pub(crate) const fn is_broken(_: Rule) -> bool {
+pub(crate) const fn is_disabled(_: Rule) -> bool {
     false
 }
 
 #[cfg(test)]
 thread_local! {
-    static BROKEN: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
+    static DISABLED: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
 }
 
 #[cfg(test)]
-pub(crate) fn is_broken(rule: Rule) -> bool {
-    BROKEN.get() == Some(rule)
+pub(crate) fn is_disabled(rule: Rule) -> bool {
+    DISABLED.get() == Some(rule)
 }
 
 /// Disables one rule on this thread, or none.
 #[cfg(test)]
-pub(crate) fn break_rule(rule: Option<Rule>) {
-    BROKEN.set(rule);
+pub(crate) fn disable_rule(rule: Option<Rule>) {
+    DISABLED.set(rule);
 }

@@ -6,27 +6,6 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use hay_common::disk::{SharedDisk, Space};
-use hay_common::space::{describe_full, is_garbage_urgent};
-
-use super::{Store, VolumeInfo};
-
-impl Store {
-    /// Whether less free space is left above the reserve than a new volume normally needs.
-    pub fn is_nearly_full(&self) -> bool {
-        !self.shared.space.has_room_for(self.shared.config.room_bytes)
-    }
-
-    /// Whether the garbage in `infos`, which lists all volumes, is needed as free space now.
-    pub fn is_garbage_urgent(&self, infos: &[VolumeInfo]) -> bool {
-        let garbage_bytes = infos.iter().map(|info| info.garbage_bytes).sum();
-        is_garbage_urgent(garbage_bytes, self.shared.space.spare(), self.shared.config.room_bytes)
-    }
-
-    /// Tells a writer why the disk accepts no more data.
-    pub fn describe_full(&self) -> String {
-        describe_full("a volume server", self.space().free, self.shared.config.reserve_bytes)
-    }
-}
 
 /// The free space on the store's file system.
 pub struct FreeSpace {
@@ -54,7 +33,7 @@ impl FreeSpace {
     }
 
     /// Whether writing `bytes` more leaves the reserve free.
-    pub fn has_room_for(&self, bytes: u64) -> bool {
+    pub fn has_space_for(&self, bytes: u64) -> bool {
         self.free.load(Ordering::Relaxed) >= self.reserve.saturating_add(bytes)
     }
 

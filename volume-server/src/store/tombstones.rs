@@ -7,20 +7,20 @@ use std::sync::{Arc, mpsc};
 
 use hay_common::disk::{DiskFile, OpenMode, is_full, read_exact_at};
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
-use hay_needle::{Entries, Index, Outcome, Replay, Seeds, Slot, record_len};
+use hay_needle::{Index, IndexWriter, Outcome, Replay, Seeds, Slot, record_len};
 
 use super::Store;
-use super::draft::Draft;
+use super::batch_builder::BatchBuilder;
 use super::error::{AppendError, At, DeleteError, StoreError};
+use super::housekeeping;
 use super::layout::VolumePaths;
 use super::queue::Control;
-use super::recover::harden;
-use super::rules::{Rule, is_broken};
-use super::upkeep;
+use super::recover::rewrite_and_sync;
+use super::rules::{Rule, is_disabled};
 use super::volume::{Shared, Volume};
 
 /// Needle names with their slots.
-pub(super) type Places = Vec<(NeedleKey, Cookie, Slot)>;
+pub(super) type NeedleSlots = Vec<(NeedleKey, Cookie, Slot)>;
 
 /// The deletion journal of a sealed volume. Its file is created with the first tombstone.
 #[derive(Default)]
@@ -32,17 +32,17 @@ pub(crate) struct Journal {
 }
 
 /// The acknowledged part of a journal.
-pub(crate) struct Written {
+pub(crate) struct JournalExtent {
     pub file: Arc<dyn DiskFile>,
     pub end: u64,
     /// The whole journal was readable when the volume was opened, so the index includes all its deletions.
-    pub was_whole: bool,
+    pub was_intact: bool,
 }
 
 impl Journal {
     /// Returns the acknowledged part of the journal, or `None` if there is no file.
-    pub fn written(&self) -> Option<Written> {
-        self.file.clone().map(|file| Written { file, end: self.end, was_whole: self.damaged == 0 })
+    pub fn written(&self) -> Option<JournalExtent> {
+        self.file.clone().map(|file| JournalExtent { file, end: self.end, was_intact: self.damaged == 0 })
     }
 
     /// Opens the journal and applies its tombstones to `index`. Also returns the bytes that they deleted. An
@@ -51,7 +51,7 @@ impl Journal {
         shared: &Shared,
         paths: &VolumePaths,
         seeds: Seeds,
-        index: &mut dyn Entries,
+        index: &mut dyn IndexWriter,
     ) -> Result<(Self, u64), StoreError> {
         let path = &paths.tombstones;
         let file = match shared.disk.open(path, OpenMode::ReadWrite) {
@@ -61,31 +61,36 @@ impl Journal {
         let outcome = replay(file.as_ref(), seeds, index).at(path)?;
         if outcome.corrupt_count > 0 {
             shared.meters.corrupt.increment(outcome.corrupt_count);
-            tracing::error!(file = %path.display(), places = outcome.corrupt_count, "tombstones are damaged");
+            tracing::error!(file = %path.display(), ranges = outcome.corrupt_count, "deletion journal corrupt");
         }
         if let Some(offset) = outcome.torn {
             // The tail holds no content, so it is not quarantined. A corrupt last batch looks the same, and
             // its needles then reappear.
             shared.meters.torn_tails.increment(1);
-            tracing::warn!(file = %path.display(), offset, "the last tombstones are not whole, and are cut off");
+            tracing::warn!(file = %path.display(), offset, "torn tail of deletion journal truncated");
             file.set_len(outcome.end).at(path)?;
         }
         // Corrupt records and those of a newer program cannot be rewritten. The volume becomes read-only
         // instead.
         if outcome.corrupt_count == 0 {
-            harden(file.as_ref(), seeds.of_journal(), outcome.synced.min(outcome.end), outcome.end)
-                .at(path)?;
+            rewrite_and_sync(
+                file.as_ref(),
+                seeds.for_journal(),
+                outcome.synced.min(outcome.end),
+                outcome.end,
+            )
+            .at(path)?;
         }
         Ok((Self { file: Some(file), end: outcome.end, damaged: outcome.corrupt_count }, outcome.garbage))
     }
 
     /// Appends tombstones and syncs them.
-    fn append(&mut self, volume: &Volume, places: &Places) -> io::Result<()> {
+    fn append(&mut self, volume: &Volume, found_slots: &NeedleSlots) -> io::Result<()> {
         let path = &volume.paths.tombstones;
         let disk = volume.shared.disk.as_ref();
-        let mut draft = Draft::new(volume.seeds.of_journal(), self.end);
-        places.iter().for_each(|(key, cookie, slot)| draft.delete(*key, *cookie, slot.offset));
-        draft.close(self.end, volume.shared.clock.wall_ms());
+        let mut builder = BatchBuilder::new(volume.seeds.for_journal(), self.end);
+        found_slots.iter().for_each(|(key, cookie, slot)| builder.delete(*key, *cookie, slot.offset));
+        builder.close(self.end, volume.shared.clock.wall_ms());
         let file = match &self.file {
             Some(file) => file.clone(),
             None => {
@@ -97,27 +102,27 @@ impl Journal {
                 file
             }
         };
-        if let Err(error) = file.write_all_at(&draft.slices(), draft.start()) {
+        if let Err(error) = file.write_all_at(&builder.slices(), builder.start()) {
             // Remove any part of the failed tombstones.
             file.set_len(self.end).and_then(|()| file.sync_data()).map_err(io::Error::other)?;
             return Err(error);
         }
-        if !is_broken(Rule::JournalSynced) {
+        if !is_disabled(Rule::JournalSynced) {
             file.sync_data().map_err(io::Error::other)?;
         }
-        self.end = draft.end();
+        self.end = builder.end();
         Ok(())
     }
 }
 
 /// Replays a journal, removing its needles from `index`. `seeds` are those of the data file.
-pub(super) fn replay(file: &dyn DiskFile, seeds: Seeds, index: &mut dyn Entries) -> io::Result<Outcome> {
-    replay_all(file, Replay::new(seeds.of_journal(), 0, file.len()?, 0), index)
+pub(super) fn replay(file: &dyn DiskFile, seeds: Seeds, index: &mut dyn IndexWriter) -> io::Result<Outcome> {
+    replay_all(file, Replay::new(seeds.for_journal(), 0, file.len()?, 0), index)
 }
 
-fn replay_all(file: &dyn DiskFile, mut replay: Replay, index: &mut dyn Entries) -> io::Result<Outcome> {
+fn replay_all(file: &dyn DiskFile, mut replay: Replay, index: &mut dyn IndexWriter) -> io::Result<Outcome> {
     let mut window = Vec::new();
-    while let Some(range) = replay.wants() {
+    while let Some(range) = replay.next_range() {
         window.resize((range.end - range.start) as usize, 0);
         read_exact_at(file, &mut window, range.start)?;
         replay.feed(&window, index);
@@ -147,20 +152,20 @@ impl Store {
         if volume.state.load().sealed.is_none() {
             // Warm the cache. The appender reads each record while all appends wait, which could take seconds
             // on a slow disk. An error here will recur there.
-            let _ = volume.to_delete(&names);
+            let _ = volume.slots_to_delete(&names);
             match volume.queue.control(Control::Delete { names, done }) {
                 Ok(()) => {
-                    volume.take_turn();
+                    volume.run_inline_appender();
                     return deleted.recv().unwrap_or(Err(AppendError::Closing.into()));
                 }
                 // The volume was just sealed.
-                Err(Control::Delete { names: back, .. }) => names = back,
+                Err(Control::Delete { names: returned, .. }) => names = returned,
                 Err(_) => return Err(AppendError::Closing.into()),
             }
         }
         let deleted = volume.delete_sealed(&names);
-        if volume.content.read().index.is_long(true) {
-            upkeep::checkpoint_now(&volume);
+        if volume.content.read().index.has_many_changes(true) {
+            housekeeping::checkpoint_now(&volume);
         }
         match deleted {
             // The file was just replaced, so use the new file's journal.
@@ -171,73 +176,73 @@ impl Store {
 }
 
 fn damaged() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "a record that may be one of them is damaged")
+    io::Error::new(io::ErrorKind::InvalidData, "a record that may belong to one of the needles is corrupt")
 }
 
 impl Volume {
     /// Returns the slots of the named needles that exist here.
-    pub(super) fn to_delete(&self, names: &[(NeedleKey, Cookie)]) -> Result<Places, DeleteError> {
-        let mut places = Places::new();
+    pub(super) fn slots_to_delete(&self, names: &[(NeedleKey, Cookie)]) -> Result<NeedleSlots, DeleteError> {
+        let mut found_slots = NeedleSlots::new();
         for (key, cookie) in names {
             let failed = |source| DeleteError::Io { volume: self.id, source };
             for slot in self.slots(*key, *cookie).map_err(failed)? {
                 // A record with a corrupt header may be this needle, so the delete cannot report success.
                 let name = self.name_at(slot).and_then(|name| name.ok_or_else(damaged));
                 if name.map_err(failed)? == (*key, *cookie) {
-                    places.push((*key, *cookie, slot));
+                    found_slots.push((*key, *cookie, slot));
                 }
             }
         }
-        places.sort_unstable_by_key(|(_, _, slot)| slot.offset);
-        places.dedup();
-        Ok(places)
+        found_slots.sort_unstable_by_key(|(_, _, slot)| slot.offset);
+        found_slots.dedup();
+        Ok(found_slots)
     }
 
-    /// Whether the journal has become corrupt since the volume was opened, confirmed by `looks` uncached
+    /// Whether the journal has become corrupt since the volume was opened, confirmed by `attempts` uncached
     /// reads. Blocks.
     ///
     /// # Errors
     /// Fails if the file cannot be opened, which does not imply corruption.
-    pub(super) fn has_journal_rotted(&self, looks: usize) -> io::Result<bool> {
-        let Some(Written { end, was_whole: true, .. }) = self.journal.lock().written() else {
+    pub(super) fn is_journal_corrupt(&self, attempts: usize) -> io::Result<bool> {
+        let Some(JournalExtent { end, was_intact: true, .. }) = self.journal.lock().written() else {
             return Ok(false);
         };
         let file = match self.shared.disk.open_uncached(&self.paths.tombstones) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
             opened => opened?,
         };
-        let is_whole = |_| {
-            let replay = Replay::new(self.seeds.of_journal(), 0, end, end);
+        let is_intact = |_| {
+            let replay = Replay::new(self.seeds.for_journal(), 0, end, end);
             let outcome = replay_all(file.as_ref(), replay, &mut Index::new());
             outcome.is_ok_and(|outcome| outcome.corrupt_count == 0 && outcome.end == end)
         };
-        Ok(!(0..looks).any(is_whole))
+        Ok(!(0..attempts).any(is_intact))
     }
 
     /// Removes needles from the index. Call this after their tombstones are written.
-    pub(super) fn forget(&self, places: &Places) {
-        let _changing = self.changing();
+    pub(super) fn remove_entries(&self, found_slots: &NeedleSlots) {
+        let _guard = self.lock_index_changes();
         let mut content = self.content.write();
-        for (key, cookie, slot) in places {
-            if let Some(slot) = content.index.forget(self.seeds.name(*key, *cookie), *slot) {
+        for (key, cookie, slot) in found_slots {
+            if let Some(slot) = content.index.remove_stored(self.seeds.name(*key, *cookie), *slot) {
                 content.garbage += record_len(slot.length_max);
             }
         }
     }
 
-    /// Returns the result of a delete that removed the needles at `places`. In an incomplete volume, a needle
+    /// Returns the result of a delete that removed the needles at `found_slots`. In an incomplete volume, a needle
     /// that was not found may be among the unreadable records and reappear later.
     pub(super) fn deleted(
         &self,
         names: &[(NeedleKey, Cookie)],
-        places: &Places,
+        found_slots: &NeedleSlots,
     ) -> Result<usize, DeleteError> {
         let is_found = |(key, cookie): &(NeedleKey, Cookie)| {
-            places.iter().any(|(found, with, _)| (found, with) == (key, cookie))
+            found_slots.iter().any(|(found, found_cookie, _)| (found, found_cookie) == (key, cookie))
         };
         match self.state.load().incomplete && !names.iter().all(is_found) {
-            true => Err(DeleteError::Lost { volume: self.id, deleted: places.len() }),
-            false => Ok(places.len()),
+            true => Err(DeleteError::Lost { volume: self.id, deleted: found_slots.len() }),
+            false => Ok(found_slots.len()),
         }
     }
 
@@ -250,19 +255,20 @@ impl Volume {
             return Err(AppendError::ReadOnly { volume: self.id, reason }.into());
         }
         if self.retired.load(Ordering::Acquire) {
-            let source = io::Error::other("the volume has been written anew meanwhile");
+            let source = io::Error::other("the volume's file has been replaced");
             return Err(DeleteError::Io { volume: self.id, source });
         }
-        let places = self.to_delete(names)?;
-        if places.is_empty() {
-            return self.deleted(names, &places);
+        let found_slots = self.slots_to_delete(names)?;
+        if found_slots.is_empty() {
+            return self.deleted(names, &found_slots);
         }
-        let written = if is_broken(Rule::TombstoneWritten) { Ok(()) } else { journal.append(self, &places) };
+        let written =
+            if is_disabled(Rule::TombstoneWritten) { Ok(()) } else { journal.append(self, &found_slots) };
         match written {
             Ok(()) => {
-                self.forget(&places);
-                self.forget_damage(&places);
-                self.deleted(names, &places)
+                self.remove_entries(&found_slots);
+                self.clear_damage(&found_slots);
+                self.deleted(names, &found_slots)
             }
             Err(error) if is_full(&error) => Err(AppendError::StorageFull.into()),
             Err(source) => {

@@ -19,16 +19,16 @@ use super::appender::Appender;
 use super::config::StoreConfig;
 use super::error::AppendError;
 use super::index::NeedleIndex;
+use super::index_db::IndexDb;
 use super::layout::VolumePaths;
-use super::looks::Looks;
-use super::meters::Meters;
-use super::queue::{Answers, NewNeedle, Queue, Submission};
-use super::rows::Rows;
-use super::rules::{Rule, is_broken};
+use super::meters::StoreMetrics;
+use super::queue::{AppendResults, NewNeedle, Queue, Submission};
+use super::read_polling::ReadPolling;
+use super::rules::{Rule, is_disabled};
 use super::space::FreeSpace;
 use super::tombstones::Journal;
 use super::zero::ZeroAhead;
-use crate::limits::{BLOCKING_READS_MAX, READ_PART_BYTES, READ_PARTS_SPARE};
+use crate::limits::{BLOCKING_READS_MAX, READ_PART_BUFFERS_POOLED, READ_PART_BYTES};
 
 /// State shared by all volumes of a store.
 pub(crate) struct Shared {
@@ -36,14 +36,14 @@ pub(crate) struct Shared {
     pub disk: SharedDisk,
     pub clock: SharedClock,
     pub space: FreeSpace,
-    pub looks: Looks,
+    pub polls: ReadPolling,
     /// Limits concurrent blocking reads.
     pub reads: Arc<Semaphore>,
     /// A buffer pool for parts of large needles.
     pub buffers: Buffers,
-    pub meters: Meters,
+    pub meters: StoreMetrics,
     /// The index database, if indexes are on disk.
-    pub rows: Option<Arc<Rows>>,
+    pub index_db: Option<Arc<IndexDb>>,
 }
 
 impl Shared {
@@ -52,11 +52,11 @@ impl Shared {
         disk: SharedDisk,
         clock: SharedClock,
         space: FreeSpace,
-        rows: Option<Arc<Rows>>,
+        index_db: Option<Arc<IndexDb>>,
     ) -> Self {
-        let (looks, reads) = (Looks::default(), Arc::new(Semaphore::new(BLOCKING_READS_MAX)));
-        let buffers = Buffers::new(READ_PART_BYTES, READ_PARTS_SPARE);
-        Self { config, disk, clock, space, looks, reads, buffers, meters: Meters::new(), rows }
+        let (polls, reads) = (ReadPolling::default(), Arc::new(Semaphore::new(BLOCKING_READS_MAX)));
+        let buffers = Buffers::new(READ_PART_BYTES, READ_PART_BUFFERS_POOLED);
+        Self { config, disk, clock, space, polls, reads, buffers, meters: StoreMetrics::new(), index_db }
     }
 }
 
@@ -89,14 +89,14 @@ pub(crate) struct Volume {
     /// A second handle on the same file, for zero-filling and checkpoints. The kernel reports a write-back
     /// error once per open file description, so with a shared handle their sync could consume an append's
     /// error.
-    pub upkeep: Arc<dyn DiskFile>,
+    pub background_file: Arc<dyn DiskFile>,
     pub content: RwLock<Content>,
     pub state: ArcSwap<State>,
     /// Held while the state file is replaced.
     pub state_change: Mutex<()>,
     pub queue: Queue,
     /// The appender, when it runs as a task in a simulation.
-    pub turn: OnceLock<Weak<Mutex<Appender>>>,
+    pub run_queued: OnceLock<Weak<Mutex<Appender>>>,
     /// The deletion journal, used once the volume is sealed.
     pub journal: Mutex<Journal>,
     /// Held by the appender from the seal until it has truncated the file. The file must not be written to
@@ -113,11 +113,11 @@ pub(crate) struct Volume {
     /// Scrub progress and corrupt needles. Changes also require `state_change`.
     pub scrub: ArcSwap<Scrub>,
     /// A failed read is being checked against the disk.
-    pub looking: AtomicBool,
+    pub verifying: AtomicBool,
     /// Corruption was found when the volume was opened, or in its journal by a scrub.
     pub damaged: AtomicBool,
     /// The creation time from the superblock.
-    pub made_ms: u64,
+    pub created_ms: u64,
     /// The files were replaced or deleted. This object still serves reads, but makes no more changes.
     pub retired: AtomicBool,
 }
@@ -156,7 +156,7 @@ pub struct VolumeInfo {
     /// When the last scrub finished, in milliseconds since 1970, or 0 if never.
     pub scrubbed_ms: u64,
     /// When the file was created, in milliseconds since 1970, or 0 if unknown.
-    pub made_ms: u64,
+    pub created_ms: u64,
     /// An order-independent digest of the needle names, if the volume is sealed and not being filled.
     /// Replicas with the same needles have equal digests.
     pub names: Option<u64>,
@@ -171,19 +171,19 @@ pub struct VolumeInfo {
 
 impl Volume {
     /// Queues needles for the appender. The results arrive in the same order once the batch is written.
-    pub fn submit(&self, needles: Vec<NewNeedle>) -> Result<oneshot::Receiver<Answers>, AppendError> {
+    pub fn submit(&self, needles: Vec<NewNeedle>) -> Result<oneshot::Receiver<AppendResults>, AppendError> {
         self.writable()?;
-        let (reply, answers) = oneshot::channel();
+        let (reply, results) = oneshot::channel();
         self.queue.submit(Submission { needles, reply })?;
-        Ok(answers)
+        Ok(results)
     }
 
     /// In a simulation, runs the appender's queued work before returning. Otherwise does nothing, because the
     /// appender has its own thread.
-    pub fn take_turn(&self) {
-        if let Some(appender) = self.turn.get().and_then(Weak::upgrade) {
+    pub fn run_inline_appender(&self) {
+        if let Some(appender) = self.run_queued.get().and_then(Weak::upgrade) {
             // The appender's task decides whether to exit on its next turn.
-            let _ = appender.lock().turn();
+            let _ = appender.lock().run_queued();
         }
     }
 
@@ -192,7 +192,7 @@ impl Volume {
         if self.state.load().sealed.is_some() {
             return Err(AppendError::Sealed(self.id));
         }
-        match self.unfit().or_else(|| self.index_failure()) {
+        match self.read_only_reason().or_else(|| self.index_failure()) {
             Some(reason) => Err(AppendError::ReadOnly { volume: self.id, reason }),
             None => Ok(()),
         }
@@ -201,7 +201,7 @@ impl Volume {
     /// Why the index database cannot accept changes. This is a fault of the process, so it is not reported as
     /// a fault of the volume.
     pub(super) fn index_failure(&self) -> Option<String> {
-        self.shared.rows.as_ref().and_then(|rows| rows.failure()).map(str::to_owned)
+        self.shared.index_db.as_ref().and_then(|index_db| index_db.failure()).map(str::to_owned)
     }
 
     /// Whether the volume has corruption that needs another replica or a rewrite.
@@ -211,21 +211,21 @@ impl Volume {
 
     /// Why the volume is read-only, apart from being sealed. A corrupt needle counts, so that the volume gets
     /// sealed and can then be repaired.
-    fn unfit(&self) -> Option<String> {
+    fn read_only_reason(&self) -> Option<String> {
         let state = self.state.load();
         state.read_only.clone().or_else(|| if state.sealed.is_none() { self.damage() } else { None })
     }
 
     /// Persists a state change, then makes it visible. Blocks.
     pub fn change_state(&self, change: impl FnOnce(&mut State)) -> io::Result<()> {
-        let _one_at_a_time = self.state_change.lock();
+        let _guard = self.state_change.lock();
         if self.retired.load(Ordering::Acquire) {
-            return Err(io::Error::other("the volume has been written anew meanwhile"));
+            return Err(io::Error::other("the volume's file has been replaced"));
         }
         let mut next = State::clone(&self.state.load());
         change(&mut next);
         if next != **self.state.load() {
-            if !is_broken(Rule::StatePersisted) {
+            if !is_disabled(Rule::StatePersisted) {
                 atomic_publish(self.shared.disk.as_ref(), &self.paths.state, &next.encode())?;
             }
             self.state.store(Arc::new(next));
@@ -236,7 +236,7 @@ impl Volume {
     /// Marks the volume incomplete: an unknown needle may have been lost. This takes effect even if it cannot
     /// be persisted.
     pub fn mark_incomplete(&self) -> io::Result<()> {
-        let _one_at_a_time = self.state_change.lock();
+        let _guard = self.state_change.lock();
         if self.state.load().incomplete || self.retired.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -248,7 +248,7 @@ impl Volume {
     /// Makes the volume read-only until it is rebuilt, after a failed write or sync. The first reason is
     /// kept.
     pub fn fail(&self, reason: &str) {
-        let _one_at_a_time = self.state_change.lock();
+        let _guard = self.state_change.lock();
         let mut next = State::clone(&self.state.load());
         if next.read_only.is_some() || self.retired.load(Ordering::Acquire) {
             return;
@@ -258,16 +258,16 @@ impl Volume {
         // persist the state.
         self.state.store(Arc::new(next.clone()));
         self.shared.meters.failed_volumes.increment(1);
-        tracing::error!(volume = %self.id, reason, "the volume is read-only from now on");
+        tracing::error!(volume = %self.id, reason, "volume is now read-only");
         if let Err(error) = atomic_publish(self.shared.disk.as_ref(), &self.paths.state, &next.encode()) {
-            tracing::error!(volume = %self.id, %error, "that it is read-only could not be persisted");
+            tracing::error!(volume = %self.id, %error, "cannot persist read-only state");
         }
     }
 
     pub fn info(&self) -> VolumeInfo {
         let state = self.state.load();
         let scrub = self.scrub.load();
-        let read_only = self.unfit();
+        let read_only = self.read_only_reason();
         let content = self.content.read();
         VolumeInfo {
             id: self.id,
@@ -287,7 +287,7 @@ impl Volume {
             first_damaged: scrub.damaged.first().copied(),
             scrubbing: scrub.at > 0,
             scrubbed_ms: scrub.ended_ms,
-            made_ms: self.made_ms,
+            created_ms: self.created_ms,
             names: (state.sealed.is_some() && !state.filling).then(|| content.index.totals().digest()),
             failed_replica: None,
             fill_problem: None,

@@ -8,10 +8,10 @@
 use hay_common::disk::is_full;
 use parking_lot::{Condvar, Mutex};
 
-use crate::limits::{ZERO_AHEAD_BYTES_FIRST, ZERO_STEP_BYTES};
+use crate::limits::{ZERO_AHEAD_BYTES_INITIAL, ZERO_STEP_BYTES};
 
 #[derive(Debug, Default)]
-struct Border {
+struct Boundary {
     /// The file holds durable zeros from the last record up to this offset.
     to: u64,
     /// A thread is zero-filling beyond `to`.
@@ -23,7 +23,7 @@ struct Border {
 /// The zero-filled extent of a volume.
 #[derive(Debug)]
 pub(crate) struct ZeroAhead {
-    border: Mutex<Border>,
+    boundary: Mutex<Boundary>,
     moved: Condvar,
     /// The maximum distance to zero-fill ahead. 0 disables zero-filling.
     ahead: u64,
@@ -31,8 +31,8 @@ pub(crate) struct ZeroAhead {
 
 impl ZeroAhead {
     pub fn new(zeroed_to: u64, ahead: u64) -> Self {
-        let border = Border { to: zeroed_to, running: false, stop: false };
-        Self { border: Mutex::new(border), moved: Condvar::new(), ahead }
+        let boundary = Boundary { to: zeroed_to, running: false, stop: false };
+        Self { boundary: Mutex::new(boundary), moved: Condvar::new(), ahead }
     }
 
     /// Call before writing up to `end`. After it returns, no zeros will be written below `end`.
@@ -40,30 +40,30 @@ impl ZeroAhead {
         if self.ahead == 0 {
             return;
         }
-        let mut border = self.border.lock();
-        while border.running && border.to < end {
-            self.moved.wait(&mut border);
+        let mut boundary = self.boundary.lock();
+        while boundary.running && boundary.to < end {
+            self.moved.wait(&mut boundary);
         }
-        border.to = border.to.max(end);
+        boundary.to = boundary.to.max(end);
     }
 
     /// The end of the zero-filled space.
     pub fn zeroed_to(&self) -> u64 {
-        self.border.lock().to
+        self.boundary.lock().to
     }
 
     /// Call after writing up to `end`. Returns the offset to zero-fill to, if more is needed. The caller must
     /// then start a thread that calls [`ZeroAhead::run`].
     pub fn due(&self, end: u64, file_max: u64) -> Option<u64> {
-        let ahead = self.ahead.min(end.max(ZERO_AHEAD_BYTES_FIRST));
+        let ahead = self.ahead.min(end.max(ZERO_AHEAD_BYTES_INITIAL));
         let target = end.saturating_add(ahead).min(file_max);
-        let mut border = self.border.lock();
+        let mut boundary = self.boundary.lock();
         // Start only when half is used up, so that each run covers many steps.
-        let is_low = border.to < end.saturating_add(ahead / 2).min(file_max);
-        if self.ahead == 0 || border.running || border.stop || !is_low {
+        let is_low = boundary.to < end.saturating_add(ahead / 2).min(file_max);
+        if self.ahead == 0 || boundary.running || boundary.stop || !is_low {
             return None;
         }
-        border.running = true;
+        boundary.running = true;
         Some(target)
     }
 
@@ -74,14 +74,14 @@ impl ZeroAhead {
         mut step: impl FnMut(u64, u64) -> std::io::Result<()>,
     ) -> std::io::Result<()> {
         // Wake a waiting appender however this ends.
-        let _ends = Ends(self);
+        let _guard = StopGuard(self);
         loop {
             let from = {
-                let border = self.border.lock();
-                if border.stop || border.to >= target {
+                let boundary = self.boundary.lock();
+                if boundary.stop || boundary.to >= target {
                     return Ok(());
                 }
-                border.to
+                boundary.to
             };
             let to = target.min(from + ZERO_STEP_BYTES.max(self.ahead / 4));
             match step(from, to) {
@@ -90,65 +90,69 @@ impl ZeroAhead {
                 Err(e) if is_full(&e) => return Ok(()),
                 Err(e) => return Err(e),
             }
-            self.border.lock().to = to;
+            self.boundary.lock().to = to;
             self.moved.notify_all();
         }
     }
 
-    /// Runs `cut`, which truncates the file to `end`, while no zero-filling is running.
-    pub fn cut_to(&self, end: u64, cut: impl FnOnce() -> std::io::Result<()>) -> std::io::Result<()> {
-        let mut border = self.border.lock();
-        while border.running {
-            self.moved.wait(&mut border);
+    /// Runs `truncate`, which truncates the file to `end`, while no zero-filling is running.
+    pub fn truncate_to(
+        &self,
+        end: u64,
+        truncate: impl FnOnce() -> std::io::Result<()>,
+    ) -> std::io::Result<()> {
+        let mut boundary = self.boundary.lock();
+        while boundary.running {
+            self.moved.wait(&mut boundary);
         }
-        cut()?;
-        border.to = end;
+        truncate()?;
+        boundary.to = end;
         Ok(())
     }
 
     /// Call if [`ZeroAhead::due`] returned a target but no thread could be started.
     pub fn abandon(&self) {
-        drop(Ends(self));
+        drop(StopGuard(self));
     }
 
     /// Stops zero-filling permanently and waits for the thread.
     pub fn stop(&self) {
-        let mut border = self.border.lock();
-        border.stop = true;
-        while border.running {
-            self.moved.wait(&mut border);
+        let mut boundary = self.boundary.lock();
+        boundary.stop = true;
+        while boundary.running {
+            self.moved.wait(&mut boundary);
         }
     }
 }
 
-struct Ends<'a>(&'a ZeroAhead);
+struct StopGuard<'a>(&'a ZeroAhead);
 
-impl Drop for Ends<'_> {
+impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
-        self.0.border.lock().running = false;
+        self.0.boundary.lock().running = false;
         self.0.moved.notify_all();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use hay_common::limits::{MIB, VOLUME_BYTES_MAX, ZERO_AHEAD_BYTES};
+    use hay_common::limits::{MIB, PREALLOCATE_BYTES, VOLUME_BYTES_MAX};
 
     use super::*;
 
     #[test]
-    fn little_is_zeroed_for_a_volume_that_nobody_writes_to_and_more_with_every_byte() {
+    fn zero_fill_distance_grows_with_the_volume() {
         let zeroed = |end: u64, ahead: u64| {
             let zero = ZeroAhead::new(end, ahead);
             let target = zero.due(end, VOLUME_BYTES_MAX)?;
             zero.run(target, |_, _| Ok(())).unwrap();
-            assert_eq!(zero.due(end, VOLUME_BYTES_MAX), None, "once is enough");
+            assert_eq!(zero.due(end, VOLUME_BYTES_MAX), None, "a second call does nothing");
             Some(zero.zeroed_to() - end)
         };
-        assert_eq!(zeroed(4096, ZERO_AHEAD_BYTES), Some(ZERO_AHEAD_BYTES_FIRST));
-        assert_eq!(zeroed(10 * MIB as u64, ZERO_AHEAD_BYTES), Some(10 * MIB as u64));
-        assert_eq!(zeroed(1000 * MIB as u64, ZERO_AHEAD_BYTES), Some(ZERO_AHEAD_BYTES));
+        assert_eq!(zeroed(4096, PREALLOCATE_BYTES), Some(ZERO_AHEAD_BYTES_INITIAL));
+        assert_eq!(zeroed(10 * MIB as u64, PREALLOCATE_BYTES), Some(10 * MIB as u64));
+        assert_eq!(zeroed(1000 * MIB as u64, PREALLOCATE_BYTES), Some(PREALLOCATE_BYTES));
         assert_eq!(zeroed(4096, 1000), Some(1000));
-        assert_eq!(zeroed(4096, 0), None, "it grows");
+        assert_eq!(zeroed(4096, 0), None, "the distance grows with the volume");
     }
 }

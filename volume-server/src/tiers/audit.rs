@@ -4,23 +4,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use hay_common::ids::{Incarnation, VolumeId};
+use hay_common::ids::VolumeId;
 use hay_common::model::{SizeClass, VolumeState};
 use hay_common::tiers::{BucketUse, ObjectName, TieringPolicy};
 use hay_needle::{STUB_CODEC, Stub};
 
-use super::cold::{Cold, ColdError, decode_stub, runs};
+use super::cold::{Audited, Cold, ColdError, decode_stub, runs};
 use crate::limits::{BUCKET_AUDIT_EVERY, BUCKET_PROBE_EVERY};
 use crate::store::VolumeInfo;
-
-/// The result of a volume's last audit.
-pub(super) struct Audited {
-    /// The file and its needle count at that time, to notice changes.
-    version: Option<(Incarnation, u64)>,
-    /// `None` if the bucket could not be listed.
-    at: Option<Duration>,
-    usage: BucketUse,
-}
 
 /// What a volume's live stubs refer to.
 #[derive(Default)]
@@ -37,7 +28,7 @@ struct References {
 #[derive(Default)]
 pub(crate) struct Verification {
     from: u64,
-    pub is_over: bool,
+    pub is_finished: bool,
     pub bytes: u64,
     pub damaged: usize,
     /// The first missing or altered object.
@@ -99,8 +90,8 @@ impl Cold {
             for (cookie, stub) in stubs {
                 found.stubs += 1;
                 found.live_bytes += u64::from(stub.length);
-                let least = found.objects.entry(stub.object).or_default();
-                *least = (*least).max(u64::from(stub.offset) + u64::from(stub.length));
+                let min_size = found.objects.entry(stub.object).or_default();
+                *min_size = (*min_size).max(u64::from(stub.offset) + u64::from(stub.length));
                 let rank = cookie ^ day.wrapping_mul(0x9e37_79b9);
                 if found.sample.as_ref().is_none_or(|(best, _)| rank < *best) {
                     found.sample = Some((rank, stub));
@@ -141,8 +132,10 @@ impl Cold {
                 return Err(error.into());
             }
         };
-        let missing =
-            found.objects.iter().find(|(object, least)| sizes.get(object).is_none_or(|size| size < least));
+        let missing = found
+            .objects
+            .iter()
+            .find(|(object, min_size)| sizes.get(object).is_none_or(|size| size < min_size));
         let missing = missing.map(|(object, _)| ColdError::Missing(*object));
         let usage = BucketUse {
             live_bytes,
@@ -164,12 +157,12 @@ impl Cold {
     /// If the bucket fails. Missing and altered objects are counted in `progress` instead.
     pub async fn verify_more(&self, volume: VolumeId, progress: &mut Verification) -> Result<u64, ColdError> {
         let (stubs, next) = self.stubs(volume, progress.from).await?;
-        let whole = |(_, stub): (u32, Stub)| {
+        let full_needle = |(_, stub): (u32, Stub)| {
             let range = 0..stub.length as usize;
             (stub, range)
         };
-        let wanted: Vec<(Stub, Range<usize>)> = stubs.into_iter().map(whole).collect();
-        for run in runs(&wanted) {
+        let ranges: Vec<(Stub, Range<usize>)> = stubs.into_iter().map(full_needle).collect();
+        for run in runs(&ranges) {
             for error in self.fetch_run(volume, run).await.into_iter().filter_map(Result::err) {
                 if !matches!(error, ColdError::Missing(_) | ColdError::Altered(_)) {
                     return Err(error);
@@ -178,10 +171,10 @@ impl Cold {
                 progress.problem.get_or_insert(error);
             }
         }
-        let bytes = wanted.iter().map(|(stub, _)| u64::from(stub.length)).sum();
+        let bytes = ranges.iter().map(|(stub, _)| u64::from(stub.length)).sum();
         progress.bytes += bytes;
-        (progress.from, progress.is_over) = (next.unwrap_or_default(), next.is_none());
-        if progress.is_over && progress.problem.is_none() {
+        (progress.from, progress.is_finished) = (next.unwrap_or_default(), next.is_none());
+        if progress.is_finished && progress.problem.is_none() {
             self.read_problems.lock().remove(&volume);
             self.audit(volume, false).await?;
         }
@@ -193,9 +186,9 @@ impl Cold {
         let (now, problem) = (self.clock.monotonic(), self.bucket.problem());
         if probed.is_none_or(|at| problem.is_some() && now.saturating_sub(at) >= BUCKET_PROBE_EVERY) {
             match self.bucket.probe(self.store.node()).await {
-                Ok(()) => tracing::info!("the bucket is reachable"),
+                Ok(()) => tracing::info!("bucket reachable"),
                 Err(error) if probed.is_none() || problem != Some(error.to_string()) => {
-                    tracing::error!(%error, "the cold tier is unavailable");
+                    tracing::error!(%error, "cold tier unavailable");
                 }
                 Err(_) => {}
             }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -11,19 +12,18 @@ use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Epoch, Incarnation, VolumeId};
 use hay_common::random::SharedRandom;
-use hay_common::tiers::ObjectName;
+use hay_common::tiers::{BucketUse, ObjectName};
 use hay_needle::{STUB_CODEC, Stub};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::audit::Audited;
 use crate::limits::{
     FETCH_BYTES_MAX, FETCH_GAP_BYTES_MAX, OBJECT_BYTES, OBJECT_NEEDLES_MAX, TIER_READS_BYTES_MAX,
 };
 use crate::store::{Needle, NewNeedle, Store};
 
 /// Concurrent requests of one fetch.
-const REQUESTS_AT_ONCE: usize = 8;
+const CONCURRENT_REQUESTS_MAX: usize = 8;
 
 /// Why data could not be written to the bucket or read from it.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -55,6 +55,15 @@ pub(crate) fn decode_stub(stored: &Needle) -> Result<Stub, ColdError> {
 pub(crate) struct Packer {
     needles: Vec<NewNeedle>,
     bytes: usize,
+}
+
+/// The result of a volume's last audit.
+pub(super) struct Audited {
+    /// The file and its needle count at that time, to notice changes.
+    pub version: Option<(Incarnation, u64)>,
+    /// `None` if the bucket could not be listed.
+    pub at: Option<Duration>,
+    pub usage: BucketUse,
 }
 
 /// The bucket of a server whose volumes hold stubs.
@@ -126,7 +135,7 @@ impl Cold {
         tracing::info!(%volume, %object, bytes, needles = needles.len(), "object uploaded");
         let mut offset = 0;
         for needle in needles {
-            let stub = Bytes::from(Stub::new(needle.codec, &needle.sums, object, offset).encode());
+            let stub = Bytes::from(Stub::new(needle.codec, &needle.checksums, object, offset).encode());
             offset += needle.length;
             let stub = NewNeedle::new(epoch, needle.key, needle.cookie, STUB_CODEC.into(), vec![stub], None);
             stubs.push(stub.map_err(|error| ColdError::Index(error.to_string()))?);
@@ -138,10 +147,10 @@ impl Cold {
     pub async fn fetch(
         &self,
         volume: VolumeId,
-        wanted: &[(Stub, Range<usize>)],
+        ranges: &[(Stub, Range<usize>)],
     ) -> Vec<Result<Needle, ColdError>> {
-        let fetches: Vec<_> = runs(wanted).map(|run| self.fetch_run(volume, run)).collect();
-        stream::iter(fetches).buffered(REQUESTS_AT_ONCE).concat().await
+        let fetches: Vec<_> = runs(ranges).map(|run| self.fetch_run(volume, run)).collect();
+        stream::iter(fetches).buffered(CONCURRENT_REQUESTS_MAX).concat().await
     }
 
     pub(super) async fn fetch_run(
@@ -157,20 +166,21 @@ impl Cold {
         };
         let fetched = fetched
             .map_err(|error| if error.is_missing() { ColdError::Missing(object) } else { error.into() });
-        let cut = |(stub, range): &(Stub, Range<usize>)| {
-            let (fetched, own) = (fetched.clone()?, stub.extent(range));
-            let blocks = fetched.get((own.start - extent.start) as usize..(own.end - extent.start) as usize);
+        let extract = |(stub, range): &(Stub, Range<usize>)| {
+            let (fetched, this) = (fetched.clone()?, stub.extent(range));
+            let blocks =
+                fetched.get((this.start - extent.start) as usize..(this.end - extent.start) as usize);
             let blocks = fetched.slice_ref(blocks.ok_or(ColdError::Missing(object))?);
             let within = stub.verify(range, &blocks).ok_or(ColdError::Altered(object))?;
             Ok(Needle { codec: stub.codec, length: stub.length, data: blocks.slice(within) })
         };
-        let needles: Vec<Result<Needle, ColdError>> = run.iter().map(cut).collect();
+        let needles: Vec<Result<Needle, ColdError>> = run.iter().map(extract).collect();
         let bad = needles
             .iter()
             .find(|needle| matches!(needle, Err(ColdError::Missing(_) | ColdError::Altered(_))));
         if let Some(Err(error)) = bad {
             self.read_problems.lock().entry(volume).or_insert_with(|| {
-                tracing::error!(%volume, %error, "cold data is damaged");
+                tracing::error!(%volume, %error, "corrupt object in bucket");
                 error.to_string()
             });
         }

@@ -12,8 +12,8 @@ pub(super) fn choose(segments: &[Vec<u16>]) -> (usize, u16) {
     let kept_share = |counts: &[u16]| {
         1_000 * counts.iter().filter(|count| **count > threshold).count() / counts.len().max(1)
     };
-    let least = segments.iter().enumerate().min_by_key(|(_, counts)| kept_share(counts));
-    (least.map_or(0, |(at, _)| at), threshold)
+    let min_size = segments.iter().enumerate().min_by_key(|(_, counts)| kept_share(counts));
+    (min_size.map_or(0, |(at, _)| at), threshold)
 }
 
 #[cfg(test)]
@@ -21,12 +21,12 @@ mod tests {
     use super::choose;
 
     #[test]
-    fn an_old_segment_of_popular_needles_stays_and_does_not_set_the_threshold() {
+    fn popular_old_segment_is_kept_and_does_not_set_the_threshold() {
         assert_eq!(choose(&[vec![900; 10], vec![2, 2, 2, 2, 3, 9, 9, 9, 9, 9], vec![2, 50, 50, 50]]), (1, 2));
     }
 
     #[test]
-    fn among_equal_segments_the_oldest_is_evicted() {
+    fn ties_evict_the_oldest_segment() {
         assert_eq!(choose(&[vec![5, 5], vec![5]]), (0, 5));
         assert_eq!(choose(&[vec![5, 6], vec![]]), (1, 5));
     }

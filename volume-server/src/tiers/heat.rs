@@ -11,7 +11,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::store::{Store, VolumeInfo};
 
-const HEAD: &str = "haystore heat 1";
+const HEADER: &str = "haystore heat 1";
 
 struct Entry {
     /// The score of the reads since the last update.
@@ -39,7 +39,7 @@ impl VolumeHeat {
     pub fn load(store: &Store) -> Self {
         let text = store.load_heat().unwrap_or_else(|error| {
             tracing::warn!(
-                error = error.in_words(),
+                error = error.full_message(),
                 "volume heat is unreadable; all volumes count as just written"
             );
             None
@@ -89,27 +89,27 @@ impl VolumeHeat {
 
     /// Writes the file, without the volumes that are gone. A failure is only logged. Blocks.
     pub fn save(&self, store: &Store) {
-        let _one_at_a_time = self.saving.lock();
+        let _guard = self.saving.lock();
         self.has_changed.store(false, Ordering::Relaxed);
         self.entries.write().retain(|id, _| store.state(*id).is_some());
         let mut lines: Vec<(VolumeId, Heat)> =
             self.entries.read().iter().map(|(id, entry)| (*id, *entry.heat.lock())).collect();
         lines.sort_unstable_by_key(|(id, _)| *id);
-        let mut text = format!("{HEAD}\n");
+        let mut text = format!("{HEADER}\n");
         for (id, Heat { score, read_ms, written_ms, moved_ms }) in lines {
             // Writing to a string cannot fail.
             let _ = writeln!(text, "{id} {score} {read_ms} {written_ms} {moved_ms}");
         }
         if let Err(error) = store.save_heat(&text) {
             self.has_changed.store(true, Ordering::Relaxed);
-            tracing::warn!(error = error.in_words(), "volume heat not saved");
+            tracing::warn!(error = error.full_message(), "volume heat not saved");
         }
     }
 }
 
 fn parse(text: &str) -> Option<HashMap<VolumeId, Entry>> {
     let mut lines = text.lines();
-    lines.next().filter(|head| *head == HEAD)?;
+    lines.next().filter(|head| *head == HEADER)?;
     let entry = |line: &str| {
         let numbers: Vec<u64> = line.split(' ').map(|number| number.parse().ok()).collect::<Option<_>>()?;
         let [id, score, read_ms, written_ms, moved_ms] = numbers.try_into().ok()?;

@@ -5,6 +5,7 @@ mod audit;
 mod cold;
 mod eviction;
 mod heat;
+pub(crate) mod jobs;
 mod promoted;
 mod sketch;
 
@@ -15,15 +16,12 @@ use arc_swap::ArcSwapOption;
 use hay_bucket::Bucket;
 use hay_common::clock::SharedClock;
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
-use hay_common::limits::{HEARTBEAT_EVERY, TENANT_WEIGHT_MAX, VOLUME_ROOM_BYTES};
+use hay_common::limits::{TENANT_WEIGHT_MAX, VOLUME_HEADROOM_BYTES};
 use hay_common::random::SharedRandom;
 use hay_common::tiers::{Heat, HeatSettings, ServerTiering, Tier};
 use hay_needle::STUB_CODEC;
 use metrics::{Counter, counter};
-use tokio::sync::watch;
 
-use crate::limits::HEAT_SAVE_EVERY;
-use crate::server::stopping;
 use crate::store::{Needle, Span, Store, VolumeInfo};
 pub(crate) use audit::Verification;
 pub(crate) use cold::{Cold, ColdError, Packer, decode_stub};
@@ -79,7 +77,7 @@ impl Tiers {
         clock: SharedClock,
         random: SharedRandom,
     ) -> Arc<Self> {
-        let tier = Tier::of_label(label).unwrap_or(Tier::Hot);
+        let tier = Tier::from_label(label).unwrap_or(Tier::Hot);
         let meter = |tier: Tier| counter!("hay_tier_reads_total", "tier" => tier.name());
         Arc::new(Self {
             cold: role.bucket.clone().map(|bucket| Cold::new(bucket, store.clone(), clock.clone(), random)),
@@ -102,6 +100,10 @@ impl Tiers {
         }
     }
 
+    fn heat_settings(&self) -> Option<HeatSettings> {
+        self.settings.load().as_deref().copied()
+    }
+
     /// The promoted copies, if this server's needles can have any.
     pub fn promoted(&self) -> Option<&Arc<Promoted>> {
         self.role.promoted.as_ref().filter(|_| self.tier != Tier::Hot)
@@ -122,14 +124,14 @@ impl Tiers {
         Some(needle)
     }
 
-    /// Counts a client's read of `bytes` of a needle of `length` bytes, which no promoted copy served. `whole` is
+    /// Counts a client's read of `bytes` of a needle of `length` bytes, which no promoted copy served. `full_needle` is
     /// the needle, if all of it is in memory.
     pub fn count_read(
         self: &Arc<Self>,
         id: NeedleId,
         weight: u32,
         (bytes, length): (usize, u32),
-        whole: Option<&Needle>,
+        full_needle: Option<&Needle>,
     ) {
         self.reads.fetch_add(1, Ordering::Relaxed);
         self.meters.0.increment(1);
@@ -138,7 +140,7 @@ impl Tiers {
         let score = score(weight, bytes, length);
         self.heat.count(id.volume, score);
         if let Some(promoted) = self.promoted() {
-            promoted.count_miss(id, score, length, settings, || (Arc::downgrade(self), whole));
+            promoted.count_miss(id, score, length, settings, || (Arc::downgrade(self), full_needle));
         }
     }
 
@@ -183,7 +185,8 @@ impl Tiers {
             process,
             configured,
             draining,
-            room_bytes: Some(self.store.config().room_bytes).filter(|bytes| *bytes != VOLUME_ROOM_BYTES),
+            headroom_bytes: Some(self.store.config().headroom_bytes)
+                .filter(|bytes| *bytes != VOLUME_HEADROOM_BYTES),
             reads: self.reads.load(Ordering::Relaxed),
             promoted_reads: self.promoted_reads.load(Ordering::Relaxed),
             promoted_bytes: self.maintained().map_or(0, |promoted| promoted.used_bytes()),
@@ -194,43 +197,11 @@ impl Tiers {
         }
     }
 
-    /// Runs the background work until `stopped` is set.
-    pub async fn run(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
-        let settings = || self.settings.load().as_deref().copied();
-        let promote = async {
-            if let Some(promoted) = self.maintained() {
-                promoted.maintain(settings).await;
-            }
-        };
-        let audit = async {
-            let Some(cold) = &self.cold else { return };
-            let mut probed = None;
-            loop {
-                cold.audit_due(&mut probed, settings().map(|settings| settings.check_every)).await;
-                tokio::time::sleep(HEARTBEAT_EVERY / 2).await;
-            }
-        };
-        let save = async {
-            loop {
-                tokio::time::sleep(HEAT_SAVE_EVERY).await;
-                self.save_heat().await;
-            }
-        };
-        tokio::select! {
-            () = stopping(&mut stopped) => {}
-            _ = async { tokio::join!(promote, audit, save) } => {}
-        }
-        self.save_heat().await;
-        if let Some(promoted) = self.maintained() {
-            promoted.close().await;
-        }
-    }
-
     async fn save_heat(self: &Arc<Self>) {
         if self.heat.has_changed() {
-            let own = self.clone();
+            let this = self.clone();
             // A panic is logged where it happens, and heat is only a hint.
-            let _ = self.store.blocking(move || own.heat.save(&own.store)).await;
+            let _ = self.store.blocking(move || this.heat.save(&this.store)).await;
         }
     }
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use hay_common::clock::SharedClock;
 use hay_common::disk::SharedDisk;
 use hay_common::ids::{ClusterId, Cookie, Epoch, NeedleKey, VolumeId};
-use hay_common::limits::{HEARTBEAT_EVERY, LIST_NEEDLES_PAGE_MAX, MIB, VOLUME_BYTES_MAX};
+use hay_common::limits::{LIST_NEEDLES_PAGE_MAX, MIB, VOLUME_BYTES_MAX};
 use hay_common::model::{Durability, SizeClass, VolumeState};
 use hay_common::random::SharedRandom;
 use hay_common::tiers::HeatSettings;
@@ -25,7 +25,7 @@ use tokio::sync::{Mutex, Semaphore, mpsc};
 use super::sketch::{READ, Sketch};
 use super::{NeedleId, Tiers, eviction};
 use crate::limits::{
-    PROMOTED_SEGMENT_AGE_MAX, PROMOTED_SEGMENTS, PROMOTION_HELD_BYTES_MAX, PROMOTIONS_WAITING_MAX,
+    PROMOTED_SEGMENT_AGE_MAX, PROMOTED_SEGMENTS, PROMOTION_BUFFERED_BYTES_MAX, PROMOTIONS_WAITING_MAX,
     SKETCH_COUNTERS_MAX, TIER_READS_BYTES_MAX,
 };
 use crate::store::{
@@ -40,11 +40,11 @@ const BATCH_NEEDLES: usize = 64;
 const SEGMENT_SAMPLE: usize = 64;
 
 /// A needle that waits to be promoted.
-struct Promotion {
+pub(super) struct Promotion {
     id: NeedleId,
     origin: Weak<Tiers>,
     /// Its data, if the read that promoted it had all of it.
-    held: Option<Needle>,
+    buffered: Option<Needle>,
 }
 
 /// Disposable copies of frequently read needles.
@@ -165,77 +165,59 @@ impl Promoted {
             && u64::from(length) <= self.capacity_bytes / 8
             && let Ok(slot) = self.queue.try_reserve()
         {
-            let (origin, whole) = source();
+            let (origin, full_needle) = source();
             // Copy the data, because it may be part of a much larger buffer.
             let copy = |needle: &Needle| Needle { data: Bytes::copy_from_slice(&needle.data), ..*needle };
             slot.send(Promotion {
                 id,
                 origin,
-                held: whole.filter(|needle| needle.data.len() <= PROMOTION_HELD_BYTES_MAX).map(copy),
+                buffered: full_needle
+                    .filter(|needle| needle.data.len() <= PROMOTION_BUFFERED_BYTES_MAX)
+                    .map(copy),
             });
         }
     }
 
-    /// Promotes queued needles, ages the counts and evicts old segments, forever.
-    pub(super) async fn maintain(&self, settings: impl Fn() -> Option<HeatSettings>) {
-        let mut waiting = self.waiting.lock().await;
-        let mut halved = self.clock.monotonic();
-        loop {
-            let mut queued = Vec::new();
-            // A timeout leaves the batch empty.
-            let _ =
-                tokio::time::timeout(HEARTBEAT_EVERY, waiting.recv_many(&mut queued, BATCH_NEEDLES)).await;
-            let Some(settings) = settings() else { continue };
-            let began = self.clock.monotonic();
-            if began.saturating_sub(halved) >= settings.promote_window {
-                halved = began;
-                let sketch = self.sketch.clone();
-                // Halving cannot fail.
-                let _ = self.store.blocking(move || sketch.halve()).await;
-                self.threshold.store(self.threshold.load(Ordering::Relaxed) / 2, Ordering::Relaxed);
-            }
-            match self.promote(queued).await {
-                Ok(bytes) => {
-                    let least = Duration::from_micros(
-                        bytes.saturating_mul(1_000_000) / settings.move_bytes_per_s.max(1),
-                    );
-                    tokio::time::sleep(least.saturating_sub(self.clock.monotonic().saturating_sub(began)))
-                        .await;
-                }
-                Err(error) => {
-                    tracing::warn!(error, "promotion failed");
-                    tokio::time::sleep(HEARTBEAT_EVERY).await;
-                    let _ = self
-                        .blocking(|store| {
-                            store.refresh_space();
-                            Ok(())
-                        })
-                        .await;
-                }
-            }
-        }
+    /// Waits until promotions are queued, and moves one batch of them to `batch`. Cancel safe.
+    pub(super) async fn receive(&self, batch: &mut Vec<Promotion>) {
+        self.waiting.lock().await.recv_many(batch, BATCH_NEEDLES).await;
     }
 
-    /// Returns the bytes written, including those that evictions appended again.
-    async fn promote(&self, queued: Vec<Promotion>) -> Result<u64, String> {
-        let mut written = self.make_room(0).await?;
+    /// Halves the read counts and the admission threshold, so that old reads lose their weight.
+    pub(super) async fn decay(&self) {
+        let sketch = self.sketch.clone();
+        // Halving cannot fail.
+        let _ = self.store.blocking(move || sketch.halve()).await;
+        self.threshold.store(self.threshold.load(Ordering::Relaxed) / 2, Ordering::Relaxed);
+    }
+
+    pub(super) async fn refresh_space(&self) {
+        let store = self.store.clone();
+        // The store logs a failure.
+        let _ = self.store.blocking(move || store.refresh_space()).await;
+    }
+
+    /// Evicts segments that are too old, and copies the queued needles. Returns the bytes written, including those
+    /// that evictions appended again.
+    pub(super) async fn promote(&self, queued: Vec<Promotion>) -> Result<u64, String> {
+        let mut written = self.evict_for(0).await?;
         let mut batch: Vec<NewNeedle> = Vec::new();
         let mut queued = queued.into_iter().peekable();
-        while let Some(Promotion { id, origin, held }) = queued.next() {
+        while let Some(Promotion { id, origin, buffered }) = queued.next() {
             let name = name_of(id);
             if !batch.iter().any(|needle| (needle.key, needle.cookie) == name)
                 && self.locate(name).await.is_none()
             {
-                let needle = match (held, origin.upgrade()) {
+                let needle = match (buffered, origin.upgrade()) {
                     (None, Some(origin)) => origin.read_whole(id).await,
-                    (held, _) => held,
+                    (buffered, _) => buffered,
                 };
                 batch.extend(needle.and_then(|needle| new_needle(name, needle)));
             }
             let bytes = batch_bytes(&batch);
             if bytes >= MIB as u64 || bytes > 0 && queued.peek().is_none() {
                 let count = batch.len() as u64;
-                written += bytes + self.make_room(bytes).await?;
+                written += bytes + self.evict_for(bytes).await?;
                 self.append(std::mem::take(&mut batch)).await?;
                 metrics::counter!("hay_tier_promotions_total").increment(count);
             }
@@ -249,7 +231,7 @@ impl Promoted {
     }
 
     /// Evicts segments until `bytes` fit, and those that are too old. Returns the bytes appended again.
-    async fn make_room(&self, bytes: u64) -> Result<u64, String> {
+    async fn evict_for(&self, bytes: u64) -> Result<u64, String> {
         let mut written = 0;
         // Each eviction frees a quarter of a segment or more, so this many rounds free most of the cache.
         for _ in 0..8 * PROMOTED_SEGMENTS {
@@ -259,7 +241,7 @@ impl Promoted {
             let largest = infos.iter().map(|info| info.size_bytes).max().unwrap_or(0);
             let used: u64 = infos.iter().map(|info| info.size_bytes + 32 * info.needles + (16 << 10)).sum();
             let is_full = used + bytes + largest + MIB as u64 > self.capacity_bytes;
-            let age = Duration::from_millis(self.clock.wall_ms().saturating_sub(oldest.made_ms));
+            let age = Duration::from_millis(self.clock.wall_ms().saturating_sub(oldest.created_ms));
             if !is_full && age < PROMOTED_SEGMENT_AGE_MAX {
                 break;
             }
@@ -374,7 +356,7 @@ impl Promoted {
     ) -> Result<T, String> {
         let store = self.store.clone();
         let done = self.store.blocking(move || work(&store)).await;
-        done.map_err(|error| error.to_string())?.map_err(|error| error.in_words())
+        done.map_err(|error| error.to_string())?.map_err(|error| error.full_message())
     }
 
     pub(super) async fn close(&self) {
@@ -436,7 +418,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_cache_keeps_popular_needles_and_admits_newly_popular_ones() {
+    async fn full_cache_keeps_popular_needles_and_admits_new_ones() {
         let (disk, cluster) = (SimulatedDisk::new(Choices::first()).start(), ClusterId::from_random(1));
         let cache = Promoted::open(
             "/d".into(),

@@ -9,12 +9,12 @@ pub(super) async fn suite(bucket: Arc<Bucket>) {
     // Spawning also proves that the calls are `Send`.
     let cases = tokio::spawn(async move {
         ranges_are_exact_and_take_one_request(&bucket, VolumeId(1)).await;
-        a_full_size_object_reads_back(&bucket, VolumeId(2)).await;
-        a_put_replaces_the_object(&bucket, VolumeId(3)).await;
+        full_size_object_reads_back(&bucket, VolumeId(2)).await;
+        put_replaces_the_object(&bucket, VolumeId(3)).await;
         absent_and_short_objects_are_missing(&bucket, VolumeId(4)).await;
         long_listings_are_complete_and_deletes_are_selective(&bucket, VolumeId(5)).await;
         volumes_with_a_common_prefix_are_separate(&bucket, VolumeId(10_000_000), VolumeId(100_000_000)).await;
-        a_probe_takes_four_requests(&bucket).await;
+        probe_takes_four_requests(&bucket).await;
     });
     cases.await.unwrap();
 }
@@ -30,7 +30,7 @@ async fn ranges_are_exact_and_take_one_request(bucket: &Bucket, volume: VolumeId
     assert_eq!(bucket.get(volume, name(1), 10..10).await.unwrap(), "");
 }
 
-async fn a_full_size_object_reads_back(bucket: &Bucket, volume: VolumeId) {
+async fn full_size_object_reads_back(bucket: &Bucket, volume: VolumeId) {
     let pieces: Vec<Bytes> = (0..=255).map(|byte| vec![byte; 64 << 10].into()).collect();
     let whole = pieces.concat();
     bucket.put(volume, name(1), pieces).await.unwrap();
@@ -38,7 +38,7 @@ async fn a_full_size_object_reads_back(bucket: &Bucket, volume: VolumeId) {
     assert!(bucket.get(volume, name(1), 5..16 << 20).await.unwrap() == whole[5..]);
 }
 
-async fn a_put_replaces_the_object(bucket: &Bucket, volume: VolumeId) {
+async fn put_replaces_the_object(bucket: &Bucket, volume: VolumeId) {
     bucket.put(volume, name(1), parts("the first")).await.unwrap();
     bucket.put(volume, name(1), parts("second")).await.unwrap();
     assert_eq!(bucket.get(volume, name(1), 0..6).await.unwrap(), "second");
@@ -86,7 +86,7 @@ async fn volumes_with_a_common_prefix_are_separate(bucket: &Bucket, short: Volum
     assert_eq!(bucket.list(long).await.unwrap(), BTreeMap::from([(name(2), 2)]));
 }
 
-async fn a_probe_takes_four_requests(bucket: &Bucket) {
+async fn probe_takes_four_requests(bucket: &Bucket) {
     let before = bucket.requests();
     bucket.probe(server()).await.unwrap();
     assert_eq!((bucket.requests() - before, bucket.problem()), (4, None));
@@ -98,7 +98,7 @@ async fn memory_conforms() {
 }
 
 #[tokio::test]
-async fn a_directory_conforms() {
+async fn directory_conforms() {
     let dir = tempfile::Builder::new().prefix("a b%20#é").tempdir().unwrap();
     suite(connect_directory(dir.path())).await;
 }

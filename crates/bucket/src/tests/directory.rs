@@ -12,7 +12,7 @@ fn files_in(dir: &std::path::Path) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_missing_directory_is_not_created_and_works_once_it_appears() {
+async fn missing_directory_is_not_created_and_works_once_it_appears() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().join("archive");
     let bucket = connect_directory(&root);
@@ -27,7 +27,7 @@ async fn a_missing_directory_is_not_created_and_works_once_it_appears() {
 }
 
 #[tokio::test]
-async fn an_empty_mount_point_is_not_written_to() {
+async fn empty_mount_point_is_not_written_to() {
     let dir = tempfile::tempdir().unwrap();
     let (root, unmounted) = (dir.path().join("archive"), dir.path().join("unmounted"));
     fs::create_dir(&root).unwrap();
@@ -73,7 +73,7 @@ async fn interrupted_uploads_are_hidden_and_deleted_with_their_objects() {
 }
 
 #[tokio::test]
-async fn a_probe_deletes_only_its_own_leftovers() {
+async fn probe_deletes_only_its_own_leftovers() {
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().join(cluster().to_string()).join("probe");
     fs::create_dir_all(&folder).unwrap();
@@ -86,7 +86,7 @@ async fn a_probe_deletes_only_its_own_leftovers() {
 }
 
 #[tokio::test]
-async fn a_relative_url_starts_at_the_working_directory() {
+async fn relative_url_starts_at_the_working_directory() {
     let dir = tempfile::tempdir().unwrap();
     let to_root = "../".repeat(std::env::current_dir().unwrap().components().count() - 1);
     let url = format!("file://./{to_root}{}", dir.path().strip_prefix("/").unwrap().display());
@@ -95,7 +95,7 @@ async fn a_relative_url_starts_at_the_working_directory() {
 }
 
 #[tokio::test]
-async fn an_io_error_names_its_cause() {
+async fn io_error_names_its_cause() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join(cluster().to_string()), "in the way").unwrap();
     let error = connect_directory(dir.path()).put(VOLUME, name(1), parts("data")).await.unwrap_err();

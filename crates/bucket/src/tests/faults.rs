@@ -84,7 +84,7 @@ async fn two_clusters_share_a_prefix() {
 }
 
 #[tokio::test]
-async fn a_truncated_or_removed_object_is_missing() {
+async fn truncated_or_removed_object_is_missing() {
     let (mock, bucket, _) = start(URLS[0]);
     mock.set_object(key(name(1)), "dat");
     let truncated = read(&bucket).await.unwrap_err();
@@ -97,7 +97,7 @@ async fn a_truncated_or_removed_object_is_missing() {
 }
 
 #[tokio::test]
-async fn a_wrong_bucket_is_not_a_missing_object() {
+async fn wrong_bucket_is_not_a_missing_object() {
     for url in ["gs://other/hay", "s3://other/hay"] {
         let (_mock, bucket, _) = start(url);
         for error in errors_of_all_calls(&bucket).await {
@@ -145,7 +145,7 @@ async fn transient_failures_are_retried_and_then_reported() {
 }
 
 #[tokio::test]
-async fn an_unreachable_endpoint_is_named() {
+async fn unreachable_endpoint_is_named() {
     let (endpoint, _socket) = closed_port();
     let bucket = connect(&config(URLS[1], Some(&endpoint)), &KEYS).unwrap();
     let error = bucket.probe(server()).await.unwrap_err();
@@ -153,7 +153,7 @@ async fn an_unreachable_endpoint_is_named() {
 }
 
 #[tokio::test]
-async fn a_get_gives_up_on_a_server_that_hangs() {
+async fn get_gives_up_on_a_server_that_hangs() {
     let (mock, bucket, _) = start(URLS[0]);
     mock.set_fault(Some(Fault::Hang));
     let error = read(&bucket).await.unwrap_err();
@@ -192,7 +192,7 @@ async fn uploads_are_limited_and_do_not_hold_up_gets() {
 }
 
 #[tokio::test]
-async fn the_breaker_opens_lets_one_trial_through_and_closes() {
+async fn breaker_opens_lets_one_trial_through_and_closes() {
     let (mock, bucket, clock) = start(URLS[0]);
     open_the_breaker(&mock, &bucket).await;
     let sent = BREAKER_FAILURES as usize;
@@ -227,7 +227,7 @@ async fn only_consecutive_failures_open_the_breaker() {
 }
 
 #[tokio::test]
-async fn a_probe_bypasses_the_breaker_and_closes_it() {
+async fn probe_bypasses_the_breaker_and_closes_it() {
     let (mock, bucket, _) = start(URLS[0]);
     open_the_breaker(&mock, &bucket).await;
     mock.set_fault(None);
@@ -290,7 +290,7 @@ fn only_a_plausible_error_code_is_taken_from_a_body() {
 
 /// The variables are process-wide, so another test runs with them in a child process.
 #[test]
-fn a_loopback_endpoint_needs_no_proxy_and_no_root_certificates() {
+fn loopback_endpoint_needs_no_proxy_and_no_root_certificates() {
     let (proxy, _socket) = closed_port();
     let dir = tempfile::tempdir().unwrap();
     let mut child = std::process::Command::new(std::env::current_exe().unwrap());

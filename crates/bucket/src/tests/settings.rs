@@ -17,7 +17,7 @@ fn location(config: &BucketConfig) -> CloudLocation {
 }
 
 #[test]
-fn the_documented_urls_are_valid() {
+fn documented_urls_are_valid() {
     for url in ["s3://archive", "s3://archive/", "s3://my.archive-1/a/b/", "gs://my_archive/hay"] {
         config(url, Some("https://store.example:9000/base/")).validate().unwrap();
         assert_eq!(config(url, None).directory(), None);
@@ -89,7 +89,7 @@ fn missing_or_unusable_variables_are_named() {
 }
 
 #[test]
-fn a_missing_or_invalid_key_file_is_named_and_not_quoted() {
+fn missing_or_invalid_key_file_is_named_and_not_quoted() {
     let variable = "GOOGLE_APPLICATION_CREDENTIALS";
     let failure = |variables: &[(&str, &str)]| connect(&config("gs://a", ENDPOINT), variables).unwrap_err();
     assert_message(&failure(&KEYS), &["gs://a", variable], &[]);
@@ -105,7 +105,7 @@ fn a_missing_or_invalid_key_file_is_named_and_not_quoted() {
 }
 
 #[test]
-fn the_region_comes_from_the_setting_then_the_variable() {
+fn region_comes_from_the_setting_then_the_variable() {
     let region = |setting: Option<&str>, variable: &str| {
         let config = BucketConfig { region: setting.map(str::to_owned), ..config("s3://a", ENDPOINT) };
         let variables = [KEYS[0], KEYS[1], (variable, "eu-west-1")];

@@ -28,7 +28,7 @@ impl Lengths {
         ((octave - 2) * 8 + (length >> (octave - 3) & 7)) as u8
     }
 
-    pub fn saw(&mut self, class: u8, length: u32) {
+    pub fn record(&mut self, class: u8, length: u32) {
         if let Some(longest) = self.0.get_mut(usize::from(class)) {
             *longest = length.max(*longest);
         }
@@ -39,13 +39,13 @@ impl Lengths {
     }
 
     /// Whether each recorded length belongs to its class. These lengths determine the size of read buffers.
-    pub fn are_possible(&self) -> bool {
+    pub fn are_valid(&self) -> bool {
         let mut classes = (0u8..).zip(self.0);
         classes.all(|(class, longest)| longest == 0 || Self::class(longest) == class)
     }
 
     /// The longest length in a pair of adjacent classes. `half` is the class divided by two.
-    pub fn max_of_two(&self, half: u8) -> u32 {
+    pub fn max_of_pair(&self, half: u8) -> u32 {
         self.max(half * 2).max(self.max(half * 2 + 1))
     }
 }

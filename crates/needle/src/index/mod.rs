@@ -9,8 +9,8 @@
 //! other operations only briefly.
 
 mod changes;
-mod growing;
 mod lengths;
+mod mutable;
 mod packed;
 mod totals;
 
@@ -21,11 +21,11 @@ use hay_common::limits::VOLUME_BYTES_MAX;
 
 use crate::{ALIGN_BYTES, NameHash, SUPERBLOCK_BYTES};
 
-pub(crate) use changes::places;
+pub(crate) use changes::locations;
 pub use changes::{Change, Changes};
-use growing::Growing;
-pub(crate) use growing::{ENTRY_BYTES, Entry, entry, place_of};
 pub(crate) use lengths::{CLASSES, Lengths};
+use mutable::Mutable;
+pub(crate) use mutable::{ENTRY_BYTES, Entry, entry, location_of};
 use packed::Packed;
 pub use totals::Totals;
 
@@ -48,7 +48,7 @@ pub struct Candidates {
 
 impl Candidates {
     /// `slots` must be in file order.
-    fn of(slots: Vec<Slot>) -> Self {
+    fn from_sorted(slots: Vec<Slot>) -> Self {
         let mut more = slots.into_iter();
         Self { next: more.next(), more }
     }
@@ -79,19 +79,19 @@ impl Iterator for Candidates {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Differences {
     /// Only in `self`.
-    pub only_here: Vec<u64>,
+    pub only_self: Vec<u64>,
     /// Only in `other`.
-    pub only_there: Vec<u64>,
+    pub only_other: Vec<u64>,
 }
 
 #[derive(Debug, Clone)]
 enum Shard {
-    Growing(Growing),
+    Mutable(Mutable),
     Packed(Packed),
 }
 
 /// An index that a replay can update.
-pub trait Entries {
+pub trait IndexWriter {
     /// Like [`Index::insert`].
     fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool;
     /// Like [`Index::remove`].
@@ -107,12 +107,12 @@ pub struct Index {
 
 impl Default for Index {
     fn default() -> Self {
-        let shards = vec![Shard::Growing(Growing::default()); Self::SHARDS];
+        let shards = vec![Shard::Mutable(Mutable::default()); Self::SHARDS];
         Self { shards, totals: Totals::default() }
     }
 }
 
-impl Entries for Index {
+impl IndexWriter for Index {
     fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool {
         Self::insert(self, name, offset, length)
     }
@@ -132,13 +132,13 @@ impl Index {
     /// Inserts a needle. Returns false and changes nothing if the offset is invalid, the entry already exists
     /// or its shard is packed.
     pub fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool {
-        let Some(unit) = unit_of(offset) else { return false };
+        let Some(unit) = to_unit(offset) else { return false };
         let class = Lengths::class(length);
-        let Some(Shard::Growing(shard)) = self.shards.get_mut(usize::from(name.shard)) else { return false };
-        if !shard.insert(name.rest, class, unit) {
+        let Some(Shard::Mutable(shard)) = self.shards.get_mut(usize::from(name.shard)) else { return false };
+        if !shard.insert(name.hash, class, unit) {
             return false;
         }
-        self.totals.came(name, class, length);
+        self.totals.record_insert(name, class, length);
         true
     }
 
@@ -151,13 +151,13 @@ impl Index {
             more.extend(next.replace(slot));
         };
         match self.shards.get(usize::from(name.shard)) {
-            Some(Shard::Growing(shard)) => {
-                shard.find(name.rest).for_each(|(class, unit)| found(unit, self.totals.lengths.max(class)));
+            Some(Shard::Mutable(shard)) => {
+                shard.find(name.hash).for_each(|(class, unit)| found(unit, self.totals.lengths.max(class)));
             }
             Some(Shard::Packed(shard)) => {
                 shard
-                    .find(name.rest)
-                    .for_each(|(class, unit)| found(unit, self.totals.lengths.max_of_two(class)));
+                    .find(name.hash)
+                    .for_each(|(class, unit)| found(unit, self.totals.lengths.max_of_pair(class)));
             }
             None => {}
         }
@@ -166,17 +166,17 @@ impl Index {
         }
         more.extend(next);
         more.sort_unstable_by_key(|slot| slot.offset);
-        Candidates::of(more)
+        Candidates::from_sorted(more)
     }
 
     /// Removes the needle with this name hash at `offset`.
     pub fn remove(&mut self, name: NameHash, offset: u64) -> Option<Slot> {
-        let unit = unit_of(offset)?;
+        let unit = to_unit(offset)?;
         let length_max = match self.shards.get_mut(usize::from(name.shard))? {
-            Shard::Growing(shard) => self.totals.lengths.max(shard.remove(name.rest, unit)?),
-            Shard::Packed(shard) => self.totals.lengths.max_of_two(shard.remove(name.rest, unit)?),
+            Shard::Mutable(shard) => self.totals.lengths.max(shard.remove(name.hash, unit)?),
+            Shard::Packed(shard) => self.totals.lengths.max_of_pair(shard.remove(name.hash, unit)?),
         };
-        self.totals.went(name);
+        self.totals.record_removal(name);
         Some(Slot { offset, length_max })
     }
 
@@ -188,10 +188,10 @@ impl Index {
     /// Converts one shard to its compact form, which rejects inserts. Returns false if it is already packed
     /// or cannot be packed.
     pub fn pack(&mut self, shard: usize) -> bool {
-        let Some(place) = self.shards.get_mut(shard) else { return false };
-        let Shard::Growing(growing) = place else { return false };
-        let Some(packed) = Packed::of(growing.len(), growing.iter()) else { return false };
-        *place = Shard::Packed(packed);
+        let Some(target) = self.shards.get_mut(shard) else { return false };
+        let Shard::Mutable(mutable) = target else { return false };
+        let Some(packed) = Packed::from_sorted(mutable.len(), mutable.iter()) else { return false };
+        *target = Shard::Packed(packed);
         true
     }
 
@@ -210,13 +210,13 @@ impl Index {
         &self.totals
     }
 
-    /// Calls `tell` with the offset of each needle in one shard, in no particular order.
-    pub fn each_place(&self, shard: usize, tell: &mut dyn FnMut(u64)) {
+    /// Calls `visit` with the offset of each needle in one shard, in no particular order.
+    pub fn for_each_offset(&self, shard: usize, visit: &mut dyn FnMut(u64)) {
         match self.shards.get(shard) {
-            Some(Shard::Growing(growing)) => {
-                growing.iter().for_each(|entry| tell(offset_of(place_of(&entry).1)));
+            Some(Shard::Mutable(mutable)) => {
+                mutable.iter().for_each(|entry| visit(offset_of(location_of(&entry).1)));
             }
-            Some(Shard::Packed(packed)) => packed.units().for_each(|unit| tell(offset_of(unit))),
+            Some(Shard::Packed(packed)) => packed.units().for_each(|unit| visit(offset_of(unit))),
             None => {}
         }
     }
@@ -233,22 +233,22 @@ impl Index {
     /// Memory use, excluding allocator overhead.
     pub fn memory_bytes(&self) -> usize {
         let heap = |shard: &Shard| match shard {
-            Shard::Growing(growing) => growing.heap_bytes(),
+            Shard::Mutable(mutable) => mutable.heap_bytes(),
             Shard::Packed(packed) => packed.heap_bytes(),
         };
-        let own = size_of::<Self>() + size_of_val(&*self.shards) + size_of_val(self.totals.digests());
-        own + self.shards.iter().map(heap).sum::<usize>()
+        let ours = size_of::<Self>() + size_of_val(&*self.shards) + size_of_val(self.totals.digests());
+        ours + self.shards.iter().map(heap).sum::<usize>()
     }
 
     /// Compares one shard with the same shard of `other`, to verify a checkpoint. Both indexes must be
     /// unpacked and belong to the same volume. A needle whose length class differs appears in both lists.
     pub fn differences(&self, other: &Self, shard: usize) -> Differences {
         let mut differences = Differences::default();
-        let mut own = self.entries(shard).into_iter().flatten().peekable();
-        let mut others = other.entries(shard).into_iter().flatten().peekable();
-        let place = |entry: Entry| offset_of(place_of(&entry).1);
+        let mut ours = self.entries(shard).into_iter().flatten().peekable();
+        let mut theirs = other.entries(shard).into_iter().flatten().peekable();
+        let target = |entry: Entry| offset_of(location_of(&entry).1);
         loop {
-            let order = match (own.peek(), others.peek()) {
+            let order = match (ours.peek(), theirs.peek()) {
                 (Some(one), Some(another)) => one.cmp(another),
                 (Some(_), None) => Ordering::Less,
                 (None, Some(_)) => Ordering::Greater,
@@ -256,25 +256,25 @@ impl Index {
             };
             // Both sides are sorted, so the smaller entry has no match on the other side.
             if order.is_le() {
-                let entry = own.next().filter(|_| order.is_lt());
-                differences.only_here.extend(entry.map(place));
+                let entry = ours.next().filter(|_| order.is_lt());
+                differences.only_self.extend(entry.map(target));
             }
             if order.is_ge() {
-                let entry = others.next().filter(|_| order.is_gt());
-                differences.only_there.extend(entry.map(place));
+                let entry = theirs.next().filter(|_| order.is_gt());
+                differences.only_other.extend(entry.map(target));
             }
         }
     }
 
     /// Whether this index's length bounds are at least those of `other` in every class.
     pub fn bounds_lengths_of(&self, other: &Self) -> bool {
-        self.totals.lengths.0.iter().zip(&other.totals.lengths.0).all(|(own, others)| own >= others)
+        self.totals.lengths.0.iter().zip(&other.totals.lengths.0).all(|(ours, theirs)| ours >= theirs)
     }
 
     /// Returns the sorted entries of one shard, or `None` if it is packed.
     pub(crate) fn entries(&self, shard: usize) -> Option<impl Iterator<Item = Entry> + '_> {
         match self.shards.get(shard)? {
-            Shard::Growing(growing) => Some(growing.iter()),
+            Shard::Mutable(mutable) => Some(mutable.iter()),
             Shard::Packed(_) => None,
         }
     }
@@ -286,29 +286,29 @@ impl Index {
 
     /// Loads a whole shard. Returns false if the entries are not sorted or the shard is not empty.
     pub(crate) fn load(&mut self, shard: usize, entries: &[Entry]) -> bool {
-        let (Some(Shard::Growing(place)), Some(digest)) =
+        let (Some(Shard::Mutable(target)), Some(digest)) =
             (self.shards.get_mut(shard), self.totals.digests.get_mut(shard))
         else {
             return false;
         };
         let is_sorted = entries.windows(2).all(|two| matches!(two, [a, b] if a < b));
-        if place.len() > 0 || !is_sorted {
+        if target.len() > 0 || !is_sorted {
             return false;
         }
-        let name = |entry: &Entry| NameHash { shard: shard as u8, rest: growing::rest_of(entry) };
+        let name = |entry: &Entry| NameHash { shard: shard as u8, hash: mutable::hash_of(entry) };
         *digest = entries.iter().fold(0, |sum, entry| sum ^ name(entry).digest());
         self.totals.digest ^= *digest;
         self.totals.len += entries.len();
-        *place = Growing::of(entries);
+        *target = Mutable::from_sorted(entries);
         true
     }
 }
 
 /// Converts an offset to units of 8 bytes. Returns `None` if no record can begin there.
-fn unit_of(offset: u64) -> Option<u32> {
-    let fits = offset.is_multiple_of(ALIGN_BYTES as u64)
+fn to_unit(offset: u64) -> Option<u32> {
+    let is_valid = offset.is_multiple_of(ALIGN_BYTES as u64)
         && (SUPERBLOCK_BYTES as u64..VOLUME_BYTES_MAX).contains(&offset);
-    fits.then(|| u32::try_from(offset / ALIGN_BYTES as u64).ok()).flatten()
+    is_valid.then(|| u32::try_from(offset / ALIGN_BYTES as u64).ok()).flatten()
 }
 
 fn offset_of(unit: u32) -> u64 {

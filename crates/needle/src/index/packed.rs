@@ -9,7 +9,7 @@
 
 use std::hint::black_box;
 
-use super::growing::{Entry, place_of, rest_of};
+use super::mutable::{Entry, hash_of, location_of};
 
 const ENTRY_BITS: usize = 52;
 const ENTRY_MASK: u64 = (1 << ENTRY_BITS) - 1;
@@ -43,7 +43,7 @@ fn word(tag: u32, half_class: u8, unit: u32) -> u64 {
 
 impl Packed {
     /// Packs `len` sorted entries. Returns `None` if the hashes are so skewed that a group overflows.
-    pub fn of(len: usize, entries: impl Iterator<Item = Entry>) -> Option<Self> {
+    pub fn from_sorted(len: usize, entries: impl Iterator<Item = Entry>) -> Option<Self> {
         let buckets = len.div_ceil(BUCKET).max(1);
         let mut packed = Self {
             entries: vec![0; (len * ENTRY_BITS).div_ceil(8) + 8].into(),
@@ -51,10 +51,10 @@ impl Packed {
             buckets,
         };
         for (n, entry) in entries.enumerate() {
-            let (bucket, tag) = packed.place(rest_of(&entry));
+            let (bucket, tag) = packed.bucket_and_tag(hash_of(&entry));
             let count = packed.groups.get_mut(bucket / GROUP)?.ends.get_mut(bucket % GROUP)?;
             *count = count.checked_add(1)?;
-            let (class, unit) = place_of(&entry);
+            let (class, unit) = location_of(&entry);
             packed.set(n, word(tag, class / 2, unit));
         }
         let mut before = 0;
@@ -76,24 +76,24 @@ impl Packed {
 
     /// Returns the bucket and tag. The mapping preserves hash order, so sorted entries fill the buckets in
     /// sequence.
-    fn place(&self, rest: u32) -> (usize, u32) {
-        let place = u64::from(rest) * self.buckets as u64;
-        ((place >> 32) as usize, place as u32 >> (u32::BITS - TAG_BITS))
+    fn bucket_and_tag(&self, hash: u32) -> (usize, u32) {
+        let scaled = u64::from(hash) * self.buckets as u64;
+        ((scaled >> 32) as usize, scaled as u32 >> (u32::BITS - TAG_BITS))
     }
 
-    fn at(n: usize) -> (usize, usize) {
+    fn bit_position(n: usize) -> (usize, usize) {
         (n * ENTRY_BITS / 8, n * ENTRY_BITS % 8)
     }
 
     fn get(&self, n: usize) -> u64 {
-        let (byte, shift) = Self::at(n);
-        let bytes = self.entries.get(byte..).and_then(|rest| rest.first_chunk::<8>());
+        let (byte, shift) = Self::bit_position(n);
+        let bytes = self.entries.get(byte..).and_then(|bytes| bytes.first_chunk::<8>());
         bytes.map_or(0, |bytes| u64::from_le_bytes(*bytes) >> shift & ENTRY_MASK)
     }
 
     fn set(&mut self, n: usize, word: u64) {
-        let (byte, shift) = Self::at(n);
-        if let Some(bytes) = self.entries.get_mut(byte..).and_then(|rest| rest.first_chunk_mut::<8>()) {
+        let (byte, shift) = Self::bit_position(n);
+        if let Some(bytes) = self.entries.get_mut(byte..).and_then(|bytes| bytes.first_chunk_mut::<8>()) {
             let others = u64::from_le_bytes(*bytes) & !(ENTRY_MASK << shift);
             *bytes = (others | word << shift).to_le_bytes();
         }
@@ -110,37 +110,37 @@ impl Packed {
     /// Prefetches the bucket's estimated position while its exact bounds are loaded. Both loads miss the
     /// cache, and in sequence they would cost half as much as a system call. Nothing depends on the value
     /// read here.
-    fn touch(&self, bucket: usize) {
-        let near = bucket * BUCKET * ENTRY_BITS / 8;
-        black_box(self.entries.get(near).copied());
+    fn prefetch(&self, bucket: usize) {
+        let estimate = bucket * BUCKET * ENTRY_BITS / 8;
+        black_box(self.entries.get(estimate).copied());
     }
 
-    /// Returns the entry number, length class / 2 and offset / 8 of each entry that may match `rest`. Removed
+    /// Returns the entry number, length class / 2 and offset / 8 of each entry that may match `hash`. Removed
     /// entries have offset 0.
-    fn matching(&self, rest: u32) -> impl Iterator<Item = (usize, u8, u32)> + '_ {
-        let (bucket, tag) = self.place(rest);
-        self.touch(bucket);
+    fn matching(&self, hash: u32) -> impl Iterator<Item = (usize, u8, u32)> + '_ {
+        let (bucket, tag) = self.bucket_and_tag(hash);
+        self.prefetch(bucket);
         let all = self.bucket(bucket).map(|n| (n, self.get(n)));
         let same = all.filter(move |(_, word)| (word >> 39) as u32 == tag && *word as u32 != 0);
         same.map(|(n, word)| (n, (word >> 32) as u8 & 0x7f, word as u32))
     }
 
     /// Returns the length class / 2 and offset / 8 of each possible match.
-    pub fn find(&self, rest: u32) -> impl Iterator<Item = (u8, u32)> + '_ {
-        self.matching(rest).map(|(_, half_class, unit)| (half_class, unit))
+    pub fn find(&self, hash: u32) -> impl Iterator<Item = (u8, u32)> + '_ {
+        self.matching(hash).map(|(_, half_class, unit)| (half_class, unit))
     }
 
     /// Returns offset / 8 of every live entry.
     pub fn units(&self) -> impl Iterator<Item = u32> + '_ {
         // The last entry is followed by 8 bytes of padding and too few spare bits for another entry.
-        let places = self.entries.len().saturating_sub(8) * 8 / ENTRY_BITS;
-        (0..places).map(|n| self.get(n) as u32).filter(|unit| *unit != 0)
+        let locations = self.entries.len().saturating_sub(8) * 8 / ENTRY_BITS;
+        (0..locations).map(|n| self.get(n) as u32).filter(|unit| *unit != 0)
     }
 
     /// Returns the removed entry's length class / 2. Its slot is not reclaimed, because compaction runs
     /// before many accumulate.
-    pub fn remove(&mut self, rest: u32, unit: u32) -> Option<u8> {
-        let (n, half_class, _) = self.matching(rest).find(|(_, _, at)| *at == unit)?;
+    pub fn remove(&mut self, hash: u32, unit: u32) -> Option<u8> {
+        let (n, half_class, _) = self.matching(hash).find(|(_, _, bit_position)| *bit_position == unit)?;
         self.set(n, 0);
         Some(half_class)
     }

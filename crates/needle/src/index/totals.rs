@@ -41,13 +41,13 @@ impl Totals {
         self.len == 0
     }
 
-    pub(super) fn came(&mut self, name: NameHash, class: u8, length: u32) {
-        self.lengths.saw(class, length);
+    pub(super) fn record_insert(&mut self, name: NameHash, class: u8, length: u32) {
+        self.lengths.record(class, length);
         self.len += 1;
         self.toggle(name);
     }
 
-    pub(super) fn went(&mut self, name: NameHash) {
+    pub(super) fn record_removal(&mut self, name: NameHash) {
         self.len = self.len.saturating_sub(1);
         self.toggle(name);
     }

@@ -9,7 +9,7 @@ use hay_common::limits::NEEDLE_BYTES_MAX;
 use hay_simulated_disk::{Choices, damage, each_seed};
 
 use super::{COOKIE, checkpoint, encode, record, state, superblock};
-use crate::replay::DOUBTS_MAX;
+use crate::replay::REREADS_MAX;
 use crate::*;
 
 /// The largest window that a scan may request.
@@ -55,7 +55,7 @@ fn records(bytes: &[u8]) {
         let rest = &bytes[at..];
         at += match step(seeds, at as u64, rest) {
             Step::Record { header, len, intact } => {
-                is_what_it_says(seeds, at as u64, &rest[..len], header, intact);
+                check_record(seeds, at as u64, &rest[..len], header, intact);
                 len
             }
             Step::More(needed) => {
@@ -72,35 +72,35 @@ fn records(bytes: &[u8]) {
     }
 }
 
-fn is_what_it_says(seeds: Seeds, offset: u64, found: &[u8], header: Header, intact: bool) {
+fn check_record(seeds: Seeds, offset: u64, found: &[u8], header: Header, intact: bool) {
     assert_eq!(header.encode(seeds, offset), found[..HEADER_BYTES]);
     assert_eq!(header.record_len(), found.len() as u64);
     let Header::Needle(needle) = header else {
         assert!(intact);
         return;
     };
-    let data = &found[front_len(needle.length)..][..needle.length as usize];
+    let data = &found[prefix_len(needle.length)..][..needle.length as usize];
     assert_eq!(intact, record(seeds, offset, needle, data) == found);
-    let front = Front::decode(found, seeds, offset, needle.key, needle.cookie).unwrap();
-    assert!(!intact || front.data(found) == Ok(data));
+    let prefix = NeedlePrefix::decode(found, seeds, offset, needle.key, needle.cookie).unwrap();
+    assert!(!intact || prefix.data(found) == Ok(data));
 }
 
 /// Replays from `from`, with `synced` bytes known to be durable. Checks that the index matches the records
 /// before any torn tail, and that the outcome claims nothing beyond the file.
 fn replays(seeds: Seeds, bytes: &[u8], from: u64, synced: u64) {
     let len = bytes.len() as u64;
-    let (mut index, mut told) = (Index::new(), Vec::new());
+    let (mut index, mut visited) = (Index::new(), Vec::new());
     let (mut windows, mut last, mut times) = (0, None, 0);
     let mut replay = Replay::new(seeds, from, len, synced);
-    while let Some(range) = replay.wants() {
+    while let Some(range) = replay.next_range() {
         assert!(range.start < range.end && range.end <= len && range.end - range.start <= WINDOW_BYTES_MAX);
         let window = &bytes[range.start as usize..range.end as usize];
-        replay.feed_and_tell(window, &mut index, &mut |seen| told.push(seen));
+        replay.feed_with_visitor(window, &mut index, &mut |seen| visited.push(seen));
         windows += 1;
         // An offset may be requested again: for a re-read, and with a larger window for a long record.
         times = if last == Some(range.start) { times + 1 } else { 1 };
-        assert!(last <= Some(range.start) && times <= 4, "it does not get on");
-        assert!(windows <= 2 + (len >> 18) + 2 * u64::from(DOUBTS_MAX), "{windows} windows of {len} bytes");
+        assert!(last <= Some(range.start) && times <= 4, "the replay makes no progress");
+        assert!(windows <= 2 + (len >> 18) + 2 * u64::from(REREADS_MAX), "{windows} windows of {len} bytes");
         last = Some(range.start);
     }
     let outcome = replay.finish();
@@ -113,7 +113,7 @@ fn replays(seeds: Seeds, bytes: &[u8], from: u64, synced: u64) {
     }
 
     let (mut alive, mut counted) = (BTreeMap::new(), 0);
-    for seen in told.iter().filter(|seen| outcome.torn.is_none_or(|torn| seen.offset < torn)) {
+    for seen in visited.iter().filter(|seen| outcome.torn.is_none_or(|torn| seen.offset < torn)) {
         match seen.header {
             Header::Needle(needle) => {
                 // The index rejects offsets within the superblock, which occur only in a journal.
@@ -146,11 +146,11 @@ fn volumes(bytes: &[u8]) {
 }
 
 fn journals(bytes: &[u8]) {
-    replays(superblock().seeds().of_journal(), bytes, 0, 0);
+    replays(superblock().seeds().for_journal(), bytes, 0, 0);
 }
 
 /// Recomputes the checksum at the end of the first `len` bytes.
-fn mend(bytes: &mut [u8], len: usize) {
+fn fix_checksum(bytes: &mut [u8], len: usize) {
     let len = len.min(bytes.len());
     if let Some(body) = len.checked_sub(4) {
         let crc = crc32c::crc32c(&bytes[..body]);
@@ -158,8 +158,8 @@ fn mend(bytes: &mut [u8], len: usize) {
     }
 }
 
-fn mend_checkpoint(bytes: &mut [u8]) {
-    mend(bytes, Checkpoint::HEAD_BYTES);
+fn fix_checkpoint_checksums(bytes: &mut [u8]) {
+    fix_checksum(bytes, Checkpoint::HEADER_BYTES);
     let Ok((head, _, sections)) = Checkpoint::decode_any(bytes, bytes.len() as u64) else { return };
     let mut seed = crc32c::crc32c(head.incarnation.as_bytes());
     seed = crc32c::crc32c_append(seed, &head.volume.0.to_le_bytes());
@@ -173,25 +173,25 @@ fn mend_checkpoint(bytes: &mut [u8]) {
 }
 
 /// Recomputes the checksums of everything that looks like a record.
-fn mend_records(seeds: Seeds, bytes: &mut [u8], from: usize) {
+fn fix_record_checksums(seeds: Seeds, bytes: &mut [u8], from: usize) {
     let mut at = from;
     while at + HEADER_BYTES <= bytes.len() {
-        at += if bytes[at] == b'H' { mend_record(seeds, bytes, at) } else { ALIGN_BYTES };
+        at += if bytes[at] == b'H' { fix_record_checksum(seeds, bytes, at) } else { ALIGN_BYTES };
     }
 }
 
-fn mend_record(seeds: Seeds, bytes: &mut [u8], at: usize) -> usize {
+fn fix_record_checksum(seeds: Seeds, bytes: &mut [u8], at: usize) -> usize {
     let head = bytes[at..].first_chunk_mut::<HEADER_BYTES>().unwrap();
     let crc = seeds.header(at as u64, head.first_chunk().unwrap());
     head[HEADER_BYTES - 4..].copy_from_slice(&crc.to_le_bytes());
     let Ok((header, checksum)) = Header::decode(head, seeds, at as u64) else { return ALIGN_BYTES };
     let len = header.record_len() as usize;
     if let (Header::Needle(needle), Some(found)) = (header, bytes.get_mut(at..at + len)) {
-        let (front, behind) = found.split_at_mut(front_len(needle.length));
+        let (prefix, behind) = found.split_at_mut(prefix_len(needle.length));
         let (data, padding) = behind.split_at_mut(needle.length as usize);
-        let mut sums = Vec::new();
-        Sums::of([&*data]).encode(checksum, &mut sums);
-        front[HEADER_BYTES..].copy_from_slice(&sums);
+        let mut checksums = Vec::new();
+        BlockChecksums::of([&*data]).encode(checksum, &mut checksums);
+        prefix[HEADER_BYTES..].copy_from_slice(&checksums);
         padding.fill(0);
     }
     len
@@ -204,20 +204,20 @@ const LENGTHS: [usize; 12] = [0, 1, 7, 8, 60, 300, 1000, 3000, 65_536, 65_537, 2
 fn batches(seeds: Seeds, bytes: &mut Vec<u8>, choices: &mut Choices) {
     let is_journal = bytes.is_empty();
     let mut names = vec![(NeedleKey(0), SUPERBLOCK_BYTES as u64)];
-    for _ in 0..choices.of(8) {
+    for _ in 0..choices.below(8) {
         let start = bytes.len();
         bytes.resize(start + HEADER_BYTES, 0);
-        let records = 1 + choices.of(4);
+        let records = 1 + choices.below(4);
         for _ in 0..records {
             let offset = bytes.len() as u64;
-            if is_journal || choices.once_in(4) {
-                let (key, deleted) = names[choices.of(names.len() as u32) as usize];
+            if is_journal || choices.one_in(4) {
+                let (key, deleted) = names[choices.below(names.len() as u32) as usize];
                 let tombstone = Header::Tombstone { key, cookie: COOKIE, offset: deleted };
                 bytes.extend(tombstone.encode(seeds, offset));
                 continue;
             }
-            let kinds = if choices.once_in(60) { LENGTHS.len() as u32 } else { 8 };
-            let len = LENGTHS[choices.of(kinds) as usize];
+            let kinds = if choices.one_in(60) { LENGTHS.len() as u32 } else { 8 };
+            let len = LENGTHS[choices.below(kinds) as usize];
             // Include zeros and bytes that look like the start of a record.
             let data: Vec<u8> = (0..len).map(|i| [0, b'H', i as u8][i / 16 % 3]).collect();
             let key = NeedleKey(1 + names.len() as u128);
@@ -235,19 +235,19 @@ fn batches(seeds: Seeds, bytes: &mut Vec<u8>, choices: &mut Choices) {
 fn volume(choices: &mut Choices) -> Vec<u8> {
     let mut bytes = superblock().encode();
     batches(superblock().seeds(), &mut bytes, choices);
-    bytes.resize(bytes.len() + 40 * choices.of(100) as usize, 0);
+    bytes.resize(bytes.len() + 40 * choices.below(100) as usize, 0);
     bytes
 }
 
 fn journal(choices: &mut Choices) -> Vec<u8> {
     let mut bytes = Vec::new();
-    batches(superblock().seeds().of_journal(), &mut bytes, choices);
+    batches(superblock().seeds().for_journal(), &mut bytes, choices);
     bytes
 }
 
 fn full_checkpoint(choices: &mut Choices) -> Vec<u8> {
     let (head, mut index) = checkpoint();
-    let count = u64::from(choices.of(2000));
+    let count = u64::from(choices.below(2000));
     for n in 0..count {
         let name = superblock().seeds().name(NeedleKey(u128::from(n)), Cookie(n as u32));
         assert!(index.insert(name, 8192 + 8 * n, (n * n % 9000) as u32));
@@ -255,67 +255,72 @@ fn full_checkpoint(choices: &mut Choices) -> Vec<u8> {
     encode(&Checkpoint { covered: 8192 + 8 * count, ..head }, &index)
 }
 
-fn a_state(choices: &mut Choices) -> Vec<u8> {
-    let members = (0..choices.of(5)).map(|n| hay_common::ids::NodeId::from_random(n.into())).collect();
-    let read_only = choices.flip().then(|| "ä".repeat(choices.of(40) as usize));
+fn random_state(choices: &mut Choices) -> Vec<u8> {
+    let members = (0..choices.below(5)).map(|n| hay_common::ids::NodeId::from_random(n.into())).collect();
+    let read_only = choices.flip().then(|| "ä".repeat(choices.below(40) as usize));
     State { members, read_only, filling: choices.flip(), compacted: choices.flip(), ..state() }.encode()
 }
 
-fn a_scrub(choices: &mut Choices) -> Vec<u8> {
+fn random_scrub(choices: &mut Choices) -> Vec<u8> {
     let (volume, incarnation) = (superblock().volume, superblock().incarnation);
-    let damaged = (0..choices.of(50)).map(|n| u64::from(n) * 72).collect();
+    let damaged = (0..choices.below(50)).map(|n| u64::from(n) * 72).collect();
     Scrub { at: 4096, ended_ms: 5, damaged, ..Scrub::new(volume, incarnation) }.encode()
 }
 
-fn fuzz(seeds: u64, file: impl Fn(&mut Choices) -> Vec<u8>, mend: impl Fn(&mut [u8]), holds: impl Fn(&[u8])) {
+fn fuzz(
+    seeds: u64,
+    file: impl Fn(&mut Choices) -> Vec<u8>,
+    fix_checksum: impl Fn(&mut [u8]),
+    holds: impl Fn(&[u8]),
+) {
     each_seed(seeds, |choices| {
         let mut bytes = file(choices);
         holds(&bytes);
         damage(&mut bytes, choices);
         if choices.flip() {
-            mend(&mut bytes);
+            fix_checksum(&mut bytes);
         }
         holds(&bytes);
     });
 }
 
 #[test]
-fn whatever_a_superblock_says_it_is_what_was_written_or_refused() {
-    fuzz(4000, |_| superblock().encode(), |bytes| mend(bytes, SUPERBLOCK_BYTES), superblocks);
+fn fuzz_superblock() {
+    fuzz(4000, |_| superblock().encode(), |bytes| fix_checksum(bytes, SUPERBLOCK_BYTES), superblocks);
 }
 
 #[test]
-fn whatever_a_state_file_says_it_is_what_was_written_or_refused() {
-    fuzz(20_000, a_state, |bytes| mend(bytes, usize::MAX), states);
+fn fuzz_state_file() {
+    fuzz(20_000, random_state, |bytes| fix_checksum(bytes, usize::MAX), states);
 }
 
 #[test]
-fn whatever_a_scrub_file_says_it_is_what_was_written_or_refused() {
-    fuzz(20_000, a_scrub, |bytes| mend(bytes, usize::MAX), scrubs);
+fn fuzz_scrub_file() {
+    fuzz(20_000, random_scrub, |bytes| fix_checksum(bytes, usize::MAX), scrubs);
 }
 
 #[test]
-fn whatever_a_checkpoint_says_it_is_what_was_written_or_refused() {
-    fuzz(1000, full_checkpoint, mend_checkpoint, checkpoints);
+fn fuzz_checkpoint() {
+    fuzz(1000, full_checkpoint, fix_checkpoint_checksums, checkpoints);
 }
 
 #[test]
-fn whatever_stands_in_a_volume_its_records_are_whole_and_its_replay_claims_no_more() {
-    let mend = |bytes: &mut [u8]| mend_records(superblock().seeds(), bytes, SUPERBLOCK_BYTES);
-    fuzz(2000, volume, mend, |bytes| {
+fn fuzz_volume_replay() {
+    let fix_checksum = |bytes: &mut [u8]| fix_record_checksums(superblock().seeds(), bytes, SUPERBLOCK_BYTES);
+    fuzz(2000, volume, fix_checksum, |bytes| {
         records(bytes);
         volumes(bytes);
     });
 }
 
 #[test]
-fn whatever_stands_in_a_journal_its_replay_claims_no_more() {
-    fuzz(4000, journal, |bytes| mend_records(superblock().seeds().of_journal(), bytes, 0), journals);
+fn fuzz_journal_replay() {
+    fuzz(4000, journal, |bytes| fix_record_checksums(superblock().seeds().for_journal(), bytes, 0), journals);
 }
 
 /// Flips up to three bits, which a CRC32C always detects: its Hamming distance is 4 up to 2^31 bits.
 #[test]
-fn a_few_flipped_bits_never_pass() {
+fn up_to_three_flipped_bits_are_detected() {
     let start = SUPERBLOCK_BYTES as u64;
     let is_refused = |kind: u32, bytes: &[u8]| match kind {
         0 => Superblock::decode(bytes).is_err(),
@@ -323,7 +328,7 @@ fn a_few_flipped_bits_never_pass() {
         2 => super::decode(bytes, superblock().volume, superblock().incarnation).is_err(),
         _ => {
             let mut replay = Replay::new(superblock().seeds(), start, bytes.len() as u64, start);
-            while let Some(range) = replay.wants() {
+            while let Some(range) = replay.next_range() {
                 replay.feed(&bytes[range.start as usize..range.end as usize], &mut Index::new());
             }
             let outcome = replay.finish();
@@ -331,10 +336,10 @@ fn a_few_flipped_bits_never_pass() {
         }
     };
     each_seed(2000, |choices| {
-        let kind = choices.of(4);
+        let kind = choices.below(4);
         let (mut bytes, from) = match kind {
             0 => (superblock().encode(), 0),
-            1 => (a_state(choices), 0),
+            1 => (random_state(choices), 0),
             2 => (full_checkpoint(choices), 0),
             _ => (volume(choices), SUPERBLOCK_BYTES),
         };
@@ -343,7 +348,7 @@ fn a_few_flipped_bits_never_pass() {
         }
         assert!(!is_refused(kind, &bytes));
         let all = 8 * (bytes.len() - from) as u32;
-        let bits: BTreeSet<usize> = (0..=choices.of(3)).map(|_| choices.of(all) as usize).collect();
+        let bits: BTreeSet<usize> = (0..=choices.below(3)).map(|_| choices.below(all) as usize).collect();
         bits.iter().for_each(|bit| bytes[from + bit / 8] ^= 1 << (bit % 8));
         assert!(is_refused(kind, &bytes), "kind {kind}, bits {bits:?}");
     });

@@ -31,37 +31,37 @@ fn filled(count: u64) -> Index {
 fn pack(index: &mut Index) {
     for shard in 0..Index::SHARDS {
         assert!(index.pack(shard));
-        assert!(!index.pack(shard), "once is enough");
+        assert!(!index.pack(shard), "a second call does nothing");
     }
 }
 
-fn leads_to(index: &Index, n: u64) -> Option<Slot> {
+fn lookup(index: &Index, n: u64) -> Option<Slot> {
     index.candidates(name(n)).find(|slot| slot.offset == offset(n))
 }
 
 #[test]
-fn everything_is_found_and_little_else_growing_and_packed() {
+fn lookups_find_all_needles_with_few_false_positives() {
     // Fill eight shards as in a volume of four million needles, so that their lists have been split.
     let all = if cfg!(miri) { 3000 } else { 4_000_000 };
-    let of_some = |numbers: Range<u64>| numbers.filter(|n| name(*n).shard < 8).collect::<Vec<_>>();
-    let (there, absent) = (of_some(0..all), of_some(all..2 * all));
+    let sample = |numbers: Range<u64>| numbers.filter(|n| name(*n).shard < 8).collect::<Vec<_>>();
+    let (there, absent) = (sample(0..all), sample(all..2 * all));
     let count = there.len();
     let mut index = Index::new();
     assert!(there.iter().all(|n| index.insert(name(*n), offset(*n), 40 + (n % 100) as u32)));
     for form in ["growing", "packed"] {
         assert_eq!(index.len(), count);
         for &n in &there {
-            let slot = leads_to(&index, n).unwrap_or_else(|| panic!("{form}: {n} is lost"));
+            let slot = lookup(&index, n).unwrap_or_else(|| panic!("{form}: {n} is lost"));
             let length = 40 + (n % 100) as u32;
             assert!(slot.length_max >= length && slot.length_max <= length * 5 / 4 + 1, "{form}: {slot:?}");
         }
         // At most one false positive per 1,000 lookups.
-        let false_ones = absent.iter().filter(|n| index.candidates(name(**n)).next().is_some()).count();
-        assert!(false_ones * 1000 <= absent.len(), "{form}: {false_ones} absent names lead to a record");
+        let false_positives = absent.iter().filter(|n| index.candidates(name(**n)).next().is_some()).count();
+        assert!(false_positives * 1000 <= absent.len(), "{form}: {false_positives} false positives");
         if !cfg!(miri) {
             let most = if form == "growing" { 12.0 } else { 7.0 };
             let each = index.memory_bytes() as f64 / count as f64;
-            assert!(each > 6.5 && each <= most, "{form}: {each} bytes a needle");
+            assert!(each > 6.5 && each <= most, "{form}: {each} bytes per needle");
         }
         if form == "growing" {
             pack(&mut index);
@@ -70,7 +70,7 @@ fn everything_is_found_and_little_else_growing_and_packed() {
 }
 
 #[test]
-fn a_packed_index_forgets_but_learns_no_more() {
+fn packed_index_allows_removal_but_not_insertion() {
     let mut index = filled(10_000);
     let digests = index.digests().to_vec();
     pack(&mut index);
@@ -81,11 +81,11 @@ fn a_packed_index_forgets_but_learns_no_more() {
         assert_eq!(index.remove(name(n), offset(n)), None);
     }
     assert_eq!(index.len(), 10_000 - 3334);
-    assert!((0..10_000).all(|n| leads_to(&index, n).is_some() == (n % 3 != 0)));
+    assert!((0..10_000).all(|n| lookup(&index, n).is_some() == (n % 3 != 0)));
 }
 
 #[test]
-fn digests_say_whether_two_hold_the_same_whatever_the_order() {
+fn digests_ignore_insertion_order() {
     let one = filled(5000);
     let mut other = Index::new();
     for n in (0..5000).rev() {
@@ -100,7 +100,7 @@ fn digests_say_whether_two_hold_the_same_whatever_the_order() {
 }
 
 #[test]
-fn two_indexes_say_where_they_differ() {
+fn differences_list_unmatched_offsets() {
     let one = filled(5000);
     let mut other = filled(5000);
     other.remove(name(77), offset(77));
@@ -111,8 +111,8 @@ fn two_indexes_say_where_they_differ() {
     let all = (0..Index::SHARDS).map(|shard| one.differences(&other, shard));
     let (mut here, mut there): (Vec<u64>, Vec<u64>) = (Vec::new(), Vec::new());
     all.for_each(|found| {
-        here.extend(found.only_here);
-        there.extend(found.only_there);
+        here.extend(found.only_self);
+        there.extend(found.only_other);
     });
     here.sort_unstable();
     there.sort_unstable();
@@ -121,14 +121,14 @@ fn two_indexes_say_where_they_differ() {
 }
 
 #[test]
-fn a_name_that_stands_twice_comes_in_the_order_of_the_file() {
+fn duplicate_names_are_returned_in_file_order() {
     let mut index = Index::new();
     assert!(
         index.insert(name(1), 8000, 500)
             && index.insert(name(1), 4800, 9000)
             && index.insert(name(1), 6400, 3)
     );
-    assert!(!index.insert(name(1), 6400, 3), "the same record once more");
+    assert!(!index.insert(name(1), 6400, 3), "duplicate entry");
     let offsets = |index: &Index| index.candidates(name(1)).map(|slot| slot.offset).collect::<Vec<_>>();
     assert_eq!(offsets(&index), [4800, 6400, 8000]);
     pack(&mut index);
@@ -136,17 +136,17 @@ fn a_name_that_stands_twice_comes_in_the_order_of_the_file() {
 }
 
 #[test]
-fn impossible_places_are_refused() {
+fn invalid_offsets_are_rejected() {
     let mut index = Index::new();
     assert!(index.insert(name(1), (32 << 30) - 8, 9));
-    for place in [0, 8, 4088, 4097, 32 << 30, u64::MAX] {
-        assert!(!index.insert(name(2), place, 1), "{place}");
+    for location in [0, 8, 4088, 4097, 32 << 30, u64::MAX] {
+        assert!(!index.insert(name(2), location, 1), "{location}");
     }
     assert_eq!(index.len(), 1);
 }
 
 #[test]
-fn a_checkpoint_brings_back_what_was_there_when_it_began() {
+fn checkpoint_restores_the_index_as_of_its_start() {
     let block = superblock();
     let mut index = filled(100_000);
     let covered = offset(90_000);
@@ -156,19 +156,19 @@ fn a_checkpoint_brings_back_what_was_there_when_it_began() {
     assert!(bytes.len() < 90_000 * 9 + 4096);
     let (back, mut loaded) = decode(&bytes, block.volume, block.incarnation).unwrap();
     assert_eq!((back, loaded.len()), (head, 90_000));
-    assert!((0..100_000).all(|n| leads_to(&loaded, n).is_some() == (n < 90_000)));
+    assert!((0..100_000).all(|n| lookup(&loaded, n).is_some() == (n < 90_000)));
     // The loaded index accepts more inserts.
     for n in 90_000..100_000 {
         assert!(loaded.insert(name(n), offset(n), 1));
     }
     assert_eq!((loaded.digests(), loaded.digest()), (index.digests(), index.digest()));
     pack(&mut index);
-    assert!(head.section(&index, 0).is_none());
+    assert!(head.encode_section(&index, 0).is_none());
 }
 
 proptest! {
     #[test]
-    fn the_index_does_what_a_map_does(
+    fn index_matches_a_map(
         steps in prop::collection::vec((0u64..3000, 0u32..9_000_000, prop::bool::weighted(0.7)), 0..4000),
         packs in any::<bool>(),
     ) {
@@ -191,7 +191,7 @@ proptest! {
         }
         prop_assert_eq!(index.len(), model.len());
         for n in 0..3000 {
-            let slot = leads_to(&index, n);
+            let slot = lookup(&index, n);
             prop_assert_eq!(slot.is_some(), model.contains_key(&n));
             if let (Some(slot), Some(length)) = (slot, model.get(&n)) {
                 prop_assert!(slot.length_max >= *length);
@@ -203,7 +203,7 @@ proptest! {
 /// A shard's lists are split all at once, and are emptiest just afterwards. That happens four times in this
 /// test.
 #[test]
-fn at_every_fill_level_a_needle_takes_less_than_is_promised() {
+fn memory_per_needle_stays_within_bounds() {
     /// The allocator adds 8 bytes to each block of 360.
     const GROWING_BYTES_MAX: f64 = 12.0 * 360.0 / 368.0;
     let mut index = Index::new();
@@ -220,6 +220,6 @@ fn at_every_fill_level_a_needle_takes_less_than_is_promised() {
             most[1] = most[1].max(each(&sealed));
         }
     }
-    println!("at most {most:.2?} bytes a needle, writable and sealed");
+    println!("at most {most:.2?} bytes per needle, writable and sealed");
     assert!(most[0] <= GROWING_BYTES_MAX && most[1] <= 7.0);
 }

@@ -18,7 +18,7 @@ pub(super) fn superblock() -> Superblock {
         incarnation: Incarnation::from_slice(&(16..32).collect::<Vec<u8>>()).unwrap(),
         epoch: Epoch(3),
         class: SizeClass::Small,
-        made_ms: 1_700_000_000_000,
+        created_ms: 1_700_000_000_000,
     }
 }
 
@@ -29,8 +29,8 @@ const COOKIE: Cookie = Cookie(0xcafe_1234);
 pub(super) fn record(seeds: Seeds, offset: u64, header: NeedleHeader, data: &[u8]) -> Vec<u8> {
     let mut out = Header::Needle(header).encode(seeds, offset).to_vec();
     let checksum = u32::from_le_bytes(*out.last_chunk().unwrap());
-    let (front, back) = data.split_at(data.len() / 2);
-    Sums::of([front, back]).encode(checksum, &mut out);
+    let (prefix, back) = data.split_at(data.len() / 2);
+    BlockChecksums::of([prefix, back]).encode(checksum, &mut out);
     out.extend_from_slice(data);
     out.resize(record_len(header.length) as usize, 0);
     out
@@ -43,7 +43,7 @@ fn unhex(text: &str) -> Vec<u8> {
 // The expected bytes come from an independent implementation of docs/formats/volume.md.
 
 #[test]
-fn the_superblock_has_its_golden_bytes() {
+fn superblock_golden_bytes() {
     let bytes = superblock().encode();
     assert_eq!(bytes.len(), SUPERBLOCK_BYTES);
     let head = unhex(
@@ -62,11 +62,11 @@ fn whole(
     key: NeedleKey,
     cookie: Cookie,
 ) -> Result<&[u8], NeedleError> {
-    Front::decode(record, seeds, offset, key, cookie)?.data(record)
+    NeedlePrefix::decode(record, seeds, offset, key, cookie)?.data(record)
 }
 
 #[test]
-fn records_have_their_golden_bytes() {
+fn record_golden_bytes() {
     let seeds = superblock().seeds();
     let header = NeedleHeader { key: KEY, cookie: COOKIE, codec: 5, length: 5 };
     let needle = record(seeds, 4128, header, b"hello");
@@ -95,43 +95,46 @@ fn records_have_their_golden_bytes() {
 }
 
 #[test]
-fn sums_are_those_of_the_data_in_whatever_parts_they_come() {
+fn checksums_do_not_depend_on_part_boundaries() {
     let data: Vec<u8> = (0..300_000usize).map(|i| (i * i % 251) as u8).collect();
     for len in [0, 1, 65_535, 65_536, 65_537, 131_072, 300_000] {
         let data = &data[..len];
-        let sums = Sums::of([data]);
-        assert_eq!((sums.total(), sums.len()), (crc32c::crc32c(data), len));
+        let checksums = BlockChecksums::of([data]);
+        assert_eq!((checksums.total(), checksums.len()), (crc32c::crc32c(data), len));
         for part in [1000, 65_536, 100_000] {
-            let parts = Sums::of(data.chunks(part));
+            let parts = BlockChecksums::of(data.chunks(part));
             let (mut one, mut other) = (Vec::new(), Vec::new());
-            sums.encode(9, &mut one);
+            checksums.encode(9, &mut one);
             parts.encode(9, &mut other);
-            assert_eq!((one.len(), parts.total()), (front_len(len as u32) - HEADER_BYTES, sums.total()));
+            assert_eq!(
+                (one.len(), parts.total()),
+                (prefix_len(len as u32) - HEADER_BYTES, checksums.total())
+            );
             assert_eq!(one, other);
             // The plain checksums can be recovered for use in another record.
-            let stored = crate::sums::StoredSums::new(9, len as u32, &one).unwrap();
-            assert_eq!(stored.plain(len as u32), sums);
+            let stored = crate::checksums::StoredChecksums::new(9, len as u32, &one).unwrap();
+            assert_eq!(stored.plain(len as u32), checksums);
         }
-        assert_eq!(Sums::known(len, crc32c::crc32c(data)).is_some(), len <= BLOCK_BYTES);
+        assert_eq!(BlockChecksums::from_crc(len, crc32c::crc32c(data)).is_some(), len <= BLOCK_BYTES);
     }
 }
 
 #[test]
-fn a_block_is_trusted_by_its_own_sum_and_in_its_own_place() {
+fn block_checksum_is_bound_to_its_position() {
     let seeds = superblock().seeds();
     let data: Vec<u8> = (0..200_000usize).map(|i| (i * 7 % 251) as u8).collect();
     let header = NeedleHeader { key: KEY, cookie: COOKIE, codec: 0, length: 200_000 };
     let bytes = record(seeds, 4128, header, &data);
-    let front = Front::decode(&bytes[..FRONT_BYTES_MAX], seeds, 4128, KEY, COOKIE).unwrap();
+    let prefix = NeedlePrefix::decode(&bytes[..PREFIX_BYTES_MAX], seeds, 4128, KEY, COOKIE).unwrap();
     let block = |n: usize| &data[n * BLOCK_BYTES..data.len().min((n + 1) * BLOCK_BYTES)];
     for n in 0..4 {
-        assert!(front.sums.fit(n, block(n)));
-        assert!((0..4).all(|other| other == n || !front.sums.fit(other, block(n))));
+        assert!(prefix.checksums.verify(n, block(n)));
+        assert!((0..4).all(|other| other == n || !prefix.checksums.verify(other, block(n))));
     }
-    assert!(front.sums.fit(1, &data[BLOCK_BYTES..]) && !front.sums.fit(4, &[1]));
+    assert!(prefix.checksums.verify(1, &data[BLOCK_BYTES..]) && !prefix.checksums.verify(4, &[1]));
     let mut damaged = data[BLOCK_BYTES..2 * BLOCK_BYTES].to_vec();
     damaged[777] ^= 1;
-    assert!(!front.sums.fit(1, &damaged));
+    assert!(!prefix.checksums.verify(1, &damaged));
 }
 
 fn checkpoint() -> (Checkpoint, Index) {
@@ -147,12 +150,12 @@ fn checkpoint() -> (Checkpoint, Index) {
 pub(super) fn encode(head: &Checkpoint, index: &Index) -> Vec<u8> {
     let (mut sections, mut counts) = (Vec::new(), Vec::new());
     for shard in 0..Index::SHARDS {
-        let (bytes, count) = head.section(index, shard).unwrap();
+        let (bytes, count) = head.encode_section(index, shard).unwrap();
         sections.extend(bytes);
         counts.push(count);
     }
-    let mut file = head.head(index.totals(), &counts);
-    assert_eq!(file.len(), Checkpoint::HEAD_BYTES);
+    let mut file = head.encode_header(index.totals(), &counts);
+    assert_eq!(file.len(), Checkpoint::HEADER_BYTES);
     file.extend(sections);
     file
 }
@@ -171,13 +174,13 @@ pub(super) fn decode(
 }
 
 #[test]
-fn a_checkpoint_has_its_golden_bytes() {
+fn checkpoint_golden_bytes() {
     let (head, index) = checkpoint();
     let name = superblock().seeds().name(KEY, COOKIE);
-    assert_eq!((name.shard, name.rest), (0x2c, 0x7ce2_7b48));
+    assert_eq!((name.shard, name.hash), (0x2c, 0x7ce2_7b48));
     let bytes = encode(&head, &index);
     assert_eq!((bytes.len(), crc32c::crc32c(&bytes)), (2813, 0x3510_5fcb));
-    assert_eq!(bytes.len() as u64, Checkpoint::len_of(1));
+    assert_eq!(bytes.len() as u64, Checkpoint::encoded_len(1));
     let (back, entries) = decode(&bytes, head.volume, head.incarnation).unwrap();
     assert_eq!((back, entries.digests()), (head, index.digests()));
     assert_eq!(entries.candidates(name).collect::<Vec<_>>(), [Slot { offset: 4128, length_max: 5 }]);
@@ -202,7 +205,7 @@ fn state() -> State {
 }
 
 #[test]
-fn a_state_file_has_its_golden_bytes() {
+fn state_file_golden_bytes() {
     assert_eq!(
         state().encode(),
         unhex(
@@ -238,48 +241,54 @@ fn a_state_file_has_its_golden_bytes() {
 }
 
 #[test]
-fn a_state_file_says_what_it_said_if_one_bit_has_flipped_and_only_then() {
+fn state_file_corrects_exactly_one_flipped_bit() {
     let flip = |bytes: &mut Vec<u8>, bit: usize| bytes[bit / 8] ^= 1 << (bit % 8);
     let mut bytes = state().encode();
-    assert_eq!(State::mended(&bytes), None, "it is whole");
+    assert_eq!(State::correct_bit_flip(&bytes), None, "an intact file needs no correction");
     for bit in 0..8 * bytes.len() {
         flip(&mut bytes, bit);
-        assert_eq!(State::mended(&bytes), Some(state()), "bit {bit}");
+        assert_eq!(State::correct_bit_flip(&bytes), Some(state()), "bit {bit}");
         let other = (bit * 7 + 11) % (8 * bytes.len());
         if other != bit {
             flip(&mut bytes, other);
-            assert_eq!(State::mended(&bytes), None, "bits {bit} and {other}");
+            assert_eq!(State::correct_bit_flip(&bytes), None, "bits {bit} and {other}");
             flip(&mut bytes, other);
         }
         flip(&mut bytes, bit);
     }
-    assert_eq!(State::mended(&[0; 5000]), None);
+    assert_eq!(State::correct_bit_flip(&[0; 5000]), None);
 }
 
 #[test]
-fn another_version_is_told_from_damage() {
+fn unknown_version_is_distinguished_from_corruption() {
     for (mut bytes, at) in
         [(superblock().encode(), 8), (encode(&checkpoint().0, &checkpoint().1), 8), (state().encode(), 8)]
     {
         bytes[at] = 9;
         // A checkpoint's header has its own checksum.
-        let body =
-            bytes.len().min(if bytes.starts_with(b"HAYCHKPT") { Checkpoint::HEAD_BYTES } else { usize::MAX })
-                - 4;
+        let body = bytes.len().min(if bytes.starts_with(b"HAYCHKPT") {
+            Checkpoint::HEADER_BYTES
+        } else {
+            usize::MAX
+        }) - 4;
         let crc = crc32c::crc32c(&bytes[..body]).to_le_bytes();
         bytes[body..body + 4].copy_from_slice(&crc);
         let block = superblock();
-        let said = [
+        let reason_state = [
             Superblock::decode(&bytes).err().map(|e| e.to_string()),
             decode(&bytes, block.volume, block.incarnation).err().map(|e| e.to_string()),
             State::decode(&bytes).err().map(|e| e.to_string()),
         ];
-        assert_eq!(said.iter().flatten().filter(|s| s.contains("version is 9")).count(), 1, "{said:?}");
+        assert_eq!(
+            reason_state.iter().flatten().filter(|s| s.contains("version is 9")).count(),
+            1,
+            "{reason_state:?}"
+        );
     }
 }
 
 #[test]
-fn no_file_decodes_when_cut_or_with_a_bit_flipped() {
+fn truncated_or_flipped_files_are_rejected() {
     let (head, index) = checkpoint();
     let block = superblock();
     type Decodes<'a> = &'a dyn Fn(&[u8]) -> bool;
@@ -302,11 +311,11 @@ fn no_file_decodes_when_cut_or_with_a_bit_flipped() {
 }
 
 #[test]
-fn a_needle_reads_back_only_whole_in_its_place_and_by_its_name() {
+fn needle_decodes_only_with_its_offset_and_name() {
     let seeds = superblock().seeds();
     let header = NeedleHeader { key: KEY, cookie: COOKIE, codec: 0, length: 100 };
     let bytes = record(seeds, 4128, header, &[7; 100]);
-    let needed = front_len(100) + 100;
+    let needed = prefix_len(100) + 100;
     assert!(whole(&bytes[..needed], seeds, 4128, KEY, COOKIE).is_ok());
     for len in 0..needed {
         assert!(whole(&bytes[..len], seeds, 4128, KEY, COOKIE).is_err(), "cut to {len}");
@@ -318,19 +327,19 @@ fn a_needle_reads_back_only_whole_in_its_place_and_by_its_name() {
     }
     let other = Seeds::new(VolumeId(8), superblock().incarnation);
     assert!(whole(&bytes, other, 4128, KEY, COOKIE).is_err(), "another volume");
-    assert!(whole(&bytes, seeds.of_journal(), 4128, KEY, COOKIE).is_err(), "the journal");
-    assert!(whole(&bytes, seeds, 4136, KEY, COOKIE).is_err(), "another place");
+    assert!(whole(&bytes, seeds.for_journal(), 4128, KEY, COOKIE).is_err(), "the journal");
+    assert!(whole(&bytes, seeds, 4136, KEY, COOKIE).is_err(), "another offset");
     assert_eq!(whole(&bytes, seeds, 4128, NeedleKey(1), COOKIE), Err(NeedleError::Other));
     assert_eq!(whole(&bytes, seeds, 4128, KEY, Cookie(1)), Err(NeedleError::Other));
 }
 
 #[test]
-fn every_flipped_bit_of_a_needle_longer_than_a_block_shows() {
+fn every_bit_flip_in_a_multi_block_needle_is_detected() {
     let seeds = superblock().seeds();
     let data: Vec<u8> = (0..BLOCK_BYTES + 3).map(|i| (i * 7 % 251) as u8).collect();
     let header = NeedleHeader { key: KEY, cookie: COOKIE, codec: 0, length: data.len() as u32 };
     let mut bytes = record(seeds, 4128, header, &data);
-    for bit in 0..(front_len(header.length) + data.len()) * 8 {
+    for bit in 0..(prefix_len(header.length) + data.len()) * 8 {
         bytes[bit / 8] ^= 1 << (bit % 8);
         assert!(whole(&bytes, seeds, 4128, KEY, COOKIE).is_err(), "bit {bit}");
         bytes[bit / 8] ^= 1 << (bit % 8);
@@ -339,7 +348,7 @@ fn every_flipped_bit_of_a_needle_longer_than_a_block_shows() {
 }
 
 #[test]
-fn a_needle_costs_at_most_forty_bytes_on_average() {
+fn average_overhead_is_at_most_forty_bytes() {
     let lengths = 1..=4096u32;
     let over: u64 = lengths.clone().map(|n| record_len(n) - u64::from(n)).sum();
     assert!(over <= 40 * lengths.count() as u64);

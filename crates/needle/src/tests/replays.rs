@@ -42,7 +42,7 @@ fn image(batches: &[Vec<usize>], zeros: usize) -> Image {
 fn replay(bytes: &[u8], from: u64, synced: u64) -> (Outcome, Index) {
     let mut index = Index::new();
     let mut replay = Replay::new(superblock().seeds(), from, bytes.len() as u64, synced);
-    while let Some(range) = replay.wants() {
+    while let Some(range) = replay.next_range() {
         replay.feed(&bytes[range.start as usize..range.end as usize], &mut index);
     }
     (replay.finish(), index)
@@ -58,7 +58,7 @@ fn start() -> u64 {
 }
 
 #[test]
-fn a_whole_volume_replays_with_and_without_zeros_after_it() {
+fn intact_volume_replays_with_and_without_trailing_zeros() {
     for zeros in [0, 8, 24, 4096, 3 << 20] {
         let image = image(&[vec![1, 100, 0], vec![5000], vec![9 << 10, 3]], zeros);
         let (outcome, index) = replay(&image.bytes, start(), start());
@@ -72,7 +72,7 @@ fn a_whole_volume_replays_with_and_without_zeros_after_it() {
 }
 
 #[test]
-fn an_empty_volume_is_clean() {
+fn empty_volume_is_clean() {
     for zeros in [0, 1 << 20] {
         let image = image(&[], zeros);
         let (outcome, index) = replay(&image.bytes, start(), start());
@@ -88,7 +88,7 @@ fn needles_longer_than_a_window_replay() {
 }
 
 #[test]
-fn a_cut_at_every_byte_of_the_last_batch_is_a_torn_tail() {
+fn truncated_last_batch_is_a_torn_tail() {
     let image = image(&[vec![10, 20], vec![30, 40, 50]], 0);
     let last = image.batches[1];
     for len in last..image.bytes.len() as u64 {
@@ -109,7 +109,7 @@ fn a_cut_at_every_byte_of_the_last_batch_is_a_torn_tail() {
 }
 
 #[test]
-fn holes_in_the_last_batch_cut_what_follows_them() {
+fn hole_in_last_batch_starts_the_torn_tail() {
     let mut image = image(&[vec![10], vec![300, 300, 300]], 1000);
     let (_, second, len) = image.needles[2];
     image.bytes[second as usize..(second + len) as usize].fill(0);
@@ -128,7 +128,7 @@ fn damage_below_the_synced_length_is_kept_and_skipped() {
         let (outcome, index) = replay(&bytes, start(), start());
         assert_eq!((outcome.torn, outcome.corrupt_count, index.len()), (None, 1, 3), "needle {n}");
         assert_eq!(outcome.corrupt[0].range, *offset..offset + len);
-        assert!(outcome.lost, "nobody knows whose it was");
+        assert!(outcome.lost, "the lost needle's name is unknown");
         // With corrupt data the needle stays in the index, so that a read reports "corrupt" instead of
         // "absent".
         let mut bytes = whole.bytes.clone();
@@ -141,7 +141,7 @@ fn damage_below_the_synced_length_is_kept_and_skipped() {
 }
 
 #[test]
-fn a_known_synced_length_makes_the_last_batch_corruption_too() {
+fn damage_in_synced_last_batch_is_corruption() {
     let whole = image(&[vec![100], vec![100]], 512);
     let end = (whole.bytes.len() - 512) as u64;
     let mut bytes = whole.bytes.clone();
@@ -164,7 +164,7 @@ fn a_known_synced_length_makes_the_last_batch_corruption_too() {
 }
 
 #[test]
-fn what_a_later_program_has_written_last_is_no_torn_write() {
+fn record_of_newer_version_is_not_a_torn_tail() {
     let seeds = superblock().seeds();
     let whole = image(&[vec![100], vec![100, 100]], 512);
     let (_, at, _) = whole.needles[1];
@@ -183,7 +183,7 @@ fn what_a_later_program_has_written_last_is_no_torn_write() {
 }
 
 #[test]
-fn content_that_looks_like_records_misleads_no_search() {
+fn resync_ignores_content_that_resembles_records() {
     // The data consists of forged records with the right volume id and a guessed incarnation.
     let seeds = superblock().seeds();
     let guessed =
@@ -209,7 +209,7 @@ fn content_that_looks_like_records_misleads_no_search() {
 /// Flips every bit after the superblock of a small volume. Each flip must be reported as a torn tail or as
 /// corruption.
 #[test]
-fn every_flipped_bit_shows() {
+fn every_bit_flip_is_detected() {
     let whole = image(&[vec![3, 17], vec![40]], 64);
     for bit in SUPERBLOCK_BYTES * 8..whole.bytes.len() * 8 {
         let mut bytes = whole.bytes.clone();
@@ -231,14 +231,14 @@ proptest! {
     /// After any overwrite, the needles before the damage are indexed, no needle is invented, and synced data
     /// is never taken for a torn tail.
     #[test]
-    fn any_damage_is_judged(
+    fn arbitrary_damage_is_classified(
         batches in prop::collection::vec(prop::collection::vec(0usize..3000, 1..6), 1..8),
         zeros in 0usize..9000,
-        place in 0.0f64..1.0,
+        location in 0.0f64..1.0,
         junk in prop::collection::vec(any::<u8>(), 1..600),
     ) {
         let whole = image(&batches, zeros);
-        let at = SUPERBLOCK_BYTES + ((whole.bytes.len() - SUPERBLOCK_BYTES) as f64 * place) as usize;
+        let at = SUPERBLOCK_BYTES + ((whole.bytes.len() - SUPERBLOCK_BYTES) as f64 * location) as usize;
         let mut bytes = whole.bytes.clone();
         for (to, from) in bytes[at..].iter_mut().zip(&junk) {
             *to = *from;
@@ -276,7 +276,7 @@ proptest! {
 
     /// Arbitrary bytes decode to an error or a value, and never cause a panic.
     #[test]
-    fn parsers_take_anything(bytes in prop::collection::vec(any::<u8>(), 0..300), offset in 0u64..1 << 35) {
+    fn decoders_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..300), offset in 0u64..1 << 35) {
         let block = superblock();
         let _ = Superblock::decode(&bytes);
         let _ = State::decode(&bytes);
@@ -287,7 +287,7 @@ proptest! {
 }
 
 #[test]
-fn a_tombstone_takes_out_the_needle_that_it_names_and_no_other() {
+fn tombstone_removes_only_its_needle() {
     let seeds = superblock().seeds();
     let mut image = image(&[vec![100, 100], vec![100]], 0);
     let mut delete = |which: usize| {
@@ -306,17 +306,17 @@ fn a_tombstone_takes_out_the_needle_that_it_names_and_no_other() {
 }
 
 #[test]
-fn every_whole_header_is_told_whatever_becomes_of_it() {
+fn visitor_sees_every_valid_header() {
     let image = image(&[vec![100, 100], vec![100, 100]], 64);
     let mut bytes = image.bytes.clone();
     // Corrupt the data of a synced needle, and a header in the last batch, which starts the torn tail.
     bytes[image.needles[1].1 as usize + 50] ^= 1;
     bytes[image.needles[2].1 as usize + 9] ^= 1;
-    let (mut told, mut index) = (Vec::new(), Index::new());
+    let (mut visited, mut index) = (Vec::new(), Index::new());
     let mut replay = Replay::new(superblock().seeds(), start(), bytes.len() as u64, 0);
-    while let Some(range) = replay.wants() {
+    while let Some(range) = replay.next_range() {
         let window = &bytes[range.start as usize..range.end as usize];
-        replay.feed_and_tell(window, &mut index, &mut |seen| told.push((seen.offset, seen.intact)));
+        replay.feed_with_visitor(window, &mut index, &mut |seen| visited.push((seen.offset, seen.intact)));
     }
     let needle = |n: usize| image.needles[n].1;
     let expected = [
@@ -326,13 +326,13 @@ fn every_whole_header_is_told_whatever_becomes_of_it() {
         (image.batches[1], true),
         (needle(3), true),
     ];
-    assert_eq!((told.as_slice(), index.len()), (&expected[..], 2));
+    assert_eq!((visited.as_slice(), index.len()), (&expected[..], 2));
     assert_eq!(replay.finish().torn, Some(needle(2)));
 }
 
 /// A transient bad read of any one window does not change the outcome.
 #[test]
-fn what_is_read_wrongly_once_changes_nothing() {
+fn transient_misread_does_not_change_the_outcome() {
     let images =
         [image(&[vec![10, 2000], vec![300], vec![40, 50]], 0), image(&[vec![10], vec![20]], 3 << 20)];
     for image in &images {
@@ -343,7 +343,7 @@ fn what_is_read_wrongly_once_changes_nothing() {
                 let mut replay =
                     Replay::new(superblock().seeds(), start(), image.bytes.len() as u64, start());
                 let mut reads = 0;
-                while let Some(range) = replay.wants() {
+                while let Some(range) = replay.next_range() {
                     let mut window = image.bytes[range.start as usize..range.end as usize].to_vec();
                     if reads == wrong {
                         window.iter_mut().skip(from).for_each(|byte| *byte = junk);
@@ -355,7 +355,7 @@ fn what_is_read_wrongly_once_changes_nothing() {
                 assert_eq!(
                     found,
                     (right.clone(), image.needles.len()),
-                    "read {wrong} gives {junk} from {from} on"
+                    "read {wrong} returns {junk} from byte {from}"
                 );
             }
         }

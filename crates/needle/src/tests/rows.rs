@@ -18,7 +18,7 @@ fn offset(n: u64) -> u64 {
 }
 
 #[test]
-fn changes_and_rows_say_together_what_an_index_in_memory_says() {
+fn rows_with_changes_match_an_in_memory_index() {
     let keys = RowKeys::new(VOLUME, Incarnation::from_random(5));
     let (mut index, mut changes) = (Index::new(), Changes::default());
     let mut rows: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
@@ -48,20 +48,22 @@ fn changes_and_rows_say_together_what_an_index_in_memory_says() {
         assert_eq!(changes.totals(), index.totals());
     }
     // The rows and changes together list the same offsets as the in-memory index.
-    let mut places = Vec::new();
+    let mut locations = Vec::new();
     for (key, row) in &rows {
-        changes.each_place_of(RowKeys::name(key).unwrap(), row, &mut |place| places.push(place));
+        changes
+            .for_each_row_offset(RowKeys::name(key).unwrap(), row, &mut |location| locations.push(location));
     }
-    (0..Index::SHARDS).for_each(|shard| changes.each_new_place(shard, &mut |place| places.push(place)));
+    (0..Index::SHARDS)
+        .for_each(|shard| changes.for_each_pending_offset(shard, &mut |location| locations.push(location)));
     let mut wanted = Vec::new();
-    (0..Index::SHARDS).for_each(|shard| index.each_place(shard, &mut |place| wanted.push(place)));
-    places.sort_unstable();
+    (0..Index::SHARDS).for_each(|shard| index.for_each_offset(shard, &mut |location| wanted.push(location)));
+    locations.sort_unstable();
     wanted.sort_unstable();
-    assert_eq!(places, wanted);
+    assert_eq!(locations, wanted);
 
     // Convert the index to rows and back.
     let mut taken = Changes::new(index.totals().clone());
-    (0..Index::SHARDS).for_each(|shard| taken.take_over(&index, shard));
+    (0..Index::SHARDS).for_each(|shard| taken.add_shard(&index, shard));
     rows.clear();
     for same in taken.list().chunk_by(|a, b| a.name == b.name) {
         rows.insert(keys.of(same[0].name), Change::merged(&[], same));
@@ -73,27 +75,31 @@ fn changes_and_rows_say_together_what_an_index_in_memory_says() {
         assert_eq!(loaded.differences(&index, shard), Default::default());
     }
     assert_eq!(loaded.totals(), index.totals());
-    assert!(keys.head() < &rows.keys().next().unwrap()[..] && *rows.keys().last().unwrap() < keys.end());
+    assert!(keys.header() < &rows.keys().next().unwrap()[..] && *rows.keys().last().unwrap() < keys.end());
     assert!(keys.end() < RowKeys::END.to_vec());
 }
 
 #[test]
-fn the_row_that_vouches_for_the_others_is_its_volumes_and_whole() {
+fn header_row_rejects_corruption_and_other_volumes() {
     let incarnation = Incarnation::from_random(5);
     let mut index = Index::new();
     (0..100).for_each(|n| assert!(index.insert(name(n), offset(n), n as u32)));
     let head = Checkpoint { volume: VOLUME, incarnation, covered: offset(100), garbage: 64 };
-    let row = head.row(index.totals());
-    assert_eq!(Checkpoint::of_row(&row, VOLUME, incarnation), Ok((head, index.totals().clone())));
+    let row = head.encode_row(index.totals());
+    assert_eq!(Checkpoint::decode_row(&row, VOLUME, incarnation), Ok((head, index.totals().clone())));
     for other in [(VolumeId(8), incarnation), (VOLUME, Incarnation::from_random(6))] {
-        assert_eq!(Checkpoint::of_row(&row, other.0, other.1), Err(CheckpointError::Foreign));
+        assert_eq!(Checkpoint::decode_row(&row, other.0, other.1), Err(CheckpointError::Foreign));
     }
     for at in 0..row.len() {
         let mut damaged = row.clone();
         damaged[at] ^= 1 << (at % 8);
-        assert_eq!(Checkpoint::of_row(&damaged, VOLUME, incarnation), Err(CheckpointError::Damaged), "{at}");
         assert_eq!(
-            Checkpoint::of_row(&row[..at], VOLUME, incarnation),
+            Checkpoint::decode_row(&damaged, VOLUME, incarnation),
+            Err(CheckpointError::Damaged),
+            "{at}"
+        );
+        assert_eq!(
+            Checkpoint::decode_row(&row[..at], VOLUME, incarnation),
             Err(CheckpointError::Damaged),
             "{at}"
         );

@@ -13,7 +13,7 @@ fn scrub() -> Scrub {
 }
 
 #[test]
-fn it_has_its_golden_bytes_and_no_other_file_is_taken_for_it() {
+fn scrub_file_golden_bytes_and_rejections() {
     let block = superblock();
     let decode = |bytes: &[u8]| Scrub::decode(bytes, block.volume, block.incarnation);
     let bytes = scrub().encode();
@@ -46,7 +46,7 @@ fn it_has_its_golden_bytes_and_no_other_file_is_taken_for_it() {
 }
 
 #[test]
-fn what_is_found_takes_the_place_of_what_was_known_there_and_only_there() {
+fn findings_replace_only_their_range() {
     let mut scrub = scrub();
     assert!(!scrub.found(&(5000..9000), []));
     assert!(scrub.found(&(4096..9000), [4200, 8000]));
@@ -62,20 +62,20 @@ fn what_is_found_takes_the_place_of_what_was_known_there_and_only_there() {
 
 /// Returns consecutive records starting after the superblock, and their offsets.
 fn records(lengths: &[usize]) -> (Vec<u8>, Vec<u64>) {
-    let (mut bytes, mut places) = (Vec::new(), Vec::new());
+    let (mut bytes, mut locations) = (Vec::new(), Vec::new());
     for length in lengths {
         let offset = (SUPERBLOCK_BYTES + bytes.len()) as u64;
-        places.push(offset);
+        locations.push(offset);
         let header = NeedleHeader { key: KEY, cookie: Cookie(5), codec: 0, length: *length as u32 };
         // Include runs of zeros, which must not be mistaken for the end of the records.
         let data: Vec<u8> = (0..*length).map(|i| if i % 64 < 40 { 0 } else { i as u8 }).collect();
         bytes.extend(record(superblock().seeds(), offset, header, &data));
     }
-    (bytes, places)
+    (bytes, locations)
 }
 
 /// Verifies the bytes in windows of this size and returns the flaws.
-fn flaws(bytes: &[u8], window: usize) -> Vec<Flaw> {
+fn corrupt_ranges(bytes: &[u8], window: usize) -> Vec<CorruptRange> {
     let (seeds, mut found, mut at, mut wanted) = (superblock().seeds(), Vec::new(), 0, window);
     while at < bytes.len() {
         let end = bytes.len().min(at + wanted);
@@ -88,23 +88,23 @@ fn flaws(bytes: &[u8], window: usize) -> Vec<Flaw> {
 }
 
 #[test]
-fn a_flipped_bit_flaws_the_record_that_it_is_in_whatever_the_window() {
+fn bit_flip_is_attributed_to_its_record_at_any_window_size() {
     let lengths = [0, 100, 3000, 7, 900, 1];
-    let (bytes, places) = records(&lengths);
+    let (bytes, locations) = records(&lengths);
     for window in [HEADER_BYTES, 200, 1 << 20] {
-        assert!(flaws(&bytes, window).is_empty());
+        assert!(corrupt_ranges(&bytes, window).is_empty());
         for bit in (0..bytes.len() * 8).step_by(13) {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             let offset = (SUPERBLOCK_BYTES + bit / 8) as u64;
-            let record = places.partition_point(|place| *place <= offset) - 1;
-            let is_in_header = offset < places[record] + HEADER_BYTES as u64;
-            let found = flaws(&flipped, window);
-            assert!(!found.is_empty(), "bit {bit} is not seen");
-            assert_eq!(found[0].range.start, places[record], "bit {bit}");
+            let record = locations.partition_point(|location| *location <= offset) - 1;
+            let is_in_header = offset < locations[record] + HEADER_BYTES as u64;
+            let found = corrupt_ranges(&flipped, window);
+            assert!(!found.is_empty(), "bit {bit} is not detected");
+            assert_eq!(found[0].range.start, locations[record], "bit {bit}");
             assert_eq!(found[0].needle.is_none(), is_in_header, "bit {bit}");
             // The following records are intact.
-            let end = places.get(record + 1).copied().unwrap_or((SUPERBLOCK_BYTES + bytes.len()) as u64);
+            let end = locations.get(record + 1).copied().unwrap_or((SUPERBLOCK_BYTES + bytes.len()) as u64);
             assert_eq!(found.last().unwrap().range.end, end, "bit {bit}");
             assert!(found.windows(2).all(|two| two[0].range.end == two[1].range.start));
         }
@@ -112,41 +112,42 @@ fn a_flipped_bit_flaws_the_record_that_it_is_in_whatever_the_window() {
 }
 
 #[test]
-fn zeros_and_a_cut_end_are_flaws_where_records_were() {
-    let (bytes, places) = records(&[100, 200, 300]);
+fn zeroed_and_truncated_records_are_corrupt() {
+    let (bytes, locations) = records(&[100, 200, 300]);
     let mut holed = bytes.clone();
-    let hole = (places[1] - SUPERBLOCK_BYTES as u64) as usize;
+    let hole = (locations[1] - SUPERBLOCK_BYTES as u64) as usize;
     holed[hole..hole + 64].fill(0);
     for window in [64, 1 << 20] {
-        let found = flaws(&holed, window);
+        let found = corrupt_ranges(&holed, window);
         assert_eq!(
             (found[0].range.start, found.last().unwrap().range.end),
-            (places[1], places[2]),
+            (locations[1], locations[2]),
             "{found:?}"
         );
-        let cut = flaws(&bytes[..bytes.len() - 8], window);
-        assert_eq!(cut.first().map(|flaw| flaw.range.start), Some(places[2]), "{cut:?}");
+        let cut = corrupt_ranges(&bytes[..bytes.len() - 8], window);
+        assert_eq!(cut.first().map(|corrupt_range| corrupt_range.range.start), Some(locations[2]), "{cut:?}");
     }
 }
 
 #[test]
-fn an_index_tells_where_all_its_records_begin_growing_and_packed() {
+fn index_lists_all_offsets_before_and_after_packing() {
     let seeds = superblock().seeds();
     let mut index = Index::new();
-    let places: std::collections::BTreeSet<u64> = (600..3600u64).map(|unit| unit * 8).collect();
-    for place in &places {
-        let cookie = Cookie(*place as u32);
-        assert!(index.insert(seeds.name(KEY, cookie), *place, 5));
+    let locations: std::collections::BTreeSet<u64> = (600..3600u64).map(|unit| unit * 8).collect();
+    for location in &locations {
+        let cookie = Cookie(*location as u32);
+        assert!(index.insert(seeds.name(KEY, cookie), *location, 5));
     }
     let all = |index: &Index| {
-        let mut told = Vec::new();
-        (0..Index::SHARDS).for_each(|shard| index.each_place(shard, &mut |place| told.push(place)));
-        assert_eq!(told.len(), index.len());
-        told.into_iter().collect::<std::collections::BTreeSet<u64>>()
+        let mut visited = Vec::new();
+        (0..Index::SHARDS)
+            .for_each(|shard| index.for_each_offset(shard, &mut |location| visited.push(location)));
+        assert_eq!(visited.len(), index.len());
+        visited.into_iter().collect::<std::collections::BTreeSet<u64>>()
     };
-    assert_eq!(all(&index), places);
+    assert_eq!(all(&index), locations);
     assert!((0..Index::SHARDS).all(|shard| index.pack(shard)));
-    assert_eq!(all(&index), places);
+    assert_eq!(all(&index), locations);
     assert!(index.remove(seeds.name(KEY, Cookie(8000)), 8000).is_some());
     assert!(!all(&index).contains(&8000));
 }

@@ -2,71 +2,78 @@
 
 use super::*;
 
-async fn delete(served: &Served, volume: VolumeId, keys: &[u128]) -> Vec<Option<ErrorCode>> {
+async fn delete(test_server: &TestServer, volume: VolumeId, keys: &[u128]) -> Vec<Option<ErrorCode>> {
     let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
     let filer = Peer { role: Role::Filer, node: NodeId::from_random(2) };
-    let as_filer = direct_volume(served.core.clone(), guard, filer);
+    let as_filer = direct_volume(test_server.core.clone(), guard, filer);
     let name = |key: &u128| v1::NeedleName { key: NeedleKey(*key).to_wire(), cookie: 9 };
     let request = v1::DeleteBatchRequest { volume: volume.0, needles: keys.iter().map(name).collect() };
     let reply = as_filer.delete_batch(Request::new(request)).await.unwrap().into_inner();
     reply.results.iter().map(|result| code(&result.failure)).collect()
 }
 
-async fn on_store(served: &Served, work: impl FnOnce(&crate::store::Store) + Send + 'static) {
-    let store = served.core.store().clone();
+async fn on_store(test_server: &TestServer, work: impl FnOnce(&crate::store::Store) + Send + 'static) {
+    let store = test_server.core.store().clone();
     tokio::task::spawn_blocking(move || work(&store)).await.unwrap();
 }
 
 #[tokio::test]
-async fn what_is_deleted_is_gone_whether_it_was_there_or_not() {
-    let served = served().await;
+async fn delete_succeeds_for_present_and_absent_needles() {
+    let test_server = test_server().await;
     let items = (1..=4).map(|n| item(SMALL, n, data(n as usize, 100))).collect();
-    assert_eq!(served.append(&served.lease, items).await.unwrap(), [None; 4]);
-    assert_eq!(delete(&served, SMALL, &[1, 2, 77]).await, [None; 3]);
-    assert_eq!(served.read(read_item(SMALL, 1, 0, 0)).await, Err(ErrorCode::NotFound));
-    on_store(&served, |store| store.seal(SMALL, EPOCH).unwrap()).await;
-    assert_eq!(delete(&served, SMALL, &[1, 3]).await, [None; 2]);
-    assert_eq!(served.read(read_item(SMALL, 3, 0, 0)).await, Err(ErrorCode::NotFound));
-    assert_eq!(served.read(read_item(SMALL, 4, 0, 0)).await.unwrap().concat(), data(4, 100));
+    assert_eq!(test_server.append(&test_server.lease, items).await.unwrap(), [None; 4]);
+    assert_eq!(delete(&test_server, SMALL, &[1, 2, 77]).await, [None; 3]);
+    assert_eq!(test_server.read(read_item(SMALL, 1, 0, 0)).await, Err(ErrorCode::NotFound));
+    on_store(&test_server, |store| store.seal(SMALL, EPOCH).unwrap()).await;
+    assert_eq!(delete(&test_server, SMALL, &[1, 3]).await, [None; 2]);
+    assert_eq!(test_server.read(read_item(SMALL, 3, 0, 0)).await, Err(ErrorCode::NotFound));
+    assert_eq!(test_server.read(read_item(SMALL, 4, 0, 0)).await.unwrap().concat(), data(4, 100));
     let absent = Some(ErrorCode::VolumeNotFound);
-    assert_eq!(delete(&served, VolumeId(99), &[1, 2]).await, [absent; 2], "a volume that should be here");
+    assert_eq!(
+        delete(&test_server, VolumeId(99), &[1, 2]).await,
+        [absent; 2],
+        "a missing volume is an error"
+    );
 }
 
 /// A possibly stale replica must not report a needle as deleted, because the needle could be copied back in.
 #[tokio::test]
-async fn a_replica_that_no_master_has_confirmed_deletes_nothing() {
-    let served = served().await;
+async fn unconfirmed_replica_rejects_deletes() {
+    let test_server = test_server().await;
     let shared = VolumeId(9);
-    let own = served.core.node();
-    on_store(&served, move |store| {
+    let own = test_server.core.node();
+    on_store(&test_server, move |store| {
         let members = [own, NodeId::from_random(8)];
         store.create_replica(shared, EPOCH, SizeClass::Small, &members).unwrap();
         store.seal(shared, EPOCH).unwrap();
     })
     .await;
-    assert_eq!(delete(&served, shared, &[1]).await, [Some(ErrorCode::Unavailable)]);
+    assert_eq!(delete(&test_server, shared, &[1]).await, [Some(ErrorCode::Unavailable)]);
 }
 
 /// The filer uses these times to detect orphans.
 #[tokio::test]
-async fn a_listing_says_how_old_needles_are() {
-    let served = served().await;
+async fn listing_reports_needle_times() {
+    let test_server = test_server().await;
     let before = SystemClock::shared().wall_ms();
     for n in 1..=3 {
         assert_eq!(
-            served.append(&served.lease, vec![item(SMALL, n, data(n as usize, 100))]).await.unwrap(),
+            test_server
+                .append(&test_server.lease, vec![item(SMALL, n, data(n as usize, 100))])
+                .await
+                .unwrap(),
             [None]
         );
     }
     let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
     let filer = Peer { role: Role::Filer, node: NodeId::from_random(2) };
-    let as_filer = direct_volume(served.core.clone(), guard, filer);
+    let as_filer = direct_volume(test_server.core.clone(), guard, filer);
     // A writable volume can be listed only with `as_it_stands`.
     let ask = v1::ListNeedlesRequest { volume: SMALL.0, limit: 9, ..Default::default() };
     assert!(as_filer.list_needles(Request::new(ask)).await.is_err());
     let ask = v1::ListNeedlesRequest { as_it_stands: true, ..ask };
     assert_eq!(as_filer.list_needles(Request::new(ask)).await.unwrap().into_inner().needles.len(), 3);
-    on_store(&served, |store| store.seal(SMALL, EPOCH).unwrap()).await;
+    on_store(&test_server, |store| store.seal(SMALL, EPOCH).unwrap()).await;
     let (mut from, mut from_ms, mut ages) = (0, 0, Vec::new());
     loop {
         let request =
@@ -85,18 +92,18 @@ async fn a_listing_says_how_old_needles_are() {
 
 /// One corrupt record does not prevent the deletion of other needles.
 #[tokio::test]
-async fn a_damaged_record_is_in_nobody_elses_way() {
-    let served = served().await;
+async fn corrupt_record_does_not_block_other_deletes() {
+    let test_server = test_server().await;
     let items = (1..=8).map(|n| item(LARGE, n, data(n as usize, 5000))).collect();
-    assert_eq!(served.append(&served.lease, items).await.unwrap(), [None; 8]);
-    let path = served._dir.path().join("00000008.vol");
+    assert_eq!(test_server.append(&test_server.lease, items).await.unwrap(), [None; 8]);
+    let path = test_server._dir.path().join("00000008.vol");
     let mut bytes = std::fs::read(&path).unwrap();
     let third = data(3, 5000);
     let at = bytes.windows(5000).position(|window| window == third).unwrap();
     // Corrupt the header, which precedes the data.
     bytes[at - 28..at].fill(0xff);
     std::fs::write(&path, bytes).unwrap();
-    let answers = delete(&served, LARGE, &[1, 2, 3, 4, 5, 6, 7, 8]).await;
+    let answers = delete(&test_server, LARGE, &[1, 2, 3, 4, 5, 6, 7, 8]).await;
     let expected: Vec<_> = (1..=8).map(|n| (n == 3).then_some(ErrorCode::Unavailable)).collect();
     assert_eq!(answers, expected);
 }

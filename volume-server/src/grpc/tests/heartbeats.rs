@@ -19,7 +19,7 @@ fn create(volume: VolumeId, class: v1::SizeClass) -> Command {
 }
 
 /// Waits for the next report that includes this volume.
-async fn about(session: &mut Session, volume: VolumeId) -> v1::VolumeReport {
+async fn next_report_for(session: &mut Session, volume: VolumeId) -> v1::VolumeReport {
     loop {
         if let Some(report) = session.change().await.volumes.into_iter().find(|v| v.id == volume.0) {
             return report;
@@ -28,33 +28,33 @@ async fn about(session: &mut Session, volume: VolumeId) -> v1::VolumeReport {
 }
 
 #[tokio::test]
-async fn a_master_creates_and_seals_and_hears_of_it() {
+async fn create_and_seal_commands_are_reported() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, mut sessions) = TestMaster::played();
+    let (master, mut sessions) = TestMaster::scripted();
     let core = start(dir.path(), master).await;
     assert!(core.ready().is_err());
     let mut session = sessions.recv().await.unwrap();
     let first = session.report().await;
     assert!(first.full && first.volumes.is_empty() && first.digest == 0);
-    assert_eq!(first.free_space_reserve_bytes, Some(0), "its own, not the usual one");
+    assert_eq!(first.free_space_reserve_bytes, Some(0), "the configured value, not the default");
     assert_eq!(first.node, core.node().to_wire());
     assert_eq!((first.tier.as_str(), first.address.as_str()), ("hot", "127.0.0.1:1"));
     assert!(first.total_bytes > 0);
 
-    session.say(create(SMALL, v1::SizeClass::Small)).await;
-    let report = about(&mut session, SMALL).await;
+    session.send(create(SMALL, v1::SizeClass::Small)).await;
+    let report = next_report_for(&mut session, SMALL).await;
     assert_eq!((report.epoch, report.state), (3, v1::VolumeState::Writable as i32));
     assert_eq!(core.ready(), Ok(()));
     // A repeated command causes another report.
-    session.say(create(SMALL, v1::SizeClass::Small)).await;
-    about(&mut session, SMALL).await;
-    session.say(create(LARGE, v1::SizeClass::Large)).await;
-    about(&mut session, LARGE).await;
+    session.send(create(SMALL, v1::SizeClass::Small)).await;
+    next_report_for(&mut session, SMALL).await;
+    session.send(create(LARGE, v1::SizeClass::Large)).await;
+    next_report_for(&mut session, LARGE).await;
 
-    session.say(Command::Seal(v1::SealVolume { volume: SMALL.0, epoch: 4 })).await;
-    let sealed = about(&mut session, SMALL).await;
+    session.send(Command::Seal(v1::SealVolume { volume: SMALL.0, epoch: 4 })).await;
+    let sealed = next_report_for(&mut session, SMALL).await;
     assert_eq!((sealed.epoch, sealed.state), (4, v1::VolumeState::Sealed as i32));
-    session.say(Command::FullReport(v1::FullReport {})).await;
+    session.send(Command::FullReport(v1::FullReport {})).await;
     let full = loop {
         let report = session.change().await;
         if report.full {
@@ -78,28 +78,28 @@ async fn a_master_creates_and_seals_and_hears_of_it() {
 }
 
 #[tokio::test]
-async fn what_only_a_newer_master_knows_is_left_undone_and_ends_nothing() {
+async fn unknown_command_is_ignored_and_keeps_the_stream() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, mut sessions) = TestMaster::played();
+    let (master, mut sessions) = TestMaster::scripted();
     let core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
     session.report().await;
-    session.say_something_new().await;
-    session.say(create(SMALL, v1::SizeClass::Small)).await;
-    about(&mut session, SMALL).await;
+    session.send_unknown_command().await;
+    session.send(create(SMALL, v1::SizeClass::Small)).await;
+    next_report_for(&mut session, SMALL).await;
     assert_eq!(core.ready(), Ok(()));
-    assert!(sessions.try_recv().is_err(), "by the same stream");
+    assert!(sessions.try_recv().is_err(), "on the same stream");
     core.shutdown().await;
 }
 
 #[tokio::test]
-async fn reads_are_counted_from_report_to_report() {
+async fn reports_carry_reads_since_the_last_report() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, mut sessions) = TestMaster::played();
+    let (master, mut sessions) = TestMaster::scripted();
     let core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
-    session.say(create(SMALL, v1::SizeClass::Small)).await;
-    about(&mut session, SMALL).await;
+    session.send(create(SMALL, v1::SizeClass::Small)).await;
+    next_report_for(&mut session, SMALL).await;
     let needle = crate::store::NewNeedle::new(
         EPOCH,
         NeedleKey(1),
@@ -115,20 +115,20 @@ async fn reads_are_counted_from_report_to_report() {
         }
         let mut seen = 0;
         while seen < round {
-            seen += about(&mut session, SMALL).await.reads;
+            seen += next_report_for(&mut session, SMALL).await.reads;
         }
         assert_eq!(seen, round);
     }
 }
 
 #[tokio::test]
-async fn reads_are_counted_on_when_a_volume_is_opened_again_to_be_filled() {
+async fn read_count_survives_reopening_for_a_fill() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, mut sessions) = TestMaster::played();
+    let (master, mut sessions) = TestMaster::scripted();
     let core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
-    session.say(create(SMALL, v1::SizeClass::Small)).await;
-    about(&mut session, SMALL).await;
+    session.send(create(SMALL, v1::SizeClass::Small)).await;
+    next_report_for(&mut session, SMALL).await;
     let cookie = hay_common::ids::Cookie(9);
     let needle = crate::store::NewNeedle::new(EPOCH, NeedleKey(1), cookie, 0, vec![data(1, 100)], None);
     assert_eq!(core.store().append(SMALL, vec![needle.unwrap()]).await, [Ok(())]);
@@ -136,13 +136,13 @@ async fn reads_are_counted_on_when_a_volume_is_opened_again_to_be_filled() {
     for round in 1..4 {
         core.store().read(SMALL, NeedleKey(1), cookie).await.unwrap();
         while seen < round {
-            seen += about(&mut session, SMALL).await.reads;
+            seen += next_report_for(&mut session, SMALL).await.reads;
         }
         let (store, epoch) = (core.store().clone(), Epoch(EPOCH.0 + round));
         let fill = move || store.begin_fill(SMALL, epoch, SizeClass::Small, &[NodeId::from_random(1)], 0);
         tokio::task::spawn_blocking(fill).await.unwrap().unwrap();
         loop {
-            let report = about(&mut session, SMALL).await;
+            let report = next_report_for(&mut session, SMALL).await;
             seen += report.reads;
             if report.filling && report.epoch == epoch.0 {
                 break;
@@ -154,9 +154,9 @@ async fn reads_are_counted_on_when_a_volume_is_opened_again_to_be_filled() {
 }
 
 #[tokio::test]
-async fn a_server_without_a_heartbeat_says_that_it_is_gone() {
+async fn heartbeat_panic_marks_the_server_as_stopped() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, mut sessions) = TestMaster::played();
+    let (master, mut sessions) = TestMaster::scripted();
     let core = start(dir.path(), master).await;
     let _session = sessions.recv().await.unwrap();
     assert!(core.gone().now_or_never().is_none());
@@ -164,28 +164,28 @@ async fn a_server_without_a_heartbeat_says_that_it_is_gone() {
     let dir = tempfile::tempdir().unwrap();
     let core = start(dir.path(), TestMaster::faulty()).await;
     core.gone().await;
-    assert!(core.ready().unwrap_err().contains("has ended"));
+    assert!(core.ready().unwrap_err().contains("has stopped"));
     core.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_disk_that_is_slow_holds_up_no_report() {
+async fn slow_disk_does_not_delay_reports() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, mut sessions) = TestMaster::played();
+    let (master, mut sessions) = TestMaster::scripted();
     let disk = FaultyDisk::default();
     let core = start_on(dir.path(), Arc::new(disk.clone()), master).await;
     let mut session = sessions.recv().await.unwrap();
     for volume in [SMALL, LARGE] {
-        session.say(create(volume, v1::SizeClass::Small)).await;
-        about(&mut session, volume).await;
+        session.send(create(volume, v1::SizeClass::Small)).await;
+        next_report_for(&mut session, volume).await;
     }
     disk.hold(Call::Publish, "7.state");
-    session.say(Command::Seal(v1::SealVolume { volume: SMALL.0, epoch: 4 })).await;
+    session.send(Command::Seal(v1::SealVolume { volume: SMALL.0, epoch: 4 })).await;
     // Repeat the command while it is running.
     for epoch in [4, 4, 4] {
-        session.say(Command::Seal(v1::SealVolume { volume: SMALL.0, epoch })).await;
+        session.send(Command::Seal(v1::SealVolume { volume: SMALL.0, epoch })).await;
     }
-    session.say(Command::Seal(v1::SealVolume { volume: LARGE.0, epoch: 5 })).await;
+    session.send(Command::Seal(v1::SealVolume { volume: LARGE.0, epoch: 5 })).await;
     while disk.count(Call::Publish, "7.state") < 2 {
         session.report().await;
     }
@@ -193,12 +193,12 @@ async fn a_disk_that_is_slow_holds_up_no_report() {
         let report = session.report().await;
         assert!(report.volumes.is_empty(), "{:?}", report.volumes);
     }
-    disk.let_go();
-    let sealed = about(&mut session, SMALL).await;
+    disk.release();
+    let sealed = next_report_for(&mut session, SMALL).await;
     assert_eq!((sealed.epoch, sealed.state), (4, v1::VolumeState::Sealed as i32));
     // Commands run in order, and none is lost.
     loop {
-        let sealed = about(&mut session, LARGE).await;
+        let sealed = next_report_for(&mut session, LARGE).await;
         if sealed.state == v1::VolumeState::Sealed as i32 {
             assert_eq!(sealed.epoch, 5);
             break;
@@ -219,14 +219,14 @@ fn sealed(volume: VolumeId, epoch: u64) -> Command {
 }
 
 #[tokio::test]
-async fn what_the_map_says_is_tried_again_until_it_is_done() {
+async fn failed_confirmation_is_retried() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, mut sessions) = TestMaster::played();
+    let (master, mut sessions) = TestMaster::scripted();
     let disk = FaultyDisk::default();
     let core = start_on(dir.path(), Arc::new(disk.clone()), master).await;
     let mut session = sessions.recv().await.unwrap();
-    session.say(create(SMALL, v1::SizeClass::Small)).await;
-    about(&mut session, SMALL).await;
+    session.send(create(SMALL, v1::SizeClass::Small)).await;
+    next_report_for(&mut session, SMALL).await;
     disk.set(Fault {
         call: Call::Publish,
         ends_with: "7.state",
@@ -234,7 +234,7 @@ async fn what_the_map_says_is_tried_again_until_it_is_done() {
         partial: 0,
         once: true,
     });
-    session.say(sealed(SMALL, 9)).await;
+    session.send(sealed(SMALL, 9)).await;
     loop {
         let report = session.report().await;
         if let Some(report) = report.volumes.iter().find(|v| v.state == v1::VolumeState::Sealed as i32) {
@@ -246,9 +246,9 @@ async fn what_the_map_says_is_tried_again_until_it_is_done() {
 }
 
 #[tokio::test]
-async fn a_master_that_does_not_answer_is_left_soon() {
+async fn silent_master_is_abandoned_quickly() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, mut sessions) = TestMaster::played();
+    let (master, mut sessions) = TestMaster::scripted();
     let core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
     session.report().await;
@@ -263,7 +263,7 @@ async fn a_master_that_does_not_answer_is_left_soon() {
 }
 
 /// A confirmation that this server is a full member of the volume.
-fn whole(volume: VolumeId) -> Command {
+fn confirm_member(volume: VolumeId) -> Command {
     let confirmed = v1::ConfirmedVolume {
         volume: volume.0,
         epoch: 3,
@@ -276,13 +276,13 @@ fn whole(volume: VolumeId) -> Command {
 /// Two processes share an id, and the masters accepted the other one. Needles stored here would be on no
 /// server in the volume map.
 #[tokio::test]
-async fn a_server_that_the_masters_disown_acknowledges_nothing_and_calls_nothing_absent() {
+async fn rejected_server_accepts_no_appends_and_reports_no_absence() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, mut sessions) = TestMaster::played();
+    let (master, mut sessions) = TestMaster::scripted();
     let core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
-    session.say(create(LARGE, v1::SizeClass::Large)).await;
-    about(&mut session, LARGE).await;
+    session.send(create(LARGE, v1::SizeClass::Large)).await;
+    next_report_for(&mut session, LARGE).await;
     let others = [core.node(), NodeId::from_random(50)]
         .map(|node| v1::VolumePeer { node: node.to_wire(), address: "elsewhere:1".to_owned() });
     let shared = v1::CreateVolume {
@@ -292,13 +292,13 @@ async fn a_server_that_the_masters_disown_acknowledges_nothing_and_calls_nothing
         members: others.into(),
         ..v1::CreateVolume::default()
     };
-    session.say(Command::Create(shared)).await;
-    about(&mut session, SMALL).await;
+    session.send(Command::Create(shared)).await;
+    next_report_for(&mut session, SMALL).await;
     let may = |volume: VolumeId| {
         let state = core.store().state(volume).unwrap();
-        let led = core.replication.may_lead(volume, &state);
-        assert_eq!(led.is_ok(), core.replication.may_say_absent(volume), "{volume}");
-        led.is_ok()
+        let forwarding = core.replication.may_forward(volume, &state);
+        assert_eq!(forwarding.is_ok(), core.replication.may_report_absent(volume), "{volume}");
+        forwarding.is_ok()
     };
     let append = |key: u128| {
         let cookie = hay_common::ids::Cookie(9);
@@ -319,7 +319,7 @@ async fn a_server_that_the_masters_disown_acknowledges_nothing_and_calls_nothing
     session.refuse(ErrorCode::Forbidden).await;
     let mut session = sessions.recv().await.unwrap();
     assert!(!may(SMALL) && !may(LARGE));
-    assert!(core.ready().unwrap_err().contains("refuse this server"));
+    assert!(core.ready().unwrap_err().contains("reject this server"));
     assert_eq!(append(2).await, [Err(crate::store::AppendError::Unconfirmed(LARGE))]);
     core.store().read(LARGE, NeedleKey(1), hay_common::ids::Cookie(9)).await.unwrap();
 
@@ -328,9 +328,9 @@ async fn a_server_that_the_masters_disown_acknowledges_nothing_and_calls_nothing
     while core.ready().is_err() {
         session.report().await;
     }
-    assert!(may(LARGE) && !may(SMALL), "a replica of several waits until it is confirmed");
+    assert!(may(LARGE) && !may(SMALL), "a replicated volume needs a new confirmation");
     assert_eq!(append(2).await, [Ok(())]);
-    session.say(whole(SMALL)).await;
+    session.send(confirm_member(SMALL)).await;
     while !may(SMALL) {
         session.report().await;
     }
@@ -338,14 +338,14 @@ async fn a_server_that_the_masters_disown_acknowledges_nothing_and_calls_nothing
 }
 
 #[tokio::test]
-async fn what_is_left_of_a_volume_that_is_no_more_is_deleted_if_it_is_empty() {
+async fn dropped_volume_is_deleted_only_if_empty() {
     let dir = tempfile::tempdir().unwrap();
-    let (master, mut sessions) = TestMaster::played();
+    let (master, mut sessions) = TestMaster::scripted();
     let core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
     for (volume, class) in [(SMALL, v1::SizeClass::Small), (LARGE, v1::SizeClass::Large)] {
-        session.say(create(volume, class)).await;
-        about(&mut session, volume).await;
+        session.send(create(volume, class)).await;
+        next_report_for(&mut session, volume).await;
     }
     let cookie = hay_common::ids::Cookie(9);
     let needle = crate::store::NewNeedle::new(EPOCH, NeedleKey(1), cookie, 0, vec![data(1, 9)], None);
@@ -357,8 +357,8 @@ async fn what_is_left_of_a_volume_that_is_no_more_is_deleted_if_it_is_empty() {
         gone: true,
         ..v1::ConfirmedVolume::default()
     };
-    let said = v1::ConfirmVolumes { volumes: vec![gone(LARGE), gone(SMALL)] };
-    session.say(Command::Confirm(said)).await;
+    let command = v1::ConfirmVolumes { volumes: vec![gone(LARGE), gone(SMALL)] };
+    session.send(Command::Confirm(command)).await;
     while session.report().await.removed != [SMALL.0] {}
     assert!(core.store().state(SMALL).is_none());
     core.store().read(LARGE, NeedleKey(1), cookie).await.unwrap();

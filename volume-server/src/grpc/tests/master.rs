@@ -22,9 +22,10 @@ impl Session {
     /// Receives and acknowledges the next report.
     pub async fn report(&mut self) -> v1::HeartbeatReport {
         let report = self.reports.next().await.unwrap().unwrap();
-        let heard = Command::Acknowledge(v1::Acknowledge { sequence: report.sequence, ..Default::default() });
+        let last_contact =
+            Command::Acknowledge(v1::Acknowledge { sequence: report.sequence, ..Default::default() });
         // If the channel is full, the server already has messages from its master.
-        let _ = self.commands.try_send(Ok(v1::HeartbeatCommand { command: Some(heard) }));
+        let _ = self.commands.try_send(Ok(v1::HeartbeatCommand { command: Some(last_contact) }));
         report
     }
 
@@ -38,17 +39,17 @@ impl Session {
         }
     }
 
-    pub async fn say(&self, command: Command) {
+    pub async fn send(&self, command: Command) {
         self.commands.send(Ok(v1::HeartbeatCommand { command: Some(command) })).await.unwrap();
     }
 
     /// Sends a message as it decodes when its command is from a newer version.
-    pub async fn say_something_new(&self) {
+    pub async fn send_unknown_command(&self) {
         self.commands.send(Ok(v1::HeartbeatCommand { command: None })).await.unwrap();
     }
 
     pub async fn refuse(&self, code: ErrorCode) {
-        self.commands.send(Err(to_status(Failure::new(code, "refused as the test wants it")))).await.unwrap();
+        self.commands.send(Err(to_status(Failure::new(code, "injected rejection")))).await.unwrap();
     }
 
     pub async fn fail(&self) {
@@ -69,7 +70,7 @@ impl TestMaster {
     }
 
     /// A master that hands each stream to the test.
-    pub fn played() -> (Arc<Self>, mpsc::Receiver<Session>) {
+    pub fn scripted() -> (Arc<Self>, mpsc::Receiver<Session>) {
         let (sender, sessions) = mpsc::channel(8);
         (Arc::new(Self { sessions: Mutex::new(Some(sender)), is_faulty: false }), sessions)
     }
@@ -89,105 +90,105 @@ impl Master for TestMaster {
         &self,
         request: Request<Streaming<v1::HeartbeatReport>>,
     ) -> Result<Response<Self::HeartbeatStream>, Status> {
-        assert!(!self.is_faulty, "a fault that the test wants");
+        assert!(!self.is_faulty, "injected panic");
         let sender = self.sessions.lock().clone();
         let Some(sender) = sender else {
             let mut reports = request.into_inner();
             let drained = stream::once(async move { while reports.next().await.is_some() {} });
             return Ok(Response::new(Box::pin(drained.flat_map(|()| stream::empty()))));
         };
-        let (commands, said) = mpsc::channel(8);
+        let (commands, output) = mpsc::channel(8);
         let session = Session { reports: request.into_inner(), commands };
         sender.send(session).await.map_err(|_| Status::unavailable("the test is over"))?;
-        Ok(Response::new(Box::pin(ReceiverStream::new(said))))
+        Ok(Response::new(Box::pin(ReceiverStream::new(output))))
     }
 
     async fn lease_write(
         &self,
         _: Request<v1::LeaseWriteRequest>,
     ) -> Result<Response<v1::WriteLease>, Status> {
-        Err(Status::unimplemented("not asked for by a volume server"))
+        Err(Status::unimplemented("not called by a volume server"))
     }
 
     async fn volume_map(
         &self,
         _: Request<v1::VolumeMapRequest>,
     ) -> Result<Response<v1::VolumeMapReply>, Status> {
-        Err(Status::unimplemented("not asked for by a volume server"))
+        Err(Status::unimplemented("not called by a volume server"))
     }
 
     async fn watch_volume_map(
         &self,
         _: Request<v1::WatchVolumeMapRequest>,
     ) -> Result<Response<Self::WatchVolumeMapStream>, Status> {
-        Err(Status::unimplemented("not asked for by a volume server"))
+        Err(Status::unimplemented("not called by a volume server"))
     }
 
     async fn cluster_status(
         &self,
         _: Request<v1::ClusterStatusRequest>,
     ) -> Result<Response<v1::ClusterStatusReply>, Status> {
-        Err(Status::unimplemented("not asked for by a volume server"))
+        Err(Status::unimplemented("not called by a volume server"))
     }
 
     async fn repair_volume(
         &self,
         _: Request<v1::RepairVolumeRequest>,
     ) -> Result<Response<v1::RepairVolumeReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not used in these tests"))
     }
 
     async fn change_masters(
         &self,
         _: Request<v1::ChangeMembersRequest>,
     ) -> Result<Response<v1::ChangeMembersReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not used in these tests"))
     }
 
     async fn forget_server(
         &self,
         _: Request<v1::ForgetServerRequest>,
     ) -> Result<Response<v1::ForgetServerReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not used in these tests"))
     }
 
     async fn adopt_volumes(
         &self,
         _: Request<v1::AdoptVolumesRequest>,
     ) -> Result<Response<v1::AdoptVolumesReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not used in these tests"))
     }
 
     async fn create_volumes(
         &self,
         _: Request<v1::CreateVolumesRequest>,
     ) -> Result<Response<v1::CreateVolumesReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not used in these tests"))
     }
 
     async fn seal_volume(
         &self,
         _: Request<v1::SealVolumeRequest>,
     ) -> Result<Response<v1::SealVolumeReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not used in these tests"))
     }
 
     async fn move_volume(&self, _: Request<v1::MoveVolumeRequest>) -> Result<Response<v1::Job>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not used in these tests"))
     }
 
     async fn list_jobs(&self, _: Request<v1::ListJobsRequest>) -> Result<Response<v1::JobList>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not used in these tests"))
     }
 
     async fn change_job(&self, _: Request<v1::ChangeJobRequest>) -> Result<Response<v1::Job>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not used in these tests"))
     }
 
     async fn tier_status(
         &self,
         _: Request<v1::TierStatusRequest>,
     ) -> Result<Response<v1::TierStatusReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not used in these tests"))
     }
 }

@@ -1,8 +1,8 @@
 //! Tests the volume service through its access-checking wrapper, with a mock master.
 
-mod chores;
 mod deletes;
 mod heartbeats;
+mod maintenance;
 pub(crate) mod master;
 
 use std::sync::Arc;
@@ -60,14 +60,14 @@ async fn start_on(dir: &std::path::Path, disk: SharedDisk, master: Arc<TestMaste
     VolumeServer::start(config, deps).await.unwrap()
 }
 
-struct Served {
+struct TestServer {
     _dir: tempfile::TempDir,
     core: Arc<VolumeServer>,
     volume: DynVolume,
     lease: Bytes,
 }
 
-async fn served() -> Served {
+async fn test_server() -> TestServer {
     let dir = tempfile::tempdir().unwrap();
     let core = start(dir.path(), TestMaster::silent()).await;
     let store = core.store().clone();
@@ -86,7 +86,7 @@ async fn served() -> Served {
         // Long expired. Fencing relies on epochs, not on lease expiry.
         expires_ms: 1,
     };
-    Served { _dir: dir, core, volume, lease: token.sign(&key()) }
+    TestServer { _dir: dir, core, volume, lease: token.sign(&key()) }
 }
 
 fn data(seed: usize, len: usize) -> Bytes {
@@ -119,7 +119,7 @@ fn code(failure: &Option<v1::Failure>) -> Option<ErrorCode> {
     failure.clone().map(|f| Failure::from(f).code)
 }
 
-impl Served {
+impl TestServer {
     async fn append(
         &self,
         lease: &Bytes,
@@ -164,7 +164,7 @@ fn end(length: usize, data: &[u8]) -> Part {
 
 #[tokio::test]
 async fn batches_succeed_and_fail_item_by_item() {
-    let served = served().await;
+    let test_server = test_server().await;
     let stale = v1::AppendItem { epoch: 2, ..item(SMALL, 3, data(3, 10)) };
     let short_key = v1::AppendItem { key: Bytes::from_static(b"short"), ..item(SMALL, 4, data(4, 10)) };
     let items = vec![
@@ -176,7 +176,7 @@ async fn batches_succeed_and_fail_item_by_item() {
         short_key,
         item(SMALL, 6, Bytes::new()),
     ];
-    let answers = served.append(&served.lease, items).await.unwrap();
+    let answers = test_server.append(&test_server.lease, items).await.unwrap();
     use ErrorCode::{InvalidArgument, NeedleExists, StaleEpoch};
     let stale = Some(StaleEpoch);
     assert_eq!(answers, [None, None, Some(NeedleExists), stale, stale, Some(InvalidArgument), None]);
@@ -188,7 +188,8 @@ async fn batches_succeed_and_fail_item_by_item() {
         read_item(SMALL, 1, 4000, 97),
         read_item(SMALL, 6, 0, 0),
     ];
-    let reply = served.volume.read_batch(Request::new(v1::ReadBatchRequest { items: wanted })).await.unwrap();
+    let reply =
+        test_server.volume.read_batch(Request::new(v1::ReadBatchRequest { items: wanted })).await.unwrap();
     let results = reply.into_inner().results;
     assert_eq!((results[0].data.clone(), results[0].codec), (data(1, 4096), 3));
     assert_eq!(results[1].data, data(2, 100).slice(10..30));
@@ -199,29 +200,29 @@ async fn batches_succeed_and_fail_item_by_item() {
 }
 
 #[tokio::test]
-async fn without_a_lease_of_the_masters_nothing_is_stored() {
-    let served = served().await;
+async fn append_requires_a_valid_lease() {
+    let test_server = test_server().await;
     let token = LeaseToken { cluster: key().cluster(), volumes: vec![(SMALL, EPOCH)], expires_ms: u64::MAX };
     let other_key = ClusterKey::from_seed(key().cluster(), &[5; 32]).unwrap();
     for lease in [Bytes::new(), Bytes::from_static(b"x"), token.sign(&other_key)] {
-        assert!(served.append(&lease, vec![item(SMALL, 1, data(1, 10))]).await.is_err());
-        let head = v1::AppendHead { lease, ..served.head(1, 0) };
-        assert!(served.stream(vec![Part::Head(head), end(0, b"")]).await.is_err());
+        assert!(test_server.append(&lease, vec![item(SMALL, 1, data(1, 10))]).await.is_err());
+        let head = v1::AppendHead { lease, ..test_server.head(1, 0) };
+        assert!(test_server.stream(vec![Part::Head(head), end(0, b"")]).await.is_err());
     }
     let only_small = token.sign(&key());
     assert_eq!(
-        served.append(&only_small, vec![item(LARGE, 1, data(1, 10))]).await,
+        test_server.append(&only_small, vec![item(LARGE, 1, data(1, 10))]).await,
         Ok(vec![Some(ErrorCode::StaleEpoch)])
     );
-    assert_eq!(served.core.store().infos().iter().map(|i| i.needles).sum::<u64>(), 0);
+    assert_eq!(test_server.core.store().infos().iter().map(|i| i.needles).sum::<u64>(), 0);
 }
 
 #[tokio::test]
-async fn a_stream_stores_only_what_came_whole() {
-    let served = served().await;
+async fn incomplete_append_stream_stores_nothing() {
+    let test_server = test_server().await;
     let whole = data(1, 3 << 20);
     let parts: Vec<Part> = (0..3).map(|n| Part::Data(whole.slice(n << 20..(n + 1) << 20))).collect();
-    let head = |key| Part::Head(served.head(key, whole.len()));
+    let head = |key| Part::Head(test_server.head(key, whole.len()));
     let stream = |key, body: &[Part], end: Option<Part>| {
         [vec![head(key)], body.to_vec(), end.into_iter().collect()].concat()
     };
@@ -237,34 +238,34 @@ async fn a_stream_stores_only_what_came_whole() {
         (stream(1, &[&parts[..], &parts[..1]].concat(), Some(good.clone())), ErrorCode::InvalidArgument),
         (stream(1, &[head(1)], Some(good.clone())), ErrorCode::InvalidArgument),
         (stream(1, &vec![Part::Data(data(1, 10)); 2000], Some(good.clone())), ErrorCode::InvalidArgument),
-        (vec![Part::Head(served.head(1, 100 << 20))], ErrorCode::TooLarge),
+        (vec![Part::Head(test_server.head(1, 100 << 20))], ErrorCode::TooLarge),
     ];
     for (n, (parts, wanted)) in cases.into_iter().enumerate() {
-        assert_eq!(served.stream(parts).await, Err(wanted), "case {n}");
-        assert_eq!(served.read(read_item(LARGE, 1, 0, 0)).await, Err(ErrorCode::NotFound), "case {n}");
+        assert_eq!(test_server.stream(parts).await, Err(wanted), "case {n}");
+        assert_eq!(test_server.read(read_item(LARGE, 1, 0, 0)).await, Err(ErrorCode::NotFound), "case {n}");
     }
-    served.stream(stream(1, &parts, Some(good.clone()))).await.unwrap();
-    assert_eq!(served.read(read_item(LARGE, 1, 0, 0)).await.unwrap().concat(), whole);
-    assert_eq!(served.stream(stream(1, &parts, Some(good))).await, Err(ErrorCode::NeedleExists));
-    served.stream(vec![Part::Head(served.head(2, 0)), end(0, b"")]).await.unwrap();
-    assert_eq!(served.read(read_item(LARGE, 2, 0, 0)).await.unwrap().concat(), b"");
+    test_server.stream(stream(1, &parts, Some(good.clone()))).await.unwrap();
+    assert_eq!(test_server.read(read_item(LARGE, 1, 0, 0)).await.unwrap().concat(), whole);
+    assert_eq!(test_server.stream(stream(1, &parts, Some(good))).await, Err(ErrorCode::NeedleExists));
+    test_server.stream(vec![Part::Head(test_server.head(2, 0)), end(0, b"")]).await.unwrap();
+    assert_eq!(test_server.read(read_item(LARGE, 2, 0, 0)).await.unwrap().concat(), b"");
     // The whole budget has been released.
-    assert_eq!(served.core.append_budget.available_permits(), crate::limits::APPEND_STREAMS_BYTES_MAX);
+    assert_eq!(test_server.core.append_budget.available_permits(), crate::limits::APPEND_STREAMS_BYTES_MAX);
 }
 
 #[tokio::test]
-async fn streams_read_ranges_whether_the_budget_is_there_or_not() {
-    let served = served().await;
+async fn streamed_reads_work_with_and_without_budget() {
+    let test_server = test_server().await;
     let whole = data(5, (5 << 20) + 77);
     let body =
         (0..6).map(|n| Part::Data(whole.slice(n << 20..whole.len().min((n + 1) << 20)))).collect::<Vec<_>>();
     let parts =
-        [vec![Part::Head(served.head(5, whole.len()))], body, vec![end(whole.len(), &whole)]].concat();
-    served.stream(parts).await.unwrap();
+        [vec![Part::Head(test_server.head(5, whole.len()))], body, vec![end(whole.len(), &whole)]].concat();
+    test_server.stream(parts).await.unwrap();
     let len = whole.len() as u32;
     let mib = 1u32 << 20;
     for is_short in [false, true] {
-        let budget = served.core.read_budget.clone();
+        let budget = test_server.core.read_budget.clone();
         let taken =
             is_short.then(|| budget.try_acquire_many(crate::limits::READ_STREAMS_BYTES_MAX as u32).unwrap());
         for (offset, length) in [
@@ -278,35 +279,38 @@ async fn streams_read_ranges_whether_the_budget_is_there_or_not() {
             (3, 4 * mib),
             (len, 0),
         ] {
-            let parts = served.read(read_item(LARGE, 5, offset, length)).await.unwrap();
+            let parts = test_server.read(read_item(LARGE, 5, offset, length)).await.unwrap();
             let to = if length == 0 { len } else { offset + length };
             assert!(parts.iter().all(|p| p.len() <= mib as usize));
             assert!(parts.concat() == whole[offset as usize..to as usize], "{offset} {length} {is_short}");
         }
         for (offset, length) in [(len + 1, 0), (0, len + 1), (len, 1), (u32::MAX, u32::MAX)] {
-            let refused = served.read(read_item(LARGE, 5, offset, length)).await;
+            let refused = test_server.read(read_item(LARGE, 5, offset, length)).await;
             assert_eq!(refused, Err(ErrorCode::RangeNotSatisfiable), "{offset} {length}");
         }
         drop(taken);
     }
     // A corrupt part is never sent, with or without a budget. The other parts are readable.
-    let path = served._dir.path().join("00000008.vol");
+    let path = test_server._dir.path().join("00000008.vol");
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[4 << 20] ^= 1;
     std::fs::write(&path, bytes).unwrap();
     for is_short in [false, true] {
-        let budget = served.core.read_budget.clone();
+        let budget = test_server.core.read_budget.clone();
         let _taken =
             is_short.then(|| budget.try_acquire_many(crate::limits::READ_STREAMS_BYTES_MAX as u32).unwrap());
-        assert_eq!(served.read(read_item(LARGE, 5, 0, 10)).await.unwrap().concat(), whole[..10]);
-        assert_eq!(served.read(read_item(LARGE, 5, 3 * mib + 100_000, mib)).await, Err(ErrorCode::Corrupt));
-        assert_eq!(served.read(read_item(LARGE, 5, 0, 0)).await, Err(ErrorCode::Corrupt));
+        assert_eq!(test_server.read(read_item(LARGE, 5, 0, 10)).await.unwrap().concat(), whole[..10]);
+        assert_eq!(
+            test_server.read(read_item(LARGE, 5, 3 * mib + 100_000, mib)).await,
+            Err(ErrorCode::Corrupt)
+        );
+        assert_eq!(test_server.read(read_item(LARGE, 5, 0, 0)).await, Err(ErrorCode::Corrupt));
     }
 }
 
 #[tokio::test]
-async fn a_message_full_of_data_is_read_and_one_byte_more_refused() {
-    let served = served().await;
+async fn batched_read_is_limited_to_the_message_size() {
+    let test_server = test_server().await;
     let max = hay_common::limits::RPC_MESSAGE_BYTES_MAX;
     for (key, len) in [(1, max), (2, max + 1)] {
         let needle = crate::store::NewNeedle::new(
@@ -317,10 +321,11 @@ async fn a_message_full_of_data_is_read_and_one_byte_more_refused() {
             vec![data(1, len)],
             None,
         );
-        assert_eq!(served.core.store().append(LARGE, vec![needle.unwrap()]).await, [Ok(())]);
+        assert_eq!(test_server.core.store().append(LARGE, vec![needle.unwrap()]).await, [Ok(())]);
     }
     let read = async |items| {
-        let reply = served.volume.read_batch(Request::new(v1::ReadBatchRequest { items })).await.unwrap();
+        let reply =
+            test_server.volume.read_batch(Request::new(v1::ReadBatchRequest { items })).await.unwrap();
         reply.into_inner().results
     };
     let whole = read(vec![read_item(LARGE, 1, 0, 0)]).await.remove(0);
@@ -335,14 +340,14 @@ async fn a_message_full_of_data_is_read_and_one_byte_more_refused() {
 }
 
 #[tokio::test]
-async fn batched_reads_wait_for_their_budget_and_give_it_back() {
-    let served = served().await;
+async fn batched_reads_acquire_and_release_their_budget() {
+    let test_server = test_server().await;
     let max = crate::limits::READ_BATCHES_BYTES_MAX;
-    served.append(&served.lease, vec![item(LARGE, 1, data(1, 1 << 20))]).await.unwrap();
-    let budget = &served.core.batch_budget;
+    test_server.append(&test_server.lease, vec![item(LARGE, 1, data(1, 1 << 20))]).await.unwrap();
+    let budget = &test_server.core.batch_budget;
     let taken = budget.try_acquire_many(max as u32 - 150_000).unwrap();
     let items = vec![read_item(LARGE, 1, 5, 500), read_item(LARGE, 1, 5, 500)];
-    let read = |items| served.volume.read_batch(Request::new(v1::ReadBatchRequest { items }));
+    let read = |items| test_server.volume.read_batch(Request::new(v1::ReadBatchRequest { items }));
     // A range is charged for the block that contains it, not for the whole needle.
     let reply = read(items.clone()).await.unwrap().into_inner();
     assert!(reply.results.iter().all(|r| r.data == data(1, 1 << 20).slice(5..505)));
@@ -358,41 +363,48 @@ async fn batched_reads_wait_for_their_budget_and_give_it_back() {
 }
 
 #[tokio::test]
-async fn a_stream_pays_for_its_bytes_until_the_last_is_gone() {
-    let served = served().await;
-    served.append(&served.lease, vec![item(LARGE, 1, data(1, 2 << 20))]).await.unwrap();
-    let budget = &served.core.read_budget;
+async fn streamed_read_holds_its_budget_until_dropped() {
+    let test_server = test_server().await;
+    test_server.append(&test_server.lease, vec![item(LARGE, 1, data(1, 2 << 20))]).await.unwrap();
+    let budget = &test_server.core.read_budget;
     let max = crate::limits::READ_STREAMS_BYTES_MAX;
-    let parts = served.read(read_item(LARGE, 1, 0, 0)).await.unwrap();
+    let parts = test_server.read(read_item(LARGE, 1, 0, 0)).await.unwrap();
     assert!(budget.available_permits() <= max - (2 << 20));
     drop(parts);
     assert_eq!(budget.available_permits(), max);
-    let few = served.read(read_item(LARGE, 1, 9, 100)).await.unwrap();
+    let few = test_server.read(read_item(LARGE, 1, 9, 100)).await.unwrap();
     assert_eq!(budget.available_permits(), max - 100);
     drop(few);
     // Without a budget, parts are small.
     let _taken = budget.try_acquire_many(max as u32).unwrap();
-    let parts = served.read(read_item(LARGE, 1, 1, 0)).await.unwrap();
+    let parts = test_server.read(read_item(LARGE, 1, 1, 0)).await.unwrap();
     assert!(parts.iter().all(|p| p.len() <= hay_needle::BLOCK_BYTES));
     assert!(parts.concat() == data(1, 2 << 20).slice(1..));
 }
 
 #[tokio::test]
-async fn after_the_shutdown_appends_are_refused_and_all_is_on_disk() {
-    let served = served().await;
-    assert_eq!(served.append(&served.lease, vec![item(SMALL, 1, data(1, 10))]).await, Ok(vec![None]));
-    served.core.shutdown().await;
-    served.core.shutdown().await;
-    let refused = served.append(&served.lease, vec![item(SMALL, 2, data(1, 10))]).await;
+async fn shutdown_persists_appends_and_rejects_new_ones() {
+    let test_server = test_server().await;
+    assert_eq!(
+        test_server.append(&test_server.lease, vec![item(SMALL, 1, data(1, 10))]).await,
+        Ok(vec![None])
+    );
+    test_server.core.shutdown().await;
+    test_server.core.shutdown().await;
+    let refused = test_server.append(&test_server.lease, vec![item(SMALL, 2, data(1, 10))]).await;
     assert_eq!(refused, Ok(vec![Some(ErrorCode::Unavailable)]));
-    assert!(served._dir.path().join("00000007.checkpoint").exists());
+    assert!(test_server._dir.path().join("00000007.checkpoint").exists());
 }
 
 #[tokio::test]
-async fn the_status_shows_all() {
-    let served = served().await;
-    let status =
-        served.volume.volume_status(Request::new(v1::VolumeStatusRequest {})).await.unwrap().into_inner();
+async fn status_lists_all_volumes() {
+    let test_server = test_server().await;
+    let status = test_server
+        .volume
+        .volume_status(Request::new(v1::VolumeStatusRequest {}))
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(status.volumes.iter().map(|v| v.id).collect::<Vec<_>>(), [7, 8]);
     assert_eq!((status.durability.as_str(), status.ready), ("sync", false));
     assert!(status.not_ready_reason.contains("master"));

@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 
 struct History {
-    world: World,
+    cluster: TestCluster,
     rng: StdRng,
     seed: u64,
     next: u128,
@@ -25,24 +25,24 @@ impl History {
         let mut rng = StdRng::seed_from_u64(seed);
         let count = rng.random_range(2..4);
         let class = if rng.random_bool(0.8) { SizeClass::Small } else { SizeClass::Large };
-        let world = World::new(count, class).await;
-        Self { world, rng, seed, next: 0, acknowledged: BTreeMap::new(), fenced: false }
+        let cluster = TestCluster::new(count, class).await;
+        Self { cluster, rng, seed, next: 0, acknowledged: BTreeMap::new(), fenced: false }
     }
 
     fn server(&mut self) -> usize {
-        self.rng.random_range(0..self.world.servers.len())
+        self.rng.random_range(0..self.cluster.servers.len())
     }
 
     async fn step(&mut self) {
         match self.rng.random_range(0..100) {
             0..55 => self.write().await,
             55..75 => self.disturb(),
-            75..80 => self.world.links.heal(),
+            75..80 => self.cluster.links.heal(),
             80..88 => {
                 let n = self.server();
-                self.world.kill_and_start(n).await;
+                self.cluster.kill_and_start(n).await;
                 if self.rng.random_bool(0.7) && !self.fenced {
-                    self.world.confirm(n, FIRST, VolumeState::Writable, Part::Whole).await;
+                    self.cluster.confirm(n, FIRST, VolumeState::Writable, Membership::Member).await;
                 }
             }
             88..94 => {
@@ -52,11 +52,11 @@ impl History {
                 } else {
                     (FIRST, VolumeState::Writable)
                 };
-                self.world.confirm(n, epoch, state, Part::Whole).await;
+                self.cluster.confirm(n, epoch, state, Membership::Member).await;
             }
             _ => {
                 let n = self.server();
-                self.world.seal(n, Epoch(2)).await;
+                self.cluster.seal(n, Epoch(2)).await;
                 self.fenced = true;
             }
         }
@@ -64,20 +64,20 @@ impl History {
 
     fn disturb(&mut self) {
         let (from, to) = (self.server(), self.server());
-        let fate = match self.rng.random_range(0..3) {
-            0 => Fate::Cut,
-            1 => Fate::Unheard,
-            _ => Fate::Slow(Duration::from_millis(self.rng.random_range(1..20))),
+        let fault = match self.rng.random_range(0..3) {
+            0 => LinkFault::Partitioned,
+            1 => LinkFault::Unheard,
+            _ => LinkFault::Slow(Duration::from_millis(self.rng.random_range(1..20))),
         };
-        self.world.links.set(from, to, fate);
+        self.cluster.links.set(from, to, fault);
     }
 
     /// Runs concurrent writers, some with a mismatched epoch or a server other than the primary.
     async fn write(&mut self) {
-        let is_large = self.world.class == SizeClass::Large;
+        let is_large = self.cluster.class == SizeClass::Large;
         let len = if is_large { (1 << 20) + 3 } else { self.rng.random_range(0..3000) };
         let count = if is_large { 2 } else { self.rng.random_range(1..8) };
-        let asks: Vec<_> = (0..count)
+        let requests: Vec<_> = (0..count)
             .map(|n| {
                 let primary = if self.rng.random_bool(0.8) { 0 } else { self.server() };
                 let epoch = if self.rng.random_bool(0.9) { FIRST } else { Epoch(2) };
@@ -85,13 +85,13 @@ impl History {
             })
             .collect();
         self.next += count;
-        let world = &self.world;
+        let cluster = &self.cluster;
         let (seed, was_fenced) = (self.seed, self.fenced);
-        let written = asks.into_iter().map(|(needle, primary, epoch)| async move {
-            world.append_at(primary, epoch, needle, len).await.ok()?;
+        let written = requests.into_iter().map(|(needle, primary, epoch)| async move {
+            cluster.append_at(primary, epoch, needle, len).await.ok()?;
             assert!(!was_fenced, "seed {seed}: needle {needle} was acknowledged after a member was sealed");
-            for n in 0..world.servers.len() {
-                assert!(world.has(n, needle), "seed {seed}: needle {needle} is not on server {n}");
+            for n in 0..cluster.servers.len() {
+                assert!(cluster.has(n, needle), "seed {seed}: needle {needle} is not on server {n}");
             }
             Some(needle)
         });
@@ -101,12 +101,12 @@ impl History {
 
     /// Kills and restarts every server, then reads all acknowledged needles on each.
     async fn end(mut self) -> usize {
-        self.world.links.heal();
-        for n in 0..self.world.servers.len() {
-            self.world.kill_and_start(n).await;
-            self.world.confirm(n, Epoch(2), VolumeState::Sealed, Part::Whole).await;
+        self.cluster.links.heal();
+        for n in 0..self.cluster.servers.len() {
+            self.cluster.kill_and_start(n).await;
+            self.cluster.confirm(n, Epoch(2), VolumeState::Sealed, Membership::Member).await;
             for (needle, len) in &self.acknowledged {
-                let held = self.world.holds(n, *needle, *len).await;
+                let held = self.cluster.holds(n, *needle, *len).await;
                 assert!(held, "seed {}: needle {needle} is lost on server {n}", self.seed);
             }
         }
@@ -115,7 +115,7 @@ impl History {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_fails_what_was_acknowledged_is_on_every_replica() {
+async fn acknowledged_needles_are_on_every_replica_under_faults() {
     let mut acknowledged = 0;
     for seed in 0..40 {
         let mut history = History::new(seed).await;

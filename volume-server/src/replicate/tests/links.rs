@@ -18,9 +18,9 @@ use super::{address, key};
 use crate::VolumeServer;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum LinkFault {
     /// The request fails without arriving.
-    Cut,
+    Partitioned,
     /// The request is executed, but the reply is lost.
     Unheard,
     /// The request is delayed.
@@ -30,7 +30,7 @@ pub(super) enum Fate {
 pub(super) struct Links {
     count: usize,
     cores: Mutex<Vec<Option<Arc<VolumeServer>>>>,
-    fates: Mutex<HashMap<(usize, usize), Fate>>,
+    fates: Mutex<HashMap<(usize, usize), LinkFault>>,
     /// The total number of replication batches sent.
     pub batches: AtomicUsize,
     /// The number of replication batches per receiver.
@@ -48,7 +48,7 @@ impl Links {
         })
     }
 
-    pub fn place(&self, n: usize, core: Option<Arc<VolumeServer>>) {
+    pub fn set_server(&self, n: usize, core: Option<Arc<VolumeServer>>) {
         self.cores.lock()[n] = core;
     }
 
@@ -61,8 +61,8 @@ impl Links {
         self.sent.lock()[n]
     }
 
-    pub fn set(&self, from: usize, to: usize, fate: Fate) {
-        self.fates.lock().insert((from, to), fate);
+    pub fn set(&self, from: usize, to: usize, fault: LinkFault) {
+        self.fates.lock().insert((from, to), fault);
     }
 
     pub fn heal(&self) {
@@ -75,12 +75,12 @@ impl Links {
         let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
         for to in (0..self.count).filter(|to| *to != from) {
             let peer = Peer { role: Role::VolumeServer, node };
-            peers.register(&address(to), direct_volume(self.behind(from, to), guard.clone(), peer));
+            peers.register(&address(to), direct_volume(self.link(from, to), guard.clone(), peer));
         }
         peers
     }
 
-    pub fn behind(self: &Arc<Self>, from: usize, to: usize) -> Arc<Link> {
+    pub fn link(self: &Arc<Self>, from: usize, to: usize) -> Arc<Link> {
         Arc::new(Link { links: self.clone(), from, to })
     }
 }
@@ -93,70 +93,71 @@ pub(super) struct Link {
 }
 
 impl Link {
-    async fn carry<R, F: Future<Output = Result<R, Status>>>(
+    async fn deliver<R, F: Future<Output = Result<R, Status>>>(
         &self,
         call: impl FnOnce(Arc<VolumeServer>) -> F,
     ) -> Result<R, Status> {
-        let fate = self.links.fates.lock().get(&(self.from, self.to)).copied();
+        let fault = self.links.fates.lock().get(&(self.from, self.to)).copied();
         let away = || Status::unavailable("the test has cut this link");
-        if let Some(Fate::Slow(by)) = fate {
+        if let Some(LinkFault::Slow(by)) = fault {
             tokio::time::sleep(by).await;
         }
-        let core = self.links.core(self.to).filter(|_| fate != Some(Fate::Cut)).ok_or_else(away)?;
+        let core =
+            self.links.core(self.to).filter(|_| fault != Some(LinkFault::Partitioned)).ok_or_else(away)?;
         let reply = call(core).await;
-        if fate == Some(Fate::Unheard) { Err(away()) } else { reply }
+        if fault == Some(LinkFault::Unheard) { Err(away()) } else { reply }
     }
 }
 
-pub(super) type Answer<T> = Result<Response<T>, Status>;
+pub(super) type Reply<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl Volume for Link {
     type ReadStream = BoxStream<ReadPart>;
 
-    async fn append_batch(&self, ask: Request<v1::AppendBatchRequest>) -> Answer<v1::AppendBatchReply> {
-        self.carry(|core| async move { core.append_batch(ask).await }).await
+    async fn append_batch(&self, request: Request<v1::AppendBatchRequest>) -> Reply<v1::AppendBatchReply> {
+        self.deliver(|core| async move { core.append_batch(request).await }).await
     }
 
-    async fn append(&self, ask: Request<Streaming<v1::AppendPart>>) -> Answer<v1::AppendReply> {
-        self.carry(|core| async move { core.append(ask).await }).await
+    async fn append(&self, request: Request<Streaming<v1::AppendPart>>) -> Reply<v1::AppendReply> {
+        self.deliver(|core| async move { core.append(request).await }).await
     }
 
-    async fn read_batch(&self, ask: Request<v1::ReadBatchRequest>) -> Answer<v1::ReadBatchReply> {
-        self.carry(|core| async move { core.read_batch(ask).await }).await
+    async fn read_batch(&self, request: Request<v1::ReadBatchRequest>) -> Reply<v1::ReadBatchReply> {
+        self.deliver(|core| async move { core.read_batch(request).await }).await
     }
 
-    async fn read(&self, ask: Request<v1::ReadItem>) -> Answer<Self::ReadStream> {
-        self.carry(|core| async move { core.read(ask).await }).await
+    async fn read(&self, request: Request<v1::ReadItem>) -> Reply<Self::ReadStream> {
+        self.deliver(|core| async move { core.read(request).await }).await
     }
 
     async fn replicate_batch(
         &self,
-        ask: Request<v1::ReplicateBatchRequest>,
-    ) -> Answer<v1::ReplicateBatchReply> {
+        request: Request<v1::ReplicateBatchRequest>,
+    ) -> Reply<v1::ReplicateBatchReply> {
         self.links.sent.lock()[self.to] += 1;
         self.links.batches.fetch_add(1, Ordering::SeqCst);
-        self.carry(|core| async move { core.replicate_batch(ask).await }).await
+        self.deliver(|core| async move { core.replicate_batch(request).await }).await
     }
 
-    async fn replicate(&self, ask: Request<Streaming<v1::AppendPart>>) -> Answer<v1::ReplicateReply> {
-        self.carry(|core| async move { core.replicate(ask).await }).await
+    async fn replicate(&self, request: Request<Streaming<v1::AppendPart>>) -> Reply<v1::ReplicateReply> {
+        self.deliver(|core| async move { core.replicate(request).await }).await
     }
 
-    async fn list_needles(&self, ask: Request<v1::ListNeedlesRequest>) -> Answer<v1::ListNeedlesReply> {
-        self.carry(|core| async move { core.list_needles(ask).await }).await
+    async fn list_needles(&self, request: Request<v1::ListNeedlesRequest>) -> Reply<v1::ListNeedlesReply> {
+        self.deliver(|core| async move { core.list_needles(request).await }).await
     }
 
-    async fn chore(&self, ask: Request<v1::ChoreRequest>) -> Answer<v1::ChoreReply> {
-        self.carry(|core| async move { core.chore(ask).await }).await
+    async fn chore(&self, request: Request<v1::ChoreRequest>) -> Reply<v1::ChoreReply> {
+        self.deliver(|core| async move { core.chore(request).await }).await
     }
 
-    async fn delete_batch(&self, ask: Request<v1::DeleteBatchRequest>) -> Answer<v1::DeleteBatchReply> {
-        self.carry(|core| async move { core.delete_batch(ask).await }).await
+    async fn delete_batch(&self, request: Request<v1::DeleteBatchRequest>) -> Reply<v1::DeleteBatchReply> {
+        self.deliver(|core| async move { core.delete_batch(request).await }).await
     }
 
-    async fn volume_status(&self, ask: Request<v1::VolumeStatusRequest>) -> Answer<v1::VolumeStatusReply> {
-        self.carry(|core| async move { core.volume_status(ask).await }).await
+    async fn volume_status(&self, request: Request<v1::VolumeStatusRequest>) -> Reply<v1::VolumeStatusReply> {
+        self.deliver(|core| async move { core.volume_status(request).await }).await
     }
 }
 

@@ -4,13 +4,13 @@
 //! direction fails independently. A killed server restarts from what its files held at that moment. The tests
 //! act as the masters, and the heartbeat only sends acknowledgements.
 
+mod basic;
 mod compactions;
 mod fills;
 mod histories;
 mod links;
 mod mixed;
 mod moves;
-mod plain;
 mod wire;
 
 use std::path::Path;
@@ -28,14 +28,14 @@ use hay_proto::rpc::lease::LeaseToken;
 use hay_proto::rpc::{Guard, Peer, Role, direct_volume};
 use hay_proto::v1;
 
-use super::standing::Part;
+use super::status::Membership;
 use super::{Confirmation, Member};
 use crate::grpc::tests::key;
 use crate::grpc::tests::master::TestMaster;
 use crate::store::tests::disk::UnsyncedDisk;
 use crate::store::{ReadError, StoreConfig};
 use crate::{Deps, VolumeServer, VolumeServerConfig};
-use links::{Fate, Links};
+use links::{LinkFault, Links};
 
 const VOLUME: VolumeId = VolumeId(7);
 const FIRST: Epoch = Epoch(1);
@@ -51,7 +51,7 @@ struct Server {
 }
 
 /// Servers that share a volume.
-struct World {
+struct TestCluster {
     links: Arc<Links>,
     servers: Vec<Server>,
     client: VolumeClient,
@@ -69,14 +69,14 @@ fn address(n: usize) -> String {
 }
 
 /// A master that only acknowledges reports.
-fn hears() -> Arc<TestMaster> {
-    let (master, mut sessions) = TestMaster::played();
+fn acknowledging_master() -> Arc<TestMaster> {
+    let (master, mut sessions) = TestMaster::scripted();
     tokio::spawn(async move {
         while let Some(mut session) = sessions.recv().await {
             tokio::spawn(async move {
                 while let Some(Ok(_)) = futures::StreamExt::next(&mut session.reports).await {
-                    let heard = v1::Acknowledge::default();
-                    session.say(v1::heartbeat_command::Command::Acknowledge(heard)).await;
+                    let last_contact = v1::Acknowledge::default();
+                    session.send(v1::heartbeat_command::Command::Acknowledge(last_contact)).await;
                 }
             });
         }
@@ -105,13 +105,13 @@ async fn start_on(n: usize, store: StoreConfig, links: &Arc<Links>) -> Arc<Volum
         clock: SystemClock::shared(),
         random: SeededRandom::shared(n as u64 + 100),
         lease_key: key().public(),
-        master: Box::new(move |_| hears()),
+        master: Box::new(move |_| acknowledging_master()),
         peers: Box::new(move |node| to_others.peers(n, node)),
     };
     VolumeServer::start(config, deps).await.unwrap()
 }
 
-impl World {
+impl TestCluster {
     /// Starts `count` servers, all of which hold the volume.
     async fn new(count: usize, class: SizeClass) -> Self {
         Self::spread(count, count, class).await
@@ -124,19 +124,19 @@ impl World {
             let dir = tempfile::tempdir().unwrap();
             let core = start(n, dir.path(), &links, 0).await;
             servers.push(Server { dir, node: core.node() });
-            links.place(n, Some(core));
+            links.set_server(n, Some(core));
         }
         let peers = Peers::new(None);
         let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
         for n in 0..count {
             let gateway = Peer { role: Role::Gateway, node: NodeId::from_random(77) };
-            peers.register(&address(n), direct_volume(links.behind(count, n), guard.clone(), gateway));
+            peers.register(&address(n), direct_volume(links.link(count, n), guard.clone(), gateway));
         }
-        let world = Self { links, servers, client: VolumeClient::new(peers), class, holders };
+        let cluster = Self { links, servers, client: VolumeClient::new(peers), class, holders };
         for n in 0..holders {
-            world.create(n).await;
+            cluster.create(n).await;
         }
-        world
+        cluster
     }
 
     fn core(&self, n: usize) -> Arc<VolumeServer> {
@@ -155,9 +155,9 @@ impl World {
     }
 
     /// Sends server `n` a confirmation, as a master would.
-    async fn confirm(&self, n: usize, epoch: Epoch, state: VolumeState, part: Part) {
+    async fn confirm(&self, n: usize, epoch: Epoch, state: VolumeState, membership: Membership) {
         let core = self.core(n);
-        let confirmation = Confirmation { volume: VOLUME, epoch, state, part, members: self.members() };
+        let confirmation = Confirmation { volume: VOLUME, epoch, state, membership, members: self.members() };
         let done = move || core.replication.confirm(&confirmation);
         tokio::task::spawn_blocking(done).await.unwrap().unwrap();
     }
@@ -198,7 +198,7 @@ impl World {
 
     /// Kills a server and restarts it from a copy of its files.
     async fn kill_and_start(&mut self, n: usize) {
-        self.links.place(n, None);
+        self.links.set_server(n, None);
         let copy = tempfile::tempdir().unwrap();
         for name in std::fs::read_dir(self.servers[n].dir.path()).unwrap() {
             let name = name.unwrap();
@@ -215,7 +215,7 @@ impl World {
     /// Shuts a server down cleanly, releasing its directory.
     async fn halt(&self, n: usize) {
         let core = self.core(n);
-        self.links.place(n, None);
+        self.links.set_server(n, None);
         core.shutdown().await;
         // The store is dropped when the last task ends.
         let store = Arc::downgrade(core.store());
@@ -226,7 +226,7 @@ impl World {
     }
 
     fn stop(&self, n: usize) {
-        self.links.place(n, None);
+        self.links.set_server(n, None);
     }
 
     async fn start(&mut self, n: usize) {
@@ -236,6 +236,6 @@ impl World {
     async fn start_with(&mut self, n: usize, reserve_bytes: u64) {
         let core = start(n, self.servers[n].dir.path(), &self.links, reserve_bytes).await;
         assert_eq!(core.node(), self.servers[n].node);
-        self.links.place(n, Some(core));
+        self.links.set_server(n, Some(core));
     }
 }

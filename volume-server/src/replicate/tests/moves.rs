@@ -6,14 +6,14 @@ use hay_bucket::Bucket;
 use hay_common::tiers::{BUCKET_LABEL, Cleanup, CleanupKind, Heat, MoveOptions};
 use hay_proto::convert::WireId;
 use hay_proto::rpc::DynVolume;
-use hay_simulated_disk::{Choices, Death, SimulatedDisk};
+use hay_simulated_disk::{Choices, CrashKind, SimulatedDisk};
 
 use super::super::Fill;
-use super::super::moves::CleanupOrder;
+use super::super::moves::CleanupCommand;
 use super::*;
 use crate::TierRole;
 use crate::store::NewNeedle;
-use crate::store::rules::{Rule, break_rule};
+use crate::store::rules::{Rule, disable_rule};
 
 const HOT: usize = 0;
 const WARM: usize = 1;
@@ -73,17 +73,17 @@ impl Cluster {
             clock: SystemClock::shared(),
             random: SeededRandom::shared(u64::from(self.crashes) * 10 + n as u64),
             lease_key: key().public(),
-            master: Box::new(move |_| hears()),
+            master: Box::new(move |_| acknowledging_master()),
             peers: Box::new(move |node| links.peers(n, node)),
         };
         let role = TierRole { bucket: (n >= COLD).then(|| self.bucket.clone()), ..TierRole::default() };
         let config = VolumeServerConfig { store, address: address(n), rack, zone, tier };
-        self.links.place(n, Some(VolumeServer::start_in_tier(config, deps, role).await.unwrap()));
+        self.links.set_server(n, Some(VolumeServer::start_in_tier(config, deps, role).await.unwrap()));
     }
 
     async fn stop(&self, n: usize) {
         let core = self.core(n);
-        self.links.place(n, None);
+        self.links.set_server(n, None);
         core.shutdown().await;
     }
 
@@ -99,22 +99,22 @@ impl Cluster {
     async fn settle(&mut self) {
         loop {
             for n in 0..LABELS.len() {
-                if self.disks[n].has_died() {
+                if self.disks[n].has_crashed() {
                     self.stop(n).await;
                     self.crashes += 1;
                     self.start(n).await;
                 }
             }
-            let whole = self.members.iter().map(|n| (*n, Part::Whole));
-            for (n, part) in whole.chain(self.target.map(|n| (n, Part::Filling))) {
+            let current = self.members.iter().map(|n| (*n, Membership::Member));
+            for (n, membership) in current.chain(self.target.map(|n| (n, Membership::Filling))) {
                 let (epoch, members) = (self.epoch, self.peers(&self.members));
                 let confirmation =
-                    Confirmation { volume: VOLUME, epoch, state: VolumeState::Sealed, part, members };
+                    Confirmation { volume: VOLUME, epoch, state: VolumeState::Sealed, membership, members };
                 let confirmed = self.core(n).replication.confirm(&confirmation);
-                assert!(confirmed.is_ok() || self.disks[n].has_died(), "{confirmed:?}");
+                assert!(confirmed.is_ok() || self.disks[n].has_crashed(), "{confirmed:?}");
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
-            if !self.disks.iter().any(SimulatedDisk::has_died) {
+            if !self.disks.iter().any(SimulatedDisk::has_crashed) {
                 return;
             }
         }
@@ -131,8 +131,7 @@ impl Cluster {
         };
         for n in &self.members {
             let gateway = Peer { role: Role::Gateway, node: NodeId::from_random(77) };
-            let server: DynVolume =
-                direct_volume(self.links.behind(LABELS.len(), *n), guard.clone(), gateway);
+            let server: DynVolume = direct_volume(self.links.link(LABELS.len(), *n), guard.clone(), gateway);
             let request = v1::ReadBatchRequest { items: (0..LENGTHS.len() as u128).map(item).collect() };
             let results = server.read_batch(tonic::Request::new(request)).await.unwrap().into_inner().results;
             assert_eq!(results.len(), LENGTHS.len());
@@ -150,7 +149,7 @@ impl Cluster {
         self.settle().await;
     }
 
-    /// Sends the target one copy order. Returns whether it then reports a verified copy.
+    /// Sends the target one copy command. Returns whether it then reports a verified copy.
     async fn copy(&mut self, source: usize) -> bool {
         let target = self.target.unwrap();
         let after: Vec<usize> = self.members.iter().map(|n| if *n == source { target } else { *n }).collect();
@@ -173,25 +172,26 @@ impl Cluster {
         self.core(target).store().state(VOLUME).is_some_and(|state| !state.filling && state.sealed.is_some())
     }
 
-    /// Replaces the source with the target, and returns the source's release order.
-    async fn commit(&mut self, source: usize) -> CleanupOrder {
+    /// Replaces the source with the target, and returns the source's release command.
+    async fn commit(&mut self, source: usize) -> CleanupCommand {
         let target = self.target.take().unwrap();
         self.members.iter_mut().filter(|n| **n == source).for_each(|n| *n = target);
         self.epoch.0 += 1;
         self.settle().await;
         let cleanup = Cleanup { kind: CleanupKind::Release, volume: VOLUME, epoch: self.epoch };
-        CleanupOrder { cleanup, members: Some(self.peers(&self.members)) }
+        CleanupCommand { cleanup, members: Some(self.peers(&self.members)) }
     }
 
-    /// Sends an order once. Returns whether the server acknowledged it.
-    async fn clean_up(&mut self, n: usize, order: &CleanupOrder) -> bool {
-        let is_done = self.core(n).replication.clean_up_now(order).await.is_ok() && !self.disks[n].has_died();
+    /// Sends a command once. Returns whether the server acknowledged it.
+    async fn clean_up(&mut self, n: usize, order: &CleanupCommand) -> bool {
+        let is_done =
+            self.core(n).replication.run_cleanup(order).await.is_ok() && !self.disks[n].has_crashed();
         self.settle().await;
         is_done
     }
 
-    /// Runs a whole move, repeating each order once if a crash interrupts it.
-    async fn transfer(&mut self, source: usize, target: usize) -> Result<CleanupOrder, String> {
+    /// Runs a whole move, repeating each command once if a crash interrupts it.
+    async fn transfer(&mut self, source: usize, target: usize) -> Result<CleanupCommand, String> {
         self.begin(target).await;
         if !self.copy(source).await {
             self.check().await?;
@@ -200,8 +200,10 @@ impl Cluster {
             }
         }
         let release = self.commit(source).await;
-        let purge =
-            CleanupOrder { cleanup: Cleanup { kind: CleanupKind::Purge, ..release.cleanup }, members: None };
+        let purge = CleanupCommand {
+            cleanup: Cleanup { kind: CleanupKind::Purge, ..release.cleanup },
+            members: None,
+        };
         let has_left_bucket = source >= COLD && self.members.iter().all(|n| *n < COLD);
         for order in [&release].into_iter().chain(has_left_bucket.then_some(&purge)) {
             self.check().await?;
@@ -233,29 +235,29 @@ impl Cluster {
 /// Crashes the source, and then the target, at each disk change of a move in turn.
 async fn crash_at_every_change(source: usize, target: usize) {
     let live_bytes = LENGTHS[..DELETED as usize].iter().sum::<usize>() as u64;
-    for (victim, death) in
-        [source, target].into_iter().flat_map(|n| [(n, Death::Killed), (n, Death::PowerLost)])
+    for (victim, crash_kind) in
+        [source, target].into_iter().flat_map(|n| [(n, CrashKind::Killed), (n, CrashKind::PowerLost)])
     {
         for change in 1.. {
-            let when = format!("server {victim}, {death:?} at change {change}");
+            let when = format!("server {victim}, {crash_kind:?} at change {change}");
             let mut cluster = Cluster::new(&[HOT], change.into()).await;
             if source != HOT {
                 cluster.transfer(HOT, source).await.unwrap();
             }
-            cluster.disks[victim].die_in(Some((change, death)));
+            cluster.disks[victim].schedule_crash(Some((change, crash_kind)));
             cluster.transfer(source, target).await.unwrap_or_else(|error| panic!("{when}: {error}"));
-            cluster.disks[victim].die_in(None);
+            cluster.disks[victim].schedule_crash(None);
 
             // The result is durable.
             let has_crashed = cluster.crashes > 0;
-            cluster.disks.iter().for_each(|disk| disk.end(Death::PowerLost));
+            cluster.disks.iter().for_each(|disk| disk.crash(CrashKind::PowerLost));
             cluster.settle().await;
             assert_eq!(cluster.check().await, Ok(()), "{when}");
             assert_eq!(cluster.files(source), [""; 0], "{when}");
-            let is_own = |name: &String| {
+            let is_local = |name: &String| {
                 [".vol", ".state", ".checkpoint", ".scrub"].iter().any(|end| name.ends_with(end))
             };
-            assert!(cluster.files(target).iter().all(is_own), "{when}: {:?}", cluster.files(target));
+            assert!(cluster.files(target).iter().all(is_local), "{when}: {:?}", cluster.files(target));
             assert_eq!(cluster.bucket_bytes().await, if target >= COLD { live_bytes } else { 0 }, "{when}");
             cluster.end().await;
             if !has_crashed {
@@ -267,32 +269,32 @@ async fn crash_at_every_change(source: usize, target: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_move_between_directories_survives_a_crash_at_every_change() {
+async fn move_between_directories_survives_a_crash_at_every_change() {
     crash_at_every_change(HOT, WARM).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upload_survives_a_crash_at_every_change() {
+async fn upload_survives_a_crash_at_every_change() {
     crash_at_every_change(HOT, COLD).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_survives_a_crash_at_every_change() {
+async fn restore_survives_a_crash_at_every_change() {
     crash_at_every_change(COLD, WARM).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_move_of_stubs_survives_a_crash_at_every_change() {
+async fn move_of_stubs_survives_a_crash_at_every_change() {
     crash_at_every_change(COLD, OTHER_COLD).await;
 }
 
-/// Checks that a scenario loses nothing, and that it does lose data once `rule` is broken.
+/// Checks that a scenario loses nothing, and that it does lose data once `rule` is disabled.
 async fn depends_on(rule: Rule, scenario: impl AsyncFn() -> Cluster) {
     for broken in [None, Some(rule)] {
-        break_rule(broken);
+        disable_rule(broken);
         let cluster = scenario().await;
         let checked = cluster.check().await;
-        assert_eq!(checked.is_err(), broken.is_some(), "with {broken:?} broken: {checked:?}");
+        assert_eq!(checked.is_err(), broken.is_some(), "with {broken:?} disabled: {checked:?}");
         cluster.end().await;
     }
 }
@@ -306,7 +308,7 @@ async fn move_with_damaged_copy(target: usize, corrupt: impl AsyncFnOnce(&Cluste
     }
     cluster.begin(target).await;
     // All needles arrive from the first source, but the copy cannot finish without the second.
-    cluster.links.set(target, other, Fate::Cut);
+    cluster.links.set(target, other, LinkFault::Partitioned);
     assert!(!cluster.copy(source).await);
     corrupt(&cluster).await;
     cluster.links.heal();
@@ -318,15 +320,15 @@ async fn move_with_damaged_copy(target: usize, corrupt: impl AsyncFnOnce(&Cluste
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_the_disk_corrupted_does_not_replace_its_source() {
+async fn copy_that_the_disk_corrupted_does_not_replace_its_source() {
     let corrupt = async |cluster: &Cluster| {
-        cluster.disks[WARM].spoil(|image| image.flip_bit(Path::new("/d/00000007.vol"), 8 * 40_000));
+        cluster.disks[WARM].corrupt(|image| image.flip_bit(Path::new("/d/00000007.vol"), 8 * 40_000));
     };
     depends_on(Rule::CopyVerified, async || move_with_damaged_copy(WARM, corrupt).await).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_that_the_bucket_corrupted_does_not_replace_its_source() {
+async fn copy_that_the_bucket_corrupted_does_not_replace_its_source() {
     let corrupt = async |cluster: &Cluster| {
         let (name, size) = cluster.bucket.list(VOLUME).await.unwrap().pop_first().unwrap();
         cluster.bucket.put(VOLUME, name, vec![vec![7; size as usize].into()]).await.unwrap();
@@ -335,13 +337,13 @@ async fn a_copy_that_the_bucket_corrupted_does_not_replace_its_source() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_copy_is_not_released() {
+async fn last_copy_is_not_released() {
     depends_on(Rule::MembersChecked, async || {
         let mut cluster = Cluster::new(&[HOT], 0).await;
         cluster.begin(WARM).await;
         assert!(cluster.copy(HOT).await);
         let release = cluster.commit(HOT).await;
-        // The new replica is lost while the order is on its way.
+        // The new replica is lost while the command is on its way.
         cluster.stop(WARM).await;
         cluster.disks[WARM].wipe();
         cluster.start(WARM).await;
@@ -353,11 +355,11 @@ async fn the_last_copy_is_not_released() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stale_release_order_is_ignored() {
+async fn stale_release_order_is_ignored() {
     depends_on(Rule::StaleReleaseIgnored, async || {
         let mut cluster = Cluster::new(&[HOT], 0).await;
         let stale = cluster.transfer(HOT, WARM).await.unwrap();
-        // The volume returns. The server that the old order names as a member still has its replica.
+        // The volume returns. The server that the old command names as a member still has its replica.
         cluster.begin(HOT).await;
         assert!(cluster.copy(WARM).await);
         cluster.commit(WARM).await;
@@ -368,12 +370,12 @@ async fn a_stale_release_order_is_ignored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stale_purge_order_spares_newer_objects() {
+async fn stale_purge_order_spares_newer_objects() {
     let mut cluster = Cluster::new(&[HOT], 0).await;
     cluster.transfer(HOT, COLD).await.unwrap();
     let stale = cluster.transfer(COLD, HOT).await.unwrap().cleanup;
     cluster.transfer(HOT, COLD).await.unwrap();
-    let purge = CleanupOrder { cleanup: Cleanup { kind: CleanupKind::Purge, ..stale }, members: None };
+    let purge = CleanupCommand { cleanup: Cleanup { kind: CleanupKind::Purge, ..stale }, members: None };
     assert!(cluster.clean_up(OTHER_COLD, &purge).await);
     assert_eq!(cluster.check().await, Ok(()));
 }

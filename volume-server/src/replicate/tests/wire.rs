@@ -8,14 +8,14 @@ use tokio_stream::wrappers::TcpListenerStream;
 
 use super::*;
 
-struct Served {
+struct TestServer {
     core: Arc<VolumeServer>,
     address: String,
     stop: oneshot::Sender<()>,
     serving: JoinHandle<()>,
 }
 
-impl Served {
+impl TestServer {
     /// Stops the server and its connections, releasing its directory.
     async fn end(self) {
         let Self { core, stop, serving, .. } = self;
@@ -34,7 +34,7 @@ fn credentials(role: Role, node: NodeId) -> Credentials {
     Credentials::new(Arc::new(key()), Peer { role, node }, SystemClock::shared())
 }
 
-async fn serve(n: u64, dir: &Path) -> Served {
+async fn serve(n: u64, dir: &Path) -> TestServer {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let store =
@@ -51,7 +51,7 @@ async fn serve(n: u64, dir: &Path) -> Served {
         clock: SystemClock::shared(),
         random: SeededRandom::shared(n),
         lease_key: key().public(),
-        master: Box::new(move |_| hears()),
+        master: Box::new(move |_| acknowledging_master()),
         peers: Box::new(|node| Peers::new(Some(credentials(Role::VolumeServer, node)))),
     };
     let core = VolumeServer::start(config, deps).await.unwrap();
@@ -62,33 +62,33 @@ async fn serve(n: u64, dir: &Path) -> Served {
         let stopped = async { drop(stopped.await) };
         router.serve_with_incoming_shutdown(TcpListenerStream::new(listener), stopped).await.unwrap();
     });
-    Served { core, address, stop, serving }
+    TestServer { core, address, stop, serving }
 }
 
-async fn tell(servers: &[Served], class: SizeClass, volume: VolumeId) {
-    tell_first(servers, servers.len(), class, volume).await;
+async fn send_commands(servers: &[TestServer], class: SizeClass, volume: VolumeId) {
+    send_commands_to_first(servers, servers.len(), class, volume).await;
 }
 
 /// Creates or confirms the volume on the first `count` servers.
-async fn tell_first(servers: &[Served], count: usize, class: SizeClass, volume: VolumeId) {
+async fn send_commands_to_first(servers: &[TestServer], count: usize, class: SizeClass, volume: VolumeId) {
     let members: Vec<Member> =
         servers.iter().map(|s| Member { node: s.core.node(), address: s.address.clone() }).collect();
     for server in servers.iter().take(count) {
         let (core, members) = (server.core.clone(), members.clone());
-        let told = move || {
+        let report = move || {
             if core.store().state(volume).is_none() {
                 return core.replication.create(volume, FIRST, class, &members);
             }
-            let (state, part) = (VolumeState::Writable, Part::Whole);
-            core.replication.confirm(&Confirmation { volume, epoch: FIRST, state, part, members })
+            let (state, membership) = (VolumeState::Writable, Membership::Member);
+            core.replication.confirm(&Confirmation { volume, epoch: FIRST, state, membership, members })
         };
-        tokio::task::spawn_blocking(told).await.unwrap().unwrap();
+        tokio::task::spawn_blocking(report).await.unwrap().unwrap();
     }
 }
 
 async fn append(
     client: &VolumeClient,
-    servers: &[Served],
+    servers: &[TestServer],
     volume: VolumeId,
     needle: u128,
     len: usize,
@@ -102,15 +102,15 @@ async fn append(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_find_each_other_again_under_other_addresses() {
+async fn replicas_reconnect_after_address_changes() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let mut servers = vec![serve(1, dirs[0].path()).await, serve(2, dirs[1].path()).await];
     let large = VolumeId(8);
-    tell(&servers, SizeClass::Small, VOLUME).await;
-    tell(&servers, SizeClass::Large, large).await;
+    send_commands(&servers, SizeClass::Small, VOLUME).await;
+    send_commands(&servers, SizeClass::Large, large).await;
     let client = VolumeClient::new(Peers::new(Some(credentials(Role::Gateway, NodeId::from_random(3)))));
     let len = (3 << 20) + 1;
-    let both = async |servers: &[Served], needle: u128| {
+    let both = async |servers: &[TestServer], needle: u128| {
         append(&client, servers, VOLUME, needle, 5000).await.unwrap();
         append(&client, servers, large, needle, len).await.unwrap();
         for server in servers {
@@ -125,13 +125,13 @@ async fn replicas_find_each_other_again_under_other_addresses() {
     servers.push(serve(2, dirs[1].path()).await);
     // The unconfirmed replica rejects batches and streams, which does not count as a replica failure.
     for (volume, class, len) in [(VOLUME, SizeClass::Small, 10), (large, SizeClass::Large, len)] {
-        tell_first(&servers, 1, class, volume).await;
+        send_commands_to_first(&servers, 1, class, volume).await;
         let refused = append(&client, &servers, volume, 77, len).await.unwrap_err();
         assert_eq!(refused.code, ErrorCode::VolumeNotWritable, "{}", refused.message);
         assert!(servers[0].core.replication.infos().iter().all(|info| info.failed_replica.is_none()));
     }
-    tell(&servers, SizeClass::Small, VOLUME).await;
-    tell(&servers, SizeClass::Large, large).await;
+    send_commands(&servers, SizeClass::Small, VOLUME).await;
+    send_commands(&servers, SizeClass::Large, large).await;
     both(&servers, 2).await;
 
     let gone = servers.pop().unwrap();

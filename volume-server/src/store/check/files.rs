@@ -6,20 +6,20 @@ use std::path::Path;
 use hay_common::disk::Disk;
 use hay_common::ids::VolumeId;
 
-use super::report::{Cure, Finding, Report};
+use super::report::{Finding, Fix, Report};
 use crate::store::error::{At, StoreError};
 use crate::store::layout::{self, VolumePaths};
-use crate::store::{rebuild, recover, rows};
+use crate::store::{index_db, rebuild, recover};
 
 /// The volumes that the next startup will find.
 pub(super) fn volumes(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>, StoreError> {
-    let mut there: BTreeSet<_> = layout::data_files(disk, dir)?.collect();
-    for id in layout::anew(disk, dir)? {
+    let mut present: BTreeSet<_> = layout::data_files(disk, dir)?.collect();
+    for id in layout::rewrites(disk, dir)? {
         if is_ready(disk, dir, id) {
-            there.insert(id);
+            present.insert(id);
         }
     }
-    Ok(there)
+    Ok(present)
 }
 
 /// Whether a rewritten copy will replace the old file at the next startup. False if that cannot be
@@ -33,10 +33,10 @@ fn is_ready(disk: &dyn Disk, dir: &Path, id: VolumeId) -> bool {
 pub(super) fn next_paths(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<VolumePaths, StoreError> {
     let mut paths = VolumePaths::new(dir, id);
     if is_ready(disk, dir, id) {
-        let new = VolumePaths::anew(dir, id);
-        for (own, new) in [(&mut paths.data, new.data), (&mut paths.checkpoint, new.checkpoint)] {
+        let new = VolumePaths::rewrite(dir, id);
+        for (current, new) in [(&mut paths.data, new.data), (&mut paths.checkpoint, new.checkpoint)] {
             if disk.file_len(&new).at(&new)?.is_some() {
-                *own = new;
+                *current = new;
             }
         }
         paths.state = new.state;
@@ -53,32 +53,32 @@ pub(super) fn check(disk: &dyn Disk, dir: &Path) -> Result<Report, StoreError> {
     let identity = match layout::identity(disk, dir) {
         Ok(Some(identity)) => Some(identity),
         Ok(None) => {
-            findings.push(Finding::wrong(
+            findings.push(Finding::error(
                 &node,
-                "it is missing, and no server starts without its id: restore the file",
+                "the file is missing, and the server cannot start without its id; restore the file",
             ));
             None
         }
         Err(error) => {
-            findings.push(Finding::wrong(&node, format!("{}: restore the file", said(&error))));
+            findings.push(Finding::error(&node, format!("{}; restore the file", without_path(&error))));
             None
         }
     };
-    let there = volumes(disk, dir)?;
-    inventory(disk, dir, &there, &mut findings)?;
+    let present = volumes(disk, dir)?;
+    inventory(disk, dir, &present, &mut findings)?;
     for name in disk.read_dir(dir).at(dir)? {
-        findings.extend(leftover(disk, dir, &name, &there)?);
+        findings.extend(leftover(disk, dir, &name, &present)?);
     }
     let (node, cluster) = identity.unzip();
     Ok(Report { dir: dir.to_owned(), node, cluster, findings, volumes: Vec::new() })
 }
 
 /// Formats an error without its path, which the finding already has.
-fn said(error: &StoreError) -> String {
+fn without_path(error: &StoreError) -> String {
     match error {
         StoreError::Unusable { reason, .. } => reason.clone(),
-        StoreError::Missing { .. } => "it is missing".to_owned(),
-        StoreError::Io { source, .. } => format!("it can't be read: {source}"),
+        StoreError::Missing { .. } => "the file is missing".to_owned(),
+        StoreError::Io { source, .. } => format!("cannot read the file: {source}"),
         other => other.to_string(),
     }
 }
@@ -86,34 +86,31 @@ fn said(error: &StoreError) -> String {
 fn inventory(
     disk: &dyn Disk,
     dir: &Path,
-    there: &BTreeSet<VolumeId>,
+    present: &BTreeSet<VolumeId>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), StoreError> {
     let path = dir.join("inventory");
-    let wanted = match layout::inventory(disk, dir) {
-        Ok(wanted) => wanted,
+    let listed = match layout::inventory(disk, dir) {
+        Ok(listed) => listed,
         Err(error) => {
-            let what =
-                format!("{}: no server starts without the list of volumes that must be there", said(&error));
-            findings.push(Finding::wrong(&path, what).cured_by(Cure::Inventory));
+            let message =
+                format!("{}; the server cannot start without its inventory of volumes", without_path(&error));
+            findings.push(Finding::error(&path, message).with_fix(Fix::Inventory));
             return Ok(());
         }
     };
-    for id in wanted.difference(there) {
+    for id in listed.difference(present) {
         let data = VolumePaths::new(dir, *id).data;
-        let what = "it is missing, and the inventory names it: restore the file. If it is lost for good, remove the inventory \
-                    and have one made of what is there";
-        findings.push(Finding::wrong(&data, what));
+        let message = "the file is listed in the inventory but missing; restore it. If it is permanently lost, remove the inventory and recreate it with `hay fsck --repair`";
+        findings.push(Finding::error(&data, message));
     }
-    for id in there.difference(&wanted) {
+    for id in present.difference(&listed) {
         let data = VolumePaths::new(dir, *id).data;
-        let what = match recover::is_made(disk, dir, *id)? {
-            true => {
-                "the inventory does not name it: it was made just before its server died, and the next start enters it"
-            }
-            false => "the making of the volume was cut short; it is made when a master says so again",
+        let message = match recover::is_created(disk, dir, *id)? {
+            true => "the volume was created just before a crash; the next start adds it to the inventory",
+            false => "the creation of the volume was interrupted; a master will repeat it",
         };
-        findings.push(Finding::note(&data, what));
+        findings.push(Finding::note(&data, message));
     }
     Ok(())
 }
@@ -123,55 +120,54 @@ fn leftover(
     disk: &dyn Disk,
     dir: &Path,
     name: &Path,
-    there: &BTreeSet<VolumeId>,
+    present: &BTreeSet<VolumeId>,
 ) -> Result<Option<Finding>, StoreError> {
     let text = name.to_string_lossy();
-    let (stem, ending) = text.split_once('.').unwrap_or((&text, ""));
+    let (stem, extension) = text.split_once('.').unwrap_or((&text, ""));
     let volume = stem.parse().ok().map(VolumeId).filter(|_| stem.len() >= 8);
-    let note = |what: &str| Ok(Some(Finding::note(name, what)));
-    match (volume, ending) {
+    let note = |message: &str| Ok(Some(Finding::note(name, message)));
+    match (volume, extension) {
         (None, "") if ["lock", "node", "inventory", "heat", "lost+found"].contains(&stem) => Ok(None),
-        (None, _) if rows::is_index(&text) => Ok(None),
-        (_, ending) if ending == "new" || ending.ends_with(".new") => note(
-            "the writing of a file was cut short; the old one stands, and the next writing replaces this",
+        (None, _) if index_db::is_index(&text) => Ok(None),
+        (_, extension) if extension == "new" || extension.ends_with(".new") => note(
+            "temporary file of an interrupted update; the original is intact, and the next update replaces this file",
         ),
-        (Some(id), ending) if ending.starts_with("anew.") => {
-            Ok(match (ending, rebuild::ready(disk, dir, id)) {
+        (Some(id), extension) if extension.starts_with("anew.") => {
+            Ok(match (extension, rebuild::ready(disk, dir, id)) {
                 ("anew.state", Err(error)) => {
-                    let what = format!(
-                        "{}: what was written anew of the volume stays as it is, unused",
-                        said(&error)
+                    let message = format!(
+                        "{}; the files of the rewritten volume are kept but not used",
+                        without_path(&error)
                     );
-                    Some(Finding::wrong(name, what))
+                    Some(Finding::error(name, message))
                 }
                 ("anew.state", Ok(Some(_))) => {
-                    let what = "a copy of the volume was written anew and is whole; the next start puts it in the old one's place";
-                    Some(Finding::note(name, what).cured_by(Cure::Settle))
+                    let message =
+                        "a rewrite of the volume is complete; the next start replaces the old file with it";
+                    Some(Finding::note(name, message).with_fix(Fix::Rewrite))
                 }
                 (_, Ok(Some(_)) | Err(_)) => None,
                 (_, Ok(None)) if rebuild::is_orphan(disk, dir, id)? => {
-                    let what = "the file that this was to replace is gone, and this may be all that is left of the volume: restore that \
-                                file, or move this one away";
-                    Some(Finding::wrong(name, what))
+                    let message = "the file that this rewrite should replace is missing, so this may be the only remaining data of the volume; restore the original, or move this file elsewhere";
+                    Some(Finding::error(name, message))
                 }
                 (_, Ok(None)) => {
-                    let what = "the writing of a new copy of the volume was cut short; the old one stands, and the next start \
-                            removes this";
-                    Some(Finding::note(name, what).cured_by(Cure::Settle))
+                    let message = "a rewrite of the volume was interrupted; the old file is intact, and the next start removes this one";
+                    Some(Finding::note(name, message).with_fix(Fix::Rewrite))
                 }
             })
         }
         (Some(_), "vol") => Ok(None),
-        (Some(id), "state" | "checkpoint" | "tombstones" | "scrub") if there.contains(&id) => Ok(None),
+        (Some(id), "state" | "checkpoint" | "tombstones" | "scrub") if present.contains(&id) => Ok(None),
         (Some(_), "state" | "checkpoint" | "tombstones" | "scrub") => {
-            note("the volume's data are not there: they are lost, or their making was cut short")
+            note("the volume's data file is missing: it was lost, or its creation was interrupted")
         }
-        (Some(_), ending) if ending.starts_with("torn-") => note(
-            "what recovery has cut off behind the last synced write; kept for people, and nobody else needs it",
+        (Some(_), extension) if extension.starts_with("torn-") => {
+            note("torn tail that recovery quarantined; kept only for inspection")
+        }
+        (Some(_), extension) if extension.starts_with("replaced-") => note(
+            "data file from before a rewrite; kept because the new file may be missing some of its needles",
         ),
-        (Some(_), ending) if ending.starts_with("replaced-") => note(
-            "the data before the volume was written anew; kept because the new copy may lack needles that are here",
-        ),
-        _ => note("it is none of Haystore's"),
+        _ => note("not a Haystore file"),
     }
 }

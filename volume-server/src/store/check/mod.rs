@@ -2,9 +2,9 @@
 //! with each other. Only [`Directory::repair`] changes files, and it does what a server startup would do.
 
 mod files;
-mod pass;
 mod repair;
 mod report;
+mod scan;
 mod volume;
 
 use std::io;
@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 use hay_common::clock::SharedClock;
 use hay_common::disk::{DirLock, Disk, SharedDisk};
 
-pub use pass::{Records, Tally};
-pub use report::{Cure, Finding, Report, VolumeReport};
+pub use report::{Finding, Fix, Report, VolumeReport};
+pub use scan::{RecordStats, Records};
 
 use super::error::{At, StoreError};
+use super::index_db::{self, IndexDb};
 use super::layout;
-use super::rows::{self, Rows};
 
 /// A volume server's directory, locked so that no server can start on it.
 pub struct Directory {
@@ -67,21 +67,22 @@ impl Directory {
     pub fn check(&self, progress: &dyn Fn(u64)) -> Result<Report, StoreError> {
         let disk = self.disk.as_ref();
         let mut report = files::check(disk, &self.dir)?;
-        let rows = Rows::open_to_read(&self.disk, &self.dir).unwrap_or_else(|error| {
-            let what = format!("{error}: the next start makes the needle index again, and reads all volumes");
-            report
-                .findings
-                .push(Finding::wrong(&rows::found(&self.dir).unwrap_or_else(|| self.dir.clone()), what));
+        let index_db = IndexDb::open_read_only(&self.disk, &self.dir).unwrap_or_else(|error| {
+            let message = format!("{error}; the next start reads all volumes to rebuild the needle index");
+            report.findings.push(Finding::error(
+                &index_db::found(&self.dir).unwrap_or_else(|| self.dir.clone()),
+                message,
+            ));
             None
         });
         for id in files::volumes(disk, &self.dir)? {
             let paths = files::next_paths(disk, &self.dir, id)?;
-            report.volumes.push(volume::check(disk, &paths, rows.as_ref(), id, report.cluster, progress));
+            report.volumes.push(volume::check(disk, &paths, index_db.as_ref(), id, report.cluster, progress));
         }
         Ok(report)
     }
 
-    /// Applies the fixes that the report's findings name, and marks them as cured. Idempotent. The inventory
+    /// Applies the fixes that the report's findings name, and marks them as fixed. Idempotent. The inventory
     /// is recreated only if `inventory` is set, because missing volumes go unnoticed afterwards.
     ///
     /// # Errors
@@ -108,6 +109,6 @@ fn find(disk: &dyn Disk, path: &Path) -> Result<PathBuf, StoreError> {
             return Ok(dir);
         }
     }
-    let reason = "it is not the directory of a volume server, nor of a server that has one".to_owned();
+    let reason = "not the data directory of a volume server or a standalone server".to_owned();
     Err(StoreError::Unusable { path: path.to_owned(), reason })
 }

@@ -9,15 +9,15 @@ use hay_common::disk::SharedDisk;
 use hay_common::ids::{Incarnation, VolumeId};
 
 use super::files;
-use super::report::{Cure, Finding, Report, VolumeReport};
+use super::report::{Finding, Fix, Report, VolumeReport};
 use crate::store::config::StoreConfig;
 use crate::store::error::{At, StoreError};
+use crate::store::index_db::IndexDb;
 use crate::store::layout::{self, VolumePaths};
 use crate::store::recover::{self, Opened};
-use crate::store::rows::Rows;
 use crate::store::space::FreeSpace;
 use crate::store::volume::Shared;
-use crate::store::{rebuild, upkeep};
+use crate::store::{housekeeping, rebuild};
 
 pub(super) fn repair(
     disk: &SharedDisk,
@@ -27,25 +27,26 @@ pub(super) fn repair(
     clock: &SharedClock,
 ) -> Result<(), StoreError> {
     // This comes first, as at startup, because it decides which files belong to each volume.
-    let unsettled = rebuild::settle(disk.as_ref(), dir)?;
-    let inventory = inventory && report.findings.iter().any(|one| one.cure == Some(Cure::Inventory));
+    let unresolved_rewrites = rebuild::resolve_rewrites(disk.as_ref(), dir)?;
+    let inventory = inventory && report.findings.iter().any(|finding| finding.fix == Some(Fix::Inventory));
     if inventory {
-        let mut made = files::volumes(disk.as_ref(), dir)?;
-        for id in made.clone() {
-            if !recover::is_made(disk.as_ref(), dir, id)? {
-                made.remove(&id);
+        let mut created = files::volumes(disk.as_ref(), dir)?;
+        for id in created.clone() {
+            if !recover::is_created(disk.as_ref(), dir, id)? {
+                created.remove(&id);
             }
         }
-        layout::write_inventory(disk.as_ref(), dir, &made)?;
+        layout::write_inventory(disk.as_ref(), dir, &created)?;
     }
     for finding in &mut report.findings {
-        finding.cured |= match finding.cure {
-            Some(Cure::Settle) => unsettled.is_empty(),
-            Some(Cure::Inventory) => inventory,
+        finding.fixed |= match finding.fix {
+            Some(Fix::Rewrite) => unresolved_rewrites.is_empty(),
+            Some(Fix::Inventory) => inventory,
             _ => false,
         };
     }
-    for found in report.volumes.iter_mut().filter(|found| found.findings.iter().any(|one| one.cure.is_some()))
+    for found in
+        report.volumes.iter_mut().filter(|found| found.findings.iter().any(|finding| finding.fix.is_some()))
     {
         let Some(cluster) = found.cluster else { continue };
         let config = StoreConfig::new(dir, cluster);
@@ -57,18 +58,17 @@ pub(super) fn repair(
 
 fn volume(shared: &Arc<Shared>, found: &mut VolumeReport) {
     let paths = VolumePaths::new(&shared.config.dir, found.id);
-    let misleads = found.findings.iter().any(|one| one.cure == Some(Cure::Checkpoint) && one.wrong);
-    let torn = found.findings.iter().any(|one| one.cure == Some(Cure::Tail));
-    let misled = found.incarnation.filter(|_| misleads);
+    let has_bad_checkpoint =
+        found.findings.iter().any(|finding| finding.fix == Some(Fix::Checkpoint) && finding.is_error);
+    let torn = found.findings.iter().any(|finding| finding.fix == Some(Fix::Tail));
+    let bad_checkpoint_of = found.incarnation.filter(|_| has_bad_checkpoint);
     // Without a usable state file the check stopped early, so no epoch was recorded.
     let is_stateless =
-        found.epoch.is_none() && found.findings.iter().any(|one| one.cure == Some(Cure::State));
-    let made = if is_stateless { recover::make_state(shared, found.id).map_err(text) } else { Ok(()) };
-    match made.and_then(|()| settle(shared, found.id, &paths, misled, torn)) {
-        Ok(()) => found.findings.iter_mut().for_each(|one| one.cured |= one.cure.is_some()),
-        Err(why) => {
-            found.findings.push(Finding::wrong(&paths.data, format!("it could not be repaired: {why}")))
-        }
+        found.epoch.is_none() && found.findings.iter().any(|finding| finding.fix == Some(Fix::State));
+    let created = if is_stateless { recover::recreate_state(shared, found.id).map_err(text) } else { Ok(()) };
+    match created.and_then(|()| recover_volume(shared, found.id, &paths, bad_checkpoint_of, torn)) {
+        Ok(()) => found.findings.iter_mut().for_each(|finding| finding.fixed |= finding.fix.is_some()),
+        Err(reason) => found.findings.push(Finding::error(&paths.data, format!("repair failed: {reason}"))),
     }
 }
 
@@ -79,16 +79,16 @@ fn text(error: StoreError) -> String {
     }
 }
 
-fn settle(
+fn recover_volume(
     shared: &Arc<Shared>,
     id: VolumeId,
     paths: &VolumePaths,
-    misled: Option<Incarnation>,
+    bad_checkpoint_of: Option<Incarnation>,
     torn: bool,
 ) -> Result<(), String> {
-    if let Some(incarnation) = misled {
+    if let Some(incarnation) = bad_checkpoint_of {
         // Deleting the checkpoint loses nothing, because it is derived from the data.
-        Rows::forget_one(&shared.disk, &paths.dir, id, incarnation).at(&paths.dir).map_err(text)?;
+        IndexDb::delete_offline(&shared.disk, &paths.dir, id, incarnation).at(&paths.dir).map_err(text)?;
         let removed = match shared.disk.file_len(&paths.checkpoint) {
             Ok(None) => Ok(()),
             _ => shared.disk.remove_file(&paths.checkpoint).and_then(|()| shared.disk.sync_dir(&paths.dir)),
@@ -105,9 +105,9 @@ fn settle(
         // failure.
         return if torn { Err(reason.clone()) } else { Ok(()) };
     }
-    upkeep::checkpoint_now(&volume);
+    housekeeping::checkpoint_now(&volume);
     match volume.checkpoint_at.load(Ordering::Relaxed) == volume.content.read().end {
         true => Ok(()),
-        false => Err("its checkpoint could not be written".to_owned()),
+        false => Err("cannot write the checkpoint".to_owned()),
     }
 }

@@ -66,19 +66,23 @@ pub struct Finding {
     pub file: String,
     pub offset: Option<u64>,
     /// A human-readable description.
-    pub what: String,
+    #[serde(rename = "what")]
+    pub message: String,
     /// True for an error, false for an informational note.
-    pub wrong: bool,
+    #[serde(rename = "wrong")]
+    pub is_error: bool,
     /// The fix that a repair would apply.
-    pub cure: Option<Cure>,
+    #[serde(rename = "cure")]
+    pub fix: Option<Fix>,
     /// Whether the fix has been applied.
-    pub cured: bool,
+    #[serde(rename = "cured")]
+    pub fixed: bool,
 }
 
 /// A fix that a repair can apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Cure {
+pub enum Fix {
     /// Rebuild the checkpoint from the data.
     Checkpoint,
     /// Quarantine the torn tail in its own file, and truncate it.
@@ -86,7 +90,8 @@ pub enum Cure {
     /// Truncate the torn tail of the deletion journal.
     Journal,
     /// Finish or discard an interrupted rewrite of a volume.
-    Settle,
+    #[serde(rename = "settle")]
+    Rewrite,
     /// Correct a flipped bit in the state file. If that is impossible, write a state that makes the volume
     /// read-only.
     State,
@@ -96,21 +101,21 @@ pub enum Cure {
 
 impl Finding {
     /// Creates an informational finding.
-    pub(super) fn note(path: &Path, what: impl ToString) -> Self {
+    pub(super) fn note(path: &Path, message: impl ToString) -> Self {
         let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        Self { file, offset: None, what: what.to_string(), wrong: false, cure: None, cured: false }
+        Self { file, offset: None, message: message.to_string(), is_error: false, fix: None, fixed: false }
     }
 
     /// Creates an error finding.
-    pub(super) fn wrong(path: &Path, what: impl ToString) -> Self {
-        Self { wrong: true, ..Self::note(path, what) }
+    pub(super) fn error(path: &Path, message: impl ToString) -> Self {
+        Self { is_error: true, ..Self::note(path, message) }
     }
 
     pub(super) fn at(self, offset: u64) -> Self {
         Self { offset: Some(offset), ..self }
     }
 
-    pub(super) fn cured_by(self, cure: Cure) -> Self {
-        Self { cure: Some(cure), ..self }
+    pub(super) fn with_fix(self, fix: Fix) -> Self {
+        Self { fix: Some(fix), ..self }
     }
 }

@@ -11,15 +11,16 @@ use std::path::Path;
 use hay_common::disk::{Disk, DiskFile, OpenMode, read_exact_at};
 use hay_common::ids::{ClusterId, VolumeId};
 use hay_needle::{
-    HEADER_BYTES, Header, Index, Outcome, SUPERBLOCK_BYTES, Seeds, Seen, State, StateError, Superblock,
+    HEADER_BYTES, Header, Index, Outcome, SUPERBLOCK_BYTES, ScannedRecord, Seeds, State, StateError,
+    Superblock,
 };
 
-use super::pass::Records;
-use super::report::{Cure, Finding, VolumeReport};
+use super::report::{Finding, Fix, VolumeReport};
+use super::scan::Records;
 use crate::store::index::NeedleIndex;
+use crate::store::index_db::IndexDb;
 use crate::store::layout::{VolumePaths, read_file};
-use crate::store::recover::{self, STATE_BYTES_MAX, Useless};
-use crate::store::rows::Rows;
+use crate::store::recover::{self, STATE_BYTES_MAX, UnusableCheckpoint};
 use crate::store::tombstones;
 
 /// Maximum number of corrupt needles that are reported by name.
@@ -29,13 +30,13 @@ const NAMED_MAX: usize = 16;
 pub(super) fn check(
     disk: &dyn Disk,
     paths: &VolumePaths,
-    rows: Option<&Rows>,
+    index_db: Option<&IndexDb>,
     id: VolumeId,
     cluster: Option<ClusterId>,
     progress: &dyn Fn(u64),
 ) -> VolumeReport {
     let mut report = VolumeReport::new(id);
-    if let Err(last) = (Check { disk, paths, rows, progress }).run(id, cluster, &mut report) {
+    if let Err(last) = (Check { disk, paths, index_db, progress }).run(id, cluster, &mut report) {
         report.findings.push(last);
     }
     report
@@ -45,7 +46,7 @@ struct Check<'a> {
     disk: &'a dyn Disk,
     paths: &'a VolumePaths,
     /// The on-disk index, if the directory has one.
-    rows: Option<&'a Rows>,
+    index_db: Option<&'a IndexDb>,
     progress: &'a dyn Fn(u64),
 }
 
@@ -64,11 +65,11 @@ impl Check<'_> {
         let state = self.state(data.as_ref(), &block, report)?;
         report.epoch = Some(state.epoch);
         report.sealed = state.sealed.is_some();
-        report.findings.extend(self.standing(&state));
+        report.findings.extend(self.status(&state));
 
-        let checkpoint = match self.rows.map(|rows| rows.load(block.volume, block.incarnation)) {
+        let checkpoint = match self.index_db.map(|index_db| index_db.load(block.volume, block.incarnation)) {
             None | Some(Ok(None)) => recover::read_checkpoint(self.disk, &self.paths.checkpoint, &block),
-            Some(found) => found.map_err(Useless::from),
+            Some(found) => found.map_err(UnusableCheckpoint::from),
         };
         let first = SUPERBLOCK_BYTES as u64;
         let covered =
@@ -81,47 +82,51 @@ impl Check<'_> {
         };
         let mut index = Index::new();
         let mut damaged = HashMap::new();
-        let mut seen = |record: Seen| {
+        let mut visit = |record: ScannedRecord| {
             if !record.intact && damaged.len() < NAMED_MAX {
                 damaged.insert(record.offset, record.header);
             }
             ControlFlow::Continue(())
         };
-        let outcome = records.pass(first, &mut index, &mut seen, self.progress).map_err(unreadable(path))?;
+        let outcome = records.scan(first, &mut index, &mut visit, self.progress).map_err(unreadable(path))?;
         self.data(&outcome, &damaged, &state, report);
 
         let is_untouched = state.read_only.is_some() || outcome.corrupt_count > 0;
         // The index that a startup would build.
-        let mut known = match checkpoint {
+        let mut at_startup = match checkpoint {
             Ok(Some((head, index))) => {
                 let index = NeedleIndex::Memory(index);
-                let found = recover::replay_behind(&head, index, block.seeds(), state.sealed, data.as_ref());
+                let found = recover::replay_after(&head, index, block.seeds(), state.sealed, data.as_ref());
                 found.map_err(unreadable(path))?.content.index.into_memory()
             }
             Ok(None) if outcome.records > 0 && !is_untouched => {
-                let what = "there is none: the next start reads all of the volume";
-                report.findings.push(Finding::note(&self.paths.checkpoint, what).cured_by(Cure::Checkpoint));
+                let message = "no checkpoint; the next start reads the whole volume";
+                report
+                    .findings
+                    .push(Finding::note(&self.paths.checkpoint, message).with_fix(Fix::Checkpoint));
                 None
             }
             Ok(None) => None,
             Err(error) => {
-                let then = match self.rows {
-                    Some(_) => "a start may miss needles by it",
-                    None => "the next start does without it, and reads all of the volume",
+                let consequence = match self.index_db {
+                    Some(_) => "the server may not find some needles until the index is rebuilt",
+                    None => "the next start ignores it and reads the whole volume",
                 };
-                let what = format!("{error}: {then}");
-                report.findings.push(Finding::wrong(&self.paths.checkpoint, what).cured_by(Cure::Checkpoint));
+                let message = format!("{error}; {consequence}");
+                report
+                    .findings
+                    .push(Finding::error(&self.paths.checkpoint, message).with_fix(Fix::Checkpoint));
                 None
             }
         };
         report.garbage_bytes =
-            outcome.garbage + self.journal(block.seeds(), &mut index, known.as_mut(), report)?;
+            outcome.garbage + self.journal(block.seeds(), &mut index, at_startup.as_mut(), report)?;
         report.needles = index.len() as u64;
         report.bytes = outcome.end;
         // Unreadable records may include a tombstone that the checkpoint has applied, so the indexes may
         // rightly differ.
-        if let Some(known) = known.filter(|_| !outcome.lost) {
-            self.compare(&known, &index, block.seeds(), data.as_ref(), report)?;
+        if let Some(at_startup) = at_startup.filter(|_| !outcome.lost) {
+            self.compare(&at_startup, &index, block.seeds(), data.as_ref(), report)?;
         }
         Ok(())
     }
@@ -136,20 +141,20 @@ impl Check<'_> {
         let mut bytes = vec![0; SUPERBLOCK_BYTES];
         match read_exact_at(data, &mut bytes, 0) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                return Err(Finding::wrong(path, "it is shorter than a superblock"));
+                return Err(Finding::error(path, "the file is shorter than a superblock"));
             }
             read => read.map_err(unreadable(path))?,
         }
-        let block = Superblock::decode(&bytes).map_err(|error| Finding::wrong(path, error))?;
-        if let Some(own) = cluster.filter(|own| *own != block.cluster) {
-            let what = format!("it belongs to cluster {}, and the directory to {own}", block.cluster);
-            return Err(Finding::wrong(path, what));
+        let block = Superblock::decode(&bytes).map_err(|error| Finding::error(path, error))?;
+        if let Some(current) = cluster.filter(|current| *current != block.cluster) {
+            let message = format!(
+                "the file belongs to cluster {}, but the directory belongs to {current}",
+                block.cluster
+            );
+            return Err(Finding::error(path, message));
         }
         if block.volume != id {
-            return Err(Finding::wrong(
-                path,
-                format!("its superblock says that it is volume {}", block.volume),
-            ));
+            return Err(Finding::error(path, format!("the superblock belongs to volume {}", block.volume)));
         }
         Ok(block)
     }
@@ -161,50 +166,50 @@ impl Check<'_> {
         report: &mut VolumeReport,
     ) -> Result<State, Finding> {
         let path = &self.paths.state;
-        let lost = |what: &str| {
-            let what = format!(
-                "{what}, and the volume is not opened without it: it says which servers must have an append. Restore it, or have the \
-                 volume copied here from another server. With one that a repair makes the volume can only be read"
+        let lost = |message: &str| {
+            let message = format!(
+                "{message}, so the volume's replicas are unknown and it cannot be opened. Restore the file, or copy the volume from another server. A repair creates a state file that makes the volume read-only"
             );
-            Finding::wrong(path, what).cured_by(Cure::State)
+            Finding::error(path, message).with_fix(Fix::State)
         };
         let bytes = read_file(self.disk, path, STATE_BYTES_MAX).map_err(unreadable(path))?;
-        let bytes = bytes.ok_or_else(|| lost("it is missing"))?;
+        let bytes = bytes.ok_or_else(|| lost("the file is missing"))?;
         let state = match State::decode(&bytes) {
             Ok(state) => state,
-            Err(error @ StateError::Version(_)) => return Err(Finding::wrong(path, error)),
+            Err(error @ StateError::Version(_)) => return Err(Finding::error(path, error)),
             Err(error) => {
-                let mended = State::mended(&bytes).filter(|state| recover::is_of(state, block));
-                let state = mended.ok_or_else(|| lost(&error.to_string()))?;
-                let what = "a bit of it is damaged; it can be told which, and the next start puts it right";
-                report.findings.push(Finding::wrong(path, what).cured_by(Cure::State));
+                let corrected =
+                    State::correct_bit_flip(&bytes).filter(|state| recover::belongs_to(state, block));
+                let state = corrected.ok_or_else(|| lost(&error.to_string()))?;
+                let message = "one bit is flipped; the next start corrects it";
+                report.findings.push(Finding::error(path, message).with_fix(Fix::State));
                 state
             }
         };
         let is_empty = data.len().map_err(unreadable(&self.paths.data))? <= SUPERBLOCK_BYTES as u64;
         if state.volume != block.volume || state.incarnation != block.incarnation && !is_empty {
-            return Err(Finding::wrong(path, "it belongs to another writing of the volume"));
+            return Err(Finding::error(path, "the file belongs to another incarnation of the volume"));
         }
         Ok(state)
     }
 
     /// Returns findings for the status flags in the state file.
-    fn standing(&self, state: &State) -> Vec<Finding> {
+    fn status(&self, state: &State) -> Vec<Finding> {
         let path = &self.paths.state;
         let mut findings = Vec::new();
         if let Some(reason) = &state.read_only {
-            let what = format!("the volume takes no appends here until it is written anew: {reason}");
-            findings.push(Finding::wrong(path, what));
+            let message = format!("the volume is read-only until it is rewritten: {reason}");
+            findings.push(Finding::error(path, message));
         }
         if state.filling {
             findings.push(Finding::note(
                 path,
-                "the volume is being copied here, and may lack needles until that is done",
+                "the volume is being copied to this server, and may be missing needles until the copy finishes",
             ));
         }
         if state.incomplete {
-            let what = "the volume may have lost needles whose names are not known; what it lacks it does not call absent";
-            findings.push(Finding::note(path, what));
+            let message = "the volume may have lost unknown needles, so it never reports a needle as absent";
+            findings.push(Finding::note(path, message));
         }
         findings
     }
@@ -219,23 +224,23 @@ impl Check<'_> {
         let path = &self.paths.data;
         for damage in &outcome.corrupt {
             let bytes = damage.range.end - damage.range.start;
-            let whose = match damaged.get(&damage.range.start) {
-                Some(Header::Needle(needle)) => format!("needle {}/{:?}", needle.key, needle.cookie),
-                _ => "whose records stood there can't be told".to_owned(),
+            let affected = match damaged.get(&damage.range.start) {
+                Some(Header::Needle(needle)) => format!("needle {}/{:08x}", needle.key, needle.cookie.0),
+                _ => "the affected needles are unknown".to_owned(),
             };
-            let what = format!("{bytes} bytes are damaged: {}; {whose}", damage.reason);
-            report.findings.push(Finding::wrong(path, what).at(damage.range.start));
+            let message = format!("{bytes} bytes are corrupt: {}; {affected}", damage.reason);
+            report.findings.push(Finding::error(path, message).at(damage.range.start));
         }
-        let further = outcome.corrupt_count - outcome.corrupt.len() as u64;
-        if further > 0 {
-            report.findings.push(Finding::wrong(path, format!("{further} further places are damaged")));
+        let unlisted = outcome.corrupt_count - outcome.corrupt.len() as u64;
+        if unlisted > 0 {
+            report.findings.push(Finding::error(path, format!("{unlisted} more ranges are corrupt")));
         }
         if let Some(torn) = outcome.torn {
-            let what = "the last write is torn: nobody was told that it had succeeded";
-            let finding = Finding::wrong(path, what).at(torn);
+            let message = "the last write is torn and was never acknowledged";
+            let finding = Finding::error(path, message).at(torn);
             // As at startup, a volume that is read-only or corrupt is never truncated.
-            let is_cut = state.read_only.is_none() && outcome.corrupt_count == 0;
-            report.findings.push(if is_cut { finding.cured_by(Cure::Tail) } else { finding });
+            let is_truncated = state.read_only.is_none() && outcome.corrupt_count == 0;
+            report.findings.push(if is_truncated { finding.with_fix(Fix::Tail) } else { finding });
         }
     }
 
@@ -244,7 +249,7 @@ impl Check<'_> {
         &self,
         seeds: Seeds,
         index: &mut Index,
-        known: Option<&mut Index>,
+        at_startup: Option<&mut Index>,
         report: &mut VolumeReport,
     ) -> Result<u64, Finding> {
         let path = &self.paths.tombstones;
@@ -252,60 +257,61 @@ impl Check<'_> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
             opened => opened.map_err(unreadable(path))?,
         };
-        if let Some(known) = known {
-            tombstones::replay(file.as_ref(), seeds, known).map_err(unreadable(path))?;
+        if let Some(at_startup) = at_startup {
+            tombstones::replay(file.as_ref(), seeds, at_startup).map_err(unreadable(path))?;
         }
         let outcome = tombstones::replay(file.as_ref(), seeds, index).map_err(unreadable(path))?;
         for damage in &outcome.corrupt {
-            let what = "tombstones are damaged: their needles are there again. The volume takes no changes here until it is written anew";
-            report.findings.push(Finding::wrong(path, what).at(damage.range.start));
+            let message = "tombstones are corrupt, so their needles have reappeared; the volume is read-only until it is rewritten";
+            report.findings.push(Finding::error(path, message).at(damage.range.start));
         }
         if let Some(torn) = outcome.torn {
-            let what = "the last write is torn: nobody was told that it had succeeded";
-            report.findings.push(Finding::wrong(path, what).at(torn).cured_by(Cure::Journal));
+            let message = "the last write is torn and was never acknowledged";
+            report.findings.push(Finding::error(path, message).at(torn).with_fix(Fix::Journal));
         }
         Ok(outcome.garbage)
     }
 
-    /// Compares `known`, the index that a startup would build, with `real`, the index from a full replay.
+    /// Compares `at_startup`, the index that a startup would build, with `replayed`, the index from a full replay.
     fn compare(
         &self,
-        known: &Index,
-        real: &Index,
+        at_startup: &Index,
+        replayed: &Index,
         seeds: Seeds,
         data: &dyn DiskFile,
         report: &mut VolumeReport,
     ) -> Result<(), Finding> {
-        let (mut lacking, mut invented) = (Vec::new(), None);
+        let (mut missing, mut phantom) = (Vec::new(), None);
         for shard in 0..Index::SHARDS {
-            let differences = known.differences(real, shard);
-            lacking.extend(differences.only_there);
-            for place in differences.only_here {
+            let differences = at_startup.differences(replayed, shard);
+            missing.extend(differences.only_other);
+            for offset in differences.only_self {
                 // If there is no valid record here, the data is corrupt and the checkpoint's entry is
                 // correct.
-                if invented.is_none()
-                    && has_record(data, seeds, place).map_err(unreadable(&self.paths.data))?
+                if phantom.is_none()
+                    && has_record(data, seeds, offset).map_err(unreadable(&self.paths.data))?
                 {
-                    invented = Some(place);
+                    phantom = Some(offset);
                 }
             }
         }
-        let mut wrong = Vec::new();
-        if let Some(first) = lacking.iter().min() {
-            let count = lacking.len();
-            wrong.push(format!(
-                "{count} of the volume's needles are not in it, the first at offset {first} there"
-            ));
+        let mut mismatches = Vec::new();
+        if let Some(first) = missing.iter().min() {
+            let count = missing.len();
+            mismatches.push(format!("it is missing {count} needles, the first at volume offset {first}"));
         }
-        if let Some(place) = invented {
-            wrong.push(format!("at offset {place} of the volume there is no such needle as it says"));
+        if let Some(offset) = phantom {
+            mismatches.push(format!("it lists a needle at volume offset {offset} that does not exist"));
         }
-        if wrong.is_empty() && !known.bounds_lengths_of(real) {
-            wrong.push("by it too little would be read of some needles".to_owned());
+        if mismatches.is_empty() && !at_startup.bounds_lengths_of(replayed) {
+            mismatches.push("its length bounds are too small for some needles".to_owned());
         }
-        let findings = wrong.into_iter().map(|what| {
-            Finding::wrong(&self.paths.checkpoint, format!("its sums are right and it is wrong: {what}"))
-                .cured_by(Cure::Checkpoint)
+        let findings = mismatches.into_iter().map(|message| {
+            Finding::error(
+                &self.paths.checkpoint,
+                format!("the checkpoint has valid checksums but does not match the data: {message}"),
+            )
+            .with_fix(Fix::Checkpoint)
         });
         report.findings.extend(findings);
         Ok(())
@@ -324,5 +330,5 @@ fn has_record(data: &dyn DiskFile, seeds: Seeds, offset: u64) -> io::Result<bool
 
 fn unreadable(path: &Path) -> impl Fn(io::Error) -> Finding {
     let path = path.to_owned();
-    move |error| Finding::wrong(&path, format!("it can't be read: {error}"))
+    move |error| Finding::error(&path, format!("cannot read the file: {error}"))
 }

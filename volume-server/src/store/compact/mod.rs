@@ -23,14 +23,14 @@ use hay_common::space::compaction_floor;
 use hay_needle::{Replay, SUPERBLOCK_BYTES};
 use parking_lot::MutexGuard;
 
-use super::draft::Draft;
+use super::batch_builder::BatchBuilder;
 use super::error::{At, CompactError, StoreError};
 use super::layout::VolumePaths;
 use super::names::Name;
 use super::queue::NewNeedle;
 use super::rebuild::discard;
 use super::recover::{self, Opened};
-use super::rules::{Rule, is_broken};
+use super::rules::{Rule, is_disabled};
 use super::{Store, volume::Volume};
 use crate::limits::COMPACT_STEP_BYTES;
 use source::{Source, read_window};
@@ -57,13 +57,13 @@ pub(crate) struct Compaction {
 
 /// The result of one compaction step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Compacted {
+pub struct CompactionStep {
     /// Bytes read and written by this step.
     pub moved_bytes: u64,
     /// Bytes read so far by the whole compaction.
     pub done_bytes: u64,
     /// Total bytes to read.
-    pub of_bytes: u64,
+    pub total_bytes: u64,
     pub next: Next,
 }
 
@@ -73,50 +73,50 @@ pub enum Next {
     /// Run another step.
     Step,
     /// Fetch the locally unreadable needles from other replicas.
-    Mend(Lacking),
+    Repair(MissingNeedles),
     /// Nothing: the new file has replaced the old one, freeing this many bytes.
-    Over(u64),
+    Done(u64),
 }
 
 /// The needles that a compaction cannot read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lacking {
+pub struct MissingNeedles {
     /// Needles with corrupt data.
     pub damaged: Vec<Name>,
     /// There are also unreadable ranges whose needles are unknown. See [`Store::lost_in_compaction`].
-    pub and_unnamed: bool,
+    pub has_gaps: bool,
 }
 
 impl Store {
     /// Starts compacting a sealed volume, however little garbage it has. Blocks.
     ///
     /// # Errors
-    /// Returns `NotSealed`, or `InTheWay` if another rewrite of the volume exists. Also fails for an unknown
+    /// Returns `NotSealed`, or `RewriteInProgress` if another rewrite of the volume exists. Also fails for an unknown
     /// volume, too little free space or an I/O error.
     pub fn begin_compaction(&self, id: VolumeId) -> Result<(), CompactError> {
-        let mut under_way = self.compaction.lock();
-        if let Some(left) = under_way.take() {
+        let mut current = self.compaction.lock();
+        if let Some(leftover) = current.take() {
             // Left over from a compaction that a bug ended early.
-            discard(self.shared.disk.as_ref(), &left.new.paths)?;
+            discard(self.shared.disk.as_ref(), &leftover.new.paths)?;
         }
         if let Some(volume) = self.volume(id) {
             // Wait for the appender, which may still be truncating the file after the seal.
             drop(volume.sealing.lock());
         }
-        let _one_at_a_time = self.creation.lock();
+        let _guard = self.creation.lock();
         let old = self.volume(id).ok_or(StoreError::NoVolume(id))?;
         let state = old.state.load_full();
         if state.sealed.is_none() || state.filling {
             return Err(CompactError::NotSealed(id));
         }
-        if self.rebuilt(id).is_some() || self.unsettled.read().contains_key(&id) {
-            return Err(CompactError::InTheWay(id));
+        if self.rebuilt(id).is_some() || self.unresolved_rewrites.read().contains_key(&id) {
+            return Err(CompactError::RewriteInProgress(id));
         }
         let live_bytes = old.content.read().live_bytes();
         let floor = self.floor(id, live_bytes)?;
-        let paths = VolumePaths::anew(&self.shared.config.dir, id);
+        let paths = VolumePaths::rewrite(&self.shared.config.dir, id);
         discard(self.shared.disk.as_ref(), &paths)?;
-        self.write_first(&paths, id, state.epoch, old.class, &state.members, true)?;
+        self.write_initial_files(&paths, id, state.epoch, old.class, &state.members, true)?;
         let new = match recover::open_at(&self.shared, id, paths.clone())? {
             Opened::Volume(new) => new,
             Opened::Broken(broken) => {
@@ -124,8 +124,8 @@ impl Store {
             }
         };
         let journal_before = old.journal.lock().written().map_or(0, |written| written.end);
-        *under_way = Some(Compaction {
-            source: Source::of(&old),
+        *current = Some(Compaction {
+            source: Source::new(&old),
             old,
             new,
             is_copied: false,
@@ -145,11 +145,11 @@ impl Store {
         let (space, reserve) = (&self.shared.space, self.shared.config.reserve_bytes);
         let floor = match self.is_nearly_full() || self.is_garbage_urgent(&self.infos()) {
             true => compaction_floor(space.get().free, reserve),
-            false => reserve.saturating_add(self.shared.config.room_bytes / 2),
+            false => reserve.saturating_add(self.shared.config.headroom_bytes / 2),
         };
         match space.leaves(floor, live) {
             true => Ok(floor),
-            false => Err(StoreError::NoRoom { volume: id, lacking: live, spare: space.spare() }),
+            false => Err(StoreError::InsufficientSpace { volume: id, needed: live, spare: space.spare() }),
         }
     }
 
@@ -157,78 +157,78 @@ impl Store {
     /// briefly.
     ///
     /// # Errors
-    /// The old file is unchanged after every error except `Stranded`.
-    pub fn compact(&self) -> Result<Compacted, CompactError> {
-        let mut under_way = self.compaction.lock();
-        let Some(compaction) = under_way.as_mut() else { return Err(CompactError::GivenUp) };
-        let stepped = self.step(compaction);
-        match &stepped {
-            Ok(Compacted { next: Next::Over(_), .. }) | Err(CompactError::Stranded { .. }) => {
-                *under_way = None
+    /// The old file is unchanged after every error except `SwitchFailed`.
+    pub fn compact(&self) -> Result<CompactionStep, CompactError> {
+        let mut current = self.compaction.lock();
+        let Some(compaction) = current.as_mut() else { return Err(CompactError::Cancelled) };
+        let result = self.step(compaction);
+        match &result {
+            Ok(CompactionStep { next: Next::Done(_), .. }) | Err(CompactError::SwitchFailed { .. }) => {
+                *current = None
             }
             Ok(_) => {}
-            Err(_) => give_up(&mut under_way),
+            Err(_) => cancel(&mut current),
         }
-        stepped
+        result
     }
 
-    fn step(&self, compaction: &mut Compaction) -> Result<Compacted, CompactError> {
+    fn step(&self, compaction: &mut Compaction) -> Result<CompactionStep, CompactError> {
         let (moved_bytes, next) = match compaction.check.take() {
             Some(replay) => (compaction.read_back(replay)?, Next::Step),
             None if !compaction.is_copied => (compaction.copy()?, Next::Step),
             None => (0, self.switch(compaction)?),
         };
-        let (done_bytes, of_bytes) = compaction.done();
-        Ok(Compacted { moved_bytes, done_bytes, of_bytes, next })
+        let (done_bytes, total_bytes) = compaction.done();
+        Ok(CompactionStep { moved_bytes, done_bytes, total_bytes, next })
     }
 
     /// Adds needles that the compaction could not read, fetched from other replicas. Blocks.
     ///
     /// # Errors
     /// Same as [`Store::compact`].
-    pub fn mend_compaction(&self, needles: Vec<NewNeedle>) -> Result<(), CompactError> {
-        let mut under_way = self.compaction.lock();
-        let Some(compaction) = under_way.as_mut() else { return Err(CompactError::GivenUp) };
-        let mended = compaction.mend(needles);
-        if mended.is_err() {
-            give_up(&mut under_way);
+    pub fn repair_compaction(&self, needles: Vec<NewNeedle>) -> Result<(), CompactError> {
+        let mut current = self.compaction.lock();
+        let Some(compaction) = current.as_mut() else { return Err(CompactError::Cancelled) };
+        let repaired = compaction.repair(needles);
+        if repaired.is_err() {
+            cancel(&mut current);
         }
-        mended
+        repaired
     }
 
     /// Filters another replica's needle names down to those that may have been in a locally unreadable range.
     /// Blocks.
     pub fn lost_in_compaction(&self, mut names: Vec<Name>) -> Vec<Name> {
-        let under_way = self.compaction.lock();
-        let Some(Compaction { old, source, .. }) = under_way.as_ref() else { return Vec::new() };
+        let current = self.compaction.lock();
+        let Some(Compaction { old, source, .. }) = current.as_ref() else { return Vec::new() };
         names.retain(|(key, cookie, _)| source.may_have_lost(old, *key, *cookie));
         names
     }
 
     /// Cancels the current compaction, if any, and deletes its files. Blocks.
     pub fn abort_compaction(&self) {
-        give_up(&mut self.compaction.lock());
+        cancel(&mut self.compaction.lock());
     }
 
     /// Cancels any compaction of the volume, and blocks compaction while the guard is held. Required before
     /// changing more than a volume's state. Master commands take priority over compaction.
-    pub(super) fn no_compaction_of(&self, id: VolumeId) -> MutexGuard<'_, Option<Compaction>> {
-        let mut under_way = self.compaction.lock();
-        if under_way.as_ref().is_some_and(|compaction| compaction.old.id == id) {
-            give_up(&mut under_way);
+    pub(super) fn block_compaction(&self, id: VolumeId) -> MutexGuard<'_, Option<Compaction>> {
+        let mut current = self.compaction.lock();
+        if current.as_ref().is_some_and(|compaction| compaction.old.id == id) {
+            cancel(&mut current);
         }
-        under_way
+        current
     }
 }
 
 /// Deletes the compaction's files. Any that remain are deleted at the next startup or the next rewrite of the
 /// volume.
-fn give_up(under_way: &mut Option<Compaction>) {
-    let Some(Compaction { new, .. }) = under_way.take() else { return };
-    new.forget_rows();
+fn cancel(current: &mut Option<Compaction>) {
+    let Some(Compaction { new, .. }) = current.take() else { return };
+    new.delete_index_rows();
     if let Err(error) = discard(new.shared.disk.as_ref(), &new.paths) {
-        let reason = error.in_words();
-        tracing::warn!(volume = %new.id, reason, "what a compaction has left could not be removed");
+        let reason = error.full_message();
+        tracing::warn!(volume = %new.id, reason, "cannot delete the files of a cancelled compaction");
     }
 }
 
@@ -240,16 +240,16 @@ impl Compaction {
     }
 
     fn copy(&mut self) -> Result<u64, CompactError> {
-        let mut draft = Draft::new(self.new.seeds, self.new.content.read().end);
+        let mut builder = BatchBuilder::new(self.new.seeds, self.new.content.read().end);
         let mut read = 0;
         while read < COMPACT_STEP_BYTES && !self.is_copied {
-            match self.source.read_on(&self.old, &mut draft)? {
+            match self.source.read_next(&self.old, &mut builder)? {
                 Some(bytes) => read += bytes,
                 None => self.is_copied = true,
             }
         }
-        let youngest_ms = self.source.take_youngest_ms();
-        let written = self.write(&mut draft, youngest_ms)?;
+        let newest_ms = self.source.take_newest_ms();
+        let written = self.write(&mut builder, newest_ms)?;
         if self.is_copied {
             self.begin_check();
         }
@@ -257,23 +257,28 @@ impl Compaction {
     }
 
     /// Appends to the new file and syncs it. Returns the bytes written.
-    fn write(&self, draft: &mut Draft, time_ms: u64) -> Result<u64, CompactError> {
-        if draft.is_empty() {
+    fn write(&self, builder: &mut BatchBuilder, time_ms: u64) -> Result<u64, CompactError> {
+        if builder.is_empty() {
             return Ok(0);
         }
-        let (new, bytes) = (&self.new, draft.end() - draft.start());
+        let (new, bytes) = (&self.new, builder.end() - builder.start());
         let space = &new.shared.space;
         if !space.leaves(self.floor, bytes) {
-            return Err(StoreError::NoRoom { volume: new.id, lacking: bytes, spare: space.spare() }.into());
+            return Err(StoreError::InsufficientSpace {
+                volume: new.id,
+                needed: bytes,
+                spare: space.spare(),
+            }
+            .into());
         }
-        draft.close(draft.start(), time_ms);
-        new.data.write_all_at(&draft.slices(), draft.start()).at(&new.paths.data)?;
-        if !is_broken(Rule::CompactionSynced) {
+        builder.close(builder.start(), time_ms);
+        new.data.write_all_at(&builder.slices(), builder.start()).at(&new.paths.data)?;
+        if !is_disabled(Rule::CompactionSynced) {
             new.data.sync_data().at(&new.paths.data)?;
         }
         space.take(bytes);
         new.shared.meters.compaction_bytes.increment(bytes);
-        new.content.write().end = draft.end();
+        new.content.write().end = builder.end();
         Ok(bytes)
     }
 
@@ -288,7 +293,7 @@ impl Compaction {
         let new = &self.new;
         let mut read = 0;
         while read < COMPACT_STEP_BYTES
-            && let Some(range) = replay.wants()
+            && let Some(range) = replay.next_range()
         {
             let window = read_window(new.data.as_ref(), &range).at(&new.paths.data)?;
             replay.feed(&window, &mut new.content.write().index);
@@ -296,37 +301,37 @@ impl Compaction {
             self.checked_to = range.end;
         }
         new.content.write().index.replayed().at(&new.paths.data)?;
-        if replay.wants().is_some() {
+        if replay.next_range().is_some() {
             self.check = Some(replay);
             return Ok(read);
         }
         let end = new.content.read().end;
-        if replay.whole_to() != Some(end) {
-            return Err(CompactError::ReadBack(new.id));
+        if replay.intact_end() != Some(end) {
+            return Err(CompactError::VerificationFailed(new.id));
         }
         self.checked_to = end;
         Ok(read)
     }
 
-    fn mend(&mut self, needles: Vec<NewNeedle>) -> Result<(), CompactError> {
-        let mut draft = Draft::new(self.new.seeds, self.new.content.read().end);
+    fn repair(&mut self, needles: Vec<NewNeedle>) -> Result<(), CompactError> {
+        let mut builder = BatchBuilder::new(self.new.seeds, self.new.content.read().end);
         for needle in needles {
             // Skip a needle that two replicas supplied, or that was wrongly thought to be missing.
             if !self.has(needle.key, needle.cookie)? {
-                draft.put(needle);
+                builder.put(needle);
             }
         }
         let now_ms = self.new.shared.clock.wall_ms();
-        self.write(&mut draft, now_ms)?;
-        for entry in &draft.entries {
-            self.new.content.write().index.enter(entry.name, entry.offset, entry.length);
+        self.write(&mut builder, now_ms)?;
+        for entry in &builder.entries {
+            self.new.content.write().index.insert_stored(entry.name, entry.offset, entry.length);
         }
         self.begin_check();
         Ok(())
     }
 
     fn has(&self, key: NeedleKey, cookie: Cookie) -> Result<bool, CompactError> {
-        let places = self.new.places(key, cookie).at(&self.new.paths.data)?;
-        Ok(!places.is_empty())
+        let found_slots = self.new.find_slots(key, cookie).at(&self.new.paths.data)?;
+        Ok(!found_slots.is_empty())
     }
 }

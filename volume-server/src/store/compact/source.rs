@@ -6,15 +6,18 @@ use std::ops::Range;
 use bytes::Bytes;
 use hay_common::disk::{DiskFile, read_exact_at};
 use hay_common::ids::{Cookie, NeedleKey};
-use hay_needle::{Front, Header, Index, NeedleHeader, Replay, SUPERBLOCK_BYTES, Seen, Sums, front_len};
+use hay_needle::{
+    BlockChecksums, Header, Index, NeedleHeader, NeedlePrefix, Replay, SUPERBLOCK_BYTES, ScannedRecord,
+    prefix_len,
+};
 
-use super::Lacking;
+use super::MissingNeedles;
 use crate::limits::COMPACT_DAMAGED_MAX;
-use crate::store::draft::Draft;
+use crate::store::batch_builder::BatchBuilder;
 use crate::store::error::{At, CompactError};
 use crate::store::names::Name;
 use crate::store::queue::NewNeedle;
-use crate::store::rules::{Rule, is_broken};
+use crate::store::rules::{Rule, is_disabled};
 use crate::store::volume::Volume;
 
 /// If reading a window fails, it is read again in pieces of this size.
@@ -28,8 +31,8 @@ pub(super) struct Source {
     at: u64,
     /// The time of the current batch.
     time_ms: u64,
-    /// The newest batch time among the needles added to the draft.
-    youngest_ms: u64,
+    /// The newest batch time among the needles added to the batch.
+    newest_ms: u64,
     /// Needles with corrupt data, and their offsets.
     damaged: Vec<(Name, u64)>,
     /// Ranges without a valid header, whose needles are unknown.
@@ -42,24 +45,24 @@ pub(super) struct Source {
     /// The number of omitted needles minus the number of tombstones.
     unexplained_count: i64,
     /// The number of unreadable journal records. This many needles may be omitted without a tombstone.
-    rotten_tombstones: u64,
+    corrupt_tombstones: u64,
 }
 
 impl Source {
-    pub fn of(old: &Volume) -> Self {
+    pub fn new(old: &Volume) -> Self {
         let (first, end) = (SUPERBLOCK_BYTES as u64, old.content.read().end);
         Self {
             replay: Replay::new(old.seeds, first, end, end),
             end,
             at: first,
             time_ms: 0,
-            youngest_ms: 0,
+            newest_ms: 0,
             damaged: Vec::new(),
             gaps: Vec::new(),
             unreadable: 0,
             unexplained: 0,
             unexplained_count: 0,
-            rotten_tombstones: 0,
+            corrupt_tombstones: 0,
         }
     }
 
@@ -68,31 +71,35 @@ impl Source {
         self.at
     }
 
-    /// Reads the next window and adds its live needles to `draft`. Returns the bytes read, or `None` at the
+    /// Reads the next window and adds its live needles to `builder`. Returns the bytes read, or `None` at the
     /// end.
-    pub fn read_on(&mut self, old: &Volume, draft: &mut Draft) -> Result<Option<u64>, CompactError> {
-        let Some(range) = self.replay.wants() else {
-            self.pass_over(self.end, old)?;
+    pub fn read_next(
+        &mut self,
+        old: &Volume,
+        builder: &mut BatchBuilder,
+    ) -> Result<Option<u64>, CompactError> {
+        let Some(range) = self.replay.next_range() else {
+            self.skip_to(self.end, old)?;
             return Ok(None);
         };
         let window = self.window(old, old.data.as_ref(), &range)?;
         let mut records = Vec::new();
         // Use a throwaway index. The old volume's index decides which needles are live.
-        self.replay.feed_and_tell(&window, &mut Index::new(), &mut |record| records.push(record));
+        self.replay.feed_with_visitor(&window, &mut Index::new(), &mut |record| records.push(record));
         let window = Bytes::from(window);
         for record in records {
-            self.pass_over(record.offset, old)?;
+            self.skip_to(record.offset, old)?;
             self.at = record.offset + record.header.record_len();
             let start = (record.offset - range.start) as usize;
             let bytes = window.slice(start..start + record.header.record_len() as usize);
-            self.take(old, record, &bytes, draft)?;
+            self.take(old, record, &bytes, builder)?;
         }
         Ok(Some(range.end - range.start))
     }
 
     /// Returns the newest batch time among the needles copied since the last call.
-    pub fn take_youngest_ms(&mut self) -> u64 {
-        std::mem::take(&mut self.youngest_ms)
+    pub fn take_newest_ms(&mut self) -> u64 {
+        std::mem::take(&mut self.newest_ms)
     }
 
     /// Reads a range of one of the old volume's files. Unreadable sectors become zeros, which fail checksum
@@ -113,16 +120,16 @@ impl Source {
                 self.unreadable += 1;
             }
         }
-        self.bounded(old).map(|()| window)
+        self.check_damage_limit(old).map(|()| window)
     }
 
-    fn bounded(&self, old: &Volume) -> Result<(), CompactError> {
-        let most = self.damaged.len().max(self.gaps.len()).max(self.unreadable);
-        if most > COMPACT_DAMAGED_MAX { Err(CompactError::TooMuchDamage(old.id)) } else { Ok(()) }
+    fn check_damage_limit(&self, old: &Volume) -> Result<(), CompactError> {
+        let count = self.damaged.len().max(self.gaps.len()).max(self.unreadable);
+        if count > COMPACT_DAMAGED_MAX { Err(CompactError::TooMuchDamage(old.id)) } else { Ok(()) }
     }
 
     /// Advances to the next record at `to`, recording any skipped bytes as a gap.
-    fn pass_over(&mut self, to: u64, old: &Volume) -> Result<(), CompactError> {
+    fn skip_to(&mut self, to: u64, old: &Volume) -> Result<(), CompactError> {
         if to <= self.at {
             return Ok(());
         }
@@ -136,17 +143,17 @@ impl Source {
         // The gap may have held a batch header. A time that is too recent only delays orphan detection, but
         // one that is too old could get a needle deleted.
         self.time_ms = old.shared.clock.wall_ms();
-        self.bounded(old)
+        self.check_damage_limit(old)
     }
 
     fn take(
         &mut self,
         old: &Volume,
-        record: Seen,
+        record: ScannedRecord,
         bytes: &Bytes,
-        draft: &mut Draft,
+        builder: &mut BatchBuilder,
     ) -> Result<(), CompactError> {
-        let Seen { offset, header, intact } = record;
+        let ScannedRecord { offset, header, intact } = record;
         let needle = match header {
             Header::Needle(needle) => needle,
             Header::Tombstone { offset, .. } => {
@@ -159,42 +166,42 @@ impl Source {
             }
         };
         if !old.holds(needle.key, needle.cookie, offset).at(&old.paths.data)? {
-            self.left_behind(offset);
+            self.record_omitted(offset);
             return Ok(());
         }
         match copied(old, offset, needle, bytes, intact) {
             Some(copied) => {
-                draft.put(copied);
-                self.youngest_ms = self.youngest_ms.max(self.time_ms);
+                builder.put(copied);
+                self.newest_ms = self.newest_ms.max(self.time_ms);
                 Ok(())
             }
             None => {
                 self.damaged.push(((needle.key, needle.cookie, needle.length), offset));
-                self.bounded(old)
+                self.check_damage_limit(old)
             }
         }
     }
 
-    fn left_behind(&mut self, offset: u64) {
-        self.unexplained = self.unexplained.wrapping_add(mixed(offset));
+    fn record_omitted(&mut self, offset: u64) {
+        self.unexplained = self.unexplained.wrapping_add(mix(offset));
         self.unexplained_count += 1;
     }
 
     /// Accounts for a tombstone of the needle at `offset`, which was not copied to the new file.
     pub fn deleted(&mut self, offset: u64) {
-        self.unexplained = self.unexplained.wrapping_sub(mixed(offset));
+        self.unexplained = self.unexplained.wrapping_sub(mix(offset));
         self.unexplained_count -= 1;
     }
 
     /// Accounts for a tombstone of a needle that was copied and is deleted in the new file too. If it was
     /// corrupt here, the copy came from another replica.
-    pub fn deleted_there(&mut self, offset: u64) {
+    pub fn deleted_in_new_file(&mut self, offset: u64) {
         self.damaged.retain(|(_, damaged)| *damaged != offset);
     }
 
     /// Accounts for journal records that became unreadable after the index applied them.
-    pub fn has_rotten(&mut self, records: u64) {
-        self.rotten_tombstones += records;
+    pub fn add_corrupt_tombstones(&mut self, records: u64) {
+        self.corrupt_tombstones += records;
     }
 
     fn is_gap(&self, offset: u64) -> bool {
@@ -204,25 +211,25 @@ impl Source {
     /// Whether every omitted needle was deleted. If unreadable ranges may hold tombstones, the index is
     /// trusted instead. That is safe because the volume is not incomplete in that case.
     pub fn is_explained(&self) -> bool {
-        let has_rotted = u64::try_from(self.unexplained_count)
-            .is_ok_and(|count| (1..=self.rotten_tombstones).contains(&count));
-        self.unexplained == 0 || !self.gaps.is_empty() || has_rotted
+        let is_due_to_corruption = u64::try_from(self.unexplained_count)
+            .is_ok_and(|count| (1..=self.corrupt_tombstones).contains(&count));
+        self.unexplained == 0 || !self.gaps.is_empty() || is_due_to_corruption
     }
 
     /// Returns the needles that other replicas must supply, if any. Excludes corrupt needles that have since
     /// been deleted.
-    pub fn lacking(&mut self, old: &Volume) -> Option<Lacking> {
-        let (lacking, gone): (Vec<_>, Vec<_>) = std::mem::take(&mut self.damaged)
+    pub fn missing(&mut self, old: &Volume) -> Option<MissingNeedles> {
+        let (missing, deleted_since): (Vec<_>, Vec<_>) = std::mem::take(&mut self.damaged)
             .into_iter()
             // If the lookup fails, treat the needle as missing, since another replica may have it.
             .partition(|((key, cookie, _), offset)| old.holds(*key, *cookie, *offset).unwrap_or(true));
-        self.damaged = lacking;
-        gone.iter().for_each(|(_, offset)| self.left_behind(*offset));
-        let lacking = Lacking {
+        self.damaged = missing;
+        deleted_since.iter().for_each(|(_, offset)| self.record_omitted(*offset));
+        let missing = MissingNeedles {
             damaged: self.damaged.iter().map(|(name, _)| *name).collect(),
-            and_unnamed: !self.gaps.is_empty(),
+            has_gaps: !self.gaps.is_empty(),
         };
-        (lacking.and_unnamed || !lacking.damaged.is_empty()).then_some(lacking)
+        (missing.has_gaps || !missing.damaged.is_empty()).then_some(missing)
     }
 
     /// Whether the index places this needle in an unreadable range.
@@ -240,24 +247,32 @@ fn copied(
     intact: bool,
 ) -> Option<NewNeedle> {
     let NeedleHeader { key, cookie, codec, length } = needle;
-    let front = Front::decode(record, old.seeds, offset, key, cookie).ok()?;
-    let start = front_len(length);
+    let prefix = NeedlePrefix::decode(record, old.seeds, offset, key, cookie).ok()?;
+    let start = prefix_len(length);
     let data = record.slice(start..start + length as usize);
-    let sums = if is_broken(Rule::WholeCopied) {
-        Sums::of([&data[..]])
-    } else if intact || front.data(record).is_ok() {
-        front.sums.plain(length)
+    let checksums = if is_disabled(Rule::OnlyIntactDataCopied) {
+        BlockChecksums::of([&data[..]])
+    } else if intact || prefix.data(record).is_ok() {
+        prefix.checksums.plain(length)
     } else {
         return None;
     };
-    Some(NewNeedle { epoch: old.state.load().epoch, key, cookie, codec, parts: vec![data], length, sums })
+    Some(NewNeedle {
+        epoch: old.state.load().epoch,
+        key,
+        cookie,
+        codec,
+        parts: vec![data],
+        length,
+        checksums,
+    })
 }
 
 /// Hashes an offset, so that different sets of offsets are very unlikely to have the same sum.
-fn mixed(offset: u64) -> u64 {
-    let mixed = (offset + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let mixed = (mixed ^ mixed >> 31).wrapping_mul(0xd6e8_feb8_6659_fd93);
-    mixed ^ mixed >> 32
+fn mix(offset: u64) -> u64 {
+    let mix = (offset + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let mix = (mix ^ mix >> 31).wrapping_mul(0xd6e8_feb8_6659_fd93);
+    mix ^ mix >> 32
 }
 
 /// Reads a range of the newly written file, without tolerating errors.

@@ -9,7 +9,7 @@
 //! A corrupt writable volume stops accepting appends, so that the masters seal it. Only sealed volumes are
 //! repaired.
 
-mod look;
+mod reader;
 
 use std::io;
 use std::sync::Arc;
@@ -21,23 +21,23 @@ use hay_needle::{SUPERBLOCK_BYTES, Scrub, ScrubError, Superblock};
 
 use super::Store;
 use super::error::ReadError;
-use super::layout::{VolumePaths, read_file, whole_file};
+use super::layout::{VolumePaths, read_all, read_file};
 use super::recover::STATE_BYTES_MAX;
-use super::rules::{Rule, is_broken};
-use super::tombstones::Places;
+use super::rules::{Rule, is_disabled};
+use super::tombstones::NeedleSlots;
 use super::volume::Volume;
-use crate::limits::SCRUB_NOTE_BYTES;
-use look::{LOOKS, Look, Reader};
+use crate::limits::SCRUB_SAVE_BYTES;
+use reader::{Reader, VERIFY_ATTEMPTS, VerifiedWindow};
 
 /// Larger than any valid scrub file.
 const SCRUB_BYTES_MAX: u64 = 64 << 10;
 
 /// One scrub pass over a volume, or the rest of an interrupted one.
-pub struct Pass {
+pub struct ScrubPass {
     reader: Reader,
     at: u64,
     /// The progress last saved in the scrub file.
-    noted: u64,
+    saved_at: u64,
     /// The number of corrupt ranges that hold no live needle.
     harmless: u64,
     /// Findings about the state file and the deletion journal.
@@ -46,7 +46,7 @@ pub struct Pass {
 
 /// The progress of a pass after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Scrubbed {
+pub struct ScrubStep {
     /// Bytes read by this step.
     pub bytes: u64,
     /// Everything below this offset has been verified.
@@ -54,23 +54,23 @@ pub struct Scrubbed {
     /// The end of the volume's records.
     pub end: u64,
     /// Progress was just saved, so this is a good point to pause.
-    pub is_noted: bool,
+    pub is_saved: bool,
     /// The pass is finished.
-    pub is_over: bool,
+    pub is_finished: bool,
 }
 
 impl Store {
-    /// Resumes an interrupted scrub of the volume, or starts one. With `anew`, always starts from the
+    /// Resumes an interrupted scrub of the volume, or starts one. With `restart`, always starts from the
     /// beginning. Blocks.
-    pub fn scrub(&self, id: VolumeId, anew: bool) -> Result<Pass, ReadError> {
+    pub fn scrub(&self, id: VolumeId, restart: bool) -> Result<ScrubPass, ReadError> {
         let volume = self.readable(id)?;
-        let at = if anew { 0 } else { volume.scrub.load().at };
+        let at = if restart { 0 } else { volume.scrub.load().at };
         if at > 0 {
-            tracing::info!(volume = %id, at, "reading the volume through goes on where it stood");
+            tracing::info!(volume = %id, offset = at, "scrub resumed");
         }
         let failed = |source| ReadError::Io { volume: id, offset: at, source };
         let reader = Reader::open(volume).map_err(failed)?;
-        Ok(Pass { reader, at, noted: at, harmless: 0, other_files: Vec::new() })
+        Ok(ScrubPass { reader, at, saved_at: at, harmless: 0, other_files: Vec::new() })
     }
 
     /// The number of needles known to be corrupt. A corrupt superblock is not counted, because it can be
@@ -81,33 +81,33 @@ impl Store {
     }
 }
 
-impl Pass {
+impl ScrubPass {
     /// Verifies the next window. Blocks.
     ///
     /// # Errors
     /// Fails if the whole disk is unreadable or the volume was rewritten meanwhile. Neither marks any needle
     /// as corrupt.
-    pub fn step(&mut self) -> io::Result<Scrubbed> {
+    pub fn step(&mut self) -> io::Result<ScrubStep> {
         let volume = self.reader.volume.clone();
         let end = volume.content.read().end;
         let from = self.at;
-        let scrubbed = |pass: &Self, is_noted, is_over| Scrubbed {
+        let scrubbed = |pass: &Self, is_saved, is_finished| ScrubStep {
             bytes: pass.at.saturating_sub(from),
             at: pass.at,
             end,
-            is_noted,
-            is_over,
+            is_saved,
+            is_finished,
         };
         if volume.retired.load(Ordering::Acquire) {
-            return Err(io::Error::other("the volume was written anew meanwhile"));
+            return Err(io::Error::other("the volume's file was replaced during the scrub"));
         }
         if from == 0 {
             self.other_files = volume.check_state().into_iter().chain(volume.check_journal()).collect();
         }
         if from < end {
-            let look = self.reader.look(from, end)?;
-            self.harmless += self.reader.remember(from, &look);
-            self.at = look.next;
+            let verify_window = self.reader.verify_window(from, end)?;
+            self.harmless += self.reader.record_findings(from, &verify_window);
+            self.at = verify_window.next;
             volume.shared.meters.scrubbed_bytes.increment(self.at - from);
         }
         if self.at >= end {
@@ -116,17 +116,17 @@ impl Pass {
             volume.shared.meters.scrubs.increment(1);
             return Ok(scrubbed(self, true, true));
         }
-        let is_due = self.at - self.noted >= SCRUB_NOTE_BYTES;
+        let is_due = self.at - self.saved_at >= SCRUB_SAVE_BYTES;
         if is_due {
-            self.note();
+            self.save_progress();
         }
         Ok(scrubbed(self, is_due, false))
     }
 
     /// Saves the progress in the scrub file.
-    pub(super) fn note(&mut self) {
+    pub(super) fn save_progress(&mut self) {
         self.reader.volume.change_scrub(|scrub| scrub.at = self.at);
-        self.noted = self.at;
+        self.saved_at = self.at;
     }
 
     /// The number of live needles known to be corrupt.
@@ -144,9 +144,9 @@ impl Pass {
     /// Describes the findings so far.
     pub fn result(&self) -> String {
         let volume = &self.reader.volume;
-        let mut parts = vec![volume.damage().unwrap_or_else(|| "all needles are whole".to_owned())];
+        let mut parts = vec![volume.damage().unwrap_or_else(|| "all needles are intact".to_owned())];
         if self.harmless > 0 {
-            parts.push(format!("{} damaged places held nothing that is needed", self.harmless));
+            parts.push(format!("{} corrupt ranges held no live needles", self.harmless));
         }
         parts.extend(self.other_files.iter().cloned());
         if self.other_files.is_empty() && volume.damaged.load(Ordering::Relaxed) {
@@ -161,28 +161,28 @@ impl Pass {
 impl Reader {
     /// Records the findings for the window at `from`. Returns the number of corrupt ranges that hold no live
     /// needle.
-    fn remember(&self, from: u64, look: &Look) -> u64 {
+    fn record_findings(&self, from: u64, verify_window: &VerifiedWindow) -> u64 {
         let volume = &self.volume;
-        let range = from..look.next;
+        let range = from..verify_window.next;
         let is_known = volume.scrub.load().damaged.range(range.clone()).next().is_some();
-        if look.flaws.is_empty() && !is_known {
+        if verify_window.corrupt_ranges.is_empty() && !is_known {
             return 0;
         }
-        let damaged = volume.live(&look.flaws);
-        let (needles, places) = (damaged.len() as u64, look.flaws.len() as u64);
-        if is_broken(Rule::DamageRemembered) {
+        let damaged = volume.live(&verify_window.corrupt_ranges);
+        let (needles, found_slots) = (damaged.len() as u64, verify_window.corrupt_ranges.len() as u64);
+        if is_disabled(Rule::DamageRemembered) {
             return 0;
         }
-        let mut is_news = false;
-        volume.change_scrub(|scrub| is_news = scrub.found(&range, damaged));
-        // `is_news` stays false if the volume was rewritten meanwhile, since the bytes may come from another
+        let mut is_new = false;
+        volume.change_scrub(|scrub| is_new = scrub.found(&range, damaged));
+        // `is_new` stays false if the volume was rewritten meanwhile, since the bytes may come from another
         // file.
-        if is_news && needles > 0 {
+        if is_new && needles > 0 {
             volume.shared.meters.corrupt.increment(needles);
-            tracing::error!(volume = %volume.id, needles, from, to = look.next, "live needles are damaged");
+            tracing::error!(volume = %volume.id, needles, from, to = verify_window.next, "corrupt live needles found");
         }
         let harmless =
-            if volume.retired.load(Ordering::Acquire) { 0 } else { places.saturating_sub(needles) };
+            if volume.retired.load(Ordering::Acquire) { 0 } else { found_slots.saturating_sub(needles) };
         volume.shared.meters.damaged_garbage.increment(harmless);
         harmless
     }
@@ -194,15 +194,15 @@ impl Volume {
         let scrub = self.scrub.load();
         let first = scrub.damaged.first()?;
         let needles = match scrub.damaged.len() {
-            1 => "1 needle is damaged, at".to_owned(),
-            count => format!("{count} needles are damaged, the first at"),
+            1 => "1 needle is corrupt, at".to_owned(),
+            count => format!("{count} needles are corrupt, the first at"),
         };
         Some(format!("{needles} offset {first}"))
     }
 
     /// Updates the scrub state. The change takes effect even if it cannot be persisted.
     fn change_scrub(&self, change: impl FnOnce(&mut Scrub)) {
-        let _one_at_a_time = self.state_change.lock();
+        let _guard = self.state_change.lock();
         if self.retired.load(Ordering::Acquire) {
             return;
         }
@@ -214,13 +214,13 @@ impl Volume {
         let bytes = next.encode();
         self.scrub.store(Arc::new(next));
         if let Err(error) = atomic_publish(self.shared.disk.as_ref(), &self.paths.scrub, &bytes) {
-            tracing::warn!(volume = %self.id, %error, "how far the volume was read through could not be written down");
+            tracing::warn!(volume = %self.id, %error, "cannot save scrub progress");
         }
     }
 
     /// Records a corrupt superblock. The volume accepts no more appends, and is rewritten once it is sealed.
     pub(super) fn lost_superblock(&self) {
-        tracing::error!(volume = %self.id, "its superblock is damaged; what it said is known by its state file");
+        tracing::error!(volume = %self.id, "superblock corrupt; reconstructed from the state file");
         self.change_scrub(|scrub| {
             scrub.found(&(0..SUPERBLOCK_BYTES as u64), [0]);
         });
@@ -229,17 +229,18 @@ impl Volume {
     /// Rewrites the state file from memory if the copy on disk differs. The next startup cannot open the
     /// volume without it. Returns the finding, if any.
     fn check_state(&self) -> Option<String> {
-        let _one_at_a_time = self.state_change.lock();
+        let _guard = self.state_change.lock();
         if self.retired.load(Ordering::Acquire) {
             return None;
         }
         let (disk, path, known) = (self.shared.disk.as_ref(), &self.paths.state, self.state.load().encode());
-        let found = disk.open_uncached(path).and_then(|file| whole_file(file.as_ref(), STATE_BYTES_MAX));
+        let found = disk.open_uncached(path).and_then(|file| read_all(file.as_ref(), STATE_BYTES_MAX));
         if found.is_ok_and(|found| found == known) {
             return None;
         }
         let written = atomic_publish(disk, path, &known);
-        tracing::error!(volume = %self.id, ?written, "its state file was damaged, and is written anew");
+        let error = written.as_ref().err().map(tracing::field::display);
+        tracing::error!(volume = %self.id, rewritten = written.is_ok(), error, "state file corrupt");
         Some(match written {
             Ok(()) => "the state file was corrupt and has been rewritten".to_owned(),
             Err(error) => format!("the state file is corrupt and cannot be rewritten: {error}"),
@@ -251,75 +252,75 @@ impl Volume {
     fn check_journal(&self) -> Option<String> {
         let corrupt =
             || "the deletion journal is corrupt until the volume is compacted or repaired".to_owned();
-        match self.has_journal_rotted(LOOKS) {
+        match self.is_journal_corrupt(VERIFY_ATTEMPTS) {
             // A volume that was rewritten meanwhile no longer has this journal.
             Ok(true) if !self.retired.load(Ordering::Acquire) => {
                 self.damaged.store(true, Ordering::Relaxed);
                 self.shared.meters.corrupt.increment(1);
-                tracing::error!(volume = %self.id, "the journal of its deletions is damaged");
+                tracing::error!(volume = %self.id, "deletion journal corrupt");
                 Some(corrupt())
             }
             // Corruption that was found at startup has been logged already.
             Ok(_) => (self.journal.lock().damaged > 0).then(corrupt),
             // Scrub the needles anyway.
             Err(error) => {
-                tracing::error!(volume = %self.id, %error, "the journal of its deletions can't be opened");
+                tracing::error!(volume = %self.id, %error, "cannot open deletion journal");
                 Some(format!("the deletion journal cannot be opened: {error}"))
             }
         }
     }
 
     /// Removes deleted needles from the list of corrupt ones.
-    pub(super) fn forget_damage(&self, places: &Places) {
+    pub(super) fn clear_damage(&self, found_slots: &NeedleSlots) {
         self.change_scrub(|scrub| {
-            places.iter().for_each(|(_, _, slot)| _ = scrub.damaged.remove(&slot.offset))
+            found_slots.iter().for_each(|(_, _, slot)| _ = scrub.damaged.remove(&slot.offset))
         });
     }
 
     /// Called when a read fails. Verifies the record on disk and records any corruption before the reader
     /// gets its error, so that no append is acknowledged after that.
-    pub(super) async fn met(self: &Arc<Self>, error: &ReadError) {
+    pub(super) async fn verify_after_error(self: &Arc<Self>, error: &ReadError) {
         let (ReadError::Corrupt { offset, .. } | ReadError::Io { offset, .. }) = *error else { return };
         if self.scrub.load().damaged.contains(&offset) {
             return;
         }
         // Run one check at a time, because many readers may hit the same needle.
-        let Some(looking) = Looking::begin(self) else { return };
-        let look = move || {
-            if let Err(error) = look_at(&looking.0, offset) {
-                tracing::warn!(volume = %looking.0.id, offset, %error, "what a reader has met could not be looked at");
+        let Some(verifying) = VerifyGuard::begin(self) else { return };
+        let verify_window = move || {
+            if let Err(error) = verify_at(&verifying.0, offset) {
+                tracing::warn!(volume = %verifying.0.id, offset, %error, "cannot verify record after failed read");
             }
             Ok(())
         };
         // Only completion matters, not the result.
-        let _ = self.blocking(look).await;
+        let _ = self.blocking(verify_window).await;
     }
 }
 
 /// Verifies the window that begins with the record at `offset`.
-fn look_at(volume: &Arc<Volume>, offset: u64) -> io::Result<()> {
+fn verify_at(volume: &Arc<Volume>, offset: u64) -> io::Result<()> {
     let end = volume.content.read().end;
     if offset < end {
         let mut reader = Reader::open(volume.clone())?;
-        let look = reader.look(offset, end)?;
-        reader.remember(offset, &look);
+        let verify_window = reader.verify_window(offset, end)?;
+        reader.record_findings(offset, &verify_window);
     }
     Ok(())
 }
 
 /// A guard that is held while a failed read is being checked.
-struct Looking(Arc<Volume>);
+struct VerifyGuard(Arc<Volume>);
 
-impl Looking {
+impl VerifyGuard {
     fn begin(volume: &Arc<Volume>) -> Option<Self> {
-        let is_free = !volume.looking.swap(true, Ordering::AcqRel);
+        let is_free = !volume.verifying.swap(true, Ordering::AcqRel);
         is_free.then(|| Self(volume.clone()))
     }
 }
 
-impl Drop for Looking {
+impl Drop for VerifyGuard {
     fn drop(&mut self) {
-        self.0.looking.store(false, Ordering::Release);
+        self.0.verifying.store(false, Ordering::Release);
     }
 }
 
@@ -337,7 +338,7 @@ pub(super) fn load(disk: &dyn Disk, paths: &VolumePaths, block: &Superblock) -> 
         Err(error) => Some(error.to_string()),
     };
     if let Some(reason) = unusable {
-        tracing::warn!(%volume, reason, "how far the volume was read through is not known; that begins anew");
+        tracing::warn!(%volume, reason, "scrub file unusable; scrub restarts from the beginning");
     }
     Scrub::new(volume, incarnation)
 }

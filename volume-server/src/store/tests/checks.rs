@@ -6,21 +6,21 @@ use std::fs;
 use hay_needle::{SUPERBLOCK_BYTES, Seeds, Superblock};
 
 use super::*;
-use crate::store::check::{Cure, Directory, Finding, Report};
+use crate::store::check::{Directory, Finding, Fix, Report};
 use crate::store::recover::read_checkpoint;
 
 const NEEDLES: u128 = 10;
 
 /// Builds a directory in which volume 7 is sealed, with needle 3 deleted afterwards, and volume 8 is
 /// writable. The store is closed cleanly unless `killed`.
-async fn left(killed: bool) -> tempfile::TempDir {
+async fn prepared_directory(killed: bool) -> tempfile::TempDir {
     let (dir, store) = fresh();
     for key in 0..NEEDLES {
         put(&store, SMALL, key, 1000).await.unwrap();
         put(&store, LARGE, key, 3000).await.unwrap();
     }
     store.seal(SMALL, EPOCH).unwrap();
-    wait_until_cut(&store, SMALL);
+    wait_until_truncated(&store, SMALL);
     assert_eq!(store.delete(SMALL, vec![(NeedleKey(3), Cookie(1))]).unwrap(), 1);
     if killed {
         return crash_copy(dir.path());
@@ -41,8 +41,8 @@ pub(super) fn repair(dir: &Path) -> Report {
     report
 }
 
-pub(super) fn wrong(report: &Report) -> Vec<&Finding> {
-    report.all().filter(|finding| finding.wrong).collect()
+pub(super) fn errors(report: &Report) -> Vec<&Finding> {
+    report.all().filter(|finding| finding.is_error).collect()
 }
 
 /// Reads all files except the lock.
@@ -92,17 +92,17 @@ fn forge(dir: &Path, change: impl FnOnce(&mut Index, Seeds, u64)) {
 }
 
 #[tokio::test]
-async fn what_a_store_leaves_is_whole() {
+async fn intact_directory_has_no_errors() {
     for killed in [false, true] {
-        let dir = left(killed).await;
+        let dir = prepared_directory(killed).await;
         let report = check(dir.path());
-        assert_eq!(wrong(&report), Vec::<&Finding>::new());
+        assert_eq!(errors(&report), Vec::<&Finding>::new());
         let counts: Vec<_> = report.volumes.iter().map(|v| (v.id, v.sealed, v.needles)).collect();
         assert_eq!(counts, [(SMALL, true, 9), (LARGE, false, 10)]);
         assert!(report.volumes[0].garbage_bytes > 1000 && report.volumes[1].garbage_bytes == 0);
         // A clean close writes a checkpoint. A kill leaves none, which is not an error.
         assert_eq!(
-            report.all().filter(|finding| finding.cure == Some(Cure::Checkpoint)).count(),
+            report.all().filter(|finding| finding.fix == Some(Fix::Checkpoint)).count(),
             usize::from(killed)
         );
         repair(dir.path());
@@ -111,7 +111,7 @@ async fn what_a_store_leaves_is_whole() {
 }
 
 #[tokio::test]
-async fn a_directory_that_a_server_has_is_left_alone() {
+async fn directory_in_use_is_not_checked() {
     let (dir, store) = fresh();
     let open = || Directory::open(RealDisk::shared(), dir.path()).map(|_| ());
     assert!(matches!(open(), Err(StoreError::InUse(_))));
@@ -121,41 +121,35 @@ async fn a_directory_that_a_server_has_is_left_alone() {
     fs::write(other.path().join("thesis.tex"), "x").unwrap();
     let refused = Directory::open(RealDisk::shared(), other.path()).map(|_| ());
     assert!(matches!(refused, Err(StoreError::Unusable { .. })));
-    assert_eq!(files(other.path()).len(), 1, "nothing was made there");
+    assert_eq!(files(other.path()).len(), 1, "the check created files");
 }
 
 /// A case's name, the damage to apply, the file and text of the expected finding, and the expected fix.
-type Case = (&'static str, fn(&Path), &'static str, &'static str, Option<Cure>);
+type Case = (&'static str, fn(&Path), &'static str, &'static str, Option<Fix>);
 
 const CASES: &[Case] = &[
     // The first needle follows the superblock and its batch header.
     (
-        "data rotted",
+        "corrupt data",
         |dir| flip(dir, "00000008.vol", 4128 + 60),
         "00000008.vol",
         "needle 0000000000000000000000",
         None,
     ),
     (
-        "a header rotted",
+        "corrupt header",
         |dir| flip(dir, "00000008.vol", 4128 + 9),
         "00000008.vol",
-        "whose records stood",
+        "affected needles are unknown",
         None,
     ),
-    ("a sealed one rotted", |dir| flip(dir, "00000007.vol", 4128 + 60), "00000007.vol", "checksum", None),
+    ("corrupt sealed volume", |dir| flip(dir, "00000007.vol", 4128 + 60), "00000007.vol", "checksum", None),
+    ("synced data lost", |dir| cut(dir, "00000008.vol", 10), "00000008.vol", "ends inside a record", None),
     (
-        "synced data are gone",
-        |dir| cut(dir, "00000008.vol", 10),
-        "00000008.vol",
-        "ends inside a record",
-        None,
-    ),
-    (
-        "the superblock rotted",
+        "corrupt superblock",
         |dir| flip(dir, "00000008.vol", 20),
         "00000008.vol",
-        "superblock is damaged",
+        "superblock is corrupt",
         None,
     ),
     ("a newer volume", |dir| newer(dir, "00000008.vol", 4096), "00000008.vol", "version is 9", None),
@@ -166,22 +160,22 @@ const CASES: &[Case] = &[
             fs::copy(vol(dir, SMALL), vol(dir, LARGE)).unwrap();
         },
         "00000008.vol",
-        "says that it is volume 7",
+        "belongs to volume 7",
         None,
     ),
     (
         "a volume is gone",
         |dir| fs::remove_file(vol(dir, LARGE)).unwrap(),
         "00000008.vol",
-        "inventory names it",
+        "listed in the inventory but missing",
         None,
     ),
     (
-        "a bit of the state rotted",
+        "flipped bit in the state file",
         |dir| flip(dir, "00000008.state", 20),
         "00000008.state",
-        "a bit of it is damaged",
-        Some(Cure::State),
+        "one bit is flipped",
+        Some(Fix::State),
     ),
     ("a newer state", |dir| newer(dir, "00000008.state", usize::MAX), "00000008.state", "version is 9", None),
     (
@@ -190,29 +184,29 @@ const CASES: &[Case] = &[
             fs::copy(dir.join("00000007.state"), dir.join("00000008.state")).unwrap();
         },
         "00000008.state",
-        "another writing",
+        "another incarnation",
         None,
     ),
     (
-        "the checkpoint rotted",
+        "corrupt checkpoint",
         |dir| flip(dir, "00000008.checkpoint", 2000),
         "00000008.checkpoint",
-        "damaged",
-        Some(Cure::Checkpoint),
+        "corrupt",
+        Some(Fix::Checkpoint),
     ),
     (
-        "a cut checkpoint",
+        "truncated checkpoint",
         |dir| cut(dir, "00000007.checkpoint", 1),
         "00000007.checkpoint",
-        "damaged",
-        Some(Cure::Checkpoint),
+        "corrupt",
+        Some(Fix::Checkpoint),
     ),
     (
         "a newer checkpoint",
-        |dir| newer(dir, "00000008.checkpoint", Checkpoint::HEAD_BYTES),
+        |dir| newer(dir, "00000008.checkpoint", Checkpoint::HEADER_BYTES),
         "00000008.checkpoint",
         "version is 9",
-        Some(Cure::Checkpoint),
+        Some(Fix::Checkpoint),
     ),
     (
         "another volume's checkpoint",
@@ -220,8 +214,8 @@ const CASES: &[Case] = &[
             fs::copy(dir.join("00000007.checkpoint"), dir.join("00000008.checkpoint")).unwrap();
         },
         "00000008.checkpoint",
-        "another writing",
-        Some(Cure::Checkpoint),
+        "another incarnation",
+        Some(Fix::Checkpoint),
     ),
     (
         "a checkpoint that lacks a needle",
@@ -231,11 +225,11 @@ const CASES: &[Case] = &[
             });
         },
         "00000008.checkpoint",
-        "1 of the volume's needles are not in it, the first at offset 4128",
-        Some(Cure::Checkpoint),
+        "missing 1 needles, the first at volume offset 4128",
+        Some(Fix::Checkpoint),
     ),
     (
-        "a checkpoint by which too little is read",
+        "a checkpoint with too small length bounds",
         |dir| {
             forge(dir, |index, seeds, first| {
                 *index = Index::new();
@@ -246,62 +240,62 @@ const CASES: &[Case] = &[
             });
         },
         "00000008.checkpoint",
-        "too little would be read",
-        Some(Cure::Checkpoint),
+        "length bounds are too small",
+        Some(Fix::Checkpoint),
     ),
     (
-        "a checkpoint that names what is not there",
+        "a checkpoint with a nonexistent needle",
         |dir| {
             forge(dir, |index, seeds, first| {
                 assert!(index.insert(seeds.name(NeedleKey(99), Cookie(1)), first, 3000));
             });
         },
         "00000008.checkpoint",
-        "at offset 4128 of the volume there is no such needle",
-        Some(Cure::Checkpoint),
+        "needle at volume offset 4128 that does not exist",
+        Some(Fix::Checkpoint),
     ),
     (
-        "tombstones rotted",
+        "corrupt tombstones",
         |dir| flip(dir, "00000007.tombstones", 40),
         "00000007.tombstones",
         "torn",
-        Some(Cure::Journal),
+        Some(Fix::Journal),
     ),
     ("no node", |dir| fs::remove_file(dir.join("node")).unwrap(), "node", "restore", None),
-    ("the node rotted", |dir| flip(dir, "node", 0), "node", "restore", None),
+    ("corrupt node file", |dir| flip(dir, "node", 0), "node", "restore", None),
     (
         "no inventory",
         |dir| fs::remove_file(dir.join("inventory")).unwrap(),
         "inventory",
         "missing",
-        Some(Cure::Inventory),
+        Some(Fix::Inventory),
     ),
-    ("the inventory rotted", |dir| flip(dir, "inventory", 20), "inventory", "damaged", Some(Cure::Inventory)),
+    ("corrupt inventory", |dir| flip(dir, "inventory", 20), "inventory", "corrupt", Some(Fix::Inventory)),
 ];
 
 #[tokio::test]
-async fn every_damage_is_told_and_repaired_or_left_as_it_is() {
-    let whole = left(false).await;
-    for (name, damage, file, words, cure) in CASES {
+async fn each_kind_of_damage_is_reported_and_repaired_or_left_alone() {
+    let whole = prepared_directory(false).await;
+    for (name, damage, file, words, fix) in CASES {
         let copy = crash_copy(whole.path());
         let dir = copy.path();
         damage(dir);
         let damaged = files(dir);
         let report = check(dir);
         assert!(changed(&damaged, &files(dir)).is_empty(), "{name}: a check changes nothing");
-        let found = wrong(&report);
-        let is_told = |finding: &&&Finding| finding.file == *file && finding.what.contains(words);
-        let told = found.iter().find(is_told).unwrap_or_else(|| panic!("{name}: {found:#?}"));
+        let found = errors(&report);
+        let is_reported = |finding: &&&Finding| finding.file == *file && finding.message.contains(words);
+        let reported = found.iter().find(is_reported).unwrap_or_else(|| panic!("{name}: {found:#?}"));
         assert!(found.iter().all(|finding| finding.file == *file), "{name}: {found:#?}");
-        assert_eq!(told.cure, *cure, "{name}: {found:#?}");
+        assert_eq!(reported.fix, *fix, "{name}: {found:#?}");
 
         repair(dir);
         let repaired = files(dir);
         let again = repair(dir);
         let twice = changed(&repaired, &files(dir));
-        assert!(twice.is_empty(), "{name}: a second repair finds nothing to do, and changed {twice:?}");
-        assert_eq!(wrong(&again).is_empty(), cure.is_some(), "{name}: {again:#?}");
-        if cure.is_some() {
+        assert!(twice.is_empty(), "{name}: a second repair changed {twice:?}");
+        assert_eq!(errors(&again).is_empty(), fix.is_some(), "{name}: {again:#?}");
+        if fix.is_some() {
             let store = open(dir);
             for key in 0..NEEDLES {
                 holds(&store, LARGE, key, 3000).await;
@@ -311,29 +305,29 @@ async fn every_damage_is_told_and_repaired_or_left_as_it_is() {
             let touched = changed(&damaged, &repaired);
             assert!(
                 touched.is_empty(),
-                "{name}: what can't be repaired is left as it is, but for {touched:?}"
+                "{name}: unrepairable damage must be left alone, but {touched:?} changed"
             );
         }
     }
 }
 
 #[tokio::test]
-async fn a_volume_that_has_lost_its_state_can_be_read_after_a_repair_and_written_anew() {
+async fn volume_without_state_file_is_usable_after_repair() {
     type Damage = fn(&Path);
     let damages: [(&str, Damage); 2] = [
         ("missing", |dir| fs::remove_file(dir.join("00000008.state")).unwrap()),
         ("damaged", |dir| change(dir, "00000008.state", |bytes| bytes[20..24].fill(0xa5))),
     ];
     for (words, damage) in damages {
-        let dir = left(false).await;
+        let dir = prepared_directory(false).await;
         let before = open(dir.path()).state(LARGE).unwrap();
         damage(dir.path());
         let store = open(dir.path());
-        assert_eq!(store.broken().len(), 1, "no start makes up a state");
+        assert_eq!(store.broken().len(), 1, "startup must not create a state file");
         drop(store);
         let found = repair(dir.path());
-        let [lost] = wrong(&found)[..] else { panic!("{found:#?}") };
-        assert!(lost.what.contains(words) && lost.cured, "{lost:?}");
+        let [lost] = errors(&found)[..] else { panic!("{found:#?}") };
+        assert!(lost.message.contains(words) && lost.fixed, "{lost:?}");
 
         let store = open(dir.path());
         let state = store.state(LARGE).unwrap();
@@ -352,28 +346,28 @@ async fn a_volume_that_has_lost_its_state_can_be_read_after_a_repair_and_written
 }
 
 #[tokio::test]
-async fn a_torn_tail_is_set_aside_and_cut_but_nothing_that_was_synced() {
-    let killed = left(true).await;
+async fn repair_quarantines_torn_tail_and_keeps_synced_data() {
+    let killed = prepared_directory(true).await;
     let whole = files(killed.path());
     let data = &whole[Path::new("00000008.vol")];
     cut(killed.path(), "00000008.vol", 10);
     let found = check(killed.path());
-    let [torn] = wrong(&found)[..] else { panic!("{found:#?}") };
+    let [torn] = errors(&found)[..] else { panic!("{found:#?}") };
     let offset = torn.offset.unwrap() as usize;
-    assert_eq!((torn.cure, offset), (Some(Cure::Tail), data.len() - hay_needle::record_len(3000) as usize));
+    assert_eq!((torn.fix, offset), (Some(Fix::Tail), data.len() - hay_needle::record_len(3000) as usize));
 
-    assert!(wrong(&repair(killed.path())).iter().all(|finding| finding.cured));
-    let aside = killed.path().join(format!("00000008.torn-{offset}"));
-    assert_eq!(fs::read(aside).unwrap(), data[offset..data.len() - 10]);
+    assert!(errors(&repair(killed.path())).iter().all(|finding| finding.fixed));
+    let quarantine = killed.path().join(format!("00000008.torn-{offset}"));
+    assert_eq!(fs::read(quarantine).unwrap(), data[offset..data.len() - 10]);
     assert_eq!(fs::read(vol(killed.path(), LARGE)).unwrap(), data[..offset]);
     let repaired = files(killed.path());
     let again = repair(killed.path());
-    assert_eq!((wrong(&again).len(), changed(&repaired, &files(killed.path()))), (0, Vec::new()));
+    assert_eq!((errors(&again).len(), changed(&repaired, &files(killed.path()))), (0, Vec::new()));
     // Two notes remain: the quarantined tail, and that the volume may be missing needles.
     assert_eq!(again.all().count(), 2, "{again:#?}");
 
     // The same truncation below a checkpoint is corruption, not a torn tail.
-    let closed = left(false).await;
+    let closed = prepared_directory(false).await;
     cut(closed.path(), "00000008.vol", 10);
     let damaged = files(closed.path());
     repair(closed.path());
@@ -381,8 +375,8 @@ async fn a_torn_tail_is_set_aside_and_cut_but_nothing_that_was_synced() {
 }
 
 #[tokio::test]
-async fn damage_behind_a_wrong_checkpoint_is_kept_too() {
-    let dir = left(false).await;
+async fn repair_of_bad_checkpoint_keeps_corrupt_data() {
+    let dir = prepared_directory(false).await;
     flip(dir.path(), "00000008.vol", 4128 + 60);
     flip(dir.path(), "00000008.checkpoint", 2000);
     let data = fs::read(vol(dir.path(), LARGE)).unwrap();
@@ -391,7 +385,9 @@ async fn damage_behind_a_wrong_checkpoint_is_kept_too() {
     // The repair acts like a startup without a checkpoint: the volume becomes read-only, with a reason.
     let found = check(dir.path());
     assert!(
-        wrong(&found).iter().any(|finding| finding.file == "00000008.state" && finding.what.contains("4128"))
+        errors(&found)
+            .iter()
+            .any(|finding| finding.file == "00000008.state" && finding.message.contains("4128"))
     );
     assert!(matches!(
         open(dir.path()).read(LARGE, NeedleKey(0), Cookie(1)).await,
@@ -401,34 +397,34 @@ async fn damage_behind_a_wrong_checkpoint_is_kept_too() {
 
 #[tokio::test]
 async fn leftovers_are_explained() {
-    let dir = left(false).await;
+    let dir = prepared_directory(false).await;
     for (name, words) in [
-        ("00000008.state.new", "cut short"),
-        ("inventory.new", "cut short"),
-        ("00000008.torn-5000", "kept for people"),
+        ("00000008.state.new", "interrupted"),
+        ("inventory.new", "interrupted"),
+        ("00000008.torn-5000", "kept only for inspection"),
         ("00000008.replaced-x", "kept because"),
-        ("00000009.state", "making was cut short"),
+        ("00000009.state", "creation was interrupted"),
         ("00000008.anew.vol", "removes this"),
-        ("thesis.tex", "none of Haystore's"),
+        ("thesis.tex", "not a Haystore file"),
     ] {
         fs::write(dir.path().join(name), "x").unwrap();
         let report = check(dir.path());
         let [note] = &report.findings[..] else { panic!("{name}: {report:#?}") };
-        assert!(note.file == name && note.what.contains(words) && !note.wrong, "{name}: {note:?}");
+        assert!(note.file == name && note.message.contains(words) && !note.is_error, "{name}: {note:?}");
         fs::remove_file(dir.path().join(name)).unwrap();
     }
     // With an unreadable state file, it is unknown whether the rewrite was finished.
     let unusable = dir.path().join("00000008.anew.state");
     fs::write(&unusable, "x").unwrap();
     let found = repair(dir.path());
-    assert!(matches!(&wrong(&found)[..], [one] if one.what.contains("stays as it is")), "{found:#?}");
+    assert!(matches!(&errors(&found)[..], [one] if one.message.contains("kept but not used")), "{found:#?}");
     assert!(unusable.exists());
 }
 
 /// Simulates a crash between the renames that put a rewritten copy in place.
 #[tokio::test]
-async fn a_whole_copy_that_was_written_anew_is_the_one_that_is_checked() {
-    let dir = left(false).await;
+async fn finished_rewrite_is_checked_instead_of_the_old_file() {
+    let dir = prepared_directory(false).await;
     let own = |ending: &str| dir.path().join(format!("00000007.{ending}"));
     let new = |ending: &str| own(&format!("anew.{ending}"));
     let mut kept = files(dir.path());
@@ -436,8 +432,8 @@ async fn a_whole_copy_that_was_written_anew_is_the_one_that_is_checked() {
     for moved in ["vol", "checkpoint"] {
         fs::rename(own(moved), new(moved)).unwrap();
         let report = check(dir.path());
-        assert_eq!((wrong(&report).len(), report.volumes.len()), (0, 2), "{report:#?}");
-        assert_eq!(report.findings[0].cure, Some(Cure::Settle));
+        assert_eq!((errors(&report).len(), report.volumes.len()), (0, 2), "{report:#?}");
+        assert_eq!(report.findings[0].fix, Some(Fix::Rewrite));
     }
     repair(dir.path());
     // The journal refers to offsets in the replaced file, so it is deleted.

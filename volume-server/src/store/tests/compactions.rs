@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hay_common::limits::{GIB, VOLUME_ROOM_BYTES};
+use hay_common::limits::{GIB, VOLUME_HEADROOM_BYTES};
 use hay_common::model::VolumeState;
 
 use super::disk::{Call, Fault, FaultyDisk};
@@ -32,7 +32,7 @@ async fn fill_and_seal(store: &Store) {
     }
     assert_eq!(delete(store, BEFORE), 10);
     store.seal(SMALL, SEALED).unwrap();
-    wait_until_cut(store, SMALL);
+    wait_until_truncated(store, SMALL);
     assert_eq!(delete(store, AFTER), 10);
 }
 
@@ -55,11 +55,11 @@ async fn holds_from(store: &Store, first: u128) {
 
 /// Checks that exactly the keys from `first` on exist, both now and after a crash, and that fsck finds no
 /// errors.
-async fn is_whole_from(store: &Store, first: u128) {
+async fn assert_intact_from(store: &Store, first: u128) {
     holds_from(store, first).await;
     let copy = crash_copy(&store.shared.config.dir);
     let report = Directory::open(RealDisk::shared(), copy.path()).unwrap().check(&|_| ()).unwrap();
-    assert_eq!(report.all().filter(|finding| finding.wrong).count(), 0, "{report:#?}");
+    assert_eq!(report.all().filter(|finding| finding.is_error).count(), 0, "{report:#?}");
     holds_from(&open(copy.path()), first).await;
 }
 
@@ -68,16 +68,16 @@ fn info(store: &Store) -> VolumeInfo {
 }
 
 /// Flips a bit at byte `at` of the record of `key`.
-fn spoil(store: &Store, key: u128, at: u64) {
+fn corrupt(store: &Store, key: u128, at: u64) {
     let volume = store.volume(SMALL).unwrap();
-    let place = volume.places(NeedleKey(key), Cookie(1)).unwrap()[0].offset;
+    let location = volume.find_slots(NeedleKey(key), Cookie(1)).unwrap()[0].offset;
     let mut byte = [0];
-    volume.data.read_at(&mut byte, place + at).unwrap();
-    volume.data.write_all_at(&[std::io::IoSlice::new(&[byte[0] ^ 4])], place + at).unwrap();
+    volume.data.read_at(&mut byte, location + at).unwrap();
+    volume.data.write_all_at(&[std::io::IoSlice::new(&[byte[0] ^ 4])], location + at).unwrap();
 }
 
 #[tokio::test]
-async fn what_was_deleted_gives_its_room_back_and_all_else_stays() {
+async fn compaction_reclaims_deleted_needles_and_keeps_the_rest() {
     let (dir, store) = prepared().await;
     let early = store.locate(SMALL, NeedleKey(39), Cookie(1)).await.unwrap();
     let parts = store.locate(SMALL, NeedleKey(34), Cookie(1)).await.unwrap().parts(Span::ALL).await.unwrap();
@@ -91,7 +91,7 @@ async fn what_was_deleted_gives_its_room_back_and_all_else_stays() {
     assert_eq!((after.epoch, after.state, after.reads), (SEALED, VolumeState::Sealed, before.reads));
     assert_ne!(after.incarnation, before.incarnation);
     assert!(files_like(dir.path(), ".anew.").is_empty() && files_like(dir.path(), ".tombstones").is_empty());
-    is_whole_from(&store, 20).await;
+    assert_intact_from(&store, 20).await;
     // Reads that began on the old file can finish.
     assert!(early.read(Span::ALL).await.unwrap().data == data(39, len_of(39)));
     assert!(parts.read(100_000, 0).await.unwrap() == data(34, len_of(34)).slice(100_000..131_072));
@@ -100,11 +100,11 @@ async fn what_was_deleted_gives_its_room_back_and_all_else_stays() {
     // The compacted volume supports further deletes and compactions.
     assert_eq!(delete(&store, 20..25), 5);
     compact(&store, SMALL).unwrap();
-    is_whole_from(&store, 25).await;
+    assert_intact_from(&store, 25).await;
 }
 
 #[tokio::test]
-async fn what_is_deleted_and_sealed_meanwhile_stays_so_whenever_it_comes() {
+async fn deletes_and_seals_during_compaction_persist() {
     for steps in 0.. {
         let (_dir, store) = prepared().await;
         store.begin_compaction(SMALL).unwrap();
@@ -120,7 +120,7 @@ async fn what_is_deleted_and_sealed_meanwhile_stays_so_whenever_it_comes() {
             finish_compaction(&store).unwrap();
         }
         assert_eq!(info(&store).epoch, Epoch(9), "after {steps} steps");
-        is_whole_from(&store, if is_last { 25 } else { 26 }).await;
+        assert_intact_from(&store, if is_last { 25 } else { 26 }).await;
         if is_last {
             assert!(steps >= 2, "{steps} steps");
             break;
@@ -129,18 +129,18 @@ async fn what_is_deleted_and_sealed_meanwhile_stays_so_whenever_it_comes() {
 }
 
 #[tokio::test]
-async fn a_name_that_was_given_again_is_not_deleted_with_its_first_needle() {
+async fn reused_name_survives_its_earlier_tombstone() {
     let (_dir, store) = fresh();
     put(&store, SMALL, 1, 100).await.unwrap();
     put(&store, SMALL, 2, 100).await.unwrap();
     assert_eq!(delete(&store, 1..2), 1);
     put(&store, SMALL, 1, 200).await.unwrap();
     store.seal(SMALL, SEALED).unwrap();
-    wait_until_cut(&store, SMALL);
+    wait_until_truncated(&store, SMALL);
     assert_eq!(delete(&store, 2..3), 1);
     // A fill copies the deleted needle back in.
     let later = Epoch(SEALED.0 + 1);
-    assert_eq!(store.begin_fill(SMALL, later, SizeClass::Small, &[], 0).unwrap(), Begun::Filling);
+    assert_eq!(store.begin_fill(SMALL, later, SizeClass::Small, &[], 0).unwrap(), FillStart::Filling);
     let again = NewNeedle::new(later, NeedleKey(2), Cookie(1), 2, vec![data(2, 300)], None).unwrap();
     assert_eq!(store.fill(SMALL, vec![again]).await, [Ok(())]);
     store.finish_fill(SMALL, later, false).unwrap();
@@ -150,13 +150,13 @@ async fn a_name_that_was_given_again_is_not_deleted_with_its_first_needle() {
 }
 
 #[tokio::test]
-async fn what_the_masters_want_of_a_volume_goes_first() {
+async fn master_commands_cancel_compaction() {
     let (dir, store) = prepared().await;
     store.begin_compaction(SMALL).unwrap();
     store.compact().unwrap();
     let later = Epoch(SEALED.0 + 1);
-    assert_eq!(store.begin_fill(SMALL, later, SizeClass::Small, &[], 0).unwrap(), Begun::Filling);
-    assert!(matches!(store.compact(), Err(CompactError::GivenUp)));
+    assert_eq!(store.begin_fill(SMALL, later, SizeClass::Small, &[], 0).unwrap(), FillStart::Filling);
+    assert!(matches!(store.compact(), Err(CompactError::Cancelled)));
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
     assert!(matches!(store.begin_compaction(SMALL), Err(CompactError::NotSealed(SMALL))));
     assert!(matches!(store.begin_compaction(LARGE), Err(CompactError::NotSealed(LARGE))));
@@ -166,27 +166,27 @@ async fn what_the_masters_want_of_a_volume_goes_first() {
     store.volume(SMALL).unwrap().fail("a sync failed");
     store.begin_compaction(SMALL).unwrap();
     let latest = Epoch(later.0 + 1);
-    assert_eq!(store.begin_fill(SMALL, latest, SizeClass::Small, &[], 0).unwrap(), Begun::Anew);
-    assert!(matches!(store.compact(), Err(CompactError::GivenUp)));
-    assert!(matches!(store.begin_compaction(SMALL), Err(CompactError::InTheWay(SMALL))));
+    assert_eq!(store.begin_fill(SMALL, latest, SizeClass::Small, &[], 0).unwrap(), FillStart::Rebuilding);
+    assert!(matches!(store.compact(), Err(CompactError::Cancelled)));
+    assert!(matches!(store.begin_compaction(SMALL), Err(CompactError::RewriteInProgress(SMALL))));
     store.abort_fill(SMALL).unwrap();
     // After the rebuild is cancelled, a compaction makes the volume healthy again.
     assert!(compact(&store, SMALL).unwrap() > 0);
     assert_eq!(read_only(&store, SMALL), None);
-    is_whole_from(&store, 20).await;
+    assert_intact_from(&store, 20).await;
 }
 
 #[tokio::test]
-async fn a_damaged_needle_comes_from_others_or_the_old_file_stays() {
+async fn corrupt_needle_is_repaired_or_the_old_file_kept() {
     let (dir, store) = prepared().await;
-    spoil(&store, 32, 50);
+    corrupt(&store, 32, 50);
     assert!(store.read(SMALL, NeedleKey(32), Cookie(1)).await.is_err());
     assert!(info(&store).damaged);
     let before = info(&store).incarnation;
     let name = (NeedleKey(32), Cookie(1), len_of(32) as u32);
-    let lacking = Lacking { damaged: vec![name], and_unnamed: false };
+    let missing = MissingNeedles { damaged: vec![name], has_gaps: false };
     store.begin_compaction(SMALL).unwrap();
-    assert_eq!(to_its_end(&store).unwrap(), Next::Mend(lacking.clone()));
+    assert_eq!(run_compaction_steps(&store).unwrap(), Next::Repair(missing.clone()));
     store.abort_compaction();
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
     assert_eq!(info(&store).incarnation, before);
@@ -194,21 +194,21 @@ async fn a_damaged_needle_comes_from_others_or_the_old_file_stays() {
         holds(&store, SMALL, key, len_of(key)).await;
     }
     store.begin_compaction(SMALL).unwrap();
-    assert_eq!(to_its_end(&store).unwrap(), Next::Mend(lacking));
+    assert_eq!(run_compaction_steps(&store).unwrap(), Next::Repair(missing));
     // Supply the needle twice, along with one that is not missing.
-    store.mend_compaction(vec![needle(32, len_of(32))]).unwrap();
-    store.mend_compaction(vec![needle(32, len_of(32)), needle(33, len_of(33))]).unwrap();
-    assert!(matches!(to_its_end(&store).unwrap(), Next::Over(_)));
+    store.repair_compaction(vec![needle(32, len_of(32))]).unwrap();
+    store.repair_compaction(vec![needle(32, len_of(32)), needle(33, len_of(33))]).unwrap();
+    assert!(matches!(run_compaction_steps(&store).unwrap(), Next::Done(_)));
     assert!(!info(&store).damaged);
-    is_whole_from(&store, 20).await;
+    assert_intact_from(&store, 20).await;
     // A needle that is fetched from another replica and then deleted before the switch.
-    spoil(&store, 22, 50);
+    corrupt(&store, 22, 50);
     store.begin_compaction(SMALL).unwrap();
-    assert!(matches!(to_its_end(&store).unwrap(), Next::Mend(_)));
-    store.mend_compaction(vec![needle(22, len_of(22))]).unwrap();
+    assert!(matches!(run_compaction_steps(&store).unwrap(), Next::Repair(_)));
+    store.repair_compaction(vec![needle(22, len_of(22))]).unwrap();
     assert_eq!(delete(&store, 20..23), 3);
-    assert!(matches!(to_its_end(&store).unwrap(), Next::Over(_)));
-    is_whole_from(&store, 23).await;
+    assert!(matches!(run_compaction_steps(&store).unwrap(), Next::Done(_)));
+    assert_intact_from(&store, 23).await;
 }
 
 /// Offsets in the journal of [`prepared`]: within its only batch header, its first tombstone and its last
@@ -217,7 +217,7 @@ const MARKER: usize = 8;
 const FIRST_TOMBSTONE: usize = 40;
 const LAST_TOMBSTONE: usize = 330;
 
-fn spoil_journal(dir: &Path, at: usize) {
+fn corrupt_journal(dir: &Path, at: usize) {
     let path = dir.join("00000007.tombstones");
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[at] ^= 1;
@@ -225,12 +225,12 @@ fn spoil_journal(dir: &Path, at: usize) {
 }
 
 #[tokio::test]
-async fn tombstones_that_rot_are_found_by_a_scrub_and_what_they_said_holds() {
+async fn scrub_finds_corrupt_tombstones_and_deletes_persist() {
     // A startup would take each of these for a torn write.
     for flipped in [Some(MARKER), Some(FIRST_TOMBSTONE), Some(LAST_TOMBSTONE), None] {
-        let (dir, disk, store) = on_a_faulty_disk(0).await;
+        let (dir, disk, store) = prepared_with_faults(0).await;
         match flipped {
-            Some(at) => spoil_journal(dir.path(), at),
+            Some(at) => corrupt_journal(dir.path(), at),
             None => disk.lose(".tombstones", 64..100),
         }
         assert!(!info(&store).damaged);
@@ -238,31 +238,34 @@ async fn tombstones_that_rot_are_found_by_a_scrub_and_what_they_said_holds() {
         assert!(info(&store).damaged, "{flipped:?}");
         assert!(compact(&store, SMALL).unwrap() > 0);
         assert!(!info(&store).damaged);
-        is_whole_from(&store, 20).await;
+        assert_intact_from(&store, 20).await;
     }
 }
 
 #[tokio::test]
-async fn a_rotten_journal_excuses_no_needle_that_the_index_has_lost() {
+async fn corrupt_journal_does_not_hide_needles_lost_by_the_index() {
     // The last offset is in the second batch header.
     for flipped in [MARKER, FIRST_TOMBSTONE, 11 * 32 + MARKER] {
         let (dir, store) = prepared().await;
         assert_eq!(delete(&store, 20..21), 1);
-        spoil_journal(dir.path(), flipped);
+        corrupt_journal(dir.path(), flipped);
         let volume = store.volume(SMALL).unwrap();
-        volume.forget(&volume.to_delete(&[(NeedleKey(25), Cookie(1))]).unwrap());
+        volume.remove_entries(&volume.slots_to_delete(&[(NeedleKey(25), Cookie(1))]).unwrap());
         store.begin_compaction(SMALL).unwrap();
-        assert!(matches!(to_its_end(&store), Err(CompactError::Differs(SMALL))), "byte {flipped}");
+        assert!(
+            matches!(run_compaction_steps(&store), Err(CompactError::IndexMismatch(SMALL))),
+            "byte {flipped}"
+        );
     }
 }
 
 #[tokio::test]
-async fn only_an_index_that_has_seen_everything_stands_in_for_a_rotten_tombstone() {
+async fn only_a_complete_index_replaces_corrupt_tombstones() {
     for is_opened_since in [false, true] {
         let (dir, mut store) = prepared().await;
         // Write a second batch, so that the corrupt one is not the last.
         assert_eq!(delete(&store, 20..21), 1);
-        spoil_journal(dir.path(), FIRST_TOMBSTONE);
+        corrupt_journal(dir.path(), FIRST_TOMBSTONE);
         if is_opened_since {
             drop(store);
             store = open(dir.path());
@@ -272,63 +275,66 @@ async fn only_an_index_that_has_seen_everything_stands_in_for_a_rotten_tombstone
             store.volume(SMALL).unwrap().mark_incomplete().unwrap();
         }
         store.begin_compaction(SMALL).unwrap();
-        assert!(matches!(to_its_end(&store), Err(CompactError::Tombstones(SMALL))), "{is_opened_since}");
+        assert!(
+            matches!(run_compaction_steps(&store), Err(CompactError::Tombstones(SMALL))),
+            "{is_opened_since}"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_volume_is_well_again_when_its_damaged_needle_is_deleted() {
+async fn deleting_the_corrupt_needle_clears_the_damage() {
     let (_dir, store) = prepared().await;
-    spoil(&store, 22, 50);
+    corrupt(&store, 22, 50);
     assert_eq!(super::scrubs::scrub(&store, SMALL).damaged(), 1);
     assert_eq!(delete(&store, 22..23), 1);
     assert_eq!((store.damaged_needles(SMALL), info(&store).damaged), (0, false));
 }
 
 #[tokio::test]
-async fn a_damaged_needle_that_is_deleted_is_not_missed() {
+async fn deleted_corrupt_needle_needs_no_repair() {
     let (_dir, store) = prepared().await;
-    spoil(&store, 20, 0);
+    corrupt(&store, 20, 0);
     // Needle 20 has a corrupt header, so it cannot be deleted. Needle 22 has corrupt data.
-    spoil(&store, 22, 50);
+    corrupt(&store, 22, 50);
     store.begin_compaction(SMALL).unwrap();
-    let Next::Mend(lacking) = to_its_end(&store).unwrap() else { panic!() };
-    assert!(lacking.and_unnamed && lacking.damaged.len() == 1, "{lacking:?}");
+    let Next::Repair(missing) = run_compaction_steps(&store).unwrap() else { panic!() };
+    assert!(missing.has_gaps && missing.damaged.len() == 1, "{missing:?}");
     assert_eq!(store.delete(SMALL, vec![(NeedleKey(22), Cookie(1))]).unwrap(), 1);
-    let Next::Mend(lacking) = to_its_end(&store).unwrap() else { panic!() };
-    assert_eq!(lacking, Lacking { damaged: Vec::new(), and_unnamed: true });
+    let Next::Repair(missing) = run_compaction_steps(&store).unwrap() else { panic!() };
+    assert_eq!(missing, MissingNeedles { damaged: Vec::new(), has_gaps: true });
     // Another replica's listing identifies the lost needle.
     let names = (0..NEEDLES).map(|key| (NeedleKey(key), Cookie(1), len_of(key) as u32)).collect();
     let lost = store.lost_in_compaction(names);
     assert_eq!(lost, [(NeedleKey(20), Cookie(1), 0)]);
-    store.mend_compaction(vec![needle(20, 0)]).unwrap();
-    assert!(matches!(to_its_end(&store).unwrap(), Next::Over(_)));
+    store.repair_compaction(vec![needle(20, 0)]).unwrap();
+    assert!(matches!(run_compaction_steps(&store).unwrap(), Next::Done(_)));
     for key in (20..NEEDLES).filter(|key| *key != 22) {
         holds(&store, SMALL, key, len_of(key)).await;
     }
 }
 
 #[tokio::test]
-async fn where_something_may_have_stood_that_nobody_knows_of_the_old_file_stays() {
+async fn gap_in_incomplete_volume_keeps_the_old_file() {
     let (_dir, store) = prepared().await;
-    spoil(&store, 31, 0);
+    corrupt(&store, 31, 0);
     store.volume(SMALL).unwrap().mark_incomplete().unwrap();
     store.begin_compaction(SMALL).unwrap();
-    assert!(matches!(to_its_end(&store), Err(CompactError::Lost(SMALL))));
+    assert!(matches!(run_compaction_steps(&store), Err(CompactError::Lost(SMALL))));
     // A needle that is intact but missing from the index, without a tombstone.
     let (_dir, store) = prepared().await;
     let volume = store.volume(SMALL).unwrap();
-    let place = volume.places(NeedleKey(30), Cookie(1)).unwrap()[0].offset;
+    let location = volume.find_slots(NeedleKey(30), Cookie(1)).unwrap()[0].offset;
     let name = volume.seeds.name(NeedleKey(30), Cookie(1));
-    volume.content.write().index.remove(name, place).unwrap();
+    volume.content.write().index.remove(name, location).unwrap();
     store.begin_compaction(SMALL).unwrap();
-    assert!(matches!(to_its_end(&store), Err(CompactError::Differs(SMALL))));
+    assert!(matches!(run_compaction_steps(&store), Err(CompactError::IndexMismatch(SMALL))));
     drop(volume);
     holds_from(&open(crash_copy(&store.shared.config.dir).path()), 20).await;
 }
 
 /// Like `prepared`, on a disk with fault injection.
-async fn on_a_faulty_disk(reserve_bytes: u64) -> (tempfile::TempDir, FaultyDisk, Store) {
+async fn prepared_with_faults(reserve_bytes: u64) -> (tempfile::TempDir, FaultyDisk, Store) {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::default();
     disk.set_free(1 << 40);
@@ -340,8 +346,8 @@ async fn on_a_faulty_disk(reserve_bytes: u64) -> (tempfile::TempDir, FaultyDisk,
 }
 
 #[tokio::test]
-async fn it_takes_no_room_from_writers_unless_they_have_none() {
-    let (dir, disk, store) = on_a_faulty_disk(GIB).await;
+async fn compaction_leaves_space_for_writers_unless_disk_is_full() {
+    let (dir, disk, store) = prepared_with_faults(GIB).await;
     let live = info(&store).size_bytes - info(&store).garbage_bytes;
     let free = |bytes| {
         disk.set_free(bytes);
@@ -354,7 +360,7 @@ async fn it_takes_no_room_from_writers_unless_they_have_none() {
         assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
         match begun {
             Ok(()) => true,
-            Err(CompactError::Store(StoreError::NoRoom { .. })) => false,
+            Err(CompactError::Store(StoreError::InsufficientSpace { .. })) => false,
             Err(error) => panic!("{error}"),
         }
     };
@@ -362,45 +368,48 @@ async fn it_takes_no_room_from_writers_unless_they_have_none() {
     assert!(begins(GIB));
     assert!(begins(live / 3 * 4 + 4) && !begins(live / 3 * 4 - 4));
     // If writers use up the space meanwhile, the compaction gives way.
-    free(GIB + VOLUME_ROOM_BYTES);
+    free(GIB + VOLUME_HEADROOM_BYTES);
     store.begin_compaction(SMALL).unwrap();
-    free(GIB + FILL_ROOM_LEFT_BYTES);
-    assert!(matches!(to_its_end(&store), Err(CompactError::Store(StoreError::NoRoom { .. }))));
+    free(GIB + FILL_HEADROOM_BYTES);
+    assert!(matches!(
+        run_compaction_steps(&store),
+        Err(CompactError::Store(StoreError::InsufficientSpace { .. }))
+    ));
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
     holds_from(&store, 20).await;
     // It does not give way if there was no space for a new volume, because there may be no writers.
-    free(GIB + VOLUME_ROOM_BYTES - 1);
+    free(GIB + VOLUME_HEADROOM_BYTES - 1);
     store.begin_compaction(SMALL).unwrap();
-    free(GIB + FILL_ROOM_LEFT_BYTES);
-    assert!(matches!(to_its_end(&store), Ok(Next::Over(_))));
+    free(GIB + FILL_HEADROOM_BYTES);
+    assert!(matches!(run_compaction_steps(&store), Ok(Next::Done(_))));
     holds_from(&store, 20).await;
 }
 
 #[tokio::test]
-async fn whichever_write_fails_the_old_file_is_what_it_was() {
+async fn failed_write_leaves_the_old_file_unchanged() {
     for (call, ends_with) in
         [(Call::Write, ".anew.vol"), (Call::Sync, ".anew.vol"), (Call::Publish, ".anew.state")]
     {
         for kind in [ErrorKind::StorageFull, ErrorKind::Other] {
-            let (dir, disk, store) = on_a_faulty_disk(0).await;
+            let (dir, disk, store) = prepared_with_faults(0).await;
             store.begin_compaction(SMALL).unwrap();
             let before = info(&store).incarnation;
             disk.set(Fault { call, ends_with, kind, partial: 5, once: true });
-            let wrong = to_its_end(&store).unwrap_err();
+            let wrong = run_compaction_steps(&store).unwrap_err();
             assert!(matches!(wrong, CompactError::Store(StoreError::Io { .. })), "{call:?}: {wrong:?}");
             assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new(), "{call:?}");
             assert_eq!((info(&store).incarnation, read_only(&store, SMALL)), (before, None));
             assert_eq!(delete(&store, 20..21), 1);
-            is_whole_from(&store, 21).await;
+            assert_intact_from(&store, 21).await;
             compact(&store, SMALL).unwrap();
-            is_whole_from(&store, 21).await;
+            assert_intact_from(&store, 21).await;
         }
     }
 }
 
 #[tokio::test]
-async fn what_is_deleted_just_before_the_files_are_compared_is_no_difference() {
-    let (_dir, disk, store) = on_a_faulty_disk(0).await;
+async fn delete_just_before_comparison_is_not_a_mismatch() {
+    let (_dir, disk, store) = prepared_with_faults(0).await;
     // Make sure that there is a journal to read.
     assert_eq!(delete(&store, 20..21), 1);
     disk.hold(Call::Read, ".tombstones");
@@ -408,45 +417,45 @@ async fn what_is_deleted_just_before_the_files_are_compared_is_no_difference() {
         let compaction = scope.spawn(|| compact(&store, SMALL));
         wait_for(&disk, Call::Read, ".tombstones");
         let deleted = delete(&store, 21..22);
-        disk.let_go();
+        disk.release();
         assert_eq!((deleted, compaction.join().unwrap().map(drop)), (1, Ok(())));
     });
-    is_whole_from(&store, 22).await;
+    assert_intact_from(&store, 22).await;
 }
 
 #[tokio::test]
-async fn wherever_the_change_of_place_fails_both_files_have_everything() {
+async fn failed_switch_loses_no_needle() {
     for others in 0.. {
-        let (_dir, disk, store) = on_a_faulty_disk(0).await;
+        let (_dir, disk, store) = prepared_with_faults(0).await;
         store.begin_compaction(SMALL).unwrap();
-        disk.fail_names_after(others);
-        let ended = to_its_end(&store);
-        if disk.will_fail_names() {
-            assert!(ended.is_ok() && others > 5, "{others} changes of names");
+        disk.fail_directory_op_after(others);
+        let ended = run_compaction_steps(&store);
+        if disk.is_directory_failure_pending() {
+            assert!(ended.is_ok() && others > 5, "{others} directory operations");
             break;
         }
         // The switch was retried or abandoned. Either file is complete and accepts deletes.
-        assert!(!matches!(ended, Err(CompactError::Stranded { .. })), "after {others}: {ended:?}");
+        assert!(!matches!(ended, Err(CompactError::SwitchFailed { .. })), "after {others}: {ended:?}");
         assert_eq!((read_only(&store, SMALL), delete(&store, 20..21)), (None, 1), "after {others}");
-        is_whole_from(&store, 21).await;
+        assert_intact_from(&store, 21).await;
     }
 }
 
 #[tokio::test]
-async fn where_files_can_not_change_places_the_next_start_does_it() {
-    let (dir, disk, store) = on_a_faulty_disk(0).await;
+async fn restart_finishes_a_failed_switch() {
+    let (dir, disk, store) = prepared_with_faults(0).await;
     let old = info(&store).incarnation;
     let fault =
         |ends_with| Fault { call: Call::Publish, ends_with, kind: ErrorKind::Other, partial: 0, once: false };
     store.begin_compaction(SMALL).unwrap();
     disk.set(fault("00000007.vol"));
-    assert!(matches!(to_its_end(&store), Err(CompactError::Stranded { .. })));
+    assert!(matches!(run_compaction_steps(&store), Err(CompactError::SwitchFailed { .. })));
     holds_from(&store, 20).await;
-    assert!(read_only(&store, SMALL).unwrap().contains("next start"));
+    assert!(read_only(&store, SMALL).unwrap().contains("restart the server"));
     // Changes are rejected, because only one of the two files would record them.
     assert!(store.delete(SMALL, vec![(NeedleKey(20), Cookie(1))]).is_err());
     assert!(store.seal(SMALL, Epoch(9)).is_err());
-    assert!(matches!(store.begin_compaction(SMALL), Err(CompactError::InTheWay(SMALL))));
+    assert!(matches!(store.begin_compaction(SMALL), Err(CompactError::RewriteInProgress(SMALL))));
     let refused = store.begin_fill(SMALL, Epoch(9), SizeClass::Small, &[], 0);
     assert!(matches!(refused, Err(StoreError::NotFillable { .. })), "{refused:?}");
     store.close();
@@ -454,12 +463,12 @@ async fn where_files_can_not_change_places_the_next_start_does_it() {
     let store = open(dir.path());
     assert_ne!(info(&store).incarnation, old);
     assert_eq!((read_only(&store, SMALL), delete(&store, 20..21)), (None, 1));
-    is_whole_from(&store, 21).await;
+    assert_intact_from(&store, 21).await;
 }
 
 /// Uses real threads. Live needles are read continuously, and each deleted needle is deleted exactly once.
 #[test]
-fn readers_and_deleters_notice_nothing_of_it() {
+fn concurrent_reads_and_deletes_are_unaffected() {
     const KEYS: u128 = 300;
     const DELETED: u128 = 200;
     let (_dir, store) = fresh();
@@ -469,12 +478,12 @@ fn readers_and_deleters_notice_nothing_of_it() {
             .all(Result::is_ok)
     );
     store.seal(SMALL, SEALED).unwrap();
-    let is_over = AtomicBool::new(false);
+    let is_finished = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let _ends = Ends(&is_over);
+        let _guard = SetOnDrop(&is_finished);
         for _ in 0..2 {
             scope.spawn(|| {
-                while !is_over.load(Ordering::Relaxed) {
+                while !is_finished.load(Ordering::Relaxed) {
                     block_on(async {
                         for key in DELETED..KEYS {
                             holds(&store, SMALL, key, 2000).await;
@@ -501,7 +510,7 @@ fn readers_and_deleters_notice_nothing_of_it() {
 }
 
 #[tokio::test]
-async fn what_stands_behind_a_torn_end_is_kept_when_the_damaged_file_goes() {
+async fn compaction_quarantines_the_tail_of_a_corrupt_file() {
     let (dir, store) = fresh();
     for key in 0..3 {
         put(&store, SMALL, key, 3000).await.unwrap();
@@ -509,16 +518,16 @@ async fn what_stands_behind_a_torn_end_is_kept_when_the_damaged_file_goes() {
     store.append(SMALL, vec![needle(3, 3000), needle(4, 3000), needle(5, 3000)]).await;
     // Corrupt one needle that is known to be synced, and the first of the last batch, which looks like a torn
     // write.
-    spoil(&store, 1, 50);
-    spoil(&store, 3, 50);
+    corrupt(&store, 1, 50);
+    corrupt(&store, 3, 50);
     let (copy, _) = (crash_copy(dir.path()), store.close());
     let store = open(copy.path());
     assert!(read_only(&store, SMALL).is_some() && files_like(copy.path(), ".torn").is_empty());
     store.seal(SMALL, SEALED).unwrap();
     store.begin_compaction(SMALL).unwrap();
-    assert!(matches!(to_its_end(&store).unwrap(), Next::Mend(_)));
-    store.mend_compaction(vec![needle(1, 3000)]).unwrap();
-    assert!(matches!(to_its_end(&store).unwrap(), Next::Over(_)));
+    assert!(matches!(run_compaction_steps(&store).unwrap(), Next::Repair(_)));
+    store.repair_compaction(vec![needle(1, 3000)]).unwrap();
+    assert!(matches!(run_compaction_steps(&store).unwrap(), Next::Done(_)));
     let kept = files_like(copy.path(), ".torn");
     assert!(kept.len() == 1 && std::fs::metadata(&kept[0]).unwrap().len() > 9000, "{kept:?}");
 }

@@ -5,7 +5,7 @@
 
 use std::ops::Deref;
 
-use hay_simulated_disk::{Choices, Death, Failure, SimulatedDisk};
+use hay_simulated_disk::{Choices, CrashKind, Failure, SimulatedDisk};
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;
@@ -60,7 +60,7 @@ fn begin_fill(store: &Process<'_>) -> Result<(), StoreError> {
 
 /// Runs `before` and then `work`, killing the process before each disk change of `work` in turn. `judge` gets
 /// the restarted store and whether `work` succeeded.
-fn killed_everywhere(
+fn crash_at_every_change(
     before: impl Fn(&Process<'_>),
     work: impl Fn(&Process<'_>) -> Result<(), StoreError>,
     judge: impl Fn(&Process<'_>, bool, &str),
@@ -71,24 +71,24 @@ fn killed_everywhere(
         let disk = SimulatedDisk::new(Choices::first());
         let process = Process::start(&disk, &runtime);
         before(&process);
-        disk.die_in(Some((change, Death::Killed)));
+        disk.schedule_crash(Some((change, CrashKind::Killed)));
         let is_done = work(&process).is_ok();
-        let is_alive = !disk.has_died();
-        disk.end(Death::Killed);
+        let is_alive = !disk.has_crashed();
+        disk.crash(CrashKind::Killed);
         drop(process);
         let after = Process::start(&disk, &runtime);
         let when = format!("killed before change {change}");
         assert_eq!(after.broken().len(), 0, "{when}");
         judge(&after, is_done, &when);
         if is_alive {
-            assert!(change > 3, "{change} places at which it was killed");
+            assert!(change > 3, "only {change} crash points");
             return;
         }
     }
 }
 
 /// A setup step: a creation that fails on one disk call, in a process that keeps running.
-fn after_a_failed_try(calls_before: u64) -> impl Fn(&Process<'_>) {
+fn after_failed_attempt(calls_before: u64) -> impl Fn(&Process<'_>) {
     move |process| {
         process.disk.fail_after(calls_before, Failure::Io);
         assert!(create(process).is_err());
@@ -96,10 +96,10 @@ fn after_a_failed_try(calls_before: u64) -> impl Fn(&Process<'_>) {
 }
 
 #[test]
-fn a_replica_knows_of_the_others_wherever_its_making_is_cut_short() {
+fn interrupted_creation_never_loses_the_members() {
     for failed_before in 0..CALLS {
-        killed_everywhere(after_a_failed_try(failed_before), create, |store, is_done, when| {
-            let when = format!("{when}, after a try of which call {failed_before} failed");
+        crash_at_every_change(after_failed_attempt(failed_before), create, |store, is_done, when| {
+            let when = format!("{when}, after an attempt whose call {failed_before} failed");
             match store.state(SMALL) {
                 None => assert!(!is_done, "{when}: gone"),
                 Some(state) => {
@@ -115,10 +115,10 @@ fn a_replica_knows_of_the_others_wherever_its_making_is_cut_short() {
 }
 
 #[test]
-fn a_volume_to_be_filled_vouches_for_nothing_wherever_its_making_is_cut_short() {
+fn interrupted_fill_creation_is_never_authoritative() {
     for failed_before in 0..CALLS {
-        killed_everywhere(after_a_failed_try(failed_before), begin_fill, |store, is_done, when| {
-            let when = format!("{when}, after a creation of which call {failed_before} failed");
+        crash_at_every_change(after_failed_attempt(failed_before), begin_fill, |store, is_done, when| {
+            let when = format!("{when}, after a creation whose call {failed_before} failed");
             if let Some(state) = store.state(SMALL) {
                 assert_eq!(state.members, members(), "{when}");
                 assert!(state.filling || state.epoch == EPOCH, "{when}: {state:?}");
@@ -141,15 +141,15 @@ fn with_a_replica(sealed: bool) -> impl Fn(&Process<'_>) {
         if sealed {
             store.seal(SMALL, EARLIER).unwrap();
             // Finish the seal's disk calls now, so that they are not counted as crash points.
-            wait_until_cut(store, SMALL);
+            wait_until_truncated(store, SMALL);
         }
     }
 }
 
 #[test]
-fn a_replica_never_looks_filled_before_it_is() {
+fn replica_never_looks_filled_early() {
     for sealed in [false, true] {
-        killed_everywhere(with_a_replica(sealed), begin_fill, |store, is_done, when| {
+        crash_at_every_change(with_a_replica(sealed), begin_fill, |store, is_done, when| {
             let state = store.state(SMALL).unwrap();
             let is_filled = state.sealed.is_some() && state.epoch >= FILL && !state.filling;
             assert!(!is_filled, "{when}: {state:?}");
@@ -172,11 +172,11 @@ fn with_a_damaged_replica(store: &Process<'_>) {
 
 /// Rebuilds the volume with all needles except one that no source has.
 fn rebuild(store: &Process<'_>) -> Result<(), StoreError> {
-    let Ok(Begun::Anew) = store.begin_fill(SMALL, FILL, SizeClass::Small, &members(), 0) else {
+    let Ok(FillStart::Rebuilding) = store.begin_fill(SMALL, FILL, SizeClass::Small, &members(), 0) else {
         return Err(StoreError::Closed(SMALL));
     };
-    let lacking = (0..19).filter(|key| !store.has(SMALL, NeedleKey(*key), Cookie(1)));
-    let many: Vec<_> = lacking
+    let missing = (0..19).filter(|key| !store.has(SMALL, NeedleKey(*key), Cookie(1)));
+    let many: Vec<_> = missing
         .map(|key| NewNeedle::new(FILL, NeedleKey(key), Cookie(1), 2, vec![data(key, 100)], None).unwrap())
         .collect();
     if !store.runtime.block_on(store.fill(SMALL, many)).iter().all(Result::is_ok) {
@@ -186,16 +186,16 @@ fn rebuild(store: &Process<'_>) -> Result<(), StoreError> {
 }
 
 #[test]
-fn a_copy_that_is_written_anew_is_the_old_one_or_the_new_one_wherever_it_is_cut_short() {
-    killed_everywhere(with_a_damaged_replica, rebuild, |store, is_done, when| {
+fn interrupted_rebuild_leaves_old_or_new_file() {
+    crash_at_every_change(with_a_damaged_replica, rebuild, |store, is_done, when| {
         let state = store.state(SMALL).unwrap();
         let is_new = state.read_only.is_none();
         assert!(is_new || !is_done, "{when}");
         assert_eq!((is_new, is_new, state.filling), (state.epoch == FILL, state.incomplete, false), "{when}");
         store.holds(0..19);
         assert_eq!((store.count(".anew."), store.count(".replaced-")), (0, usize::from(is_new)), "{when}");
-        let told = store.infos().remove(0).fill_problem;
-        assert_eq!(told.is_some_and(|told| told.contains(".replaced-")), is_new, "{when}");
+        let reported = store.infos().remove(0).fill_problem;
+        assert_eq!(reported.is_some_and(|reported| reported.contains(".replaced-")), is_new, "{when}");
         if is_new {
             assert_eq!(state.sealed, Some(end_of(store, SMALL)), "{when}");
         } else {
@@ -213,7 +213,7 @@ fn with_garbage(store: &Process<'_>) {
 }
 
 #[test]
-fn a_compacted_volume_is_the_old_one_or_the_new_one_wherever_it_is_cut_short() {
+fn interrupted_compaction_leaves_old_or_new_file() {
     let work = |store: &Process<'_>| match compact(store, SMALL) {
         Ok(_) => Ok(()),
         Err(_) => Err(StoreError::Closed(SMALL)),
@@ -225,7 +225,7 @@ fn a_compacted_volume_is_the_old_one_or_the_new_one_wherever_it_is_cut_short() {
                 store.volume(SMALL).unwrap().mark_incomplete().unwrap();
             }
         };
-        killed_everywhere(before, work, |store, is_done, when| {
+        crash_at_every_change(before, work, |store, is_done, when| {
             let state = store.state(SMALL).unwrap();
             let expected = (EARLIER, false, None, incomplete);
             assert_eq!(
@@ -248,13 +248,13 @@ fn a_compacted_volume_is_the_old_one_or_the_new_one_wherever_it_is_cut_short() {
 }
 
 #[test]
-fn an_empty_volume_is_there_or_gone_wherever_its_removal_is_cut_short() {
-    let remove = |store: &Process<'_>| match store.remove_blank(SMALL)? {
+fn interrupted_removal_is_atomic() {
+    let remove = |store: &Process<'_>| match store.remove_empty_volume(SMALL)? {
         true => Ok(()),
         // Truncating or syncing the file failed, so it no longer counts as empty.
         false => Err(StoreError::Closed(SMALL)),
     };
-    killed_everywhere(
+    crash_at_every_change(
         |store| create(store).unwrap(),
         remove,
         |store, is_done, when| {
@@ -262,7 +262,7 @@ fn an_empty_volume_is_there_or_gone_wherever_its_removal_is_cut_short() {
                 assert!(!is_done && state.members == members(), "{when}: {state:?}");
             }
             // The master repeats the command.
-            store.remove_blank(SMALL).unwrap();
+            store.remove_empty_volume(SMALL).unwrap();
             assert!(store.state(SMALL).is_none(), "{when}");
             assert_eq!(store.count("7.vol"), 0, "{when}");
         },

@@ -17,7 +17,7 @@ async fn prepared(volume: VolumeId) -> (tempfile::TempDir, u64, u64) {
 }
 
 #[tokio::test]
-async fn a_file_cut_at_every_byte_of_the_last_batch_keeps_the_rest_and_goes_on() {
+async fn truncated_last_batch_keeps_earlier_needles() {
     for volume in [SMALL, LARGE] {
         let (dir, last, end) = prepared(volume).await;
         let whole = std::fs::read(vol(dir.path(), volume)).unwrap();
@@ -67,7 +67,7 @@ async fn a_file_cut_at_every_byte_of_the_last_batch_keeps_the_rest_and_goes_on()
 }
 
 #[tokio::test]
-async fn flipped_bits_are_found_and_nothing_synced_is_cut() {
+async fn bit_flips_are_detected_and_synced_data_is_kept() {
     let (dir, last, end) = prepared(SMALL).await;
     let path = vol(dir.path(), SMALL);
     let whole = std::fs::read(&path).unwrap();
@@ -109,13 +109,13 @@ async fn flipped_bits_are_found_and_nothing_synced_is_cut() {
         // Delete any on-disk index too. Like a checkpoint, it would keep the records from being replayed.
         files_like(dir.path(), "index.").iter().for_each(|p| std::fs::remove_dir_all(p).unwrap());
         let block = hay_needle::Superblock::decode(&whole).unwrap();
-        std::fs::write(dir.path().join("00000007.state"), super::recover::first_state(&block).encode())
+        std::fs::write(dir.path().join("00000007.state"), super::recover::initial_state(&block).encode())
             .unwrap();
     }
 }
 
 #[tokio::test]
-async fn the_last_batch_of_a_cleanly_closed_or_sealed_volume_is_never_torn() {
+async fn closed_or_sealed_volume_has_no_torn_tail() {
     for sealed in [false, true] {
         let (dir, store) = fresh();
         put(&store, SMALL, 1, 100).await.unwrap();
@@ -140,7 +140,7 @@ async fn the_last_batch_of_a_cleanly_closed_or_sealed_volume_is_never_torn() {
 }
 
 #[tokio::test]
-async fn a_crash_in_the_middle_of_recovery_is_recovered_from() {
+async fn recovery_survives_a_crash() {
     let (dir, last, end) = prepared(LARGE).await;
     let path = vol(dir.path(), LARGE);
     let whole = std::fs::read(&path).unwrap();
@@ -148,13 +148,13 @@ async fn a_crash_in_the_middle_of_recovery_is_recovered_from() {
     // Simulate a crash after the tail was quarantined but before it was truncated.
     std::fs::write(dir.path().join(format!("00000008.torn-{}", end - 72)), b"earlier").unwrap();
     let store = open(dir.path());
-    assert_eq!(files_like(dir.path(), "torn").len(), 2, "what an earlier try kept is not overwritten");
+    assert_eq!(files_like(dir.path(), "torn").len(), 2, "an earlier quarantine file is not overwritten");
     assert!(end_of(&store, LARGE) > last);
     holds(&store, LARGE, 10, 60).await;
 }
 
 #[tokio::test]
-async fn a_checkpoint_of_another_incarnation_is_not_believed() {
+async fn checkpoint_of_another_incarnation_is_ignored() {
     let (dir, store) = fresh();
     put(&store, SMALL, 1, 100).await.unwrap();
     store.close();

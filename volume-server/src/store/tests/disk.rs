@@ -34,7 +34,7 @@ impl DiskFile for UnsyncedFile {
         Ok(())
     }
 
-    fn zero_ahead(&self, from: u64, to: u64) -> io::Result<()> {
+    fn preallocate_zeros(&self, from: u64, to: u64) -> io::Result<()> {
         let zeros = vec![0; to.saturating_sub(from) as usize];
         self.0.write_all_at(&[io::IoSlice::new(&zeros)], from)
     }
@@ -128,13 +128,13 @@ struct Plan {
 pub(crate) struct FaultyDisk(Arc<Mutex<Plan>>, Arc<Condvar>);
 
 impl FaultyDisk {
-    /// Blocks matching calls until `let_go`.
+    /// Blocks matching calls until `release`.
     pub fn hold(&self, call: Call, ends_with: &'static str) {
         self.0.lock().held = Some((call, ends_with));
     }
 
     /// Releases the blocked calls.
-    pub fn let_go(&self) {
+    pub fn release(&self) {
         self.0.lock().held = None;
         self.1.notify_all();
     }
@@ -148,16 +148,16 @@ impl FaultyDisk {
     }
 
     /// Fails one rename, removal or directory sync, after `others` of them succeed.
-    pub fn fail_names_after(&self, others: usize) {
+    pub fn fail_directory_op_after(&self, others: usize) {
         self.0.lock().names_left = Some(others);
     }
 
     /// Whether that failure is still pending.
-    pub fn will_fail_names(&self) -> bool {
+    pub fn is_directory_failure_pending(&self) -> bool {
         self.0.lock().names_left.is_some()
     }
 
-    fn name_change(&self) -> io::Result<()> {
+    fn directory_op(&self) -> io::Result<()> {
         let left = &mut self.0.lock().names_left;
         match *left {
             Some(0) => {
@@ -196,8 +196,8 @@ impl FaultyDisk {
     /// All calls on the matching files except reads, in order.
     pub fn changes(&self, ends_with: &str) -> Vec<Call> {
         let plan = self.0.lock();
-        let of_file = plan.calls.iter().filter(|(_, p)| p.to_str().unwrap().ends_with(ends_with));
-        of_file.map(|(call, _)| *call).filter(|call| *call != Call::Read).collect()
+        let file_calls = plan.calls.iter().filter(|(_, p)| p.to_str().unwrap().ends_with(ends_with));
+        file_calls.map(|(call, _)| *call).filter(|call| *call != Call::Read).collect()
     }
 
     pub fn count(&self, call: Call, ends_with: &str) -> usize {
@@ -214,7 +214,7 @@ impl FaultyDisk {
         std::mem::take(&mut self.0.lock().reads)
     }
 
-    fn meets(&self, call: Call, path: &Path) -> Option<Fault> {
+    fn matching_fault(&self, call: Call, path: &Path) -> Option<Fault> {
         let mut plan = self.0.lock();
         plan.calls.push((call, path.to_owned()));
         let is_held = |plan: &mut Plan| {
@@ -233,7 +233,7 @@ impl FaultyDisk {
     }
 
     fn check(&self, call: Call, path: &Path) -> io::Result<()> {
-        self.meets(call, path).map_or(Ok(()), |fault| Err(fault.kind.into()))
+        self.matching_fault(call, path).map_or(Ok(()), |fault| Err(fault.kind.into()))
     }
 }
 
@@ -261,7 +261,7 @@ impl DiskFile for FaultyFile {
     }
 
     fn write_all_at(&self, parts: &[io::IoSlice<'_>], offset: u64) -> io::Result<()> {
-        if let Some(fault) = self.disk.meets(Call::Write, &self.path) {
+        if let Some(fault) = self.disk.matching_fault(Call::Write, &self.path) {
             let all: Vec<u8> = parts.iter().flat_map(|p| p.iter().copied()).collect();
             let some = &all[..fault.partial.min(all.len())];
             self.inner.write_all_at(&[io::IoSlice::new(some)], offset)?;
@@ -275,9 +275,9 @@ impl DiskFile for FaultyFile {
         self.inner.sync_data()
     }
 
-    fn zero_ahead(&self, from: u64, to: u64) -> io::Result<()> {
+    fn preallocate_zeros(&self, from: u64, to: u64) -> io::Result<()> {
         self.disk.check(Call::ZeroAhead, &self.path)?;
-        self.inner.zero_ahead(from, to)
+        self.inner.preallocate_zeros(from, to)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -310,17 +310,17 @@ impl Disk for FaultyDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.check(Call::Publish, to)?;
-        self.name_change()?;
+        self.directory_op()?;
         UnsyncedDisk.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.name_change()?;
+        self.directory_op()?;
         UnsyncedDisk.remove_file(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.name_change()?;
+        self.directory_op()?;
         UnsyncedDisk.sync_dir(path)
     }
 

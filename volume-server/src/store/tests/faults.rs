@@ -18,7 +18,7 @@ const EVERY_TIME: Fault =
     Fault { call: Call::Write, ends_with: "7.vol", kind: ErrorKind::StorageFull, partial: 0, once: false };
 
 #[tokio::test]
-async fn a_full_disk_refuses_undoes_and_goes_on() {
+async fn full_disk_rejects_the_append_and_recovers() {
     for (volume, ends_with) in [(SMALL, "7.vol"), (LARGE, "8.vol")] {
         for partial in [0, 10, 40, 400, 5000, 100_000] {
             let (dir, disk, store) = faulty();
@@ -49,7 +49,7 @@ async fn a_full_disk_refuses_undoes_and_goes_on() {
 }
 
 #[tokio::test]
-async fn the_reserve_refuses_before_the_disk_is_full_and_lets_go_again() {
+async fn reserve_rejects_appends_until_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::default();
     let config = StoreConfig { reserve_bytes: 1 << 30, ..config(dir.path()) };
@@ -57,7 +57,7 @@ async fn the_reserve_refuses_before_the_disk_is_full_and_lets_go_again() {
     store.create(LARGE, EPOCH, SizeClass::Large).unwrap();
     disk.set_free((1 << 30) + 10_000);
     store.refresh_space();
-    assert!(store.has_room());
+    assert!(store.has_free_space());
     put(&store, LARGE, 1, 5000).await.unwrap();
     // Free space is decremented without querying the disk, so the second append does not fit.
     assert_eq!(put(&store, LARGE, 2, 5000).await, Err(AppendError::StorageFull));
@@ -68,14 +68,14 @@ async fn the_reserve_refuses_before_the_disk_is_full_and_lets_go_again() {
     disk.set_free(1 << 29);
     store.refresh_space();
     assert_eq!(store.may_append(LARGE, EPOCH), Err(AppendError::StorageFull));
-    assert!(!store.has_room());
+    assert!(!store.has_free_space());
     disk.set_free(1 << 31);
     store.refresh_space();
     put(&store, LARGE, 2, 5000).await.unwrap();
 }
 
 #[tokio::test]
-async fn after_a_failed_sync_it_is_read_only_for_good_and_never_synced_again() {
+async fn failed_sync_is_permanent_and_never_retried() {
     let (dir, disk, store) = faulty();
     put(&store, LARGE, 1, 3000).await.unwrap();
     disk.set(Fault {
@@ -95,7 +95,7 @@ async fn after_a_failed_sync_it_is_read_only_for_good_and_never_synced_again() {
     holds(&store, LARGE, 1, 3000).await;
     put(&store, SMALL, 1, 10).await.unwrap();
     store.close();
-    assert_eq!(disk.count(Call::Sync, "8.vol"), syncs, "not synced again, at the end neither");
+    assert_eq!(disk.count(Call::Sync, "8.vol"), syncs, "a failed sync is not retried, even at shutdown");
     drop(store);
     // The volume stays read-only after a restart.
     let store = open(dir.path());
@@ -106,7 +106,7 @@ async fn after_a_failed_sync_it_is_read_only_for_good_and_never_synced_again() {
 }
 
 #[tokio::test]
-async fn a_failed_write_and_a_failed_zeroing_make_it_read_only() {
+async fn failed_write_or_zero_fill_makes_the_volume_read_only() {
     let (_dir, disk, store) = faulty();
     disk.set(Fault { ends_with: "8.vol", kind: ErrorKind::Other, once: true, ..EVERY_TIME });
     assert!(matches!(put(&store, LARGE, 1, 10).await, Err(AppendError::ReadOnly { .. })));
@@ -123,7 +123,7 @@ async fn a_failed_write_and_a_failed_zeroing_make_it_read_only() {
 }
 
 #[tokio::test]
-async fn zeroing_that_meets_a_full_disk_only_stops() {
+async fn full_disk_only_stops_zero_filling() {
     let (dir, disk, store) = faulty();
     disk.set(Fault { call: Call::ZeroAhead, ..EVERY_TIME });
     for key in 0..60 {
@@ -142,7 +142,7 @@ async fn zeroing_that_meets_a_full_disk_only_stops() {
 }
 
 #[tokio::test]
-async fn an_undo_that_fails_makes_it_read_only() {
+async fn failed_undo_makes_the_volume_read_only() {
     let (_dir, disk, store) = faulty();
     put(&store, LARGE, 1, 10).await.unwrap();
     disk.set(Fault { ends_with: "8.vol", partial: 20, ..EVERY_TIME });
@@ -151,7 +151,7 @@ async fn an_undo_that_fails_makes_it_read_only() {
 }
 
 #[tokio::test]
-async fn an_epoch_that_cannot_be_persisted_admits_nothing() {
+async fn append_fails_if_its_epoch_cannot_be_persisted() {
     let (dir, disk, store) = faulty();
     disk.set(Fault { call: Call::Publish, ends_with: "8.state", kind: ErrorKind::Other, ..EVERY_TIME });
     let higher = NewNeedle::new(Epoch(8), NeedleKey(1), Cookie(1), 2, vec![data(1, 10)], None).unwrap();
@@ -163,7 +163,7 @@ async fn an_epoch_that_cannot_be_persisted_admits_nothing() {
 }
 
 #[tokio::test]
-async fn a_checkpoint_that_fails_costs_nothing_but_time() {
+async fn failed_checkpoint_loses_nothing() {
     let (dir, disk, store) = faulty();
     disk.set(Fault { call: Call::Publish, ends_with: ".checkpoint", kind: ErrorKind::Other, ..EVERY_TIME });
     for key in 0..20 {
@@ -179,7 +179,7 @@ async fn a_checkpoint_that_fails_costs_nothing_but_time() {
 }
 
 #[tokio::test]
-async fn what_a_killed_process_wrote_is_written_again_and_synced_before_it_is_relied_on() {
+async fn recovery_rewrites_and_syncs_unsynced_records() {
     for torn in [false, true] {
         let (dir, _disk, store) = faulty();
         for key in 0..5 {
@@ -218,7 +218,7 @@ async fn what_a_killed_process_wrote_is_written_again_and_synced_before_it_is_re
 }
 
 #[tokio::test]
-async fn a_recovery_that_meets_a_failing_disk_stops_that_volume_alone_and_is_not_forgotten() {
+async fn recovery_failure_is_persisted_and_limited_to_its_volume() {
     for torn in [false, true] {
         for call in [Call::Sync, Call::Write, Call::SetLen] {
             let (dir, _disk, store) = faulty();
@@ -248,7 +248,7 @@ async fn a_recovery_that_meets_a_failing_disk_stops_that_volume_alone_and_is_not
 }
 
 #[tokio::test]
-async fn a_recovery_that_finds_no_room_waits_for_the_next_start() {
+async fn recovery_without_space_retries_at_next_start() {
     let (dir, _disk, store) = faulty();
     put(&store, LARGE, 1, 3000).await.unwrap();
     put(&store, LARGE, 2, 3000).await.unwrap();
@@ -263,14 +263,14 @@ async fn a_recovery_that_finds_no_room_waits_for_the_next_start() {
     store.close();
     drop(store);
     let store = open(copy.path());
-    assert_eq!(read_only(&store, LARGE), None, "nothing is wrong with it");
+    assert_eq!(read_only(&store, LARGE), None, "the volume is healthy");
     holds(&store, LARGE, 1, 3000).await;
     put(&store, LARGE, 3, 10).await.unwrap();
     assert_eq!(files_like(copy.path(), "torn").len(), 1);
 }
 
 #[tokio::test]
-async fn a_file_that_cannot_be_read_stops_no_other_volume() {
+async fn unreadable_file_does_not_affect_other_volumes() {
     let (dir, _disk, store) = faulty();
     for key in 0..5 {
         put(&store, SMALL, key, 100).await.unwrap();
@@ -300,7 +300,7 @@ async fn a_file_that_cannot_be_read_stops_no_other_volume() {
 }
 
 #[tokio::test]
-async fn a_creation_that_is_repeated_and_cut_short_anywhere_can_be_repeated_again() {
+async fn interrupted_creation_can_always_be_repeated() {
     let (dir, disk, store) = faulty();
     let new = VolumeId(9);
     disk.set(Fault {
@@ -331,7 +331,7 @@ async fn a_creation_that_is_repeated_and_cut_short_anywhere_can_be_repeated_agai
 }
 
 #[tokio::test]
-async fn durability_async_syncs_though_appends_never_pause() {
+async fn async_durability_syncs_under_continuous_appends() {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::default();
     let clock = hay_common::clock::ManualClock::at(0);
@@ -356,7 +356,7 @@ pub(super) fn wait_for(disk: &FaultyDisk, call: Call, ends_with: &str) {
 }
 
 #[tokio::test]
-async fn a_seal_is_answered_before_the_file_is_cut_and_nobody_writes_to_it_until_then() {
+async fn seal_replies_before_truncation_and_blocks_writes_until_then() {
     let (dir, disk, store) = faulty();
     for key in 0..10 {
         put(&store, SMALL, key, 1000).await.unwrap();
@@ -373,7 +373,7 @@ async fn a_seal_is_answered_before_the_file_is_cut_and_nobody_writes_to_it_until
     });
     // Long enough for a fill that wrongly does not wait for the truncation.
     std::thread::sleep(std::time::Duration::from_millis(100));
-    disk.let_go();
+    disk.release();
     assert_eq!(filling.join().unwrap(), [Ok(())]);
     store.finish_fill(SMALL, Epoch(5), false).unwrap();
     store.close();
@@ -386,7 +386,7 @@ async fn a_seal_is_answered_before_the_file_is_cut_and_nobody_writes_to_it_until
 }
 
 #[tokio::test]
-async fn a_seal_that_a_disk_can_not_persist_is_seen_by_the_masters() {
+async fn unpersisted_seal_is_reported() {
     let (_dir, disk, store) = faulty();
     put(&store, SMALL, 1, 10).await.unwrap();
     disk.set(Fault { call: Call::Publish, ends_with: "7.state", kind: ErrorKind::Other, ..EVERY_TIME });
@@ -399,14 +399,14 @@ async fn a_seal_that_a_disk_can_not_persist_is_seen_by_the_masters() {
 }
 
 #[tokio::test]
-async fn a_copy_written_anew_whose_sync_failed_does_not_take_the_old_ones_place() {
+async fn rebuild_with_failed_sync_does_not_replace_the_old_file() {
     let (dir, disk, store) = faulty();
     put(&store, SMALL, 1, 3000).await.unwrap();
     store.seal(SMALL, EPOCH).unwrap();
     store.volume(SMALL).unwrap().fail("a sync failed");
     let later = Epoch(EPOCH.0 + 1);
     let begun = store.begin_fill(SMALL, later, SizeClass::Small, &[], 0).unwrap();
-    assert_eq!(begun, Begun::Anew);
+    assert_eq!(begun, FillStart::Rebuilding);
     let copy = NewNeedle::new(later, NeedleKey(1), Cookie(1), 2, vec![data(1, 3000)], None).unwrap();
     assert_eq!(store.fill(SMALL, vec![copy]).await, [Ok(())]);
     disk.set(Fault { call: Call::Sync, ends_with: "anew.vol", kind: ErrorKind::Other, ..EVERY_TIME });

@@ -20,20 +20,20 @@ async fn sealed() -> (tempfile::TempDir, Store) {
         put(&store, SMALL, key, 100).await.unwrap();
     }
     store.seal(SMALL, EPOCH).unwrap();
-    wait_until_cut(&store, SMALL);
+    wait_until_truncated(&store, SMALL);
     (dir, store)
 }
 
-fn begin(store: &Store, id: VolumeId, class: SizeClass) -> Result<Begun, StoreError> {
+fn begin(store: &Store, id: VolumeId, class: SizeClass) -> Result<FillStart, StoreError> {
     store.begin_fill(id, FILL, class, &[NodeId::from_random(1)], 0)
 }
 
 type Before = fn(&Store, Epoch);
 
 #[tokio::test]
-async fn a_fill_that_is_not_for_this_copy_changes_nothing() {
+async fn mismatched_fill_changes_nothing() {
     let later = Epoch(FILL.0 + 1);
-    let seen = |result: Result<Begun, StoreError>| match result {
+    let seen = |result: Result<FillStart, StoreError>| match result {
         Err(StoreError::NotFillable { reason, .. }) => reason,
         other => format!("{other:?}"),
     };
@@ -44,37 +44,37 @@ async fn a_fill_that_is_not_for_this_copy_changes_nothing() {
             SizeClass::Small,
             "Ok(Done)",
         ),
-        ("of another class", |_, _| (), SizeClass::Large, "Err(ClassDiffers(VolumeId(7)))"),
+        ("of another class", |_, _| (), SizeClass::Large, "Err(ClassMismatch(VolumeId(7)))"),
         (
             "being filled in a later epoch",
             |store, later| {
                 store.begin_fill(SMALL, later, SizeClass::Small, &[], 0).unwrap();
             },
             SizeClass::Small,
-            "it has seen epoch 8, the fill is of 7",
+            "the volume is at epoch 8, but the copy was requested in epoch 7",
         ),
         (
-            "not to be written to, of a later epoch",
+            "read-only, later epoch",
             |store, later| {
                 store.seal(SMALL, later).unwrap();
                 store.volume(SMALL).unwrap().fail("a sync failed");
             },
             SizeClass::Small,
-            "it has seen epoch 8, the fill is of 7",
+            "the volume is at epoch 8, but the copy was requested in epoch 7",
         ),
     ];
-    for (what, before, class, answer) in cases {
+    for (label, before, class, answer) in cases {
         let (dir, store) = sealed().await;
         before(&store, later);
         let state = store.state(SMALL).unwrap();
-        assert_eq!(seen(begin(&store, SMALL, class)), answer, "{what}");
-        assert_eq!(store.state(SMALL).unwrap(), state, "{what}");
-        assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new(), "{what}");
+        assert_eq!(seen(begin(&store, SMALL, class)), answer, "{label}");
+        assert_eq!(store.state(SMALL).unwrap(), state, "{label}");
+        assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new(), "{label}");
     }
 }
 
 #[tokio::test]
-async fn a_copy_is_completed_only_where_there_is_room_for_what_it_lacks() {
+async fn fill_requires_space_for_the_missing_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::default();
     disk.set_free(1 << 40);
@@ -83,21 +83,21 @@ async fn a_copy_is_completed_only_where_there_is_room_for_what_it_lacks() {
     store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
     put(&store, SMALL, 1, 3000).await.unwrap();
     store.seal(SMALL, EPOCH).unwrap();
-    wait_until_cut(&store, SMALL);
+    wait_until_truncated(&store, SMALL);
     let held = end_of(&store, SMALL);
-    for (free, lacking, fits) in [
-        (FILL_ROOM_LEFT_BYTES + 19_999, 20_000, false),
-        (FILL_ROOM_LEFT_BYTES + 20_000, 20_000, true),
+    for (free, needed, fits) in [
+        (FILL_HEADROOM_BYTES + 19_999, 20_000, false),
+        (FILL_HEADROOM_BYTES + 20_000, 20_000, true),
         // A fill with nothing to copy needs no free space.
         (0, 0, true),
     ] {
         disk.set_free(GIB + free);
         store.refresh_space();
         let before = store.state(SMALL).unwrap();
-        match store.begin_fill(SMALL, FILL, SizeClass::Small, &[], held + lacking) {
-            Ok(begun) => assert!(fits && begun == Begun::Filling, "{free} bytes, {lacking} lacking"),
-            Err(StoreError::NoRoom { lacking: told, .. }) => {
-                assert!(!fits && told == lacking, "{free} bytes, {lacking} lacking: {told}");
+        match store.begin_fill(SMALL, FILL, SizeClass::Small, &[], held + needed) {
+            Ok(begun) => assert!(fits && begun == FillStart::Filling, "{free} bytes free, {needed} needed"),
+            Err(StoreError::InsufficientSpace { needed: reported, .. }) => {
+                assert!(!fits && reported == needed, "{free} bytes free, {needed} needed: {reported}");
                 assert_eq!(store.state(SMALL).unwrap(), before);
             }
             Err(error) => panic!("{error}"),
@@ -106,9 +106,9 @@ async fn a_copy_is_completed_only_where_there_is_room_for_what_it_lacks() {
 }
 
 #[tokio::test]
-async fn of_a_volume_that_can_not_be_opened_no_fill_is_given_up_and_nothing_deleted() {
+async fn unopenable_volume_rejects_fill_cancellation_and_deletes() {
     let (dir, store) = sealed().await;
-    assert_eq!(begin(&store, SMALL, SizeClass::Small).unwrap(), Begun::Filling);
+    assert_eq!(begin(&store, SMALL, SizeClass::Small).unwrap(), FillStart::Filling);
     store.close();
     drop(store);
     let disk = FaultyDisk::default();
@@ -116,7 +116,7 @@ async fn of_a_volume_that_can_not_be_opened_no_fill_is_given_up_and_nothing_dele
     let store = try_open(config(dir.path()), Arc::new(disk)).unwrap();
     assert_eq!(store.broken().len(), 2);
     let refused = store.abort_fill(SMALL);
-    assert!(matches!(refused, Err(StoreError::NotGivenUp { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(StoreError::NotCancelled { .. })), "{refused:?}");
     store.abort_fill(LARGE).unwrap();
     let refused = store.delete(SMALL, vec![name(1)]);
     assert!(matches!(refused, Err(DeleteError::Broken { .. })), "{refused:?}");
@@ -132,7 +132,7 @@ async fn of_a_volume_that_can_not_be_opened_no_fill_is_given_up_and_nothing_dele
 }
 
 #[tokio::test]
-async fn a_delete_calls_nothing_absent_that_may_be_lost() {
+async fn delete_does_not_report_possibly_lost_needles_as_absent() {
     for is_sealed in [false, true] {
         let (_dir, store) = fresh();
         for key in 0..4 {
@@ -142,7 +142,7 @@ async fn a_delete_calls_nothing_absent_that_may_be_lost() {
             store.seal(SMALL, EPOCH).unwrap();
         }
         let delete = |keys: &[u128]| store.delete(SMALL, keys.iter().map(|key| name(*key)).collect());
-        assert_eq!(delete(&[0, 9]).unwrap(), 1, "it knows all that it ever held");
+        assert_eq!(delete(&[0, 9]).unwrap(), 1, "the volume is complete");
         store.volume(SMALL).unwrap().mark_incomplete().unwrap();
         for (keys, found) in [(&[1, 9][..], 1), (&[9][..], 0)] {
             let lost = delete(keys);
@@ -159,9 +159,9 @@ async fn a_delete_calls_nothing_absent_that_may_be_lost() {
 
 /// The journal holds two batches, each a 32-byte header and a 32-byte tombstone.
 #[tokio::test]
-async fn a_volume_whose_tombstones_are_damaged_says_so() {
+async fn corrupt_tombstones_are_reported() {
     // Corruption in the last batch is indistinguishable from a torn write.
-    for (flipped, back, is_told) in [(40, 0, true), (100, 1, false)] {
+    for (flipped, back, is_reported) in [(40, 0, true), (100, 1, false)] {
         let (dir, store) = sealed().await;
         for key in 0..2 {
             assert_eq!(store.delete(SMALL, vec![name(key)]).unwrap(), 1);
@@ -176,7 +176,7 @@ async fn a_volume_whose_tombstones_are_damaged_says_so() {
         for _ in 0..2 {
             let store = open(dir.path());
             let reason = read_only(&store, SMALL);
-            assert_eq!(reason.is_some(), is_told, "byte {flipped}: {reason:?}");
+            assert_eq!(reason.is_some(), is_reported, "byte {flipped}: {reason:?}");
             assert!(reason.is_none_or(|reason| reason.contains("journal of its deletions")));
             holds(&store, SMALL, back, 100).await;
             assert!(matches!(
@@ -189,12 +189,12 @@ async fn a_volume_whose_tombstones_are_damaged_says_so() {
 }
 
 #[tokio::test]
-async fn members_are_those_of_the_latest_order() {
+async fn members_come_from_the_latest_command() {
     let (_dir, store) = fresh();
     let members = |n: u128| vec![NodeId::from_random(n), NodeId::from_random(n + 1)];
     let id = VolumeId(9);
-    for (epoch, told, known) in [(5, 1, 1), (4, 2, 1), (5, 3, 3), (6, 4, 4)] {
-        store.create_replica(id, Epoch(epoch), SizeClass::Small, &members(told)).unwrap();
+    for (epoch, reported, known) in [(5, 1, 1), (4, 2, 1), (5, 3, 3), (6, 4, 4)] {
+        store.create_replica(id, Epoch(epoch), SizeClass::Small, &members(reported)).unwrap();
         let state = store.state(id).unwrap();
         assert_eq!((state.epoch, &state.members), (Epoch(epoch.max(5)), &members(known)), "epoch {epoch}");
     }

@@ -11,7 +11,7 @@ use hay_common::model::VolumeState;
 
 use super::*;
 
-const MADE_MS: u64 = 1_700_000_000_000;
+const CREATED_MS: u64 = 1_700_000_000_000;
 /// The fixture that `write` reproduces.
 const NEWEST: &str = "volumes-2";
 
@@ -30,7 +30,7 @@ const DELETED: &[(VolumeId, u128, usize)] = &[(SMALL, 2, 8), (LARGE, 7, 100)];
 
 async fn write(dir: &Path) {
     let config = StoreConfig { zero_ahead_bytes: 256, ..config(dir) };
-    let clock = ManualClock::at(MADE_MS);
+    let clock = ManualClock::at(CREATED_MS);
     let store = Store::open(config, RealDisk::shared(), clock.clone(), SeededRandom::shared(2)).unwrap();
     let replicas = [store.node(), NodeId::from_random(77)];
     store.create_replica(SMALL, EPOCH, SizeClass::Small, &replicas).unwrap();
@@ -41,19 +41,19 @@ async fn write(dir: &Path) {
         clock.advance(std::time::Duration::from_secs(60));
     }
     store.seal(SMALL, Epoch(4)).unwrap();
-    wait_until_cut(&store, SMALL);
+    wait_until_truncated(&store, SMALL);
     for (volume, key, _) in DELETED {
         assert_eq!(store.delete(*volume, vec![(NeedleKey(*key), Cookie(1))]).unwrap(), 1);
     }
     let mut pass = store.scrub(SMALL, true).unwrap();
-    while !pass.step().unwrap().is_over {}
+    while !pass.step().unwrap().is_finished {}
     store.close();
 }
 
 async fn read(dir: &Path) {
     let store = open(dir);
     let info = store.infos().remove(0);
-    assert_eq!((info.made_ms, info.scrubbed_ms), (MADE_MS, MADE_MS + 8 * 60_000));
+    assert_eq!((info.created_ms, info.scrubbed_ms), (CREATED_MS, CREATED_MS + 8 * 60_000));
     let states: Vec<_> =
         store.infos().into_iter().map(|info| (info.id, info.epoch, info.state, info.read_only)).collect();
     let expected = [
@@ -103,7 +103,7 @@ async fn every_released_format_is_read() {
 }
 
 #[tokio::test]
-async fn what_is_written_now_is_the_newest_format_to_the_byte() {
+async fn output_matches_the_newest_fixture() {
     let temporary = tempfile::tempdir().unwrap();
     let kept = std::env::var_os("HAY_FIXTURE").map(PathBuf::from);
     let dir = kept.as_deref().unwrap_or(temporary.path());
@@ -113,7 +113,7 @@ async fn what_is_written_now_is_the_newest_format_to_the_byte() {
     for (name, bytes) in now {
         assert!(
             bytes == then[&name],
-            "{} is written otherwise than before: a new format needs a new version",
+            "{} differs from the fixture; a format change needs a new version",
             name.display()
         );
     }

@@ -6,7 +6,7 @@ use std::process::Command;
 use hay_common::process::anonymous_bytes;
 use hay_kv::{Batch, Engine, LevelDb, RocksDb};
 
-use super::checks::{check, repair, wrong};
+use super::checks::{check, errors, repair};
 use super::*;
 use crate::limits::INDEX_CHANGES_MAX;
 
@@ -42,36 +42,36 @@ fn run(mode: IndexMode, tests: &[&str], settings: &[(&str, &str)]) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(tests).env(INDEX, name(mode)).envs(settings.iter().copied());
     let ended = command.output().unwrap();
-    let said = String::from_utf8_lossy(&ended.stdout);
-    assert!(ended.status.success(), "{said}\n{}", String::from_utf8_lossy(&ended.stderr));
-    assert!(!said.contains(" 0 passed"), "{said}");
+    let output = String::from_utf8_lossy(&ended.stdout);
+    assert!(ended.status.success(), "{output}\n{}", String::from_utf8_lossy(&ended.stderr));
+    assert!(!output.contains(" 0 passed"), "{output}");
 }
 
 #[test]
-fn the_store_is_the_same_with_its_index_in_rocksdb() {
-    is_the_same(IndexMode::RocksDb);
+fn store_tests_pass_with_rocksdb_index() {
+    run_store_tests(IndexMode::RocksDb);
 }
 
 #[test]
-fn the_store_is_the_same_with_its_index_in_leveldb() {
-    is_the_same(IndexMode::LevelDb);
+fn store_tests_pass_with_leveldb_index() {
+    run_store_tests(IndexMode::LevelDb);
 }
 
-fn is_the_same(mode: IndexMode) {
+fn run_store_tests(mode: IndexMode) {
     let modules =
-        ["plain", "compactions", "rebuilds", "scrubs", "fills", "crashes", "model", "elsewhere", "killed"];
+        ["basic", "compactions", "rebuilds", "scrubs", "fills", "crashes", "model", "known_bugs", "killed"];
     let modules = modules.map(|module| format!("store::tests::{module}::"));
     let mut tests: Vec<_> = modules.iter().map(String::as_str).collect();
     // Skip tests that inspect checkpoint files, or that restart once per byte, which is slow when each
     // startup opens a database.
     for other in [
-        "a_clean_end_leaves_a_checkpoint",
-        "checkpoints_are_written_while",
-        "a_checkpoint_of_another_incarnation",
-        "the_last_batch_of_a_cleanly_closed",
+        "clean_shutdown_writes_a_checkpoint",
+        "checkpoints_are_written_during",
+        "checkpoint_of_another_incarnation",
+        "closed_or_sealed_volume_has_no",
         "files_of_a_newer_format",
-        "files_of_two_writings",
-        "a_file_cut_at_every_byte",
+        "files_of_different_incarnations",
+        "truncated_last_batch",
         // This test covers the index types itself.
         "killed::points",
     ] {
@@ -93,7 +93,7 @@ async fn written(store: &Store) {
     fill(store, 0..NEEDLES).await;
     delete(store, 0..10);
     store.seal(SMALL, EPOCH).unwrap();
-    wait_until_cut(store, SMALL);
+    wait_until_truncated(store, SMALL);
     delete(store, 10..20);
 }
 
@@ -103,7 +103,7 @@ fn delete(store: &Store, keys: std::ops::Range<u128>) {
     assert_eq!(store.delete(SMALL, names).unwrap(), count);
 }
 
-async fn is_whole(store: &Store) {
+async fn assert_intact(store: &Store) {
     for key in 0..20 {
         let absent = store.read(SMALL, NeedleKey(key), Cookie(1)).await;
         assert!(matches!(absent, Err(ReadError::Absent(_))), "{key}: {absent:?}");
@@ -116,7 +116,7 @@ async fn is_whole(store: &Store) {
 }
 
 #[tokio::test]
-async fn an_index_is_taken_over_when_the_server_has_another_kind() {
+async fn index_is_converted_when_its_mode_changes() {
     let dir = tempfile::tempdir().unwrap();
     let store = with(IndexMode::Memory, dir.path());
     written(&store).await;
@@ -129,7 +129,7 @@ async fn an_index_is_taken_over_when_the_server_has_another_kind() {
     use IndexMode::{LevelDb, Memory, RocksDb};
     for mode in [RocksDb, Memory, LevelDb, Memory, RocksDb, LevelDb, RocksDb] {
         let store = with(mode, dir.path());
-        is_whole(&store).await;
+        assert_intact(&store).await;
         store.close();
         drop(store);
         let there: Vec<_> = ON_DISK.into_iter().filter(|mode| index(dir.path(), *mode).exists()).collect();
@@ -139,13 +139,13 @@ async fn an_index_is_taken_over_when_the_server_has_another_kind() {
 }
 
 #[tokio::test]
-async fn a_missing_older_or_foreign_index_is_brought_up_to_the_volume() {
+async fn missing_stale_or_foreign_index_is_updated() {
     for mode in ON_DISK {
-        brings_up(mode).await;
+        check_index_update(mode).await;
     }
 }
 
-async fn brings_up(mode: IndexMode) {
+async fn check_index_update(mode: IndexMode) {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let store = with(mode, dir.path());
     store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
@@ -168,18 +168,18 @@ async fn brings_up(mode: IndexMode) {
             copy_dir(&index(found, mode), &rows);
         }
         let store = with(mode, left.path());
-        is_whole(&store).await;
+        assert_intact(&store).await;
     }
 }
 
 #[tokio::test]
-async fn damage_costs_no_needle_and_is_gone_after_the_next_start() {
+async fn index_corruption_loses_no_needle_and_is_repaired_at_restart() {
     for mode in ON_DISK {
-        outlives_damage(mode).await;
+        check_index_corruption(mode).await;
     }
 }
 
-async fn outlives_damage(mode: IndexMode) {
+async fn check_index_corruption(mode: IndexMode) {
     let dir = tempfile::tempdir().unwrap();
     let store = with(mode, dir.path());
     written(&store).await;
@@ -187,7 +187,7 @@ async fn outlives_damage(mode: IndexMode) {
     drop(store);
     // Reopening turns the database's log into a table.
     drop(with(mode, dir.path()));
-    let mut met = 0;
+    let mut errors_seen = 0;
     for name in RealDisk.read_dir(&index(dir.path(), mode)).unwrap() {
         let len = std::fs::metadata(index(dir.path(), mode).join(&name)).unwrap().len() as usize;
         if name.to_str().unwrap().starts_with("LO") {
@@ -204,15 +204,15 @@ async fn outlives_damage(mode: IndexMode) {
             for key in (20..NEEDLES).step_by(3) {
                 match store.read(SMALL, NeedleKey(key), Cookie(1)).await {
                     Ok(found) => assert!(found.data == data(key, 20)),
-                    Err(ReadError::Io { .. } | ReadError::Broken { .. }) => met += 1,
+                    Err(ReadError::Io { .. } | ReadError::Broken { .. }) => errors_seen += 1,
                     Err(error) => panic!("{name:?} at {at}, needle {key}: {error}"),
                 }
             }
             drop(store);
-            is_whole(&with(mode, left.path())).await;
+            assert_intact(&with(mode, left.path())).await;
         }
     }
-    assert!(met > 0);
+    assert!(errors_seen > 0);
 }
 
 /// Checks the needle count and a sample of the needles.
@@ -224,13 +224,13 @@ async fn has_all(store: &Store, keys: std::ops::Range<u128>) {
 }
 
 #[tokio::test]
-async fn what_memory_is_not_to_hold_at_once_goes_into_rows_in_parts() {
+async fn large_index_is_written_in_batches() {
     for mode in ON_DISK {
-        goes_in_parts(mode).await;
+        check_batched_writes(mode).await;
     }
 }
 
-async fn goes_in_parts(mode: IndexMode) {
+async fn check_batched_writes(mode: IndexMode) {
     const MANY: u128 = 3 * INDEX_CHANGES_MAX as u128;
     let dir = tempfile::tempdir().unwrap();
     let store = with(IndexMode::Memory, dir.path());
@@ -253,7 +253,7 @@ async fn goes_in_parts(mode: IndexMode) {
     has_all(&store, 0..2 * MANY).await;
 
     store.seal(SMALL, EPOCH).unwrap();
-    wait_until_cut(&store, SMALL);
+    wait_until_truncated(&store, SMALL);
     delete(&store, 0..MANY);
     assert!(compact(&store, SMALL).unwrap() > 0);
     has_all(&store, MANY..2 * MANY).await;
@@ -263,20 +263,20 @@ async fn goes_in_parts(mode: IndexMode) {
 }
 
 #[tokio::test]
-async fn a_check_finds_what_rows_lack_and_has_them_made_again() {
+async fn fsck_finds_and_rebuilds_missing_rows() {
     for mode in ON_DISK {
-        is_checked(mode).await;
+        check_fsck(mode).await;
     }
 }
 
-async fn is_checked(mode: IndexMode) {
+async fn check_fsck(mode: IndexMode) {
     let dir = tempfile::tempdir().unwrap();
     let store = with(mode, dir.path());
     written(&store).await;
     store.close();
     drop(store);
     let report = check(dir.path());
-    assert_eq!((report.volumes[0].needles, wrong(&report).len()), (NEEDLES as u64 - 20, 0), "{report:?}");
+    assert_eq!((report.volumes[0].needles, errors(&report).len()), (NEEDLES as u64 - 20, 0), "{report:?}");
 
     let engine = engine(dir.path(), mode);
     let (key, _) = engine.scan(&[], &[0xff; 32], 100).unwrap().pop().unwrap();
@@ -284,15 +284,15 @@ async fn is_checked(mode: IndexMode) {
     batch.delete(key);
     engine.write(batch, true).unwrap();
     drop(engine);
-    assert_eq!(wrong(&check(dir.path())).len(), 1);
-    assert!(wrong(&repair(dir.path())).iter().all(|finding| finding.cured));
-    assert_eq!(wrong(&check(dir.path())), Vec::<&check::Finding>::new());
-    is_whole(&with(mode, dir.path())).await;
+    assert_eq!(errors(&check(dir.path())).len(), 1);
+    assert!(errors(&repair(dir.path())).iter().all(|finding| finding.fixed));
+    assert_eq!(errors(&check(dir.path())), Vec::<&check::Finding>::new());
+    assert_intact(&with(mode, dir.path())).await;
 }
 
 /// Runs alone in a child process of `many_needles_take_little_memory`.
 #[tokio::test]
-async fn what_needles_take() {
+async fn measure_index_memory() {
     let Ok(count) = std::env::var("HAY_NEEDLES_ALONE") else { return };
     let count: u128 = count.parse().unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -309,14 +309,14 @@ async fn what_needles_take() {
         holds(&store, SMALL, key, 20).await;
     }
     let grown = most.max(anonymous_bytes().unwrap()).saturating_sub(before);
-    println!("{count} needles: {} KiB more, {:?}", grown >> 10, store.figures());
+    println!("{count} needles: {} KiB more, {:?}", grown >> 10, store.stats());
     assert!(grown < 32 << 20, "{count} needles take {grown} bytes");
 }
 
 #[test]
 fn many_needles_take_little_memory() {
     let count = std::env::var("HAY_NEEDLES").unwrap_or_else(|_| "300000".to_owned());
-    let test = "store::tests::index_modes::what_needles_take";
+    let test = "store::tests::index_modes::measure_index_memory";
     // Use the same allocator settings as `hay`.
     for mode in ON_DISK {
         run(

@@ -1,19 +1,19 @@
 //! Tests of the store on real files, on copies that simulate a crash, and on a failing disk.
 
+mod basic;
 mod checks;
 mod compactions;
 mod crash_points;
 mod crashes;
 pub(crate) mod disk;
-mod elsewhere;
 mod faults;
 mod fills;
 mod fixtures;
 mod index_modes;
 mod killed;
-pub(crate) mod largest;
+mod known_bugs;
+pub(crate) mod max_size;
 mod model;
-mod plain;
 mod rebuilds;
 mod scrubs;
 mod simulated;
@@ -27,7 +27,7 @@ use hay_common::clock::SystemClock;
 use hay_common::disk::{Disk, RealDisk, SharedDisk};
 use hay_common::ids::ClusterId;
 use hay_common::random::SeededRandom;
-use hay_needle::{Checkpoint, Entries, Index};
+use hay_needle::{Checkpoint, Index, IndexWriter};
 
 use disk::UnsyncedDisk;
 
@@ -36,7 +36,7 @@ use super::*;
 pub(crate) const SMALL: VolumeId = VolumeId(7);
 pub(crate) const LARGE: VolumeId = VolumeId(8);
 /// The free space that a running fill leaves for writers.
-const FILL_ROOM_LEFT_BYTES: u64 = hay_common::limits::VOLUME_ROOM_BYTES / 2;
+const FILL_HEADROOM_BYTES: u64 = hay_common::limits::VOLUME_HEADROOM_BYTES / 2;
 pub(crate) const EPOCH: Epoch = Epoch(3);
 
 pub(crate) fn cluster() -> ClusterId {
@@ -142,21 +142,21 @@ pub(crate) fn files_like(dir: &Path, part: &str) -> Vec<PathBuf> {
 pub(crate) type SharedStore = Arc<Store>;
 
 /// Waits for the truncation after a seal, which is acknowledged earlier.
-pub(crate) fn wait_until_cut(store: &Store, volume: VolumeId) {
+pub(crate) fn wait_until_truncated(store: &Store, volume: VolumeId) {
     drop(store.volume(volume).unwrap().sealing.lock());
 }
 
 /// Sets a stop flag for other threads on drop, even during a panic.
-pub(crate) struct Ends<'a>(pub &'a AtomicBool);
+pub(crate) struct SetOnDrop<'a>(pub &'a AtomicBool);
 
-impl Drop for Ends<'_> {
+impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
 /// Runs the current compaction until it finishes or needs another replica.
-pub(crate) fn to_its_end(store: &Store) -> Result<Next, CompactError> {
+pub(crate) fn run_compaction_steps(store: &Store) -> Result<Next, CompactError> {
     loop {
         match store.compact()?.next {
             Next::Step => {}
@@ -167,8 +167,8 @@ pub(crate) fn to_its_end(store: &Store) -> Result<Next, CompactError> {
 
 /// Finishes the current compaction without other replicas. Returns the bytes freed, or an error message.
 pub(crate) fn finish_compaction(store: &Store) -> Result<u64, String> {
-    match to_its_end(store).map_err(|error| error.in_words())? {
-        Next::Over(freed) => Ok(freed),
+    match run_compaction_steps(store).map_err(|error| error.full_message())? {
+        Next::Done(freed) => Ok(freed),
         next => {
             store.abort_compaction();
             Err(format!("{next:?}"))
@@ -178,7 +178,7 @@ pub(crate) fn finish_compaction(store: &Store) -> Result<u64, String> {
 
 /// Runs a whole compaction.
 pub(crate) fn compact(store: &Store, volume: VolumeId) -> Result<u64, String> {
-    store.begin_compaction(volume).map_err(|error| error.in_words())?;
+    store.begin_compaction(volume).map_err(|error| error.full_message())?;
     finish_compaction(store)
 }
 

@@ -42,7 +42,7 @@ async fn batch(store: &Store, model: &mut Model, rng: &mut StdRng, sealed: &[Vol
 }
 
 #[tokio::test]
-async fn whatever_happens_the_store_holds_what_it_acknowledged() {
+async fn store_matches_the_model_under_random_operations() {
     for seed in 0..12u64 {
         let mut rng = StdRng::seed_from_u64(seed);
         let (mut dir, mut store) = fresh();

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use hay_common::limits::{GIB, VOLUME_ROOM_BYTES};
+use hay_common::limits::{GIB, VOLUME_HEADROOM_BYTES};
 
 use super::disk::{Call, Fault, FaultyDisk};
 use super::*;
@@ -22,12 +22,12 @@ async fn damaged(config: impl FnOnce(&Path) -> StoreConfig) -> (tempfile::TempDi
         put(&store, SMALL, key, 3000).await.unwrap();
     }
     store.seal(SMALL, EPOCH).unwrap();
-    wait_until_cut(&store, SMALL);
+    wait_until_truncated(&store, SMALL);
     store.volume(SMALL).unwrap().fail("a sync failed");
     (dir, disk, store)
 }
 
-fn begin(store: &Store, size_bytes: u64) -> Result<Begun, StoreError> {
+fn begin(store: &Store, size_bytes: u64) -> Result<FillStart, StoreError> {
     store.begin_fill(SMALL, LATER, SizeClass::Small, &[], size_bytes)
 }
 
@@ -36,10 +36,10 @@ fn copy(key: u128) -> NewNeedle {
 }
 
 /// Runs a rebuild up to, but not including, `finish_fill`.
-async fn write_anew(store: &Store) {
-    assert_eq!(begin(store, 0).unwrap(), Begun::Anew);
-    let lacking = (0..NEEDLES).filter(|key| !store.has(SMALL, NeedleKey(*key), Cookie(1)));
-    let answers = store.fill(SMALL, lacking.map(copy).collect()).await;
+async fn run_rebuild(store: &Store) {
+    assert_eq!(begin(store, 0).unwrap(), FillStart::Rebuilding);
+    let missing = (0..NEEDLES).filter(|key| !store.has(SMALL, NeedleKey(*key), Cookie(1)));
+    let answers = store.fill(SMALL, missing.map(copy).collect()).await;
     assert!(answers.iter().all(Result::is_ok), "{answers:?}");
 }
 
@@ -50,19 +50,19 @@ async fn holds_all(store: &Store) {
 }
 
 #[tokio::test]
-async fn wherever_a_step_fails_the_new_copy_takes_its_place_at_the_next_try() {
+async fn failed_rebuild_step_succeeds_on_retry() {
     for incomplete in [false, true] {
         for others in 0.. {
             let (dir, disk, store) = damaged(config).await;
-            write_anew(&store).await;
-            disk.fail_names_after(others);
+            run_rebuild(&store).await;
+            disk.fail_directory_op_after(others);
             let finished = store.finish_fill(SMALL, LATER, incomplete);
-            let is_over = disk.will_fail_names();
+            let is_finished = disk.is_directory_failure_pending();
             disk.heal();
             if finished.is_err() {
                 holds_all(&store).await;
                 holds_all(&open(crash_copy(dir.path()).path())).await;
-                write_anew(&store).await;
+                run_rebuild(&store).await;
                 store.finish_fill(SMALL, LATER, incomplete).unwrap();
             }
             let state = store.state(SMALL).unwrap();
@@ -72,8 +72,8 @@ async fn wherever_a_step_fails_the_new_copy_takes_its_place_at_the_next_try() {
             assert_eq!(files_like(dir.path(), ".replaced-").len(), usize::from(incomplete), "after {others}");
             holds_all(&store).await;
             holds_all(&open(crash_copy(dir.path()).path())).await;
-            if is_over {
-                assert!(others > 5, "{others} changes of names");
+            if is_finished {
+                assert!(others > 5, "{others} directory operations");
                 break;
             }
         }
@@ -81,23 +81,23 @@ async fn wherever_a_step_fails_the_new_copy_takes_its_place_at_the_next_try() {
 }
 
 #[tokio::test]
-async fn wherever_giving_it_up_fails_it_can_be_given_up_or_begun_again() {
+async fn failed_cancellation_can_be_retried_or_restarted() {
     for again in [false, true] {
         for others in 0.. {
             let (dir, disk, store) = damaged(config).await;
-            write_anew(&store).await;
-            disk.fail_names_after(others);
+            run_rebuild(&store).await;
+            disk.fail_directory_op_after(others);
             // The failure may hit only a checkpoint, which is harmless.
-            let is_given_up = store.abort_fill(SMALL).is_ok();
-            if disk.will_fail_names() {
-                assert!(others > 3, "{others} changes of names");
+            let is_cancelled = store.abort_fill(SMALL).is_ok();
+            if disk.is_directory_failure_pending() {
+                assert!(others > 3, "{others} directory operations");
                 break;
             }
             holds_all(&open(crash_copy(dir.path()).path())).await;
             if again {
-                write_anew(&store).await;
+                run_rebuild(&store).await;
                 store.finish_fill(SMALL, LATER, false).unwrap();
-            } else if !is_given_up {
+            } else if !is_cancelled {
                 store.abort_fill(SMALL).unwrap();
             }
             assert_eq!(read_only(&store, SMALL).is_none(), again, "after {others}");
@@ -109,9 +109,9 @@ async fn wherever_giving_it_up_fails_it_can_be_given_up_or_begun_again() {
 
 /// A directory with a finished rebuild that is not yet renamed into place. With `moved`, the old file has
 /// already been renamed away.
-async fn before_its_place(moved: bool) -> tempfile::TempDir {
+async fn before_rename(moved: bool) -> tempfile::TempDir {
     let (dir, disk, store) = damaged(config).await;
-    write_anew(&store).await;
+    run_rebuild(&store).await;
     disk.set(Fault {
         call: Call::Publish,
         ends_with: "00000007.vol",
@@ -125,11 +125,11 @@ async fn before_its_place(moved: bool) -> tempfile::TempDir {
 }
 
 #[tokio::test]
-async fn what_can_not_be_used_of_a_new_copy_concerns_its_volume_alone_and_stays() {
+async fn unusable_rewrite_is_kept_and_affects_only_its_volume() {
     for moved in [false, true] {
         for fault in ["read", "moved", "damaged"] {
             let when = format!("{fault}, the old file moved: {moved}");
-            let dir = before_its_place(moved).await;
+            let dir = before_rename(moved).await;
             let disk = FaultyDisk::default();
             let set = |call, ends_with| {
                 disk.set(Fault { call, ends_with, kind: ErrorKind::Other, partial: 0, once: false });
@@ -149,8 +149,8 @@ async fn what_can_not_be_used_of_a_new_copy_concerns_its_volume_alone_and_stays(
                 assert!(store.broken()[0].reason.contains("00000007.anew"), "{when}: {:?}", store.broken());
             } else {
                 holds_all(&store).await;
-                let told = store.infos()[0].fill_problem.clone().unwrap();
-                assert!(told.contains("00000007.anew"), "{when}: {told}");
+                let reported = store.infos()[0].fill_problem.clone().unwrap();
+                assert!(reported.contains("00000007.anew"), "{when}: {reported}");
             }
             // These files may be all that is left, so a new rebuild must not overwrite them.
             let refused = begin(&store, 0);
@@ -172,24 +172,24 @@ async fn what_can_not_be_used_of_a_new_copy_concerns_its_volume_alone_and_stays(
 }
 
 #[tokio::test]
-async fn a_copy_is_written_anew_only_while_there_is_room_for_it_and_for_writers() {
+async fn rebuild_requires_space_for_itself_and_writers() {
     let config = |dir: &Path| StoreConfig { reserve_bytes: GIB, ..config(dir) };
     let (dir, disk, store) = damaged(config).await;
     let free = |bytes| {
         disk.set_free(GIB + bytes);
         store.refresh_space();
     };
-    free(VOLUME_ROOM_BYTES + 20_000);
+    free(VOLUME_HEADROOM_BYTES + 20_000);
     let refused = begin(&store, 20_001);
-    assert!(matches!(refused, Err(StoreError::NoRoom { lacking: 20_001, .. })), "{refused:?}");
+    assert!(matches!(refused, Err(StoreError::InsufficientSpace { needed: 20_001, .. })), "{refused:?}");
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
-    assert_eq!(begin(&store, 20_000).unwrap(), Begun::Anew);
+    assert_eq!(begin(&store, 20_000).unwrap(), FillStart::Rebuilding);
     assert_eq!(store.fill(SMALL, vec![copy(0)]).await, [Ok(())]);
     // Writers use up space meanwhile. The rebuild fails, and they can continue.
-    free(FILL_ROOM_LEFT_BYTES + 2000);
+    free(FILL_HEADROOM_BYTES + 2000);
     assert_eq!(store.fill(SMALL, vec![copy(1)]).await, [Err(AppendError::StorageFull)]);
     put(&store, LARGE, 1, 100_000).await.unwrap();
-    assert!(begin(&store, 20_000).is_err(), "no room for the rest");
+    assert!(begin(&store, 20_000).is_err(), "not enough free space for the rest");
     store.abort_rebuild(SMALL).unwrap();
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
     assert!(read_only(&store, SMALL).unwrap().contains("a sync failed"));
@@ -201,10 +201,10 @@ async fn a_copy_is_written_anew_only_while_there_is_room_for_it_and_for_writers(
 }
 
 #[tokio::test]
-async fn a_fill_that_was_given_up_meanwhile_changes_nothing_any_more() {
+async fn cancelled_fill_cannot_change_the_volume() {
     let (dir, _disk, store) = damaged(config).await;
     let before = store.state(SMALL).unwrap();
-    write_anew(&store).await;
+    run_rebuild(&store).await;
     store.abort_fill(SMALL).unwrap();
     // The fill task has not noticed the cancellation.
     assert_eq!(store.fill(SMALL, vec![copy(99)]).await, [Err(AppendError::Sealed(SMALL))]);
@@ -216,9 +216,9 @@ async fn a_fill_that_was_given_up_meanwhile_changes_nothing_any_more() {
 }
 
 #[tokio::test]
-async fn a_copy_that_is_whole_is_not_given_up_any_more() {
+async fn finished_rebuild_cannot_be_cancelled() {
     let (dir, disk, store) = damaged(config).await;
-    write_anew(&store).await;
+    run_rebuild(&store).await;
     disk.set(Fault {
         call: Call::Publish,
         ends_with: "00000007.vol",
@@ -237,7 +237,7 @@ async fn a_copy_that_is_whole_is_not_given_up_any_more() {
 
 /// The old journal refers to offsets in the replaced file.
 #[tokio::test]
-async fn what_was_deleted_in_the_old_file_says_nothing_of_the_new_one() {
+async fn old_journal_does_not_apply_to_the_new_file() {
     let (dir, store) = fresh();
     for key in 0..NEEDLES {
         put(&store, SMALL, key, 3000).await.unwrap();
@@ -246,7 +246,7 @@ async fn what_was_deleted_in_the_old_file_says_nothing_of_the_new_one() {
     let deleted = NEEDLES - 1;
     assert_eq!(store.delete(SMALL, vec![(NeedleKey(deleted), Cookie(1))]).unwrap(), 1);
     store.volume(SMALL).unwrap().fail("a sync failed");
-    assert_eq!(begin(&store, 0).unwrap(), Begun::Anew);
+    assert_eq!(begin(&store, 0).unwrap(), FillStart::Rebuilding);
     assert!(store.fill(SMALL, (0..deleted).map(copy).collect()).await.iter().all(Result::is_ok));
     store.finish_fill(SMALL, LATER, false).unwrap();
     let killed = crash_copy(dir.path());
@@ -264,17 +264,20 @@ async fn what_was_deleted_in_the_old_file_says_nothing_of_the_new_one() {
 
 /// A task may still hold a volume object after its files are replaced or deleted.
 #[tokio::test]
-async fn whoever_still_has_the_old_files_changes_nothing_any_more() {
+async fn retired_volume_object_makes_no_changes() {
     let (dir, _disk, store) = damaged(config).await;
     let (empty, replaced) = (VolumeId(9), store.volume(SMALL).unwrap());
     store.create(empty, EPOCH, SizeClass::Small).unwrap();
     let removed = store.volume(empty).unwrap();
     holds_all(&store).await;
     let reads = store.infos()[0].reads;
-    write_anew(&store).await;
+    run_rebuild(&store).await;
     store.finish_fill(SMALL, LATER, false).unwrap();
-    assert!(store.infos()[0].reads >= reads && reads >= NEEDLES as u64, "counted on, whichever file is read");
-    assert!(store.remove_blank(empty).unwrap());
+    assert!(
+        store.infos()[0].reads >= reads && reads >= NEEDLES as u64,
+        "the read count continues across files"
+    );
+    assert!(store.remove_empty_volume(empty).unwrap());
 
     let files = || {
         let names = files_like(dir.path(), "0000000");
@@ -282,11 +285,11 @@ async fn whoever_still_has_the_old_files_changes_nothing_any_more() {
     };
     let before = files();
     for old in [replaced, removed] {
-        old.fail("it is too late");
+        old.fail("a finished rebuild cannot be cancelled");
         old.mark_incomplete().unwrap();
         old.change_state(|state| state.epoch = Epoch(99)).unwrap_err();
         old.checkpoint_at.store(0, std::sync::atomic::Ordering::Relaxed);
-        crate::store::upkeep::checkpoint_now(&old);
+        crate::store::housekeeping::checkpoint_now(&old);
     }
     assert!(files() == before);
 }

@@ -8,9 +8,9 @@ use super::disk::{Call, Fault, FaultyDisk};
 use super::*;
 
 /// Runs a scrub pass to its end.
-pub(super) fn scrub(store: &Store, volume: VolumeId) -> Pass {
+pub(super) fn scrub(store: &Store, volume: VolumeId) -> ScrubPass {
     let mut pass = store.scrub(volume, false).unwrap();
-    while !pass.step().unwrap().is_over {}
+    while !pass.step().unwrap().is_finished {}
     pass
 }
 
@@ -45,7 +45,7 @@ fn records(dir: &Path, volume: VolumeId) -> Vec<(u64, Header)> {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_is_found_wherever_it_is_and_counts_where_it_costs_a_needle() {
+async fn scrub_finds_any_bit_flip_and_counts_live_needles() {
     for is_sealed in [false, true] {
         let (dir, store) = fresh();
         for key in 0..12 {
@@ -54,7 +54,7 @@ async fn a_flipped_bit_is_found_wherever_it_is_and_counts_where_it_costs_a_needl
         store.delete(SMALL, (0..4).map(|key| (NeedleKey(key), Cookie(1))).collect()).unwrap();
         if is_sealed {
             store.seal(SMALL, EPOCH).unwrap();
-            wait_until_cut(&store, SMALL);
+            wait_until_truncated(&store, SMALL);
         }
         scrub(&store, SMALL);
         assert_eq!(damage(&store, SMALL), (0, None));
@@ -80,7 +80,7 @@ async fn a_flipped_bit_is_found_wherever_it_is_and_counts_where_it_costs_a_needl
 }
 
 #[tokio::test]
-async fn a_damaged_volume_takes_no_appends_and_can_be_sealed() {
+async fn corrupt_volume_rejects_appends_and_can_be_sealed() {
     let (dir, store) = fresh();
     for key in 0..5 {
         put(&store, SMALL, key, 500).await.unwrap();
@@ -90,13 +90,13 @@ async fn a_damaged_volume_takes_no_appends_and_can_be_sealed() {
     assert!(scrub(&store, SMALL).result().contains(&format!("offset {offset}")));
     let refused = put(&store, SMALL, 9, 10).await;
     assert!(matches!(refused, Err(AppendError::ReadOnly { .. })), "{refused:?}");
-    assert!(read_only(&store, SMALL).unwrap().contains("1 needle is damaged"));
+    assert!(read_only(&store, SMALL).unwrap().contains("1 needle is corrupt"));
     put(&store, LARGE, 9, 10).await.unwrap();
     // The finding survives a restart.
     let killed = crash_copy(dir.path());
     assert_eq!(damage(&open(killed.path()), SMALL), (1, Some(offset)));
     store.seal(SMALL, Epoch(4)).unwrap();
-    wait_until_cut(&store, SMALL);
+    wait_until_truncated(&store, SMALL);
     let sealed = info(&store, SMALL);
     assert_eq!((sealed.state, sealed.read_only), (hay_common::model::VolumeState::Sealed, None));
     assert!(sealed.damaged && sealed.names.is_some());
@@ -104,12 +104,12 @@ async fn a_damaged_volume_takes_no_appends_and_can_be_sealed() {
         holds(&store, SMALL, key, 500).await;
     }
     // A fill rebuilds the volume instead of trusting its contents.
-    assert_eq!(store.begin_fill(SMALL, Epoch(5), SizeClass::Small, &[], 0).unwrap(), Begun::Anew);
+    assert_eq!(store.begin_fill(SMALL, Epoch(5), SizeClass::Small, &[], 0).unwrap(), FillStart::Rebuilding);
 }
 
 /// The needle that was corrupt is not in the new file yet, and may exist nowhere else.
 #[tokio::test]
-async fn a_volume_that_is_found_whole_again_is_still_copied_from_where_a_new_file_was_begun() {
+async fn rebuild_continues_when_the_old_file_reads_intact_again() {
     // Fill in the volume's own epoch, and in a later one.
     for epoch in [EPOCH, Epoch(EPOCH.0 + 1)] {
         let (dir, store) = fresh();
@@ -117,25 +117,25 @@ async fn a_volume_that_is_found_whole_again_is_still_copied_from_where_a_new_fil
             put(&store, SMALL, key, 500).await.unwrap();
         }
         store.seal(SMALL, EPOCH).unwrap();
-        wait_until_cut(&store, SMALL);
+        wait_until_truncated(&store, SMALL);
         let begin = |store: &Store| store.begin_fill(SMALL, epoch, SizeClass::Small, &[], 0).unwrap();
         let (offset, _) = records(dir.path(), SMALL)[3];
         flip(dir.path(), SMALL, offset + 100);
         scrub(&store, SMALL);
-        assert_eq!((damage(&store, SMALL), begin(&store)), ((1, Some(offset)), Begun::Anew));
+        assert_eq!((damage(&store, SMALL), begin(&store)), ((1, Some(offset)), FillStart::Rebuilding));
         // The corruption turns out to be a transient read error.
         flip(dir.path(), SMALL, offset + 100);
         scrub(&store, SMALL);
-        assert_eq!((damage(&store, SMALL), begin(&store)), ((0, None), Begun::Anew), "{epoch}");
+        assert_eq!((damage(&store, SMALL), begin(&store)), ((0, None), FillStart::Rebuilding), "{epoch}");
         // A restart deletes the unfinished rebuild and uses the old file.
         let killed = crash_copy(dir.path());
-        let expected = if epoch == EPOCH { Begun::Done } else { Begun::Filling };
+        let expected = if epoch == EPOCH { FillStart::Done } else { FillStart::Filling };
         assert_eq!(begin(&open(killed.path())), expected);
     }
 }
 
 #[tokio::test]
-async fn a_pass_goes_on_where_it_stood_when_its_process_was_killed() {
+async fn scrub_resumes_after_a_kill() {
     const NEEDLES: u128 = 8;
     let (dir, store) = fresh();
     for key in 0..NEEDLES {
@@ -149,13 +149,13 @@ async fn a_pass_goes_on_where_it_stood_when_its_process_was_killed() {
     // Simulate a kill after each step. The restarted scrub resumes there and reads only the rest.
     for steps in 1.. {
         let step = pass.step().unwrap();
-        assert!(step.is_over || step.at > reached, "it gets on");
+        assert!(step.is_finished || step.at > reached, "the scrub makes progress");
         reached = step.at;
-        if step.is_over {
+        if step.is_finished {
             assert!(steps > 8 && reached == end);
             break;
         }
-        pass.note();
+        pass.save_progress();
         let killed = crash_copy(dir.path());
         let disk = FaultyDisk::default();
         let next = try_open(config(killed.path()), Arc::new(disk.clone())).unwrap();
@@ -175,7 +175,7 @@ async fn a_pass_goes_on_where_it_stood_when_its_process_was_killed() {
 }
 
 #[tokio::test]
-async fn what_a_reader_meets_is_remembered_if_the_medium_has_it_so() {
+async fn failed_read_records_only_persistent_corruption() {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::default();
     let store = try_open(config(dir.path()), Arc::new(disk.clone())).unwrap();
@@ -190,8 +190,8 @@ async fn what_a_reader_meets_is_remembered_if_the_medium_has_it_so() {
     let parts = store.locate(LARGE, NeedleKey(1), Cookie(1)).await.unwrap().parts(Span::ALL).await.unwrap();
     let records = records(dir.path(), LARGE);
     let offset = |key: u128| {
-        let is_it = |header: &Header| matches!(header, Header::Needle(needle) if needle.key.0 == key);
-        records.iter().find(|(_, header)| is_it(header)).unwrap().0
+        let is_match = |header: &Header| matches!(header, Header::Needle(needle) if needle.key.0 == key);
+        records.iter().find(|(_, header)| is_match(header)).unwrap().0
     };
     flip(dir.path(), LARGE, offset(1) + 150_000);
     flip(dir.path(), LARGE, offset(0) + 5);
@@ -204,7 +204,7 @@ async fn what_a_reader_meets_is_remembered_if_the_medium_has_it_so() {
 }
 
 #[tokio::test]
-async fn a_place_that_can_not_be_read_costs_its_needle_and_a_disk_that_is_gone_none() {
+async fn bad_sector_marks_its_needle_but_failed_disk_marks_none() {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::default();
     let store = try_open(config(dir.path()), Arc::new(disk.clone())).unwrap();
@@ -234,7 +234,7 @@ async fn a_place_that_can_not_be_read_costs_its_needle_and_a_disk_that_is_gone_n
 }
 
 #[tokio::test]
-async fn without_superblock_or_state_no_start_opens_a_volume_so_they_are_looked_at() {
+async fn scrub_checks_superblock_and_state_file() {
     let (dir, store) = fresh();
     put(&store, SMALL, 1, 100).await.unwrap();
     let state = dir.path().join("00000007.state");
@@ -250,7 +250,7 @@ async fn without_superblock_or_state_no_start_opens_a_volume_so_they_are_looked_
 }
 
 #[tokio::test]
-async fn a_volume_without_a_superblock_is_read_and_written_anew() {
+async fn volume_without_superblock_is_readable_and_rewritten() {
     let (dir, store) = fresh();
     for key in 0..3 {
         put(&store, LARGE, key, 300).await.unwrap();
@@ -266,7 +266,7 @@ async fn a_volume_without_a_superblock_is_read_and_written_anew() {
     let refused = put(&store, LARGE, 9, 10).await;
     assert!(matches!(refused, Err(AppendError::ReadOnly { .. })), "{refused:?}");
     store.seal(LARGE, Epoch(4)).unwrap();
-    wait_until_cut(&store, LARGE);
+    wait_until_truncated(&store, LARGE);
     compact(&store, LARGE).unwrap();
     assert_eq!(damage(&store, LARGE), (0, None));
     store.close();
@@ -279,7 +279,7 @@ async fn a_volume_without_a_superblock_is_read_and_written_anew() {
 }
 
 #[tokio::test]
-async fn how_old_a_volume_is_a_start_knows_and_a_new_file_is_young() {
+async fn creation_time_survives_restart_and_resets_on_rewrite() {
     let dir = tempfile::tempdir().unwrap();
     let clock = hay_common::clock::ManualClock::at(1_000);
     let start = || {
@@ -290,12 +290,12 @@ async fn how_old_a_volume_is_a_start_knows_and_a_new_file_is_young() {
     store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
     put(&store, SMALL, 1, 100).await.unwrap();
     store.seal(SMALL, EPOCH).unwrap();
-    wait_until_cut(&store, SMALL);
+    wait_until_truncated(&store, SMALL);
     store.close();
     drop(store);
     clock.advance(std::time::Duration::from_secs(1));
     let store = start();
-    assert_eq!((info(&store, SMALL).made_ms, info(&store, SMALL).scrubbed_ms), (1_000, 0));
+    assert_eq!((info(&store, SMALL).created_ms, info(&store, SMALL).scrubbed_ms), (1_000, 0));
     compact(&store, SMALL).unwrap();
-    assert_eq!(info(&store, SMALL).made_ms, 2_000);
+    assert_eq!(info(&store, SMALL).created_ms, 2_000);
 }

@@ -1,12 +1,12 @@
 //! Kills real processes with SIGKILL at random moments while they append, delete, seal and compact. Each
-//! process logs its requests and acknowledgements in a diary file, which the reopened store must agree with.
+//! process logs its requests and acknowledgements in an operation log file, which the reopened store must agree with.
 //!
 //! `HAY_ROUNDS` sets the number of kills, and `HAY_SOAK=1` makes it 500. See [`points`] for kills at each
 //! crash point.
 
-mod dying;
-mod life;
+mod crashing_disk;
 mod points;
+mod scenarios;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -23,26 +23,26 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 
 /// The environment variable that holds the victim's working directory.
-const WORKS_IN: &str = "HAY_KILLED_DIR";
+const WORK_DIR: &str = "HAY_KILLED_DIR";
 /// A volume is sealed when it has this many needles.
 const NEEDLES: u64 = 60;
-/// The diary lines that each process writes before it is killed.
+/// The operation log lines that each process writes before it is killed.
 const LINES: usize = 150;
 /// Maximum polls for those lines, 5 ms apart.
-const LOOKS_MAX: u32 = 12_000;
+const POLLS_MAX: u32 = 12_000;
 /// The number of consecutive processes that reuse one directory.
-const LIVES: u64 = 10;
+const PROCESSES_PER_DIR: u64 = 10;
 
-/// What the diary records about a needle: whether its append was acknowledged, and whether its deletion was
+/// What the operation log records about a needle: whether its append was acknowledged, and whether its deletion was
 /// requested or acknowledged.
 #[derive(Debug, Clone, Copy, Default)]
-struct Fate {
+struct NeedleState {
     is_stored: bool,
-    is_condemned: bool,
+    is_delete_requested: bool,
     is_deleted: bool,
 }
 
-type Fates = BTreeMap<(VolumeId, u128), Fate>;
+type NeedleStates = BTreeMap<(VolumeId, u128), NeedleState>;
 
 /// Like `super::open`, but unseeded, so that processes sharing a directory generate different ids.
 fn open(dir: &Path) -> Store {
@@ -50,36 +50,36 @@ fn open(dir: &Path) -> Store {
     Store::open(config(dir), Arc::new(UnsyncedDisk), SystemClock::shared(), random).unwrap()
 }
 
-struct Diary(File);
+struct OperationLog(File);
 
-impl Diary {
+impl OperationLog {
     fn open(dir: &Path) -> Self {
-        Self(File::options().create(true).append(true).open(dir.join("diary")).unwrap())
+        Self(File::options().create(true).append(true).open(dir.join("oplog")).unwrap())
     }
 
     /// Uses a single write, so that a kill leaves no partial line.
-    fn note(&self, what: &str, volume: VolumeId, keys: &[u128]) {
-        let lines: String = keys.iter().map(|key| format!("{what} {volume} {key}\n")).collect();
+    fn note(&self, label: &str, volume: VolumeId, keys: &[u128]) {
+        let lines: String = keys.iter().map(|key| format!("{label} {volume} {key}\n")).collect();
         (&self.0).write_all(lines.as_bytes()).unwrap();
     }
 
     /// Returns the state of each needle, the number of lines and the number of compactions.
-    fn read(dir: &Path) -> (Fates, usize, usize) {
-        let text = std::fs::read_to_string(dir.join("diary")).unwrap_or_default();
-        let (mut fates, mut compactions) = (Fates::new(), 0);
+    fn read(dir: &Path) -> (NeedleStates, usize, usize) {
+        let text = std::fs::read_to_string(dir.join("oplog")).unwrap_or_default();
+        let (mut states, mut compactions) = (NeedleStates::new(), 0);
         for line in text.lines() {
-            let [what, volume, key] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line:?}") };
-            let fate = fates.entry((VolumeId(volume.parse().unwrap()), key.parse().unwrap()));
-            match what {
-                "sends" => _ = fate.or_default(),
-                "stored" => fate.or_default().is_stored = true,
-                "deletes" => fate.or_default().is_condemned = true,
-                "deleted" => fate.or_default().is_deleted = true,
+            let [label, volume, key] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line:?}") };
+            let state = states.entry((VolumeId(volume.parse().unwrap()), key.parse().unwrap()));
+            match label {
+                "sends" => _ = state.or_default(),
+                "stored" => state.or_default().is_stored = true,
+                "deletes" => state.or_default().is_delete_requested = true,
+                "deleted" => state.or_default().is_deleted = true,
                 "compacted" => compactions += 1,
                 _ => panic!("{line:?}"),
             }
         }
-        (fates, text.lines().count(), compactions)
+        (states, text.lines().count(), compactions)
     }
 }
 
@@ -106,40 +106,40 @@ fn writable(store: &Store) -> VolumeId {
 }
 
 /// Appends and deletes for `times` rounds, or until the process is killed.
-fn write_and_delete(store: &Store, dir: &Path, diary: &Diary, times: u64) {
-    let (fates, lines, _) = Diary::read(dir);
+fn write_and_delete(store: &Store, dir: &Path, log: &OperationLog, times: u64) {
+    let (states, lines, _) = OperationLog::read(dir);
     let mut random = StdRng::seed_from_u64(lines as u64);
-    let mut next = fates.keys().map(|(_, key)| key + 1).max().unwrap_or(0);
-    let mut there: Vec<(VolumeId, u128)> = fates
+    let mut next = states.keys().map(|(_, key)| key + 1).max().unwrap_or(0);
+    let mut there: Vec<(VolumeId, u128)> = states
         .iter()
-        .filter(|(_, fate)| fate.is_stored && !fate.is_condemned)
+        .filter(|(_, state)| state.is_stored && !state.is_delete_requested)
         .map(|(name, _)| *name)
         .collect();
     for _ in 0..times {
         let volume = writable(store);
         let keys: Vec<u128> = (next..next + random.random_range(1..5u128)).collect();
         next += keys.len() as u128;
-        diary.note("sends", volume, &keys);
+        log.note("sends", volume, &keys);
         let answers = block_on(store.append(volume, keys.iter().map(|key| one(EPOCH, *key)).collect()));
         assert!(answers.iter().all(Result::is_ok), "{answers:?}");
-        diary.note("stored", volume, &keys);
+        log.note("stored", volume, &keys);
         there.extend(keys.iter().map(|key| (volume, *key)));
         if there.len() > 20 {
             let (volume, key) = there.swap_remove(random.random_range(0..there.len()));
-            diary.note("deletes", volume, &[key]);
+            log.note("deletes", volume, &[key]);
             assert_eq!(store.delete(volume, vec![(NeedleKey(key), Cookie(1))]).unwrap(), 1);
-            diary.note("deleted", volume, &[key]);
+            log.note("deleted", volume, &[key]);
         }
     }
 }
 
 /// Repeatedly compacts every sealed volume that has garbage.
-fn compact_all(store: &Store, diary: &Diary, is_over: &AtomicBool) {
-    while !is_over.load(Ordering::Relaxed) {
+fn compact_all(store: &Store, log: &OperationLog, is_finished: &AtomicBool) {
+    while !is_finished.load(Ordering::Relaxed) {
         let infos = store.infos().into_iter();
         for info in infos.filter(|info| info.state == VolumeState::Sealed && info.garbage_bytes > 0) {
             compact(store, info.id).unwrap();
-            diary.note("compacted", info.id, &[0]);
+            log.note("compacted", info.id, &[0]);
         }
         std::thread::yield_now();
     }
@@ -147,42 +147,43 @@ fn compact_all(store: &Store, diary: &Diary, is_over: &AtomicBool) {
 
 /// The victim process. Run as an ordinary test, it stops by itself and verifies the result.
 #[test]
-fn one_process_that_appends_deletes_and_compacts() {
-    let given = std::env::var_os(WORKS_IN).map(PathBuf::from);
+fn child_process_workload() {
+    let given = std::env::var_os(WORK_DIR).map(PathBuf::from);
     let own = tempfile::tempdir().unwrap();
     let dir = given.as_deref().unwrap_or(own.path());
-    let (store, diary, is_over) = (open(&dir.join("volumes")), Diary::open(dir), AtomicBool::new(false));
+    let (store, log, is_finished) =
+        (open(&dir.join("volumes")), OperationLog::open(dir), AtomicBool::new(false));
     std::thread::scope(|scope| {
-        let _ends = Ends(&is_over);
-        scope.spawn(|| compact_all(&store, &diary, &is_over));
-        write_and_delete(&store, dir, &diary, if given.is_some() { u64::MAX } else { 300 });
+        let _guard = SetOnDrop(&is_finished);
+        scope.spawn(|| compact_all(&store, &log, &is_finished));
+        write_and_delete(&store, dir, &log, if given.is_some() { u64::MAX } else { 300 });
     });
     store.close();
     drop(store);
     verify(dir);
 }
 
-/// Reopens the store and checks it against the diary.
+/// Reopens the store and checks it against the operation log.
 fn verify(dir: &Path) {
     let store = open(&dir.join("volumes"));
-    is_as_told(&store, dir);
+    check_against_log(&store, dir);
     assert!(store.infos().iter().all(|info| info.read_only.is_none()));
     store.close();
 }
 
-/// Checks that the needles acknowledged in the diary are intact, the deleted ones are gone, and no rewrite is
+/// Checks that the needles acknowledged in the operation log are intact, the deleted ones are gone, and no rewrite is
 /// left unfinished.
-fn is_as_told(store: &Store, dir: &Path) {
-    let (fates, ..) = Diary::read(dir);
-    for ((volume, key), fate) in fates {
+fn check_against_log(store: &Store, dir: &Path) {
+    let (states, ..) = OperationLog::read(dir);
+    for ((volume, key), state) in states {
         match block_on(store.read(volume, NeedleKey(key), Cookie(1))) {
             Ok(found) => {
-                assert!(!fate.is_deleted, "needle {key} of volume {volume} is there again");
+                assert!(!state.is_deleted, "deleted needle {key} of volume {volume} reappeared");
                 assert!(found.data == data(key, len_of(key)), "needle {key} of volume {volume} differs");
             }
             Err(error) => {
-                let may_lack = !fate.is_stored || fate.is_condemned;
-                assert!(may_lack, "needle {key} of volume {volume} was acknowledged: {error}");
+                let may_be_missing = !state.is_stored || state.is_delete_requested;
+                assert!(may_be_missing, "needle {key} of volume {volume} was acknowledged: {error}");
             }
         }
     }
@@ -204,26 +205,26 @@ impl Drop for Victim {
 fn process(test: &str, dir: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     let name = format!("store::tests::killed::{test}");
-    command.args(["--exact", &name, "--nocapture", "--test-threads=1"]).env(WORKS_IN, dir);
+    command.args(["--exact", &name, "--nocapture", "--test-threads=1"]).env(WORK_DIR, dir);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     command
 }
 
 fn start(dir: &Path) -> Victim {
-    Victim(process("one_process_that_appends_deletes_and_compacts", dir).spawn().unwrap())
+    Victim(process("child_process_workload", dir).spawn().unwrap())
 }
 
 /// Waits for the victim to make progress, pauses, and kills it. Returns whether a compaction was interrupted.
 fn kill(mut victim: Victim, dir: &Path, pause: Duration) -> bool {
-    let (_, before, _) = Diary::read(dir);
-    let mut looks = 0;
-    while Diary::read(dir).1 < before + LINES {
-        looks += 1;
-        assert!(looks < LOOKS_MAX, "it does nothing");
+    let (_, before, _) = OperationLog::read(dir);
+    let mut polls = 0;
+    while OperationLog::read(dir).1 < before + LINES {
+        polls += 1;
+        assert!(polls < POLLS_MAX, "the child process makes no progress");
         if let Some(status) = victim.0.try_wait().unwrap() {
-            let mut said = String::new();
-            victim.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-            panic!("it ended by itself with {status}: {said}");
+            let mut output = String::new();
+            victim.0.stderr.take().unwrap().read_to_string(&mut output).unwrap();
+            panic!("the child process exited with {status}: {output}");
         }
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -233,7 +234,7 @@ fn kill(mut victim: Victim, dir: &Path, pause: Duration) -> bool {
 }
 
 #[test]
-fn processes_that_are_killed_while_they_compact_lose_nothing_acknowledged() {
+fn kills_during_compaction_lose_nothing_acknowledged() {
     let in_test = if std::env::var_os("HAY_SOAK").is_some() { 500 } else { 10 };
     let rounds = std::env::var("HAY_ROUNDS").map_or(in_test, |text| text.parse().unwrap());
     let seed = std::env::var("HAY_SEED")
@@ -244,17 +245,17 @@ fn processes_that_are_killed_while_they_compact_lose_nothing_acknowledged() {
     // On a busy machine, a few rounds may end before any compaction does.
     while killed < rounds || (compactions == 0 && killed < 500) {
         let dir = tempfile::tempdir().unwrap();
-        for _ in 0..LIVES {
+        for _ in 0..PROCESSES_PER_DIR {
             killed += 1;
             let pause = Duration::from_millis(random.random_range(0..60));
             hit += u64::from(kill(start(dir.path()), dir.path(), pause));
             verify(dir.path());
         }
-        compactions += Diary::read(dir.path()).2;
+        compactions += OperationLog::read(dir.path()).2;
     }
     println!(
-        "{killed} processes were killed, {hit} of them in the middle of a compaction; {compactions} had ended"
+        "killed {killed} processes, {hit} of them during a compaction; {compactions} compactions finished"
     );
     assert!(compactions > 0);
-    assert!(hit > 0 || rounds < 100, "no kill came in the middle of one");
+    assert!(hit > 0 || rounds < 100, "no process was killed during a compaction");
 }

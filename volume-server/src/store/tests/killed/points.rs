@@ -2,18 +2,18 @@
 //! left.
 //!
 //! The crash points are found by scanning the source for lines that modify the disk
-//! (docs/design/volume-store.md). The test fails if no scenario in [`life`](super::life) was killed at one of
+//! (docs/design/volume-store.md). The test fails if no scenario in [`scenarios`](super::life) was killed at one of
 //! them.
 
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
 
-use super::dying::{Course, Point};
-use super::life::{self, LIVES};
+use super::crashing_disk::{CrashPlan, Point};
+use super::scenarios::{self, SCENARIOS};
 use super::*;
 
 /// The environment variable that names the scenario to run.
-const LIFE: &str = "HAY_LIFE";
+const SCENARIO: &str = "HAY_SCENARIO";
 /// The environment variable that sets where to kill the process, as `POINT TIMES`.
 const KILLED_AT: &str = "HAY_KILLED_AT";
 /// The file in which a surviving process lists the points that it passed, with their counts.
@@ -36,7 +36,7 @@ const CHANGES: [&str; 12] = [
 ];
 
 /// Finds the lines that modify the disk under `dir`, a path as the compiler reports it.
-fn register(dir: &Path) -> BTreeSet<Point> {
+fn find_crash_points(dir: &Path) -> BTreeSet<Point> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut points = BTreeSet::new();
     for name in RealDisk.read_dir(&root.join(dir)).unwrap() {
@@ -45,15 +45,15 @@ fn register(dir: &Path) -> BTreeSet<Point> {
             continue;
         }
         if root.join(&path).is_dir() {
-            points.extend(register(&path));
+            points.extend(find_crash_points(&path));
             continue;
         }
         let text = std::fs::read_to_string(root.join(&path)).unwrap();
         let lines: Vec<&str> = text.lines().take_while(|line| *line != "mod tests {").collect();
         for (number, two) in (2..).zip(lines.windows(2)) {
             // Skip calls that run only when a test disables a safety rule.
-            let is_planted = two[0].contains("|_| is_broken(");
-            if !is_planted && CHANGES.iter().any(|call| two[1].contains(call)) {
+            let is_rule_hook = two[0].contains("|_| is_disabled(");
+            if !is_rule_hook && CHANGES.iter().any(|call| two[1].contains(call)) {
                 points.insert(format!("{}:{number}", path.display()));
             }
         }
@@ -63,20 +63,20 @@ fn register(dir: &Path) -> BTreeSet<Point> {
 
 /// The victim process. Run as an ordinary test, it runs every scenario to completion.
 #[test]
-fn one_process_that_passes_crash_points() {
-    let Some(dir) = std::env::var_os(WORKS_IN).map(PathBuf::from) else {
-        for (_, live) in LIVES {
+fn child_process_scenario() {
+    let Some(dir) = std::env::var_os(WORK_DIR).map(PathBuf::from) else {
+        for (_, scenario) in SCENARIOS {
             let dir = tempfile::tempdir().unwrap();
-            life::lead(dir.path(), Course::ending_at(None), live);
-            life::goes_on(dir.path());
+            scenarios::run_scenario(dir.path(), CrashPlan::crashing_at(None), scenario);
+            scenarios::verify_after_restart(dir.path());
         }
         return;
     };
-    let name = std::env::var(LIFE).unwrap();
-    let (_, live) = LIVES.into_iter().find(|(own, _)| *own == name).unwrap();
-    let course = Course::ending_at(std::env::var(KILLED_AT).ok().as_deref().map(point_and_times));
-    life::lead(&dir, course.clone(), live);
-    let lines = course.passed().into_iter().map(|(point, times)| format!("{point} {times}\n"));
+    let name = std::env::var(SCENARIO).unwrap();
+    let (_, scenario) = SCENARIOS.into_iter().find(|(own, _)| *own == name).unwrap();
+    let plan = CrashPlan::crashing_at(std::env::var(KILLED_AT).ok().as_deref().map(point_and_times));
+    scenarios::run_scenario(&dir, plan.clone(), scenario);
+    let lines = plan.passed().into_iter().map(|(point, times)| format!("{point} {times}\n"));
     std::fs::write(dir.join(PASSED), lines.collect::<String>()).unwrap();
 }
 
@@ -87,38 +87,38 @@ fn point_and_times(line: &str) -> (Point, u32) {
 
 /// Runs a scenario in a child process, until it ends or reaches `killed_at`. Returns its directory and
 /// whether it was killed.
-fn run(life: &str, killed_at: Option<&str>) -> (tempfile::TempDir, bool) {
+fn run(env: &str, killed_at: Option<&str>) -> (tempfile::TempDir, bool) {
     let dir = tempfile::tempdir().unwrap();
-    let mut command = process("points::one_process_that_passes_crash_points", dir.path());
-    let ended = command.env(LIFE, life).envs(killed_at.map(|at| (KILLED_AT, at))).output().unwrap();
+    let mut command = process("points::child_process_scenario", dir.path());
+    let ended = command.env(SCENARIO, env).envs(killed_at.map(|at| (KILLED_AT, at))).output().unwrap();
     let is_killed = ended.status.signal() == Some(rustix::process::Signal::KILL.as_raw());
-    assert!(is_killed || ended.status.success(), "{life}: {}", String::from_utf8_lossy(&ended.stderr));
+    assert!(is_killed || ended.status.success(), "{env}: {}", String::from_utf8_lossy(&ended.stderr));
     (dir, is_killed)
 }
 
 #[test]
-fn a_process_that_is_killed_at_any_crash_point_loses_nothing_acknowledged() {
+fn kill_at_any_crash_point_loses_nothing_acknowledged() {
     let (mut hit, mut kills) = (BTreeSet::new(), 0);
-    for (life, _) in LIVES {
-        let (whole, _) = run(life, None);
+    for (env, _) in SCENARIOS {
+        let (whole, _) = run(env, None);
         let passed = std::fs::read_to_string(whole.path().join(PASSED)).unwrap();
-        for (point, often) in passed.lines().map(point_and_times) {
-            for times in 0..often {
+        for (point, passes) in passed.lines().map(point_and_times) {
+            for times in 0..passes {
                 // Background threads may pass the point fewer times in this run.
-                let (dir, true) = run(life, Some(&format!("{point} {times}"))) else { continue };
-                let went_on = std::panic::catch_unwind(|| life::goes_on(dir.path()));
-                assert!(went_on.is_ok(), "{life} was killed at {point}, which it had passed {times} times");
+                let (dir, true) = run(env, Some(&format!("{point} {times}"))) else { continue };
+                let survived = std::panic::catch_unwind(|| scenarios::verify_after_restart(dir.path()));
+                assert!(survived.is_ok(), "{env} was killed at {point}, which it had passed {times} times");
                 hit.insert(point.clone());
                 kills += 1;
             }
         }
     }
-    let registered = register(Path::new("volume-server/src"));
+    let registered = find_crash_points(Path::new("volume-server/src"));
     let untested: Vec<_> = registered.difference(&hit).collect();
-    assert!(untested.is_empty(), "no process comes to {untested:#?}: see to that in killed/life.rs");
+    assert!(untested.is_empty(), "no scenario reaches {untested:#?}; extend killed/scenarios.rs");
     // The write in `atomic_publish` is inside a closure, which cannot track its caller's location.
     let is_unknown = |point: &&Point| !point.starts_with("crates/common/src/disk/publish.rs:");
     let unknown: Vec<_> = hit.difference(&registered).filter(is_unknown).collect();
-    assert!(unknown.is_empty(), "{unknown:#?} change the disk by a call that the register does not know");
+    assert!(unknown.is_empty(), "{unknown:#?} modify the disk with a call that is not listed in CHANGES");
     println!("{kills} processes were killed at {} crash points", hit.len());
 }

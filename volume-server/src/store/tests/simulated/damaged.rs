@@ -2,7 +2,7 @@
 //! return wrong bytes once.
 
 use super::*;
-use enumerated::{BEFORE, Before, Tried};
+use enumerated::{Coverage, INITIAL_STATES, InitialState};
 use hay_needle::HEADER_BYTES;
 use hay_simulated_disk::Misreads;
 
@@ -15,8 +15,8 @@ const DELETES: usize = 2;
 const PART_BYTES: u64 = 2 * HEADER_BYTES as u64;
 
 /// A machine after more appends and deletes, whose process stopped with step `end`.
-fn ended(before: Before, end: Step, trust: Trust) -> Verdict<Machine> {
-    let mut machine = before.machine(trust, Choices::first())?;
+fn ended(before: InitialState, end: Step, fault_level: FaultLevel) -> CheckResult<Machine> {
+    let mut machine = before.machine(fault_level, Choices::first())?;
     let more = [Step::Append; APPENDS].into_iter().chain([Step::Delete; DELETES]).chain([end]);
     for step in more {
         machine.step(step, before.volume())?;
@@ -25,22 +25,23 @@ fn ended(before: Before, end: Step, trust: Trust) -> Verdict<Machine> {
     Ok(machine)
 }
 
-pub(super) fn damage() -> Verdict<Tried> {
-    let mut tried = Tried::default();
-    for before in [Before::Small, Before::Large, Before::Sealed] {
+pub(super) fn damage() -> CheckResult<Coverage> {
+    let mut tried = Coverage::default();
+    for before in [InitialState::Small, InitialState::Large, InitialState::Sealed] {
         // With and without a complete checkpoint.
         for end in [Step::Restart, Step::Kill] {
-            let machine = ended(before, end, Trust::MediumBad)?;
+            let machine = ended(before, end, FaultLevel::MediumBad)?;
             tried.workloads += 1;
             let image = machine.disk.image();
             for path in image.paths() {
                 for part in 0..image.len_of(path).div_ceil(PART_BYTES) {
                     let bit = (part * PART_BYTES + part * 5 % PART_BYTES) * 8 + part % 8;
                     let bit = bit % (image.len_of(path) * 8);
-                    let wrong =
-                        |wrong| format!("{before:?}, {end:?}, bit {bit} of {}: {wrong}", path.display());
-                    spoiled(&machine, &image, path, bit, before.volume()).map_err(wrong)?;
-                    tried.cuts += 1;
+                    let violation = |violation| {
+                        format!("{before:?}, {end:?}, bit {bit} of {}: {violation}", path.display())
+                    };
+                    corrupted(&machine, &image, path, bit, before.volume()).map_err(violation)?;
+                    tried.interruptions += 1;
                 }
             }
         }
@@ -48,15 +49,15 @@ pub(super) fn damage() -> Verdict<Tried> {
     Ok(tried)
 }
 
-fn spoiled(machine: &Machine, image: &Image, path: &Path, bit: u64, id: VolumeId) -> Verdict {
+fn corrupted(machine: &Machine, image: &Image, path: &Path, bit: u64, id: VolumeId) -> CheckResult {
     let mut image = image.clone();
     image.flip_bit(path, bit);
     let mut machine = machine.with(image.clone(), &machine.expected);
     let started = machine.start();
     let Some(process) = &machine.process else {
         // Startup must fail with an error if the node file or the inventory is corrupt.
-        let is_vital = path.ends_with("node") || path.ends_with("inventory");
-        return if is_vital { Ok(()) } else { started };
+        let is_data_file = path.ends_with("node") || path.ends_with("inventory");
+        return if is_data_file { Ok(()) } else { started };
     };
     started?;
     let most = match path.extension().is_some_and(|extension| extension == "vol") {
@@ -64,47 +65,49 @@ fn spoiled(machine: &Machine, image: &Image, path: &Path, bit: u64, id: VolumeId
         true => 3,
         false => 0,
     };
-    ensure(machine.unreadable <= most, || format!("{} needles can't be read", machine.unreadable))?;
+    ensure(machine.unreadable <= most, || format!("{} needles are unreadable", machine.unreadable))?;
     let is_seen = machine.unreadable == 0 || is_found(&machine, image, id)?;
-    ensure(is_seen, || "reading all of it through does not show what can't be read".to_owned())?;
+    ensure(is_seen, || "a scrub does not detect the unreadable needles".to_owned())?;
     // No other replica has the corrupt needle. Compaction must neither treat it as intact nor drop it.
     machine.step(Step::Compact, id)?;
-    machine.judge()
+    machine.verify()
 }
 
 /// Whether startup, or a scrub before any read, detects corruption.
-fn is_found(machine: &Machine, image: Image, id: VolumeId) -> Verdict<bool> {
+fn is_found(machine: &Machine, image: Image, id: VolumeId) -> CheckResult<bool> {
     let mut machine = machine.with(image, &machine.expected);
     if machine.open().is_err() || machine.has_broken() {
         return Ok(true);
     }
-    let read = machine.ask(|store| Ok((steps::read_through(store, id), store.state(id))));
+    let read = machine.call_store(|store| Ok((steps::scrub_volume(store, id), store.state(id))));
     let (read, state) = read.map_err(|error| error.to_string())?;
     let (damaged, _) = read.map_err(|error| error.to_string())?;
     Ok(damaged > 0 || state.is_some_and(|state| state.incomplete))
 }
 
 #[test]
-fn a_flipped_bit_costs_what_it_hits_and_nothing_more() {
+fn bit_flip_affects_only_its_record() {
     println!("{:?}", damage().unwrap());
 }
 
 /// A transient bad read loses nothing, although that startup may fail and leave the volume to the next one.
 /// Partly cached reads lose nothing either.
-pub(super) fn odd_reads() -> Verdict<Tried> {
-    let mut tried = Tried::default();
-    for before in BEFORE {
+pub(super) fn bad_reads() -> CheckResult<Coverage> {
+    let mut tried = Coverage::default();
+    for before in INITIAL_STATES {
         for end in [Step::Restart, Step::Kill] {
-            let machine = ended(before, end, Trust::CrashesAlone)?;
+            let machine = ended(before, end, FaultLevel::CrashesOnly)?;
             tried.workloads += 1;
-            cached_in_part(&machine).map_err(|wrong| format!("{before:?}, {end:?}, in part: {wrong}"))?;
+            partial_cache_hits(&machine)
+                .map_err(|violation| format!("{before:?}, {end:?}, in part: {violation}"))?;
             for byte in [0, 0xa5] {
                 for after in 0.. {
-                    let wrong = |wrong| format!("{before:?}, {end:?}, read {after} gives {byte}: {wrong}");
-                    if !misread(&machine, after, byte).map_err(wrong)? {
+                    let violation =
+                        |violation| format!("{before:?}, {end:?}, read {after} gives {byte}: {violation}");
+                    if !misread(&machine, after, byte).map_err(violation)? {
                         break;
                     }
-                    tried.cuts += 1;
+                    tried.interruptions += 1;
                 }
             }
         }
@@ -113,9 +116,9 @@ pub(super) fn odd_reads() -> Verdict<Tried> {
 }
 
 /// Corrupts the read that follows `after` good ones. Returns false if startup made fewer reads.
-fn misread(machine: &Machine, after: u32, byte: u8) -> Verdict<bool> {
+fn misread(machine: &Machine, after: u32, byte: u8) -> CheckResult<bool> {
     let mut machine = machine.with(machine.disk.image(), &machine.expected);
-    let reads = if is_broken(Rule::ReadAgain) { 2 } else { 1 };
+    let reads = if is_disabled(Rule::RereadOnDamage) { 2 } else { 1 };
     machine.disk.misread(Misreads { after, reads, byte });
     let is_open = machine.open().is_ok() && !machine.has_broken();
     if machine.disk.misreads_left() == reads {
@@ -124,19 +127,19 @@ fn misread(machine: &Machine, after: u32, byte: u8) -> Verdict<bool> {
     // Clear any remaining bad reads, in case startup failed after the first.
     machine.disk.misread(Misreads { after: 0, reads: 0, byte });
     if is_open {
-        machine.look(true)?;
+        machine.compare_with_model(true)?;
     }
-    machine.judge().map(|()| true)
+    machine.verify().map(|()| true)
 }
 
-fn cached_in_part(machine: &Machine) -> Verdict {
+fn partial_cache_hits(machine: &Machine) -> CheckResult {
     let mut machine = machine.with(machine.disk.image(), &machine.expected);
     machine.disk = SimulatedDisk::with(machine.disk.image(), Choices::last());
-    machine.disk.set_odds(Odds { uncached: 2, ..Odds::default() });
+    machine.disk.set_fault_rates(FaultRates { uncached: 2, ..FaultRates::default() });
     machine.start()
 }
 
 #[test]
-fn what_is_read_wrongly_once_or_cached_in_part_costs_nothing() {
-    println!("{:?}", odd_reads().unwrap());
+fn transient_misreads_and_partial_cache_hits_lose_nothing() {
+    println!("{:?}", bad_reads().unwrap());
 }

@@ -6,7 +6,7 @@ use steps::STEPS;
 
 /// The initial state of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Before {
+pub(super) enum InitialState {
     Nothing,
     /// A zero-filled volume of small contents, with needles.
     Small,
@@ -17,29 +17,29 @@ pub(super) enum Before {
     Failed,
     Filling,
     /// A read-only volume that is being rebuilt.
-    Anew,
+    Rebuilding,
     /// A volume that is being compacted, with deletes before and during the compaction.
     Compacting,
 }
 
-pub(super) const BEFORE: [Before; 8] = [
-    Before::Nothing,
-    Before::Small,
-    Before::Large,
-    Before::Sealed,
-    Before::Failed,
-    Before::Filling,
-    Before::Anew,
-    Before::Compacting,
+pub(super) const INITIAL_STATES: [InitialState; 8] = [
+    InitialState::Nothing,
+    InitialState::Small,
+    InitialState::Large,
+    InitialState::Sealed,
+    InitialState::Failed,
+    InitialState::Filling,
+    InitialState::Rebuilding,
+    InitialState::Compacting,
 ];
 
-impl Before {
+impl InitialState {
     pub fn volume(self) -> VolumeId {
         if self == Self::Large { LARGE } else { SMALL }
     }
 
-    pub fn machine(self, trust: Trust, choices: Choices) -> Verdict<Machine> {
-        let mut machine = Machine::new(choices, trust);
+    pub fn machine(self, fault_level: FaultLevel, choices: Choices) -> CheckResult<Machine> {
+        let mut machine = Machine::new(choices, fault_level);
         machine.start()?;
         let id = self.volume();
         if self == Self::Nothing {
@@ -47,13 +47,13 @@ impl Before {
         }
         machine.create(id)?;
         machine.step(Step::AppendMany, id)?;
-        let is_unwritable = matches!(self, Self::Failed | Self::Anew);
+        let is_unwritable = matches!(self, Self::Failed | Self::Rebuilding);
         if is_unwritable {
             machine.fail(id);
         }
         match self {
             Self::Sealed => machine.step(Step::Seal, id)?,
-            Self::Filling | Self::Anew => machine.step(Step::BeginFill, id)?,
+            Self::Filling | Self::Rebuilding => machine.step(Step::BeginFill, id)?,
             Self::Compacting => {
                 for step in [Step::Seal, Step::Delete, Step::CompactInPart, Step::Delete] {
                     ensure(machine.step(step, id)?, || format!("{step:?} did nothing"))?;
@@ -68,7 +68,7 @@ impl Before {
 
 /// The bounds of the enumeration.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Extent {
+pub(super) struct Bounds {
     /// The maximum number of steps in a workload.
     pub steps: usize,
     /// The maximum number of subsets of unsynced data that are tried as survivors of a power failure.
@@ -77,42 +77,46 @@ pub(super) struct Extent {
 
 /// Counts of the cases tested.
 #[derive(Debug, Default)]
-pub(super) struct Tried {
+pub(super) struct Coverage {
     pub workloads: usize,
     /// Crashes or failed calls.
-    pub cuts: usize,
+    pub interruptions: usize,
 }
 
 /// A sequence of setup steps, followed by the step under test.
 struct Workload {
-    before: Before,
+    before: InitialState,
     first: Vec<Step>,
     last: Step,
 }
 
 impl Workload {
     /// Runs all steps except the last.
-    fn prepared(&self, trust: Trust, choices: Choices) -> Verdict<Machine> {
-        let mut machine = self.before.machine(trust, choices)?;
+    fn prepared(&self, fault_level: FaultLevel, choices: Choices) -> CheckResult<Machine> {
+        let mut machine = self.before.machine(fault_level, choices)?;
         for step in &self.first {
             machine.step(*step, self.before.volume())?;
         }
         Ok(machine)
     }
 
-    fn finish(&self, machine: &mut Machine) -> Verdict<bool> {
+    fn finish(&self, machine: &mut Machine) -> CheckResult<bool> {
         machine.step(self.last, self.before.volume())
     }
 }
 
-/// Calls `judge` on every workload of up to `steps` steps. It returns whether the last step had any effect.
-fn each_workload(before: Before, steps: usize, mut judge: impl FnMut(&Workload) -> Verdict<bool>) -> Verdict {
+/// Calls `verify` on every workload of up to `steps` steps. It returns whether the last step had any effect.
+fn each_workload(
+    before: InitialState,
+    steps: usize,
+    mut verify: impl FnMut(&Workload) -> CheckResult<bool>,
+) -> CheckResult {
     let mut open: Vec<Vec<Step>> = vec![Vec::new()];
     while let Some(first) = open.pop() {
         for last in STEPS {
             let workload = Workload { before, first: first.clone(), last: *last };
-            let is_done =
-                judge(&workload).map_err(|wrong| format!("{before:?}, {first:?}, {last:?}: {wrong}"))?;
+            let is_done = verify(&workload)
+                .map_err(|violation| format!("{before:?}, {first:?}, {last:?}: {violation}"))?;
             if is_done && first.len() + 1 < steps {
                 open.push(first.iter().copied().chain([*last]).collect());
             }
@@ -122,50 +126,57 @@ fn each_workload(before: Before, steps: usize, mut judge: impl FnMut(&Workload) 
 }
 
 /// Crashes at every disk change of each workload's last step.
-pub(super) fn crashes(before: Before, extent: Extent) -> Verdict<Tried> {
-    let mut tried = Tried::default();
+pub(super) fn crashes(before: InitialState, extent: Bounds) -> CheckResult<Coverage> {
+    let mut tried = Coverage::default();
     each_workload(before, extent.steps, |workload| {
-        let mut machine = workload.prepared(Trust::CrashesAlone, Choices::first())?;
+        let mut machine = workload.prepared(FaultLevel::CrashesOnly, Choices::first())?;
         machine.disk.record();
         let is_done = workload.finish(&mut machine)?;
-        let moments = machine.disk.moments();
+        let snapshots = machine.disk.take_snapshots();
         if !is_done {
             return Ok(false);
         }
         tried.workloads += 1;
-        for (number, moment) in moments.iter().enumerate() {
-            let survivors = if moment.before.syncs() { extent.survivors } else { 0 };
-            let cuts = cut(&machine, &moment.image, &machine.during, survivors);
-            tried.cuts +=
-                cuts.map_err(|wrong| format!("before change {number}, {:?}: {wrong}", moment.before))?;
+        for (number, snapshot) in snapshots.iter().enumerate() {
+            let survivors = if snapshot.before.syncs() { extent.survivors } else { 0 };
+            let interruptions = check_crash_image(&machine, &snapshot.image, &machine.during, survivors);
+            tried.interruptions += interruptions
+                .map_err(|violation| format!("before change {number}, {:?}: {violation}", snapshot.before))?;
         }
-        tried.cuts += cut(&machine, &machine.disk.image(), &machine.expected, extent.survivors)?;
+        tried.interruptions +=
+            check_crash_image(&machine, &machine.disk.image(), &machine.expected, extent.survivors)?;
         Ok(true)
     })?;
     Ok(tried)
 }
 
 /// Checks `image` after a kill, and after power failures with up to `survivors` subsets of the unsynced data.
-fn cut(machine: &Machine, image: &Image, expected: &Expected, survivors: usize) -> Verdict<usize> {
-    machine.with(image.clone(), expected).judge().map_err(|wrong| format!("killed: {wrong}"))?;
+fn check_crash_image(
+    machine: &Machine,
+    image: &Image,
+    expected: &Expected,
+    survivors: usize,
+) -> CheckResult<usize> {
+    machine.with(image.clone(), expected).verify().map_err(|violation| format!("killed: {violation}"))?;
     if survivors == 0 || !image.has_unsynced() {
         return Ok(1);
     }
     let mut verdict = Ok(());
-    let cuts = explore(survivors, |choices| {
+    let interruptions = explore(survivors, |choices| {
         if verdict.is_ok() {
             let mut left = machine.without_power(image, expected, choices);
-            verdict = left.judge().map_err(|wrong| format!("the power failed, {choices:?}: {wrong}"));
+            verdict =
+                left.verify().map_err(|violation| format!("the power failed, {choices:?}: {violation}"));
         }
     });
-    verdict.map(|()| cuts + 1)
+    verdict.map(|()| interruptions + 1)
 }
 
 /// Fails every call of each workload's last step, with each error. The process continues and is killed later.
-pub(super) fn failures(before: Before, steps: usize) -> Verdict<Tried> {
-    let mut tried = Tried::default();
+pub(super) fn failures(before: InitialState, steps: usize) -> CheckResult<Coverage> {
+    let mut tried = Coverage::default();
     each_workload(before, steps, |workload| {
-        let mut machine = workload.prepared(Trust::CallsFail, Choices::first())?;
+        let mut machine = workload.prepared(FaultLevel::CallsFail, Choices::first())?;
         let first = machine.disk.calls();
         let is_done = workload.finish(&mut machine)?;
         let calls = machine.disk.calls() - first;
@@ -175,11 +186,14 @@ pub(super) fn failures(before: Before, steps: usize) -> Verdict<Tried> {
                 // A failed write stores nothing or almost everything. Data that a failed sync dropped may or
                 // may not stay readable.
                 for choices in [Choices::first(), Choices::last()] {
-                    let wrong = |wrong| format!("call {number} fails ({failure:?}): {wrong}");
-                    let mut machine = workload.prepared(Trust::CallsFail, choices)?;
+                    let violation = |violation| format!("call {number} fails ({failure:?}): {violation}");
+                    let mut machine = workload.prepared(FaultLevel::CallsFail, choices)?;
                     machine.disk.fail_after(number, failure);
-                    workload.finish(&mut machine).and_then(|_| go_on(machine)).map_err(wrong)?;
-                    tried.cuts += 1;
+                    workload
+                        .finish(&mut machine)
+                        .and_then(|_| verify_survival(machine))
+                        .map_err(violation)?;
+                    tried.interruptions += 1;
                 }
             }
         }
@@ -189,29 +203,29 @@ pub(super) fn failures(before: Before, steps: usize) -> Verdict<Tried> {
 }
 
 /// Checks that everything acknowledged survives a failed call, both now and after a crash.
-fn go_on(mut machine: Machine) -> Verdict {
+fn verify_survival(mut machine: Machine) -> CheckResult {
     if machine.process.is_some() && !machine.has_broken() {
-        machine.look(false)?;
+        machine.compare_with_model(false)?;
         machine.probe()?;
     }
     for mut choices in [Choices::first(), Choices::last()] {
-        machine.without_power(&machine.disk.image(), &machine.expected, &mut choices).judge()?;
+        machine.without_power(&machine.disk.image(), &machine.expected, &mut choices).verify()?;
     }
-    machine.judge()
+    machine.verify()
 }
 
 #[test]
-fn whatever_a_crash_leaves_of_a_short_workload_holds_all_that_was_acknowledged() {
-    log_if_told();
-    let extent = Extent { steps: told("HAY_STEPS").unwrap_or(2) as usize, survivors: 16 };
-    for before in BEFORE {
+fn short_workloads_survive_every_crash() {
+    init_logging();
+    let extent = Bounds { steps: env_number("HAY_STEPS").unwrap_or(2) as usize, survivors: 16 };
+    for before in INITIAL_STATES {
         println!("{before:?}: {:?}", crashes(before, extent).unwrap());
     }
 }
 
 #[test]
-fn whichever_call_of_a_short_workload_fails_nothing_acknowledged_is_lost() {
-    for before in BEFORE {
+fn short_workloads_survive_every_failed_call() {
+    for before in INITIAL_STATES {
         println!("{before:?}: {:?}", failures(before, 1).unwrap());
     }
 }

@@ -3,15 +3,15 @@
 
 use std::ffi::OsStr;
 
-use hay_needle::{BLOCK_BYTES, HEADER_BYTES, SUPERBLOCK_BYTES, front_len};
+use hay_needle::{BLOCK_BYTES, HEADER_BYTES, SUPERBLOCK_BYTES, prefix_len};
 
 use super::*;
 use crate::store::check::Directory;
 
 /// A stopped machine with several needles, one of them deleted. `end` is how its process stopped:
 /// [`Step::Restart`] leaves a complete checkpoint, and [`Step::Kill`] does not.
-pub(super) fn stopped(id: VolumeId, is_sealed: bool, end: Step) -> Verdict<Machine> {
-    let mut machine = Machine::new(Choices::first(), Trust::MediumBad);
+pub(super) fn stopped(id: VolumeId, is_sealed: bool, end: Step) -> CheckResult<Machine> {
+    let mut machine = Machine::new(Choices::first(), FaultLevel::MediumBad);
     machine.start()?;
     machine.create(id)?;
     // The lengths need different amounts of padding.
@@ -29,30 +29,32 @@ pub(super) fn stopped(id: VolumeId, is_sealed: bool, end: Step) -> Verdict<Machi
     Ok(machine)
 }
 
-fn is_told(disk: &SimulatedDisk, path: &Path) -> Verdict {
+fn check_detects(disk: &SimulatedDisk, path: &Path) -> CheckResult {
     let checked =
         Directory::open(disk.start(), Path::new(DIR)).and_then(|directory| directory.check(&|_| ()));
-    let report = checked.map_err(|error| format!("it can't be checked: {}", error.in_words()))?;
+    let report = checked.map_err(|error| format!("the check failed: {}", error.full_message()))?;
     let name = path.file_name();
-    let is_named = report.all().any(|finding| finding.wrong && name == Some(OsStr::new(&finding.file)));
-    ensure(is_named, || format!("a check does not see it: {report:?}"))
+    let is_named = report.all().any(|finding| finding.is_error && name == Some(OsStr::new(&finding.file)));
+    ensure(is_named, || format!("the check does not detect the corruption: {report:?}"))
 }
 
-fn flipped(machine: &Machine, image: &Image, path: &Path, bit: u64) -> Verdict {
+fn flipped(machine: &Machine, image: &Image, path: &Path, bit: u64) -> CheckResult {
     let mut image = image.clone();
     image.flip_bit(path, bit);
     let mut machine = machine.with(image, &machine.expected);
-    is_told(&machine.disk, path)?;
+    check_detects(&machine.disk, path)?;
     let started = machine.start();
     // The store does not start without a valid node file and inventory.
     if path.ends_with("node") || path.ends_with("inventory") {
-        return ensure(started.is_err() && machine.process.is_none(), || "it starts".to_owned());
+        return ensure(started.is_err() && machine.process.is_none(), || {
+            "startup succeeded unexpectedly".to_owned()
+        });
     }
     started?;
-    ensure(!machine.has_broken(), || "the volume can't be opened".to_owned())?;
+    ensure(!machine.has_broken(), || "the volume cannot be opened".to_owned())?;
     // The whole last batch is lost if the flip looks like a torn write.
     let most = if path.extension() == Some(OsStr::new("vol")) { 2 } else { 0 };
-    ensure(machine.unreadable <= most, || format!("{} needles can't be read", machine.unreadable))
+    ensure(machine.unreadable <= most, || format!("{} needles are unreadable", machine.unreadable))
 }
 
 fn flip_all(machine: &Machine, paths: &[&str], from: usize) {
@@ -62,7 +64,7 @@ fn flip_all(machine: &Machine, paths: &[&str], from: usize) {
         let path = Path::new(DIR).join(name);
         for bit in 8 * from as u64..8 * image.len_of(&path) {
             flipped(machine, &image, &path, bit)
-                .unwrap_or_else(|wrong| panic!("bit {bit} of {name}: {wrong}"));
+                .unwrap_or_else(|violation| panic!("bit {bit} of {name}: {violation}"));
             count += 1;
         }
     }
@@ -70,31 +72,33 @@ fn flip_all(machine: &Machine, paths: &[&str], from: usize) {
 }
 
 #[test]
-fn every_flipped_bit_of_every_file_is_told_and_costs_what_it_hits() {
+fn every_bit_flip_is_reported_and_contained() {
     let machine = stopped(SMALL, true, Step::Restart).unwrap();
     let all =
         ["00000007.checkpoint", "00000007.state", "00000007.tombstones", "00000007.vol", "inventory", "node"];
     let image = machine.disk.image();
     let there: Vec<&OsStr> = image.paths().filter_map(Path::file_name).collect();
-    assert_eq!(there, all, "a kind of file that is new is to be tried, too");
+    assert_eq!(there, all, "a new kind of file must be added to this test");
     flip_all(&machine, &all, 0);
 }
 
 #[test]
-fn every_flipped_bit_of_records_that_no_checkpoint_knows_is_told_and_costs_what_it_hits() {
+fn every_bit_flip_after_the_checkpoint_is_reported_and_contained() {
     let machine = stopped(LARGE, false, Step::Kill).unwrap();
     flip_all(&machine, &["00000008.vol"], SUPERBLOCK_BYTES);
 }
 
 /// In a needle longer than a block, flips every bit before the data and one bit of every few data bytes, and
 /// reads one byte each time. `hay_needle`'s tests flip all bits.
-pub(super) fn of_a_long_needle() -> Verdict {
-    let mut machine = Machine::new(Choices::first(), Trust::MediumBad);
+pub(super) fn long_needle_bit_flips() -> CheckResult {
+    let mut machine = Machine::new(Choices::first(), FaultLevel::MediumBad);
     machine.start()?;
     machine.create(LARGE)?;
     let len = BLOCK_BYTES + 100;
     machine.append(LARGE, &[len], 0)?;
-    let Some(Process { store, runtime }) = &machine.process else { return Err("it does not run".to_owned()) };
+    let Some(Process { store, runtime }) = &machine.process else {
+        return Err("the store is not running".to_owned());
+    };
     let name = machine.expected[&LARGE].needles.first_key_value().map(|(name, _)| *name);
     let (key, cookie) = name.ok_or("nothing was sent")?;
     let read = |byte: usize| {
@@ -104,9 +108,9 @@ pub(super) fn of_a_long_needle() -> Verdict {
     let path = vol(Path::new(DIR), LARGE);
     // The record follows its batch header.
     let record = SUPERBLOCK_BYTES + HEADER_BYTES;
-    let front = front_len(len as u32);
+    let front = prefix_len(len as u32);
     let flip = |at: usize, bit: usize| {
-        machine.disk.spoil(|image| image.flip_bit(&path, (8 * (record + at) + bit) as u64));
+        machine.disk.corrupt(|image| image.flip_bit(&path, (8 * (record + at) + bit) as u64));
     };
     for at in (0..front).chain((front..front + len).step_by(5)) {
         // Each block has a 4-byte checksum after the header.
@@ -119,11 +123,11 @@ pub(super) fn of_a_long_needle() -> Verdict {
             ensure(is_seen, || format!("bit {bit} of byte {at} of the record: {found:?}"))?;
         }
     }
-    machine.look(false)?;
-    ensure(machine.unreadable == 0, || "it is not what it was".to_owned())
+    machine.compare_with_model(false)?;
+    ensure(machine.unreadable == 0, || "the data differs".to_owned())
 }
 
 #[test]
-fn a_flipped_bit_of_a_long_needle_is_seen_by_whoever_reads_its_block() {
-    of_a_long_needle().unwrap();
+fn bit_flip_in_long_needle_fails_reads_of_its_block() {
+    long_needle_bit_flips().unwrap();
 }

@@ -1,33 +1,33 @@
 //! Tests the store on a simulated disk against a reference model. See `simulated-disk/src/lib.rs` for the
 //! fault model.
 
-mod any_bytes;
-mod broken_rules;
 mod damaged;
+mod disabled_rules;
 mod enumerated;
 mod every_bit;
-mod expected;
+mod fuzz;
+mod model;
 mod seeds;
 mod steps;
 
 use std::path::Path;
 
 use hay_common::clock::ManualClock;
-use hay_simulated_disk::{Choices, Death, Image, Lie, Odds, SimulatedDisk, explore};
+use hay_simulated_disk::{Choices, CrashKind, FalseSync, FaultRates, Image, SimulatedDisk, explore};
 use tokio::runtime::Runtime;
 
 use super::*;
-use crate::store::rules::{Rule, is_broken};
-use expected::{Expected, ExpectedVolume, Name, Trust, ensure, members};
+use crate::store::rules::{Rule, is_disabled};
+use model::{Expected, ExpectedVolume, FaultLevel, Name, ensure, members};
 use steps::Step;
 
 /// A result whose error describes the violation.
-type Verdict<T = ()> = Result<T, String>;
+type CheckResult<T = ()> = Result<T, String>;
 
 const DIR: &str = "/d";
 
 /// The extensions of the files whose corruption loses data.
-const VITAL: [&str; 2] = ["vol", "tombstones"];
+const DATA_FILES: [&str; 2] = ["vol", "tombstones"];
 
 fn content((key, cookie): Name, len: usize) -> Bytes {
     data(key.0 * 3 + u128::from(cookie.0), len)
@@ -38,12 +38,12 @@ fn new_needle(name: Name, len: usize, epoch: Epoch) -> NewNeedle {
 }
 
 /// Reads a number from an environment variable, which configures longer runs.
-fn told(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
 }
 
 /// With `HAY_LOG=debug`, logs every disk call and the store's own messages.
-fn log_if_told() {
+fn init_logging() {
     if std::env::var_os("HAY_LOG").is_some() {
         hay_common::telemetry::start(hay_common::telemetry::LogFormat::Text, || None);
     }
@@ -63,7 +63,7 @@ struct Machine {
     expected: Expected,
     /// The model as it was while the last step was running.
     during: Expected,
-    trust: Trust,
+    fault_level: FaultLevel,
     /// The server's id, which must never change.
     node: Option<NodeId>,
     /// The number of processes started. Each gets its own random seed.
@@ -77,13 +77,13 @@ struct Machine {
 }
 
 impl Machine {
-    fn new(choices: Choices, trust: Trust) -> Self {
+    fn new(choices: Choices, fault_level: FaultLevel) -> Self {
         Self {
             disk: SimulatedDisk::new(choices),
             process: None,
             expected: Expected::new(),
             during: Expected::new(),
-            trust,
+            fault_level,
             node: None,
             starts: 0,
             sent: 0,
@@ -114,10 +114,10 @@ impl Machine {
     /// Kills any running process and starts a new one on the same disk.
     fn open(&mut self) -> Result<(), StoreError> {
         (self.process, self.compacting) = (None, None);
-        self.expected.values_mut().for_each(|volume| volume.anew = None);
+        self.expected.values_mut().for_each(|volume| volume.rebuild = None);
         self.starts += 1;
-        if is_broken(Rule::SyncBeforeRename) {
-            self.disk.lie(Lie::Named(".new"));
+        if is_disabled(Rule::SyncBeforeRename) {
+            self.disk.fake_syncs(FalseSync::Suffix(".new"));
         }
         let config = StoreConfig {
             // Keep these small, so that zero-filling and checkpoints happen often.
@@ -137,48 +137,52 @@ impl Machine {
     }
 
     /// Like [`Machine::open`], and compares the store with the model.
-    fn start(&mut self) -> Verdict {
+    fn start(&mut self) -> CheckResult {
         self.open().map_err(|error| {
             let cause =
                 std::error::Error::source(&error).map(|cause| format!(": {cause}")).unwrap_or_default();
-            format!("it does not start: {error}{cause}")
+            format!("startup failed: {error}{cause}")
         })?;
-        self.look(true)
+        self.compare_with_model(true)
     }
 
     /// Compares the store with the model. With `is_fresh`, the process has just read its files, so its view
     /// resolves unknown outcomes. Later, its view of a half-failed command may differ from the disk.
-    fn look(&mut self, is_fresh: bool) -> Verdict {
+    fn compare_with_model(&mut self, is_fresh: bool) -> CheckResult {
         let Some(Process { store, runtime }) = &self.process else { return Ok(()) };
         let node = *self.node.get_or_insert(store.node());
-        ensure(node == store.node(), || format!("the server was {node}, and is {}", store.node()))?;
+        ensure(node == store.node(), || format!("the server id changed from {node} to {}", store.node()))?;
         let image = self.disk.image();
         for (id, volume) in &mut self.expected {
             let file = |ending| Path::new(DIR).join(format!("{:08}.{ending}", id.0));
-            volume.is_spoiled |= VITAL.into_iter().any(|ending| image.is_spoiled(&file(ending)));
+            volume.is_corrupt |= DATA_FILES.into_iter().any(|ending| image.is_corrupt(&file(ending)));
         }
-        self.unreadable =
-            runtime.block_on(expected::look(store, &mut self.expected, self.trust, is_fresh))?;
+        self.unreadable = runtime.block_on(model::compare_with_model(
+            store,
+            &mut self.expected,
+            self.fault_level,
+            is_fresh,
+        ))?;
         Ok(())
     }
 
-    fn probe(&mut self) -> Verdict {
+    fn probe(&mut self) -> CheckResult {
         let Some(Process { store, runtime }) = &self.process else { return Ok(()) };
-        runtime.block_on(expected::probe(store, &mut self.expected, self.trust, &mut self.sent))
+        runtime.block_on(model::probe(store, &mut self.expected, self.fault_level, &mut self.sent))
     }
 
     /// Restarts, then compares and probes the store. Also checks what survives a power failure that drops all
     /// unsynced data, both after the startup and after the probe.
-    fn judge(&mut self) -> Verdict {
+    fn verify(&mut self) -> CheckResult {
         self.start()?;
         let shown = self.disk.image();
         if shown.has_unsynced() {
             let mut again = self.without_power(&shown, &self.expected, &mut Choices::first());
-            again.start().map_err(|wrong| format!("after it had started and the power failed: {wrong}"))?;
+            again.start().map_err(|violation| format!("after startup and a power loss: {violation}"))?;
         }
         self.probe()?;
-        self.look(false)?;
+        self.compare_with_model(false)?;
         self.lose_power();
-        self.start().map_err(|wrong| format!("after it had been used and the power failed: {wrong}"))
+        self.start().map_err(|violation| format!("after appends and a power loss: {violation}"))
     }
 }

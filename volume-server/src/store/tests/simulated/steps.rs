@@ -2,7 +2,7 @@
 //! [`Machine::step`].
 
 use super::*;
-use expected::Fate;
+use model::NeedleState;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
@@ -60,7 +60,7 @@ fn class(id: VolumeId) -> SizeClass {
 impl Machine {
     /// Runs a step on volume `id` and checks the result. Returns false and does nothing if the step does not
     /// apply in the current state.
-    pub fn step(&mut self, step: Step, id: VolumeId) -> Verdict<bool> {
+    pub fn step(&mut self, step: Step, id: VolumeId) -> CheckResult<bool> {
         match step {
             Step::Append => self.append(id, &[100], 0),
             Step::AppendMany => self.append(id, &[700, 0, 1100], 0),
@@ -76,7 +76,7 @@ impl Machine {
             Step::Restart => {
                 self.during = self.expected.clone();
                 // Closing has no result to check.
-                let _ = self.ask(|store| {
+                let _ = self.call_store(|store| {
                     store.close();
                     Ok(())
                 });
@@ -93,7 +93,7 @@ impl Machine {
     }
 
     /// Makes a blocking call on the store.
-    pub fn ask<T>(&self, work: impl FnOnce(&Store) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    pub fn call_store<T>(&self, work: impl FnOnce(&Store) -> Result<T, StoreError>) -> Result<T, StoreError> {
         let Some(Process { store, runtime }) = &self.process else { return Err(StoreError::Closed(SMALL)) };
         let _inside = runtime.enter();
         work(store)
@@ -106,10 +106,10 @@ impl Machine {
         id: VolumeId,
         about: impl FnOnce(&mut ExpectedVolume),
         work: impl FnOnce(&Store) -> Result<T, StoreError>,
-    ) -> Verdict<Option<T>> {
+    ) -> CheckResult<Option<T>> {
         about(self.volume(id));
         self.during = self.expected.clone();
-        match self.ask(work) {
+        match self.call_store(work) {
             Ok(answer) => Ok(Some(answer)),
             Err(error) => self.refused(&error).map(|()| None),
         }
@@ -120,21 +120,23 @@ impl Machine {
     }
 
     /// Checks that the injected faults allow a command to fail.
-    fn refused(&self, error: &dyn std::error::Error) -> Verdict {
-        let may_be = self.trust > Trust::CrashesAlone || self.disk.has_died();
+    fn refused(&self, error: &dyn std::error::Error) -> CheckResult {
+        let may_be = self.fault_level > FaultLevel::CrashesOnly || self.disk.has_crashed();
         ensure(may_be, || format!("refused: {error}, {:?}", error.source()))
     }
 
-    fn restart(&mut self) -> Verdict<bool> {
+    fn restart(&mut self) -> CheckResult<bool> {
         self.during = self.expected.clone();
         match self.open() {
             Err(error) => self.refused(&error)?,
             // A volume that could not be opened because of a failed call stays broken until the next startup.
-            Ok(()) if self.disk.has_died() || self.trust > Trust::CrashesAlone && self.has_broken() => {}
+            Ok(())
+                if self.disk.has_crashed()
+                    || self.fault_level > FaultLevel::CrashesOnly && self.has_broken() => {}
             Ok(()) => {
                 // Stop injecting faults, so that the comparison sees only their effect on the startup.
-                self.disk.set_odds(Odds::default());
-                self.look(true)?;
+                self.disk.set_fault_rates(FaultRates::default());
+                self.compare_with_model(true)?;
             }
         }
         Ok(true)
@@ -147,7 +149,7 @@ impl Machine {
     /// Returns the model of a volume, if it exists and satisfies `fits`.
     fn ready(&self, id: VolumeId, fits: impl Fn(&ExpectedVolume) -> bool) -> Option<ExpectedVolume> {
         self.process.as_ref()?;
-        self.expected.get(&id).filter(|volume| volume.is_made == Some(true) && fits(volume)).cloned()
+        self.expected.get(&id).filter(|volume| volume.is_created == Some(true) && fits(volume)).cloned()
     }
 
     /// Every second needle has the same key as the previous one.
@@ -163,10 +165,10 @@ impl Machine {
         needles: &[(Name, usize)],
         epoch: Epoch,
         fills: bool,
-    ) -> Verdict<Vec<bool>> {
+    ) -> CheckResult<Vec<bool>> {
         self.during = self.expected.clone();
         let Some(Process { store, runtime }) = &self.process else { return Ok(vec![false; needles.len()]) };
-        if self.trust > Trust::CrashesAlone {
+        if self.fault_level > FaultLevel::CrashesOnly {
             store.refresh_space();
         }
         let new = needles.iter().map(|(name, len)| new_needle(*name, *len, epoch)).collect();
@@ -182,7 +184,7 @@ impl Machine {
     }
 
     /// Appends needles of these lengths in one batch, with an epoch `newer` above the volume's.
-    pub fn append(&mut self, id: VolumeId, lengths: &[usize], newer: u64) -> Verdict<bool> {
+    pub fn append(&mut self, id: VolumeId, lengths: &[usize], newer: u64) -> CheckResult<bool> {
         let Some(volume) = self.ready(id, |volume| volume.is_open() == Some(true)) else { return Ok(false) };
         let epoch = Epoch(volume.epoch.0 + newer);
         let needles: Vec<(Name, usize)> = lengths.iter().map(|len| (self.new_name(), *len)).collect();
@@ -198,19 +200,20 @@ impl Machine {
         Ok(true)
     }
 
-    fn delete(&mut self, id: VolumeId) -> Verdict<bool> {
+    fn delete(&mut self, id: VolumeId) -> CheckResult<bool> {
         // A volume that is being filled or rebuilt accepts no deletes.
         let Some(volume) =
             self.ready(id, |volume| [volume.is_filling, volume.has_failed] == [Some(false); 2])
         else {
             return Ok(false);
         };
-        let stored = volume.needles.iter().find(|(_, (_, fate))| *fate == Fate::Stored);
+        let stored =
+            volume.needles.iter().find(|(_, (_, needle_state))| *needle_state == NeedleState::Stored);
         let Some((name, (len, _))) = stored.map(|(name, known)| (*name, *known)) else { return Ok(false) };
-        self.volume(id).needles.insert(name, (len, Fate::Condemned));
+        self.volume(id).needles.insert(name, (len, NeedleState::DeletePending));
         self.during = self.expected.clone();
         let names = vec![name, (name.0, Cookie(99))];
-        let Ok(answer) = self.ask(|store| Ok(store.delete(id, names))) else { return Ok(true) };
+        let Ok(answer) = self.call_store(|store| Ok(store.delete(id, names))) else { return Ok(true) };
         let deleted = match &answer {
             Ok(count) => *count,
             // The second name is unknown, so it could be among the lost records.
@@ -219,22 +222,23 @@ impl Machine {
         };
         // A needle whose header was unreadable at startup may reappear later, so it does not count as
         // deleted.
-        let is_lost = deleted == 0 && answer.is_err() && self.trust == Trust::MediumBad;
+        let is_lost = deleted == 0 && answer.is_err() && self.fault_level == FaultLevel::MediumBad;
         ensure(deleted == 1 || is_lost, || format!("{deleted} needles were deleted: {answer:?}"))?;
-        let fate = if is_lost { Fate::Stored } else { Fate::Deleted };
-        self.volume(id).needles.insert(name, (len, fate));
+        let needle_state = if is_lost { NeedleState::Stored } else { NeedleState::Deleted };
+        self.volume(id).needles.insert(name, (len, needle_state));
         Ok(true)
     }
 
-    pub fn create(&mut self, id: VolumeId) -> Verdict<bool> {
-        if self.process.is_none() || self.expected.get(&id).is_some_and(|volume| volume.is_made.is_some()) {
+    pub fn create(&mut self, id: VolumeId) -> CheckResult<bool> {
+        if self.process.is_none() || self.expected.get(&id).is_some_and(|volume| volume.is_created.is_some())
+        {
             return Ok(false);
         }
         let made =
             self.order(id, |_| (), |store| store.create_replica(id, EPOCH, class(id), &members(EPOCH)))?;
         if made.is_some() {
             let volume = self.volume(id);
-            (volume.is_made, volume.epoch) = (Some(true), EPOCH);
+            (volume.is_created, volume.epoch) = (Some(true), EPOCH);
         }
         Ok(true)
     }
@@ -247,8 +251,9 @@ impl Machine {
         }
     }
 
-    fn seal(&mut self, id: VolumeId) -> Verdict<bool> {
-        let Some(volume) = self.ready(id, |volume| volume.is_filling == Some(false) && volume.anew.is_none())
+    fn seal(&mut self, id: VolumeId) -> CheckResult<bool> {
+        let Some(volume) =
+            self.ready(id, |volume| volume.is_filling == Some(false) && volume.rebuild.is_none())
         else {
             return Ok(false);
         };
@@ -264,37 +269,40 @@ impl Machine {
         Ok(true)
     }
 
-    fn checkpoint(&mut self, id: VolumeId) -> Verdict<bool> {
+    fn checkpoint(&mut self, id: VolumeId) -> CheckResult<bool> {
         let written = self.order(
             id,
             |_| (),
             |store| {
                 let volume = store.volume(id);
-                Ok(volume.map(|volume| crate::store::upkeep::checkpoint_now(&volume)).is_some())
+                Ok(volume.map(|volume| crate::store::housekeeping::checkpoint_now(&volume)).is_some())
             },
         )?;
         Ok(written == Some(true))
     }
 
     /// A scrub may report corruption only on a bad disk, or for data that a failed sync dropped.
-    fn scrub(&mut self, id: VolumeId) -> Verdict<bool> {
+    fn scrub(&mut self, id: VolumeId) -> CheckResult<bool> {
         if self.ready(id, |volume| volume.is_filling == Some(false)).is_none() || self.has_broken() {
             return Ok(false);
         }
         self.during = self.expected.clone();
-        let Ok(read) = self.ask(|store| Ok(read_through(store, id))) else { return Ok(true) };
+        let Ok(read) = self.call_store(|store| Ok(scrub_volume(store, id))) else { return Ok(true) };
         match read {
             Ok((damaged, has_failed)) => {
-                let may_be = self.trust == Trust::MediumBad || has_failed;
-                ensure(damaged == 0 || may_be, || format!("{damaged} needles are called damaged"))?;
+                let may_be = self.fault_level == FaultLevel::MediumBad || has_failed;
+                ensure(damaged == 0 || may_be, || {
+                    format!("{damaged} needles are wrongly reported as corrupt")
+                })?;
             }
             Err(error) => self.refused(&error)?,
         }
         Ok(true)
     }
 
-    fn begin_fill(&mut self, id: VolumeId) -> Verdict<bool> {
-        let Some(volume) = self.ready(id, |volume| volume.is_filling == Some(false) && volume.anew.is_none())
+    fn begin_fill(&mut self, id: VolumeId) -> CheckResult<bool> {
+        let Some(volume) =
+            self.ready(id, |volume| volume.is_filling == Some(false) && volume.rebuild.is_none())
         else {
             return Ok(false);
         };
@@ -310,43 +318,46 @@ impl Machine {
             }
         };
         match self.order(id, about, |store| store.begin_fill(id, epoch, class(id), &members(epoch), 0))? {
-            Some(Begun::Filling) => {
+            Some(FillStart::Filling) => {
                 let volume = self.volume(id);
                 (volume.is_sealed, volume.is_filling) = (Some(false), Some(true));
                 (volume.epoch, volume.members_of) = (epoch, vec![epoch]);
             }
-            Some(Begun::Anew) => {
+            Some(FillStart::Rebuilding) => {
                 // A volume that could not be opened may be intact at the next startup.
-                ensure(has_failed || self.trust > Trust::CrashesAlone, || "it is written anew".to_owned())?;
+                ensure(has_failed || self.fault_level > FaultLevel::CrashesOnly, || {
+                    "unexpected rebuild".to_owned()
+                })?;
                 let volume = self.volume(id);
                 volume.has_failed = volume.has_failed.filter(|_| has_failed);
-                volume.anew = Some(Default::default());
+                volume.rebuild = Some(Default::default());
             }
-            Some(Begun::Done) => return Err("what was not filled says that it is".to_owned()),
+            Some(FillStart::Done) => return Err("an unfinished fill is reported as done".to_owned()),
             None => {}
         }
         Ok(true)
     }
 
     /// Fills in one needle that only other replicas had. A rebuild also gets all the needles that it lacks.
-    fn fill(&mut self, id: VolumeId) -> Verdict<bool> {
+    fn fill(&mut self, id: VolumeId) -> CheckResult<bool> {
         // A volume left sealed by an interrupted finish needs a new `BeginFill` first.
-        let takes_more = |volume: &ExpectedVolume| volume.anew.is_some() || volume.is_sealed == Some(false);
-        let ready = self.ready(id, |volume| is_being_filled(volume) && takes_more(volume));
+        let accepts_more =
+            |volume: &ExpectedVolume| volume.rebuild.is_some() || volume.is_sealed == Some(false);
+        let ready = self.ready(id, |volume| is_being_filled(volume) && accepts_more(volume));
         let Some(volume) = ready else { return Ok(false) };
         let mut needles = vec![(self.new_name(), 300)];
-        match &volume.anew {
-            Some(anew) => {
-                let lacking = volume.alive().filter(|(name, _)| !anew.contains_key(*name));
-                needles.extend(lacking.map(|(name, (len, _))| (*name, *len)));
+        match &volume.rebuild {
+            Some(rebuild) => {
+                let missing = volume.alive().filter(|(name, _)| !rebuild.contains_key(*name));
+                needles.extend(missing.map(|(name, (len, _))| (*name, *len)));
             }
             None => self.volume(id).send(&needles),
         }
         let answers = self.send(id, &needles, volume.epoch_sent, true)?;
         let volume = self.volume(id);
         for ((name, len), _) in needles.into_iter().zip(answers).filter(|(_, is_stored)| *is_stored) {
-            match &mut volume.anew {
-                Some(anew) => drop(anew.insert(name, len)),
+            match &mut volume.rebuild {
+                Some(rebuild) => drop(rebuild.insert(name, len)),
                 None => volume.stored(name, len),
             }
         }
@@ -354,57 +365,58 @@ impl Machine {
     }
 
     /// Finishes a fill, after copying any needles that a rebuild still lacks.
-    fn finish_fill(&mut self, id: VolumeId) -> Verdict<bool> {
-        if self.ready(id, |volume| is_being_filled(volume) && !is_whole(volume)).is_some() {
+    fn finish_fill(&mut self, id: VolumeId) -> CheckResult<bool> {
+        if self.ready(id, |volume| is_being_filled(volume) && !is_complete(volume)).is_some() {
             self.fill(id)?;
         }
-        let Some(volume) = self.ready(id, |volume| is_being_filled(volume) && is_whole(volume)) else {
+        let Some(volume) = self.ready(id, |volume| is_being_filled(volume) && is_complete(volume)) else {
             return Ok(false);
         };
         let epoch = volume.epoch_sent;
-        let new: Vec<(Name, usize)> = volume.anew.iter().flatten().map(|(name, len)| (*name, *len)).collect();
+        let new: Vec<(Name, usize)> =
+            volume.rebuild.iter().flatten().map(|(name, len)| (*name, *len)).collect();
         let about = |volume: &mut ExpectedVolume| {
             (volume.is_sealed, volume.is_filling) = (None, None);
-            volume.has_failed = volume.has_failed.filter(|_| volume.anew.is_none());
+            volume.has_failed = volume.has_failed.filter(|_| volume.rebuild.is_none());
             volume.members_of.push(epoch);
             volume.send(&new);
         };
         // Needles lost to corruption were not restored by this fill.
-        let incomplete = self.trust == Trust::MediumBad;
+        let incomplete = self.fault_level == FaultLevel::MediumBad;
         if self.order(id, about, |store| store.finish_fill(id, epoch, incomplete))?.is_some() {
             let volume = self.volume(id);
             (volume.is_sealed, volume.is_filling, volume.has_failed) = (Some(true), Some(false), Some(false));
-            (volume.epoch, volume.members_of, volume.anew) = (epoch, vec![epoch], None);
+            (volume.epoch, volume.members_of, volume.rebuild) = (epoch, vec![epoch], None);
             new.into_iter().for_each(|(name, len)| volume.stored(name, len));
         }
         Ok(true)
     }
 
-    fn abort_fill(&mut self, id: VolumeId) -> Verdict<bool> {
+    fn abort_fill(&mut self, id: VolumeId) -> CheckResult<bool> {
         let Some(volume) = self.ready(id, is_being_filled) else { return Ok(false) };
-        let is_anew = volume.anew.is_some();
+        let is_rebuild = volume.rebuild.is_some();
         let about = |volume: &mut ExpectedVolume| {
-            if !is_anew {
+            if !is_rebuild {
                 (volume.is_sealed, volume.is_filling) = (None, None);
             }
         };
         if self.order(id, about, |store| store.abort_fill(id))?.is_some() {
             let volume = self.volume(id);
-            if !is_anew {
+            if !is_rebuild {
                 (volume.is_sealed, volume.is_filling) = (Some(true), Some(false));
             }
-            volume.anew = None;
+            volume.rebuild = None;
         }
         Ok(true)
     }
 
     /// A compaction changes nothing in the model, except that the volume is healthy afterwards.
-    fn compact(&mut self, id: VolumeId, is_whole: bool) -> Verdict<bool> {
+    fn compact(&mut self, id: VolumeId, is_complete: bool) -> CheckResult<bool> {
         let is_begun = self.compacting == Some(id);
         let fits = |volume: &ExpectedVolume| {
-            (volume.is_sealed, volume.is_filling) == (Some(true), Some(false)) && volume.anew.is_none()
+            (volume.is_sealed, volume.is_filling) == (Some(true), Some(false)) && volume.rebuild.is_none()
         };
-        if self.ready(id, fits).is_none() || is_begun && !is_whole {
+        if self.ready(id, fits).is_none() || is_begun && !is_complete {
             return Ok(false);
         }
         let volume = self.volume(id);
@@ -413,18 +425,18 @@ impl Machine {
         (self.compacting, self.during) = (None, self.expected.clone());
         let work = |store: &Store| -> Result<(), String> {
             if !is_begun {
-                store.begin_compaction(id).map_err(|error| error.in_words())?;
+                store.begin_compaction(id).map_err(|error| error.full_message())?;
             }
-            match is_whole {
+            match is_complete {
                 true => finish_compaction(store).map(drop),
-                false => store.compact().map(drop).map_err(|error| error.in_words()),
+                false => store.compact().map(drop).map_err(|error| error.full_message()),
             }
         };
-        let Ok(compacted) = self.ask(|store| Ok(work(store))) else { return Ok(true) };
+        let Ok(compacted) = self.call_store(|store| Ok(work(store))) else { return Ok(true) };
         match compacted {
-            Ok(()) if is_whole => self.volume(id).has_failed = Some(false),
+            Ok(()) if is_complete => self.volume(id).has_failed = Some(false),
             Ok(()) => (self.compacting, self.volume(id).has_failed) = (Some(id), had_failed),
-            Err(wrong) => self.refused(&std::io::Error::other(wrong))?,
+            Err(violation) => self.refused(&std::io::Error::other(violation))?,
         }
         Ok(true)
     }
@@ -432,20 +444,20 @@ impl Machine {
 
 /// Scrubs a volume. Returns the number of corrupt needles, and whether the volume is read-only for another
 /// reason.
-pub(super) fn read_through(store: &Store, id: VolumeId) -> Result<(u32, bool), ReadError> {
+pub(super) fn scrub_volume(store: &Store, id: VolumeId) -> Result<(u32, bool), ReadError> {
     let mut pass = store.scrub(id, false)?;
     let failed = |source| ReadError::Io { volume: id, offset: 0, source };
-    while !pass.step().map_err(failed)?.is_over {}
+    while !pass.step().map_err(failed)?.is_finished {}
     let info = store.infos().into_iter().find(|info| info.id == id).ok_or(ReadError::NoVolume(id))?;
     let has_failed = store.state(id).is_some_and(|state| state.read_only.is_some());
     Ok((info.damaged_needles, has_failed))
 }
 
 fn is_being_filled(volume: &ExpectedVolume) -> bool {
-    volume.is_filling == Some(true) || volume.anew.is_some()
+    volume.is_filling == Some(true) || volume.rebuild.is_some()
 }
 
 /// Whether a rebuild holds every needle that the old file may have.
-fn is_whole(volume: &ExpectedVolume) -> bool {
-    volume.anew.as_ref().is_none_or(|anew| volume.alive().all(|(name, _)| anew.contains_key(name)))
+fn is_complete(volume: &ExpectedVolume) -> bool {
+    volume.rebuild.as_ref().is_none_or(|rebuild| volume.alive().all(|(name, _)| rebuild.contains_key(name)))
 }

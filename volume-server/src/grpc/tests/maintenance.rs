@@ -1,0 +1,68 @@
+//! Tests requesting background jobs through the service.
+
+use std::time::Duration;
+
+use super::*;
+
+impl TestServer {
+    async fn chore(
+        &self,
+        volume: u32,
+        kind: v1::ChoreKind,
+        only_look: bool,
+    ) -> Result<v1::ChoreReply, ErrorCode> {
+        let request = v1::ChoreRequest { volume, kind: kind.into(), only_look };
+        let reply = self.volume.chore(Request::new(request)).await;
+        reply.map(tonic::Response::into_inner).map_err(|status| to_failure(&status).code)
+    }
+
+    /// Polls until the job ends.
+    async fn wait_for_task(&self, volume: u32, kind: v1::ChoreKind) -> v1::ChoreReply {
+        loop {
+            let reply = self.chore(volume, kind, true).await.unwrap();
+            if matches!(reply.state(), v1::ChoreState::Done | v1::ChoreState::Failed) {
+                return reply;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requested_scrub_runs_and_reports_its_result() {
+    let test_server = test_server().await;
+    test_server.append(&test_server.lease, vec![item(SMALL, 1, data(1, 900))]).await.unwrap();
+    let kind = v1::ChoreKind::Verify;
+    // This volume is empty, so it is never scrubbed automatically.
+    let before = test_server.chore(LARGE.0, kind, true).await.unwrap();
+    assert_eq!(
+        (before.state(), before.ended_ms),
+        (v1::ChoreState::Unspecified, 0),
+        "a status query starts no task"
+    );
+    let begun = test_server.chore(SMALL.0, kind, false).await.unwrap();
+    assert_ne!(begun.state(), v1::ChoreState::Unspecified);
+    let ended = test_server.wait_for_task(SMALL.0, kind).await;
+    assert_eq!((ended.state(), ended.damaged), (v1::ChoreState::Done, 0), "{ended:?}");
+    assert!(ended.ended_ms > 0 && !ended.result.is_empty(), "{ended:?}");
+    test_server.core.shutdown().await;
+}
+
+#[tokio::test]
+async fn invalid_maintenance_requests_are_rejected() {
+    let test_server = test_server().await;
+    for (volume, kind, code) in [
+        (99, v1::ChoreKind::Verify, ErrorCode::VolumeNotFound),
+        (99, v1::ChoreKind::Compact, ErrorCode::VolumeNotFound),
+        (SMALL.0, v1::ChoreKind::Compact, ErrorCode::PreconditionFailed),
+        (SMALL.0, v1::ChoreKind::Unspecified, ErrorCode::InvalidArgument),
+    ] {
+        assert_eq!(test_server.chore(volume, kind, false).await, Err(code), "{volume} {kind:?}");
+    }
+    let other_role = Peer { role: Role::Filer, node: NodeId::from_random(1) };
+    let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
+    let volume = direct_volume(test_server.core.clone(), guard, other_role);
+    let refused = volume.chore(Request::new(v1::ChoreRequest::default())).await.unwrap_err();
+    assert_eq!(to_failure(&refused).code, ErrorCode::Forbidden);
+    test_server.core.shutdown().await;
+}

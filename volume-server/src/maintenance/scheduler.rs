@@ -1,0 +1,116 @@
+//! Accepts requests for maintenance tasks, and decides which task runs next.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hay_common::clock::SharedClock;
+use hay_common::ids::VolumeId;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::select::{self, Thresholds};
+use super::table::TaskTable;
+use super::task::{TaskError, TaskKind, TaskStatus};
+use crate::limits::{MAINTENANCE_POLL, MAINTENANCE_POLL_WHEN_FULL};
+use crate::replicate::Replication;
+use crate::store::StoreConfig;
+
+/// The scheduler of compactions and scrubs on one server.
+pub struct Maintenance {
+    pub(super) replication: Arc<Replication>,
+    pub(super) clock: SharedClock,
+    thresholds: Thresholds,
+    pub(super) bytes_per_s: u64,
+    /// The polling interval when no task is due, and the delay after startup.
+    pub(super) poll_interval: Duration,
+    pub(super) table: Mutex<TaskTable>,
+    requested: Notify,
+}
+
+impl Maintenance {
+    pub(crate) fn new(replication: Arc<Replication>, clock: SharedClock, config: &StoreConfig) -> Arc<Self> {
+        Arc::new(Self {
+            replication,
+            clock,
+            thresholds: Thresholds {
+                garbage_percent: config.compact_garbage_percent,
+                is_garbage_urgent: false,
+                scrub_every: config.scrub_every,
+            },
+            bytes_per_s: config.maintenance_bytes_per_s,
+            // Poll at least once per scrub interval.
+            poll_interval: if config.scrub_every.is_zero() {
+                MAINTENANCE_POLL
+            } else {
+                MAINTENANCE_POLL.min(config.scrub_every)
+            },
+            table: Mutex::default(),
+            requested: Notify::new(),
+        })
+    }
+
+    /// Requests the compaction of a sealed volume, however little garbage it has. [`Maintenance::status`] reports
+    /// the result.
+    pub fn compact(&self, id: VolumeId) -> Result<(), TaskError> {
+        let state = self.replication.store().state(id).ok_or(TaskError::NoVolume(id))?;
+        if state.sealed.is_none() || state.filling {
+            return Err(TaskError::NotSealed(id));
+        }
+        self.request(id, TaskKind::Compact);
+        Ok(())
+    }
+
+    /// Requests a full scrub of a volume, regardless of when it was last scrubbed. A running scrub continues.
+    pub fn scrub(&self, id: VolumeId) -> Result<(), TaskError> {
+        let state = self.replication.store().state(id).ok_or(TaskError::NoVolume(id))?;
+        if state.filling {
+            return Err(TaskError::Filling(id));
+        }
+        self.request(id, TaskKind::Scrub);
+        Ok(())
+    }
+
+    /// Returns the running and waiting tasks, and the last result of each task since startup.
+    pub fn status(&self) -> Vec<TaskStatus> {
+        self.table.lock().status()
+    }
+
+    fn request(&self, id: VolumeId, kind: TaskKind) {
+        self.table.lock().request(id, kind);
+        self.requested.notify_one();
+    }
+
+    /// Waits until a task is requested. While the disk is nearly full, returns after a short polling interval.
+    pub(super) async fn wakeup(&self) {
+        let nearly_full = async {
+            loop {
+                tokio::time::sleep(MAINTENANCE_POLL_WHEN_FULL).await;
+                if self.replication.store().is_nearly_full() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.requested.notified() => {}
+            () = nearly_full => {}
+        }
+    }
+
+    /// Selects the next task, and updates the gauges of corrupt needles and overdue scrubs.
+    pub(super) fn next(&self) -> Option<(VolumeId, TaskKind)> {
+        let infos = self.replication.store().infos();
+        let wall_ms = self.clock.wall_ms();
+        let damaged: u32 = infos.iter().map(|info| info.damaged_needles).sum();
+        let overdue =
+            infos.iter().filter(|info| select::is_scrub_overdue(info, &self.thresholds, wall_ms)).count();
+        let labels = &self.replication.store().config().gauge_labels;
+        metrics::gauge!("hay_volume_damaged_needles", labels.clone()).set(f64::from(damaged));
+        metrics::gauge!("hay_volume_scrub_overdue_volumes", labels.clone()).set(overdue as f64);
+        let is_garbage_urgent = self.replication.store().is_garbage_urgent(&infos);
+        let thresholds = Thresholds { is_garbage_urgent, ..self.thresholds.clone() };
+        let mut table = self.table.lock();
+        table.retain_volumes(|id| infos.binary_search_by_key(&id, |info| info.id).is_ok());
+        select::next(&infos, &table, &thresholds, self.clock.monotonic(), wall_ms)
+    }
+}

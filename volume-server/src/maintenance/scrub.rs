@@ -1,0 +1,55 @@
+//! The maintenance task that scrubs a volume.
+
+use super::context::TaskContext;
+use crate::tiers::{Cold, Verification};
+
+/// Returns a description of the result, or `None` if the scrub yielded to a more urgent task and will resume
+/// later.
+pub(super) async fn run(task: &TaskContext<'_>) -> Result<Option<String>, String> {
+    let (id, is_requested) = (task.volume, task.is_requested);
+    // A requested scrub covers the whole volume.
+    let opened = task.blocking(move |store| store.scrub(id, is_requested)).await?;
+    let mut pass = opened.map_err(|error| error.to_string())?;
+    loop {
+        let started_at = task.now();
+        let (returned, step) = task
+            .blocking(move |_| {
+                let step = pass.step();
+                (pass, step)
+            })
+            .await?;
+        pass = returned;
+        task.report_damaged(pass.findings());
+        let step = step.map_err(|error| error.to_string())?;
+        task.throttle(started_at, step.bytes, step.at, step.end).await;
+        if step.is_finished {
+            return match &task.replication().tiers.cold {
+                // Reading everything from the bucket can cost more than storing it, so it happens only on request.
+                Some(cold) if is_requested && pass.findings() == 0 => {
+                    verify_objects(task, cold).await.map(Some)
+                }
+                _ => Ok(Some(pass.result())),
+            };
+        }
+        // A requested scrub never yields.
+        if step.is_saved && !task.is_requested && task.should_yield() {
+            return Ok(None);
+        }
+    }
+}
+
+/// Reads the data of all stubs from the bucket.
+async fn verify_objects(task: &TaskContext<'_>, cold: &Cold) -> Result<String, String> {
+    let total = cold.usage(task.volume).map_or(0, |usage| usage.live_bytes);
+    let mut progress = Verification::default();
+    while !progress.is_finished {
+        let started_at = task.now();
+        let bytes = cold.verify_more(task.volume, &mut progress).await.map_err(|error| error.to_string())?;
+        task.report_damaged(progress.damaged);
+        task.throttle(started_at, bytes, progress.bytes, total.max(progress.bytes)).await;
+    }
+    Ok(match progress.problem {
+        Some(problem) => format!("{} needles cannot be read: {problem}", progress.damaged),
+        None => "all needles are intact in the bucket".to_owned(),
+    })
+}

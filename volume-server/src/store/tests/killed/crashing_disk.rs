@@ -1,0 +1,142 @@
+//! A disk that kills its process with SIGKILL at a chosen crash point, and records the points passed.
+
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::panic::Location;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use hay_common::disk::{DirLock, Disk, DiskFile, OpenMode, SharedDisk, Space};
+use parking_lot::Mutex;
+use rustix::process::{Signal, getpid, kill_process};
+
+/// A source line that modifies the disk, such as `volume-server/src/store/housekeeping.rs:38`.
+pub(super) type Point = String;
+
+/// Counts the passes of each crash point, and decides where the process dies.
+#[derive(Default)]
+pub(super) struct CrashPlan {
+    passed: Mutex<BTreeMap<Point, u32>>,
+    /// The point at which to die, and the number of passes before that.
+    end: Option<(Point, u32)>,
+}
+
+impl CrashPlan {
+    pub fn crashing_at(end: Option<(Point, u32)>) -> Arc<Self> {
+        Arc::new(Self { end, ..Self::default() })
+    }
+
+    pub fn passed(&self) -> BTreeMap<Point, u32> {
+        self.passed.lock().clone()
+    }
+
+    #[track_caller]
+    fn pass(&self) {
+        let from = Location::caller();
+        let point = format!("{}:{}", from.file(), from.line());
+        // The lock is held through the kill, so no other thread gets past its next disk change.
+        let mut passed = self.passed.lock();
+        let times = passed.entry(point.clone()).or_default();
+        if self.end == Some((point, *times)) {
+            kill_process(getpid(), Signal::KILL).unwrap();
+        }
+        *times += 1;
+    }
+}
+
+/// Wraps a disk or a file, adding a crash point before each change and in the middle of each write.
+pub(super) struct Crashing<T> {
+    inner: T,
+    plan: Arc<CrashPlan>,
+}
+
+impl Crashing<SharedDisk> {
+    pub fn around(inner: SharedDisk, plan: Arc<CrashPlan>) -> SharedDisk {
+        Arc::new(Self { inner, plan })
+    }
+}
+
+impl DiskFile for Crashing<Arc<dyn DiskFile>> {
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.inner.read_at(buf, offset)
+    }
+
+    fn try_read_cached(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
+        self.inner.try_read_cached(buf, offset)
+    }
+
+    fn write_all_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
+        let all: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
+        let (front, back) = all.split_at(all.len() / 2);
+        self.plan.pass();
+        self.inner.write_all_at(&[IoSlice::new(front)], offset)?;
+        self.plan.pass();
+        self.inner.write_all_at(&[IoSlice::new(back)], offset + front.len() as u64)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.plan.pass();
+        self.inner.sync_data()
+    }
+
+    fn preallocate_zeros(&self, from: u64, to: u64) -> io::Result<()> {
+        self.plan.pass();
+        self.inner.preallocate_zeros(from, from.midpoint(to))?;
+        self.plan.pass();
+        self.inner.preallocate_zeros(from.midpoint(to), to)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.plan.pass();
+        self.inner.set_len(len)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.inner.len()
+    }
+}
+
+impl Disk for Crashing<SharedDisk> {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        if mode == OpenMode::CreateNew {
+            self.plan.pass();
+        }
+        Ok(Arc::new(Crashing { inner: self.inner.open(path, mode)?, plan: self.plan.clone() }))
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.plan.pass();
+        self.inner.create_dir_all(path)
+    }
+
+    fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
+        self.inner.read_dir(path)
+    }
+
+    fn file_len(&self, path: &Path) -> io::Result<Option<u64>> {
+        self.inner.file_len(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.plan.pass();
+        self.inner.rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.plan.pass();
+        self.inner.remove_file(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.plan.pass();
+        self.inner.sync_dir(path)
+    }
+
+    fn space(&self, path: &Path) -> io::Result<Space> {
+        self.inner.space(path)
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
+        self.inner.lock(path)
+    }
+}

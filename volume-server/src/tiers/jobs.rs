@@ -1,0 +1,126 @@
+//! The background jobs of tiering: promotion and eviction, the bucket audit, and saving the heat of volumes.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::OptionFuture;
+use hay_common::limits::HEARTBEAT_INTERVAL;
+use hay_jobs::{Job, JobBoard, Next, Progress};
+use tokio::sync::watch;
+
+use super::Tiers;
+use super::promoted::{Promoted, Promotion};
+use crate::limits::{BUCKET_AUDIT_POLL, HEAT_SAVE_EVERY};
+
+/// Runs the jobs that apply to this server until `stopped` is set. Then saves the heat and closes the cache of
+/// promoted copies.
+pub(crate) fn run(
+    board: &JobBoard,
+    tiers: Arc<Tiers>,
+    stopped: watch::Receiver<bool>,
+) -> impl Future<Output = ()> + Send + use<> {
+    let promotion = tiers.maintained().map(|cache| PromotionJob::new(tiers.clone(), cache.clone()));
+    let promotion = OptionFuture::from(promotion.map(|job| board.run(job, stopped.clone())));
+    let audit = tiers.cold.is_some().then(|| BucketAuditJob { tiers: tiers.clone(), probed_at: None });
+    let audit = OptionFuture::from(audit.map(|job| board.run(job, stopped.clone())));
+    let save_heat = board.run(SaveHeatJob { tiers: tiers.clone() }, stopped);
+    async move {
+        tokio::join!(promotion, audit, save_heat);
+        tiers.save_heat().await;
+        if let Some(cache) = tiers.maintained() {
+            cache.close().await;
+        }
+    }
+}
+
+/// Promotes queued needles, ages the read counts and evicts segments.
+struct PromotionJob {
+    tiers: Arc<Tiers>,
+    cache: Arc<Promoted>,
+    batch: Vec<Promotion>,
+    /// When the read counts were last halved, on the monotonic clock.
+    decayed_at: Duration,
+    has_failed: bool,
+}
+
+impl PromotionJob {
+    fn new(tiers: Arc<Tiers>, cache: Arc<Promoted>) -> Self {
+        let decayed_at = tiers.clock.monotonic();
+        Self { tiers, cache, batch: Vec::new(), decayed_at, has_failed: false }
+    }
+}
+
+impl Job for PromotionJob {
+    const NAME: &'static str = "promotion";
+    type Error = String;
+
+    async fn run(&mut self, progress: &Progress) -> Result<Next, String> {
+        if std::mem::take(&mut self.has_failed) {
+            // The disk may have been full.
+            self.cache.refresh_space().await;
+            // A retry starts without a wakeup, so take the needles that were queued meanwhile.
+            self.cache.receive(&mut self.batch).now_or_never();
+        }
+        let batch = std::mem::take(&mut self.batch);
+        let Some(settings) = self.tiers.heat_settings() else { return Ok(Next::Idle(HEARTBEAT_INTERVAL)) };
+        let clock = &self.tiers.clock;
+        let started_at = clock.monotonic();
+        if started_at.saturating_sub(self.decayed_at) >= settings.promote_window {
+            self.decayed_at = started_at;
+            self.cache.decay().await;
+        }
+        let bytes = self.cache.promote(batch).await.inspect_err(|_| self.has_failed = true)?;
+        let at_rate =
+            Duration::from_micros(bytes.saturating_mul(1_000_000) / settings.move_bytes_per_s.max(1));
+        progress.throttle(at_rate.saturating_sub(clock.monotonic().saturating_sub(started_at))).await;
+        Ok(Next::Idle(HEARTBEAT_INTERVAL))
+    }
+
+    async fn wakeup(&mut self) {
+        self.cache.receive(&mut self.batch).await;
+    }
+
+    fn retry_delay(&self, _failures: u32) -> Duration {
+        HEARTBEAT_INTERVAL
+    }
+}
+
+/// Probes the bucket and audits the cold volumes that are due. Fails while the bucket is unavailable.
+struct BucketAuditJob {
+    tiers: Arc<Tiers>,
+    /// When the bucket was last probed, on the monotonic clock.
+    probed_at: Option<Duration>,
+}
+
+impl Job for BucketAuditJob {
+    const NAME: &'static str = "bucket-audit";
+    type Error = String;
+
+    async fn run(&mut self, _: &Progress) -> Result<Next, String> {
+        let Some(cold) = &self.tiers.cold else { return Ok(Next::Idle(Duration::MAX)) };
+        let check_every = self.tiers.heat_settings().map(|settings| settings.check_every);
+        cold.audit_due(&mut self.probed_at, check_every).await;
+        cold.bucket.problem().map_or(Ok(Next::Idle(BUCKET_AUDIT_POLL)), Err)
+    }
+
+    fn retry_delay(&self, _failures: u32) -> Duration {
+        BUCKET_AUDIT_POLL
+    }
+}
+
+/// Writes the heat of volumes to disk if it has changed.
+struct SaveHeatJob {
+    tiers: Arc<Tiers>,
+}
+
+impl Job for SaveHeatJob {
+    const NAME: &'static str = "save-heat";
+    type Error = Infallible;
+
+    async fn run(&mut self, _: &Progress) -> Result<Next, Infallible> {
+        self.tiers.save_heat().await;
+        Ok(Next::Idle(HEAT_SAVE_EVERY))
+    }
+}
