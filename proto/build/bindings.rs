@@ -31,7 +31,7 @@ impl Service {
     }
 
     /// The server trait with concrete stream types, so that it can be used as `dyn`.
-    fn fixed_trait(&self) -> String {
+    fn object_safe_trait(&self) -> String {
         let streams: Vec<_> = self
             .methods
             .iter()
@@ -66,7 +66,7 @@ pub fn generate(descriptors: &FileDescriptorSet) -> String {
     for service in &services {
         let _ = write_layered(&mut out, service);
         let _ = write_remote(&mut out, service);
-        let _ = write_begin(&mut out, service);
+        let _ = write_dispatcher(&mut out, service);
         let _ = write_constructors(&mut out, service);
     }
     out
@@ -169,7 +169,7 @@ fn write_layered(out: &mut String, service: &Service) -> std::fmt::Result {
     writeln!(
         out,
         "#[tonic::async_trait]\nimpl<S: {} + ?Sized, L: Layer> {} for Layered<S, L> {{",
-        service.fixed_trait(),
+        service.object_safe_trait(),
         service.server_trait()
     )?;
     write_stream_types(out, service)?;
@@ -204,12 +204,12 @@ fn write_remote(out: &mut String, service: &Service) -> std::fmt::Result {
         out,
         "/// Network client for the `{name}` service. Small unary calls are multiplexed over one stream.
         /// Streaming calls use the bulk connection.
-        pub struct Remote{name} {{ calls: Calls, small: {client}<UnaryChannel>{bulk_field} }}
+        pub struct Remote{name} {{ multiplexer: Multiplexer, small: {client}<UnaryChannel>{bulk_field} }}
         impl Remote{name} {{
             /// Creates a client that uses `small` for unary calls and `bulk` for streaming calls.
             pub fn new(small: UnaryChannel, {bulk}: Channel) -> Self {{
-                let calls = Calls::new(small.clone(), \"/haystore.v1.{name}/Carry\");
-                Self {{ calls, small: {small_init}{bulk_init} }}
+                let multiplexer = Multiplexer::new(small.clone(), \"/haystore.v1.{name}/Carry\");
+                Self {{ multiplexer, small: {small_init}{bulk_init} }}
             }}
         }}
         #[tonic::async_trait]
@@ -223,19 +223,19 @@ fn write_remote(out: &mut String, service: &Service) -> std::fmt::Result {
         match (m.sends_stream, m.returns_stream) {
             (false, false) => writeln!(
                 out,
-                "        match self.calls.carry({name:?}, request).await {{
-                    Way::Shared(reply) => reply,
-                    Way::Own(request) => self.small.clone().{function}(identified(request)).await,
+                "        match self.multiplexer.call({name:?}, request).await {{
+                    Dispatch::Multiplexed(reply) => reply,
+                    Dispatch::OwnStream(request) => self.small.clone().{function}(attach_request_id(request)).await,
                 }}"
             )?,
             (false, true) => {
-                writeln!(out, "        self.bulk.clone().{function}(identified(request)).await.map(boxed)")?;
+                writeln!(out, "        self.bulk.clone().{function}(attach_request_id(request)).await.map(boxed)")?;
             }
             (true, returns_stream) => {
                 writeln!(out, "        let mut client = self.bulk.clone();")?;
-                writeln!(out, "        let (request, failed) = outbound(identified(request));")?;
+                writeln!(out, "        let (request, failed) = outbound(attach_request_id(request));")?;
                 let map = if returns_stream { ".map(boxed)" } else { "" };
-                writeln!(out, "        carry(client.{function}(request), failed).await{map}")?;
+                writeln!(out, "        reset_on_failure(client.{function}(request), failed).await{map}")?;
             }
         }
         writeln!(out, "    }}")?;
@@ -243,16 +243,16 @@ fn write_remote(out: &mut String, service: &Service) -> std::fmt::Result {
     writeln!(out, "}}")
 }
 
-fn write_begin(out: &mut String, service: &Service) -> std::fmt::Result {
+fn write_dispatcher(out: &mut String, service: &Service) -> std::fmt::Result {
     let Service { name, module, .. } = service;
     writeln!(
         out,
         "/// Returns the dispatcher for `{name}` calls that arrive on a multiplexed stream.
-        fn begin_{module}<S: {} + ?Sized>(service: Arc<Layered<S, Arc<Guard>>>) -> Begin {{
+        fn dispatcher_for_{module}<S: {} + ?Sized>(service: Arc<Layered<S, Arc<Guard>>>) -> Dispatcher {{
             Arc::new(move |method, call| {{
                 let service = service.clone();
                 Some(match method {{",
-        service.fixed_trait()
+        service.object_safe_trait()
     )?;
     for m in service.methods.iter().filter(|m| !m.sends_stream && !m.returns_stream) {
         let (name, function) = (&m.name, &m.function);
@@ -267,18 +267,18 @@ fn write_begin(out: &mut String, service: &Service) -> std::fmt::Result {
 
 fn write_constructors(out: &mut String, service: &Service) -> std::fmt::Result {
     let Service { name, module, .. } = service;
-    let fixed = service.fixed_trait();
+    let fixed = service.object_safe_trait();
     writeln!(
         out,
         "/// Returns an in-process `{name}` client that calls as `peer`. Calls pass through the client
         /// layer and `guard` to `core` without serialization.
         pub fn direct_{module}<S: {fixed} + ?Sized>(core: Arc<S>, guard: Arc<Guard>, peer: Peer) -> Dyn{name} {{
-            Arc::new(Layered {{ inner: core, layer: Both(Sign::in_process(peer), guard) }})
+            Arc::new(Layered {{ inner: core, layer: Stack(ClientLayer::in_process(peer), guard) }})
         }}
         /// Returns a network client for the `{name}` service that authenticates with `credentials`.
         pub fn remote_{module}(channels: Channels, credentials: Credentials) -> Dyn{name} {{
             let remote = Arc::new(Remote{name}::new(channels.small, channels.bulk));
-            Arc::new(Layered {{ inner: remote, layer: Sign::wire(credentials) }})
+            Arc::new(Layered {{ inner: remote, layer: ClientLayer::remote(credentials) }})
         }}
         /// Wraps the `{name}` service in `guard`, ready to be added to a tonic server.
         pub fn serve_{module}<S: {fixed} + ?Sized>(
@@ -288,7 +288,7 @@ fn write_constructors(out: &mut String, service: &Service) -> std::fmt::Result {
             let service = v1::{module}_server::{name}Server::from_arc(layered.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX)
                 .max_encoding_message_size(MESSAGE_BYTES_MAX);
-            Gate::new(service, guard, begin_{module}(layered))
+            Gate::new(service, guard, dispatcher_for_{module}(layered))
         }}"
     )
 }

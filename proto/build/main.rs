@@ -25,14 +25,14 @@ const PUBLIC: [&str; 4] = [
     "haystore/api/v1/reports.proto",
 ];
 
-#[expect(clippy::print_stdout, reason = "how a build script speaks to cargo")]
+#[expect(clippy::print_stdout, reason = "build scripts send directives to cargo on stdout")]
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=proto");
     println!("cargo::rerun-if-changed=build");
     let include = Path::new("proto");
     let files: Vec<_> = FILES.iter().map(|file| include.join(file)).collect();
     let mut descriptors = protox::compile(&files, [include])?;
-    // The gate in front of each service handles `Carry` (see `rpc::carry`), so it is left out of the trait.
+    // The gate in front of each service handles `Carry` (see `rpc::multiplex`), so it is left out of the trait.
     // Comments are matched to methods by index, so `Carry` must be the last method of its service.
     for service in descriptors.file.iter_mut().flat_map(|file| &mut file.service) {
         service.method.retain(|method| method.name() != "Carry");

@@ -1,4 +1,5 @@
-//! Conversions between the generated messages and the domain types of `hay_common::model`.
+//! Conversions between the generated messages and the domain types of `hay_common` and `hay_metadata`.
+//! Both directions of a conversion are in the same file.
 //!
 //! Incoming messages are validated here, once: id lengths, required fields and enum values. Errors name the
 //! field.
@@ -11,9 +12,28 @@ use hay_common::staged::StagedData;
 
 use crate::v1;
 
+mod action;
+mod audit;
+mod backups;
+mod caller;
 mod encryption;
+mod feed;
+mod files;
+mod jobs;
+mod keys;
+mod lookup;
+mod namespaces;
+mod permissions;
+mod policies;
+mod principals;
+mod shares;
+mod status;
+mod tenants;
 mod tiers;
+mod uploads;
+mod usage;
 
+pub use caller::decode_caller;
 pub use encryption::{chunking, codec, encryption};
 pub use tiers::job_action;
 
@@ -21,8 +41,8 @@ pub use tiers::job_action;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ConvertError {
     /// A bytes field has the wrong length.
-    #[error("{field} has {actual} bytes instead of {wanted}")]
-    Length { field: &'static str, wanted: usize, actual: usize },
+    #[error("{field} has {actual} bytes instead of {expected}")]
+    Length { field: &'static str, expected: usize, actual: usize },
     #[error("{field} is missing")]
     Missing { field: &'static str },
     /// A value that this version does not know, or that is out of range.
@@ -49,7 +69,7 @@ impl From<ConvertError> for tonic::Status {
 
 /// Converts `field` to an array of exactly `N` bytes.
 pub fn array<const N: usize>(field: &'static str, bytes: &[u8]) -> Result<[u8; N], ConvertError> {
-    bytes.try_into().map_err(|_| ConvertError::Length { field, wanted: N, actual: bytes.len() })
+    bytes.try_into().map_err(|_| ConvertError::Length { field, expected: N, actual: bytes.len() })
 }
 
 /// Unwraps a required message field.
@@ -69,7 +89,7 @@ macro_rules! uuid_wire {
     ($($name:ty),* $(,)?) => {$(
         impl WireId for $name {
             fn from_wire(field: &'static str, bytes: &[u8]) -> Result<Self, ConvertError> {
-                Self::from_slice(bytes).ok_or(ConvertError::Length { field, wanted: 16, actual: bytes.len() })
+                Self::from_slice(bytes).ok_or(ConvertError::Length { field, expected: 16, actual: bytes.len() })
             }
 
             fn to_wire(&self) -> Bytes {
@@ -151,7 +171,7 @@ impl From<model::Copy> for v1::Copy {
             codec: copy.codec.number().into(),
             seal: copy.codec.seal().map(Into::into),
             stored_bytes: copy.stored_bytes,
-            condemned: copy.state == model::CopyState::Condemned,
+            condemned: copy.state == model::CopyState::PendingDeletion,
             damaged: copy.state == model::CopyState::Damaged,
         }
     }
@@ -167,7 +187,7 @@ impl TryFrom<v1::Copy> for model::Copy {
             codec: codec("copy.codec", copy.codec, copy.seal)?,
             stored_bytes: copy.stored_bytes,
             state: match (copy.condemned, copy.damaged) {
-                (true, _) => model::CopyState::Condemned,
+                (true, _) => model::CopyState::PendingDeletion,
                 (false, true) => model::CopyState::Damaged,
                 (false, false) => model::CopyState::Live,
             },
@@ -354,6 +374,40 @@ impl TryFrom<v1::Entry> for model::EntryInfo {
 /// Parses an optional id. An empty field means `None`.
 pub fn optional<T: WireId>(field: &'static str, bytes: &[u8]) -> Result<Option<T>, ConvertError> {
     if bytes.is_empty() { Ok(None) } else { T::from_wire(field, bytes).map(Some) }
+}
+
+/// Encodes an optional id. `None` becomes an empty field.
+pub fn encode_optional(id: Option<impl WireId>) -> Bytes {
+    id.map(|id| id.to_wire()).unwrap_or_default()
+}
+
+/// Like [`array`], but an empty field means `None`.
+fn optional_array<const N: usize>(
+    field: &'static str,
+    bytes: &[u8],
+) -> Result<Option<[u8; N]>, ConvertError> {
+    if bytes.is_empty() { Ok(None) } else { array(field, bytes).map(Some) }
+}
+
+fn encode_optional_array<const N: usize>(bytes: Option<[u8; N]>) -> Bytes {
+    bytes.map(|bytes| Bytes::copy_from_slice(&bytes)).unwrap_or_default()
+}
+
+/// Maps an empty string or cursor to `None`.
+fn non_empty<T: AsRef<[u8]>>(value: T) -> Option<T> {
+    Some(value).filter(|value| !value.as_ref().is_empty())
+}
+
+fn encode_limit(limit: usize) -> u32 {
+    u32::try_from(limit).unwrap_or(u32::MAX)
+}
+
+fn encode_all<T: Into<M>, M>(items: Vec<T>) -> Vec<M> {
+    items.into_iter().map(Into::into).collect()
+}
+
+fn decode_all<M, T: TryFrom<M>>(messages: Vec<M>) -> Result<Vec<T>, T::Error> {
+    messages.into_iter().map(T::try_from).collect()
 }
 
 /// Parses a bytes field as UTF-8.

@@ -28,12 +28,12 @@ pub const RPC_FRAME_BYTES: u32 = 256 << 10;
 /// Flow-control window of one HTTP/2 connection.
 pub const RPC_CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// Maximum bytes of multiplexed calls queued for a connection. Further calls use their own stream.
-pub const RPC_CARRIED_WAITING_BYTES_MAX: usize = 4 * MIB;
+pub const RPC_MULTIPLEX_QUEUE_BYTES_MAX: usize = 4 * MIB;
 /// Maximum multiplexed calls per batch that a server polls inline. Further calls get their own tasks, which
 /// other threads can run.
-pub const RPC_CARRIED_TRIED_MAX: usize = 16;
+pub const RPC_MULTIPLEX_INLINE_CALLS_MAX: usize = 16;
 /// The server yields to other tasks after this many calls from one multiplexed stream.
-pub const RPC_CARRIED_TURN_MAX: usize = 256;
+pub const RPC_MULTIPLEX_CALLS_PER_YIELD: usize = 256;
 /// Capacity of a verifier's cache of verified tokens.
 pub const VERIFIED_TOKENS_MAX: usize = 1_024;
 

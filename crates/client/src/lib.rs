@@ -1,6 +1,7 @@
 //! Clients of the internal services. They take and return domain types, and work the same in process and over
 //! the network.
 
+mod addresses;
 pub mod filer;
 pub mod group;
 mod grpc;
@@ -9,20 +10,19 @@ mod limits;
 pub mod master;
 pub mod members;
 mod peers;
-mod places;
 pub mod remover;
 pub mod replicas;
 mod tasks;
 pub mod volume;
 pub mod writer;
 
+pub use addresses::ReplicaAddresses;
 pub use filer::FilerClient;
 pub use master::MasterClient;
 pub use peers::Peers;
-pub use places::Places;
 pub use remover::Remover;
 pub use replicas::ReplicaReader;
-pub use tasks::on_its_own;
+pub use tasks::run_in_task;
 pub use volume::VolumeClient;
 pub use writer::Writer;
 

@@ -8,7 +8,7 @@ use hay_common::limits::{CHUNK_BUDGET_BYTES, KIB, MIB};
 
 /// Timeout for a request that starts or polls a background job. The server replies without waiting for the
 /// job.
-pub const CHORE_ASKED_WAIT: Duration = Duration::from_secs(3);
+pub const VOLUME_JOB_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 // ---- clients of the internal services ----
 
@@ -37,7 +37,7 @@ pub const APPEND_BULK_TIMEOUT: Duration = Duration::from_secs(20);
 /// A reader moves to the next replica when one has sent no reply, or no further data, for this long.
 pub const READ_REPLICA_TIMEOUT: Duration = Duration::from_secs(3);
 /// A volume server that failed a call is tried last for this long.
-pub const ADDRESS_AVOIDED: Duration = Duration::from_secs(10);
+pub const SERVER_PENALTY_TIME: Duration = Duration::from_secs(10);
 
 // ---- unresponsive servers ----
 
@@ -47,32 +47,32 @@ pub const HEDGE_AFTER: Duration = Duration::from_millis(700);
 /// second.
 pub const HEDGE_BYTES_PER_S: u64 = 8 * MIB as u64;
 /// Interval between attempts to hedge an append when the last attempt could not start one.
-pub const HEDGE_AGAIN: Duration = Duration::from_millis(50);
+pub const HEDGE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// A lease in which every volume has a full disk is trusted only up to this age. An older one is renewed
 /// first.
-pub const LEASE_BELIEVED: Duration = Duration::from_millis(100);
+pub const FULL_LEASE_AGE_MAX: Duration = Duration::from_millis(100);
 /// If the lease has no alternative volume for a hedge, it is renewed once it is this old.
-pub const LEASE_AGAIN: Duration = Duration::from_secs(1);
+pub const LEASE_REFRESH_AGE: Duration = Duration::from_secs(1);
 /// Maximum number of additional volumes on which one append is hedged concurrently.
 pub const HEDGES_PER_APPEND_MAX: usize = 2;
 /// A small read is hedged on the next replica after this long without a reply.
 pub const READ_HEDGE_AFTER: Duration = Duration::from_millis(500);
 /// A server that was too slow for a small read is tried last for this long.
-pub const READ_HEDGE_AVOIDED: Duration = Duration::from_secs(2);
+pub const SLOW_READ_PENALTY_TIME: Duration = Duration::from_secs(2);
 /// On average, one call in this many may be hedged.
 pub const HEDGE_PER_CALLS: u32 = 10;
 /// Burst size of the hedge budget. A large call counts once per MiB. This lets a gateway hedge all its chunks
 /// in flight on every additional volume when a server stops responding. Hedges share the chunk's memory.
-pub const HEDGES_SAVED_MAX: u32 = (HEDGES_PER_APPEND_MAX * (CHUNK_BUDGET_BYTES / MIB)) as u32;
+pub const HEDGE_BURST_MAX: u32 = (HEDGES_PER_APPEND_MAX * (CHUNK_BUDGET_BYTES / MIB)) as u32;
 
 // ---- volume locations and leaders ----
 
 /// Cached locations older than this are refreshed in the background, because servers fail and return.
-pub const LOCATIONS_KEPT: Duration = Duration::from_secs(30);
+pub const LOCATION_REFRESH_AGE: Duration = Duration::from_secs(30);
 /// How long a reader waits for a location confirmed by a quorum before it accepts any master's local map.
-pub const LOCATE_PATIENCE: Duration = Duration::from_secs(1);
+pub const LOCATE_CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// After a confirmation fails, readers do not request another for this long.
-pub const LOCATE_CONFIRM_AGAIN: Duration = Duration::from_secs(5);
+pub const LOCATE_CONFIRM_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum number of remembered leaders outside the configured list.
 pub const GROUP_LEARNED_MAX: usize = 4;
 

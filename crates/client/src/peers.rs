@@ -12,8 +12,8 @@ use hay_proto::rpc::transport::Channels;
 use hay_proto::rpc::{Credentials, DynVolume, remote_volume};
 use parking_lot::Mutex;
 
-use crate::limits::{ADDRESS_AVOIDED, PEERS_MAX};
-use crate::places::Places;
+use crate::addresses::ReplicaAddresses;
+use crate::limits::{PEERS_MAX, SERVER_PENALTY_TIME};
 
 /// Volume server clients by address. Clones share the map.
 #[derive(Clone)]
@@ -31,7 +31,7 @@ struct Inner {
     /// Read on every call and rarely changed.
     known: ArcSwap<HashMap<String, Arc<Peer>>>,
     /// Serialises changes to `known`.
-    changing: Mutex<()>,
+    write_lock: Mutex<()>,
     /// Number of servers dialled so far. Serves as the logical clock for LRU eviction.
     dialled: AtomicU64,
     peers_max: usize,
@@ -46,13 +46,13 @@ impl Peers {
     /// Creates an empty map. With `credentials`, unknown addresses are dialled. Without, only registered
     /// servers are reachable.
     pub fn new(credentials: Option<Credentials>) -> Self {
-        Self::up_to(PEERS_MAX, credentials)
+        Self::with_capacity(PEERS_MAX, credentials)
     }
 
-    fn up_to(peers_max: usize, credentials: Option<Credentials>) -> Self {
+    fn with_capacity(peers_max: usize, credentials: Option<Credentials>) -> Self {
         Self(Arc::new(Inner {
             known: ArcSwap::default(),
-            changing: Mutex::new(()),
+            write_lock: Mutex::new(()),
             dialled: AtomicU64::new(0),
             peers_max,
             credentials,
@@ -63,13 +63,13 @@ impl Peers {
 
     /// Registers `volume` as the server at `address`.
     pub fn register(&self, address: &str, volume: DynVolume) {
-        let _changing = self.0.changing.lock();
-        self.0.keep(address, Peer { volume, is_dialled: false, used: AtomicU64::new(0) });
+        let _write_lock = self.0.write_lock.lock();
+        self.0.insert(address, Peer { volume, is_dialled: false, used: AtomicU64::new(0) });
     }
 
-    /// Records a failed call, so that `address` is tried last for `ADDRESS_AVOIDED`.
+    /// Records a failed call, so that `address` is tried last for `SERVER_PENALTY_TIME`.
     pub(crate) fn avoid(&self, address: &str) {
-        self.avoid_for(address, ADDRESS_AVOIDED);
+        self.avoid_for(address, SERVER_PENALTY_TIME);
     }
 
     /// Like `avoid`, but for the given time.
@@ -94,9 +94,9 @@ impl Peers {
     /// Returns the order in which to try the replicas for `key`. Keys are spread evenly, and each always
     /// prefers the same replica, whose page cache may hold it. Servers that failed recently come later, and
     /// those that the masters consider dead come last.
-    pub(crate) fn order<'a>(&self, places: &'a Places, key: NeedleKey) -> Vec<&'a String> {
-        let (living, dead) = places.by_life();
-        let mut order: Vec<&String> = living.iter().collect();
+    pub(crate) fn order<'a>(&self, addresses: &'a ReplicaAddresses, key: NeedleKey) -> Vec<&'a String> {
+        let (live, dead) = addresses.split_by_liveness();
+        let mut order: Vec<&String> = live.iter().collect();
         if order.len() > 1 {
             let first = (key.0 % order.len() as u128) as usize;
             order.rotate_left(first);
@@ -120,18 +120,20 @@ impl Peers {
     fn dial(&self, address: &str) -> Result<DynVolume, Failure> {
         let unavailable = |text: String| Failure::new(ErrorCode::Unavailable, text);
         let credentials = self.0.credentials.clone().ok_or_else(|| {
-            unavailable(format!("the volume server {address} is not in this process, and no other is known"))
+            unavailable(format!(
+                "volume server {address} is unreachable: this process has no credentials for remote calls"
+            ))
         })?;
         let channels = Channels::lazy(address).map_err(|error| unavailable(error.to_string()))?;
-        let _changing = self.0.changing.lock();
+        let _write_lock = self.0.write_lock.lock();
         // Another caller may have added it in the meantime.
         if let Some(peer) = self.0.known.load().get(address) {
             return Ok(self.0.used(peer));
         }
-        self.0.make_room();
+        self.0.evict_if_full();
         let now = self.0.dialled.fetch_add(1, Ordering::Relaxed) + 1;
         let volume = remote_volume(channels, credentials);
-        self.0.keep(address, Peer { volume: volume.clone(), is_dialled: true, used: AtomicU64::new(now) });
+        self.0.insert(address, Peer { volume: volume.clone(), is_dialled: true, used: AtomicU64::new(now) });
         Ok(volume)
     }
 }
@@ -146,7 +148,7 @@ impl Inner {
         peer.volume.clone()
     }
 
-    fn keep(&self, address: &str, peer: Peer) {
+    fn insert(&self, address: &str, peer: Peer) {
         let mut known = HashMap::clone(&self.known.load());
         known.insert(address.to_owned(), Arc::new(peer));
         self.known.store(Arc::new(known));
@@ -154,7 +156,7 @@ impl Inner {
 
     /// If the map is full, evicts the least recently used half of the remote servers. Servers restart at new
     /// addresses, and the old ones would otherwise accumulate.
-    fn make_room(&self) {
+    fn evict_if_full(&self) {
         let mut known = HashMap::clone(&self.known.load());
         if known.len() < self.peers_max {
             return;
@@ -182,7 +184,7 @@ mod tests {
 
     fn dialling(peers_max: usize) -> Peers {
         let key = Arc::new(ClusterKey::from_seed(ClusterId::from_random(1), &[1; 32]).unwrap());
-        Peers::up_to(peers_max, Some(Credentials::new(key, gateway(), ManualClock::at(1))))
+        Peers::with_capacity(peers_max, Some(Credentials::new(key, gateway(), ManualClock::at(1))))
     }
 
     fn address(n: usize) -> String {
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_that_nobody_asks_for_any_more_make_room() {
+    async fn least_recently_used_peers_are_evicted() {
         let peers = dialling(8);
         peers.register("here:1", Arc::new(FakeVolume::default()).served());
         // One server keeps changing its address while another keeps the same one.
@@ -200,14 +202,14 @@ mod tests {
         }
         let known = peers.0.known.load();
         assert!(known.len() <= 8 && known.contains_key("here:1"), "{:?}", known.keys());
-        assert!(known.contains_key(&address(0)), "what is asked for stays");
+        assert!(known.contains_key(&address(0)), "recently used peers are kept");
     }
 
     #[tokio::test]
-    async fn whom_the_masters_hold_for_dead_is_asked_last_whatever_the_key() {
+    async fn dead_servers_are_tried_last() {
         let peers = Peers::new(None);
-        let places = Places::new(vec!["a:1".into(), "b:1".into()], vec!["dead:1".into()]);
-        let order = |key| peers.order(&places, NeedleKey(key));
+        let addresses = ReplicaAddresses::new(vec!["a:1".into(), "b:1".into()], vec!["dead:1".into()]);
+        let order = |key| peers.order(&addresses, NeedleKey(key));
         assert_eq!(order(0), ["a:1", "b:1", "dead:1"]);
         assert_eq!(order(1), ["b:1", "a:1", "dead:1"]);
         assert_eq!(order(2), ["a:1", "b:1", "dead:1"]);

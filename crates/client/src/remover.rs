@@ -35,33 +35,35 @@ impl Remover {
         names: &[(NeedleKey, Cookie)],
     ) -> Result<Vec<Result<(), Failure>>, Failure> {
         let Some(before) = self.find(volume).await? else { return Ok(vec![Ok(()); names.len()]) };
-        if let Some(hindrance) = hindrance(&before) {
-            return Err(Failure::new(ErrorCode::Unavailable, hindrance));
+        if let Some(blocker) = blocker(&before) {
+            return Err(Failure::new(ErrorCode::Unavailable, blocker));
         }
-        let on = async |address: &str| -> Result<Vec<Result<(), Failure>>, Failure> {
+        let delete_on = async |address: &str| -> Result<Vec<Result<(), Failure>>, Failure> {
             let deleted = match self.peers.volume(address) {
                 Ok(server) => grpc::volume::delete(&server, volume, names).await,
                 Err(failure) => Err(failure),
             };
-            deleted.map_err(|failure| at(address, failure))
+            deleted.map_err(|failure| with_address(address, failure))
         };
-        let mut gone = vec![Ok(()); names.len()];
-        for (member, answers) in
-            before.members.iter().zip(join_all(before.members.iter().map(|member| on(&member.address))).await)
+        let mut results = vec![Ok(()); names.len()];
+        for (member, replies) in before
+            .members
+            .iter()
+            .zip(join_all(before.members.iter().map(|member| delete_on(&member.address))).await)
         {
-            for (gone, answer) in gone.iter_mut().zip(answers?) {
-                *gone = std::mem::replace(gone, Ok(()))
-                    .and(answer.map_err(|failure| at(&member.address, failure)));
+            for (results, reply) in results.iter_mut().zip(replies?) {
+                *results = std::mem::replace(results, Ok(()))
+                    .and(reply.map_err(|failure| with_address(&member.address, failure)));
             }
         }
         // A member that joined during the delete may have copied the needles just before. Every membership
         // change raises the epoch.
         match self.find(volume).await? {
             Some(after) if after.epoch != before.epoch => {
-                let text = format!("volume {volume} went on to another epoch meanwhile");
+                let text = format!("the epoch of volume {volume} changed during the delete; retry later");
                 Err(Failure::new(ErrorCode::Unavailable, text))
             }
-            _ => Ok(gone),
+            _ => Ok(results),
         }
     }
 
@@ -70,11 +72,11 @@ impl Remover {
     /// known about it.
     async fn find(&self, volume: VolumeId) -> Result<Option<VolumeInfo>, Failure> {
         let page = grpc::master::volume_map(&self.master, vec![volume], VolumeId(0), 1).await?;
-        let last_given = page.last_given;
+        let last_assigned = page.last_assigned;
         let found = page.volumes.into_iter().find(|info| info.id == volume);
-        if found.is_none() && volume > last_given {
+        if found.is_none() && volume > last_assigned {
             let text = format!(
-                "the masters know nothing of a volume {volume}: `hay cluster status` says more if they are new, or were set back"
+                "volume {volume} is unknown to the masters, which may be new or restored from an older state; check `hay cluster status`"
             );
             return Err(Failure::new(ErrorCode::VolumeNotFound, text));
         }
@@ -82,22 +84,22 @@ impl Remover {
     }
 }
 
-fn at(address: &str, failure: Failure) -> Failure {
+fn with_address(address: &str, failure: Failure) -> Failure {
     Failure::new(failure.code, format!("{address}: {}", failure.message))
 }
 
 /// Returns the reason why a delete cannot be confirmed on all replicas now, if any.
-fn hindrance(volume: &VolumeInfo) -> Option<String> {
+fn blocker(volume: &VolumeInfo) -> Option<String> {
     let id = volume.id;
     if volume.members.is_empty() {
-        return Some(format!("no server has volume {id} now"));
+        return Some(format!("volume {id} has no replicas"));
     }
-    let of = |is: fn(&crate::master::VolumeMember) -> bool, what: &str| {
-        let member = volume.members.iter().find(|member| is(member))?;
-        Some(format!("the volume server {} {what} volume {id}", member.address))
+    let describe = |predicate: fn(&crate::master::VolumeMember) -> bool, problem: &str| {
+        let member = volume.members.iter().find(|member| predicate(member))?;
+        Some(format!("the replica of volume {id} on {} {problem}", member.address))
     };
-    of(|member| !member.alive, "does not answer, and has")
-        .or_else(|| of(|member| member.filling || member.completing, "is being filled with"))
+    describe(|member| !member.alive, "is unreachable")
+        .or_else(|| describe(|member| member.filling || member.completing, "is under repair"))
 }
 
 #[cfg(test)]
@@ -115,7 +117,7 @@ mod tests {
 
     const VOLUME: VolumeId = VolumeId(7);
 
-    struct Stage {
+    struct Fixture {
         master: Arc<FakeMaster>,
         servers: [Arc<FakeVolume>; 2],
         remover: Remover,
@@ -126,11 +128,11 @@ mod tests {
     }
 
     /// Two servers with two needles each.
-    fn stage() -> Stage {
+    fn fixture() -> Fixture {
         let peer = Peer { role: Role::Filer, node: NodeId::from_random(3) };
         let master = FakeMaster::new([]);
         master.volumes.lock().insert(VOLUME.0, "a:1,b:1".to_owned());
-        master.is_calm.store(true, Ordering::SeqCst);
+        master.omits_extra_members.store(true, Ordering::SeqCst);
         let peers = Peers::new(None);
         let servers = ["a:1", "b:1"].map(|address| {
             let server = Arc::new(FakeVolume::default());
@@ -141,15 +143,16 @@ mod tests {
             server
         });
         let remover = Remover::new(master.served_to(peer), peers);
-        Stage { master, servers, remover }
+        Fixture { master, servers, remover }
     }
 
-    impl Stage {
+    impl Fixture {
         async fn remove(&self, volume: VolumeId) -> Result<Vec<Result<(), ErrorCode>>, ErrorCode> {
-            let gone = self.remover.remove(volume, &[name(1), name(9)]).await;
-            let codes =
-                |gone: Vec<Result<(), Failure>>| gone.into_iter().map(|g| g.map_err(|f| f.code)).collect();
-            gone.map(codes).map_err(|failure| failure.code)
+            let results = self.remover.remove(volume, &[name(1), name(9)]).await;
+            let codes = |results: Vec<Result<(), Failure>>| {
+                results.into_iter().map(|g| g.map_err(|f| f.code)).collect()
+            };
+            results.map(codes).map_err(|failure| failure.code)
         }
 
         fn left(&self) -> [usize; 2] {
@@ -158,56 +161,58 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_needle_is_gone_when_every_server_says_so() {
-        let stage = stage();
-        *stage.servers[1].delete_failure.lock() = Some(ErrorCode::VolumeNotWritable);
+    async fn delete_needs_confirmation_from_every_replica() {
+        let fixture = fixture();
+        *fixture.servers[1].delete_failure.lock() = Some(ErrorCode::VolumeNotWritable);
         let refused = Err(ErrorCode::VolumeNotWritable);
-        assert_eq!(stage.remove(VOLUME).await, Ok(vec![refused, refused]));
-        assert_eq!(stage.left(), [1, 2]);
-        *stage.servers[1].delete_failure.lock() = None;
+        assert_eq!(fixture.remove(VOLUME).await, Ok(vec![refused, refused]));
+        assert_eq!(fixture.left(), [1, 2]);
+        *fixture.servers[1].delete_failure.lock() = None;
         assert_eq!(
-            stage.remove(VOLUME).await,
+            fixture.remove(VOLUME).await,
             Ok(vec![Ok(()), Ok(())]),
-            "repeated, also for one that never was"
+            "deletes are idempotent, even for an unknown needle"
         );
-        assert_eq!(stage.left(), [1, 1]);
+        assert_eq!(fixture.left(), [1, 1]);
     }
 
     #[tokio::test]
-    async fn a_server_that_is_away_or_being_filled_keeps_all_from_being_gone() {
-        let stage = stage();
+    async fn dead_or_filling_replica_blocks_delete() {
+        let fixture = fixture();
         // The fake master now adds a dead member and one that is still being copied.
-        stage.master.is_calm.store(false, Ordering::SeqCst);
-        assert_eq!(stage.remove(VOLUME).await, Err(ErrorCode::Unavailable));
-        assert_eq!(stage.left(), [2, 2]);
-        stage.master.is_calm.store(true, Ordering::SeqCst);
-        stage.master.volumes.lock().insert(VOLUME.0, "a:1,unknown:1".to_owned());
-        assert_eq!(stage.remove(VOLUME).await, Err(ErrorCode::Unavailable));
-        *stage.master.failure.lock() = Some(ErrorCode::Unavailable);
-        assert_eq!(stage.remove(VOLUME).await, Err(ErrorCode::Unavailable));
+        fixture.master.omits_extra_members.store(false, Ordering::SeqCst);
+        assert_eq!(fixture.remove(VOLUME).await, Err(ErrorCode::Unavailable));
+        assert_eq!(fixture.left(), [2, 2]);
+        fixture.master.omits_extra_members.store(true, Ordering::SeqCst);
+        fixture.master.volumes.lock().insert(VOLUME.0, "a:1,unknown:1".to_owned());
+        assert_eq!(fixture.remove(VOLUME).await, Err(ErrorCode::Unavailable));
+        *fixture.master.failure.lock() = Some(ErrorCode::Unavailable);
+        assert_eq!(fixture.remove(VOLUME).await, Err(ErrorCode::Unavailable));
     }
 
     #[tokio::test]
-    async fn who_joins_meanwhile_may_have_the_needle() {
-        let stage = stage();
-        let (master, slow) = (stage.master.clone(), stage.servers[0].clone());
+    async fn membership_change_fails_delete() {
+        let fixture = fixture();
+        let (master, slow) = (fixture.master.clone(), fixture.servers[0].clone());
         slow.hangs.store(true, Ordering::SeqCst);
         let joins = async {
-            crate::testing::until("the other server's delete", || stage.servers[1].needles.lock().len() == 1)
-                .await;
+            crate::testing::until("the other server's delete", || {
+                fixture.servers[1].needles.lock().len() == 1
+            })
+            .await;
             master.epoch.fetch_add(1, Ordering::SeqCst);
             slow.hangs.store(false, Ordering::SeqCst);
         };
-        let (gone, ()) = tokio::join!(stage.remove(VOLUME), joins);
-        assert_eq!(gone, Err(ErrorCode::Unavailable));
-        assert_eq!(stage.remove(VOLUME).await, Ok(vec![Ok(()), Ok(())]));
+        let (results, ()) = tokio::join!(fixture.remove(VOLUME), joins);
+        assert_eq!(results, Err(ErrorCode::Unavailable));
+        assert_eq!(fixture.remove(VOLUME).await, Ok(vec![Ok(()), Ok(())]));
     }
 
     #[tokio::test]
-    async fn of_a_volume_that_was_dropped_nothing_is_left_and_of_one_never_given_nothing_is_said() {
-        let stage = stage();
-        assert_eq!(stage.remove(VolumeId(crate::testing::LAST_GIVEN)).await, Ok(vec![Ok(()), Ok(())]));
-        let never = VolumeId(crate::testing::LAST_GIVEN + 1);
-        assert_eq!(stage.remove(never).await, Err(ErrorCode::VolumeNotFound));
+    async fn dropped_volume_succeeds_and_unknown_volume_fails() {
+        let fixture = fixture();
+        assert_eq!(fixture.remove(VolumeId(crate::testing::LAST_ASSIGNED)).await, Ok(vec![Ok(()), Ok(())]));
+        let never = VolumeId(crate::testing::LAST_ASSIGNED + 1);
+        assert_eq!(fixture.remove(never).await, Err(ErrorCode::VolumeNotFound));
     }
 }

@@ -7,10 +7,10 @@ use hay_common::ids::{Cookie, Incarnation, NeedleKey, VolumeId};
 use hay_common::limits::VOLUME_MAP_PAGE_MAX;
 use hay_proto::rpc::DynMaster;
 
+use crate::addresses::ReplicaAddresses;
 use crate::grpc;
 use crate::master::VolumeInfo;
 use crate::peers::Peers;
-use crate::places::Places;
 use crate::volume::{Data, NeedleRange, VolumeClient};
 
 /// A needle as a server lists it.
@@ -28,7 +28,7 @@ pub struct ListedNeedle {
 
 /// A cursor in a listing of needles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ListPlace {
+pub struct ListCursor {
     /// Identifies the volume's file. Offsets are not valid across incarnations.
     pub incarnation: Incarnation,
     /// File offset in bytes.
@@ -43,7 +43,7 @@ pub struct ListedPage {
     /// In file order.
     pub needles: Vec<ListedNeedle>,
     /// Cursor for the next page. `None` after the last.
-    pub next: Option<ListPlace>,
+    pub next: Option<ListCursor>,
 }
 
 /// Lists and reads needles on specific servers. Cheap to clone.
@@ -66,7 +66,7 @@ impl ReplicaReader {
     pub async fn volume(&self, id: VolumeId) -> Result<VolumeInfo, Failure> {
         let page = grpc::master::volume_map(&self.master, vec![id], VolumeId(0), 1).await?;
         page.volumes.into_iter().find(|info| info.id == id).ok_or_else(|| {
-            Failure::new(ErrorCode::VolumeNotFound, format!("the masters know no volume {id}"))
+            Failure::new(ErrorCode::VolumeNotFound, format!("volume {id} is not in the volume map"))
         })
     }
 
@@ -91,18 +91,18 @@ impl ReplicaReader {
         &self,
         address: &str,
         volume: VolumeId,
-        from: Option<ListPlace>,
+        from: Option<ListCursor>,
     ) -> Result<ListedPage, Failure> {
         self.list_from(address, volume, from, false).await
     }
 
     /// Like `list`, but also accepts a writable volume or an unconfirmed replica. The caller must not
     /// conclude anything from a needle's absence.
-    pub async fn list_as_it_stands(
+    pub async fn list_allowing_stale(
         &self,
         address: &str,
         volume: VolumeId,
-        from: Option<ListPlace>,
+        from: Option<ListCursor>,
     ) -> Result<ListedPage, Failure> {
         self.list_from(address, volume, from, true).await
     }
@@ -111,20 +111,20 @@ impl ReplicaReader {
         &self,
         address: &str,
         volume: VolumeId,
-        from: Option<ListPlace>,
-        as_it_stands: bool,
+        from: Option<ListCursor>,
+        allow_stale: bool,
     ) -> Result<ListedPage, Failure> {
         let server = self.peers.volume(address)?;
-        let (page, incarnation) = grpc::volume::list(&server, volume, from, as_it_stands).await?;
+        let (page, incarnation) = grpc::volume::list(&server, volume, from, allow_stale).await?;
         match from.is_none_or(|from| from.incarnation == incarnation) {
             true => Ok(page),
-            false => Ok(grpc::volume::list(&server, volume, None, as_it_stands).await?.0),
+            false => Ok(grpc::volume::list(&server, volume, None, allow_stale).await?.0),
         }
     }
 
     /// Reads a range of a needle from the server at `address` only.
     pub async fn read(&self, address: &str, range: NeedleRange) -> Result<Bytes, Failure> {
-        let only = Places::new(vec![address.to_owned()], Vec::new());
+        let only = ReplicaAddresses::new(vec![address.to_owned()], Vec::new());
         let mut parts = match self.volumes.read(only, range).await? {
             Data::Whole(data) => return Ok(data),
             Data::Parts(parts) => parts,

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 ///
 /// # Errors
 /// Returns the error of `work`, or `internal` if the task panicked or was cancelled.
-pub async fn on_its_own<T: Send + 'static>(
+pub async fn run_in_task<T: Send + 'static>(
     work: impl Future<Output = Result<T, Failure>> + Send + 'static,
 ) -> Result<T, Failure> {
     let mut task = JoinSet::new();
@@ -22,6 +22,8 @@ pub async fn on_its_own<T: Send + 'static>(
     };
     match task.join_next().await {
         Some(Ok(done)) => done,
-        Some(Err(_)) | None => Err(Failure::new(ErrorCode::Internal, "a task did not come to its end")),
+        Some(Err(_)) | None => {
+            Err(Failure::new(ErrorCode::Internal, "an internal task panicked or was cancelled"))
+        }
     }
 }

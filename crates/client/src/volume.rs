@@ -1,6 +1,6 @@
 //! Appends needles to leased volumes and reads them from any replica.
 
-mod chores;
+mod jobs;
 mod read;
 
 use std::pin::Pin;
@@ -18,7 +18,7 @@ use crate::hedges::HedgeBudget;
 use crate::limits::{APPEND_BULK_TIMEOUT, APPEND_COPIED_BYTES_MAX};
 use crate::peers::Peers;
 
-pub use chores::{Chore, ChoreState, ChoreStatus};
+pub use jobs::{VolumeJob, VolumeJobState, VolumeJobStatus};
 
 /// A byte range of one needle's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +46,7 @@ pub enum Data {
 /// A volume server's volumes and disk space.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeServerStatus {
+    pub background_jobs: Vec<hay_common::jobs::BackgroundJob>,
     pub node: NodeId,
     pub volumes: Vec<VolumeReport>,
     /// Free disk space.
@@ -109,7 +110,8 @@ impl VolumeClient {
         data: Bytes,
     ) -> Result<(), Failure> {
         if data.len() > NEEDLE_BYTES_MAX {
-            let text = format!("a needle of {} bytes; at most {NEEDLE_BYTES_MAX} are allowed", data.len());
+            let text =
+                format!("needle of {} bytes exceeds the limit of {NEEDLE_BYTES_MAX} bytes", data.len());
             return Err(Failure::new(ErrorCode::TooLarge, text));
         }
         let primary = primary(target)?;
@@ -128,14 +130,14 @@ impl VolumeClient {
         }
         // With several servers another volume may work, so do not wait the full RPC timeout for an
         // unresponsive one.
-        let patience = if is_small { APPEND_TIMEOUT } else { APPEND_BULK_TIMEOUT };
-        let appended = tokio::time::timeout(patience, call).await.unwrap_or_else(|_| Err(silent(primary)));
-        self.noted(primary, appended)
+        let timeout = if is_small { APPEND_TIMEOUT } else { APPEND_BULK_TIMEOUT };
+        let appended = tokio::time::timeout(timeout, call).await.unwrap_or_else(|_| Err(timed_out(primary)));
+        self.record_outcome(primary, appended)
     }
 
     /// Appends small needles to the leased volume in one call. They must fit in one message. Returns a result
     /// for each, which is `Ok` if the needle is on disk on every replica.
-    pub(crate) async fn append_together(
+    pub(crate) async fn append_batch(
         &self,
         target: &LeasedVolume,
         lease_token: &Bytes,
@@ -144,13 +146,13 @@ impl VolumeClient {
         let primary = primary(target)?;
         let server = self.peers.volume(primary)?;
         let appended = grpc::volume::append_batch(&server, target, lease_token, needles).await;
-        self.noted(primary, appended)
+        self.record_outcome(primary, appended)
     }
 
     /// Passes `outcome` through, and deprioritises the server if it was unreachable.
-    fn noted<T>(&self, address: &str, outcome: Result<T, Failure>) -> Result<T, Failure> {
+    fn record_outcome<T>(&self, address: &str, outcome: Result<T, Failure>) -> Result<T, Failure> {
         if let Err(failure) = &outcome
-            && is_of_server(failure.code)
+            && is_server_error(failure.code)
         {
             self.peers.avoid(address);
         }
@@ -164,7 +166,7 @@ impl VolumeClient {
 }
 
 /// Whether `code` indicates a problem with the server rather than with the request.
-pub(crate) fn is_of_server(code: ErrorCode) -> bool {
+pub(crate) fn is_server_error(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::Unavailable | ErrorCode::DeadlineExceeded | ErrorCode::CredentialRefused)
 }
 
@@ -174,8 +176,8 @@ fn primary(target: &LeasedVolume) -> Result<&String, Failure> {
     })
 }
 
-fn silent(address: &str) -> Failure {
-    Failure::new(ErrorCode::DeadlineExceeded, format!("the volume server {address} did not answer in time"))
+fn timed_out(address: &str) -> Failure {
+    Failure::new(ErrorCode::DeadlineExceeded, format!("volume server {address} did not reply in time"))
 }
 
 #[cfg(test)]

@@ -24,16 +24,17 @@ use tokio::time::Sleep;
 use crate::grpc::volume::Needle;
 use crate::hedges::HedgeBudget;
 use crate::limits::{
-    DEMOTION_RETRY, DEMOTION_WAIT, HEDGE_AFTER, HEDGE_AGAIN, HEDGE_BYTES_PER_S, HEDGES_PER_APPEND_MAX,
+    DEMOTION_RETRY, DEMOTION_WAIT, HEDGE_AFTER, HEDGE_BYTES_PER_S, HEDGE_RETRY_INTERVAL,
+    HEDGES_PER_APPEND_MAX,
 };
 use crate::master::{MasterClient, Writable};
-use crate::volume::{VolumeClient, is_of_server};
+use crate::volume::{VolumeClient, is_server_error};
 
 /// Retry policy for appends on other volumes.
-pub const REPEATS: RetryPolicy = RetryPolicy {
+pub const APPEND_RETRY: RetryPolicy = RetryPolicy {
     attempts_max: 8,
-    pause_first: Duration::from_millis(10),
-    pause_max: Duration::from_secs(1),
+    initial_delay: Duration::from_millis(10),
+    max_delay: Duration::from_secs(1),
 };
 
 /// The location of a content that is synced on every replica.
@@ -67,7 +68,7 @@ struct Content {
 
 /// One of several small contents that are stored in one call.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Together {
+pub struct BatchItem {
     pub key: NeedleKey,
     pub codec: Codec,
     /// The needle's data, already encoded with `codec`.
@@ -101,7 +102,7 @@ impl Writer {
         data: Bytes,
     ) -> Result<Stored, Failure> {
         let content = Content { key, codec, class, data };
-        self.0.hedges.earn(content.data.len());
+        self.0.hedges.record_call(content.data.len());
         let (mut attempt, mut deadline) = (0, None);
         loop {
             attempt += 1;
@@ -115,16 +116,16 @@ impl Writer {
             // One full disk is no reason to fail, but if all are full, or the masters have no space for a new
             // volume, the client should get the error quickly.
             let is_full = failure.code == ErrorCode::StorageFull
-                && !(has_volume && self.0.master.may_have_room(class).await);
-            let pause = match is_full || !elsewhere(failure.code) {
+                && !(has_volume && self.0.master.may_have_space(class).await);
+            let pause = match is_full || !is_retryable(failure.code) {
                 true => None,
-                false => REPEATS.pause(attempt, self.0.random.as_ref()),
+                false => APPEND_RETRY.pause(attempt, self.0.random.as_ref()),
             };
             let lacks_space = match failure.code {
                 // A replicated volume reports a full disk by becoming read-only.
                 ErrorCode::StorageFull | ErrorCode::VolumeNotWritable => pause.is_none(),
                 // The leader's `unavailable` may arrive as another master's `not_leader`.
-                code => !has_volume && elsewhere(code),
+                code => !has_volume && is_retryable(code),
             };
             if lacks_space && self.0.master.is_demoting() {
                 let deadline = deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(DEMOTION_WAIT)));
@@ -133,7 +134,7 @@ impl Writer {
                 continue;
             }
             let Some(pause) = pause else { return Err(failure) };
-            tracing::debug!(code = %failure.code, attempt, "a content is repeated on another volume");
+            tracing::debug!(code = %failure.code, attempt, "retrying append on another volume");
             if attempt > 1 {
                 tokio::time::sleep(pause).await;
             }
@@ -169,110 +170,115 @@ impl Writer {
     ///
     /// # Errors
     /// Fails if the call as a whole fails. Some contents may have been stored anyway.
-    pub async fn store_together(
+    pub async fn store_batch(
         &self,
-        contents: Vec<Together>,
+        contents: Vec<BatchItem>,
     ) -> Result<Vec<Result<Stored, Failure>>, Failure> {
         let target = self.0.master.writable(SizeClass::Small).await?;
         let needle =
-            |Together { key, codec, data }| Needle { key, cookie: Cookie(self.0.random.u32()), codec, data };
+            |BatchItem { key, codec, data }| Needle { key, cookie: Cookie(self.0.random.u32()), codec, data };
         let needles: Vec<Needle> = contents.into_iter().map(needle).collect();
         let cookies: Vec<Cookie> = needles.iter().map(|needle| needle.cookie).collect();
-        let answers = self.0.volumes.append_together(&target.volume, &target.token, needles).await;
-        let failed = match &answers {
-            Ok(answers) => answers.iter().find_map(|answer| answer.as_ref().err()),
+        let results = self.0.volumes.append_batch(&target.volume, &target.token, needles).await;
+        let failed = match &results {
+            Ok(results) => results.iter().find_map(|result| result.as_ref().err()),
             Err(failure) => Some(failure),
         };
         if let Some(failure) = failed {
-            self.note(&target, failure.code);
+            self.record_failure(&target, failure.code);
         }
         let (volume, epoch) = (target.volume.volume, target.volume.epoch);
         let stored = |cookie| Stored { volume, epoch, cookie, hedges: 0 };
         Ok(cookies
             .into_iter()
-            .zip(answers?)
-            .map(|(cookie, answer)| answer.map(|()| stored(cookie)))
+            .zip(results?)
+            .map(|(cookie, result)| result.map(|()| stored(cookie)))
             .collect())
     }
 
     /// Makes one attempt on `first`, and hedges it on other volumes if it is slow.
     async fn try_hedged(&self, first: Writable, content: &Content) -> Result<Stored, Failure> {
-        let mut trying = pin!(self.try_at(first.clone(), content));
-        let patience = patience(content.data.len());
-        match tokio::time::timeout(patience, trying.as_mut()).await {
+        let mut first_attempt = pin!(self.append_to(first.clone(), content));
+        let hedge_delay = hedge_delay(content.data.len());
+        match tokio::time::timeout(hedge_delay, first_attempt.as_mut()).await {
             Ok(outcome) => outcome,
-            Err(_) => self.hedge(first, trying.boxed(), content, patience).await,
+            Err(_) => self.hedge(first, first_attempt.boxed(), content, hedge_delay).await,
         }
     }
 
-    /// Races the slow attempt `trying` against hedges on other volumes. Returns the first success or, if all
+    /// Races the slow attempt `first_attempt` against hedges on other volumes. Returns the first success or, if all
     /// fail, the most significant failure.
     async fn hedge<'a>(
         &'a self,
-        silent: Writable,
-        trying: BoxFuture<'a, Result<Stored, Failure>>,
+        pending: Writable,
+        first_attempt: BoxFuture<'a, Result<Stored, Failure>>,
         content: &'a Content,
-        patience: Duration,
+        hedge_delay: Duration,
     ) -> Result<Stored, Failure> {
-        let at = silent.volume.volume;
-        let mut silent = vec![silent];
-        let mut tries = FuturesUnordered::from_iter([trying.map(move |tried| (at, tried)).boxed()]);
-        let mut begun = 0;
+        let at = pending.volume.volume;
+        let mut pending = vec![pending];
+        let mut attempts =
+            FuturesUnordered::from_iter([first_attempt.map(move |result| (at, result)).boxed()]);
+        let mut hedges_started = 0;
         let mut failure: Option<Failure> = None;
         loop {
-            let may = begun < HEDGES_PER_APPEND_MAX && failure.as_ref().is_none_or(|f| elsewhere(f.code));
+            let may_hedge = hedges_started < HEDGES_PER_APPEND_MAX
+                && failure.as_ref().is_none_or(|f| is_retryable(f.code));
             // If no hedge can be started now, check again soon: the budget may have refilled.
-            let mut pause = HEDGE_AGAIN;
-            if let Some(other) = may.then(|| self.another(&silent, content)).flatten() {
-                pause = patience;
+            let mut pause = HEDGE_RETRY_INTERVAL;
+            if let Some(other) = may_hedge.then(|| self.next_hedge(&pending, content)).flatten() {
+                pause = hedge_delay;
                 let at = other.volume.volume;
-                tracing::debug!(volume = %at, "a silent volume: another one is tried too");
-                begun += 1;
-                silent.push(other.clone());
-                tries.push(self.try_at(other, content).map(move |tried| (at, tried)).boxed());
+                tracing::debug!(volume = %at, "hedging slow append");
+                hedges_started += 1;
+                pending.push(other.clone());
+                attempts.push(self.append_to(other, content).map(move |result| (at, result)).boxed());
             }
-            let outcome =
-                if may { tokio::time::timeout(pause, tries.next()).await } else { Ok(tries.next().await) };
+            let outcome = if may_hedge {
+                tokio::time::timeout(pause, attempts.next()).await
+            } else {
+                Ok(attempts.next().await)
+            };
             match outcome {
                 // No volume has answered yet.
                 Err(_) => {}
                 Ok(Some((at, Ok(stored)))) => {
-                    self.found(&silent, at, content, begun);
-                    return Ok(Stored { hedges: begun as u32, ..stored });
+                    self.record_success(&pending, at, content, hedges_started);
+                    return Ok(Stored { hedges: hedges_started as u32, ..stored });
                 }
                 Ok(Some((at, Err(next)))) => {
                     // This volume has answered. A non-retryable failure takes precedence over a retryable
                     // one.
-                    silent.retain(|target| target.volume.volume != at);
-                    failure = failure.filter(|before| !elsewhere(before.code)).or(Some(next));
+                    pending.retain(|target| target.volume.volume != at);
+                    failure = failure.filter(|before| !is_retryable(before.code)).or(Some(next));
                 }
                 Ok(None) => {
-                    let nobody = || Failure::new(ErrorCode::Internal, "no try is under way");
-                    return Err(failure.unwrap_or_else(nobody));
+                    let no_attempt = || Failure::new(ErrorCode::Internal, "no append is in flight");
+                    return Err(failure.unwrap_or_else(no_attempt));
                 }
             }
         }
     }
 
     /// Handles a success on volume `at`. If volumes tried earlier still have not answered, deprioritises
-    /// their servers and refunds all `begun` hedges. That includes a losing hedge, since the faulty server
+    /// their servers and refunds all `hedges_started` hedges. That includes a losing hedge, since the faulty server
     /// could not be known in advance.
-    fn found(&self, silent: &[Writable], at: VolumeId, content: &Content, begun: usize) {
-        let Some(place) = silent.iter().position(|target| target.volume.volume == at) else { return };
-        let (before, rest) = silent.split_at(place);
+    fn record_success(&self, pending: &[Writable], at: VolumeId, content: &Content, hedges_started: usize) {
+        let Some(index) = pending.iter().position(|target| target.volume.volume == at) else { return };
+        let (before, rest) = pending.split_at(index);
         if let (false, Some(found)) = (before.is_empty(), rest.first()) {
-            before.iter().for_each(|target| self.0.master.passed_over(&target.volume, &found.volume));
-            (0..begun).for_each(|_| self.0.hedges.refund(content.data.len()));
+            before.iter().for_each(|target| self.0.master.record_hedge_win(&target.volume, &found.volume));
+            (0..hedges_started).for_each(|_| self.0.hedges.refund(content.data.len()));
         }
     }
 
     /// Picks a volume for a hedge and pays for it. Returns `None` if there is no candidate or no budget.
-    fn another(&self, silent: &[Writable], content: &Content) -> Option<Writable> {
-        let other = self.0.master.writable_besides(content.class, silent, self.0.random.u32())?;
+    fn next_hedge(&self, pending: &[Writable], content: &Content) -> Option<Writable> {
+        let other = self.0.master.hedge_target(content.class, pending, self.0.random.u32())?;
         self.0.hedges.spend(content.data.len()).then_some(other)
     }
 
-    async fn try_at(&self, target: Writable, content: &Content) -> Result<Stored, Failure> {
+    async fn append_to(&self, target: Writable, content: &Content) -> Result<Stored, Failure> {
         let cookie = Cookie(self.0.random.u32());
         let (volume, data) = (&target.volume, content.data.clone());
         let appended =
@@ -280,39 +286,39 @@ impl Writer {
         match appended {
             Ok(()) => Ok(Stored { volume: volume.volume, epoch: volume.epoch, cookie, hedges: 0 }),
             Err(failure) => {
-                self.note(&target, failure.code);
+                self.record_failure(&target, failure.code);
                 Err(failure)
             }
         }
     }
 
     /// Records what a failure implies about the volume and its primary.
-    fn note(&self, target: &Writable, code: ErrorCode) {
+    fn record_failure(&self, target: &Writable, code: ErrorCode) {
         // A full disk or queue is temporary and not the volume's fault, and skipping the volume would idle it
         // long afterwards. A duplicate needle after a lost reply is harmless too, since the next attempt uses
         // another cookie.
-        let passing =
+        let is_temporary =
             matches!(code, ErrorCode::StorageFull | ErrorCode::Overloaded | ErrorCode::NeedleExists);
-        if elsewhere(code) && !passing {
+        if is_retryable(code) && !is_temporary {
             self.0.master.avoid(target.volume.volume);
         }
         // The other volumes of a full or unresponsive server would fail too.
         let Some(primary) = target.volume.replicas.first() else { return };
         if code == ErrorCode::StorageFull {
             self.0.master.avoid_full_server(primary);
-        } else if is_of_server(code) {
+        } else if is_server_error(code) {
             self.0.master.avoid_server(primary);
         }
     }
 }
 
 /// How long an append of this size may take before it is hedged.
-fn patience(bytes: usize) -> Duration {
+fn hedge_delay(bytes: usize) -> Duration {
     HEDGE_AFTER + Duration::from_micros(bytes as u64 * 1_000_000 / HEDGE_BYTES_PER_S)
 }
 
 /// Whether the append may succeed on another volume, or on this one later.
-fn elsewhere(code: ErrorCode) -> bool {
+fn is_retryable(code: ErrorCode) -> bool {
     matches!(code.remedy(), Remedy::Refresh | Remedy::RetryLater)
 }
 

@@ -1,18 +1,6 @@
 //! The gRPC `Filer` service, implemented on [`Filer`](crate::server::Filer). Generated types do not leave
-//! this module.
+//! this module. `hay_proto::convert` decodes the requests and encodes the replies.
 
-mod audit;
-mod backups;
-mod chunking;
-mod encryption;
-mod feed;
-mod inbound;
-mod outbound;
-mod people;
-mod permissions;
+mod commands;
+mod replies;
 mod service;
-mod shares;
-mod spaces;
-mod tenants;
-mod uploads;
-mod usage;

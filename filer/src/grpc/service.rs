@@ -1,35 +1,44 @@
 //! The gRPC request handlers.
 
-use hay_common::chunking::Chunking;
+use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
-use hay_common::ids::{BackupId, ContentHash, ManifestId, SessionId, VolumeId};
+use hay_common::ids::{BackupId, SessionId, VolumeId};
 use hay_common::model::Durability;
-use hay_consensus::grpc::{changed_out, members_out, wanted_change};
-use hay_namespace::command::Caller;
-use hay_namespace::query::Sums;
-use hay_proto::convert::{WireId, array, required, text};
+use hay_consensus::grpc::{decode_members_change, encode_members, encode_members_changed};
+use hay_metadata::action::Outcome;
+use hay_metadata::backups::{Backup, BackupsChange};
+use hay_metadata::caller::{Caller, TokenHash};
+use hay_metadata::files::{BeginPut, BeginResult};
+use hay_metadata::lookup::{ManifestQuery, Page, Resolved};
+use hay_metadata::policies::PolicyQuery;
+use hay_metadata::shares::ShareQuery;
+use hay_metadata::uploads::UploadQuery;
+use hay_metadata::usage::UsageQuery;
+use hay_namespace::query::ClusterTotals;
+use hay_namespace::schema::values::Answer;
+use hay_proto::convert::{WireId, array, decode_caller, optional};
 use hay_proto::rpc::{to_status, with_leader};
-use hay_proto::v1::{self, encryption_request::Ask};
-use tonic::{Request, Response, Status};
+use hay_proto::v1;
+use tonic::Request;
+use tonic::{Response, Status};
 
-use super::{
-    audit, backups, chunking, encryption, feed, inbound, outbound, people, permissions, shares, tenants,
-    uploads, usage,
-};
-use crate::TokenHash;
+use super::commands::{ReplyContext, decode_command};
+use super::replies;
 use crate::server::Filer;
-use crate::server::core::{Begun, within_batch};
+use crate::server::core::{AddressedCommand, BeginOutcome, check_batch_size};
+use crate::server::permissions::PermissionReply;
+use crate::server::uploads::UploadReply;
 
 #[tonic::async_trait]
 impl v1::filer_server::Filer for Filer {
     async fn whoami(&self, request: Request<v1::WhoamiRequest>) -> Result<Response<v1::WhoamiReply>, Status> {
-        let v1::WhoamiRequest { caller, wants, managers } = request.into_inner();
-        let token = inbound::token(caller).map_err(to_status)?;
-        self.reply(self.core.whoami(token, (wants.as_deref(), managers)).await.map(outbound::whoami))
+        let v1::WhoamiRequest { caller, wants: action, managers } = request.into_inner();
+        let token = decode_caller(caller).map_err(to_status)?.token;
+        self.reply(self.core.whoami(token, (action.as_deref(), managers)).await.map(replies::whoami))
     }
 
     async fn begin(&self, request: Request<v1::BeginRequest>) -> Result<Response<v1::BeginReply>, Status> {
-        self.reply(self.begin_put(request.into_inner()).await)
+        self.reply(self.begin_put(decode(request)?).await)
     }
 
     async fn commit_batch(
@@ -37,26 +46,28 @@ impl v1::filer_server::Filer for Filer {
         request: Request<v1::CommitBatchRequest>,
     ) -> Result<Response<v1::CommitBatchReply>, Status> {
         let commands = request.into_inner().commands;
-        within_batch(commands.len()).map_err(to_status)?;
-        let commands: Vec<_> = commands.into_iter().map(inbound::command).collect();
-        let asked: Vec<_> = commands
-            .iter()
-            .map(|c| c.as_ref().map_or((None, outbound::Asked::Nothing), outbound::Asked::of_whom))
-            .collect();
+        check_batch_size(commands.len()).map_err(to_status)?;
+        let commands: Vec<_> = commands.into_iter().map(decode_command).collect();
+        let context = |AddressedCommand { command, tree }: &AddressedCommand| {
+            (Caller { token: command.token, tree: *tree }, ReplyContext::new(&command.action))
+        };
+        let contexts: Vec<_> = commands.iter().map(|command| command.as_ref().ok().map(context)).collect();
         let answers = self.core.commit_all(commands).await;
         // If every command failed as `not_leader` or `unavailable`, the problem is this filer. Fail the whole
         // call, so that the gateway tries another.
-        if let Some(failure) = elsewhere(&answers) {
+        if let Some(failure) = failover_cause(&answers) {
             return Err(self.refuse(failure));
         }
-        let outcome = |((caller, asked), answer): ((Option<Caller>, outbound::Asked), _)| {
-            if let Some((caller, attempt)) = caller.zip(asked.attempt()) {
-                self.core.auditing.note_in(caller, attempt, &answer);
+        let outcome = |(context, answer): (Option<(Caller, ReplyContext)>, Result<Answer, Failure>)| {
+            // Without a context, the command could not be decoded and `answer` is that error.
+            let Some((caller, context)) = context else { return answer.map(|_| Outcome::default()) };
+            if let Some(attempt) = context.attempt() {
+                self.core.audit_state.count_denial_in(caller, attempt, &answer);
             }
-            outbound::outcome(asked, answer)
+            answer.map(|answer| context.outcome(answer))
         };
-        let outcomes = asked.into_iter().zip(answers).map(outcome).collect();
-        let stage_bytes_max = self.core.stage.told_bytes_max();
+        let outcomes = contexts.into_iter().zip(answers).map(outcome).map(Into::into).collect();
+        let stage_bytes_max = self.core.staging.advertised_bytes_max();
         Ok(Response::new(v1::CommitBatchReply { outcomes, stage_bytes_max }))
     }
 
@@ -64,9 +75,10 @@ impl v1::filer_server::Filer for Filer {
         &self,
         request: Request<v1::ResolveBatchRequest>,
     ) -> Result<Response<v1::ResolveBatchReply>, Status> {
-        let items = request.into_inner().items.into_iter().map(inbound::resolve_item).collect();
-        let resolved = self.core.resolve_all(items).await.map_err(|failure| self.refuse(failure))?;
-        let items = resolved.into_iter().map(outbound::resolved).collect();
+        let items = request.into_inner().items.into_iter().map(TryInto::try_into).collect();
+        let results = self.core.resolve_all(items).await.map_err(|failure| self.refuse(failure))?;
+        let resolved = |(entry, chunks, tree)| (Resolved { entry, chunks }, tree);
+        let items = results.into_iter().map(|result| result.map(resolved).into()).collect();
         Ok(Response::new(v1::ResolveBatchReply { items }))
     }
 
@@ -74,53 +86,39 @@ impl v1::filer_server::Filer for Filer {
         &self,
         request: Request<v1::ReadManifestRequest>,
     ) -> Result<Response<v1::ReadManifestReply>, Status> {
-        let request = request.into_inner();
-        let caller = inbound::caller(request.caller).map_err(to_status)?;
-        let id = ManifestId::from_wire("read_manifest.manifest", &request.manifest)?;
-        let chunks = self.core.read_manifest(caller, id, request.first_number, request.count).await;
-        self.reply(
-            chunks
-                .map(|chunks| v1::ReadManifestReply { chunks: chunks.into_iter().map(Into::into).collect() }),
-        )
+        let (caller, ManifestQuery { manifest, first_number, count }) = decode(request)?;
+        self.reply(self.core.read_manifest(caller, manifest, first_number, count).await)
     }
 
     async fn find_own(
         &self,
         request: Request<v1::FindOwnRequest>,
     ) -> Result<Response<v1::FindOwnReply>, Status> {
-        let (caller, hashes, place) = inbound::find_own(request.into_inner()).map_err(to_status)?;
-        let found = self.core.find_own(caller, hashes, place).await;
-        self.reply(found.map(|found| v1::FindOwnReply {
-            owned: found.owned,
-            seal: found.seal.map(Into::into),
-            openers: found.openers.into_iter().map(Into::into).collect(),
-        }))
+        let (caller, query) = decode(request)?;
+        self.reply(self.core.find_own(caller, query).await)
     }
 
     async fn list(&self, request: Request<v1::ListRequest>) -> Result<Response<v1::ListReply>, Status> {
-        let (caller, query) = inbound::list(request.into_inner()).map_err(to_status)?;
-        let page = self.core.list(caller, query).await;
-        self.reply(page.map(|(entries, more)| v1::ListReply {
-            entries: entries.into_iter().map(Into::into).collect(),
-            more,
-        }))
+        let (caller, query) = decode(request)?;
+        self.reply(self.core.list(caller, query).await.map(|(entries, more)| Page { entries, more }))
     }
 
     async fn changes(
         &self,
         request: Request<v1::ChangesRequest>,
     ) -> Result<Response<v1::ChangesReply>, Status> {
-        let (caller, query, wait) = feed::query(request.into_inner()).map_err(to_status)?;
-        self.reply(self.core.changes(caller, query, wait).await.map(feed::page))
+        let (caller, query, wait) = decode(request)?;
+        self.reply(self.core.changes(caller, query, wait).await.map(replies::feed_page))
     }
 
     async fn open_sessions(
         &self,
         request: Request<v1::OpenSessionsRequest>,
     ) -> Result<Response<v1::OpenSessionsReply>, Status> {
-        let sessions = inbound::sessions(request.into_inner()).map_err(to_status)?;
+        let session = |id: &Bytes| SessionId::from_wire("open_sessions.sessions", id);
+        let sessions = request.get_ref().sessions.iter().map(session).collect::<Result<_, _>>()?;
         let opened = self.core.open_sessions(sessions).await;
-        let stage_bytes_max = self.core.stage.told_bytes_max();
+        let stage_bytes_max = self.core.staging.advertised_bytes_max();
         self.reply(opened.map(|ttl_ms| v1::OpenSessionsReply { ttl_ms, stage_bytes_max }))
     }
 
@@ -129,25 +127,23 @@ impl v1::filer_server::Filer for Filer {
         request: Request<v1::CheckVolumeRequest>,
     ) -> Result<Response<v1::CheckVolumeReply>, Status> {
         let v1::CheckVolumeRequest { volume, from, remove } = request.into_inner();
-        let checked = Filer::check_volume(self, VolumeId(volume), &from, remove).await;
-        self.reply(checked.map(outbound::volume_checked))
+        self.reply(Filer::check_volume(self, VolumeId(volume), &from, remove).await)
     }
 
     async fn check_contents(
         &self,
         request: Request<v1::CheckContentsRequest>,
     ) -> Result<Response<v1::CheckContentsReply>, Status> {
-        let after = request.into_inner().after;
-        let after = (!after.is_empty()).then(|| ContentHash::from_wire("check_contents.after", &after));
-        let after = after.transpose()?;
-        self.reply(Filer::check_contents(self, after).await.map(outbound::contents_checked))
+        let after = optional("check_contents.after", &request.get_ref().after)?;
+        self.reply(Filer::check_contents(self, after).await)
     }
 
     async fn backups(
         &self,
         request: Request<v1::BackupsRequest>,
     ) -> Result<Response<v1::BackupsReply>, Status> {
-        self.reply(backups::change(self, request.into_inner()).await)
+        let (caller, change) = decode(request)?;
+        self.reply(self.change_backups(caller, change).await)
     }
 
     async fn read_backup(
@@ -163,11 +159,11 @@ impl v1::filer_server::Filer for Filer {
         &self,
         _request: Request<v1::FilerStatusRequest>,
     ) -> Result<Response<v1::FilerStatusReply>, Status> {
-        if self.core.group.is_told_elsewhere() {
-            let text = "this filer does not lead; the leader knows how the filers are";
+        if self.core.backend.redirects_status() {
+            let text = "this filer is not the leader; only the leader reports the status";
             return Err(self.refuse(Failure::new(ErrorCode::NotLeader, text)));
         }
-        self.reply(self.core.sums().await.map(|sums| self.status(sums)))
+        self.reply(self.core.totals().await.map(|totals| self.status(totals)))
     }
 
     async fn change_filers(
@@ -175,14 +171,14 @@ impl v1::filer_server::Filer for Filer {
         request: Request<v1::ChangeMembersRequest>,
     ) -> Result<Response<v1::ChangeMembersReply>, Status> {
         let request = request.into_inner();
-        let change = wanted_change(&request)?;
+        let change = decode_members_change(&request)?;
         let Some(group) = self.group() else {
             let text =
-                "the filers of this cluster share a database and form no group: start another, or stop one";
+                "these filers share a database and have no Raft membership; start or stop a filer instead";
             return Err(self.refuse(Failure::new(ErrorCode::PreconditionFailed, text)));
         };
         let changed = group.change_members(&request.member, change, request.dry_run).await;
-        self.reply(changed.map(changed_out).map_err(Failure::from))
+        self.reply(changed.map(encode_members_changed).map_err(Failure::from))
     }
 
     async fn bootstrap(
@@ -199,55 +195,53 @@ impl v1::filer_server::Filer for Filer {
         &self,
         request: Request<v1::ListTenantsRequest>,
     ) -> Result<Response<v1::ListTenantsReply>, Status> {
-        let (token, which) = tenants::which(request.into_inner()).map_err(to_status)?;
-        self.reply(self.core.tenants(token, which).await.map(tenants::tenants))
+        let (caller, selector): (Caller, _) = decode(request)?;
+        self.reply(
+            self.core.tenants(caller.token, selector).await.map(|page| replies::page(page, replies::tenant)),
+        )
     }
 
     async fn audit(&self, request: Request<v1::AuditRequest>) -> Result<Response<v1::AuditReply>, Status> {
-        let (token, wanted) = audit::query(request.into_inner()).map_err(to_status)?;
-        self.reply(self.core.audit(token, wanted).await.map(audit::page))
+        let (caller, query): (Caller, _) = decode(request)?;
+        self.reply(self.core.audit(caller.token, query).await)
     }
 
     async fn list_shares(
         &self,
         request: Request<v1::ListSharesRequest>,
     ) -> Result<Response<v1::ListSharesReply>, Status> {
-        let (caller, after, limit) = shares::page(request.into_inner()).map_err(to_status)?;
-        self.reply(self.core.shares(caller, after, limit).await.map(shares::shares))
+        let (caller, ShareQuery { after, limit }) = decode(request)?;
+        self.reply(
+            self.core.shares(caller, after, limit).await.map(|page| replies::page(page, replies::share)),
+        )
     }
 
     async fn uploads(
         &self,
         request: Request<v1::UploadsRequest>,
     ) -> Result<Response<v1::UploadsReply>, Status> {
-        let (caller, asked) = uploads::asked(request.into_inner()).map_err(to_status)?;
-        self.reply(self.core.uploads(caller, asked).await.map(uploads::told))
+        let (caller, query) = decode(request)?;
+        self.reply(self.query_uploads(caller, query).await)
     }
 
     async fn usage(&self, request: Request<v1::UsageRequest>) -> Result<Response<v1::UsageReply>, Status> {
-        self.reply(usage::answer(&self.core, request.into_inner()).await)
+        let (caller, query) = decode(request)?;
+        self.reply(self.query_usage(caller, query).await)
     }
 
     async fn encryption(
         &self,
         request: Request<v1::EncryptionRequest>,
     ) -> Result<Response<v1::EncryptionReply>, Status> {
-        let v1::EncryptionRequest { caller, ask } = request.into_inner();
-        match required("encryption.ask", ask)? {
-            Ask::Path(path) => {
-                let (caller, path) =
-                    (inbound::caller(caller).map_err(to_status)?, text("encryption.path", path)?);
-                self.reply(self.core.encryption(caller, path).await.map(encryption::at_path))
+        let (caller, query): (Caller, _) = decode(request)?;
+        match query {
+            PolicyQuery::Encryption(path) => {
+                self.reply(self.core.encryption(caller, path).await.map(replies::encryption))
             }
-            Ask::Cluster(_) => {
-                let token = inbound::token(caller).map_err(to_status)?;
-                self.reply(self.core.cluster_encryption(token).await.map(encryption::of_cluster))
+            PolicyQuery::Chunking(path) => {
+                self.reply(self.core.chunking(caller, path).await.map(replies::chunking))
             }
-            Ask::Chunking(path) => {
-                let (caller, path) =
-                    (inbound::caller(caller).map_err(to_status)?, text("encryption.chunking", path)?);
-                self.reply(self.core.chunking(caller, path).await.map(chunking::at_path))
-            }
+            PolicyQuery::Cluster => self.reply(self.core.cluster_encryption(caller.token).await),
         }
     }
 
@@ -255,51 +249,63 @@ impl v1::filer_server::Filer for Filer {
         &self,
         request: Request<v1::KeepKeysRequest>,
     ) -> Result<Response<v1::KeepKeysReply>, Status> {
-        let (done, wanted) = encryption::kept(request.into_inner()).map_err(to_status)?;
-        self.reply(self.core.keep_keys(done, wanted).await.map(encryption::keys))
+        let (changes, query) = decode(request)?;
+        self.reply(self.core.keep_keys(changes, query).await)
     }
 
     async fn list_keys(
         &self,
         request: Request<v1::ListKeysRequest>,
     ) -> Result<Response<v1::ListKeysReply>, Status> {
-        let (token, page) = tenants::keys_page(request.into_inner()).map_err(to_status)?;
-        self.reply(self.core.tenant_keys(token, page).await.map(tenants::keys))
+        let (caller, query): (Caller, _) = decode(request)?;
+        self.reply(self.core.tenant_keys(caller.token, query).await)
     }
 
     async fn list_people(
         &self,
         request: Request<v1::ListPeopleRequest>,
     ) -> Result<Response<v1::ListPeopleReply>, Status> {
-        let (token, wanted) = people::wanted(request.into_inner()).map_err(to_status)?;
-        self.reply(self.core.people(token, wanted).await.map(people::page))
+        let (caller, query): (Caller, _) = decode(request)?;
+        let page = self.core.principals(caller.token, query).await;
+        self.reply(page.map(|page| replies::page(page, replies::principal)))
     }
 
     async fn permissions(
         &self,
         request: Request<v1::PermissionsRequest>,
     ) -> Result<Response<v1::PermissionsReply>, Status> {
-        let (caller, asked) = permissions::asked(request.into_inner()).map_err(to_status)?;
-        self.reply(self.core.permissions(caller, asked).await.map(permissions::told))
+        let (caller, query) = decode(request)?;
+        let reply = self.core.permissions(caller, query).await.map_err(|failure| self.refuse(failure))?;
+        Ok(Response::new(match reply {
+            PermissionReply::Location(location) => location.into(),
+            PermissionReply::Check(result) => result.into(),
+            PermissionReply::Grants(page) => page.into(),
+            PermissionReply::Namespaces(page) => replies::page(page, replies::namespace).into(),
+        }))
     }
 }
 
+fn decode<Q, T: TryFrom<Q, Error = Failure>>(request: Request<Q>) -> Result<T, Status> {
+    request.into_inner().try_into().map_err(to_status)
+}
+
 /// Returns the first failure if every command failed because this filer is unavailable or not the leader.
-fn elsewhere<T>(answers: &[Result<T, Failure>]) -> Option<Failure> {
-    let is_elsewhere = |answer: &Result<T, Failure>| matches!(answer, Err(failure) if matches!(failure.code, ErrorCode::NotLeader | ErrorCode::Unavailable));
-    let all = answers.iter().all(is_elsewhere);
-    answers.first().filter(|_| all).and_then(|first| first.as_ref().err()).cloned()
+fn failover_cause<T>(answers: &[Result<T, Failure>]) -> Option<Failure> {
+    let needs_failover =
+        |failure: &Failure| matches!(failure.code, ErrorCode::NotLeader | ErrorCode::Unavailable);
+    let all_failed = answers.iter().all(|answer| answer.as_ref().is_err_and(needs_failover));
+    answers.first().filter(|_| all_failed).and_then(|first| first.as_ref().err()).cloned()
 }
 
 impl Filer {
-    fn reply<T>(&self, result: Result<T, Failure>) -> Result<Response<T>, Status> {
-        result.map(Response::new).map_err(|failure| self.refuse(failure))
+    fn reply<T>(&self, result: Result<impl Into<T>, Failure>) -> Result<Response<T>, Status> {
+        result.map(|reply| Response::new(reply.into())).map_err(|failure| self.refuse(failure))
     }
 
     /// Converts a failure to a gRPC status. A `not_leader` status includes the leader's address, if known.
     fn refuse(&self, failure: Failure) -> Status {
         let leader =
-            (failure.code == ErrorCode::NotLeader).then(|| self.core.group.leader_address()).flatten();
+            (failure.code == ErrorCode::NotLeader).then(|| self.core.backend.leader_address()).flatten();
         let status = to_status(failure);
         match leader {
             Some(address) => with_leader(status, &address),
@@ -307,49 +313,83 @@ impl Filer {
         }
     }
 
-    async fn begin_put(&self, request: v1::BeginRequest) -> Result<v1::BeginReply, Failure> {
-        let caller = inbound::caller(request.caller)?;
-        let (put, known) = inbound::put_file(required("begin.put", request.put)?)?;
-        let asked = outbound::Asked::put(&put);
-        let numbered = match request.session.is_empty() {
-            true => None,
-            false => Some((SessionId::from_wire("begin.session", &request.session)?, request.sequence)),
-        };
-        match self.core.begin(caller, put, (known, request.size), numbered).await? {
-            Begun::Go(checked, _) if checked.seal.is_some() && !request.encrypts => {
-                let text = "what comes there is to be encrypted, and this gateway is too old for that";
+    async fn begin_put(&self, begin: BeginPut) -> Result<v1::BeginReply, Failure> {
+        let context = ReplyContext::for_put(&begin.put);
+        match self.core.begin(begin.caller, begin.put, (begin.content, begin.size), begin.ticket).await? {
+            BeginOutcome::SendBytes(check, _) if check.seal.is_some() && !begin.can_encrypt => {
+                let text =
+                    "the path requires encryption, which this gateway does not support; upgrade the gateway";
                 Err(Failure::new(ErrorCode::KeyUnavailable, text))
             }
-            Begun::Go(checked, opener) => Ok(v1::BeginReply {
-                tenant: checked.tenant.to_wire(),
-                seal: checked.seal.map(Into::into),
-                stage_bytes_max: self.core.stage.bytes_max(),
-                by_content: checked.chunking == Chunking::Content,
-                was_asked: checked.was_asked,
-                opener: opener.map(Into::into),
-                finished: None,
-            }),
-            Begun::Done(checked, answer) => Ok(v1::BeginReply {
-                tenant: checked.tenant.to_wire(),
-                finished: Some(outbound::outcome(asked, Ok(answer))),
-                ..Default::default()
-            }),
+            BeginOutcome::SendBytes(check, opener) => Ok(v1::BeginReply::from(BeginResult::Proceed {
+                tenant: check.tenant,
+                seal: check.seal,
+                stage_bytes_max: self.core.staging.bytes_max(),
+                chunking: check.chunking,
+                is_key_used: check.is_key_used,
+                opener,
+            })),
+            BeginOutcome::Done(check, answer) => {
+                let finished = BeginResult::Finished(context.put_result(answer)?);
+                Ok(v1::BeginReply { tenant: check.tenant.to_wire(), ..finished.into() })
+            }
         }
     }
 
-    fn status(&self, sums: Sums) -> v1::FilerStatusReply {
+    async fn query_uploads(&self, caller: Caller, query: UploadQuery) -> Result<v1::UploadsReply, Failure> {
+        Ok(match self.core.uploads(caller, query).await? {
+            UploadReply::One(state) => replies::upload_status(state)?.into(),
+            UploadReply::List(uploads, more) => replies::page((uploads, more), replies::upload).into(),
+            UploadReply::Chunks(page) => page.into(),
+        })
+    }
+
+    async fn query_usage(&self, caller: Caller, query: UsageQuery) -> Result<v1::UsageReply, Failure> {
+        Ok(match query {
+            UsageQuery::Report(period) => self.core.usage_report(caller.token, period).await?.into(),
+            UsageQuery::Charging => replies::charging(&self.core.charging(caller.token).await?).into(),
+            UsageQuery::Content(hash) => self.core.content(caller.token, hash).await?.into(),
+            UsageQuery::Shared(query) => {
+                replies::page(self.core.shared_contents(caller, query).await?, replies::shared_content).into()
+            }
+        })
+    }
+
+    /// Applies `change`, if any, and returns the backups that are retained afterwards.
+    async fn change_backups(
+        &self,
+        caller: Option<Caller>,
+        change: Option<BackupsChange>,
+    ) -> Result<Vec<Backup>, Failure> {
+        let token = caller.map(|caller| caller.token);
+        match change {
+            None => {}
+            Some(BackupsChange::Begin(id, retention)) => self.begin_backup(token, id, retention).await?,
+            Some(BackupsChange::Release(id)) => self.release_backup(token, id).await?,
+            Some(BackupsChange::Stored(id, number, copy)) => self.store_backup_part(id, number, copy).await?,
+        }
+        let (retained, export) = self.retained_backups().await?;
+        let now_ms = self.core.clock.wall_ms();
+        let in_volumes = self.backups_in_volumes(retained.iter().map(|backup| backup.id).collect()).await?;
+        let backups = retained.iter();
+        Ok(backups
+            .map(|backup| replies::backup(backup, export.as_ref(), in_volumes.contains(&backup.id), now_ms))
+            .collect())
+    }
+
+    fn status(&self, totals: ClusterTotals) -> v1::FilerStatusReply {
         let group = self.group_status();
         let ready = self.ready();
-        let counters = sums.counters;
+        let counters = totals.counters;
         v1::FilerStatusReply {
             cluster: self.config.cluster.to_wire(),
             raft_term: group.term,
             raft_applied: group.applied.map_or(0, |position| position.index),
-            log_time_ms: sums.log_ms,
-            tenants: sums
+            log_time_ms: totals.log_ms,
+            tenants: totals
                 .tenants
                 .into_iter()
-                .map(|(id, name, usage)| tenants::usage(id, name, &usage))
+                .map(|(id, name, usage)| replies::usage(id, name, &usage).into())
                 .collect(),
             contents_owned: counters.contents_owned,
             references: counters.references,
@@ -366,13 +406,14 @@ impl Filer {
             path_index_mode: self.path_index().to_owned(),
             ready: ready.is_ok(),
             not_ready_reason: ready.err().unwrap_or_default(),
-            garbage: Some(outbound::garbage(sums.garbage, &self.core.collecting.lock())),
-            staging: Some(outbound::staging(sums.staging, &self.core.stage)),
-            merger: Some(outbound::merger(self.core.merging.lock().clone())),
-            reconciler: Some(outbound::reconciler(*self.core.reconciling.lock())),
+            garbage: Some(replies::garbage(totals.garbage, &self.core.gc_status.lock()).into()),
+            staging: Some(replies::staging(totals.staging, &self.core.staging).into()),
+            merger: Some(self.core.merge_status.lock().clone().into()),
+            reconciler: Some((*self.core.check_totals.lock()).into()),
             dedup_across_tenants: self.core.dedup_across_tenants,
-            filers_problem: self.core.group.problem().unwrap_or_default(),
-            filers: members_out(group),
+            background_jobs: self.jobs.status().into_iter().map(Into::into).collect(),
+            filers_problem: self.core.backend.problem().unwrap_or_default(),
+            filers: encode_members(group),
         }
     }
 }

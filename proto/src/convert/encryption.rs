@@ -1,7 +1,7 @@
 //! Wire conversions for encryption keys and parameters, and for chunking modes.
 
 use hay_common::chunking::Chunking;
-use hay_common::encryption::{Encryption, Lock, Seal, SealWith, WrappedKey};
+use hay_common::encryption::{Encryption, EncryptionParams, KeyMaterial, RequiredEncryption, WrappedKey};
 use hay_common::ids::{DomainKeyId, NeedleKey};
 use hay_common::model::Codec;
 
@@ -14,17 +14,17 @@ use crate::v1;
 /// Fails if the codec is unknown, or if the number and `seal` disagree on whether the data is encrypted.
 pub fn codec(field: &'static str, number: u32, seal: Option<v1::Seal>) -> Result<Codec, ConvertError> {
     let unknown = ConvertError::Unknown { field, value: u64::from(number) };
-    let seal = seal.map(Seal::try_from).transpose()?;
+    let seal = seal.map(EncryptionParams::try_from).transpose()?;
     u16::try_from(number).ok().and_then(|number| Codec::of(number, seal)).ok_or(unknown)
 }
 
-impl From<Seal> for v1::Seal {
-    fn from(seal: Seal) -> Self {
+impl From<EncryptionParams> for v1::Seal {
+    fn from(seal: EncryptionParams) -> Self {
         Self { key: seal.key.to_wire(), needle: seal.needle.to_wire() }
     }
 }
 
-impl TryFrom<v1::Seal> for Seal {
+impl TryFrom<v1::Seal> for EncryptionParams {
     type Error = ConvertError;
 
     fn try_from(seal: v1::Seal) -> Result<Self, ConvertError> {
@@ -50,13 +50,13 @@ impl TryFrom<v1::DomainKey> for WrappedKey {
     }
 }
 
-impl From<Lock> for v1::Lock {
-    fn from(lock: Lock) -> Self {
+impl From<KeyMaterial> for v1::Lock {
+    fn from(lock: KeyMaterial) -> Self {
         Self { key: Some(lock.key.into()), content_key: lock.content_key.into() }
     }
 }
 
-impl TryFrom<v1::Lock> for Lock {
+impl TryFrom<v1::Lock> for KeyMaterial {
     type Error = ConvertError;
 
     fn try_from(lock: v1::Lock) -> Result<Self, ConvertError> {
@@ -64,13 +64,13 @@ impl TryFrom<v1::Lock> for Lock {
     }
 }
 
-impl From<SealWith> for v1::SealWith {
-    fn from(with: SealWith) -> Self {
+impl From<RequiredEncryption> for v1::SealWith {
+    fn from(with: RequiredEncryption) -> Self {
         Self { encryption: with.encryption.to_string(), key: Some(with.key.into()) }
     }
 }
 
-impl TryFrom<v1::SealWith> for SealWith {
+impl TryFrom<v1::SealWith> for RequiredEncryption {
     type Error = ConvertError;
 
     fn try_from(with: v1::SealWith) -> Result<Self, ConvertError> {
@@ -94,13 +94,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_opens_a_copy_reads_back() {
+    fn encryption_keys_round_trip() {
         let key = WrappedKey { id: DomainKeyId::from_random(5), master: "m".into(), secret: vec![1, 2] };
-        let lock = Lock { key: key.clone(), content_key: vec![3] };
-        assert_eq!(Lock::try_from(v1::Lock::from(lock.clone())), Ok(lock));
-        let with = SealWith { encryption: Encryption::Tenant, key };
-        assert_eq!(SealWith::try_from(v1::SealWith::from(with.clone())), Ok(with));
-        let seal = Seal { key: DomainKeyId::from_random(6), needle: NeedleKey(7) };
+        let lock = KeyMaterial { key: key.clone(), content_key: vec![3] };
+        assert_eq!(KeyMaterial::try_from(v1::Lock::from(lock.clone())), Ok(lock));
+        let with = RequiredEncryption { encryption: Encryption::Tenant, key };
+        assert_eq!(RequiredEncryption::try_from(v1::SealWith::from(with.clone())), Ok(with));
+        let seal = EncryptionParams { key: DomainKeyId::from_random(6), needle: NeedleKey(7) };
         assert_eq!(codec("c", 0x41, Some(seal.into())).map(Codec::seal), Ok(Some(seal)));
         assert!(codec("c", 1, Some(seal.into())).is_err() && codec("c", 0x41, None).is_err());
     }

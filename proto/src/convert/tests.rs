@@ -1,4 +1,6 @@
-use hay_common::encryption::{Lock, Seal, WrappedKey};
+mod commands;
+
+use hay_common::encryption::{EncryptionParams, KeyMaterial, WrappedKey};
 use hay_common::ids::DomainKeyId;
 use hay_common::model::{
     Chunk, Codec, Copy, CopyState, EntryInfo, EntryKind, LeasedVolume, LinkTarget, LocatedChunk, Location,
@@ -15,7 +17,7 @@ fn id<T: WireId>(bits: u128) -> T {
 fn located(bits: u128, location: Location, codec: u16, state: CopyState, size: u32) -> LocatedChunk {
     let mut hash = [0; 32];
     hash[..16].copy_from_slice(&bits.to_be_bytes());
-    let seal = Seal { key: id(bits), needle: NeedleKey(!bits) };
+    let seal = EncryptionParams { key: id(bits), needle: NeedleKey(!bits) };
     let key = || WrappedKey { id: DomainKeyId::from_random(bits), master: size.to_string(), secret: vec![1] };
     // Some numbers denote encrypted codecs, and some are invalid.
     let (plain, sealed) = (Codec::of(codec, None), Codec::of(codec, Some(seal)));
@@ -27,15 +29,15 @@ fn located(bits: u128, location: Location, codec: u16, state: CopyState, size: u
         copy: Copy { id: id(bits), location, codec, stored_bytes: size, state },
         staged: matches!(location, Location::Staged { .. })
             .then(|| StagedData::received(Bytes::copy_from_slice(&hash), size)),
-        lock: sealed.map(|_| Box::new(Lock { key: key(), content_key: vec![2] })),
+        lock: sealed.map(|_| Box::new(KeyMaterial { key: key(), content_key: vec![2] })),
     }
 }
 
 proptest! {
     #[test]
-    fn located_chunks_read_back(
+    fn located_chunks_round_trip(
         bits in any::<u128>(), numbers in any::<(u32, u32, u64)>(), staged in any::<bool>(), codec in any::<u16>(),
-        state in prop::sample::select(&[CopyState::Live, CopyState::Condemned, CopyState::Damaged][..]),
+        state in prop::sample::select(&[CopyState::Live, CopyState::PendingDeletion, CopyState::Damaged][..]),
         size in any::<u32>(),
     ) {
         let location = if staged {
@@ -48,7 +50,7 @@ proptest! {
     }
 
     #[test]
-    fn entries_read_back(
+    fn entries_round_trip(
         bits in any::<u128>(), path in ".{0,40}", kind in 0..4usize, size in any::<u64>(),
         content_type in proptest::option::of(".{0,10}"),
         user_metadata in prop::collection::vec(("[a-z]{1,5}", ".{0,5}"), 0..4), chunks in any::<u32>(),
@@ -72,7 +74,7 @@ proptest! {
 }
 
 #[test]
-fn leases_failures_and_enums_read_back() {
+fn leases_failures_and_enums_round_trip() {
     for class in [SizeClass::Small, SizeClass::Large] {
         let leased = LeasedVolume {
             volume: VolumeId(7),
@@ -92,8 +94,8 @@ fn leases_failures_and_enums_read_back() {
 }
 
 #[test]
-fn the_error_names_the_field() {
-    let whole = v1::LocatedChunk::from(located(
+fn error_names_the_field() {
+    let valid = v1::LocatedChunk::from(located(
         1,
         Location::Volume { volume: VolumeId(1), cookie: Cookie(2) },
         0,
@@ -101,7 +103,7 @@ fn the_error_names_the_field() {
         5,
     ));
     let check = |change: &dyn Fn(&mut v1::LocatedChunk), field: &str| {
-        let mut message = whole.clone();
+        let mut message = valid.clone();
         change(&mut message);
         let error = LocatedChunk::try_from(message).unwrap_err();
         assert!(error.to_string().contains(field), "{error} should name {field}");

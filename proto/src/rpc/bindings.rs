@@ -11,10 +11,10 @@ use tokio::sync::oneshot;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::carry::{Begin, Calls, Way};
 use super::gate::Gate;
-use super::layer::{Both, Layer, Layered, MESSAGE_BYTES_MAX, Payload};
-use super::sign::{Credentials, Sign, identified};
+use super::layer::{Layer, Layered, MESSAGE_BYTES_MAX, Payload, Stack};
+use super::multiplex::{Dispatch, Dispatcher, Multiplexer};
+use super::sign::{ClientLayer, Credentials, attach_request_id};
 use super::transport::Channels;
 use super::{BoxStream, DynFiler, DynMaster, DynRaft, DynVolume, Guard, Peer, UnaryChannel};
 use crate::v1;
@@ -33,27 +33,27 @@ struct Outbound<T> {
     messages: Streaming<T>,
     failed: Option<oneshot::Sender<Status>>,
     /// The call is being reset. The stream must yield nothing more, not even its end.
-    cut: bool,
+    is_reset: bool,
 }
 
 fn outbound<T>(request: Request<Streaming<T>>) -> (Request<Outbound<T>>, oneshot::Receiver<Status>) {
     let (sender, receiver) = oneshot::channel();
-    (request.map(|messages| Outbound { messages, failed: Some(sender), cut: false }), receiver)
+    (request.map(|messages| Outbound { messages, failed: Some(sender), is_reset: false }), receiver)
 }
 
 impl<T> Stream for Outbound<T> {
     type Item = T;
 
-    /// Stays pending after an error, so that [`carry`] resets the call and it never appears complete.
+    /// Stays pending after an error, so that [`reset_on_failure`] resets the call and it never appears complete.
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        if self.cut {
+        if self.is_reset {
             return Poll::Pending;
         }
         match Pin::new(&mut self.messages).poll_next(cx) {
             Poll::Ready(Some(Ok(message))) => Poll::Ready(Some(message)),
             Poll::Ready(Some(Err(status))) => match self.failed.take().map(|failed| failed.send(status)) {
                 Some(Ok(())) => {
-                    self.cut = true;
+                    self.is_reset = true;
                     Poll::Pending
                 }
                 // The reply has already arrived and is streaming, so the request stream can only be ended.
@@ -66,7 +66,7 @@ impl<T> Stream for Outbound<T> {
 }
 
 /// Awaits `call`. If the caller's request stream fails first, drops the call, which resets it.
-async fn carry<R>(
+async fn reset_on_failure<R>(
     call: impl Future<Output = Result<R, Status>>,
     failed: oneshot::Receiver<Status>,
 ) -> Result<R, Status> {

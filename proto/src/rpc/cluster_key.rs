@@ -24,7 +24,7 @@ use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 const FILE_BYTES_MAX: u64 = 1024;
 const FIRST_LINE: &str = "haystore-cluster-key 1";
 /// Prefix of the purpose string from which a secret is derived.
-const DERIVED: &str = "haystore derived secret 1: ";
+const DERIVATION_PREFIX: &str = "haystore derived secret 1: ";
 
 /// Bytes of an Ed25519 signature.
 pub(crate) const SIGNATURE_BYTES: usize = 64;
@@ -35,7 +35,7 @@ pub struct PublicKey(pub [u8; 32]);
 
 impl PublicKey {
     /// Verifies `signature` over the concatenation of `parts`.
-    pub(crate) fn verifies(&self, parts: [&[u8]; 2], signature: &[u8]) -> bool {
+    pub(crate) fn verify_signature(&self, parts: [&[u8]; 2], signature: &[u8]) -> bool {
         UnparsedPublicKey::new(&ED25519, self.0).verify(&parts.concat(), signature).is_ok()
     }
 }
@@ -56,24 +56,24 @@ impl fmt::Debug for ClusterKey {
 /// An error in loading or creating the cluster key.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
-    #[error("the cluster key {path} can't be read or written")]
+    #[error("cannot read or write the cluster key {path}")]
     Io {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
     /// The file is corrupt.
-    #[error("the cluster key {path} is damaged ({what}); put it back from a backup")]
+    #[error("the cluster key {path} is damaged ({reason}); restore it from a backup")]
     Damaged {
         path: PathBuf,
         /// Describes the problem without revealing the file's content.
-        what: &'static str,
+        reason: &'static str,
     },
     /// The file was written by a newer version.
     #[error("the cluster key {path} was written by a newer version of hay")]
     Newer { path: PathBuf },
     /// The seed is not a valid Ed25519 key.
-    #[error("these bytes are no Ed25519 key")]
+    #[error("the cluster key's seed is not a valid Ed25519 key")]
     BadSeed,
 }
 
@@ -101,19 +101,19 @@ impl ClusterKey {
     /// Loads the key from `path`, or returns `None` if the file does not exist. Performs blocking I/O.
     pub fn load(disk: &dyn Disk, path: &Path) -> Result<Option<Self>, KeyFileError> {
         let io = |source| KeyFileError::Io { path: path.to_owned(), source };
-        let damaged = |what| KeyFileError::Damaged { path: path.to_owned(), what };
+        let damaged = |reason| KeyFileError::Damaged { path: path.to_owned(), reason };
         let Some(len) = disk.file_len(path).map_err(io)? else { return Ok(None) };
         if len > FILE_BYTES_MAX {
-            return Err(damaged("it is too long"));
+            return Err(damaged("the file is too large"));
         }
         let mut bytes = vec![0; len as usize];
         let file = disk.open(path, OpenMode::Read).map_err(io)?;
         read_exact_at(file.as_ref(), &mut bytes, 0).map_err(io)?;
-        let text = String::from_utf8(bytes).map_err(|_| damaged("it is not text"))?;
+        let text = String::from_utf8(bytes).map_err(|_| damaged("the file is not UTF-8"))?;
         match parse(&text) {
             Ok((cluster, seed)) => Self::from_seed(cluster, &seed).map(Some),
             Err(ParseError::Newer) => Err(KeyFileError::Newer { path: path.to_owned() }),
-            Err(ParseError::Damaged(what)) => Err(damaged(what)),
+            Err(ParseError::Damaged(reason)) => Err(damaged(reason)),
         }
     }
 
@@ -145,19 +145,19 @@ impl ClusterKey {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.seed);
         let mut out = [0; 32];
         // HMAC-SHA-256 (RFC 2104) produces 32 bytes.
-        let tag = hmac::sign(&key, format!("{DERIVED}{purpose}").as_bytes());
+        let tag = hmac::sign(&key, format!("{DERIVATION_PREFIX}{purpose}").as_bytes());
         out.copy_from_slice(tag.as_ref().first_chunk::<32>().unwrap_or(&[0; 32]));
         out
     }
 
     fn file_text(&self) -> String {
         let body = format!("{FIRST_LINE}\ncluster {}\nseed {}\n", self.cluster, hex::encode(self.seed));
-        let check = check_of(&body);
+        let check = checksum(&body);
         format!("{body}check {check}\n")
     }
 }
 
-fn check_of(body: &str) -> String {
+fn checksum(body: &str) -> String {
     let digest = digest(&SHA256, body.as_bytes());
     hex::encode(digest.as_ref().first_chunk::<8>().unwrap_or(&[0; 8]))
 }
@@ -173,19 +173,19 @@ fn parse(text: &str) -> Result<(ClusterId, [u8; 32]), ParseError> {
     match lines.next() {
         Some(FIRST_LINE) => {}
         Some(other) if other.starts_with("haystore-cluster-key ") => return Err(ParseError::Newer),
-        Some(_) | None => return Err(Damaged("its first line is another")),
+        Some(_) | None => return Err(Damaged("unrecognised first line")),
     }
     let mut field = |name: &str| lines.next().and_then(|line| line.strip_prefix(name)).map(str::trim_start);
-    let cluster = field("cluster ").ok_or(Damaged("it names no cluster"))?;
-    let seed = field("seed ").ok_or(Damaged("it holds no seed"))?;
-    let check = field("check ").ok_or(Damaged("it has no check line"))?;
+    let cluster = field("cluster ").ok_or(Damaged("missing cluster line"))?;
+    let seed = field("seed ").ok_or(Damaged("missing seed line"))?;
+    let check = field("check ").ok_or(Damaged("missing check line"))?;
     let body_bytes = text.find("check ").and_then(|end| text.get(..end)).unwrap_or_default();
-    if check_of(body_bytes) != check {
-        return Err(Damaged("its check does not match"));
+    if checksum(body_bytes) != check {
+        return Err(Damaged("checksum mismatch"));
     }
-    let cluster = cluster.parse().map_err(|_| Damaged("its cluster id is none"))?;
+    let cluster = cluster.parse().map_err(|_| Damaged("invalid cluster id"))?;
     let mut bytes = [0; 32];
-    hex::decode_to_slice(seed, &mut bytes).map_err(|_| Damaged("its seed is not 64 hex characters"))?;
+    hex::decode_to_slice(seed, &mut bytes).map_err(|_| Damaged("the seed is not 64 hex characters"))?;
     Ok((cluster, bytes))
 }
 
@@ -200,36 +200,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_made_once_private_and_read_back() {
+    fn key_file_is_private_and_reloads() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cluster.key");
         let disk = RealDisk::shared();
         assert!(ClusterKey::load(disk.as_ref(), &path).unwrap().is_none());
         let random = SeededRandom::shared(1);
-        let made = ClusterKey::load_or_create(disk.as_ref(), &path, random.as_ref()).unwrap();
+        let created = ClusterKey::load_or_create(disk.as_ref(), &path, random.as_ref()).unwrap();
         let read = ClusterKey::load_or_create(disk.as_ref(), &path, random.as_ref()).unwrap();
-        assert_eq!((made.cluster(), made.public()), (read.cluster(), read.public()));
+        assert_eq!((created.cluster(), created.public()), (read.cluster(), read.public()));
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        let shown = format!("{made:?}");
-        assert!(!shown.contains(&hex::encode(made.seed)) && !shown.contains("seed"), "{shown}");
+        let shown = format!("{created:?}");
+        assert!(!shown.contains(&hex::encode(created.seed)) && !shown.contains("seed"), "{shown}");
     }
 
     #[test]
-    fn no_changed_byte_passes() {
+    fn corrupt_key_file_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cluster.key");
         let disk = RealDisk::shared();
         ClusterKey::load_or_create(disk.as_ref(), &path, SeededRandom::shared(2).as_ref()).unwrap();
-        let whole = fs::read(&path).unwrap();
-        for at in 0..whole.len() - 1 {
-            let mut changed = whole.clone();
+        let intact = fs::read(&path).unwrap();
+        for at in 0..intact.len() - 1 {
+            let mut changed = intact.clone();
             changed[at] ^= 1;
             fs::write(&path, &changed).unwrap();
             assert!(ClusterKey::load(disk.as_ref(), &path).is_err(), "byte {at} changed");
-            fs::write(&path, &whole[..at]).unwrap();
-            assert!(ClusterKey::load(disk.as_ref(), &path).is_err(), "cut at {at}");
+            fs::write(&path, &intact[..at]).unwrap();
+            assert!(ClusterKey::load(disk.as_ref(), &path).is_err(), "truncated at {at}");
         }
-        let newer = String::from_utf8(whole).unwrap().replace("key 1", "key 2");
+        let newer = String::from_utf8(intact).unwrap().replace("key 1", "key 2");
         fs::write(&path, newer).unwrap();
         assert!(matches!(ClusterKey::load(disk.as_ref(), &path), Err(KeyFileError::Newer { .. })));
     }

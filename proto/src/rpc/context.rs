@@ -37,7 +37,7 @@ impl fmt::Debug for RequestId {
 
 /// The text is not 16 hex characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a request id is 16 hex characters")]
+#[error("a request id must be 16 hex characters")]
 pub struct ParseRequestIdError;
 
 impl FromStr for RequestId {
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_reads_back_from_its_text() {
+    fn request_id_round_trips_as_text() {
         let id = RequestId(0xfe);
         assert_eq!(id.to_string(), "00000000000000fe");
         assert_eq!(id.to_string().parse(), Ok(id));
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_of_the_same_request_shares_its_count() {
+    async fn tasks_of_one_request_share_call_count() {
         let context = RequestContext::new(RequestId(7));
         let counted = context.clone();
         context

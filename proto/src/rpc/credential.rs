@@ -10,11 +10,11 @@ use hay_common::ids::{ClusterId, NodeId};
 
 use super::cluster_key::SIGNATURE_BYTES;
 pub use super::cluster_key::{ClusterKey, KeyFileError, PublicKey};
-use super::verified::Verified;
+use super::token_cache::TokenCache;
 use super::{Peer, Role};
 use crate::limits::{CLOCK_SKEW_MAX, CREDENTIAL_TTL};
 
-const SIGNED_AS: &[u8] = b"haystore credential 1\0";
+const SIGNATURE_PREFIX: &[u8] = b"haystore credential 1\0";
 const VERSION: u8 = 1;
 const BODY_BYTES: usize = 1 + 1 + 16 + 16 + 8;
 const TOKEN_BYTES: usize = BODY_BYTES + SIGNATURE_BYTES;
@@ -22,26 +22,28 @@ const TOKEN_BYTES: usize = BODY_BYTES + SIGNATURE_BYTES;
 /// Why a credential was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialError {
-    #[error("the call carries no cluster credential")]
+    #[error("the call has no cluster credential")]
     Missing,
     /// Not a valid credential, or one from a newer version.
-    #[error("the cluster credential is malformed: are both of the same version of hay?")]
+    #[error("the cluster credential is malformed; check that both servers run compatible versions of hay")]
     Malformed,
     /// Not signed by the cluster's key.
     #[error(
-        "the cluster credential is not signed by this cluster's key: give both the same file with --cluster-key"
+        "the cluster credential is not signed by this cluster's key; give both servers the same --cluster-key file"
     )]
     Forged,
     /// Signed for another cluster.
-    #[error("the cluster credential is another cluster's: give both the same file with --cluster-key")]
+    #[error(
+        "the cluster credential belongs to another cluster; give both servers the same --cluster-key file"
+    )]
     OtherCluster,
     #[error(
-        "the cluster credential has expired: set the clocks of both machines right; they may differ by two hours"
+        "the cluster credential has expired; synchronise the clocks of both machines (maximum skew: two hours)"
     )]
     Expired,
     /// Issued by a clock that is too far ahead.
     #[error(
-        "the cluster credential is from the future: set the clocks of both machines right; they may differ by two hours"
+        "the cluster credential was issued in the future; synchronise the clocks of both machines (maximum skew: two hours)"
     )]
     TooEarly,
 }
@@ -61,7 +63,7 @@ impl ClusterKey {
         token.extend(self.cluster().as_bytes());
         token.extend(peer.node.as_bytes());
         token.extend(expires_ms.to_be_bytes());
-        let signature = self.sign([SIGNED_AS, &token]);
+        let signature = self.sign([SIGNATURE_PREFIX, &token]);
         token.extend(signature);
         token
     }
@@ -96,13 +98,13 @@ impl Credential {
 pub struct CredentialVerifier {
     cluster: ClusterId,
     public: PublicKey,
-    known: Verified<Credential>,
+    known: TokenCache<Credential>,
 }
 
 impl CredentialVerifier {
     /// Creates a verifier for `cluster`, whose public key is `public`.
     pub fn new(cluster: ClusterId, public: PublicKey) -> Self {
-        Self { cluster, public, known: Verified::default() }
+        Self { cluster, public, known: TokenCache::default() }
     }
 
     /// Verifies `token` at wall-clock time `now_ms` and returns its holder.
@@ -119,7 +121,7 @@ impl CredentialVerifier {
     fn decode(&self, token: &[u8]) -> Result<Credential, CredentialError> {
         let credential = parse(token).ok_or(CredentialError::Malformed)?;
         let (body, signature) = token.split_at_checked(BODY_BYTES).ok_or(CredentialError::Malformed)?;
-        if !self.public.verifies([SIGNED_AS, body], signature) {
+        if !self.public.verify_signature([SIGNATURE_PREFIX, body], signature) {
             return Err(CredentialError::Forged);
         }
         Ok(credential)
@@ -182,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn each_role_is_itself_until_it_expires() {
+    fn credential_identifies_role_until_expiry() {
         let key = key(1);
         let verifier = CredentialVerifier::new(key.cluster(), key.public());
         let ttl_ms = (CREDENTIAL_TTL + CLOCK_SKEW_MAX).as_millis() as u64;
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_far_ahead_makes_no_credential_that_lasts() {
+    fn credential_from_future_is_rejected() {
         let key = key(1);
         let verifier = CredentialVerifier::new(key.cluster(), key.public());
         let skew_ms = CLOCK_SKEW_MAX.as_millis() as u64;
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn no_changed_bit_passes() {
+    fn tampered_token_is_rejected() {
         let key = key(1);
         let verifier = CredentialVerifier::new(key.cluster(), key.public());
         let token = key.mint(peer(Role::Filer), NOW_MS);
@@ -218,17 +220,17 @@ mod tests {
             changed[bit / 8] ^= 1 << (bit % 8);
             assert!(verifier.verify(&changed, NOW_MS).is_err(), "bit {bit}");
         }
-        for cut in 0..token.len() {
+        for length in 0..token.len() {
             assert_eq!(
-                verifier.verify(&token[..cut], NOW_MS),
+                verifier.verify(&token[..length], NOW_MS),
                 Err(CredentialError::Malformed),
-                "cut at {cut}"
+                "truncated at {length}"
             );
         }
     }
 
     #[test]
-    fn another_key_or_another_cluster_is_refused() {
+    fn wrong_key_or_cluster_is_rejected() {
         let (ours, theirs) = (key(1), key(2));
         let verifier = CredentialVerifier::new(ours.cluster(), ours.public());
         assert_eq!(
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_bytes_of_a_credential() {
+    fn credential_golden_bytes() {
         let key = key(9);
         let token = key.mint(peer(Role::Gateway), 0x0102_0304_0506);
         let body = format!(

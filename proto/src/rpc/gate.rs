@@ -12,12 +12,12 @@ use tonic::codegen::Service;
 use tonic::codegen::http::{Request, Response};
 use tonic::server::NamedService;
 
-use super::carry::{self, Begin};
+use super::multiplex::{self, Dispatcher};
 use super::{Guard, Peer};
 
 /// The multiplexing method, which every service has and the gate handles itself
-/// (`haystore/v1/carried.proto`).
-const CARRY: &str = "/Carry";
+/// (`haystore/v1/task.proto`).
+const MULTIPLEX_PATH: &str = "/Carry";
 
 /// Request extension that holds the authenticated caller.
 #[derive(Debug, Clone, Copy)]
@@ -28,13 +28,13 @@ pub(super) struct Verified(pub(super) Peer);
 pub struct Gate<S> {
     service: S,
     guard: Arc<Guard>,
-    begin: Begin,
+    dispatcher: Dispatcher,
 }
 
 impl<S> Gate<S> {
-    /// Wraps `service`. `guard` verifies credentials, and `begin` dispatches multiplexed calls.
-    pub(super) fn new(service: S, guard: Arc<Guard>, begin: Begin) -> Self {
-        Self { service, guard, begin }
+    /// Wraps `service`. `guard` verifies credentials, and `dispatcher` dispatches multiplexed calls.
+    pub(super) fn new(service: S, guard: Arc<Guard>, dispatcher: Dispatcher) -> Self {
+        Self { service, guard, dispatcher }
     }
 }
 
@@ -51,9 +51,9 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let answer = match self.guard.verify(request.headers()) {
-            Ok((_, credential)) if request.uri().path().ends_with(CARRY) => {
-                carry::serve(request.into_body(), credential, self.guard.clone(), self.begin.clone())
+        let response = match self.guard.verify(request.headers()) {
+            Ok((_, credential)) if request.uri().path().ends_with(MULTIPLEX_PATH) => {
+                multiplex::serve(request.into_body(), credential, self.guard.clone(), self.dispatcher.clone())
             }
             Ok((peer, _)) => {
                 request.extensions_mut().insert(Verified(peer));
@@ -61,7 +61,7 @@ where
             }
             Err(status) => status.into_http(),
         };
-        Either::Right(ready(Ok(answer)))
+        Either::Right(ready(Ok(response)))
     }
 }
 

@@ -11,10 +11,10 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 use tracing::Instrument;
 
+use super::call_metrics::ServerMetrics;
 use super::credential::{ClusterKey, Credential, CredentialError, CredentialVerifier};
 use super::gate::Verified;
-use super::layer::{Layer, Payload, Place, Watch, too_late, within_limit};
-use super::meters::ServerMeters;
+use super::layer::{CallPermit, CallScope, Layer, Payload, check_message_size, deadline_exceeded};
 use super::permissions::{Lifetime, lifetime, roles};
 use super::sign::{CREDENTIAL_KEY, REQUEST_ID_KEY, timeout};
 use super::{Peer, RequestContext, RequestId, Rpc, to_failure, to_status};
@@ -25,21 +25,21 @@ pub struct Guard {
     verifier: CredentialVerifier,
     clock: SharedClock,
     calls_max: usize,
-    calls: InWork,
-    meters: ServerMeters,
+    calls: InFlight,
+    call_metrics: ServerMetrics,
 }
 
 /// Calls in flight, counted per service. One guard may cover several services in a process, and heavy read
 /// load must not block heartbeats.
 #[derive(Default)]
-struct InWork {
+struct InFlight {
     volume: Arc<AtomicUsize>,
     filer: Arc<AtomicUsize>,
     master: Arc<AtomicUsize>,
     raft: Arc<AtomicUsize>,
 }
 
-impl InWork {
+impl InFlight {
     fn of(&self, rpc: Rpc) -> &Arc<AtomicUsize> {
         match rpc.service() {
             "volume" => &self.volume,
@@ -65,8 +65,8 @@ impl Guard {
             verifier: CredentialVerifier::new(key.cluster(), key.public()),
             clock,
             calls_max: RPC_CALLS_MAX,
-            calls: InWork::default(),
-            meters: ServerMeters::default(),
+            calls: InFlight::default(),
+            call_metrics: ServerMetrics::default(),
         }
     }
 
@@ -99,14 +99,14 @@ impl Guard {
         if let Some(value) = headers.get(CREDENTIAL_KEY) {
             metadata.as_mut().insert(CREDENTIAL_KEY, value.clone());
         }
-        let credential = self.known(&metadata).inspect_err(|_| count_stranger())?;
+        let credential = self.known(&metadata).inspect_err(|_| count_auth_failure())?;
         Ok((self.holder(&credential)?, credential))
     }
 
     /// Returns the holder if `credential` is valid now. This is rechecked for each call on a multiplexed
     /// stream.
     pub(super) fn holder(&self, credential: &Credential) -> Result<Peer, Status> {
-        credential.holder(self.clock.wall_ms()).inspect_err(|_| count_stranger()).map_err(refused)
+        credential.holder(self.clock.wall_ms()).inspect_err(|_| count_auth_failure()).map_err(refused)
     }
 
     fn known(&self, metadata: &MetadataMap) -> Result<Arc<Credential>, Status> {
@@ -116,20 +116,20 @@ impl Guard {
     }
 
     /// Performs all checks that precede the handler, and takes a permit.
-    fn admit<Q: Payload>(&self, rpc: Rpc, request: &mut Request<Q>) -> Result<(Caller, Place), Status> {
+    fn admit<Q: Payload>(&self, rpc: Rpc, request: &mut Request<Q>) -> Result<(Caller, CallPermit), Status> {
         let caller = self.identify(request)?;
-        permit(rpc, caller.peer)?;
-        within_limit(rpc, request.get_ref().size())?;
-        let place =
-            Place::take(self.calls.of(rpc), self.calls_max).ok_or_else(|| overloaded(rpc, self.calls_max))?;
-        Ok((caller, place))
+        authorize(rpc, caller.peer)?;
+        check_message_size(rpc, request.get_ref().size())?;
+        let permit = CallPermit::take(self.calls.of(rpc), self.calls_max)
+            .ok_or_else(|| overloaded(rpc, self.calls_max))?;
+        Ok((caller, permit))
     }
 
     async fn run<Q, R, F, Fut>(
         &self,
         rpc: Rpc,
         request: Request<Q>,
-        place: Place,
+        permit: CallPermit,
         next: F,
     ) -> Result<Response<R>, Status>
     where
@@ -139,19 +139,19 @@ impl Guard {
         Fut: Future<Output = Result<Response<R>, Status>> + Send,
     {
         let limit = timeout(request.metadata(), lifetime(rpc).limit());
-        let began = self.clock.monotonic();
+        let started = self.clock.monotonic();
         let reply = match tokio::time::timeout(limit, next(request)).await {
             Ok(reply) => reply,
-            Err(_) => Err(too_late(rpc)),
+            Err(_) => Err(deadline_exceeded(rpc)),
         }?;
-        within_limit(rpc, reply.get_ref().size())?;
+        check_message_size(rpc, reply.get_ref().size())?;
         let time_left = match lifetime(rpc) {
-            Lifetime::Lasting => None,
+            Lifetime::LongLived => None,
             Lifetime::Call | Lifetime::Bulk => {
-                Some(limit.saturating_sub(self.clock.monotonic().saturating_sub(began)))
+                Some(limit.saturating_sub(self.clock.monotonic().saturating_sub(started)))
             }
         };
-        Ok(reply.map(|payload| payload.held(Watch { rpc, place, time_left })))
+        Ok(reply.map(|payload| payload.attach_scope(CallScope { rpc, permit, time_left })))
     }
 }
 
@@ -168,15 +168,15 @@ impl Layer for Guard {
         F: FnOnce(Request<Q>) -> Fut + Send,
         Fut: Future<Output = Result<Response<R>, Status>> + Send,
     {
-        let began = self.clock.monotonic();
+        let started = self.clock.monotonic();
         let reply = match self.admit(rpc, &mut request) {
-            Ok((Caller { peer, request_id }, place)) => {
+            Ok((Caller { peer, request_id }, permit)) => {
                 // The span is disabled at the default level. It would cost more than many calls do, and each
                 // log line already includes the request id.
-                let span = tracing::debug_span!("rpc", service = rpc.service(), method = rpc.name(), role = ?peer.role, node = %peer.node);
+                let span = tracing::debug_span!("rpc", service = rpc.service(), method = rpc.name(), role = %peer.role, node = %peer.node);
                 let call = async {
-                    let reply = self.run(rpc, request, place, next).await;
-                    reply.inspect_err(|status| report(rpc, Some(peer), status))
+                    let reply = self.run(rpc, request, permit, next).await;
+                    reply.inspect_err(|status| log_failure(rpc, Some(peer), status))
                 };
                 match request_id {
                     Some(id) => RequestContext::new(id).scope(call.instrument(span)).await,
@@ -184,28 +184,28 @@ impl Layer for Guard {
                 }
             }
             Err(status) => {
-                report(rpc, None, &status);
+                log_failure(rpc, None, &status);
                 Err(status)
             }
         };
-        self.meters.answered(rpc, self.clock.monotonic().saturating_sub(began));
+        self.call_metrics.record_reply(rpc, self.clock.monotonic().saturating_sub(started));
         if let Err(status) = &reply {
-            self.meters.failed(rpc, status);
+            self.call_metrics.record_failure(rpc, status);
         }
         reply
     }
 }
 
-fn permit(rpc: Rpc, peer: Peer) -> Result<(), Status> {
+fn authorize(rpc: Rpc, peer: Peer) -> Result<(), Status> {
     if roles(rpc).contains(&peer.role) {
         return Ok(());
     }
-    let text = format!("{:?} {} may not call {}.{}", peer.role, peer.node, rpc.service(), rpc.name());
+    let text = format!("{} {} may not call {}.{}", peer.role, peer.node, rpc.service(), rpc.name());
     Err(to_status(Failure::new(ErrorCode::Forbidden, text)))
 }
 
-fn count_stranger() {
-    metrics::counter!("hay_rpc_strangers_total").increment(1);
+fn count_auth_failure() {
+    metrics::counter!("hay_rpc_auth_failures_total").increment(1);
 }
 
 fn refused(error: CredentialError) -> Status {
@@ -213,12 +213,13 @@ fn refused(error: CredentialError) -> Status {
 }
 
 fn overloaded(rpc: Rpc, max: usize) -> Status {
-    let text = format!("{max} calls of the {} service are in work; try again later", rpc.service());
+    let text =
+        format!("the {} service has reached its limit of {max} concurrent calls; retry later", rpc.service());
     to_status(Failure::new(ErrorCode::Overloaded, text))
 }
 
 /// Logs a failed call, with its caller if known.
-fn report(rpc: Rpc, caller: Option<Peer>, status: &Status) {
+fn log_failure(rpc: Rpc, caller: Option<Peer>, status: &Status) {
     let failure = to_failure(status);
     let (service, method, code) = (rpc.service(), rpc.name(), failure.code.as_str());
     let caller = || caller.map(|peer| tracing::field::display(format!("{} {}", peer.role, peer.node)));
@@ -230,7 +231,7 @@ fn report(rpc: Rpc, caller: Option<Peer>, status: &Status) {
                 caller = caller(),
                 code,
                 message = failure.message,
-                "an inner call failed"
+                "internal call failed"
             );
         }
         ErrorCode::CredentialRefused
@@ -244,7 +245,7 @@ fn report(rpc: Rpc, caller: Option<Peer>, status: &Status) {
                 caller = caller(),
                 code,
                 message = failure.message,
-                "an inner call was refused"
+                "internal call rejected"
             );
         }
         _ => {
@@ -254,7 +255,7 @@ fn report(rpc: Rpc, caller: Option<Peer>, status: &Status) {
                 caller = caller(),
                 code,
                 message = failure.message,
-                "an inner call failed"
+                "internal call failed"
             )
         }
     }
@@ -278,13 +279,13 @@ mod tests {
 
     /// Tries every method with every kind of credential, as remote calls present them.
     #[test]
-    fn every_call_takes_a_credential_of_a_role_that_may() {
+    fn every_method_requires_allowed_role() {
         const ROLES: [Role; 5] = [Role::Master, Role::VolumeServer, Role::Filer, Role::Gateway, Role::Admin];
         let (cluster, now_ms) = (ClusterId::from_random(1), 1_800_000_000_000);
         let key = |cluster, seed| ClusterKey::from_seed(cluster, &[seed; 32]).unwrap();
         let (own, changed, other) = (key(cluster, 1), key(cluster, 2), key(ClusterId::from_random(2), 1));
         let guard = Guard::new(&own, ManualClock::at(now_ms));
-        let ask = |rpc, credential: Option<&[u8]>| {
+        let call = |rpc, credential: Option<&[u8]>| {
             let mut request = Request::new(v1::WhoamiRequest::default());
             if let Some(bytes) = credential {
                 request.metadata_mut().insert_bin(CREDENTIAL_KEY, MetadataValue::from_bytes(bytes));
@@ -297,29 +298,33 @@ mod tests {
             let bad =
                 [changed.mint(peer, now_ms), other.mint(peer, now_ms), own.mint(peer, 1), b"?".to_vec()];
             for rpc in Rpc::ALL {
-                let may = if roles(*rpc).contains(&role) { Ok(()) } else { Err(ErrorCode::Forbidden) };
-                assert_eq!(ask(*rpc, Some(&good)), may, "{rpc:?} by a {role}");
+                let is_allowed = if roles(*rpc).contains(&role) { Ok(()) } else { Err(ErrorCode::Forbidden) };
+                assert_eq!(call(*rpc, Some(&good)), is_allowed, "{rpc:?} by a {role}");
                 for (at, credential) in bad.iter().enumerate() {
-                    let refused = ask(*rpc, Some(credential));
+                    let refused = call(*rpc, Some(credential));
                     assert_eq!(refused, Err(ErrorCode::CredentialRefused), "{rpc:?} by a {role}, {at}");
                 }
-                assert_eq!(ask(*rpc, None), Err(ErrorCode::CredentialRefused), "{rpc:?} by nobody");
+                assert_eq!(
+                    call(*rpc, None),
+                    Err(ErrorCode::CredentialRefused),
+                    "{rpc:?} without a credential"
+                );
             }
         }
     }
 
     #[test]
-    fn a_crowded_service_keeps_nobody_out_of_another() {
+    fn concurrency_limit_is_per_service() {
         let key = ClusterKey::from_seed(ClusterId::from_random(1), &[1; 32]).unwrap();
         let guard = Guard::new(&key, ManualClock::at(1)).with_calls_max(1);
         let read = || from(Role::Gateway, v1::ReadBatchRequest::default());
-        let held = guard.admit(Rpc::VolumeReadBatch, &mut read()).unwrap();
+        let attach_scope = guard.admit(Rpc::VolumeReadBatch, &mut read()).unwrap();
         assert!(guard.admit(Rpc::VolumeReadBatch, &mut read()).is_err());
         let mut whoami = from(Role::Gateway, v1::WhoamiRequest::default());
         let filer = guard.admit(Rpc::FilerWhoami, &mut whoami).unwrap();
         let mut lease = from(Role::Gateway, v1::LeaseWriteRequest::default());
         let master = guard.admit(Rpc::MasterLeaseWrite, &mut lease).unwrap();
-        drop((held, filer, master));
+        drop((attach_scope, filer, master));
         assert!(guard.admit(Rpc::VolumeReadBatch, &mut read()).is_ok());
     }
 }

@@ -56,7 +56,7 @@ where
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         match Pin::new(&mut self.stream).poll_next(cx) {
-            Poll::Ready(Some(Ok(message))) => Poll::Ready(Some(self.place(message))),
+            Poll::Ready(Some(Ok(message))) => Poll::Ready(Some(self.put_in_slot(message))),
             // tonic treats a request stream that ends with `Cancelled` as having ended normally.
             Poll::Ready(Some(Err(status))) if status.code() == Code::Cancelled => {
                 Poll::Ready(Some(Err(Status::aborted(status.message()))))
@@ -69,11 +69,11 @@ where
 }
 
 impl<T: Message, S> SlotBody<T, S> {
-    fn place(&self, message: T) -> Result<Frame<Bytes>, Status> {
+    fn put_in_slot(&self, message: T) -> Result<Frame<Bytes>, Status> {
         let bytes = message.encoded_len();
         if bytes > MESSAGE_BYTES_MAX {
             let text =
-                format!("a message of a stream has {bytes} bytes; at most {MESSAGE_BYTES_MAX} are allowed");
+                format!("stream message of {bytes} bytes exceeds the limit of {MESSAGE_BYTES_MAX} bytes");
             return Err(to_status(Failure::new(ErrorCode::TooLarge, text)));
         }
         *self.slot.lock() = Some(message);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn items_come_out_in_order_and_uncopied() {
+    async fn items_arrive_in_order_without_copying() {
         let data: Vec<Bytes> = (0..100u8).map(|n| Bytes::from(vec![n; 1000])).collect();
         let mut streaming = in_process(stream::iter(data.clone()).map(part));
         for sent in &data {
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_is_an_error_whatever_its_code() {
+    async fn every_error_code_fails_the_stream() {
         for code in [Code::Cancelled, Code::Internal, Code::Unavailable] {
             let items = vec![part(Bytes::from_static(b"x")), Err(Status::new(code, "broken"))];
             let mut streaming = in_process(stream::iter(items));
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_oversized_message_is_refused() {
+    async fn oversized_message_is_rejected() {
         let items = vec![part(Bytes::from(vec![0; MESSAGE_BYTES_MAX]))];
         let mut streaming = in_process(stream::iter(items));
         let failure = to_failure(&streaming.message().await.unwrap_err());

@@ -54,9 +54,9 @@ impl<L: Layer> Layer for Arc<L> {
 }
 
 /// Combines two layers, so that a service boxes one future per call instead of one per layer.
-pub(crate) struct Both<A, B>(pub(crate) A, pub(crate) B);
+pub(crate) struct Stack<A, B>(pub(crate) A, pub(crate) B);
 
-impl<A: Layer, B: Layer> Layer for Both<A, B> {
+impl<A: Layer, B: Layer> Layer for Stack<A, B> {
     fn around<Q, R, F, Fut>(
         &self,
         rpc: Rpc,
@@ -85,10 +85,10 @@ pub trait Payload: Send + Sized + 'static {
     /// Encoded size in bytes. 0 for a stream, whose messages are measured individually.
     fn size(&self) -> usize;
 
-    /// Keeps the call in flight until the reply ends. A single message has already ended, so `watch` is
+    /// Keeps the call in flight until the reply ends. A single message has already ended, so `scope` is
     /// dropped.
-    fn held(self, watch: Watch) -> Self {
-        drop(watch);
+    fn attach_scope(self, scope: CallScope) -> Self {
+        drop(scope);
         self
     }
 }
@@ -104,57 +104,57 @@ impl<T: Message + 'static> Payload for BoxStream<T> {
         0
     }
 
-    fn held(self, watch: Watch) -> Self {
-        let sleep = watch.time_left.map(|left| Box::pin(tokio::time::sleep(left)));
-        Box::pin(Watched { stream: Some((self, watch.place)), sleep, rpc: watch.rpc })
+    fn attach_scope(self, scope: CallScope) -> Self {
+        let sleep = scope.time_left.map(|left| Box::pin(tokio::time::sleep(left)));
+        Box::pin(GuardedStream { stream: Some((self, scope.permit)), sleep, rpc: scope.rpc })
     }
 }
 
 /// The permit and deadline of a call, which last as long as its reply.
-pub struct Watch {
+pub struct CallScope {
     pub(crate) rpc: Rpc,
-    pub(crate) place: Place,
+    pub(crate) permit: CallPermit,
     pub(crate) time_left: Option<Duration>,
 }
 
 /// A permit for one call in flight, released on drop.
-pub(crate) struct Place(Arc<AtomicUsize>);
+pub(crate) struct CallPermit(Arc<AtomicUsize>);
 
-impl Place {
+impl CallPermit {
     /// Takes a permit, or returns `None` if `max` are taken.
     pub(crate) fn take(taken: &Arc<AtomicUsize>, max: usize) -> Option<Self> {
         // Increment first and undo it on drop, so that racing callers cannot exceed the limit.
-        let place = Self(taken.clone());
-        (taken.fetch_add(1, Ordering::Relaxed) < max).then_some(place)
+        let permit = Self(taken.clone());
+        (taken.fetch_add(1, Ordering::Relaxed) < max).then_some(permit)
     }
 }
 
-impl Drop for Place {
+impl Drop for CallPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// A reply stream that holds its call's permit, ends at the deadline, and rejects oversized messages.
-struct Watched<T> {
+struct GuardedStream<T> {
     /// Dropped with the permit as soon as the stream ends, even if the receiver keeps this wrapper.
-    stream: Option<(BoxStream<T>, Place)>,
+    stream: Option<(BoxStream<T>, CallPermit)>,
     sleep: Option<Pin<Box<Sleep>>>,
     rpc: Rpc,
 }
 
-impl<T: Message> Stream for Watched<T> {
+impl<T: Message> Stream for GuardedStream<T> {
     type Item = Result<T, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Some((stream, _)) = &mut self.stream else { return Poll::Ready(None) };
         let item = match stream.as_mut().poll_next(cx) {
             Poll::Ready(Some(Ok(message))) => {
-                Some(within_limit(self.rpc, message.encoded_len()).map(|()| message))
+                Some(check_message_size(self.rpc, message.encoded_len()).map(|()| message))
             }
             Poll::Ready(ended) => ended,
             Poll::Pending => match self.sleep.as_mut().map(|sleep| sleep.as_mut().poll(cx)) {
-                Some(Poll::Ready(())) => Some(Err(too_late(self.rpc))),
+                Some(Poll::Ready(())) => Some(Err(deadline_exceeded(self.rpc))),
                 Some(Poll::Pending) | None => return Poll::Pending,
             },
         };
@@ -167,20 +167,19 @@ impl<T: Message> Stream for Watched<T> {
 
 /// Rejects an oversized message. tonic does that for remote calls, but this is the only check for in-process
 /// calls.
-pub(crate) fn within_limit(rpc: Rpc, bytes: usize) -> Result<(), Status> {
+pub(crate) fn check_message_size(rpc: Rpc, bytes: usize) -> Result<(), Status> {
     if bytes <= MESSAGE_BYTES_MAX {
         return Ok(());
     }
     let text = format!(
-        "a message of {}.{} has {bytes} bytes; at most {MESSAGE_BYTES_MAX} are allowed",
+        "{}.{} message of {bytes} bytes exceeds the limit of {MESSAGE_BYTES_MAX} bytes",
         rpc.service(),
         rpc.name()
     );
     Err(to_status(Failure::new(ErrorCode::TooLarge, text)))
 }
 
-pub(crate) fn too_late(rpc: Rpc) -> Status {
-    let text =
-        format!("{}.{} passed its deadline; whether it happened is not known", rpc.service(), rpc.name());
+pub(crate) fn deadline_exceeded(rpc: Rpc) -> Status {
+    let text = format!("{}.{} timed out; the outcome of the call is unknown", rpc.service(), rpc.name());
     to_status(Failure::new(ErrorCode::DeadlineExceeded, text))
 }

@@ -12,9 +12,9 @@ use hay_common::ids::{ClusterId, Epoch, VolumeId};
 use hay_common::limits::WRITE_LEASE_VOLUMES_MAX;
 
 use super::cluster_key::{ClusterKey, PublicKey, SIGNATURE_BYTES};
-use super::verified::Verified;
+use super::token_cache::TokenCache;
 
-const SIGNED_AS: &[u8] = b"haystore write lease 1\0";
+const SIGNATURE_PREFIX: &[u8] = b"haystore write lease 1\0";
 const VERSION: u8 = 1;
 
 /// Why a token does not allow an append.
@@ -27,7 +27,7 @@ pub enum LeaseError {
     #[error("the write lease is not signed by this cluster's masters")]
     Forged,
     /// Signed for another cluster.
-    #[error("the write lease is another cluster's")]
+    #[error("the write lease belongs to another cluster")]
     OtherCluster,
     /// The lease covers other volumes, or another epoch of this one.
     #[error("the write lease does not allow appends to volume {volume} in epoch {epoch}")]
@@ -69,7 +69,7 @@ impl LeaseToken {
             token.extend(volume.0.to_be_bytes());
             token.extend(epoch.0.to_be_bytes());
         }
-        let signature = key.sign([SIGNED_AS, &token]);
+        let signature = key.sign([SIGNATURE_PREFIX, &token]);
         token.extend(signature);
         token.into()
     }
@@ -84,18 +84,18 @@ impl LeaseToken {
 pub struct LeaseVerifier {
     cluster: ClusterId,
     public: PublicKey,
-    known: Verified<LeaseToken>,
+    cache: TokenCache<LeaseToken>,
 }
 
 impl LeaseVerifier {
     /// Creates a verifier for `cluster`, whose masters' public key is `public`.
     pub fn new(cluster: ClusterId, public: PublicKey) -> Self {
-        Self { cluster, public, known: Verified::default() }
+        Self { cluster, public, cache: TokenCache::default() }
     }
 
     /// Verifies and decodes `token`. This does not check the expiry.
     pub fn verify(&self, token: &[u8]) -> Result<Arc<LeaseToken>, LeaseError> {
-        let lease = self.known.get(token, |token| self.decode(token))?;
+        let lease = self.cache.get(token, |token| self.decode(token))?;
         if lease.cluster != self.cluster { Err(LeaseError::OtherCluster) } else { Ok(lease) }
     }
 
@@ -112,7 +112,11 @@ impl LeaseVerifier {
             .and_then(|at| token.split_at_checked(at))
             .ok_or(LeaseError::Malformed)?;
         let lease = parse(body).ok_or(LeaseError::Malformed)?;
-        if self.public.verifies([SIGNED_AS, body], signature) { Ok(lease) } else { Err(LeaseError::Forged) }
+        if self.public.verify_signature([SIGNATURE_PREFIX, body], signature) {
+            Ok(lease)
+        } else {
+            Err(LeaseError::Forged)
+        }
     }
 }
 
@@ -154,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn it_allows_its_volumes_in_their_epochs_alone() {
+    fn lease_covers_only_its_volumes_and_epochs() {
         let key = key(1);
         let verifier = LeaseVerifier::new(key.cluster(), key.public());
         let token = lease().sign(&key);
@@ -170,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn no_changed_bit_passes() {
+    fn tampered_token_is_rejected() {
         let key = key(1);
         let verifier = LeaseVerifier::new(key.cluster(), key.public());
         let token = lease().sign(&key);
@@ -179,13 +183,13 @@ mod tests {
             changed[bit / 8] ^= 1 << (bit % 8);
             assert!(verifier.verify(&changed).is_err(), "bit {bit}");
         }
-        for cut in 0..token.len() {
-            assert!(verifier.verify(&token[..cut]).is_err(), "cut at {cut}");
+        for length in 0..token.len() {
+            assert!(verifier.verify(&token[..length]).is_err(), "truncated at {length}");
         }
     }
 
     #[test]
-    fn another_key_another_cluster_and_another_kind_are_refused() {
+    fn wrong_key_cluster_or_token_kind_is_rejected() {
         let key = key(1);
         let verifier = LeaseVerifier::new(key.cluster(), key.public());
         assert_eq!(verifier.verify(&lease().sign(&self::key(2))), Err(LeaseError::Forged));

@@ -5,7 +5,7 @@
 //! to an owner task of the service, and the handler only awaits the result.
 
 mod bindings;
-mod carry;
+mod call_metrics;
 mod cluster_key;
 mod codec;
 #[cfg(test)]
@@ -17,14 +17,14 @@ mod guard;
 mod in_process;
 mod layer;
 pub mod lease;
-mod meters;
+mod multiplex;
 pub mod permissions;
-pub mod sealed;
+pub mod secrets;
 mod sign;
 mod status;
+mod token_cache;
 pub mod transport;
 mod unary;
-mod verified;
 
 use std::fmt;
 use std::pin::Pin;
@@ -46,14 +46,14 @@ pub use bindings::{
     direct_volume, remote_filer, remote_master, remote_raft, remote_volume, serve_filer, serve_master,
     serve_raft, serve_volume,
 };
-pub use carry::alone;
 pub use codec::SizedCodec;
 pub use context::{RequestContext, RequestId, request_id, with_request_id};
 pub use gate::Gate;
 pub use guard::Guard;
 pub use in_process::in_process;
-pub use layer::{Layer, Layered, MESSAGE_BYTES_MAX, Payload, Watch};
-pub use sign::{Credentials, Sign, set_timeout};
+pub use layer::{CallScope, Layer, Layered, MESSAGE_BYTES_MAX, Payload};
+pub use multiplex::use_own_stream;
+pub use sign::{ClientLayer, Credentials, set_timeout};
 pub use status::{CODE_KEY, LEADER_KEY, leader_of, to_failure, to_status, with_leader};
 pub use unary::UnaryChannel;
 
@@ -97,7 +97,7 @@ impl fmt::Display for Role {
             Self::VolumeServer => "volume server",
             Self::Filer => "filer",
             Self::Gateway => "gateway",
-            Self::Admin => "administrator's tool",
+            Self::Admin => "admin tool",
         })
     }
 }

@@ -10,7 +10,7 @@ pub enum Lifetime {
     /// A bulk stream: [`hay_common::limits::RPC_BULK_TIMEOUT`].
     Bulk,
     /// A stream that lasts as long as its connection. Its initial response has a small call's deadline.
-    Lasting,
+    LongLived,
 }
 
 use Role::{Admin, Filer, Gateway, Master, VolumeServer};
@@ -91,7 +91,7 @@ pub fn lifetime(rpc: Rpc) -> Lifetime {
     match rpc {
         Rpc::VolumeAppend | Rpc::VolumeRead | Rpc::VolumeReplicate => Lifetime::Bulk,
         // A snapshot transfer has no deadline. Both ends abort it if it stalls.
-        Rpc::MasterHeartbeat | Rpc::MasterWatchVolumeMap | Rpc::RaftInstallSnapshot => Lifetime::Lasting,
+        Rpc::MasterHeartbeat | Rpc::MasterWatchVolumeMap | Rpc::RaftInstallSnapshot => Lifetime::LongLived,
         Rpc::VolumeAppendBatch
         | Rpc::VolumeReadBatch
         | Rpc::VolumeVolumeStatus
@@ -189,19 +189,19 @@ mod tests {
             Rpc::ALL.iter().map(|rpc| (format!("{rpc:?}"), lifetime(*rpc) != Lifetime::Call)).collect();
         assert_eq!(listed, declared);
         for rpc in Rpc::ALL {
-            assert!(!roles(*rpc).is_empty(), "{rpc:?} can be called by nobody");
+            assert!(!roles(*rpc).is_empty(), "no role may call {rpc:?}");
         }
     }
 
     #[test]
-    fn each_index_is_a_place_in_the_list() {
+    fn discriminants_index_the_method_list() {
         for (index, rpc) in Rpc::ALL.iter().enumerate() {
             assert_eq!(*rpc as usize, index);
         }
     }
 
     #[test]
-    fn only_gateways_bring_principals() {
+    fn only_gateways_act_for_principals() {
         let without = [Rpc::FilerFilerStatus, Rpc::FilerChangeFilers, Rpc::FilerBootstrap];
         for rpc in Rpc::ALL.iter().filter(|rpc| rpc.service() == "filer" && !without.contains(rpc)) {
             assert_eq!(roles(*rpc), [Gateway], "{rpc:?}");
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn only_those_that_have_groups_speak_of_them() {
+    fn only_masters_and_filers_call_raft() {
         for rpc in Rpc::ALL.iter().filter(|rpc| rpc.service() == "raft") {
             assert_eq!(roles(*rpc), [Master, Filer], "{rpc:?}");
         }

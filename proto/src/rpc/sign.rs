@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use tonic::metadata::{Ascii, Binary, MetadataMap, MetadataValue};
 use tonic::{Code, Request, Response, Status};
 
+use super::call_metrics::ClientMetrics;
 use super::credential::ClusterKey;
-use super::layer::{Layer, Payload, too_late, within_limit};
-use super::meters::ClientMeters;
+use super::layer::{Layer, Payload, check_message_size, deadline_exceeded};
 use super::permissions::{Lifetime, lifetime};
 use super::{Peer, RequestContext, Role, Rpc, request_id, to_failure, to_status};
 use crate::limits::{CREDENTIAL_TTL, RPC_CLIENT_GRACE};
@@ -25,27 +25,27 @@ pub(crate) const REQUEST_ID_KEY: &str = "hay-request-id";
 pub(crate) const TIMEOUT_KEY: &str = "hay-timeout-ms";
 
 /// The layer that attaches the caller's identity to outgoing calls.
-pub struct Sign {
-    by: By,
-    meters: ClientMeters,
+pub struct ClientLayer {
+    identity: Identity,
+    call_metrics: ClientMetrics,
 }
 
-enum By {
+enum Identity {
     /// A request extension, which a remote caller cannot forge.
     InProcess(Peer),
     /// A credential in the metadata.
-    Wire(Credentials),
+    Remote(Credentials),
 }
 
-impl Sign {
+impl ClientLayer {
     /// Creates a layer for in-process calls as `peer`.
     pub fn in_process(peer: Peer) -> Self {
-        Self { by: By::InProcess(peer), meters: ClientMeters::default() }
+        Self { identity: Identity::InProcess(peer), call_metrics: ClientMetrics::default() }
     }
 
     /// Creates a layer for remote calls.
-    pub fn wire(credentials: Credentials) -> Self {
-        Self { by: By::Wire(credentials), meters: ClientMeters::default() }
+    pub fn remote(credentials: Credentials) -> Self {
+        Self { identity: Identity::Remote(credentials), call_metrics: ClientMetrics::default() }
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn timeout(metadata: &MetadataMap, limit: Duration) -> Duration {
 }
 
 /// Adds the current task's request id to the metadata, for calls that use their own stream.
-pub(crate) fn identified<T>(mut request: Request<T>) -> Request<T> {
+pub(crate) fn attach_request_id<T>(mut request: Request<T>) -> Request<T> {
     if let Some(mut id) = request_id().and_then(|id| id.to_string().parse::<MetadataValue<Ascii>>().ok()) {
         // The id is not secret, but marking it sensitive keeps it out of HTTP/2's header compression table.
         // One-off ids would evict the headers that every call repeats, and each new id would be compared with
@@ -77,7 +77,7 @@ pub(crate) fn identified<T>(mut request: Request<T>) -> Request<T> {
     request
 }
 
-impl Layer for Sign {
+impl Layer for ClientLayer {
     async fn around<Q, R, F, Fut>(
         &self,
         rpc: Rpc,
@@ -91,22 +91,22 @@ impl Layer for Sign {
         Fut: Future<Output = Result<Response<R>, Status>> + Send,
     {
         RequestContext::count_call();
-        self.meters.called(rpc);
-        match &self.by {
-            By::InProcess(peer) => {
+        self.call_metrics.record_call(rpc);
+        match &self.identity {
+            Identity::InProcess(peer) => {
                 request.extensions_mut().insert(*peer);
                 next(request).await
             }
-            By::Wire(credentials) => {
+            Identity::Remote(credentials) => {
                 // tonic would reset the stream without reporting the size.
-                within_limit(rpc, request.get_ref().size())?;
+                check_message_size(rpc, request.get_ref().size())?;
                 let metadata = request.metadata_mut();
                 metadata.insert_bin(CREDENTIAL_KEY, credentials.current());
                 // The server enforces the deadline. This timeout only ends calls to an unresponsive server.
                 let limit = timeout(metadata, lifetime(rpc).limit()) + RPC_CLIENT_GRACE;
                 match tokio::time::timeout(limit, next(request)).await {
-                    Ok(reply) => reply.map_err(|status| named(rpc, credentials.role(), status)),
-                    Err(_) => Err(too_late(rpc)),
+                    Ok(reply) => reply.map_err(|status| explain_rejection(rpc, credentials.role(), status)),
+                    Err(_) => Err(deadline_exceeded(rpc)),
                 }
             }
         }
@@ -114,7 +114,7 @@ impl Layer for Sign {
 }
 
 /// Adds the caller's role and the called service to a credential error, since only the client knows both.
-fn named(rpc: Rpc, role: Role, status: Status) -> Status {
+fn explain_rejection(rpc: Rpc, role: Role, status: Status) -> Status {
     if status.code() != Code::Unauthenticated {
         return status;
     }
@@ -122,13 +122,13 @@ fn named(rpc: Rpc, role: Role, status: Status) -> Status {
     if failure.code != ErrorCode::CredentialRefused {
         return status;
     }
-    let there = match rpc.service() {
+    let callee = match rpc.service() {
         "volume" => "the volume server",
         "filer" => "the filer",
         "master" => "the master",
-        _ => "another member of the group",
+        _ => "another member of the Raft group",
     };
-    let text = format!("{there} does not take the credential of this {role}: {}", failure.message);
+    let text = format!("{callee} rejected the credential of this {role}: {}", failure.message);
     to_status(Failure::new(failure.code, text))
 }
 
@@ -136,7 +136,7 @@ impl Lifetime {
     /// Time limit for the call's initial response.
     pub(crate) fn limit(self) -> Duration {
         match self {
-            Self::Call | Self::Lasting => hay_common::limits::RPC_TIMEOUT,
+            Self::Call | Self::LongLived => hay_common::limits::RPC_TIMEOUT,
             Self::Bulk => hay_common::limits::RPC_BULK_TIMEOUT,
         }
     }
@@ -144,9 +144,9 @@ impl Lifetime {
 
 /// A role's credential, renewed before it expires.
 #[derive(Clone)]
-pub struct Credentials(Arc<Minting>);
+pub struct Credentials(Arc<CredentialIssuer>);
 
-struct Minting {
+struct CredentialIssuer {
     key: Arc<ClusterKey>,
     peer: Peer,
     clock: SharedClock,
@@ -157,7 +157,7 @@ struct Minting {
 impl Credentials {
     /// Creates credentials for `peer`, signed with the cluster key.
     pub fn new(key: Arc<ClusterKey>, peer: Peer, clock: SharedClock) -> Self {
-        Self(Arc::new(Minting { key, peer, clock, current: Mutex::new(None) }))
+        Self(Arc::new(CredentialIssuer { key, peer, clock, current: Mutex::new(None) }))
     }
 
     fn role(&self) -> Role {
@@ -165,7 +165,7 @@ impl Credentials {
     }
 
     fn current(&self) -> MetadataValue<Binary> {
-        let Minting { key, peer, clock, current } = &*self.0;
+        let CredentialIssuer { key, peer, clock, current } = &*self.0;
         let now_ms = clock.wall_ms();
         let half_ms = CREDENTIAL_TTL.as_millis() as u64 / 2;
         let mut current = current.lock();
@@ -191,7 +191,7 @@ mod tests {
     use crate::rpc::credential::{CredentialError, CredentialVerifier};
 
     #[test]
-    fn a_credential_is_renewed_before_it_expires() {
+    fn credential_is_renewed_before_expiry() {
         let key = Arc::new(ClusterKey::from_seed(ClusterId::from_random(1), &[7; 32]).unwrap());
         let peer = Peer { role: Role::Gateway, node: NodeId::from_random(2) };
         let clock = ManualClock::at(1_000_000);
@@ -208,21 +208,21 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_credential_names_both_sides_and_the_way_out() {
+    fn rejection_names_both_sides_and_remedy() {
         let refused = to_status(CredentialError::Forged.into());
-        let failure = to_failure(&named(Rpc::FilerBegin, Role::Gateway, refused));
+        let failure = to_failure(&explain_rejection(Rpc::FilerBegin, Role::Gateway, refused));
         assert_eq!(failure.code, ErrorCode::CredentialRefused);
         for part in ["the filer", "this gateway", "--cluster-key"] {
             assert!(failure.message.contains(part), "{part}: {}", failure.message);
         }
         // A user's authentication error is passed through unchanged.
         let users = Failure::new(ErrorCode::Unauthenticated, "the bearer token is not known here");
-        let status = named(Rpc::FilerBegin, Role::Gateway, to_status(users.clone()));
+        let status = explain_rejection(Rpc::FilerBegin, Role::Gateway, to_status(users.clone()));
         assert_eq!(to_failure(&status), users);
     }
 
     #[test]
-    fn the_shorter_time_holds() {
+    fn shorter_timeout_applies() {
         let mut request = Request::new(());
         let limit = Duration::from_secs(10);
         assert_eq!(timeout(request.metadata(), limit), limit);

@@ -47,7 +47,7 @@ pub fn to_failure(status: &Status) -> Failure {
     if status.code() == Code::Unimplemented && status.message().is_empty() {
         return Failure::new(
             code,
-            "the part of the cluster that was asked is older and does not know this call: upgrade it",
+            "the server runs an older version that does not support this call; upgrade it",
         );
     }
     Failure::new(code, status.message())
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_survives_the_way() {
+    fn every_error_code_round_trips() {
         for code in ErrorCode::ALL {
             let failure = Failure::new(*code, "volume 7 is sealed");
             assert_eq!(to_failure(&to_status(failure.clone())), failure);
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leaders_address_goes_along() {
+    fn leader_address_round_trips() {
         let status = to_status(Failure::new(ErrorCode::NotLeader, "x"));
         assert_eq!(leader_of(&status), None);
         let status = with_leader(status, "10.0.0.2:7000");
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_status_finds_a_near_code() {
+    fn foreign_status_maps_to_nearest_code() {
         assert_eq!(to_failure(&Status::unavailable("x")).code, ErrorCode::Unavailable);
         assert_eq!(to_failure(&Status::cancelled("Timeout expired")).code, ErrorCode::DeadlineExceeded);
         assert_eq!(to_failure(&Status::internal("h2 protocol error")).code, ErrorCode::Unavailable);

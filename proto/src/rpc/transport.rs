@@ -37,8 +37,9 @@ impl Channels {
 /// endpoint; a missing port, for example, would mean port 80.
 pub(super) fn authority(address: &str) -> Result<Authority, AddressError> {
     let authority = address.parse::<Authority>().ok();
-    let is_whole = |a: &Authority| a.port_u16().is_some() && !a.host().is_empty() && !address.contains('@');
-    authority.filter(is_whole).ok_or_else(|| AddressError { address: address.to_owned() })
+    let is_host_and_port =
+        |a: &Authority| a.port_u16().is_some() && !a.host().is_empty() && !address.contains('@');
+    authority.filter(is_host_and_port).ok_or_else(|| AddressError { address: address.to_owned() })
 }
 
 /// Returns an endpoint for `address` (`HOST:PORT`) with the cluster's stream settings. Public for callers

@@ -2,7 +2,7 @@
 //!
 //! tonic's channel passes each call through two tasks and its reply through a third, which costs more than
 //! the rest of a small call. Most small calls are also multiplexed on one stream of this channel (see
-//! `carry`).
+//! `multiplex`).
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -29,7 +29,7 @@ use tonic::codegen::Service;
 use tonic::codegen::http::uri::{Authority, Scheme};
 use tonic::codegen::http::{Request, Response, Uri};
 
-use super::carry::{Carrier, Driver};
+use super::multiplex::{ConnectionDriver, StreamDriver};
 use super::transport::{AddressError, authority};
 use crate::limits::{
     RPC_CONNECT_TIMEOUT, RPC_CONNECTION_WINDOW_BYTES, RPC_FRAME_BYTES, RPC_KEEPALIVE,
@@ -56,13 +56,13 @@ pub(super) struct Connected {
     /// Starts calls that use their own stream.
     pub(super) requests: SendRequest<Bytes>,
     /// Registers multiplexed streams with the connection's task.
-    pub(super) carriers: mpsc::Sender<Carrier>,
+    pub(super) drivers: mpsc::Sender<StreamDriver>,
 }
 
 impl Connected {
     /// Waits until the connection accepts a request. Fails if it has closed.
     async fn ready(self) -> Result<Self, h2::Error> {
-        Ok(Self { requests: self.requests.ready().await?, carriers: self.carriers })
+        Ok(Self { requests: self.requests.ready().await?, drivers: self.drivers })
     }
 }
 
@@ -110,11 +110,11 @@ impl UnaryChannel {
     /// `ended`.
     fn current(&self, ended: Option<&Opening>) -> Opening {
         let mut current = self.0.current.lock();
-        let is_good = |known: &&Opening| {
-            ended.is_none_or(|ended| !known.ptr_eq(ended)) && !matches!(known.peek(), Some(Err(_)))
+        let is_usable = |existing: &&Opening| {
+            ended.is_none_or(|ended| !existing.ptr_eq(ended)) && !matches!(existing.peek(), Some(Err(_)))
         };
-        if let Some(known) = current.as_ref().filter(is_good) {
-            return known.clone();
+        if let Some(existing) = current.as_ref().filter(is_usable) {
+            return existing.clone();
         }
         let opening = (self.0.open)().shared();
         // Finish the attempt even if all callers stop waiting. Otherwise its failure would not be noticed.
@@ -123,7 +123,7 @@ impl UnaryChannel {
     }
 
     /// Builds an absolute URI from `path` and the peer's address.
-    pub(super) fn whole(&self, path: Uri) -> Result<Uri, Status> {
+    pub(super) fn absolute_uri(&self, path: Uri) -> Result<Uri, Status> {
         let mut parts = path.into_parts();
         (parts.scheme, parts.authority) = (Some(Scheme::HTTP), Some(self.0.authority.clone()));
         Uri::from_parts(parts).map_err(|error| Status::internal(error.to_string()))
@@ -131,7 +131,7 @@ impl UnaryChannel {
 
     async fn send(self, request: Request<Body>) -> Result<Response<Reply>, Status> {
         let (mut head, mut body) = request.into_parts();
-        head.uri = self.whole(head.uri)?;
+        head.uri = self.absolute_uri(head.uri)?;
         // The message is already in memory as one or a few frames, and is sent as fast as the peer accepts
         // it.
         let mut part = next(&mut body).await?;
@@ -143,8 +143,8 @@ impl UnaryChannel {
             // h2 buffers its input while the socket is blocked, even after the caller has gone, so only small
             // parts are queued without waiting for capacity. If the stream has ended, the response gives the
             // reason.
-            let may = data.len() <= RPC_UNPACED_BYTES_MAX || has_room(&mut stream).await?;
-            if !may || stream.send_data(data, is_last).is_err() || is_last {
+            let can_send = data.len() <= RPC_UNPACED_BYTES_MAX || wait_for_capacity(&mut stream).await?;
+            if !can_send || stream.send_data(data, is_last).is_err() || is_last {
                 break;
             }
             part = following;
@@ -154,11 +154,11 @@ impl UnaryChannel {
 }
 
 /// Waits until the stream has send capacity. Returns false if it has ended.
-async fn has_room(stream: &mut SendStream<Bytes>) -> Result<bool, Status> {
+async fn wait_for_capacity(stream: &mut SendStream<Bytes>) -> Result<bool, Status> {
     stream.reserve_capacity(1);
     while stream.capacity() == 0 {
         match poll_fn(|cx| stream.poll_capacity(cx)).await {
-            Some(room) => drop(room.map_err(broken)?),
+            Some(capacity) => drop(capacity.map_err(broken)?),
             None => return Ok(false),
         }
     }
@@ -182,23 +182,23 @@ async fn open<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
         builder.initial_connection_window_size(RPC_CONNECTION_WINDOW_BYTES).max_frame_size(RPC_FRAME_BYTES);
         let (requests, mut connection) = builder.handshake(socket).await.map_err(broken)?;
         let pings = connection.ping_pong();
-        let (carriers, joining) = mpsc::channel(RPC_STREAM_DEPTH);
-        let carried = tokio::spawn(async move {
-            if let Err(error) = Driver::new(connection, joining).await {
-                tracing::debug!(%error, "a connection ended");
+        let (drivers, new_streams) = mpsc::channel(RPC_STREAM_DEPTH);
+        let task = tokio::spawn(async move {
+            if let Err(error) = ConnectionDriver::new(connection, new_streams).await {
+                tracing::debug!(%error, "connection closed");
             }
         });
         if let Some(pings) = pings {
-            tokio::spawn(end_when_silent(pings, keepalive, carried.abort_handle()));
+            tokio::spawn(close_on_missed_ping(pings, keepalive, task.abort_handle()));
         }
-        Ok(Connected { requests, carriers })
+        Ok(Connected { requests, drivers })
     };
-    let late = |_| Err(Status::unavailable("no connection in time"));
-    tokio::time::timeout(RPC_CONNECT_TIMEOUT, opened).await.unwrap_or_else(late)
+    let timed_out = |_| Err(Status::unavailable("no connection: timed out"));
+    tokio::time::timeout(RPC_CONNECT_TIMEOUT, opened).await.unwrap_or_else(timed_out)
 }
 
 /// Closes the connection, and fails its calls, when the peer stops answering pings.
-async fn end_when_silent(mut pings: PingPong, keepalive: Duration, connection: AbortHandle) {
+async fn close_on_missed_ping(mut pings: PingPong, keepalive: Duration, connection: AbortHandle) {
     loop {
         tokio::time::sleep(keepalive).await;
         if !matches!(tokio::time::timeout(keepalive, pings.ping(Ping::opaque())).await, Ok(Ok(_))) {
@@ -209,7 +209,7 @@ async fn end_when_silent(mut pings: PingPong, keepalive: Duration, connection: A
 
 /// Converts a connection error. It is unknown whether the call reached the server.
 pub(super) fn broken(error: h2::Error) -> Status {
-    Status::unavailable(format!("the connection broke: {error}"))
+    Status::unavailable(format!("connection lost: {error}"))
 }
 
 impl Service<Request<Body>> for UnaryChannel {

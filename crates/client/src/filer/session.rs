@@ -18,10 +18,13 @@ use hay_common::ids::SessionId;
 use hay_common::limits::SESSION_WINDOW;
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
+use hay_proto::convert::WireId;
 use hay_proto::rpc::DynFiler;
+use hay_proto::v1;
 use tokio::sync::Mutex;
+use tonic::Request;
 
-use crate::grpc::filer::open_sessions;
+use crate::grpc::into_reply;
 use crate::limits::SESSIONS_PER_CLIENT;
 
 /// The pool tries to open another session when one has more holders than this. The filer keeps the replies to
@@ -84,18 +87,18 @@ pub(crate) struct SessionPool {
     filer: DynFiler,
     clock: SharedClock,
     random: SharedRandom,
-    grant: ArcSwap<Grant>,
+    current: ArcSwap<SessionSet>,
     /// Retry policy for opening a session.
     retry: RetryPolicy,
     /// Held while a session is being opened, so that all waiters share one call. Stores the last failure and
     /// its monotonic time, so that callers who were already waiting share that too.
-    granting: Mutex<Option<(Duration, Failure)>>,
+    opening: Mutex<Option<(Duration, Failure)>>,
     /// The staging limit last reported by the filer.
     stage_bytes_max: Arc<AtomicU32>,
 }
 
 #[derive(Default)]
-struct Grant {
+struct SessionSet {
     sessions: Vec<Arc<Session>>,
     /// Monotonic time after which the sessions are replaced. Current holders finish with the old ones.
     renew_at: Duration,
@@ -111,68 +114,69 @@ impl SessionPool {
         retry: RetryPolicy,
         stage_bytes_max: Arc<AtomicU32>,
     ) -> Self {
-        let (grant, granting) = (ArcSwap::default(), Mutex::new(None));
-        Self { filer, clock, random, retry, grant, granting, stage_bytes_max }
+        let (current, opening) = (ArcSwap::default(), Mutex::new(None));
+        Self { filer, clock, random, retry, current, opening, stage_bytes_max }
     }
 
     /// Returns a session with at least half of its lifetime left, or an older one if the filer grants no new
     /// session.
     pub(crate) async fn session(&self) -> Result<Arc<Session>, Failure> {
-        if let Some(session) = self.pick(|grant| grant.renew_at) {
-            // The grant's own reference is not a holder. The others are uploads, including this one.
+        if let Some(session) = self.pick(|current| current.renew_at) {
+            // The pool's own reference is not a holder. The others are uploads, including this one.
             if Arc::strong_count(&session) > HOLDERS_MAX + 1 {
                 self.grow().await;
             }
             return Ok(session);
         }
-        let asked = self.clock.monotonic();
-        let mut granting = self.granting.lock().await;
-        if let Some(session) = self.pick(|grant| grant.renew_at) {
+        let requested_at = self.clock.monotonic();
+        let mut opening = self.opening.lock().await;
+        if let Some(session) = self.pick(|current| current.renew_at) {
             return Ok(session);
         }
-        let renewed = match granting.as_ref() {
-            Some((when, failure)) if *when > asked => Err(failure.clone()),
+        let renewed = match opening.as_ref() {
+            Some((when, failure)) if *when > requested_at => Err(failure.clone()),
             _ => self.renew().await,
         };
-        *granting = renewed.as_ref().err().map(|failure| (self.clock.monotonic(), failure.clone()));
-        drop(granting);
-        match (self.pick(|grant| grant.expires_at), renewed) {
+        *opening = renewed.as_ref().err().map(|failure| (self.clock.monotonic(), failure.clone()));
+        drop(opening);
+        match (self.pick(|current| current.expires_at), renewed) {
             (Some(session), _) => Ok(session),
             (None, Err(failure)) => Err(failure),
-            (None, Ok(())) => {
-                Err(Failure::new(ErrorCode::Unavailable, "the filer granted sessions without a life"))
-            }
+            (None, Ok(())) => Err(Failure::new(
+                ErrorCode::Unavailable,
+                "the filer granted an ingest session that has already expired",
+            )),
         }
     }
 
-    /// Discards the grant that contains `session`, which the filer no longer knows. The grant's other
+    /// Discards the set that contains `session`, which the filer no longer knows. The set's other
     /// sessions are assumed to be gone too.
     pub(crate) fn retire(&self, session: SessionId) {
-        self.grant.rcu(|grant| {
-            let granted = grant.sessions.iter().any(|known| known.id == session);
-            if granted { Arc::new(Grant::default()) } else { grant.clone() }
+        self.current.rcu(|current| {
+            let is_known = current.sessions.iter().any(|known| known.id == session);
+            if is_known { Arc::new(SessionSet::default()) } else { current.clone() }
         });
     }
 
     /// Returns the session with the fewest holders, unless the time given by `until` has passed.
-    fn pick(&self, until: impl Fn(&Grant) -> Duration) -> Option<Arc<Session>> {
-        let grant = self.grant.load();
-        if self.clock.monotonic() >= until(&grant) {
+    fn pick(&self, until: impl Fn(&SessionSet) -> Duration) -> Option<Arc<Session>> {
+        let current = self.current.load();
+        if self.clock.monotonic() >= until(&current) {
             return None;
         }
-        grant.sessions.iter().min_by_key(|session| Arc::strong_count(session)).cloned()
+        current.sessions.iter().min_by_key(|session| Arc::strong_count(session)).cloned()
     }
 
     async fn renew(&self) -> Result<(), Failure> {
         let opened = self.open().await?;
-        self.grant.store(Arc::new(opened));
+        self.current.store(Arc::new(opened));
         Ok(())
     }
 
     /// Opens one more session for later callers, unless the pool is full or one is already being opened.
     async fn grow(&self) {
-        let Ok(granting) = self.granting.try_lock() else { return };
-        let before = self.grant.load_full();
+        let Ok(opening) = self.opening.try_lock() else { return };
+        let before = self.current.load_full();
         if before.sessions.is_empty() || before.sessions.len() >= SESSIONS_PER_CLIENT {
             return;
         }
@@ -180,28 +184,31 @@ impl SessionPool {
             Ok(opened) => {
                 let sessions = before.sessions.iter().chain(&opened.sessions).cloned().collect();
                 // The sessions are replaced together, when the oldest is due.
-                let grown = Grant {
+                let grown = SessionSet {
                     sessions,
                     renew_at: before.renew_at.min(opened.renew_at),
                     expires_at: before.expires_at.min(opened.expires_at),
                 };
-                // If the grant was retired in the meantime, leave it. The next caller opens a new session.
-                self.grant.compare_and_swap(&before, Arc::new(grown));
+                // If the set was retired in the meantime, leave it. The next caller opens a new session.
+                self.current.compare_and_swap(&before, Arc::new(grown));
             }
-            Err(failure) => tracing::debug!(code = %failure.code, "no further ingest session"),
+            Err(failure) => {
+                tracing::debug!(code = %failure.code, "failed to open an additional ingest session")
+            }
         }
-        drop(granting);
+        drop(opening);
     }
 
     /// Opens session `id` and returns its lifetime in ms. Retrying is safe, because the same id yields the
     /// same session.
-    async fn granted(&self, id: SessionId) -> Result<u64, Failure> {
+    async fn open_with_retries(&self, id: SessionId) -> Result<u64, Failure> {
         let mut attempt = 0;
         loop {
-            let failure = match open_sessions(&self.filer, &[id]).await {
-                Err(failure) if super::unanswered(&failure) => failure,
-                answered => {
-                    let (ttl_ms, stage_bytes_max) = answered?;
+            let request = Request::new(v1::OpenSessionsRequest { sessions: vec![id.to_wire()] });
+            let failure = match into_reply(self.filer.open_sessions(request).await) {
+                Err(failure) if super::is_unanswered(&failure) => failure,
+                reply => {
+                    let v1::OpenSessionsReply { ttl_ms, stage_bytes_max } = reply?;
                     self.stage_bytes_max.store(stage_bytes_max, Ordering::Relaxed);
                     return Ok(ttl_ms);
                 }
@@ -212,12 +219,12 @@ impl SessionPool {
         }
     }
 
-    async fn open(&self) -> Result<Grant, Failure> {
+    async fn open(&self) -> Result<SessionSet, Failure> {
         let id = SessionId::from_random(self.random.u128());
         // Read before the call, so that the computed lifetime ends before the real one.
         let now = self.clock.monotonic();
-        let ttl = Duration::from_millis(self.granted(id).await?);
+        let ttl = Duration::from_millis(self.open_with_retries(id).await?);
         let sessions = vec![Arc::new(Session::new(id))];
-        Ok(Grant { sessions, renew_at: now + ttl / 2, expires_at: now + ttl })
+        Ok(SessionSet { sessions, renew_at: now + ttl / 2, expires_at: now + ttl })
     }
 }

@@ -14,7 +14,7 @@ use hay_proto::v1;
 use hay_proto::v1::filer_server::Filer;
 use tonic::{Request, Response, Status};
 
-use super::{Group, Members, repeated};
+use super::{Group, Members, request_factory};
 
 /// Returns a filer service that routes calls to the leader among `members`.
 pub fn filers(
@@ -39,7 +39,7 @@ macro_rules! calls {
                     &self,
                     request: Request<v1::$request>,
                 ) -> Result<Response<v1::$reply>, Status> {
-                    self.0.ask_once(|filer| filer.$method(request)).await
+                    self.0.call_once(|filer| filer.$method(request)).await
                 }
             )*
 
@@ -48,8 +48,8 @@ macro_rules! calls {
                 request: Request<v1::FilerStatusRequest>,
             ) -> Result<Response<v1::FilerStatusReply>, Status> {
                 // Try each member once: the caller wants the current status, from the leader if there is one.
-                let again = repeated(request);
-                self.0.ask_round(|filer| filer.filer_status(again())).await
+                let next_request = request_factory(request);
+                self.0.call_round(|filer| filer.filer_status(next_request())).await
             }
 
             // These two read a page of data from volumes, which takes longer than the usual timeout for a
@@ -58,24 +58,24 @@ macro_rules! calls {
                 &self,
                 request: Request<v1::CheckVolumeRequest>,
             ) -> Result<Response<v1::CheckVolumeReply>, Status> {
-                let again = repeated(request);
-                self.0.ask_round_within(RPC_TIMEOUT, |filer| filer.check_volume(again())).await
+                let next_request = request_factory(request);
+                self.0.call_round_within(RPC_TIMEOUT, |filer| filer.check_volume(next_request())).await
             }
 
             async fn check_contents(
                 &self,
                 request: Request<v1::CheckContentsRequest>,
             ) -> Result<Response<v1::CheckContentsReply>, Status> {
-                let again = repeated(request);
-                self.0.ask_round_within(RPC_TIMEOUT, |filer| filer.check_contents(again())).await
+                let next_request = request_factory(request);
+                self.0.call_round_within(RPC_TIMEOUT, |filer| filer.check_contents(next_request())).await
             }
 
             async fn change_filers(
                 &self,
                 request: Request<v1::ChangeMembersRequest>,
             ) -> Result<Response<v1::ChangeMembersReply>, Status> {
-                let again = repeated(request);
-                self.0.ask_round_within(RAFT_CHANGE_TIMEOUT, |filer| filer.change_filers(again())).await
+                let next_request = request_factory(request);
+                self.0.call_round_within(RAFT_CHANGE_TIMEOUT, |filer| filer.change_filers(next_request())).await
             }
         }
     };

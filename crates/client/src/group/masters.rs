@@ -16,7 +16,7 @@ use hay_proto::v1::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Group, Members, repeated};
+use super::{Group, Members, request_factory};
 
 type AnyMaster = dyn Master<HeartbeatStream = BoxStream<HeartbeatCommand>, WatchVolumeMapStream = BoxStream<VolumeMapReply>>;
 
@@ -46,27 +46,27 @@ impl Master for Masters {
         // The report stream can be passed to only one master, and a rejected server pauses before it tries
         // the next. So find the leader first, with a call that only a leader accepts.
         let changes = || Request::new(WatchVolumeMapRequest::default());
-        drop(self.0.ask_round(|master| master.watch_volume_map(changes())).await?);
-        self.0.ask_once(|master| master.heartbeat(request)).await
+        drop(self.0.call_round(|master| master.watch_volume_map(changes())).await?);
+        self.0.call_once(|master| master.heartbeat(request)).await
     }
 
     async fn lease_write(&self, request: Request<LeaseWriteRequest>) -> Result<Response<WriteLease>, Status> {
-        let again = repeated(request);
-        self.0.ask_round(|master| master.lease_write(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round(|master| master.lease_write(next_request())).await
     }
 
     async fn volume_map(
         &self,
         request: Request<VolumeMapRequest>,
     ) -> Result<Response<VolumeMapReply>, Status> {
-        let as_it_stands = request.get_ref().as_it_stands;
-        let again = repeated(request);
-        if as_it_stands {
+        let allow_stale = request.get_ref().as_it_stands;
+        let next_request = request_factory(request);
+        if allow_stale {
             // Any master can answer this, so do not wait for those that are unresponsive.
             let version = |map: &VolumeMapReply| map.version;
-            return self.0.ask_all(|master| master.volume_map(again()), version).await;
+            return self.0.call_all(|master| master.volume_map(next_request()), version).await;
         }
-        self.0.ask(|master| master.volume_map(again())).await
+        self.0.call_until_served(|master| master.volume_map(next_request())).await
     }
 
     async fn watch_volume_map(
@@ -74,16 +74,16 @@ impl Master for Masters {
         request: Request<WatchVolumeMapRequest>,
     ) -> Result<Response<Self::WatchVolumeMapStream>, Status> {
         // Watchers retry by themselves.
-        let again = repeated(request);
-        self.0.ask_round(|master| master.watch_volume_map(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round(|master| master.watch_volume_map(next_request())).await
     }
 
     async fn cluster_status(
         &self,
         request: Request<ClusterStatusRequest>,
     ) -> Result<Response<ClusterStatusReply>, Status> {
-        let again = repeated(request);
-        self.0.ask_round(|master| master.cluster_status(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round(|master| master.cluster_status(next_request())).await
     }
 
     async fn repair_volume(
@@ -91,16 +91,16 @@ impl Master for Masters {
         request: Request<RepairVolumeRequest>,
     ) -> Result<Response<RepairVolumeReply>, Status> {
         // A retry returns the repair that is already running.
-        let again = repeated(request);
-        self.0.ask_round(|master| master.repair_volume(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round(|master| master.repair_volume(next_request())).await
     }
 
     async fn change_masters(
         &self,
         request: Request<ChangeMembersRequest>,
     ) -> Result<Response<ChangeMembersReply>, Status> {
-        let again = repeated(request);
-        self.0.ask_round_within(RAFT_CHANGE_TIMEOUT, |master| master.change_masters(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round_within(RAFT_CHANGE_TIMEOUT, |master| master.change_masters(next_request())).await
     }
 
     async fn forget_server(
@@ -108,8 +108,8 @@ impl Master for Masters {
         request: Request<ForgetServerRequest>,
     ) -> Result<Response<ForgetServerReply>, Status> {
         // If an earlier attempt succeeded but its reply was lost, the retry reports an unknown server.
-        let again = repeated(request);
-        self.0.ask_round(|master| master.forget_server(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round(|master| master.forget_server(next_request())).await
     }
 
     async fn adopt_volumes(
@@ -117,8 +117,8 @@ impl Master for Masters {
         request: Request<AdoptVolumesRequest>,
     ) -> Result<Response<AdoptVolumesReply>, Status> {
         // If an earlier attempt succeeded but its reply was lost, the retry finds nothing to adopt.
-        let again = repeated(request);
-        self.0.ask_round_within(VOLUME_CHANGE_WAIT, |master| master.adopt_volumes(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round_within(VOLUME_CHANGE_WAIT, |master| master.adopt_volumes(next_request())).await
     }
 
     async fn create_volumes(
@@ -126,39 +126,39 @@ impl Master for Masters {
         request: Request<CreateVolumesRequest>,
     ) -> Result<Response<CreateVolumesReply>, Status> {
         // A retry after a broken connection may create a few extra volumes. The limit per server bounds that.
-        let again = repeated(request);
-        self.0.ask_round_within(VOLUME_CHANGE_WAIT, |master| master.create_volumes(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round_within(VOLUME_CHANGE_WAIT, |master| master.create_volumes(next_request())).await
     }
 
     async fn seal_volume(
         &self,
         request: Request<SealVolumeRequest>,
     ) -> Result<Response<SealVolumeReply>, Status> {
-        let again = repeated(request);
-        self.0.ask_round_within(VOLUME_CHANGE_WAIT, |master| master.seal_volume(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round_within(VOLUME_CHANGE_WAIT, |master| master.seal_volume(next_request())).await
     }
 
     async fn move_volume(&self, request: Request<MoveVolumeRequest>) -> Result<Response<Job>, Status> {
-        let again = repeated(request);
-        self.0.ask_round_within(VOLUME_CHANGE_WAIT, |master| master.move_volume(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round_within(VOLUME_CHANGE_WAIT, |master| master.move_volume(next_request())).await
     }
 
     async fn list_jobs(&self, request: Request<ListJobsRequest>) -> Result<Response<JobList>, Status> {
-        let again = repeated(request);
-        self.0.ask_round(|master| master.list_jobs(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round(|master| master.list_jobs(next_request())).await
     }
 
     async fn change_job(&self, request: Request<ChangeJobRequest>) -> Result<Response<Job>, Status> {
         // If an earlier attempt cancelled the job but its reply was lost, the retry may find no job.
-        let again = repeated(request);
-        self.0.ask_round_within(VOLUME_CHANGE_WAIT, |master| master.change_job(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round_within(VOLUME_CHANGE_WAIT, |master| master.change_job(next_request())).await
     }
 
     async fn tier_status(
         &self,
         request: Request<TierStatusRequest>,
     ) -> Result<Response<TierStatusReply>, Status> {
-        let again = repeated(request);
-        self.0.ask_round(|master| master.tier_status(again())).await
+        let next_request = request_factory(request);
+        self.0.call_round(|master| master.tier_status(next_request())).await
     }
 }

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use hay_common::clock::SharedClock;
 use hay_common::error::ErrorCode;
-use hay_common::limits::{GROUP_PATIENCE, GROUP_TRY};
+use hay_common::limits::{GROUP_ATTEMPT_TIMEOUT, GROUP_CALL_TIMEOUT};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
 use hay_proto::rpc::transport::{AddressError, Channels};
@@ -30,17 +30,17 @@ pub use filers::filers;
 pub use masters::masters;
 
 /// Backoff between rounds in which every member failed, as during an election or a sole member's restart.
-const ROUNDS: RetryPolicy = RetryPolicy {
+const ROUND_BACKOFF: RetryPolicy = RetryPolicy {
     attempts_max: u32::MAX,
-    pause_first: Duration::from_millis(20),
-    pause_max: Duration::from_millis(500),
+    initial_delay: Duration::from_millis(20),
+    max_delay: Duration::from_millis(500),
 };
 
 /// An invalid list of members.
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
     /// The list is empty.
-    #[error("no address was named")]
+    #[error("the list of addresses is empty")]
     Empty,
     /// An address is malformed.
     #[error(transparent)]
@@ -100,7 +100,7 @@ trait Call<S: ?Sized, R>: for<'m> Fn(&'m S) -> BoxFuture<'m, Reply<R>> + Send + 
 impl<S: ?Sized, R, F: for<'m> Fn(&'m S) -> BoxFuture<'m, Reply<R>> + Send + Sync> Call<S, R> for F {}
 
 /// Returns a function that produces copies of `request`.
-fn repeated<Q: Clone>(request: Request<Q>) -> impl Fn() -> Request<Q> {
+fn request_factory<Q: Clone>(request: Request<Q>) -> impl Fn() -> Request<Q> {
     let (metadata, _, message) = request.into_parts();
     move || Request::from_parts(metadata.clone(), Default::default(), message.clone())
 }
@@ -110,16 +110,16 @@ struct Member<S: ?Sized> {
     address: String,
     service: Arc<S>,
     /// The last call to this member failed with `unavailable`.
-    is_silent: AtomicBool,
+    is_unresponsive: AtomicBool,
 }
 
 impl<S: ?Sized> Member<S> {
     fn new(address: String, service: Arc<S>) -> Arc<Self> {
-        Arc::new(Self { address, service, is_silent: AtomicBool::new(false) })
+        Arc::new(Self { address, service, is_unresponsive: AtomicBool::new(false) })
     }
 
-    fn is_silent(&self) -> bool {
-        self.is_silent.load(Ordering::Relaxed)
+    fn is_unresponsive(&self) -> bool {
+        self.is_unresponsive.load(Ordering::Relaxed)
     }
 }
 
@@ -135,7 +135,7 @@ struct Group<S: ?Sized> {
     /// Index of the member that answered last. It is only a hint, so any value is valid.
     current: AtomicUsize,
     /// Timeout for one attempt on one member.
-    try_time: Duration,
+    attempt_timeout: Duration,
     clock: SharedClock,
     random: SharedRandom,
 }
@@ -144,39 +144,49 @@ impl<S: ?Sized + Send + Sync> Group<S> {
     fn new(members: Vec<Arc<Member<S>>>, clock: SharedClock, random: SharedRandom) -> Self {
         let listed = members.len();
         let members = ArcSwap::from_pointee(members);
-        Self { members, listed, dial: None, current: AtomicUsize::new(0), try_time: GROUP_TRY, clock, random }
+        Self {
+            members,
+            listed,
+            dial: None,
+            current: AtomicUsize::new(0),
+            attempt_timeout: GROUP_ATTEMPT_TIMEOUT,
+            clock,
+            random,
+        }
     }
 
     fn count(&self) -> usize {
         self.members.load().len()
     }
 
-    fn place_of(&self, address: &str) -> Option<usize> {
+    fn index_of(&self, address: &str) -> Option<usize> {
         self.members.load().iter().position(|member| member.address == address)
     }
 
-    /// Records the outcome of a call to `member`, at index `at`. `of_no_use` is the error that requires a
+    /// Records the outcome of a call to `member`, at index `at`. `failover_cause` is the error that requires a
     /// failover, if any.
-    fn note(&self, at: usize, member: &Member<S>, of_no_use: Option<&Status>) {
-        let is_silent = of_no_use.is_some_and(|status| to_failure(status).code == ErrorCode::Unavailable);
+    fn record_outcome(&self, at: usize, member: &Member<S>, failover_cause: Option<&Status>) {
+        let is_unresponsive =
+            failover_cause.is_some_and(|status| to_failure(status).code == ErrorCode::Unavailable);
         // Write only on a change, because all cores read this flag.
-        if member.is_silent() != is_silent {
-            member.is_silent.store(is_silent, Ordering::Relaxed);
+        if member.is_unresponsive() != is_unresponsive {
+            member.is_unresponsive.store(is_unresponsive, Ordering::Relaxed);
         }
-        match of_no_use {
-            Some(status) => self.leave(at, status),
-            None => self.forget_silent(&member.address),
+        match failover_cause {
+            Some(status) => self.fail_over(at, status),
+            None => self.drop_unresponsive(&member.address),
         }
     }
 
     /// Fails over from the member at `at`, unless another call already has. Prefers the leader named in
     /// `status` if that is not known to be unresponsive, and otherwise takes the next member.
-    fn leave(&self, at: usize, status: &Status) {
-        let named =
-            leader_of(status).and_then(|leader| self.place_of(&leader).or_else(|| self.learn(&leader)));
-        let is_silent = |at: usize| self.members.load().get(at).is_none_or(|member| member.is_silent());
-        let named = named.filter(|named| *named != at && !is_silent(*named));
-        let next = named.unwrap_or((at + 1) % self.count().max(1));
+    fn fail_over(&self, at: usize, status: &Status) {
+        let redirect =
+            leader_of(status).and_then(|leader| self.index_of(&leader).or_else(|| self.learn(&leader)));
+        let is_unresponsive =
+            |at: usize| self.members.load().get(at).is_none_or(|member| member.is_unresponsive());
+        let redirect = redirect.filter(|redirect| *redirect != at && !is_unresponsive(*redirect));
+        let next = redirect.unwrap_or((at + 1) % self.count().max(1));
         let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
@@ -185,7 +195,7 @@ impl<S: ?Sized + Send + Sync> Group<S> {
     fn learn(&self, address: &str) -> Option<usize> {
         let dial = self.dial.as_ref()?;
         let learned = Member::new(address.to_owned(), dial(address)?);
-        tracing::info!(address, "a member that is in no list leads; is it to be put there?");
+        tracing::info!(address, "leader is not among the configured addresses; consider adding it");
         self.members.rcu(|members| {
             let mut members = Vec::clone(members);
             if members.iter().all(|member| member.address != address) {
@@ -196,55 +206,56 @@ impl<S: ?Sized + Send + Sync> Group<S> {
             }
             members
         });
-        self.place_of(address)
+        self.index_of(address)
     }
 
     /// Drops unresponsive learned members after the member at `address` has served a call. If one of them
     /// leads again, a redirect adds it back.
-    fn forget_silent(&self, address: &str) {
-        if !self.members.load().iter().skip(self.listed).any(|learned| learned.is_silent()) {
+    fn drop_unresponsive(&self, address: &str) {
+        if !self.members.load().iter().skip(self.listed).any(|learned| learned.is_unresponsive()) {
             return;
         }
-        let is_kept = |(at, member): &(usize, &Arc<Member<S>>)| *at < self.listed || !member.is_silent();
+        let is_kept =
+            |(at, member): &(usize, &Arc<Member<S>>)| *at < self.listed || !member.is_unresponsive();
         self.members.rcu(|members| {
             let kept = members.iter().enumerate().filter(is_kept);
             kept.map(|(_, member)| member.clone()).collect::<Vec<_>>()
         });
-        self.current.store(self.place_of(address).unwrap_or(0), Ordering::Relaxed);
+        self.current.store(self.index_of(address).unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// Tries the members in rounds until one serves the call, for up to [`GROUP_PATIENCE`]. The call must be
+    /// Tries the members in rounds until one serves the call, for up to [`GROUP_CALL_TIMEOUT`]. The call must be
     /// idempotent, because a broken connection leaves its outcome unknown.
-    async fn ask<R>(&self, call: impl Call<S, R>) -> Reply<R> {
-        let began = self.clock.monotonic();
+    async fn call_until_served<R>(&self, call: impl Call<S, R>) -> Reply<R> {
+        let started = self.clock.monotonic();
         for round in 1.. {
-            let status = match self.ask_round(&call).await {
-                Err(status) if is_elsewhere(&status) => status,
+            let status = match self.call_round(&call).await {
+                Err(status) if should_fail_over(&status) => status,
                 reply => return reply,
             };
-            let pause = ROUNDS.pause(round, self.random.as_ref()).unwrap_or(ROUNDS.pause_max);
-            if self.clock.monotonic().saturating_sub(began) + pause > GROUP_PATIENCE {
+            let pause = ROUND_BACKOFF.pause(round, self.random.as_ref()).unwrap_or(ROUND_BACKOFF.max_delay);
+            if self.clock.monotonic().saturating_sub(started) + pause > GROUP_CALL_TIMEOUT {
                 return Err(status);
             }
             tokio::time::sleep(pause).await;
         }
-        Err(nobody())
+        Err(unavailable())
     }
 
     /// Makes one round of attempts until a member serves the call. For callers that retry by themselves or
     /// want the current state.
-    async fn ask_round<R>(&self, call: impl Call<S, R>) -> Reply<R> {
-        self.ask_round_within(Duration::ZERO, call).await
+    async fn call_round<R>(&self, call: impl Call<S, R>) -> Reply<R> {
+        self.call_round_within(Duration::ZERO, call).await
     }
 
-    /// Like `ask_round`, for a call that needs up to `time` in addition to the usual timeout.
-    async fn ask_round_within<R>(&self, time: Duration, call: impl Call<S, R>) -> Reply<R> {
-        let (mut last, mut tries) = (nobody(), 0);
+    /// Like `call_round`, for a call that needs up to `time` in addition to the usual timeout.
+    async fn call_round_within<R>(&self, time: Duration, call: impl Call<S, R>) -> Reply<R> {
+        let (mut last, mut tries) = (unavailable(), 0);
         // A leader learned during the round is tried too.
         while tries < self.count() {
             tries += 1;
-            match self.ask_current(self.try_time + time, &call).await {
-                Err(status) if is_elsewhere(&status) => last = status,
+            match self.call_current(self.attempt_timeout + time, &call).await {
+                Err(status) if should_fail_over(&status) => last = status,
                 reply => return reply,
             }
         }
@@ -253,44 +264,48 @@ impl<S: ?Sized + Send + Sync> Group<S> {
 
     /// Makes one attempt, for calls that must not be retried here. After a failure, the next call goes to
     /// another member.
-    async fn ask_once<R>(
+    async fn call_once<R>(
         &self,
         call: impl for<'m> FnOnce(&'m S) -> BoxFuture<'m, Reply<R>> + Send,
     ) -> Reply<R> {
-        self.ask_current(self.try_time, call).await
+        self.call_current(self.attempt_timeout, call).await
     }
 
-    async fn ask_current<R>(
+    async fn call_current<R>(
         &self,
-        try_time: Duration,
+        attempt_timeout: Duration,
         call: impl for<'m> FnOnce(&'m S) -> BoxFuture<'m, Reply<R>> + Send,
     ) -> Reply<R> {
         let members = self.members.load_full();
         let at = self.current.load(Ordering::Relaxed) % members.len().max(1);
-        let member = members.get(at).ok_or_else(nobody)?;
+        let member = members.get(at).ok_or_else(unavailable)?;
         let call = call(member.service.as_ref());
         let reply = match members.len() {
             // A sole member gets no failover timeout, since there is no alternative.
             1 => call.await,
-            _ => match tokio::time::timeout(try_time, call).await {
+            _ => match tokio::time::timeout(attempt_timeout, call).await {
                 Ok(reply) => reply,
-                Err(_) => Err(Status::unavailable("a member of the group does not answer")),
+                Err(_) => Err(Status::unavailable("a member of the Raft group did not reply in time")),
             },
         };
-        self.note(at, member, reply.as_ref().err().filter(|status| is_elsewhere(status)));
+        self.record_outcome(at, member, reply.as_ref().err().filter(|status| should_fail_over(status)));
         reply
     }
 
     /// Calls all members concurrently, for a call that any member can serve. Returns the reply with the
     /// highest `version` among those that arrive shortly after the first, because a member that has just
     /// restarted may be stale. If all fail, returns the last error.
-    async fn ask_all<R>(&self, call: impl Call<S, R>, version: impl Fn(&R) -> u64 + Send + Sync) -> Reply<R> {
+    async fn call_all<R>(
+        &self,
+        call: impl Call<S, R>,
+        version: impl Fn(&R) -> u64 + Send + Sync,
+    ) -> Reply<R> {
         let members = self.members.load_full();
-        let mut asked: FuturesUnordered<_> =
+        let mut replies: FuturesUnordered<_> =
             members.iter().map(|member| call(member.service.as_ref())).collect();
-        let mut last = nobody();
+        let mut last = unavailable();
         let first_good = async {
-            while let Some(reply) = asked.next().await {
+            while let Some(reply) = replies.next().await {
                 match reply {
                     Ok(reply) => return Ok(reply),
                     Err(status) => last = status,
@@ -298,10 +313,10 @@ impl<S: ?Sized + Send + Sync> Group<S> {
             }
             Err(last)
         };
-        let first = tokio::time::timeout(self.try_time, first_good).await;
-        let mut newest = first.unwrap_or_else(|_| Err(nobody()))?;
+        let first = tokio::time::timeout(self.attempt_timeout, first_good).await;
+        let mut newest = first.unwrap_or_else(|_| Err(unavailable()))?;
         let others = async {
-            while let Some(reply) = asked.next().await {
+            while let Some(reply) = replies.next().await {
                 if let Ok(reply) = reply
                     && version(reply.get_ref()) > version(newest.get_ref())
                 {
@@ -315,13 +330,13 @@ impl<S: ?Sized + Send + Sync> Group<S> {
     }
 }
 
-fn nobody() -> Status {
-    Status::unavailable("no member of the group could do it")
+fn unavailable() -> Status {
+    Status::unavailable("no member of the Raft group could serve the request")
 }
 
 /// Whether another member, or the same one later, may succeed. This includes a rejected credential, because a
 /// member with a wrong clock rejects all credentials.
-fn is_elsewhere(status: &Status) -> bool {
+fn should_fail_over(status: &Status) -> bool {
     use ErrorCode::{CredentialRefused, NotLeader, Unavailable};
     matches!(to_failure(status).code, NotLeader | Unavailable | CredentialRefused)
 }

@@ -31,20 +31,20 @@ async fn first_volume(masters: &Masters) -> Result<u32, Status> {
 }
 
 #[tokio::test]
-async fn a_call_goes_to_the_one_that_leads_and_stays_there() {
+async fn calls_stick_to_the_leader() {
     let members = [1, 2, 3].map(|id| FakeMaster::new([id]));
     *members[0].failure.lock() = Some(ErrorCode::NotLeader);
     *members[1].failure.lock() = Some(ErrorCode::Unavailable);
     let (masters, _) = group(&members);
     assert_eq!(first_volume(&masters).await.unwrap(), 3);
     *members[0].failure.lock() = None;
-    assert_eq!(first_volume(&masters).await.unwrap(), 3, "whoever answered is asked again");
+    assert_eq!(first_volume(&masters).await.unwrap(), 3, "the next call goes to the member that replied");
     *members[2].failure.lock() = Some(ErrorCode::NotLeader);
     assert_eq!(first_volume(&masters).await.unwrap(), 1);
 }
 
 #[tokio::test]
-async fn reports_and_watches_reach_the_leader_at_the_first_try() {
+async fn streams_reach_leader_on_first_attempt() {
     for leader in 0..3 {
         let members = [1, 2, 3].map(|id| FakeMaster::new([id]));
         let refusals = [ErrorCode::Unavailable, ErrorCode::NotLeader];
@@ -59,7 +59,7 @@ async fn reports_and_watches_reach_the_leader_at_the_first_try() {
 }
 
 #[tokio::test]
-async fn what_every_member_would_say_is_said_at_once() {
+async fn non_retryable_error_is_returned_immediately() {
     let members = [1, 2].map(|id| FakeMaster::new([id]));
     *members[0].failure.lock() = Some(ErrorCode::StorageFull);
     let (masters, _) = group(&members);
@@ -69,7 +69,7 @@ async fn what_every_member_would_say_is_said_at_once() {
 }
 
 #[tokio::test]
-async fn an_election_is_waited_for_and_a_hopeless_one_ends() {
+async fn election_is_awaited_until_timeout() {
     let members = [1, 2, 3].map(|id| FakeMaster::new([id]));
     members.iter().for_each(|member| *member.failure.lock() = Some(ErrorCode::NotLeader));
     let (masters, clock) = group(&members);
@@ -84,34 +84,34 @@ async fn an_election_is_waited_for_and_a_hopeless_one_ends() {
     assert_eq!(waiting.await.unwrap().unwrap(), 2);
 
     *members[1].failure.lock() = Some(ErrorCode::NotLeader);
-    let hopeless = tokio::spawn(async move { first_volume(&masters).await });
+    let leaderless = tokio::spawn(async move { first_volume(&masters).await });
     tokio::time::sleep(Duration::from_millis(20)).await;
-    clock.advance(GROUP_PATIENCE);
-    let status = hopeless.await.unwrap().unwrap_err();
+    clock.advance(GROUP_CALL_TIMEOUT);
+    let status = leaderless.await.unwrap().unwrap_err();
     assert_eq!(to_failure(&status).code, ErrorCode::NotLeader);
 }
 
 #[tokio::test]
-async fn a_silent_member_is_passed_over() {
+async fn unresponsive_member_is_skipped() {
     let members = [1, 2].map(|id| FakeMaster::new([id]));
     let (mut masters, _) = group(&members);
-    masters.0.try_time = Duration::from_millis(30);
+    masters.0.attempt_timeout = Duration::from_millis(30);
     let calls = AtomicUsize::new(0);
-    let reply = masters.0.ask(|_| {
+    let reply = masters.0.call_until_served(|_| {
         let first = calls.fetch_add(1, Ordering::SeqCst) == 0;
         Box::pin(async move {
             if first {
                 std::future::pending::<()>().await;
             }
-            Ok(Response::new("an answer"))
+            Ok(Response::new("a reply"))
         })
     });
-    assert_eq!(reply.await.unwrap().into_inner(), "an answer");
+    assert_eq!(reply.await.unwrap().into_inner(), "a reply");
     assert_eq!(masters.0.current.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
-async fn addresses_are_checked_before_they_are_called() {
+async fn malformed_addresses_are_rejected() {
     for bad in ["10.0.0.1", "http://10.0.0.1:9", "host:7001/path", "a@b:1", ":7001", "host:", "host:99999"] {
         assert!(Members::at(&[bad.to_owned()]).is_err(), "{bad}");
     }
@@ -127,21 +127,21 @@ fn not_leader(leader: &str) -> Status {
 }
 
 #[tokio::test]
-async fn the_leader_that_is_named_is_asked_next_unless_it_was_silent() {
+async fn redirect_is_followed_unless_target_is_down() {
     let members = [1, 2, 3, 4].map(|id| FakeMaster::new([id]));
     let (masters, _) = group(&members);
     let group = masters.0;
-    group.leave(0, &not_leader("master-2:1"));
+    group.fail_over(0, &not_leader("master-2:1"));
     assert_eq!(group.current.load(Ordering::SeqCst), 2);
-    group.leave(2, &not_leader("master-2:1"));
-    assert_eq!(group.current.load(Ordering::SeqCst), 3, "one that names itself is left all the same");
-    group.members.load()[1].is_silent.store(true, Ordering::SeqCst);
-    group.leave(3, &not_leader("master-1:1"));
-    assert_eq!(group.current.load(Ordering::SeqCst), 0, "the one that is named is dead");
-    group.leave(0, &not_leader("elsewhere:1"));
+    group.fail_over(2, &not_leader("master-2:1"));
+    assert_eq!(group.current.load(Ordering::SeqCst), 3, "a member that redirects to itself is skipped");
+    group.members.load()[1].is_unresponsive.store(true, Ordering::SeqCst);
+    group.fail_over(3, &not_leader("master-1:1"));
+    assert_eq!(group.current.load(Ordering::SeqCst), 0, "the redirect target is down");
+    group.fail_over(0, &not_leader("elsewhere:1"));
     assert_eq!(group.current.load(Ordering::SeqCst), 1);
-    group.leave(0, &not_leader("master-3:1"));
-    assert_eq!(group.current.load(Ordering::SeqCst), 1, "somebody has moved on already");
+    group.fail_over(0, &not_leader("master-3:1"));
+    assert_eq!(group.current.load(Ordering::SeqCst), 1, "another call has already failed over");
 }
 
 /// Returns a group that lists only the first master but can dial all of them.
@@ -156,7 +156,7 @@ fn dialling(members: &[Arc<FakeMaster>]) -> Masters {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_in_no_list_is_called_and_remembered() {
+async fn unlisted_leader_is_learned() {
     let members = [1, 2, 3].map(|id| FakeMaster::new([id]));
     *members[0].failure.lock() = Some(ErrorCode::NotLeader);
     *members[0].leader.lock() = Some("master-1:1".into());
@@ -173,7 +173,7 @@ async fn a_leader_that_is_in_no_list_is_called_and_remembered() {
 }
 
 #[tokio::test]
-async fn a_leader_that_was_learned_of_goes_when_it_is_silent_and_another_one_leads() {
+async fn unresponsive_learned_leader_is_dropped() {
     let members = [1, 2, 3].map(|id| FakeMaster::new([id]));
     *members[0].failure.lock() = Some(ErrorCode::NotLeader);
     *members[0].leader.lock() = Some("master-1:1".into());
@@ -199,43 +199,45 @@ async fn a_leader_that_was_learned_of_goes_when_it_is_silent_and_another_one_lea
 }
 
 #[tokio::test]
-async fn only_so_many_leaders_are_remembered_beside_the_list() {
+async fn learned_leaders_are_bounded() {
     let members = [1, 2].map(|id| FakeMaster::new([id]));
     let (mut masters, _) = group(&members);
     let service = FakeMaster::served(&members[0]);
     masters.0.dial = Some(Box::new(move |address| address.ends_with(":1").then(|| service.clone())));
     for n in 0..100 {
-        masters.0.leave(0, &not_leader(&format!("new-{n}:1")));
+        masters.0.fail_over(0, &not_leader(&format!("new-{n}:1")));
         masters.0.current.store(0, Ordering::SeqCst);
     }
     let known: Vec<String> = masters.0.members.load().iter().map(|member| member.address.clone()).collect();
     assert_eq!(known.len(), 2 + GROUP_LEARNED_MAX);
-    assert_eq!(known[..2], ["master-0:1", "master-1:1"], "those of the list stay");
+    assert_eq!(known[..2], ["master-0:1", "master-1:1"], "configured members are kept");
     assert_eq!(known.last().unwrap(), "new-99:1");
-    masters.0.leave(0, &not_leader("no address"));
-    assert_eq!(masters.0.current.load(Ordering::SeqCst), 1, "what can't be called is nobody");
+    masters.0.fail_over(0, &not_leader("no address"));
+    assert_eq!(masters.0.current.load(Ordering::SeqCst), 1, "a malformed address is ignored");
 }
 
 #[tokio::test]
-async fn a_map_as_it_stands_comes_from_whoever_has_one() {
+async fn stale_map_is_read_from_any_member() {
     let members = [1, 2, 3].map(|id| FakeMaster::new([id]));
     *members[0].failure.lock() = Some(ErrorCode::Unavailable);
     members[1].hangs.store(true, Ordering::SeqCst);
     let (masters, _) = group(&members);
-    let ask = || {
+    let call_until_served = || {
         let request = v1::VolumeMapRequest { limit: 10, as_it_stands: true, ..Default::default() };
         masters.volume_map(Request::new(request))
     };
-    assert_eq!(ask().await.unwrap().into_inner().volumes[0].id, 3);
+    assert_eq!(call_until_served().await.unwrap().into_inner().volumes[0].id, 3);
     // The newest map wins, whichever arrives first. A master that has just restarted may not know the newest
     // volumes.
     *members[0].failure.lock() = None;
     for (at, id) in [(0, 1), (2, 3)] {
         members[at].version.fetch_add(id.into(), Ordering::SeqCst);
-        assert_eq!(ask().await.unwrap().into_inner().volumes[0].id, id);
+        assert_eq!(call_until_served().await.unwrap().into_inner().volumes[0].id, id);
     }
     *members[0].failure.lock() = Some(ErrorCode::Unavailable);
     *members[2].failure.lock() = Some(ErrorCode::NotLeader);
-    let nobody = tokio::time::timeout(2 * GROUP_TRY, ask()).await.expect("a bound");
-    assert_eq!(to_failure(&nobody.unwrap_err()).code, ErrorCode::Unavailable);
+    let unavailable = tokio::time::timeout(2 * GROUP_ATTEMPT_TIMEOUT, call_until_served())
+        .await
+        .expect("the number of learned leaders is bounded");
+    assert_eq!(to_failure(&unavailable.unwrap_err()).code, ErrorCode::Unavailable);
 }

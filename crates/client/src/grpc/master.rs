@@ -35,27 +35,35 @@ pub(crate) async fn volume_map(
     limit: u32,
 ) -> Result<VolumePage, Failure> {
     let volumes = volumes.into_iter().map(|id| id.0).collect();
-    ask_map(master, v1::VolumeMapRequest { volumes, after: after.0, limit, ..Default::default() }).await
+    fetch_map(master, v1::VolumeMapRequest { volumes, after: after.0, limit, ..Default::default() }).await
 }
 
 /// Lists under-replicated sealed volumes with ids above `after`.
-pub(crate) async fn lacking(master: &DynMaster, after: VolumeId, limit: u32) -> Result<VolumePage, Failure> {
+pub(crate) async fn under_replicated(
+    master: &DynMaster,
+    after: VolumeId,
+    limit: u32,
+) -> Result<VolumePage, Failure> {
     let request = v1::VolumeMapRequest { after: after.0, limit, lacking: true, ..Default::default() };
-    ask_map(master, request).await
+    fetch_map(master, request).await
 }
 
-/// Lists volumes with ids above `after`. The result is confirmed by a quorum, unless `as_it_stands` allows
+/// Lists volumes with ids above `after`. The result is confirmed by a quorum, unless `allow_stale` allows
 /// any master's local map.
 pub(crate) async fn volume_map_page(
     master: &DynMaster,
     after: VolumeId,
     limit: u32,
-    as_it_stands: bool,
+    allow_stale: bool,
 ) -> Result<VolumePage, Failure> {
-    ask_map(master, v1::VolumeMapRequest { after: after.0, limit, as_it_stands, ..Default::default() }).await
+    fetch_map(
+        master,
+        v1::VolumeMapRequest { after: after.0, limit, as_it_stands: allow_stale, ..Default::default() },
+    )
+    .await
 }
 
-async fn ask_map(master: &DynMaster, request: v1::VolumeMapRequest) -> Result<VolumePage, Failure> {
+async fn fetch_map(master: &DynMaster, request: v1::VolumeMapRequest) -> Result<VolumePage, Failure> {
     let reply = master.volume_map(Request::new(request)).await.map_err(|status| to_failure(&status))?;
     Ok(page(reply.into_inner())?)
 }
@@ -85,10 +93,11 @@ pub(crate) async fn cluster_status(master: &DynMaster) -> Result<ClusterStatus, 
 pub(crate) async fn repair_volume(
     master: &DynMaster,
     volume: VolumeId,
-    (dry_run, give_up): (bool, bool),
-    without: String,
+    (dry_run, cancel): (bool, bool),
+    lost_server: String,
 ) -> Result<RepairPlan, Failure> {
-    let request = v1::RepairVolumeRequest { volume: volume.0, dry_run, give_up, without };
+    let request =
+        v1::RepairVolumeRequest { volume: volume.0, dry_run, give_up: cancel, without: lost_server };
     let reply = master.repair_volume(Request::new(request)).await.map_err(|status| to_failure(&status))?;
     let reply = reply.into_inner();
     let step = |step: v1::RepairStep| -> Result<RepairStep, ConvertError> {
@@ -107,11 +116,17 @@ pub(crate) async fn repair_volume(
             target: NodeId::from_wire("repair_cancelled.target", &cancelled.target)?,
             address: cancelled.target_address,
             reason: cancelled.reason,
-            stays: cancelled.stays,
+            remains_member: cancelled.stays,
         })
     };
     let cancelled = reply.cancelled.into_iter().map(cancelled).collect::<Result<_, _>>()?;
-    Ok(RepairPlan { steps, cancelled, whole: reply.whole, wanted: reply.wanted, unsure: reply.unsure })
+    Ok(RepairPlan {
+        steps,
+        cancelled,
+        complete_replicas: reply.whole,
+        desired_replicas: reply.wanted,
+        may_be_incomplete: reply.unsure,
+    })
 }
 
 pub(crate) async fn create_volumes(
@@ -165,25 +180,25 @@ pub(crate) async fn adopt_volumes(
 ) -> Result<AdoptedVolumes, Failure> {
     let request = Request::new(v1::AdoptVolumesRequest { dry_run, merge });
     let reply = master.adopt_volumes(request).await.map_err(|status| to_failure(&status))?.into_inner();
-    let left = |left: v1::VolumeLeftAlone| (VolumeId(left.volume), left.reason);
+    let skipped = |skipped: v1::VolumeLeftAlone| (VolumeId(skipped.volume), skipped.reason);
     Ok(AdoptedVolumes {
         volumes: reply.volumes,
-        first: reply.first.into_iter().map(VolumeId).collect(),
+        first_adopted: reply.first.into_iter().map(VolumeId).collect(),
         needles: reply.needles,
         size_bytes: reply.size_bytes,
-        lacking: reply.lacking,
-        left: reply.left,
-        left_first: reply.left_first.into_iter().map(left).collect(),
+        under_replicated: reply.lacking,
+        skipped: reply.left,
+        first_skipped: reply.left_first.into_iter().map(skipped).collect(),
         more: reply.more,
         servers: reply.servers,
-        silent: reply.silent,
+        unresponsive_servers: reply.silent,
     })
 }
 
 fn page(reply: v1::VolumeMapReply) -> Result<VolumePage, ConvertError> {
     let volumes = reply.volumes.into_iter().map(volume).collect::<Result<_, _>>()?;
-    let last_given = VolumeId(reply.last_given);
-    Ok(VolumePage { volumes, more: reply.more, version: reply.version, last_given })
+    let last_assigned = VolumeId(reply.last_given);
+    Ok(VolumePage { volumes, more: reply.more, version: reply.version, last_assigned })
 }
 
 fn volume(record: v1::VolumeRecord) -> Result<VolumeInfo, ConvertError> {
@@ -219,6 +234,7 @@ fn member(member: v1::VolumeMember) -> Result<VolumeMember, ConvertError> {
 
 fn status(status: v1::ClusterStatusReply) -> Result<ClusterStatus, ConvertError> {
     Ok(ClusterStatus {
+        background_jobs: status.background_jobs.into_iter().map(Into::into).collect(),
         cluster: ClusterId::from_wire("cluster_status.cluster", &status.cluster)?,
         masters: status.masters.into_iter().map(members::member).collect(),
         nodes: status.nodes.into_iter().map(node).collect::<Result<_, _>>()?,
@@ -230,10 +246,10 @@ fn status(status: v1::ClusterStatusReply) -> Result<ClusterStatus, ConvertError>
         durability: status.durability,
         not_ready: (!status.ready).then_some(status.not_ready_reason),
         servers_unknown: status.servers_unknown,
-        masters_problem: said(status.masters_problem),
+        masters_problem: non_empty(status.masters_problem),
         replicas: status.replicas,
-        volumes_lacking: status.volumes_lacking,
-        lacking: status.lacking.into_iter().map(VolumeId).collect(),
+        volumes_under_replicated: status.volumes_lacking,
+        first_under_replicated: status.lacking.into_iter().map(VolumeId).collect(),
         warnings: status.warnings,
         degraded: status.degraded,
         unmapped_data: status.unmapped_data,
@@ -253,10 +269,10 @@ fn node(node: v1::NodeStatus) -> Result<NodeStatus, ConvertError> {
         reserve_bytes: node.free_space_reserve_bytes,
         total_bytes: node.total_bytes,
         volumes: node.volumes,
-        no_new_volumes: said(node.no_new_volumes),
+        no_new_volumes: non_empty(node.no_new_volumes),
     })
 }
 
-fn said(text: String) -> Option<String> {
+fn non_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }

@@ -6,7 +6,7 @@ use hay_proto::v1;
 
 use crate::members::{GroupMember, MembersChange, MembersChanged};
 
-pub(super) fn member(member: v1::MemberStatus) -> GroupMember {
+pub(crate) fn member(member: v1::MemberStatus) -> GroupMember {
     GroupMember {
         id: MemberId(member.id),
         address: member.address,
@@ -18,7 +18,7 @@ pub(super) fn member(member: v1::MemberStatus) -> GroupMember {
     }
 }
 
-pub(super) fn change(name: &str, change: MembersChange, dry_run: bool) -> v1::ChangeMembersRequest {
+pub(crate) fn change(name: &str, change: MembersChange, dry_run: bool) -> v1::ChangeMembersRequest {
     let change = match change {
         MembersChange::Add => v1::MembersChange::Add,
         MembersChange::Remove => v1::MembersChange::Remove,
@@ -26,7 +26,7 @@ pub(super) fn change(name: &str, change: MembersChange, dry_run: bool) -> v1::Ch
     v1::ChangeMembersRequest { member: name.to_owned(), change: change.into(), dry_run }
 }
 
-pub(super) fn changed(reply: v1::ChangeMembersReply) -> Result<MembersChanged, ConvertError> {
+pub(crate) fn changed(reply: v1::ChangeMembersReply) -> Result<MembersChanged, ConvertError> {
     Ok(MembersChanged {
         member: member(required("change_members_reply.member", reply.member)?),
         voters_before: reply.voters_before,

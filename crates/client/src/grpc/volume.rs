@@ -5,18 +5,20 @@ use futures::stream::{self, Stream, StreamExt};
 use hay_common::checksum::crc32c_append;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{Cookie, Epoch, Incarnation, NeedleKey, NodeId, VolumeId};
-use hay_common::limits::{LIST_NEEDLES_PAGE_MAX, RPC_CARRIED_BYTES_MAX};
+use hay_common::limits::{LIST_NEEDLES_PAGE_MAX, RPC_MULTIPLEXED_BYTES_MAX};
 use hay_common::model::{Codec, LeasedVolume};
 use hay_common::tiers::Tier;
 use hay_proto::convert::{ConvertError, WireId, size_class, volume_state};
-use hay_proto::rpc::{BoxStream, DynVolume, alone, in_process, to_failure};
+use hay_proto::rpc::{BoxStream, DynVolume, in_process, to_failure, use_own_stream};
 use hay_proto::v1::{self, append_part::Part};
 use tonic::Request;
 
 use super::only;
 use crate::limits::APPEND_COPIED_BYTES_MAX;
-use crate::replicas::{ListPlace, ListedNeedle, ListedPage};
-use crate::volume::{Chore, ChoreState, ChoreStatus, NeedleRange, Parts, VolumeReport, VolumeServerStatus};
+use crate::replicas::{ListCursor, ListedNeedle, ListedPage};
+use crate::volume::{
+    NeedleRange, Parts, VolumeJob, VolumeJobState, VolumeJobStatus, VolumeReport, VolumeServerStatus,
+};
 
 /// A needle to append.
 pub(crate) struct Needle {
@@ -61,17 +63,17 @@ pub(crate) async fn append_batch(
     let request = v1::AppendBatchRequest { lease: lease.clone(), items };
     let reply = server.append_batch(Request::new(request)).await.map_err(|status| to_failure(&status))?;
     let failures = reply.into_inner().results.into_iter().map(|result| result.failure);
-    for_each(failures.collect(), count, "append_batch")
+    item_results(failures.collect(), count, "append_batch")
 }
 
 /// Converts a batch's results, checking that there is one for each item.
-fn for_each(
+fn item_results(
     failures: Vec<Option<v1::Failure>>,
     items: usize,
     method: &str,
 ) -> Result<Vec<Result<(), Failure>>, Failure> {
     if failures.len() != items {
-        let text = format!("{method} answered {items} items with {} results", failures.len());
+        let text = format!("{method} returned {} results for {items} items", failures.len());
         return Err(Failure::new(ErrorCode::Internal, text));
     }
     Ok(failures.into_iter().map(|failure| failure.map_or(Ok(()), |failure| Err(failure.into()))).collect())
@@ -107,10 +109,10 @@ fn parts(
         codec: u32::from(codec.number()),
         length,
     });
-    let (mut crc32c, mut is_over) = (0, false);
+    let (mut crc32c, mut has_ended) = (0, false);
     let rest = std::iter::from_fn(move || {
         if data.is_empty() {
-            let is_first = !std::mem::replace(&mut is_over, true);
+            let is_first = !std::mem::replace(&mut has_ended, true);
             return is_first.then_some(Part::End(v1::AppendEnd { length, crc32c }));
         }
         let part = data.split_to(data.len().min(APPEND_COPIED_BYTES_MAX));
@@ -141,14 +143,16 @@ pub(crate) async fn read_batch(
     weight: u32,
 ) -> Result<Bytes, Failure> {
     let mut request = Request::new(v1::ReadBatchRequest { items: vec![item(range, weight)] });
-    if range.length as usize > RPC_CARRIED_BYTES_MAX {
-        alone(&mut request);
+    if range.length as usize > RPC_MULTIPLEXED_BYTES_MAX {
+        use_own_stream(&mut request);
     }
     let reply = server.read_batch(request).await.map_err(|status| to_failure(&status))?;
     let result = only(reply.into_inner().results, "read_batch")?;
     match result.failure {
         Some(failure) => Err(failure.into()),
-        None if result.data.len() != range.length as usize => Err(short(range, result.data.len() as u64)),
+        None if result.data.len() != range.length as usize => {
+            Err(short_read(range, result.data.len() as u64))
+        }
         None => Ok(result.data),
     }
 }
@@ -160,7 +164,7 @@ pub(crate) async fn locate(server: &DynVolume, range: NeedleRange) -> Result<Opt
     let request = Request::new(v1::ReadBatchRequest { items: vec![item] });
     let reply = server.read_batch(request).await.map_err(|status| to_failure(&status))?;
     let result = only(reply.into_inner().results, "read_batch")?;
-    result.failure.map_or(Ok(Tier::of_label(&result.tier)), |failure| Err(failure.into()))
+    result.failure.map_or(Ok(Tier::from_label(&result.tier)), |failure| Err(failure.into()))
 }
 
 pub(crate) async fn read_stream(
@@ -175,42 +179,42 @@ pub(crate) async fn read_stream(
     let first = match parts.next().await {
         Some(Ok(first)) => first.data,
         Some(Err(status)) => return Err(to_failure(&status)),
-        None => return Err(short(range, 0)),
+        None => return Err(short_read(range, 0)),
     };
-    Ok(Box::pin(measured(first, parts, range)))
+    Ok(Box::pin(check_length(first, parts, range)))
 }
 
 /// Yields the parts, then an error if their total length differs from the request. An interrupted stream can
 /// look like one that ended normally.
-fn measured(
+fn check_length(
     first: Bytes,
     parts: BoxStream<v1::ReadPart>,
     range: NeedleRange,
 ) -> impl Stream<Item = Result<Bytes, Failure>> + Send {
     let rest = parts.map(|part| part.map(|part| part.data).map_err(|status| to_failure(&status)));
-    let whole = stream::iter([Ok(first)]).chain(rest);
-    stream::unfold(Some((whole, 0u64)), move |state| async move {
-        let (mut whole, seen) = state?;
-        let wanted = u64::from(range.length);
-        match whole.next().await {
+    let all_parts = stream::iter([Ok(first)]).chain(rest);
+    stream::unfold(Some((all_parts, 0u64)), move |state| async move {
+        let (mut all_parts, received) = state?;
+        let expected = u64::from(range.length);
+        match all_parts.next().await {
             Some(Ok(data)) => {
-                let seen = seen + data.len() as u64;
-                if seen > wanted {
-                    Some((Err(short(range, seen)), None))
+                let received = received + data.len() as u64;
+                if received > expected {
+                    Some((Err(short_read(range, received)), None))
                 } else {
-                    Some((Ok(data), Some((whole, seen))))
+                    Some((Ok(data), Some((all_parts, received))))
                 }
             }
             Some(Err(failure)) => Some((Err(failure), None)),
-            None if seen != wanted => Some((Err(short(range, seen)), None)),
+            None if received != expected => Some((Err(short_read(range, received)), None)),
             None => None,
         }
     })
 }
 
-fn short(range: NeedleRange, got: u64) -> Failure {
+fn short_read(range: NeedleRange, got: u64) -> Failure {
     let NeedleRange { volume, key, length, .. } = range;
-    let text = format!("a read of {length} bytes of needle {key} in volume {volume} gave {got}");
+    let text = format!("read of needle {key} in volume {volume} returned {got} of {length} bytes");
     Failure::new(ErrorCode::Unavailable, text)
 }
 
@@ -224,19 +228,20 @@ pub(crate) async fn delete(
     let request = v1::DeleteBatchRequest { volume: volume.0, needles: names.iter().map(name).collect() };
     let reply = server.delete_batch(Request::new(request)).await.map_err(|status| to_failure(&status))?;
     let failures = reply.into_inner().results.into_iter().map(|result| result.failure);
-    for_each(failures.collect(), names.len(), "delete_batch")
+    item_results(failures.collect(), names.len(), "delete_batch")
 }
 
 /// Returns a page of a volume's needles and the incarnation of the file that they were read from.
 pub(crate) async fn list(
     server: &DynVolume,
     volume: VolumeId,
-    from: Option<ListPlace>,
-    as_it_stands: bool,
+    from: Option<ListCursor>,
+    allow_stale: bool,
 ) -> Result<(ListedPage, Incarnation), Failure> {
-    let (from, from_ms) = from.map_or((0, 0), |place| (place.offset, place.ms));
+    let (from, from_ms) = from.map_or((0, 0), |cursor| (cursor.offset, cursor.ms));
     let limit = LIST_NEEDLES_PAGE_MAX as u32;
-    let request = v1::ListNeedlesRequest { volume: volume.0, from, limit, from_ms, as_it_stands };
+    let request =
+        v1::ListNeedlesRequest { volume: volume.0, from, limit, from_ms, as_it_stands: allow_stale };
     let reply = server.list_needles(Request::new(request)).await.map_err(|status| to_failure(&status))?;
     let v1::ListNeedlesReply { needles, next, incarnation, next_ms, .. } = reply.into_inner();
     let incarnation = Incarnation::from_wire("list_needles.incarnation", &incarnation)?;
@@ -249,7 +254,7 @@ pub(crate) async fn list(
         })
     };
     let needles = needles.into_iter().map(needle).collect::<Result<_, _>>()?;
-    let next = next.map(|offset| ListPlace { incarnation, offset, ms: next_ms });
+    let next = next.map(|offset| ListCursor { incarnation, offset, ms: next_ms });
     Ok((ListedPage { needles, next }, incarnation))
 }
 
@@ -261,28 +266,28 @@ pub(crate) async fn status(server: &DynVolume) -> Result<VolumeServerStatus, Fai
     Ok(server_status(reply.into_inner())?)
 }
 
-pub(crate) async fn chore(
+pub(crate) async fn job(
     server: &DynVolume,
     volume: VolumeId,
-    chore: Chore,
-    only_look: bool,
-) -> Result<ChoreStatus, Failure> {
-    let kind = match chore {
-        Chore::Verify => v1::ChoreKind::Verify,
-        Chore::Compact => v1::ChoreKind::Compact,
+    job: VolumeJob,
+    status_only: bool,
+) -> Result<VolumeJobStatus, Failure> {
+    let kind = match job {
+        VolumeJob::Verify => v1::ChoreKind::Verify,
+        VolumeJob::Compact => v1::ChoreKind::Compact,
     };
-    let request = v1::ChoreRequest { volume: volume.0, kind: kind.into(), only_look };
+    let request = v1::ChoreRequest { volume: volume.0, kind: kind.into(), only_look: status_only };
     let reply = server.chore(Request::new(request)).await.map_err(|status| to_failure(&status))?.into_inner();
-    Ok(ChoreStatus {
+    Ok(VolumeJobStatus {
         state: match reply.state() {
-            v1::ChoreState::Unspecified => ChoreState::Unknown,
-            v1::ChoreState::Waiting => ChoreState::Waiting,
-            v1::ChoreState::Running => ChoreState::Running,
-            v1::ChoreState::Done => ChoreState::Done,
-            v1::ChoreState::Failed => ChoreState::Failed,
+            v1::ChoreState::Unspecified => VolumeJobState::Unknown,
+            v1::ChoreState::Waiting => VolumeJobState::Waiting,
+            v1::ChoreState::Running => VolumeJobState::Running,
+            v1::ChoreState::Done => VolumeJobState::Done,
+            v1::ChoreState::Failed => VolumeJobState::Failed,
         },
         done_bytes: reply.done_bytes,
-        of_bytes: reply.of_bytes,
+        total_bytes: reply.of_bytes,
         ended_ms: (reply.ended_ms > 0).then_some(reply.ended_ms),
         result: reply.result,
         damaged: reply.damaged,
@@ -291,6 +296,7 @@ pub(crate) async fn chore(
 
 fn server_status(status: v1::VolumeStatusReply) -> Result<VolumeServerStatus, ConvertError> {
     Ok(VolumeServerStatus {
+        background_jobs: status.background_jobs.into_iter().map(Into::into).collect(),
         node: NodeId::from_wire("volume_status.node", &status.node)?,
         volumes: status.volumes.into_iter().map(report).collect::<Result<_, _>>()?,
         free_bytes: status.free_bytes,

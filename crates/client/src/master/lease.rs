@@ -16,7 +16,7 @@ use bytes::Bytes;
 use hay_common::clock::SharedClock;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
-use hay_common::limits::{VOLUME_AVOIDED, VOLUMES_AVOIDED_MAX};
+use hay_common::limits::{VOLUME_AVOID_PERIOD, VOLUMES_AVOIDED_MAX};
 use hay_common::model::{LeasedVolume, SizeClass};
 use hay_common::random::SharedRandom;
 use hay_common::retry::RetryPolicy;
@@ -26,13 +26,15 @@ use tokio::sync::{Notify, watch};
 use super::locations::Locations;
 use super::types::{Writable, WriteLease};
 use crate::grpc::master as grpc;
-use crate::limits::{ADDRESS_AVOIDED, FULL_REPORT_DELAY, LEASE_AGAIN, LEASE_BELIEVED, LEASE_WAIT};
+use crate::limits::{
+    FULL_LEASE_AGE_MAX, FULL_REPORT_DELAY, LEASE_REFRESH_AGE, LEASE_WAIT, SERVER_PENALTY_TIME,
+};
 
 /// Backoff between lease requests while a size class has no usable volume. Retries continue forever.
 const RETRY: RetryPolicy = RetryPolicy {
     attempts_max: u32::MAX,
-    pause_first: Duration::from_millis(50),
-    pause_max: Duration::from_millis(500),
+    initial_delay: Duration::from_millis(50),
+    max_delay: Duration::from_millis(500),
 };
 
 /// The current lease, and the volumes and servers to avoid.
@@ -40,52 +42,52 @@ pub(crate) struct Leases {
     clock: SharedClock,
     current: ArcSwap<Current>,
     /// Round-robin counter for large contents.
-    turn: AtomicUsize,
+    round_robin: AtomicUsize,
     /// Volumes that failed a write, and until when they are skipped. They stay in the lease, because the
     /// masters may not grant another and the failure may be temporary.
     avoided: ArcSwap<Vec<(VolumeId, Duration)>>,
     /// Deprioritised servers, and until when.
-    last: ArcSwap<Vec<(AskedLast, Duration)>>,
+    last: ArcSwap<Vec<(Penalty, Duration)>>,
     /// The masters last reported that demotion will free space.
     is_demoting: AtomicBool,
     /// Wakes the renewal task early.
-    wanted: Notify,
+    renew_now: Notify,
     /// Number of lease requests completed, and the failure of the last one if it failed.
-    answers: watch::Sender<(u64, Option<Failure>)>,
+    replies: watch::Sender<(u64, Option<Failure>)>,
 }
 
 /// A server whose volumes are used only if there is no better choice, and the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum AskedLast {
+pub(super) enum Penalty {
     /// Its disk is full, so none of its volumes accepts appends.
     Full(String),
     /// A write to it failed.
     Server(String),
     /// It may have been unresponsive while others answered. This has the smallest penalty.
-    Silent(String),
+    Unresponsive(String),
 }
 
 const RANK_FULL: u8 = 3;
 /// The rank of an empty list of volumes.
 const RANK_NO_VOLUME: u8 = u8::MAX;
 
-impl AskedLast {
+impl Penalty {
     /// The penalty for `volume`, or 0 if it has no replica on this server. Lower ranks are preferred.
     fn rank(&self, volume: &LeasedVolume) -> u8 {
         let (address, rank) = match self {
             Self::Full(address) => (address, RANK_FULL),
             Self::Server(address) => (address, 2),
-            Self::Silent(address) => (address, 1),
+            Self::Unresponsive(address) => (address, 1),
         };
         if volume.replicas.contains(address) { rank } else { 0 }
     }
 
-    /// Whether a successful append to `found` clears this suspicion.
-    fn is_disproved_by(&self, found: &LeasedVolume) -> bool {
+    /// Whether a successful append to `winner` clears this suspicion.
+    fn is_cleared_by(&self, winner: &LeasedVolume) -> bool {
         match self {
             // Space for one content does not imply space for the next.
             Self::Full(_) => false,
-            Self::Server(address) | Self::Silent(address) => found.replicas.contains(address),
+            Self::Server(address) | Self::Unresponsive(address) => winner.replicas.contains(address),
         }
     }
 }
@@ -122,15 +124,15 @@ struct Current {
 }
 
 impl Current {
-    fn of_lease(lease: WriteLease, since: Duration) -> Self {
+    fn from_lease(lease: WriteLease, since: Duration) -> Self {
         let WriteLease { volumes, fallback, token, .. } = lease;
         Self { main: Volumes::new(volumes, &token), fallback: Volumes::new(fallback, &token), since }
     }
 }
 
-/// See [`AskedLast::rank`].
-fn rank(last: &[(AskedLast, Duration)], volume: &LeasedVolume, now: Duration) -> u8 {
-    last.iter().filter(|(_, until)| now < *until).map(|(what, _)| what.rank(volume)).max().unwrap_or(0)
+/// See [`Penalty::rank`].
+fn rank(last: &[(Penalty, Duration)], volume: &LeasedVolume, now: Duration) -> u8 {
+    last.iter().filter(|(_, until)| now < *until).map(|(penalty, _)| penalty.rank(volume)).max().unwrap_or(0)
 }
 
 impl Leases {
@@ -138,12 +140,12 @@ impl Leases {
         Self {
             clock,
             current: ArcSwap::default(),
-            turn: AtomicUsize::default(),
+            round_robin: AtomicUsize::default(),
             avoided: ArcSwap::default(),
             last: ArcSwap::default(),
             is_demoting: AtomicBool::new(false),
-            wanted: Notify::new(),
-            answers: watch::Sender::new((0, None)),
+            renew_now: Notify::new(),
+            replies: watch::Sender::new((0, None)),
         }
     }
 
@@ -152,7 +154,7 @@ impl Leases {
         if let Some(writable) = self.pick(class) {
             return Ok(writable);
         }
-        let mut answers = self.answers.subscribe();
+        let mut replies = self.replies.subscribe();
         let waited = tokio::time::timeout(LEASE_WAIT, async {
             loop {
                 // No need to notify the renewal task: it keeps retrying while a class has no volume.
@@ -160,28 +162,28 @@ impl Leases {
                     return Ok(writable);
                 }
                 // Full disks are a final answer, since waiting does not free space.
-                if let Some(failure) = &answers.borrow_and_update().1
+                if let Some(failure) = &replies.borrow_and_update().1
                     && failure.code == ErrorCode::StorageFull
                 {
                     return Err(failure.clone());
                 }
                 // The sender lives as long as `self`.
-                let _ = answers.changed().await;
+                let _ = replies.changed().await;
             }
         });
         match waited.await {
-            Ok(answer) => answer,
-            Err(_) => Err(self.answers.borrow().1.clone().unwrap_or_else(|| no_volume(class))),
+            Ok(reply) => reply,
+            Err(_) => Err(self.replies.borrow().1.clone().unwrap_or_else(|| no_volume(class))),
         }
     }
 
     fn pick(&self, class: SizeClass) -> Option<Writable> {
         let current = self.current.load();
         let main = self.usable(&current.main, class);
-        let (main_rank, best_main) = self.those_first(&main);
+        let (main_rank, best_main) = self.best_ranked(&main);
         if main_rank > 0 {
             let fallback = self.usable(&current.fallback, class);
-            let (fallback_rank, best_fallback) = self.those_first(&fallback);
+            let (fallback_rank, best_fallback) = self.best_ranked(&fallback);
             if fallback_rank < main_rank {
                 return self.pick_among(&best_fallback, class);
             }
@@ -190,13 +192,13 @@ impl Leases {
     }
 
     fn pick_among(&self, volumes: &[Writable], class: SizeClass) -> Option<Writable> {
-        let place = match class {
+        let index = match class {
             // Small appends share a sync only within one volume. Using two at a time would halve the batches
             // and double the syncs. The masters spread load by starting each lease with a different volume.
             SizeClass::Small => 0,
-            SizeClass::Large => self.turn.fetch_add(1, Ordering::Relaxed) % volumes.len().max(1),
+            SizeClass::Large => self.round_robin.fetch_add(1, Ordering::Relaxed) % volumes.len().max(1),
         };
-        volumes.get(place).cloned()
+        volumes.get(index).cloned()
     }
 
     /// The volumes of `class` that are not being skipped.
@@ -218,7 +220,7 @@ impl Leases {
     }
 
     /// Returns the best (lowest) rank and the volumes that have it.
-    fn those_first<'a>(&self, volumes: &'a [Writable]) -> (u8, Cow<'a, [Writable]>) {
+    fn best_ranked<'a>(&self, volumes: &'a [Writable]) -> (u8, Cow<'a, [Writable]>) {
         let last = self.last.load();
         if last.is_empty() && !volumes.is_empty() {
             return (0, Cow::Borrowed(volumes));
@@ -229,91 +231,94 @@ impl Leases {
         (best, Cow::Owned(first.cloned().collect()))
     }
 
-    /// Deprioritises a server for `ADDRESS_AVOIDED`.
-    pub(super) fn ask_last(&self, what: AskedLast) {
+    /// Deprioritises a server for `SERVER_PENALTY_TIME`.
+    pub(super) fn penalise(&self, penalty: Penalty) {
         let now = self.clock.monotonic();
-        let until = now + ADDRESS_AVOIDED;
+        let until = now + SERVER_PENALTY_TIME;
         self.last.rcu(|last| {
-            let others = last.iter().filter(|(known, until)| *until > now && *known != what);
+            let others = last.iter().filter(|(known, until)| *until > now && *known != penalty);
             let others = others.take(VOLUMES_AVOIDED_MAX - 1).cloned();
-            others.chain([(what.clone(), until)]).collect::<Vec<_>>()
+            others.chain([(penalty.clone(), until)]).collect::<Vec<_>>()
         });
     }
 
     /// Deprioritises a server and requests a new lease.
-    pub(crate) fn avoid_server(&self, what: AskedLast) {
-        self.ask_last(what);
-        self.wanted.notify_one();
+    pub(crate) fn avoid_server(&self, penalty: Penalty) {
+        self.penalise(penalty);
+        self.renew_now.notify_one();
     }
 
-    /// See [`super::MasterClient::passed_over`].
-    pub(crate) fn passed_over(&self, silent: &LeasedVolume, found: &LeasedVolume) {
+    /// See [`super::MasterClient::record_hedge_win`].
+    pub(crate) fn record_hedge_win(&self, slow: &LeasedVolume, winner: &LeasedVolume) {
         // Clear the suspicion of the servers that just succeeded. Otherwise, with two of three servers
         // suspected, every volume would have a suspect and none would rank above the unresponsive ones.
         self.last.rcu(|last| {
-            let others = last.iter().filter(|(what, _)| !what.is_disproved_by(found));
+            let others = last.iter().filter(|(penalty, _)| !penalty.is_cleared_by(winner));
             others.cloned().collect::<Vec<_>>()
         });
-        let suspects = silent.replicas.iter().filter(|address| !found.replicas.contains(address));
-        suspects.for_each(|address| self.ask_last(AskedLast::Silent(address.clone())));
+        let suspects = slow.replicas.iter().filter(|address| !winner.replicas.contains(address));
+        suspects.for_each(|address| self.penalise(Penalty::Unresponsive(address.clone())));
     }
 
-    /// See [`super::MasterClient::writable_besides`].
-    pub(crate) fn besides(&self, class: SizeClass, asked: &[Writable], draw: u32) -> Option<Writable> {
+    /// See [`super::MasterClient::hedge_target`].
+    pub(crate) fn hedge_target(
+        &self,
+        class: SizeClass,
+        pending: &[Writable],
+        random_start: u32,
+    ) -> Option<Writable> {
         // Each unresponsive volume has at least one faulty server, so a volume that has all its servers would
         // hang too. Among the others, prefer the one with the fewest suspects.
-        let could_fare_better = |other: &&Writable| {
-            asked.iter().all(|silent| {
+        let is_candidate = |other: &&Writable| {
+            pending.iter().all(|slow| {
                 let has = |address| other.volume.replicas.contains(address);
-                silent.volume.volume != other.volume.volume && !silent.volume.replicas.iter().all(has)
+                slow.volume.volume != other.volume.volume && !slow.volume.replicas.iter().all(has)
             })
         };
         let suspects = |other: &Writable| {
-            let silent = asked.iter().flat_map(|silent| &silent.volume.replicas);
-            silent.filter(|address| other.volume.replicas.contains(address)).count()
+            let slow = pending.iter().flat_map(|slow| &slow.volume.replicas);
+            slow.filter(|address| other.volume.replicas.contains(address)).count()
         };
         let (current, last, now) = (self.current.load(), self.last.load(), self.clock.monotonic());
         let mut volumes = self.usable(&current.main, class);
         // A slow append is no reason to leave its tier, so only one that already has may use the fallback.
-        let is_asked = |other: &Writable| asked.iter().any(|w| w.volume.volume == other.volume.volume);
-        if current.fallback.of(class).iter().any(is_asked) {
+        let is_pending = |other: &Writable| pending.iter().any(|w| w.volume.volume == other.volume.volume);
+        if current.fallback.of(class).iter().any(is_pending) {
             volumes.to_mut().extend_from_slice(&self.usable(&current.fallback, class));
         }
         // The random start spreads writers over equally ranked volumes, so that some of them find a working
         // one.
-        let from = draw as usize % volumes.len().max(1);
-        let drawn = volumes.iter().cycle().skip(from).take(volumes.len());
-        let other = drawn
-            .filter(could_fare_better)
-            .min_by_key(|w| (rank(&last, &w.volume, now), suspects(w)))
-            .cloned();
+        let from = random_start as usize % volumes.len().max(1);
+        let rotated = volumes.iter().cycle().skip(from).take(volumes.len());
+        let other =
+            rotated.filter(is_candidate).min_by_key(|w| (rank(&last, &w.volume, now), suspects(w))).cloned();
         // The lease may predate new volumes or servers.
-        if other.is_none() && now.saturating_sub(current.since) >= LEASE_AGAIN {
-            self.wanted.notify_one();
+        if other.is_none() && now.saturating_sub(current.since) >= LEASE_REFRESH_AGE {
+            self.renew_now.notify_one();
         }
         other
     }
 
     /// Returns false if every leased volume of `class` has a full server. The lease may predate new volumes
     /// or servers, so an old one is renewed first.
-    pub(crate) async fn may_have_room(&self, class: SizeClass) -> bool {
-        if self.has_room(class) {
+    pub(crate) async fn may_have_space(&self, class: SizeClass) -> bool {
+        if self.has_space(class) {
             return true;
         }
         let since = self.current.load().since;
-        if self.clock.monotonic().saturating_sub(since) < LEASE_BELIEVED {
+        if self.clock.monotonic().saturating_sub(since) < FULL_LEASE_AGE_MAX {
             return false;
         }
-        let mut answers = self.answers.subscribe();
-        self.wanted.notify_one();
+        let mut replies = self.replies.subscribe();
+        self.renew_now.notify_one();
         // If no master answers, use the current lease.
-        let _ = tokio::time::timeout(LEASE_AGAIN, answers.changed()).await;
-        self.has_room(class)
+        let _ = tokio::time::timeout(LEASE_REFRESH_AGE, replies.changed()).await;
+        self.has_space(class)
     }
 
     /// Whether the lease has a volume of `class` with no server known to be full. Skipped volumes count,
     /// because they may recover before space is freed.
-    fn has_room(&self, class: SizeClass) -> bool {
+    fn has_space(&self, class: SizeClass) -> bool {
         let (current, last, now) = (self.current.load(), self.last.load(), self.clock.monotonic());
         let mut volumes = current.main.of(class).iter().chain(current.fallback.of(class));
         volumes.any(|w| rank(&last, &w.volume, now) < RANK_FULL)
@@ -325,7 +330,7 @@ impl Leases {
 
     /// Requests a new lease without waiting for it.
     pub(crate) fn request(&self) {
-        self.wanted.notify_one();
+        self.renew_now.notify_one();
     }
 
     /// Clears the full marks of the servers that `lease` prefers, because demotion frees space long before a
@@ -336,19 +341,19 @@ impl Leases {
             return false;
         }
         let is_preferred =
-            |what: &AskedLast| lease.volumes.iter().any(|volume| what.rank(volume) == RANK_FULL);
-        let is_reported = |until: Duration| until + FULL_REPORT_DELAY <= requested + ADDRESS_AVOIDED;
+            |penalty: &Penalty| lease.volumes.iter().any(|volume| penalty.rank(volume) == RANK_FULL);
+        let is_reported = |until: Duration| until + FULL_REPORT_DELAY <= requested + SERVER_PENALTY_TIME;
         self.last.rcu(|last| {
-            let kept = last.iter().filter(|(what, until)| !(is_preferred(what) && is_reported(*until)));
+            let kept = last.iter().filter(|(penalty, until)| !(is_preferred(penalty) && is_reported(*until)));
             kept.cloned().collect::<Vec<_>>()
         });
-        self.last.load().iter().any(|(what, _)| is_preferred(what))
+        self.last.load().iter().any(|(penalty, _)| is_preferred(penalty))
     }
 
-    /// Skips `volume` for `VOLUME_AVOIDED` and requests a new lease.
+    /// Skips `volume` for `VOLUME_AVOID_PERIOD` and requests a new lease.
     pub(crate) fn avoid(&self, volume: VolumeId) {
         let now = self.clock.monotonic();
-        let until = now + VOLUME_AVOIDED;
+        let until = now + VOLUME_AVOID_PERIOD;
         self.avoided.rcu(|avoided| {
             let others = avoided.iter().filter(|(known, until)| now < *until && *known != volume);
             let others: Vec<_> = others.copied().collect();
@@ -356,13 +361,13 @@ impl Leases {
             let skipped = (others.len() + 1).saturating_sub(VOLUMES_AVOIDED_MAX);
             others.into_iter().skip(skipped).chain([(volume, until)]).collect::<Vec<_>>()
         });
-        self.wanted.notify_one();
+        self.renew_now.notify_one();
     }
 
     fn avoided(&self) -> Vec<VolumeId> {
         let now = self.clock.monotonic();
-        let is_over = |avoided: &[(VolumeId, Duration)]| avoided.iter().any(|(_, until)| now >= *until);
-        if is_over(&self.avoided.load()) {
+        let has_expired = |avoided: &[(VolumeId, Duration)]| avoided.iter().any(|(_, until)| now >= *until);
+        if has_expired(&self.avoided.load()) {
             // Prune expired entries, so that writers need not read the clock once the list is empty.
             self.avoided
                 .rcu(|avoided| avoided.iter().filter(|(_, until)| now < *until).copied().collect::<Vec<_>>());
@@ -376,13 +381,19 @@ impl Leases {
         if self.covers_both_classes(&[&current.main, &current.fallback]) {
             return Ok(());
         }
-        let last = self.answers.borrow().1.as_ref().map(|failure| failure.message.clone());
-        Err(last.unwrap_or_else(|| "no write lease for both classes of volumes yet".to_owned()))
+        let last = self.replies.borrow().1.as_ref().map(|failure| failure.message.clone());
+        Err(last
+            .unwrap_or_else(|| "waiting for a write lease that has volumes of both size classes".to_owned()))
     }
 
     /// Renews the lease forever: at half its lifetime, immediately on request, and with backoff after a
     /// failure.
-    pub(crate) async fn keep(&self, master: DynMaster, locations: Arc<Locations>, random: SharedRandom) {
+    pub(crate) async fn run_renewal(
+        &self,
+        master: DynMaster,
+        locations: Arc<Locations>,
+        random: SharedRandom,
+    ) {
         let mut attempt = 0;
         loop {
             let pause = match self.renew(&master, &locations).await {
@@ -392,7 +403,7 @@ impl Leases {
                 }
                 None => {
                     attempt += 1;
-                    RETRY.pause(attempt, random.as_ref()).unwrap_or(RETRY.pause_max)
+                    RETRY.pause(attempt, random.as_ref()).unwrap_or(RETRY.max_delay)
                 }
             };
             if attempt > 0 {
@@ -400,7 +411,7 @@ impl Leases {
                 // not help.
                 tokio::time::sleep(pause).await;
             } else {
-                let _ = tokio::time::timeout(pause, self.wanted.notified()).await;
+                let _ = tokio::time::timeout(pause, self.renew_now.notified()).await;
             }
         }
     }
@@ -409,8 +420,8 @@ impl Leases {
     async fn renew(&self, master: &DynMaster, locations: &Locations) -> Option<Duration> {
         let avoided = self.avoided();
         let requested = self.clock.monotonic();
-        let answer = grpc::lease_write(master, avoided).await;
-        let (failure, pause) = match answer {
+        let reply = grpc::lease_write(master, avoided).await;
+        let (failure, pause) = match reply {
             Ok(lease) => {
                 let mut pause = Duration::from_millis(lease.ttl_ms / 2);
                 if self.clear_full_marks(&lease, requested) {
@@ -418,7 +429,7 @@ impl Leases {
                 }
                 lease.volumes.iter().chain(&lease.fallback).for_each(|volume| locations.learn_leased(volume));
                 self.is_demoting.store(lease.demoting, Ordering::Relaxed);
-                let current = Arc::new(Current::of_lease(lease, self.clock.monotonic()));
+                let current = Arc::new(Current::from_lease(lease, self.clock.monotonic()));
                 self.current.store(current.clone());
                 // Volumes that failed during the call are still skipped, so the new lease may not be usable.
                 // The fallback does not count, so that writes return to the main tier soon.
@@ -429,11 +440,15 @@ impl Leases {
                 if failure.code == ErrorCode::StorageFull {
                     self.is_demoting.store(false, Ordering::Relaxed);
                 }
-                tracing::warn!(code = failure.code.as_str(), message = failure.message, "no new write lease");
+                tracing::warn!(
+                    code = failure.code.as_str(),
+                    message = failure.message,
+                    "write lease renewal failed"
+                );
                 (Some(failure), None)
             }
         };
-        self.answers.send_modify(|(count, last)| {
+        self.replies.send_modify(|(count, last)| {
             *count += 1;
             *last = failure;
         });
@@ -442,8 +457,9 @@ impl Leases {
 }
 
 fn no_volume(class: SizeClass) -> Failure {
+    let size = if class == SizeClass::Small { "small" } else { "large" };
     Failure::new(
         ErrorCode::Unavailable,
-        format!("there is no writable volume for {class:?} contents; try again later"),
+        format!("no writable volume for {size} contents; retry later, or check `hay cluster status`"),
     )
 }

@@ -22,29 +22,30 @@ use parking_lot::RwLock;
 use tokio::sync::Mutex;
 
 use super::types::{VolumeInfo, VolumePage};
+use crate::addresses::ReplicaAddresses;
 use crate::grpc::master as grpc;
 use crate::limits::{
-    LOCATE_CONFIRM_AGAIN, LOCATE_PATIENCE, LOCATIONS_CACHED_MAX, LOCATIONS_KEPT, LOCATIONS_PER_FETCH,
+    LOCATE_CONFIRM_BACKOFF, LOCATE_CONFIRM_TIMEOUT, LOCATION_REFRESH_AGE, LOCATIONS_CACHED_MAX,
+    LOCATIONS_PER_FETCH,
 };
-use crate::places::Places;
-use crate::tasks::on_its_own;
+use crate::tasks::run_in_task;
 
 /// Backoff between attempts to watch the volume map.
 const RETRY: RetryPolicy = RetryPolicy {
     attempts_max: u32::MAX,
-    pause_first: Duration::from_millis(50),
-    pause_max: Duration::from_secs(5),
+    initial_delay: Duration::from_millis(50),
+    max_delay: Duration::from_secs(5),
 };
 
 /// The cached location of one volume.
 struct Entry {
-    places: Places,
+    addresses: ReplicaAddresses,
     /// Version of the map that the entry came from.
     version: u64,
     /// Monotonic time at which the entry was received.
     since: Duration,
     /// The entry may be stale.
-    is_doubtful: bool,
+    maybe_stale: bool,
 }
 
 #[derive(Default)]
@@ -56,13 +57,13 @@ struct Cache {
 }
 
 /// The result of a cache lookup.
-enum Known {
-    Good(Places),
+enum Lookup {
+    Fresh(ReplicaAddresses),
     /// Usable, but due for a background refresh.
-    Old(Places),
+    DueForRefresh(ReplicaAddresses),
     /// Possibly stale. Fetch it first if the masters can confirm it.
-    Doubtful(Places),
-    Nothing,
+    MaybeStale(ReplicaAddresses),
+    Missing,
 }
 
 /// The cache of volume locations.
@@ -94,62 +95,66 @@ impl Locations {
         self: &Arc<Self>,
         master: &DynMaster,
         volume: VolumeId,
-    ) -> Result<Places, Failure> {
+    ) -> Result<ReplicaAddresses, Failure> {
         match self.known(volume) {
-            Known::Good(places) => return Ok(places),
-            Known::Old(places) => {
+            Lookup::Fresh(addresses) => return Ok(addresses),
+            Lookup::DueForRefresh(addresses) => {
                 self.refresh(master, volume);
-                return Ok(places);
+                return Ok(addresses);
             }
-            Known::Doubtful(places) if !self.may_confirm() => return Ok(places),
-            Known::Doubtful(_) | Known::Nothing => {}
+            Lookup::MaybeStale(addresses) if !self.may_confirm() => return Ok(addresses),
+            Lookup::MaybeStale(_) | Lookup::Missing => {}
         }
         // Fetch in a separate task, so that the lock's holder makes progress even if its reader stalls or is
         // dropped.
-        let (own, master, asked) = (self.clone(), master.clone(), self.clock.monotonic());
-        let found = on_its_own(async move { own.fetch_once(&master, volume, asked).await }).await?;
-        found.filter(|places| !places.is_empty()).ok_or_else(|| {
+        let (this, master, requested_at) = (self.clone(), master.clone(), self.clock.monotonic());
+        let found = run_in_task(async move { this.fetch_once(&master, volume, requested_at).await }).await?;
+        found.filter(|addresses| !addresses.is_empty()).ok_or_else(|| {
             Failure::new(
                 ErrorCode::VolumeNotFound,
-                format!("the masters know no server that holds volume {volume}"),
+                format!("volume {volume} has no known replica; check `hay cluster status`"),
             )
         })
     }
 
-    /// Fetches `volume`, unless another caller has done so since the time `asked`. Falls back to the cached
+    /// Fetches `volume`, unless another caller has done so since the time `requested_at`. Falls back to the cached
     /// entry if the fetch fails.
     async fn fetch_once(
         &self,
         master: &DynMaster,
         volume: VolumeId,
-        asked: Duration,
-    ) -> Result<Option<Places>, Failure> {
+        requested_at: Duration,
+    ) -> Result<Option<ReplicaAddresses>, Failure> {
         let mut fetching = self.fetching.lock().await;
-        if let Known::Good(places) | Known::Old(places) = self.known(volume) {
-            return Ok(Some(places));
+        if let Lookup::Fresh(addresses) | Lookup::DueForRefresh(addresses) = self.known(volume) {
+            return Ok(Some(addresses));
         }
         let fetched = match &*fetching {
-            Some((when, failure)) if *when > asked => Err(failure.clone()),
+            Some((when, failure)) if *when > requested_at => Err(failure.clone()),
             _ => self.fetch(master, volume).await,
         };
         *fetching = fetched.as_ref().err().map(|failure| (self.clock.monotonic(), failure.clone()));
         drop(fetching);
         match self.known(volume) {
-            Known::Good(places) | Known::Old(places) | Known::Doubtful(places) => Ok(Some(places)),
-            Known::Nothing => fetched,
+            Lookup::Fresh(addresses) | Lookup::DueForRefresh(addresses) | Lookup::MaybeStale(addresses) => {
+                Ok(Some(addresses))
+            }
+            Lookup::Missing => fetched,
         }
     }
 
-    fn known(&self, volume: VolumeId) -> Known {
+    fn known(&self, volume: VolumeId) -> Lookup {
         let cache = self.cache.read();
-        let Some(entry) = cache.entries.get(&volume) else { return Known::Nothing };
-        let places = entry.places.clone();
-        if entry.is_doubtful {
-            Known::Doubtful(places)
-        } else if self.clock.monotonic().saturating_sub(entry.since) > LOCATIONS_KEPT && self.may_confirm() {
-            Known::Old(places)
+        let Some(entry) = cache.entries.get(&volume) else { return Lookup::Missing };
+        let addresses = entry.addresses.clone();
+        if entry.maybe_stale {
+            Lookup::MaybeStale(addresses)
+        } else if self.clock.monotonic().saturating_sub(entry.since) > LOCATION_REFRESH_AGE
+            && self.may_confirm()
+        {
+            Lookup::DueForRefresh(addresses)
         } else {
-            Known::Good(places)
+            Lookup::Fresh(addresses)
         }
     }
 
@@ -159,54 +164,59 @@ impl Locations {
 
     /// Fetches the locations of `volume` and the volumes after it. Uses a confirmed map if one arrives in
     /// time, and otherwise any master's local map. Returns `None` for an unknown volume.
-    async fn fetch(&self, master: &DynMaster, volume: VolumeId) -> Result<Option<Places>, Failure> {
+    async fn fetch(&self, master: &DynMaster, volume: VolumeId) -> Result<Option<ReplicaAddresses>, Failure> {
         if self.may_confirm() {
             match self.confirmed(master, volume).await {
                 Ok(found) => return Ok(found),
                 Err(failure) => {
-                    tracing::debug!(message = failure.message, "no confirmed place of a volume");
+                    tracing::debug!(message = failure.message, "volume location not confirmed by a quorum");
                 }
             }
         }
-        self.ask(master, volume, true).await
+        self.fetch_page(master, volume, true).await
     }
 
-    async fn confirmed(&self, master: &DynMaster, volume: VolumeId) -> Result<Option<Places>, Failure> {
-        let asked = tokio::time::timeout(LOCATE_PATIENCE, self.ask(master, volume, false)).await;
-        let answer = asked.unwrap_or_else(|_| {
-            let text = "the masters could not confirm in time where a volume is";
-            Err(Failure::new(ErrorCode::Unavailable, text))
-        });
-        if answer.is_err() {
-            let mut from = self.confirms_from.lock();
-            *from = (*from).max(self.clock.monotonic() + LOCATE_CONFIRM_AGAIN);
-        }
-        answer
-    }
-
-    async fn ask(
+    async fn confirmed(
         &self,
         master: &DynMaster,
         volume: VolumeId,
-        as_it_stands: bool,
-    ) -> Result<Option<Places>, Failure> {
+    ) -> Result<Option<ReplicaAddresses>, Failure> {
+        let requested_at =
+            tokio::time::timeout(LOCATE_CONFIRM_TIMEOUT, self.fetch_page(master, volume, false)).await;
+        let result = requested_at.unwrap_or_else(|_| {
+            let text = "timed out waiting for the masters to confirm a volume's location";
+            Err(Failure::new(ErrorCode::Unavailable, text))
+        });
+        if result.is_err() {
+            let mut from = self.confirms_from.lock();
+            *from = (*from).max(self.clock.monotonic() + LOCATE_CONFIRM_BACKOFF);
+        }
+        result
+    }
+
+    async fn fetch_page(
+        &self,
+        master: &DynMaster,
+        volume: VolumeId,
+        allow_stale: bool,
+    ) -> Result<Option<ReplicaAddresses>, Failure> {
         let changes = self.cache.read().changes;
         // Prefetch the following volumes, since volumes that were written together are read together.
         let before = VolumeId(volume.0.saturating_sub(1));
-        let page = grpc::volume_map_page(master, before, LOCATIONS_PER_FETCH, as_it_stands).await?;
-        let found = page.volumes.iter().find(|info| info.id == volume).map(VolumeInfo::places);
+        let page = grpc::volume_map_page(master, before, LOCATIONS_PER_FETCH, allow_stale).await?;
+        let found = page.volumes.iter().find(|info| info.id == volume).map(VolumeInfo::addresses);
         let since = self.clock.monotonic();
         let mut cache = self.cache.write();
         // A possibly stale reply does not replace newer entries, and is marked to be fetched again.
-        let is_newest = !as_it_stands && cache.changes == changes;
+        let is_newest = !allow_stale && cache.changes == changes;
         if is_newest && found.is_none() {
             cache.entries.remove(&volume);
         }
         for info in page.volumes {
             let known = cache.entries.get(&info.id);
             if is_newest || known.is_none_or(|known| known.version <= page.version) {
-                let (places, is_doubtful) = (info.places(), !is_newest);
-                cache.insert(info.id, Entry { places, version: page.version, since, is_doubtful });
+                let (addresses, maybe_stale) = (info.addresses(), !is_newest);
+                cache.insert(info.id, Entry { addresses, version: page.version, since, maybe_stale });
             }
         }
         Ok(found)
@@ -217,12 +227,12 @@ impl Locations {
         if self.is_refreshing.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (own, master) = (self.clone(), master.clone());
+        let (this, master) = (self.clone(), master.clone());
         tokio::spawn(async move {
-            if let Err(failure) = own.confirmed(&master, volume).await {
-                tracing::debug!(message = failure.message, "an old place of a volume has to do");
+            if let Err(failure) = this.confirmed(&master, volume).await {
+                tracing::debug!(message = failure.message, "volume location refresh failed");
             }
-            own.is_refreshing.store(false, Ordering::Release);
+            this.is_refreshing.store(false, Ordering::Release);
         });
     }
 
@@ -233,20 +243,20 @@ impl Locations {
         // A lease has no map version. Its addresses are current, because members change only when the volume
         // is no longer leased.
         let version = cache.entries.get(&leased.volume).map_or(0, |known| known.version);
-        let places = Places::from(&leased.replicas);
-        cache.insert(leased.volume, Entry { places, version, since, is_doubtful: false });
+        let addresses = ReplicaAddresses::from(&leased.replicas);
+        cache.insert(leased.volume, Entry { addresses, version, since, maybe_stale: false });
     }
 
     /// Marks `volume` to be fetched again on next use. The entry stays until something newer is known.
     pub(crate) fn forget(&self, volume: VolumeId) {
         if let Some(known) = self.cache.write().entries.get_mut(&volume) {
-            known.is_doubtful = true;
+            known.maybe_stale = true;
         }
     }
 
-    fn doubt_all(&self) {
+    fn mark_all_stale(&self) {
         let mut cache = self.cache.write();
-        cache.entries.values_mut().for_each(|known| known.is_doubtful = true);
+        cache.entries.values_mut().for_each(|known| known.maybe_stale = true);
         cache.changes += 1;
     }
 
@@ -257,8 +267,8 @@ impl Locations {
         cache.changes += 1;
         for info in page.volumes {
             if cache.entries.contains_key(&info.id) {
-                let places = info.places();
-                cache.insert(info.id, Entry { places, version: page.version, since, is_doubtful: false });
+                let addresses = info.addresses();
+                cache.insert(info.id, Entry { addresses, version: page.version, since, maybe_stale: false });
             }
         }
     }
@@ -272,7 +282,7 @@ impl Locations {
             match grpc::watch(&master, version).await {
                 Ok(mut changes) => {
                     attempt = 0;
-                    self.doubt_all();
+                    self.mark_all_stale();
                     *self.confirms_from.lock() = Duration::ZERO;
                     while let Some(change) = changes.next().await {
                         match change {
@@ -281,10 +291,7 @@ impl Locations {
                                 self.change(page);
                             }
                             Err(failure) => {
-                                tracing::debug!(
-                                    message = failure.message,
-                                    "the volume map's changes broke off"
-                                );
+                                tracing::debug!(message = failure.message, "volume map watch interrupted");
                                 break;
                             }
                         }
@@ -292,17 +299,17 @@ impl Locations {
                     // The master that sent the changes is down or no longer leads.
                     *self.confirms_from.lock() = Duration::MAX;
                 }
-                Err(failure) => tracing::debug!(message = failure.message, "the volume map can't be watched"),
+                Err(failure) => tracing::debug!(message = failure.message, "volume map watch failed"),
             }
             attempt += 1;
-            tokio::time::sleep(RETRY.pause(attempt, random.as_ref()).unwrap_or(RETRY.pause_max)).await;
+            tokio::time::sleep(RETRY.pause(attempt, random.as_ref()).unwrap_or(RETRY.max_delay)).await;
         }
     }
 
     #[cfg(test)]
     pub(crate) fn is_at(&self, volume: VolumeId, address: &str) -> bool {
         let cache = self.cache.read();
-        let first = cache.entries.get(&volume).and_then(|known| known.places.all().first());
+        let first = cache.entries.get(&volume).and_then(|known| known.addresses.all().first());
         first.is_some_and(|first| first == address)
     }
 }
@@ -312,7 +319,7 @@ impl Cache {
         if self.entries.len() >= LOCATIONS_CACHED_MAX && !self.entries.contains_key(&volume) {
             self.entries.clear();
         }
-        if entry.places.is_empty() {
+        if entry.addresses.is_empty() {
             self.entries.remove(&volume);
         } else {
             self.entries.insert(volume, entry);

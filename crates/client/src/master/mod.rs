@@ -15,10 +15,10 @@ use hay_common::random::SharedRandom;
 use hay_proto::rpc::DynMaster;
 use tokio::task::JoinSet;
 
+use crate::addresses::ReplicaAddresses;
 use crate::grpc::master as grpc;
 use crate::members::{MembersChange, MembersChanged};
-use crate::places::Places;
-use lease::{AskedLast, Leases};
+use lease::{Leases, Penalty};
 use locations::Locations;
 
 pub use types::*;
@@ -42,11 +42,13 @@ impl MasterClient {
         let leases = Arc::new(Leases::new(clock.clone()));
         let locations = Arc::new(Locations::new(clock));
         let mut tasks = JoinSet::new();
-        let (keeping, places) = (leases.clone(), locations.clone());
-        let (to_lease, lease_random) = (master.clone(), random.clone());
-        tasks.spawn(async move { keeping.keep(to_lease, places, lease_random).await });
-        let (following, to_watch) = (locations.clone(), master.clone());
-        tasks.spawn(async move { following.follow(to_watch, random).await });
+        let (renewal_leases, renewal_locations) = (leases.clone(), locations.clone());
+        let (renewal_master, lease_random) = (master.clone(), random.clone());
+        tasks.spawn(async move {
+            renewal_leases.run_renewal(renewal_master, renewal_locations, lease_random).await
+        });
+        let (watch_locations, watch_master) = (locations.clone(), master.clone());
+        tasks.spawn(async move { watch_locations.follow(watch_master, random).await });
         Self(Arc::new(Inner { master, leases, locations, tasks: tokio::sync::Mutex::new(tasks) }))
     }
 
@@ -56,17 +58,22 @@ impl MasterClient {
         self.0.leases.writable(class).await
     }
 
-    /// Picks a volume for hedging an append that the volumes in `asked` have not answered. It shares as few
-    /// servers with them as possible, and the random `draw` breaks ties. Returns `None` if the lease has no
+    /// Picks a volume for hedging an append that the volumes in `pending` have not answered. It shares as few
+    /// servers with them as possible, and the random `random_start` breaks ties. Returns `None` if the lease has no
     /// better candidate, and then requests a newer lease. Never waits.
-    pub fn writable_besides(&self, class: SizeClass, asked: &[Writable], draw: u32) -> Option<Writable> {
-        self.0.leases.besides(class, asked, draw)
+    pub fn hedge_target(
+        &self,
+        class: SizeClass,
+        pending: &[Writable],
+        random_start: u32,
+    ) -> Option<Writable> {
+        self.0.leases.hedge_target(class, pending, random_start)
     }
 
-    /// Records that a hedge on `found` succeeded while `silent` had not answered. Servers that only `silent`
-    /// has are deprioritised for a while, and the servers of `found` are cleared.
-    pub fn passed_over(&self, silent: &LeasedVolume, found: &LeasedVolume) {
-        self.0.leases.passed_over(silent, found);
+    /// Records that a hedge on `winner` succeeded while `slow` had not answered. Servers that only `slow`
+    /// has are deprioritised for a while, and the servers of `winner` are cleared.
+    pub fn record_hedge_win(&self, slow: &LeasedVolume, winner: &LeasedVolume) {
+        self.0.leases.record_hedge_win(slow, winner);
     }
 
     /// Records a failed append to `volume`. It is skipped for a while, and a new lease is requested.
@@ -76,18 +83,18 @@ impl MasterClient {
 
     /// Records a failed write to the server at `address`. Volumes without it are preferred for a while.
     pub fn avoid_server(&self, address: &str) {
-        self.0.leases.avoid_server(AskedLast::Server(address.to_owned()));
+        self.0.leases.avoid_server(Penalty::Server(address.to_owned()));
     }
 
     /// Records that the server at `address` has a full disk. Volumes without it are preferred for a while,
     /// even those on servers that failed a write.
     pub fn avoid_full_server(&self, address: &str) {
-        self.0.leases.avoid_server(AskedLast::Full(address.to_owned()));
+        self.0.leases.avoid_server(Penalty::Full(address.to_owned()));
     }
 
     /// Returns false if every leased volume of `class` has a replica on a full server.
-    pub async fn may_have_room(&self, class: SizeClass) -> bool {
-        self.0.leases.may_have_room(class).await
+    pub async fn may_have_space(&self, class: SizeClass) -> bool {
+        self.0.leases.may_have_space(class).await
     }
 
     /// Whether the masters last reported that demotion will free space.
@@ -106,7 +113,7 @@ impl MasterClient {
     }
 
     /// Cancels a volume's running repair. With `dry_run`, only reports the effect.
-    pub async fn give_up_repair(&self, id: VolumeId, dry_run: bool) -> Result<RepairPlan, Failure> {
+    pub async fn cancel_repair(&self, id: VolumeId, dry_run: bool) -> Result<RepairPlan, Failure> {
         grpc::repair_volume(&self.0.master, id, (dry_run, true), String::new()).await
     }
 
@@ -158,7 +165,7 @@ impl MasterClient {
 
     /// Returns the servers from which `volume` can be read. Without a master quorum the result may be stale,
     /// which is harmless because needles are immutable.
-    pub async fn locate(&self, volume: VolumeId) -> Result<Places, Failure> {
+    pub async fn locate(&self, volume: VolumeId) -> Result<ReplicaAddresses, Failure> {
         self.0.locations.locate(&self.0.master, volume).await
     }
 
@@ -179,15 +186,15 @@ impl MasterClient {
     }
 
     /// Lists up to `limit` under-replicated sealed volumes with ids above `after`.
-    pub async fn volumes_lacking(&self, after: VolumeId, limit: u32) -> Result<VolumePage, Failure> {
-        grpc::lacking(&self.0.master, after, limit).await
+    pub async fn under_replicated_volumes(&self, after: VolumeId, limit: u32) -> Result<VolumePage, Failure> {
+        grpc::under_replicated(&self.0.master, after, limit).await
     }
 
     /// Returns one volume's record from the map.
     pub async fn volume(&self, id: VolumeId) -> Result<VolumeInfo, Failure> {
         let page = grpc::volume_map(&self.0.master, vec![id], VolumeId(0), 1).await?;
         page.volumes.into_iter().find(|info| info.id == id).ok_or_else(|| {
-            Failure::new(ErrorCode::VolumeNotFound, format!("the masters know no volume {id}"))
+            Failure::new(ErrorCode::VolumeNotFound, format!("volume {id} is not in the volume map"))
         })
     }
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use hay_common::ids::{ClusterId, Epoch, NodeId, VolumeId};
 use hay_common::model::{LeasedVolume, SizeClass, VolumeState};
 
+use crate::addresses::ReplicaAddresses;
 use crate::members::GroupMember;
-use crate::places::Places;
 
 /// A volume to append to, and the token that authorises appends.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,12 +78,12 @@ pub struct VolumeInfo {
 
 impl VolumeInfo {
     /// Returns the addresses of the readable replicas, live servers first.
-    pub fn places(&self) -> Places {
-        let whole = self.members.iter().filter(|member| !member.filling);
-        let (living, dead): (Vec<_>, Vec<_>) = whole.partition(|member| member.alive);
+    pub fn addresses(&self) -> ReplicaAddresses {
+        let readable = self.members.iter().filter(|member| !member.filling);
+        let (live, dead): (Vec<_>, Vec<_>) = readable.partition(|member| member.alive);
         let addresses =
             |members: Vec<&VolumeMember>| members.into_iter().map(|member| member.address.clone()).collect();
-        Places::new(addresses(living), addresses(dead))
+        ReplicaAddresses::new(addresses(live), addresses(dead))
     }
 }
 
@@ -110,7 +110,7 @@ pub struct RepairCancelled {
     /// Human-readable reason.
     pub reason: String,
     /// The target remains a member of the volume.
-    pub stays: bool,
+    pub remains_member: bool,
 }
 
 /// The steps of a volume's repair.
@@ -120,13 +120,11 @@ pub struct RepairPlan {
     pub steps: Vec<RepairStep>,
     /// Steps that are cancelled first.
     pub cancelled: Vec<RepairCancelled>,
-    /// Current number of complete replicas.
-    pub whole: u32,
-    /// Desired number of replicas.
-    pub wanted: u32,
+    pub complete_replicas: u32,
+    pub desired_replicas: u32,
     /// Every available replica may be missing needles. They copy from each other, but needles that all of
     /// them lost cannot be detected.
-    pub unsure: bool,
+    pub may_be_incomplete: bool,
 }
 
 /// The result of adopting volumes that servers hold but the masters did not know.
@@ -135,23 +133,23 @@ pub struct AdoptedVolumes {
     /// Number of volumes added to the map.
     pub volumes: u32,
     /// The first few of their ids.
-    pub first: Vec<VolumeId>,
+    pub first_adopted: Vec<VolumeId>,
     /// Total number of needles in them.
     pub needles: u64,
     /// Their total size, counting one replica of each.
     pub size_bytes: u64,
     /// Number of adopted volumes that are under-replicated.
-    pub lacking: u32,
+    pub under_replicated: u32,
     /// Number of skipped volumes.
-    pub left: u32,
+    pub skipped: u32,
     /// The first few skipped volumes, each with the reason.
-    pub left_first: Vec<(VolumeId, String)>,
+    pub first_skipped: Vec<(VolumeId, String)>,
     /// Another call would adopt more volumes.
     pub more: bool,
     /// Number of volume servers that have reported their volumes.
     pub servers: u32,
     /// Addresses of registered servers that are not reporting.
-    pub silent: Vec<String>,
+    pub unresponsive_servers: Vec<String>,
 }
 
 /// A page of the volume map, sorted by id.
@@ -162,7 +160,7 @@ pub struct VolumePage {
     pub more: bool,
     pub version: u64,
     /// The highest volume id ever assigned. 0 if the request named an id that the masters know nothing about.
-    pub last_given: VolumeId,
+    pub last_assigned: VolumeId,
 }
 
 /// One volume server as the masters see it.
@@ -191,6 +189,7 @@ pub struct NodeStatus {
 /// The cluster's status, as one master reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterStatus {
+    pub background_jobs: Vec<hay_common::jobs::BackgroundJob>,
     pub cluster: ClusterId,
     pub masters: Vec<GroupMember>,
     /// The volume servers.
@@ -212,9 +211,9 @@ pub struct ClusterStatus {
     /// Replica count of new volumes.
     pub replicas: u32,
     /// Number of under-replicated or unreadable volumes.
-    pub volumes_lacking: u32,
+    pub volumes_under_replicated: u32,
     /// The first few of their ids.
-    pub lacking: Vec<VolumeId>,
+    pub first_under_replicated: Vec<VolumeId>,
     /// Human-readable warnings for the operator.
     pub warnings: Vec<String>,
     /// Some stored data is unreadable. `warnings` gives the causes.

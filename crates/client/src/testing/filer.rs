@@ -20,9 +20,9 @@ use tonic::{Request, Response, Status};
 
 /// A fault to inject into a commit.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Fate {
+pub(crate) enum Fault {
     /// The command is applied, but its reply is lost.
-    AnswerLost,
+    ReplyLost,
     /// The request is lost.
     Lost,
     /// The command is rejected with this code.
@@ -38,7 +38,7 @@ pub(crate) struct FakeFiler {
     /// The paths of the applied commands, in order.
     pub applied: Mutex<Vec<Bytes>>,
     /// Faults for the next commits, in order.
-    pub fates: Mutex<VecDeque<Fate>>,
+    pub faults: Mutex<VecDeque<Fault>>,
     /// The error that all calls other than commits return.
     pub failure: Mutex<Option<ErrorCode>>,
     pub calls: AtomicUsize,
@@ -53,7 +53,7 @@ impl FakeFiler {
             grants: AtomicUsize::new(0),
             answers: Mutex::default(),
             applied: Mutex::default(),
-            fates: Mutex::default(),
+            faults: Mutex::default(),
             failure: Mutex::default(),
             calls: AtomicUsize::new(0),
             stage_bytes_max: AtomicU32::new(0),
@@ -66,7 +66,7 @@ impl FakeFiler {
 
     fn called(&self) -> Result<(), Status> {
         self.calls.fetch_add(1, Ordering::SeqCst);
-        self.failure.lock().map_or(Ok(()), |code| Err(to_status(Failure::new(code, "as told"))))
+        self.failure.lock().map_or(Ok(()), |code| Err(to_status(Failure::new(code, "injected failure"))))
     }
 
     fn apply(&self, command: Command) -> Outcome {
@@ -104,7 +104,7 @@ impl FakeFiler {
 }
 
 fn failed(code: ErrorCode) -> Outcome {
-    Outcome { failure: Some(Failure::new(code, "as told").into()), ..Outcome::default() }
+    Outcome { failure: Some(Failure::new(code, "injected failure").into()), ..Outcome::default() }
 }
 
 #[tonic::async_trait]
@@ -125,7 +125,7 @@ impl Filer for FakeFiler {
     async fn begin(&self, request: Request<BeginRequest>) -> Result<Response<BeginReply>, Status> {
         self.called()?;
         if !self.sessions.lock().contains(&request.get_ref().session) {
-            return Err(to_status(Failure::new(ErrorCode::SessionExpired, "as told")));
+            return Err(to_status(Failure::new(ErrorCode::SessionExpired, "injected failure")));
         }
         Ok(Response::new(BeginReply { tenant: vec![2; 16].into(), ..Default::default() }))
     }
@@ -135,18 +135,18 @@ impl Filer for FakeFiler {
         request: Request<CommitBatchRequest>,
     ) -> Result<Response<CommitBatchReply>, Status> {
         self.calls.fetch_add(1, Ordering::SeqCst);
-        let lost = || to_status(Failure::new(ErrorCode::Unavailable, "lost on the way"));
-        let fate = self.fates.lock().pop_front();
+        let lost = || to_status(Failure::new(ErrorCode::Unavailable, "request lost"));
+        let fault = self.faults.lock().pop_front();
         let commands = request.into_inner().commands;
-        let outcomes = match fate {
-            Some(Fate::Lost) => return Err(lost()),
-            Some(Fate::Refused(code)) => commands.iter().map(|_| failed(code)).collect(),
-            Some(Fate::AnswerLost) | None => {
+        let outcomes = match fault {
+            Some(Fault::Lost) => return Err(lost()),
+            Some(Fault::Refused(code)) => commands.iter().map(|_| failed(code)).collect(),
+            Some(Fault::ReplyLost) | None => {
                 commands.into_iter().map(|command| self.apply(command)).collect()
             }
         };
-        match fate {
-            Some(Fate::AnswerLost) => Err(lost()),
+        match fault {
+            Some(Fault::ReplyLost) => Err(lost()),
             _ => {
                 let stage_bytes_max = self.stage_bytes_max.load(Ordering::SeqCst);
                 Ok(Response::new(CommitBatchReply { outcomes, stage_bytes_max }))
@@ -211,28 +211,28 @@ impl Filer for FakeFiler {
         &self,
         _: Request<hay_proto::v1::CheckVolumeRequest>,
     ) -> Result<Response<hay_proto::v1::CheckVolumeReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn check_contents(
         &self,
         _: Request<hay_proto::v1::CheckContentsRequest>,
     ) -> Result<Response<hay_proto::v1::CheckContentsReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn backups(
         &self,
         _: Request<hay_proto::v1::BackupsRequest>,
     ) -> Result<Response<hay_proto::v1::BackupsReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn read_backup(
         &self,
         _: Request<hay_proto::v1::ReadBackupRequest>,
     ) -> Result<Response<hay_proto::v1::ReadBackupReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn filer_status(
@@ -271,28 +271,28 @@ impl Filer for FakeFiler {
         &self,
         _: Request<hay_proto::v1::UploadsRequest>,
     ) -> Result<Response<hay_proto::v1::UploadsReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn usage(
         &self,
         _: Request<hay_proto::v1::UsageRequest>,
     ) -> Result<Response<hay_proto::v1::UsageReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn encryption(
         &self,
         _: Request<hay_proto::v1::EncryptionRequest>,
     ) -> Result<Response<hay_proto::v1::EncryptionReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn keep_keys(
         &self,
         _: Request<hay_proto::v1::KeepKeysRequest>,
     ) -> Result<Response<hay_proto::v1::KeepKeysReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn list_keys(&self, _: Request<ListKeysRequest>) -> Result<Response<ListKeysReply>, Status> {
@@ -304,14 +304,14 @@ impl Filer for FakeFiler {
         &self,
         _: Request<hay_proto::v1::ListPeopleRequest>,
     ) -> Result<Response<hay_proto::v1::ListPeopleReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn permissions(
         &self,
         _: Request<hay_proto::v1::PermissionsRequest>,
     ) -> Result<Response<hay_proto::v1::PermissionsReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn change_filers(

@@ -32,7 +32,7 @@ pub(crate) struct FakeMaster {
     /// The leader to name in a failure.
     pub leader: Mutex<Option<String>>,
     /// Simulates a lost quorum: leases and watches fail, and confirmed map requests hang.
-    pub is_alone: AtomicBool,
+    pub has_no_quorum: AtomicBool,
     /// All map requests hang.
     pub hangs: AtomicBool,
     /// The map's version.
@@ -40,7 +40,7 @@ pub(crate) struct FakeMaster {
     /// The epoch of all volumes.
     pub epoch: AtomicU64,
     /// Volumes have only the listed servers, without the extra dead and filling members.
-    pub is_calm: AtomicBool,
+    pub omits_extra_members: AtomicBool,
     changes: Mutex<broadcast::Sender<u32>>,
 }
 
@@ -56,11 +56,11 @@ impl FakeMaster {
             watchers: AtomicUsize::new(0),
             failure: Mutex::default(),
             leader: Mutex::default(),
-            is_alone: AtomicBool::new(false),
+            has_no_quorum: AtomicBool::new(false),
             hangs: AtomicBool::new(false),
             version: AtomicU64::new(1),
             epoch: AtomicU64::new(1),
-            is_calm: AtomicBool::new(false),
+            omits_extra_members: AtomicBool::new(false),
             changes: Mutex::new(broadcast::Sender::new(16)),
         })
     }
@@ -80,13 +80,13 @@ impl FakeMaster {
     }
 
     /// Ends all watches.
-    pub(crate) fn cut_watches(&self) {
+    pub(crate) fn close_watches(&self) {
         *self.changes.lock() = broadcast::Sender::new(16);
     }
 
     fn may(&self) -> Result<(), Status> {
         let Some(code) = *self.failure.lock() else { return Ok(()) };
-        let status = to_status(Failure::new(code, "as told"));
+        let status = to_status(Failure::new(code, "injected failure"));
         Err(match &*self.leader.lock() {
             Some(leader) => with_leader(status, leader),
             None => status,
@@ -95,8 +95,8 @@ impl FakeMaster {
 
     fn leads(&self) -> Result<(), Status> {
         self.may()?;
-        match self.is_alone.load(Ordering::SeqCst) {
-            true => Err(to_status(Failure::new(ErrorCode::NotLeader, "no majority answers"))),
+        match self.has_no_quorum.load(Ordering::SeqCst) {
+            true => Err(to_status(Failure::new(ErrorCode::NotLeader, "no quorum"))),
             false => Ok(()),
         }
     }
@@ -105,13 +105,13 @@ impl FakeMaster {
         let volumes = self.volumes.lock();
         let records = ids.filter_map(|id| volumes.get(&id).map(|address| self.record(id, address)));
         let version = self.version.load(Ordering::SeqCst);
-        VolumeMapReply { volumes: records.collect(), version, more: false, last_given: LAST_GIVEN }
+        VolumeMapReply { volumes: records.collect(), version, more: false, last_given: LAST_ASSIGNED }
     }
 
     fn record(&self, id: u32, addresses: &str) -> VolumeRecord {
         let mut record = record(id, addresses);
         record.epoch = self.epoch.load(Ordering::SeqCst);
-        if self.is_calm.load(Ordering::SeqCst) {
+        if self.omits_extra_members.load(Ordering::SeqCst) {
             let member = record.members.pop().unwrap_or_default();
             let named = |address: &str| VolumeMember { address: address.to_owned(), ..member.clone() };
             record.members = addresses.split(',').map(named).collect();
@@ -121,7 +121,7 @@ impl FakeMaster {
 }
 
 /// The highest volume id ever assigned.
-pub(crate) const LAST_GIVEN: u32 = 100;
+pub(crate) const LAST_ASSIGNED: u32 = 100;
 
 fn moved(id: u32) -> String {
     format!("moved-{id}:1")
@@ -192,7 +192,7 @@ impl Master for FakeMaster {
         self.may()?;
         tokio::task::yield_now().await;
         let request = request.into_inner();
-        let waits_for_others = self.is_alone.load(Ordering::SeqCst) && !request.as_it_stands;
+        let waits_for_others = self.has_no_quorum.load(Ordering::SeqCst) && !request.as_it_stands;
         if waits_for_others || self.hangs.load(Ordering::SeqCst) {
             std::future::pending::<()>().await;
         }
@@ -239,69 +239,69 @@ impl Master for FakeMaster {
         &self,
         _: Request<hay_proto::v1::RepairVolumeRequest>,
     ) -> Result<Response<hay_proto::v1::RepairVolumeReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn change_masters(
         &self,
         _: Request<hay_proto::v1::ChangeMembersRequest>,
     ) -> Result<Response<hay_proto::v1::ChangeMembersReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn forget_server(
         &self,
         _: Request<hay_proto::v1::ForgetServerRequest>,
     ) -> Result<Response<hay_proto::v1::ForgetServerReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn adopt_volumes(
         &self,
         _: Request<hay_proto::v1::AdoptVolumesRequest>,
     ) -> Result<Response<hay_proto::v1::AdoptVolumesReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn create_volumes(
         &self,
         _: Request<hay_proto::v1::CreateVolumesRequest>,
     ) -> Result<Response<hay_proto::v1::CreateVolumesReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn seal_volume(
         &self,
         _: Request<hay_proto::v1::SealVolumeRequest>,
     ) -> Result<Response<hay_proto::v1::SealVolumeReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn move_volume(
         &self,
         _: Request<hay_proto::v1::MoveVolumeRequest>,
     ) -> Result<Response<hay_proto::v1::Job>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn list_jobs(
         &self,
         _: Request<hay_proto::v1::ListJobsRequest>,
     ) -> Result<Response<hay_proto::v1::JobList>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn change_job(
         &self,
         _: Request<hay_proto::v1::ChangeJobRequest>,
     ) -> Result<Response<hay_proto::v1::Job>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn tier_status(
         &self,
         _: Request<hay_proto::v1::TierStatusRequest>,
     ) -> Result<Response<hay_proto::v1::TierStatusReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 }

@@ -13,8 +13,8 @@ use hay_common::ids::{ClusterId, NodeId};
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::{Guard, Peer, Role};
 
-pub(crate) use filer::{FakeFiler, Fate};
-pub(crate) use master::{FakeMaster, LAST_GIVEN};
+pub(crate) use filer::{FakeFiler, Fault};
+pub(crate) use master::{FakeMaster, LAST_ASSIGNED};
 pub(crate) use volume::FakeVolume;
 
 pub(crate) fn guard(clock: Arc<ManualClock>) -> Arc<Guard> {
@@ -27,12 +27,12 @@ pub(crate) fn gateway() -> Peer {
 }
 
 /// Polls until `done` returns true. The limit only keeps a failing test from hanging.
-pub(crate) async fn until(what: &str, done: impl Fn() -> bool) {
+pub(crate) async fn until(description: &str, done: impl Fn() -> bool) {
     for _ in 0..2000 {
         if done() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("{what} did not come");
+    panic!("timed out waiting for {description}");
 }

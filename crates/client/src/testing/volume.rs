@@ -65,16 +65,16 @@ impl FakeVolume {
 
     fn store(&self, name: Name, data: Bytes) -> Option<Failure> {
         if let Some(code) = *self.append_failure.lock() {
-            return Some(Failure::new(code, "as told"));
+            return Some(Failure::new(code, "injected failure"));
         }
         let present = self.needles.lock().insert(name, data).is_some();
-        present.then(|| Failure::new(ErrorCode::NeedleExists, "it is there"))
+        present.then(|| Failure::new(ErrorCode::NeedleExists, "needle exists"))
     }
 
     fn find(&self, item: &ReadItem) -> Result<Bytes, Failure> {
         self.weights.lock().push(item.weight);
         if let Some(code) = *self.read_failure.lock() {
-            return Err(Failure::new(code, "as told"));
+            return Err(Failure::new(code, "injected failure"));
         }
         let needles = self.needles.lock();
         let data = needles
@@ -136,7 +136,7 @@ impl Volume for FakeVolume {
         // A real server allows a full message minus its own overhead, but clients must not rely on that.
         let long = request.get_ref().items.iter().any(|item| item.length as usize > RPC_BULK_PART_BYTES);
         if long {
-            return Err(to_status(Failure::new(ErrorCode::TooLarge, "ask by Read")));
+            return Err(to_status(Failure::new(ErrorCode::TooLarge, "use Read for this size")));
         }
         let tier = *self.tier.lock();
         let results = request.get_ref().items.iter().map(|item| match self.find(item) {
@@ -161,7 +161,7 @@ impl Volume for FakeVolume {
             (!part.is_empty()).then_some(Ok(ReadPart { data: part, ..ReadPart::default() }))
         });
         if breaks_after > 0 {
-            let broken = [Err(Status::unavailable("as told"))];
+            let broken = [Err(Status::unavailable("injected failure"))];
             return Ok(Response::new(futures::stream::iter(parts.take(breaks_after).chain(broken)).boxed()));
         }
         Ok(Response::new(futures::stream::iter(parts).boxed()))
@@ -184,21 +184,21 @@ impl Volume for FakeVolume {
         &self,
         _: Request<hay_proto::v1::ReplicateBatchRequest>,
     ) -> Result<Response<hay_proto::v1::ReplicateBatchReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn replicate(
         &self,
         _: Request<Streaming<hay_proto::v1::AppendPart>>,
     ) -> Result<Response<hay_proto::v1::ReplicateReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn list_needles(
         &self,
         _: Request<hay_proto::v1::ListNeedlesRequest>,
     ) -> Result<Response<hay_proto::v1::ListNeedlesReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn delete_batch(
@@ -208,7 +208,8 @@ impl Volume for FakeVolume {
         self.answers().await;
         let DeleteBatchRequest { volume, needles } = request.into_inner();
         let delete = |name: NeedleName| {
-            let failure = self.delete_failure.lock().map(|code| Failure::new(code, "as told").into());
+            let failure =
+                self.delete_failure.lock().map(|code| Failure::new(code, "injected failure").into());
             if failure.is_none() {
                 self.needles.lock().remove(&(volume, name.key, name.cookie));
             }

@@ -12,14 +12,14 @@ use hay_common::ids::VolumeId;
 use hay_common::limits::RPC_BULK_PART_BYTES;
 use hay_common::tiers::Tier;
 
-use super::{Data, NeedleRange, Parts, VolumeClient, silent};
+use super::{Data, NeedleRange, Parts, VolumeClient, timed_out};
+use crate::addresses::ReplicaAddresses;
 use crate::grpc;
-use crate::limits::{READ_HEDGE_AFTER, READ_HEDGE_AVOIDED, READ_REPLICA_TIMEOUT};
-use crate::places::Places;
+use crate::limits::{READ_HEDGE_AFTER, READ_REPLICA_TIMEOUT, SLOW_READ_PENALTY_TIME};
 
 impl VolumeClient {
     /// Runs `call` with a short timeout, unless this is the last replica to try.
-    async fn patiently<T>(
+    async fn with_failover_timeout<T>(
         &self,
         address: &str,
         is_last: bool,
@@ -29,19 +29,23 @@ impl VolumeClient {
             true => call.await,
             false => match tokio::time::timeout(READ_REPLICA_TIMEOUT, call).await {
                 Ok(outcome) => outcome,
-                Err(_) => Err(silent(address)),
+                Err(_) => Err(timed_out(address)),
             },
         };
-        self.noted(address, outcome)
+        self.record_outcome(address, outcome)
     }
 
-    /// Reads a range from the first replica in `places` that serves it. Ranges up to [`RPC_BULK_PART_BYTES`]
+    /// Reads a range from the first replica in `addresses` that serves it. Ranges up to [`RPC_BULK_PART_BYTES`]
     /// are returned in one buffer, and longer ones as a stream.
-    pub async fn read(&self, places: impl Into<Places>, range: NeedleRange) -> Result<Data, Failure> {
+    pub async fn read(
+        &self,
+        addresses: impl Into<ReplicaAddresses>,
+        range: NeedleRange,
+    ) -> Result<Data, Failure> {
         if range.length as usize <= RPC_BULK_PART_BYTES {
-            self.read_whole(places, range).await.map(Data::Whole)
+            self.read_whole(addresses, range).await.map(Data::Whole)
         } else {
-            self.read_parts(places, range).await.map(Data::Parts)
+            self.read_parts(addresses, range).await.map(Data::Parts)
         }
     }
 
@@ -51,27 +55,33 @@ impl VolumeClient {
     /// # Errors
     /// Returns `corrupt` or `not_found` only if every replica reported one of those. Otherwise returns the
     /// error of a replica that could not answer.
-    pub async fn read_whole(&self, places: impl Into<Places>, range: NeedleRange) -> Result<Bytes, Failure> {
+    pub async fn read_whole(
+        &self,
+        addresses: impl Into<ReplicaAddresses>,
+        range: NeedleRange,
+    ) -> Result<Bytes, Failure> {
         if range.length as usize > RPC_BULK_PART_BYTES {
-            let text =
-                format!("{} bytes in one message; at most {RPC_BULK_PART_BYTES} are read so", range.length);
+            let text = format!(
+                "read of {} bytes exceeds the limit of {RPC_BULK_PART_BYTES} bytes per message",
+                range.length
+            );
             return Err(Failure::new(ErrorCode::InvalidArgument, text));
         }
         // On the wire, a length of 0 means the whole needle.
         if range.length == 0 {
             return Ok(Bytes::new());
         }
-        let places = places.into();
-        let order = self.peers.order(&places, range.key);
+        let addresses = addresses.into();
+        let order = self.peers.order(&addresses, range.key);
         let Some((first, others)) = order.split_first() else { return Err(no_replica(range.volume)) };
         let mut call = pin!(self.read_batch(first, range));
         if others.is_empty() {
-            return self.noted(first, call.await);
+            return self.record_outcome(first, call.await);
         }
-        self.hedges.earn(range.length as usize);
+        self.hedges.record_call(range.length as usize);
         match tokio::time::timeout(READ_HEDGE_AFTER, call.as_mut()).await {
             Ok(Ok(data)) => Ok(data),
-            Ok(failed) => self.read_rest(self.noted(first, failed).err(), None, others, range).await,
+            Ok(failed) => self.read_rest(self.record_outcome(first, failed).err(), None, others, range).await,
             Err(_) => self.read_rest(None, Some((first, call.boxed())), others, range).await,
         }
     }
@@ -87,17 +97,17 @@ impl VolumeClient {
     /// As [`VolumeClient::read_whole`].
     pub async fn tier_of(
         &self,
-        places: impl Into<Places>,
+        addresses: impl Into<ReplicaAddresses>,
         range: NeedleRange,
     ) -> Result<Option<Tier>, Failure> {
-        let places = places.into();
-        let mut order = self.peers.order(&places, range.key).into_iter();
+        let addresses = addresses.into();
+        let mut order = self.peers.order(&addresses, range.key).into_iter();
         let mut failure = None;
         while let Some(address) = order.next() {
             let call = async { grpc::volume::locate(&self.peers.volume(address)?, range).await };
-            match self.patiently(address, order.len() == 0, call).await {
+            match self.with_failover_timeout(address, order.len() == 0, call).await {
                 Ok(tier) => return Ok(tier),
-                Err(next) => failure = Some(weightier(failure, next)),
+                Err(next) => failure = Some(more_significant(failure, next)),
             }
         }
         Err(failure.unwrap_or_else(|| no_replica(range.volume)))
@@ -108,24 +118,27 @@ impl VolumeClient {
     async fn read_rest<'a>(
         &'a self,
         mut failure: Option<Failure>,
-        silent: Option<(&'a String, BoxFuture<'a, Result<Bytes, Failure>>)>,
+        slow_call: Option<(&'a String, BoxFuture<'a, Result<Bytes, Failure>>)>,
         others: &'a [&'a String],
         range: NeedleRange,
     ) -> Result<Bytes, Failure> {
         let mut others = others.iter();
-        let mut asked: Vec<&String> = Vec::with_capacity(others.len() + 1);
+        let mut tried: Vec<&String> = Vec::with_capacity(others.len() + 1);
         let mut calls = FuturesUnordered::new();
-        if let Some((address, call)) = silent {
-            asked.push(address);
-            calls.push(self.patiently(address, false, call).map(move |read| (address, read)).boxed());
+        if let Some((address, call)) = slow_call {
+            tried.push(address);
+            calls.push(
+                self.with_failover_timeout(address, false, call).map(move |read| (address, read)).boxed(),
+            );
         }
         let mut replaces = calls.is_empty();
         loop {
-            let may = others.len() > 0 && (replaces || self.hedges.spend(range.length as usize));
+            let should_start = others.len() > 0 && (replaces || self.hedges.spend(range.length as usize));
             replaces = false;
-            if let Some(&address) = may.then(|| others.next()).flatten() {
-                asked.push(address);
-                let call = self.patiently(address, others.len() == 0, self.read_batch(address, range));
+            if let Some(&address) = should_start.then(|| others.next()).flatten() {
+                tried.push(address);
+                let call =
+                    self.with_failover_timeout(address, others.len() == 0, self.read_batch(address, range));
                 calls.push(call.map(move |read| (address, read)).boxed());
             }
             let outcome = match others.len() {
@@ -136,13 +149,13 @@ impl VolumeClient {
                 Ok(Some((address, Ok(data)))) => {
                     // Deprioritise the earlier replicas that have not answered, but only briefly: the delay
                     // may be a one-off.
-                    let before = asked.iter().take_while(|known| **known != address);
-                    before.for_each(|known| self.peers.avoid_for(known, READ_HEDGE_AVOIDED));
+                    let before = tried.iter().take_while(|known| **known != address);
+                    before.for_each(|known| self.peers.avoid_for(known, SLOW_READ_PENALTY_TIME));
                     return Ok(data);
                 }
                 Ok(Some((address, Err(next)))) => {
-                    asked.retain(|known| *known != address);
-                    failure = Some(weightier(failure.take(), next));
+                    tried.retain(|known| *known != address);
+                    failure = Some(more_significant(failure.take(), next));
                     replaces = true;
                 }
                 Ok(None) => return Err(failure.unwrap_or_else(|| no_replica(range.volume))),
@@ -155,21 +168,25 @@ impl VolumeClient {
     /// Streams a range in parts. If a replica fails or stalls, even midway, the next one resumes at the same
     /// offset. Each replica verifies the needle before its first part. The stream fails when all replicas
     /// have failed.
-    pub async fn read_parts(&self, places: impl Into<Places>, range: NeedleRange) -> Result<Parts, Failure> {
+    pub async fn read_parts(
+        &self,
+        addresses: impl Into<ReplicaAddresses>,
+        range: NeedleRange,
+    ) -> Result<Parts, Failure> {
         if range.length == 0 {
             return Ok(Box::pin(futures::stream::empty()));
         }
-        let order = self.peers.order(&places.into(), range.key).into_iter().cloned().collect();
-        let mut reading = Reading { client: self.clone(), order, range, open: None, failure: None };
-        let first = reading.next().await?;
-        let rest = futures::stream::unfold(Some(reading), |reading| async move {
-            let mut reading = reading?;
-            if reading.range.length == 0 {
-                reading.end().await;
+        let order = self.peers.order(&addresses.into(), range.key).into_iter().cloned().collect();
+        let mut read = StreamingRead { client: self.clone(), order, range, open: None, failure: None };
+        let first = read.next().await?;
+        let rest = futures::stream::unfold(Some(read), |read| async move {
+            let mut read = read?;
+            if read.range.length == 0 {
+                read.end().await;
                 return None;
             }
-            match reading.next().await {
-                Ok(part) => Some((Ok(part), Some(reading))),
+            match read.next().await {
+                Ok(part) => Some((Ok(part), Some(read))),
                 Err(failure) => Some((Err(failure), None)),
             }
         });
@@ -178,7 +195,7 @@ impl VolumeClient {
 }
 
 /// A streaming read that resumes on another replica after a failure.
-struct Reading {
+struct StreamingRead {
     client: VolumeClient,
     /// Replicas not yet tried, in order. The current one is in `open`.
     order: VecDeque<String>,
@@ -188,22 +205,22 @@ struct Reading {
     failure: Option<Failure>,
 }
 
-impl Reading {
+impl StreamingRead {
     /// Returns the next part, failing over as needed.
     async fn next(&mut self) -> Result<Bytes, Failure> {
         loop {
             let failure = match self.try_next().await {
                 Ok(part) => {
                     // A part never exceeds the requested range.
-                    let came = u32::try_from(part.len()).unwrap_or(u32::MAX);
-                    self.range.offset = self.range.offset.saturating_add(came);
-                    self.range.length = self.range.length.saturating_sub(came);
+                    let received = u32::try_from(part.len()).unwrap_or(u32::MAX);
+                    self.range.offset = self.range.offset.saturating_add(received);
+                    self.range.length = self.range.length.saturating_sub(received);
                     return Ok(part);
                 }
                 Err(failure) => failure,
             };
             self.open = None;
-            let failure = weightier(self.failure.take(), failure);
+            let failure = more_significant(self.failure.take(), failure);
             if self.order.is_empty() {
                 return Err(failure);
             }
@@ -230,29 +247,32 @@ impl Reading {
                     grpc::volume::read_stream(&self.client.peers.volume(&address)?, range, self.client.weight)
                         .await
                 };
-                let parts = self.client.patiently(&address, self.order.is_empty(), call).await?;
+                let parts = self.client.with_failover_timeout(&address, self.order.is_empty(), call).await?;
                 (address, parts)
             }
         };
-        let call = async { parts.next().await.unwrap_or_else(|| Err(broken_off(range.volume))) };
-        let part = self.client.patiently(&address, self.order.is_empty(), call).await?;
+        let call = async { parts.next().await.unwrap_or_else(|| Err(interrupted(range.volume))) };
+        let part = self.client.with_failover_timeout(&address, self.order.is_empty(), call).await?;
         self.open = Some((address, parts));
         Ok(part)
     }
 }
 
-fn broken_off(volume: VolumeId) -> Failure {
-    Failure::new(ErrorCode::Unavailable, format!("a read of volume {volume} broke off"))
+fn interrupted(volume: VolumeId) -> Failure {
+    Failure::new(ErrorCode::Unavailable, format!("read from volume {volume} was interrupted"))
 }
 
 fn no_replica(volume: VolumeId) -> Failure {
-    Failure::new(ErrorCode::Unavailable, format!("no server that holds volume {volume} is known"))
+    Failure::new(
+        ErrorCode::Unavailable,
+        format!("volume {volume} has no known replica; check `hay cluster status`"),
+    )
 }
 
 /// Picks the failure to report when several replicas have failed. A replica that could not answer may hold an
 /// intact needle, so its error takes precedence. `corrupt` comes next, and `not_found` is reported only if
 /// all agree.
-fn weightier(before: Option<Failure>, next: Failure) -> Failure {
+fn more_significant(before: Option<Failure>, next: Failure) -> Failure {
     let weight = |failure: &Failure| match failure.code {
         ErrorCode::NotFound => 0,
         ErrorCode::Corrupt => 1,

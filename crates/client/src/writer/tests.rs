@@ -6,11 +6,11 @@ use hay_common::clock::ManualClock;
 use hay_common::random::SeededRandom;
 
 use super::*;
-use crate::limits::LEASE_AGAIN;
+use crate::limits::LEASE_REFRESH_AGE;
 use crate::peers::Peers;
 use crate::testing::{FakeMaster, FakeVolume};
 
-struct World {
+struct Fixture {
     writer: Writer,
     master: MasterClient,
     /// The fake master, whose volumes make up the next lease.
@@ -20,11 +20,11 @@ struct World {
     servers: [Arc<FakeVolume>; 3],
 }
 
-fn world(volumes: &[(u32, &str)]) -> World {
-    world_of(volumes, 5)
+fn fixture(volumes: &[(u32, &str)]) -> Fixture {
+    seeded_fixture(volumes, 5)
 }
 
-fn world_of(volumes: &[(u32, &str)], seed: u64) -> World {
+fn seeded_fixture(volumes: &[(u32, &str)], seed: u64) -> Fixture {
     let fake = FakeMaster::new([]);
     fake.volumes.lock().extend(volumes.iter().map(|(id, servers)| (*id, (*servers).to_owned())));
     let random = SeededRandom::shared(seed);
@@ -36,15 +36,15 @@ fn world_of(volumes: &[(u32, &str)], seed: u64) -> World {
         peers.register(address, server.served());
     }
     let writer = Writer::new(master.clone(), VolumeClient::new(peers), random);
-    World { writer, master, leased: fake, clock, servers }
+    Fixture { writer, master, leased: fake, clock, servers }
 }
 
-impl World {
+impl Fixture {
     fn hang(&self, server: usize, hangs: bool) {
         self.servers[server].hangs.store(hangs, Ordering::SeqCst);
     }
 
-    fn asked(&self) -> [usize; 3] {
+    fn append_counts(&self) -> [usize; 3] {
         std::array::from_fn(|n| self.servers[n].unary.load(Ordering::SeqCst))
     }
 
@@ -58,51 +58,51 @@ impl World {
 const PAIRS: [(u32, &str); 4] = [(2, "a:1,b:1"), (4, "a:1,c:1"), (6, "b:1,c:1"), (3, "b:1,c:1")];
 
 #[tokio::test]
-async fn a_content_goes_to_one_volume_while_that_answers() {
-    let world = world(&PAIRS);
-    let stored = world.store(1).await.unwrap();
+async fn writes_stay_on_one_healthy_volume() {
+    let fixture = fixture(&PAIRS);
+    let stored = fixture.store(1).await.unwrap();
     assert_eq!((stored.volume, stored.hedges), (VolumeId(2), 0));
-    assert_eq!(world.asked(), [1, 0, 0]);
+    assert_eq!(fixture.append_counts(), [1, 0, 0]);
 }
 
 #[tokio::test]
-async fn a_silent_server_is_gone_around_and_asked_last_from_then_on() {
-    let world = world(&PAIRS);
-    world.hang(0, true);
-    let stored = world.store(1).await.unwrap();
+async fn slow_append_is_hedged_and_server_deprioritised() {
+    let fixture = fixture(&PAIRS);
+    fixture.hang(0, true);
+    let stored = fixture.store(1).await.unwrap();
     // Whether the first or the second hedge wins, it is on the only pair without the unresponsive server.
     assert_eq!(stored.volume, VolumeId(6));
     assert!((1..=2).contains(&stored.hedges));
-    let asked = world.asked();
-    let next = world.store(2).await.unwrap();
-    assert_eq!((next.volume, next.hedges), (VolumeId(6), 0), "nobody waits for it again");
-    assert_eq!(world.asked(), [asked[0], asked[1] + 1, 0]);
+    let append_counts = fixture.append_counts();
+    let next = fixture.store(2).await.unwrap();
+    assert_eq!((next.volume, next.hedges), (VolumeId(6), 0), "later writes avoid the unresponsive server");
+    assert_eq!(fixture.append_counts(), [append_counts[0], append_counts[1] + 1, 0]);
     // The first server recovers but is still deprioritised, and another stops responding.
-    world.hang(0, false);
-    world.hang(1, true);
-    let stored = world.store(3).await.unwrap();
+    fixture.hang(0, false);
+    fixture.hang(1, true);
+    let stored = fixture.store(3).await.unwrap();
     assert!(stored.volume != VolumeId(6) && stored.hedges > 0, "{stored:?}");
 }
 
 #[tokio::test]
-async fn a_server_that_has_answered_since_is_no_reason_to_wait_for_another_one() {
-    let world = world(&[(2, "a:1"), (4, "b:1"), (3, "c:1")]);
+async fn successful_hedge_clears_suspected_servers() {
+    let fixture = fixture(&[(2, "a:1"), (4, "b:1"), (3, "c:1")]);
     // The two servers hang in turn, each while the other is still deprioritised.
-    for (silent, (key, found)) in [0, 1, 0].into_iter().zip([(1, 4), (2, 2), (3, 4)]) {
-        world.hang(silent, true);
-        world.hang(1 - silent, false);
-        let stored = world.store(key).await.unwrap();
+    for (pending, (key, found)) in [0, 1, 0].into_iter().zip([(1, 4), (2, 2), (3, 4)]) {
+        fixture.hang(pending, true);
+        fixture.hang(1 - pending, false);
+        let stored = fixture.store(key).await.unwrap();
         assert_eq!((stored.volume, stored.hedges), (VolumeId(found), 1));
     }
-    let next = world.store(4).await.unwrap();
+    let next = fixture.store(4).await.unwrap();
     assert_eq!((next.volume, next.hedges), (VolumeId(4), 0));
 }
 
 #[tokio::test]
-async fn many_at_once_find_the_way_around_although_fewer_may_be_doubled() {
-    let world = world(&PAIRS);
-    world.hang(0, true);
-    let stored = futures::future::join_all((0..600).map(|key| world.store(key))).await;
+async fn concurrent_writes_succeed_with_limited_hedge_budget() {
+    let fixture = fixture(&PAIRS);
+    fixture.hang(0, true);
+    let stored = futures::future::join_all((0..600).map(|key| fixture.store(key))).await;
     for stored in stored {
         let stored = stored.unwrap();
         // A writer that had waited for the timeout would have succeeded on a retry, without a hedge.
@@ -111,109 +111,109 @@ async fn many_at_once_find_the_way_around_although_fewer_may_be_doubled() {
 }
 
 #[tokio::test]
-async fn a_failure_elsewhere_does_not_end_what_may_still_succeed() {
-    let world = world(&[(2, "a:1,b:1"), (4, "nowhere:1,c:1"), (3, "b:1,c:1")]);
-    world.hang(0, true);
-    let (stored, ()) = tokio::join!(world.store(1), async {
+async fn failed_hedge_does_not_cancel_first_attempt() {
+    let fixture = fixture(&[(2, "a:1,b:1"), (4, "nowhere:1,c:1"), (3, "b:1,c:1")]);
+    fixture.hang(0, true);
+    let (stored, ()) = tokio::join!(fixture.store(1), async {
         tokio::time::sleep(2 * HEDGE_AFTER).await;
-        world.hang(0, false);
+        fixture.hang(0, false);
     });
     assert_eq!(stored.unwrap().volume, VolumeId(2));
 }
 
 #[tokio::test]
-async fn what_all_servers_share_is_not_tried_twice() {
-    let world = world(&[(2, "a:1,b:1"), (4, "b:1,a:1"), (3, "a:1")]);
-    world.hang(0, true);
-    let silent = world.master.writable(SizeClass::Small).await.unwrap();
-    assert_eq!(world.master.writable_besides(SizeClass::Small, &[silent], 0), None);
-    let (stored, ()) = tokio::join!(world.store(1), async {
+async fn no_hedge_on_volume_with_same_servers() {
+    let fixture = fixture(&[(2, "a:1,b:1"), (4, "b:1,a:1"), (3, "a:1")]);
+    fixture.hang(0, true);
+    let pending = fixture.master.writable(SizeClass::Small).await.unwrap();
+    assert_eq!(fixture.master.hedge_target(SizeClass::Small, &[pending], 0), None);
+    let (stored, ()) = tokio::join!(fixture.store(1), async {
         tokio::time::sleep(2 * HEDGE_AFTER).await;
-        assert_eq!(world.asked(), [1, 0, 0]);
-        world.hang(0, false);
+        assert_eq!(fixture.append_counts(), [1, 0, 0]);
+        fixture.hang(0, false);
     });
     assert_eq!(stored.unwrap().hedges, 0);
 }
 
 #[tokio::test]
-async fn a_lease_without_a_way_around_a_silent_server_is_not_waited_with() {
-    let world = world(&[(2, "a:1,b:1"), (3, "a:1,b:1")]);
-    world.master.writable(SizeClass::Small).await.unwrap();
+async fn lease_without_hedge_candidate_is_renewed() {
+    let fixture = fixture(&[(2, "a:1,b:1"), (3, "a:1,b:1")]);
+    fixture.master.writable(SizeClass::Small).await.unwrap();
     // This volume was created after the lease was granted.
-    world.leased.volumes.lock().insert(4, "b:1,c:1".to_owned());
-    world.clock.advance(LEASE_AGAIN);
-    world.hang(0, true);
-    let stored = world.store(1).await.unwrap();
+    fixture.leased.volumes.lock().insert(4, "b:1,c:1".to_owned());
+    fixture.clock.advance(LEASE_REFRESH_AGE);
+    fixture.hang(0, true);
+    let stored = fixture.store(1).await.unwrap();
     assert_eq!(
         (stored.volume, stored.hedges),
         (VolumeId(4), 1),
-        "found beside the silent one, not after it was given up"
+        "the hedge succeeds before the first append times out"
     );
 }
 
 #[tokio::test]
-async fn without_savings_the_silent_volume_is_waited_for() {
-    let world = world(&PAIRS);
-    while world.writer.0.hedges.spend(0) {}
-    world.hang(0, true);
-    let (stored, ()) = tokio::join!(world.store(1), async {
+async fn append_without_hedge_budget_waits() {
+    let fixture = fixture(&PAIRS);
+    while fixture.writer.0.hedges.spend(0) {}
+    fixture.hang(0, true);
+    let (stored, ()) = tokio::join!(fixture.store(1), async {
         tokio::time::sleep(3 * HEDGE_AFTER).await;
-        assert_eq!(world.asked(), [1, 0, 0]);
-        world.hang(0, false);
+        assert_eq!(fixture.append_counts(), [1, 0, 0]);
+        fixture.hang(0, false);
     });
     assert_eq!(stored.unwrap().hedges, 0);
 }
 
 #[tokio::test]
-async fn hedges_that_found_the_way_cost_nothing_however_many_there_were() {
+async fn successful_hedges_are_refunded() {
     let stored = (0..8).map(|seed| async move {
-        let world = world_of(&PAIRS, seed);
-        while world.writer.0.hedges.spend(0) {}
-        (0..2).for_each(|_| world.writer.0.hedges.refund(0));
-        world.hang(0, true);
-        let stored = world.store(1).await.unwrap();
-        let left = (0..10).take_while(|_| world.writer.0.hedges.spend(0)).count();
+        let fixture = seeded_fixture(&PAIRS, seed);
+        while fixture.writer.0.hedges.spend(0) {}
+        (0..2).for_each(|_| fixture.writer.0.hedges.refund(0));
+        fixture.hang(0, true);
+        let stored = fixture.store(1).await.unwrap();
+        let left = (0..10).take_while(|_| fixture.writer.0.hedges.spend(0)).count();
         assert_eq!(left, 2, "seed {seed}");
         stored.hedges
     });
     let most = futures::future::join_all(stored).await.into_iter().max();
-    assert_eq!(most, Some(2), "one of them needed a second hedge");
+    assert_eq!(most, Some(2), "at least one write needed a second hedge");
 }
 
 #[tokio::test]
-async fn one_full_server_refuses_nobody_while_another_may_have_room() {
+async fn write_succeeds_while_one_server_has_space() {
     // One replica each. The first server tried is full, and the others failed recently but have recovered.
-    let world = world(&[(2, "a:1"), (4, "b:1"), (6, "c:1"), (3, "c:1")]);
-    let full = |server: usize| *world.servers[server].append_failure.lock() = Some(ErrorCode::StorageFull);
+    let fixture = fixture(&[(2, "a:1"), (4, "b:1"), (6, "c:1"), (3, "c:1")]);
+    let full = |server: usize| *fixture.servers[server].append_failure.lock() = Some(ErrorCode::StorageFull);
     full(0);
-    world.master.writable(SizeClass::Small).await.unwrap();
-    ["b:1", "c:1"].iter().for_each(|server| world.master.avoid_server(server));
-    assert_eq!(world.store(1).await.unwrap().volume, VolumeId(4));
+    fixture.master.writable(SizeClass::Small).await.unwrap();
+    ["b:1", "c:1"].iter().for_each(|server| fixture.master.avoid_server(server));
+    assert_eq!(fixture.store(1).await.unwrap().volume, VolumeId(4));
     full(1);
-    assert_eq!(world.store(2).await.unwrap().volume, VolumeId(6));
-    assert_eq!(world.asked(), [1, 2, 1], "a full server is not asked again where there are others");
+    assert_eq!(fixture.store(2).await.unwrap().volume, VolumeId(6));
+    assert_eq!(fixture.append_counts(), [1, 2, 1], "a full server is skipped while others have space");
     full(2);
-    assert_eq!(world.store(3).await.unwrap_err().code, ErrorCode::StorageFull);
+    assert_eq!(fixture.store(3).await.unwrap_err().code, ErrorCode::StorageFull);
 }
 
 #[test]
-fn a_large_content_may_take_longer() {
-    assert_eq!(patience(0), HEDGE_AFTER);
-    assert_eq!(patience(8 << 20), HEDGE_AFTER + Duration::from_secs(1));
+fn hedge_delay_grows_with_size() {
+    assert_eq!(hedge_delay(0), HEDGE_AFTER);
+    assert_eq!(hedge_delay(8 << 20), HEDGE_AFTER + Duration::from_secs(1));
 }
 
 #[tokio::test]
-async fn many_small_contents_go_to_one_volume_by_one_call() {
-    let world = world(&PAIRS);
-    let contents = |keys: std::ops::Range<u128>| -> Vec<Together> {
+async fn small_contents_are_stored_in_one_batch() {
+    let fixture = fixture(&PAIRS);
+    let contents = |keys: std::ops::Range<u128>| -> Vec<BatchItem> {
         let data = |key: u128| Bytes::from(vec![key as u8; 10]);
-        keys.map(|key| Together { key: NeedleKey(key), codec: Codec::PLAIN, data: data(key) }).collect()
+        keys.map(|key| BatchItem { key: NeedleKey(key), codec: Codec::PLAIN, data: data(key) }).collect()
     };
-    assert_eq!(world.writer.replicas().await.unwrap(), 2);
-    let stored = world.writer.store_together(contents(1..6)).await.unwrap();
-    assert_eq!(world.asked(), [1, 0, 0]);
+    assert_eq!(fixture.writer.replicas().await.unwrap(), 2);
+    let stored = fixture.writer.store_batch(contents(1..6)).await.unwrap();
+    assert_eq!(fixture.append_counts(), [1, 0, 0]);
     {
-        let needles = world.servers[0].needles.lock();
+        let needles = fixture.servers[0].needles.lock();
         for (key, stored) in (1..6_u128).zip(stored) {
             let Stored { volume, cookie, .. } = stored.unwrap();
             let name = (volume.0, Bytes::copy_from_slice(&key.to_be_bytes()), cookie.0);
@@ -221,12 +221,12 @@ async fn many_small_contents_go_to_one_volume_by_one_call() {
         }
     }
     // Each retry moves to another volume.
-    *world.servers[0].append_failure.lock() = Some(ErrorCode::VolumeNotWritable);
-    let refused = world.writer.store_together(contents(6..8)).await.unwrap();
-    let codes: Vec<_> = refused.into_iter().map(|answer| answer.unwrap_err().code).collect();
+    *fixture.servers[0].append_failure.lock() = Some(ErrorCode::VolumeNotWritable);
+    let refused = fixture.writer.store_batch(contents(6..8)).await.unwrap();
+    let codes: Vec<_> = refused.into_iter().map(|result| result.unwrap_err().code).collect();
     assert_eq!(codes, [ErrorCode::VolumeNotWritable; 2]);
-    let stored = world.writer.store_together(contents(6..8)).await.unwrap();
-    assert!(stored.into_iter().all(|answer| answer.is_err_and(|f| f.code == ErrorCode::VolumeNotWritable)));
-    let stored = world.writer.store_together(contents(6..8)).await.unwrap();
-    assert!(stored.into_iter().all(|answer| answer.unwrap().volume == VolumeId(6)));
+    let stored = fixture.writer.store_batch(contents(6..8)).await.unwrap();
+    assert!(stored.into_iter().all(|result| result.is_err_and(|f| f.code == ErrorCode::VolumeNotWritable)));
+    let stored = fixture.writer.store_batch(contents(6..8)).await.unwrap();
+    assert!(stored.into_iter().all(|result| result.unwrap().volume == VolumeId(6)));
 }

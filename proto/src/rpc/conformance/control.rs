@@ -18,7 +18,7 @@ pub struct Control {
     /// Number of handlers that have started.
     pub entered: AtomicUsize,
     /// Number of client streams that closed without their end message.
-    pub cut: AtomicUsize,
+    pub interrupted: AtomicUsize,
     /// The failure that the next handler returns.
     pub failure: Mutex<Option<Failure>>,
     /// Bytes of padding in each reply.
@@ -32,7 +32,7 @@ impl Default for Control {
         Self {
             hanging: watch::Sender::new(false),
             entered: AtomicUsize::new(0),
-            cut: AtomicUsize::new(0),
+            interrupted: AtomicUsize::new(0),
             failure: Mutex::default(),
             reply_bytes: AtomicUsize::new(0),
             seen: Mutex::default(),
@@ -55,7 +55,7 @@ impl Control {
         *self.seen.lock() = peer.map(|peer| (peer, request_id()));
         self.entered.fetch_add(1, Ordering::SeqCst);
         let mut hanging = self.hanging.subscribe();
-        hanging.wait_for(|hanging| !hanging).await.map_err(|_| Status::internal("no core"))?;
+        hanging.wait_for(|hanging| !hanging).await.map_err(|_| Status::internal("no handler"))?;
         match self.failure.lock().take() {
             Some(failure) => Err(to_status(failure)),
             None => Ok(()),
@@ -69,14 +69,14 @@ impl Control {
 }
 
 /// Polls until `done` returns true. The limit only keeps a failing test from hanging.
-pub async fn until(what: &str, done: impl AsyncFn() -> bool) {
+pub async fn until(description: &str, done: impl AsyncFn() -> bool) {
     for _ in 0..1000 {
         if done().await {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("{what} did not come");
+    panic!("timed out waiting for {description}");
 }
 
 pub fn node(number: u128) -> NodeId {

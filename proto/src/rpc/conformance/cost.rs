@@ -1,7 +1,7 @@
 //! Measures the cost of a small call on a multiplexed stream and on its own stream. Results are printed, not
 //! asserted:
 //!
-//! `HAY_ROUNDS=9 cargo test --release -p hay-proto --lib what_a_small_call_costs -- --nocapture`
+//! `HAY_ROUNDS=9 cargo test --release -p hay-proto --lib measure_small_call_cost -- --nocapture`
 
 use std::sync::Arc;
 use std::sync::mpsc;
@@ -16,8 +16,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
-use super::stage::{Cluster, listen};
-use super::volume::Core;
+use super::fixture::{Cluster, listen};
+use super::volume::FakeService;
 use crate::rpc::credential::ClusterKey;
 use crate::rpc::transport::{self, Channels};
 use crate::rpc::{
@@ -87,7 +87,7 @@ impl Pair {
         let clock = SystemClock::shared();
         let guard = Arc::new(Guard::new(&key, clock.clone()));
         let layer = if groups { Group::new() } else { Group(None) };
-        let core = Arc::new(Layered { inner: Arc::new(Core::default()), layer });
+        let core = Arc::new(Layered { inner: Arc::new(FakeService::default()), layer });
         let (incoming, address) = server.block_on(listen());
         let served = async move {
             let mut server = transport::server();
@@ -114,7 +114,7 @@ impl Pair {
     fn run(&self, callers: usize, calls: usize) -> Cost {
         let clock = SystemClock::shared();
         let cpu = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap();
-        let (cpu_before, began) = (cpu(), clock.monotonic());
+        let (cpu_before, started) = (cpu(), clock.monotonic());
         self.client.block_on(async {
             let caller = |_| {
                 let volume = self.volume.clone();
@@ -129,7 +129,7 @@ impl Pair {
             };
             join_all((0..callers).map(caller)).await.into_iter().for_each(|done| done.unwrap());
         });
-        let (took, cpu) = (clock.monotonic() - began, cpu() - cpu_before);
+        let (took, cpu) = (clock.monotonic() - started, cpu() - cpu_before);
         Cost { per_s: calls as f64 / took.as_secs_f64(), cpu_us: cpu.as_secs_f64() * 1e6 / calls as f64 }
     }
 }
@@ -140,24 +140,24 @@ fn median(mut of: Vec<f64>) -> f64 {
 }
 
 #[test]
-fn what_a_small_call_costs() {
+fn measure_small_call_cost() {
     let rounds: Option<usize> = std::env::var("HAY_ROUNDS").ok().map(|text| text.parse().unwrap());
     let calls = if rounds.is_some() { 20_000 } else { 160 };
-    println!("4 KiB answers over loopback; both ends' CPU time; medians of rounds in turn");
-    for (threads, kind) in
-        [(1, "a worker each, as roles have"), (2, "two workers each"), (0, "current-thread")]
-    {
+    println!("4 KiB replies over loopback; CPU time of client and server; medians of interleaved rounds");
+    for (threads, kind) in [(1, "one worker thread each"), (2, "two workers each"), (0, "current-thread")] {
         for (callers, groups) in [(16, false), (1, false), (16, true)] {
             let pairs = [true, false].map(|shares| Pair::new(threads, shares, groups));
             let calls = if callers == 1 { calls / 8 } else { calls };
             let costs =
                 (0..rounds.unwrap_or(1)).map(|_| pairs.each_ref().map(|pair| pair.run(callers, calls)));
             let costs: Vec<_> = costs.collect();
-            let of = |at: usize, what: fn(&Cost) -> f64| median(costs.iter().map(|c| what(&c[at])).collect());
+            let of = |at: usize, description: fn(&Cost) -> f64| {
+                median(costs.iter().map(|c| description(&c[at])).collect())
+            };
             let (shared, own) = (of(0, |c| c.cpu_us), of(1, |c| c.cpu_us));
             println!(
                 "{kind}, {callers} callers, {}: shared stream {:.0}/s {shared:.1} µs, own streams {:.0}/s {own:.1} µs, saved {:.0} %",
-                if groups { "answered in groups" } else { "answered at once" },
+                if groups { "batched replies" } else { "immediate replies" },
                 of(0, |c| c.per_s),
                 of(1, |c| c.per_s),
                 100.0 * (1.0 - shared / own),

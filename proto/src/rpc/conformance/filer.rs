@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
 
 use super::control::Control;
-use super::shared::{CALLS_MAX, Subject, check, request};
-use super::stage::{BINDINGS, Binding, Caller, Cluster, stage};
+use super::fixture::{BINDINGS, Binding, Caller, Cluster, fixture};
+use super::shared::{CALLS_MAX, ServiceUnderTest, check, request};
 use crate::rpc::{DynFiler, MESSAGE_BYTES_MAX, Role, Rpc, permissions, to_failure};
 use crate::v1::command::Op;
 use crate::v1::filer_server::Filer;
@@ -26,12 +26,12 @@ use crate::v1::{
 
 /// A fake filer that keeps its paths in memory.
 #[derive(Default)]
-pub struct Core {
+pub struct FakeService {
     control: Control,
     paths: Mutex<BTreeMap<Bytes, Entry>>,
 }
 
-impl Core {
+impl FakeService {
     fn apply(&self, command: Command) -> Outcome {
         let mut paths = self.paths.lock();
         match command.op {
@@ -42,7 +42,7 @@ impl Core {
             }
             Some(Op::Delete(delete)) => match paths.remove(&delete.path) {
                 Some(_) => Outcome { removed: 1, ..Outcome::default() },
-                None => failed(Failure::new(ErrorCode::NotFound, "nothing is there")),
+                None => failed(Failure::new(ErrorCode::NotFound, "not found")),
             },
             _ => failed(Failure::new(ErrorCode::InvalidArgument, "no such command")),
         }
@@ -54,7 +54,7 @@ fn failed(failure: Failure) -> Outcome {
 }
 
 #[tonic::async_trait]
-impl Filer for Core {
+impl Filer for FakeService {
     async fn whoami(&self, request: Request<WhoamiRequest>) -> Result<Response<WhoamiReply>, Status> {
         self.control.enter(&request).await?;
         Ok(Response::new(WhoamiReply { tenant_name: "default".into(), ..WhoamiReply::default() }))
@@ -83,7 +83,7 @@ impl Filer for Core {
         let items = request.into_inner().items.into_iter().map(|item| match paths.get(&item.path) {
             Some(entry) => Resolved { entry: Some(entry.clone()), ..Resolved::default() },
             None => Resolved {
-                failure: Some(Failure::new(ErrorCode::NotFound, "nothing is there").into()),
+                failure: Some(Failure::new(ErrorCode::NotFound, "not found").into()),
                 ..Resolved::default()
             },
         });
@@ -129,28 +129,28 @@ impl Filer for Core {
         &self,
         _: Request<crate::v1::CheckVolumeRequest>,
     ) -> Result<Response<crate::v1::CheckVolumeReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn check_contents(
         &self,
         _: Request<crate::v1::CheckContentsRequest>,
     ) -> Result<Response<crate::v1::CheckContentsReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn backups(
         &self,
         _: Request<crate::v1::BackupsRequest>,
     ) -> Result<Response<crate::v1::BackupsReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn read_backup(
         &self,
         _: Request<crate::v1::ReadBackupRequest>,
     ) -> Result<Response<crate::v1::ReadBackupReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn filer_status(
@@ -256,11 +256,11 @@ impl Filer for Core {
     }
 }
 
-stage!(Stage, Core, DynFiler, RemoteFiler, serve_filer, crate::v1::filer_server::FilerServer<_>);
+fixture!(Fixture, FakeService, DynFiler, RemoteFiler, serve_filer, crate::v1::filer_server::FilerServer<_>);
 
-impl Subject for Stage {
-    const FRIEND: Role = Role::Admin;
-    const STRANGER: Role = Role::VolumeServer;
+impl ServiceUnderTest for Fixture {
+    const ALLOWED_ROLE: Role = Role::Admin;
+    const DENIED_ROLE: Role = Role::VolumeServer;
 
     fn control(&self) -> &Control {
         &self.core.control
@@ -290,8 +290,8 @@ async fn commit(client: &DynFiler, commands: Vec<Command>) -> Result<Vec<Outcome
     Ok(reply.into_inner().outcomes)
 }
 
-async fn batches(stage: &Stage) {
-    let client = stage.client(Caller::Role(Role::Gateway));
+async fn batches(fixture: &Fixture) {
+    let client = fixture.client(Caller::Role(Role::Gateway));
     let outcomes =
         commit(&client, vec![put("a"), put("b"), put("a"), delete("c"), delete("b")]).await.unwrap();
     let created: Vec<_> = outcomes.iter().map(|outcome| outcome.created).collect();
@@ -306,13 +306,13 @@ async fn batches(stage: &Stage) {
 
     let huge = put(&"x".repeat(MESSAGE_BYTES_MAX));
     assert_eq!(to_failure(&commit(&client, vec![huge]).await.unwrap_err()).code, ErrorCode::TooLarge);
-    assert_eq!(stage.core.paths.lock().len(), 1, "a batch beyond the limit does nothing");
+    assert_eq!(fixture.core.paths.lock().len(), 1, "an oversized batch has no effect");
 }
 
 /// Methods that act for a principal reject every role except the gateway.
-async fn principals_come_from_gateways_alone(stage: &Stage) {
+async fn only_gateways_act_for_principals(fixture: &Fixture) {
     for role in [Role::Master, Role::VolumeServer, Role::Filer, Role::Gateway, Role::Admin] {
-        let client = stage.client(Caller::Role(role));
+        let client = fixture.client(Caller::Role(role));
         let answers = [
             client.whoami(Request::new(Default::default())).await.err(),
             client.begin(Request::new(Default::default())).await.err(),
@@ -344,10 +344,10 @@ async fn principals_come_from_gateways_alone(stage: &Stage) {
 
 /// Runs all checks of the filer service on one binding.
 async fn conformance(binding: Binding) {
-    let stage = Arc::new(Stage::new(binding, CALLS_MAX).await);
-    check(stage.clone()).await;
-    batches(&stage).await;
-    principals_come_from_gateways_alone(&stage).await;
+    let fixture = Arc::new(Fixture::new(binding, CALLS_MAX).await);
+    check(fixture.clone()).await;
+    batches(&fixture).await;
+    only_gateways_act_for_principals(&fixture).await;
 }
 
 #[tokio::test]

@@ -10,8 +10,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::control::Control;
-use super::shared::{CALLS_MAX, Subject, check, request};
-use super::stage::{BINDINGS, Binding, Caller, Cluster, stage};
+use super::fixture::{BINDINGS, Binding, Caller, Cluster, fixture};
+use super::shared::{CALLS_MAX, ServiceUnderTest, check, request};
 use crate::rpc::{BoxStream, DynMaster, Role, in_process, to_failure};
 use crate::v1::heartbeat_command::Command;
 use crate::v1::master_server::Master;
@@ -21,19 +21,19 @@ use crate::v1::{
 };
 
 /// A fake master that acknowledges each report and publishes it as a new version of the map.
-pub struct Core {
+pub struct FakeService {
     control: Control,
     versions: broadcast::Sender<u64>,
 }
 
-impl Default for Core {
+impl Default for FakeService {
     fn default() -> Self {
         Self { control: Control::default(), versions: broadcast::Sender::new(16) }
     }
 }
 
 #[tonic::async_trait]
-impl Master for Core {
+impl Master for FakeService {
     type HeartbeatStream = BoxStream<HeartbeatCommand>;
 
     async fn heartbeat(
@@ -94,78 +94,85 @@ impl Master for Core {
         &self,
         _: Request<crate::v1::RepairVolumeRequest>,
     ) -> Result<Response<crate::v1::RepairVolumeReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn change_masters(
         &self,
         _: Request<crate::v1::ChangeMembersRequest>,
     ) -> Result<Response<crate::v1::ChangeMembersReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn forget_server(
         &self,
         _: Request<crate::v1::ForgetServerRequest>,
     ) -> Result<Response<crate::v1::ForgetServerReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn adopt_volumes(
         &self,
         _: Request<crate::v1::AdoptVolumesRequest>,
     ) -> Result<Response<crate::v1::AdoptVolumesReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn create_volumes(
         &self,
         _: Request<crate::v1::CreateVolumesRequest>,
     ) -> Result<Response<crate::v1::CreateVolumesReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn seal_volume(
         &self,
         _: Request<crate::v1::SealVolumeRequest>,
     ) -> Result<Response<crate::v1::SealVolumeReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn move_volume(
         &self,
         _: Request<crate::v1::MoveVolumeRequest>,
     ) -> Result<Response<crate::v1::Job>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn list_jobs(
         &self,
         _: Request<crate::v1::ListJobsRequest>,
     ) -> Result<Response<crate::v1::JobList>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn change_job(
         &self,
         _: Request<crate::v1::ChangeJobRequest>,
     ) -> Result<Response<crate::v1::Job>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn tier_status(
         &self,
         _: Request<crate::v1::TierStatusRequest>,
     ) -> Result<Response<crate::v1::TierStatusReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 }
 
-stage!(Stage, Core, DynMaster, RemoteMaster, serve_master, crate::v1::master_server::MasterServer<_>);
+fixture!(
+    Fixture,
+    FakeService,
+    DynMaster,
+    RemoteMaster,
+    serve_master,
+    crate::v1::master_server::MasterServer<_>
+);
 
-impl Subject for Stage {
-    const FRIEND: Role = Role::Gateway;
-    const STRANGER: Role = Role::VolumeServer;
+impl ServiceUnderTest for Fixture {
+    const ALLOWED_ROLE: Role = Role::Gateway;
+    const DENIED_ROLE: Role = Role::VolumeServer;
 
     fn control(&self) -> &Control {
         &self.core.control
@@ -187,12 +194,12 @@ impl Subject for Stage {
 }
 
 /// Reports and commands flow over one stream without buffering, for as long as both sides keep it open.
-async fn heartbeats_and_watchers(stage: &Stage) {
-    let server = stage.client(Caller::Role(Role::VolumeServer));
+async fn heartbeats_and_watchers(fixture: &Fixture) {
+    let server = fixture.client(Caller::Role(Role::VolumeServer));
     let (reports, received) = mpsc::channel(4);
-    let upwards = in_process(ReceiverStream::new(received));
-    let mut commands = server.heartbeat(Request::new(upwards)).await.unwrap().into_inner();
-    let gateway = stage.client(Caller::Role(Role::Gateway));
+    let reports_in = in_process(ReceiverStream::new(received));
+    let mut commands = server.heartbeat(Request::new(reports_in)).await.unwrap().into_inner();
+    let gateway = fixture.client(Caller::Role(Role::Gateway));
     let watching = gateway.watch_volume_map(Request::new(WatchVolumeMapRequest::default())).await.unwrap();
     let mut changes = watching.into_inner();
     for sequence in 1..=5 {
@@ -202,22 +209,22 @@ async fn heartbeats_and_watchers(stage: &Stage) {
         assert_eq!(changes.next().await.unwrap().unwrap().version, sequence);
     }
     drop(reports);
-    assert!(commands.next().await.is_none(), "the server's half ends with the client's");
+    assert!(commands.next().await.is_none(), "the reply stream ends with the request stream");
 
-    let upwards = in_process(stream::pending());
-    let refused = gateway.heartbeat(Request::new(upwards)).await.err().unwrap();
+    let reports_in = in_process(stream::pending());
+    let refused = gateway.heartbeat(Request::new(reports_in)).await.err().unwrap();
     assert_eq!(to_failure(&refused).code, ErrorCode::Forbidden);
 }
 
 /// Runs all checks of the master service on one binding.
 async fn conformance(binding: Binding) {
-    let stage = Arc::new(Stage::new(binding, CALLS_MAX).await);
-    check(stage.clone()).await;
-    let client = stage.client(Caller::Role(Role::Filer));
-    let asked = VolumeMapRequest { volumes: vec![3, 5], ..VolumeMapRequest::default() };
-    let volumes = client.volume_map(Request::new(asked)).await.unwrap().into_inner().volumes;
+    let fixture = Arc::new(Fixture::new(binding, CALLS_MAX).await);
+    check(fixture.clone()).await;
+    let client = fixture.client(Caller::Role(Role::Filer));
+    let requested = VolumeMapRequest { volumes: vec![3, 5], ..VolumeMapRequest::default() };
+    let volumes = client.volume_map(Request::new(requested)).await.unwrap().into_inner().volumes;
     assert_eq!(volumes.iter().map(|v| v.id).collect::<Vec<_>>(), [3, 5]);
-    heartbeats_and_watchers(&stage).await;
+    heartbeats_and_watchers(&fixture).await;
 }
 
 #[tokio::test]

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::control::{Control, until};
-use super::shared::{CALLS_MAX, Subject, check, request};
-use super::stage::{BINDINGS, Binding, Caller, Cluster, stage};
+use super::fixture::{BINDINGS, Binding, Caller, Cluster, fixture};
+use super::shared::{CALLS_MAX, ServiceUnderTest, check, request};
 use crate::rpc::{BoxStream, DynVolume, MESSAGE_BYTES_MAX, Role, in_process, to_failure, to_status};
 use crate::v1::append_part::Part;
 use crate::v1::volume_server::Volume;
@@ -25,16 +25,16 @@ use crate::v1::{
 
 /// A fake volume server that keeps its needles in memory.
 #[derive(Default)]
-pub struct Core {
+pub struct FakeService {
     pub control: Control,
     needles: Mutex<HashMap<(Bytes, u32), Bytes>>,
 }
 
-impl Core {
+impl FakeService {
     fn store(&self, key: Bytes, cookie: u32, data: Bytes) -> Result<(), Failure> {
         match self.needles.lock().insert((key, cookie), data) {
             None => Ok(()),
-            Some(_) => Err(Failure::new(ErrorCode::NeedleExists, "it is there already")),
+            Some(_) => Err(Failure::new(ErrorCode::NeedleExists, "needle exists")),
         }
     }
 
@@ -45,7 +45,7 @@ impl Core {
     }
 
     async fn receive(&self, parts: &mut Streaming<AppendPart>) -> Result<(AppendHead, Bytes), Failure> {
-        let cut = || Failure::new(ErrorCode::IncompleteBody, "the stream was cut");
+        let interrupted = || Failure::new(ErrorCode::IncompleteBody, "the stream was interrupted");
         let mut head = None;
         let mut data = BytesMut::new();
         loop {
@@ -55,16 +55,16 @@ impl Core {
                 Some(Part::End(end))
                     if end.length as usize == data.len() && end.crc32c == crc32c::crc32c(&data) =>
                 {
-                    return Ok((head.ok_or_else(cut)?, data.freeze()));
+                    return Ok((head.ok_or_else(interrupted)?, data.freeze()));
                 }
-                Some(Part::End(_)) | None => return Err(cut()),
+                Some(Part::End(_)) | None => return Err(interrupted()),
             }
         }
     }
 }
 
 #[tonic::async_trait]
-impl Volume for Core {
+impl Volume for FakeService {
     async fn append_batch(
         &self,
         request: Request<AppendBatchRequest>,
@@ -85,7 +85,7 @@ impl Volume for Core {
                 Ok(Response::new(AppendReply {}))
             }
             Err(failure) => {
-                self.control.cut.fetch_add(1, Ordering::SeqCst);
+                self.control.interrupted.fetch_add(1, Ordering::SeqCst);
                 Err(to_status(failure))
             }
         }
@@ -136,28 +136,28 @@ impl Volume for Core {
         &self,
         _: Request<crate::v1::ReplicateBatchRequest>,
     ) -> Result<Response<crate::v1::ReplicateBatchReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn replicate(
         &self,
         _: Request<Streaming<crate::v1::AppendPart>>,
     ) -> Result<Response<crate::v1::ReplicateReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn list_needles(
         &self,
         _: Request<crate::v1::ListNeedlesRequest>,
     ) -> Result<Response<crate::v1::ListNeedlesReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn chore(
         &self,
         _: Request<crate::v1::ChoreRequest>,
     ) -> Result<Response<crate::v1::ChoreReply>, Status> {
-        Err(Status::unimplemented("no test asks for it"))
+        Err(Status::unimplemented("not implemented by this fake"))
     }
 
     async fn delete_batch(
@@ -175,11 +175,18 @@ impl Volume for Core {
     }
 }
 
-stage!(Stage, Core, DynVolume, RemoteVolume, serve_volume, crate::v1::volume_server::VolumeServer<_>);
+fixture!(
+    Fixture,
+    FakeService,
+    DynVolume,
+    RemoteVolume,
+    serve_volume,
+    crate::v1::volume_server::VolumeServer<_>
+);
 
-impl Subject for Stage {
-    const FRIEND: Role = Role::Filer;
-    const STRANGER: Role = Role::Master;
+impl ServiceUnderTest for Fixture {
+    const ALLOWED_ROLE: Role = Role::Filer;
+    const DENIED_ROLE: Role = Role::Master;
 
     fn control(&self) -> &Control {
         &self.core.control
@@ -194,7 +201,7 @@ impl Subject for Stage {
     }
 }
 
-impl Stage {
+impl Fixture {
     fn gateway(&self) -> DynVolume {
         self.client(Caller::Role(Role::Gateway))
     }
@@ -240,8 +247,8 @@ where
     sent.map(drop).map_err(|status| to_failure(&status).code)
 }
 
-async fn small_calls(stage: &Stage) {
-    let client = stage.gateway();
+async fn small_calls(fixture: &Fixture) {
+    let client = fixture.gateway();
     let bytes = Bytes::from(vec![7; 4096]);
     let items = vec![item(b"a", bytes.clone()), item(b"b", bytes.clone()), item(b"a", bytes.clone())];
     assert_eq!(append(&client, items).await.unwrap(), [None, None, Some(ErrorCode::NeedleExists)]);
@@ -249,89 +256,102 @@ async fn small_calls(stage: &Stage) {
     let results = client.read_batch(Request::new(request)).await.unwrap().into_inner().results;
     assert_eq!(results[0].data, bytes);
     assert_eq!(Failure::from(results[1].failure.clone().unwrap()).code, ErrorCode::NotFound);
-    if stage.binding == Binding::Direct {
-        assert_eq!(results[0].data.as_ptr(), bytes.as_ptr(), "a direct call copies nothing, there and back");
+    if fixture.binding == Binding::Direct {
+        assert_eq!(
+            results[0].data.as_ptr(),
+            bytes.as_ptr(),
+            "an in-process call copies no data in either direction"
+        );
     }
     let huge = item(b"huge", Bytes::from(vec![0; MESSAGE_BYTES_MAX]));
     assert_eq!(to_failure(&append(&client, vec![huge]).await.unwrap_err()).code, ErrorCode::TooLarge);
 }
 
 /// Only the filer, which knows what is referenced, may delete needles.
-async fn deletes(stage: &Stage) {
-    append(&stage.gateway(), vec![item(b"old", Bytes::from_static(b"old"))]).await.unwrap();
-    let before = stage.stored();
+async fn deletes(fixture: &Fixture) {
+    append(&fixture.gateway(), vec![item(b"old", Bytes::from_static(b"old"))]).await.unwrap();
+    let before = fixture.stored();
     let name = NeedleName { key: Bytes::from_static(b"old"), cookie: 0 };
     let request = || Request::new(DeleteBatchRequest { volume: 1, needles: vec![name.clone(); 2] });
     for role in [Role::Gateway, Role::VolumeServer, Role::Admin] {
-        let refused = stage.client(Caller::Role(role)).delete_batch(request()).await.unwrap_err();
+        let refused = fixture.client(Caller::Role(role)).delete_batch(request()).await.unwrap_err();
         assert_eq!(to_failure(&refused).code, ErrorCode::Forbidden, "{role}");
     }
-    assert_eq!(stage.stored(), before);
-    let reply = stage.client(Caller::Role(Role::Filer)).delete_batch(request()).await.unwrap();
+    assert_eq!(fixture.stored(), before);
+    let reply = fixture.client(Caller::Role(Role::Filer)).delete_batch(request()).await.unwrap();
     assert_eq!(reply.into_inner().results, vec![DeleteResult::default(); 2]);
-    assert_eq!(stage.stored(), before - 1);
+    assert_eq!(fixture.stored(), before - 1);
 }
 
-async fn streams(stage: &Stage) {
-    let client = stage.gateway();
-    let whole: Bytes = (0..5u32 << 18).flat_map(u32::to_le_bytes).collect::<Vec<_>>().into();
-    let pieces: Vec<_> = whole.chunks(1 << 20).map(|piece| data(whole.slice_ref(piece))).collect();
-    let parts: Vec<_> = [head(b"large")].into_iter().chain(pieces).chain([end(&whole)]).map(Ok).collect();
+async fn streams(fixture: &Fixture) {
+    let client = fixture.gateway();
+    let content: Bytes = (0..5u32 << 18).flat_map(u32::to_le_bytes).collect::<Vec<_>>().into();
+    let pieces: Vec<_> = content.chunks(1 << 20).map(|piece| data(content.slice_ref(piece))).collect();
+    let parts: Vec<_> = [head(b"large")].into_iter().chain(pieces).chain([end(&content)]).map(Ok).collect();
     send(&client, stream::iter(parts)).await.unwrap();
     let parts = client.read(Request::new(read_item(b"large"))).await.unwrap().into_inner();
     let parts: Vec<Bytes> = parts.map(|part| part.unwrap().data).collect().await;
     assert_eq!(parts.len(), 5);
-    assert_eq!(parts.concat(), whole);
+    assert_eq!(parts.concat(), content);
     let absent = client.read(Request::new(read_item(b"absent"))).await.err().unwrap();
     assert_eq!(to_failure(&absent).code, ErrorCode::NotFound);
 }
 
 /// A client stream that ends in any way without its end message stores nothing. The sender gets an error if
 /// it is still waiting.
-async fn cut_streams(stage: &Stage) {
-    let client = stage.gateway();
-    let before = stage.stored();
+async fn interrupted_streams(fixture: &Fixture) {
+    let client = fixture.gateway();
+    let before = fixture.stored();
     let bytes = Bytes::from(vec![1; 1 << 20]);
     let begun = || stream::iter(vec![Ok(head(b"cut")), Ok(data(bytes.clone()))]);
-    let cut = |count: usize| async move {
-        until("the cut", async || stage.core.control.cut.load(Ordering::SeqCst) == count).await;
-        assert_eq!(stage.stored(), before);
+    let interrupted = |count: usize| async move {
+        until("the interruption", async || fixture.core.control.interrupted.load(Ordering::SeqCst) == count)
+            .await;
+        assert_eq!(fixture.stored(), before);
     };
 
-    assert_eq!(send(&client, begun()).await, Err(ErrorCode::IncompleteBody), "it closes without an end");
-    cut(1).await;
+    assert_eq!(
+        send(&client, begun()).await,
+        Err(ErrorCode::IncompleteBody),
+        "the stream closes without an end message"
+    );
+    interrupted(1).await;
     let wrong = begun().chain(stream::iter([Ok(end(b"something else"))]));
-    assert_eq!(send(&client, wrong).await, Err(ErrorCode::IncompleteBody), "the end is another's");
-    cut(2).await;
+    assert_eq!(
+        send(&client, wrong).await,
+        Err(ErrorCode::IncompleteBody),
+        "the end message does not match the data"
+    );
+    interrupted(2).await;
     let broken = begun().chain(stream::iter([Err(Status::unavailable("the client went away"))]));
     assert_eq!(send(&client, broken).await, Err(ErrorCode::Unavailable), "the sender's own stream fails");
-    cut(3).await;
+    interrupted(3).await;
     let cancelled = begun().chain(stream::iter([Err(Status::cancelled("the client went away"))]));
     assert!(send(&client, cancelled).await.is_err(), "the sender's own stream is cancelled");
-    cut(4).await;
+    interrupted(4).await;
     let oversized = begun().chain(stream::iter([Ok(data(vec![0; MESSAGE_BYTES_MAX].into())), Ok(end(b""))]));
-    assert_eq!(send(&client, oversized).await, Err(ErrorCode::TooLarge), "a part is beyond the limit");
-    cut(5).await;
+    assert_eq!(send(&client, oversized).await, Err(ErrorCode::TooLarge), "a part exceeds the limit");
+    interrupted(5).await;
 
     // Drop the sender midway. A remote handler sees an interrupted stream; an in-process handler is dropped
     // with the sender.
-    let entered = stage.core.control.entered.load(Ordering::SeqCst);
+    let entered = fixture.core.control.entered.load(Ordering::SeqCst);
     let endless = begun().chain(stream::pending());
     let sender = {
         let client = client.clone();
         tokio::spawn(async move { send(&client, endless).await })
     };
-    until("the handler", async || stage.core.control.entered.load(Ordering::SeqCst) > entered).await;
+    until("the handler", async || fixture.core.control.entered.load(Ordering::SeqCst) > entered).await;
     sender.abort();
     assert!(sender.await.unwrap_err().is_cancelled());
-    if stage.binding != Binding::Direct {
-        cut(6).await;
+    if fixture.binding != Binding::Direct {
+        interrupted(6).await;
     }
-    assert_eq!(stage.stored(), before);
+    assert_eq!(fixture.stored(), before);
 }
 
-async fn hanging_streams(stage: &Stage) {
-    let client = stage.gateway();
+async fn hanging_streams(fixture: &Fixture) {
+    let client = fixture.gateway();
     let short = Some(Duration::from_millis(100));
     let mut parts = client.read(request(read_item(b"hang"), short)).await.unwrap().into_inner();
     assert_eq!(parts.next().await.unwrap().unwrap().data, "begun");
@@ -343,22 +363,22 @@ async fn hanging_streams(stage: &Stage) {
     for _ in 0..CALLS_MAX {
         open.push(client.read(Request::new(read_item(b"hang"))).await.unwrap());
     }
-    let refused = stage.ping(Caller::Role(Role::Filer), None).await.unwrap_err();
+    let refused = fixture.ping(Caller::Role(Role::Filer), None).await.unwrap_err();
     assert_eq!(to_failure(&refused).code, ErrorCode::Overloaded);
     drop(open);
-    until("free places", async || stage.ping(Caller::Role(Role::Filer), None).await.is_ok()).await;
+    until("free permits", async || fixture.ping(Caller::Role(Role::Filer), None).await.is_ok()).await;
 }
 
 /// Runs all checks of the volume service on one binding.
 async fn conformance(binding: Binding) {
-    let stage = Arc::new(Stage::new(binding, CALLS_MAX).await);
-    check(stage.clone()).await;
-    small_calls(&stage).await;
-    deletes(&stage).await;
-    streams(&stage).await;
-    cut_streams(&stage).await;
-    until("free places", async || stage.ping(Caller::Role(Role::Filer), None).await.is_ok()).await;
-    hanging_streams(&stage).await;
+    let fixture = Arc::new(Fixture::new(binding, CALLS_MAX).await);
+    check(fixture.clone()).await;
+    small_calls(&fixture).await;
+    deletes(&fixture).await;
+    streams(&fixture).await;
+    interrupted_streams(&fixture).await;
+    until("free permits", async || fixture.ping(Caller::Role(Role::Filer), None).await.is_ok()).await;
+    hanging_streams(&fixture).await;
 }
 
 #[tokio::test]

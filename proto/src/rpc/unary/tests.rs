@@ -46,11 +46,11 @@ async fn listening(calls: usize) -> (UnaryChannel, Arc<AtomicUsize>) {
 async fn call(channel: &UnaryChannel, bytes: usize) -> Result<usize, Status> {
     let body = Body::new(Once(Some(Bytes::from(vec![7; bytes]))));
     let mut reply = channel.clone().call(Request::post("/echo").body(body).unwrap()).await?.into_body();
-    let mut came = 0;
+    let mut received = 0;
     while let Some(frame) = poll_fn(|cx| Pin::new(&mut reply).poll_frame(cx)).await.transpose()? {
-        came += frame.data_ref().map_or(0, Bytes::len);
+        received += frame.data_ref().map_or(0, Bytes::len);
     }
-    Ok(came)
+    Ok(received)
 }
 
 /// A body in one frame.
@@ -73,14 +73,14 @@ async fn calls_of_all_sizes_share_one_connection() {
     let sizes = [0, 1, 5_000, 3 << 20, 4 << 20];
     let (channel, connections) = listening(3 * sizes.len()).await;
     for _ in 0..3 {
-        let came = futures::future::join_all(sizes.iter().map(|size| call(&channel, *size))).await;
-        assert_eq!(came.into_iter().map(Result::unwrap).collect::<Vec<_>>(), sizes);
+        let received = futures::future::join_all(sizes.iter().map(|size| call(&channel, *size))).await;
+        assert_eq!(received.into_iter().map(Result::unwrap).collect::<Vec<_>>(), sizes);
     }
     assert_eq!(connections.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]
-async fn another_connection_follows_one_that_has_ended() {
+async fn closed_connection_is_reopened() {
     let (channel, connections) = listening(1).await;
     for n in 1..=5 {
         assert_eq!(call(&channel, n).await.unwrap(), n);
@@ -89,7 +89,7 @@ async fn another_connection_follows_one_that_has_ended() {
 }
 
 #[tokio::test]
-async fn where_nobody_listens_is_said_at_once_and_asked_again_each_time() {
+async fn refused_connection_fails_fast_and_is_retried() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     drop(listener);
@@ -102,10 +102,10 @@ async fn where_nobody_listens_is_said_at_once_and_asked_again_each_time() {
 }
 
 #[tokio::test]
-async fn a_connection_that_answers_no_ping_ends_and_its_calls_with_it() {
+async fn missed_ping_closes_connection() {
     let (near, _far) = tokio::io::duplex(1 << 20);
     let mut opened = open(std::future::ready(Ok(near)), Duration::from_millis(20)).await.unwrap();
     let (reply, _stream) = opened.requests.send_request(Request::new(()), true).unwrap();
-    let ended = tokio::time::timeout(Duration::from_secs(60), reply).await.expect("an end");
+    let ended = tokio::time::timeout(Duration::from_secs(60), reply).await.expect("the task to end");
     assert!(ended.is_err());
 }

@@ -1,0 +1,168 @@
+//! The filer's status, consistency checks, backups, key maintenance and membership.
+
+use bytes::Bytes;
+use hay_common::error::Failure;
+use hay_common::ids::{BackupId, ClusterId, ContentHash, VolumeId};
+use hay_metadata::backups::{Backup, BackupsChange};
+use hay_metadata::caller::Caller;
+use hay_metadata::policies::{KeyMaintenance, KeysPage, KeysQuery};
+use hay_metadata::status::{
+    ContentsCheck, GarbageStatus, MergerStatus, ReconcilerTotals, StagingStatus, VolumeCheck,
+};
+use hay_metadata::tenants::Usage;
+use hay_proto::convert::{ConvertError, WireId, encode_optional};
+use hay_proto::v1;
+use tonic::Request;
+
+use super::FilerClient;
+use crate::grpc::into_reply;
+use crate::grpc::members;
+use crate::members::{GroupMember, MembersChange, MembersChanged};
+
+/// A filer's status and statistics.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FilerStatus {
+    pub background_jobs: Vec<hay_common::jobs::BackgroundJob>,
+    pub cluster: ClusterId,
+    pub raft_term: u64,
+    /// The last applied log index.
+    pub raft_applied: u64,
+    pub log_time_ms: u64,
+    pub tenants: Vec<Usage>,
+    /// Number of contents that tenants own.
+    pub contents_owned: u64,
+    /// The sum of their reference counts.
+    pub references: u64,
+    pub copies: u64,
+    /// Total size of the copies' needles.
+    pub copy_bytes: u64,
+    /// Number of rows in the delete queue.
+    pub delete_queue: u64,
+    /// Manifests that do not belong to a file yet.
+    pub manifests_unpublished: u64,
+    /// Manifests whose references are being released.
+    pub manifests_draining: u64,
+    /// Number of live ingest sessions.
+    pub sessions: u64,
+    /// `sync` or `async`.
+    pub durability: String,
+    /// The metadata storage engine.
+    pub path_index_mode: String,
+    /// Why the filer is not ready, if it is not.
+    pub not_ready: Option<String>,
+    /// Members of the filers' Raft group.
+    pub filers: Vec<GroupMember>,
+    /// Why the responding filer cannot work, if it cannot.
+    pub filers_problem: Option<String>,
+    pub garbage: GarbageStatus,
+    pub staging: StagingStatus,
+    /// Status of the job that merges duplicate copies.
+    pub merger: MergerStatus,
+    /// Totals of the comparisons of volumes and metadata.
+    pub reconciler: ReconcilerTotals,
+    /// Uploads are deduplicated across tenants, which reveals what other tenants store.
+    pub dedup_across_tenants: bool,
+}
+
+impl TryFrom<v1::FilerStatusReply> for FilerStatus {
+    type Error = ConvertError;
+
+    fn try_from(status: v1::FilerStatusReply) -> Result<Self, ConvertError> {
+        Ok(Self {
+            cluster: ClusterId::from_wire("filer_status.cluster", &status.cluster)?,
+            raft_term: status.raft_term,
+            raft_applied: status.raft_applied,
+            log_time_ms: status.log_time_ms,
+            tenants: status.tenants.into_iter().map(Usage::try_from).collect::<Result<_, _>>()?,
+            contents_owned: status.contents_owned,
+            references: status.references,
+            copies: status.copies,
+            copy_bytes: status.copy_bytes,
+            delete_queue: status.delete_queue,
+            manifests_unpublished: status.manifests_unpublished,
+            manifests_draining: status.manifests_draining,
+            sessions: status.sessions,
+            durability: status.durability,
+            path_index_mode: status.path_index_mode,
+            not_ready: (!status.ready).then_some(status.not_ready_reason),
+            garbage: status.garbage.unwrap_or_default().into(),
+            staging: status.staging.unwrap_or_default().into(),
+            merger: status.merger.unwrap_or_default().into(),
+            reconciler: status.reconciler.unwrap_or_default().into(),
+            dedup_across_tenants: status.dedup_across_tenants,
+            filers: status.filers.into_iter().map(members::member).collect(),
+            background_jobs: status.background_jobs.into_iter().map(Into::into).collect(),
+            filers_problem: (!status.filers_problem.is_empty()).then_some(status.filers_problem),
+        })
+    }
+}
+
+impl FilerClient {
+    /// Returns the filer's status.
+    pub async fn status(&self) -> Result<FilerStatus, Failure> {
+        let reply = self.0.filer.filer_status(Request::new(v1::FilerStatusRequest {})).await;
+        Ok(into_reply(reply)?.try_into()?)
+    }
+
+    /// Compares a page of a sealed volume's needles with the metadata, and deletes orphans if `remove` is set.
+    /// `from` is the previous page's cursor. Safe to repeat.
+    pub async fn check_volume(
+        &self,
+        volume: VolumeId,
+        from: Option<&str>,
+        remove: bool,
+    ) -> Result<VolumeCheck, Failure> {
+        let request =
+            v1::CheckVolumeRequest { volume: volume.0, from: from.unwrap_or_default().to_owned(), remove };
+        Ok(into_reply(self.0.filer.check_volume(Request::new(request)).await)?.into())
+    }
+
+    /// Checks that the page of contents after `after` is readable.
+    pub async fn check_contents(&self, after: Option<ContentHash>) -> Result<ContentsCheck, Failure> {
+        let request = v1::CheckContentsRequest { after: encode_optional(after) };
+        Ok(into_reply(self.0.filer.check_contents(Request::new(request)).await)?.try_into()?)
+    }
+
+    /// Applies `change`, if any, at most once, and returns the retained backups. `caller` is used only for the
+    /// audit log and must be authorised beforehand.
+    pub async fn backups(
+        &self,
+        caller: Caller,
+        change: Option<BackupsChange>,
+    ) -> Result<Vec<Backup>, Failure> {
+        self.call((Some(caller), change).into(), |filer, request| filer.backups(request)).await
+    }
+
+    /// Reads as much of a backup's export from `offset` as fits in one reply. Reading past the end shows that the
+    /// download is complete, and removes the export.
+    pub async fn read_backup(&self, id: BackupId, offset: u64) -> Result<Bytes, Failure> {
+        let request = v1::ReadBackupRequest { id: id.to_wire(), offset };
+        Ok(self.call_raw(request, |filer, request| filer.read_backup(request)).await?.data)
+    }
+
+    /// Stores the results of key maintenance and requests more work. Idempotent.
+    pub async fn keep_keys(&self, changes: KeyMaintenance, query: KeysQuery) -> Result<KeysPage, Failure> {
+        self.call((changes, query).into(), |filer, request| filer.keep_keys(request)).await
+    }
+
+    /// Creates `tenant` if needed, with the token as its administrator. For an existing tenant, the token is added
+    /// only if `renew` is set. Returns whether the token now belongs to an administrator. Only filers may call
+    /// this.
+    pub async fn bootstrap(&self, tenant: &str, token_hash: [u8; 32], renew: bool) -> Result<bool, Failure> {
+        let token_hash = Bytes::copy_from_slice(&token_hash);
+        let request = v1::BootstrapRequest { tenant_name: tenant.to_owned(), token_hash, renew };
+        Ok(self.call_raw(request, |filer, request| filer.bootstrap(request)).await?.known)
+    }
+
+    /// Promotes a learner to voter, or removes a filer from the Raft group. `name` is an id or an address. With
+    /// `dry_run`, only reports the effect.
+    pub async fn change_filers(
+        &self,
+        name: &str,
+        change: MembersChange,
+        dry_run: bool,
+    ) -> Result<MembersChanged, Failure> {
+        let request = Request::new(members::change(name, change, dry_run));
+        Ok(members::changed(into_reply(self.0.filer.change_filers(request).await)?)?)
+    }
+}

@@ -1,0 +1,159 @@
+//! The changes that a caller can commit, and their result.
+
+use hay_common::ids::{ContentHash, CopyId, EntryId, ManifestId, SessionId};
+use hay_common::model::EntryInfo;
+use serde::{Deserialize, Serialize};
+
+use crate::caller::{Caller, Idempotency};
+use crate::files::{
+    AddReferences, ChunkRef, Compose, Delete, Discard, MakeDirectory, NewContent, Put, PutFile, PutStaged,
+    Rename,
+};
+use crate::permissions::{PermissionChange, SetPermission};
+use crate::shares::{ImportProgress, Sharing, SharingChange};
+use crate::tenants::Administer;
+use crate::uploads::{AddChunks, ChunkSource, CompleteRechunked, UploadOp};
+
+/// An action with the caller and the ticket under which it is applied at most once.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Command {
+    pub caller: Caller,
+    pub session: SessionId,
+    /// Starts at 1. Each number takes effect at most once in its session.
+    pub sequence: u64,
+    pub action: Action,
+}
+
+/// The changes that a principal can request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    /// Creates or replaces a file.
+    PutFile(PutFile),
+    /// Adds chunks to an unpublished manifest.
+    AddReferences(AddReferences),
+    /// Discards an unpublished manifest.
+    AbandonManifest { manifest: ManifestId },
+    /// Creates a directory and its missing parents.
+    MakeDirectory(MakeDirectory),
+    /// Removes a file or a directory.
+    Delete(Delete),
+    /// Reports that a copy which the tenant uses is damaged or missing.
+    ReportDamaged { hash: ContentHash, copy: CopyId },
+    /// Administers tenants, keys and users.
+    Administer(Administer),
+    /// Renames a file or a directory.
+    Rename(Rename),
+    /// Like [`Action::PutFile`], with the bytes included in the command.
+    PutStaged(PutStaged),
+    /// Grants or revokes a permission.
+    SetPermission(SetPermission),
+    /// Creates, revokes or imports a share.
+    Sharing(Sharing),
+    /// A step of a resumable upload.
+    Upload(UploadOp),
+    /// Builds a file from existing files.
+    Compose(Compose),
+    /// Discards the chunks stored for a failed upload.
+    Discard(Discard),
+    /// Continues an [`Action::Delete`], if the path still names this directory.
+    ContinueDelete(EntryId, Delete),
+}
+
+impl Action {
+    /// Whether the action may increase the space used.
+    pub fn grows(&self) -> bool {
+        match self {
+            Self::PutFile(_)
+            | Self::PutStaged(_)
+            | Self::AddReferences(_)
+            | Self::MakeDirectory(_)
+            | Self::Compose(_)
+            | Self::Rename(_) => true,
+            // Revocation must work even on a full disk.
+            Self::Sharing(request) => !matches!(request.change, SharingChange::Revoke(_)),
+            Self::AbandonManifest { .. }
+            | Self::Delete(_)
+            | Self::ContinueDelete(..)
+            | Self::ReportDamaged { .. }
+            | Self::Discard(_) => false,
+            Self::Upload(request) => !matches!(request, UploadOp::Abort { .. }),
+            Self::SetPermission(permit) => matches!(permit.change, PermissionChange::Grant { .. }),
+            Self::Administer(request) => request.change.grows(),
+        }
+    }
+
+    /// Whether the action changes the tenant's tree. A damage report does not, so read-only callers may send
+    /// one.
+    pub fn changes_tree(&self) -> bool {
+        !matches!(self, Self::ReportDamaged { .. } | Self::Administer(_))
+    }
+
+    /// The chunks that the action stores or references.
+    pub fn chunks(&self) -> &[ChunkRef] {
+        match self {
+            Self::PutFile(PutFile { content: NewContent::Chunk(chunk), .. })
+            | Self::Compose(Compose { file: PutFile { content: NewContent::Chunk(chunk), .. }, .. }) => {
+                std::slice::from_ref(chunk)
+            }
+            Self::Upload(UploadOp::CompleteRechunked(CompleteRechunked {
+                content: NewContent::Chunk(chunk),
+                ..
+            })) => std::slice::from_ref(chunk),
+            Self::AddReferences(request) => &request.chunks,
+            Self::Upload(UploadOp::AddChunks(AddChunks { chunks: ChunkSource::Inline(chunks), .. })) => {
+                chunks
+            }
+            Self::Discard(request) => &request.chunks,
+            _ => &[],
+        }
+    }
+
+    /// The action's idempotency key, if any.
+    pub fn idempotency(&self) -> Option<&Idempotency> {
+        match self {
+            Self::PutFile(put) | Self::PutStaged(PutStaged { file: put, .. }) => put.idempotency.as_ref(),
+            Self::Compose(compose) => compose.file.idempotency.as_ref(),
+            Self::MakeDirectory(make) => make.idempotency.as_ref(),
+            Self::Delete(delete) | Self::ContinueDelete(_, delete) => delete.idempotency.as_ref(),
+            Self::Administer(request) => request.idempotency.as_ref(),
+            Self::Rename(rename) => rename.idempotency.as_ref(),
+            Self::SetPermission(permit) => permit.idempotency.as_ref(),
+            Self::Sharing(request) => request.idempotency.as_ref(),
+            Self::Upload(UploadOp::Begin(begin)) => begin.file.idempotency.as_ref(),
+            Self::Upload(_) => None,
+            Self::AddReferences(_)
+            | Self::AbandonManifest { .. }
+            | Self::ReportDamaged { .. }
+            | Self::Discard(_) => None,
+        }
+    }
+}
+
+/// The result of a committed [`Action`]. Each field applies only to some actions, and has its default value for
+/// the others.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Outcome {
+    /// The entry after a put or mkdir.
+    pub entry: Option<EntryInfo>,
+    /// For a put or mkdir, whether the path was new.
+    pub created: bool,
+    /// Id of the tenant, share, user, group, upload or key secret that was created or changed. A retry with the
+    /// same `Idempotency-Key` returns the original id, not the requested one.
+    pub id: Option<[u8; 16]>,
+    /// For a rename, whether an entry at the destination was replaced.
+    pub replaced: bool,
+    /// For a delete, the number of entries that this command removed.
+    pub removed: u32,
+    /// Whether a recursive delete or an import must be continued.
+    pub more: bool,
+    /// The directory of an unfinished recursive delete. Older filers do not set this.
+    pub directory: Option<EntryId>,
+    pub import: Option<ImportProgress>,
+}
+
+impl Outcome {
+    /// Returns the result of a put or mkdir, or `None` for another action.
+    pub fn into_put(self) -> Option<Put> {
+        self.entry.map(|entry| Put { entry, created: self.created })
+    }
+}

@@ -1,0 +1,62 @@
+//! Queries of the audit log.
+
+use hay_common::audit::{Chain, ChainPage, Stream};
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{PrincipalId, TenantId};
+
+/// Selects audit records. Without filters, all records are returned, so that the chains can be verified.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct AuditQuery {
+    /// The tenant whose log is read. `None` means the caller's own, or for an administrator the logs of all
+    /// tenants and the cluster.
+    pub tenant: Option<TenantId>,
+    /// Cursor: start after this record number of this chain.
+    pub after: Option<(Chain, u64)>,
+    /// Only actions of this principal.
+    pub principal: Option<PrincipalId>,
+    /// Only records at or after this time, in ms since the Unix epoch.
+    pub since_ms: u64,
+    /// Only records at or before this time.
+    pub until_ms: Option<u64>,
+    /// Only actions on objects whose name has this prefix.
+    pub prefix: String,
+    /// Maximum number of records. 0 selects the default.
+    pub limit: usize,
+}
+
+/// A page of the audit log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AuditPage {
+    /// The matching records, grouped by chain.
+    pub parts: Vec<ChainPage>,
+    /// The cursor for the next page, or `None` on the last page.
+    pub next: Option<(Chain, u64)>,
+}
+
+/// Length of an encoded cursor: tenant, stream and record number.
+const CURSOR_BYTES: usize = 16 + 1 + 8;
+
+/// Encodes a position in the audit log as an opaque cursor, which is empty for `None`.
+pub fn encode_audit_cursor(position: Option<(Chain, u64)>) -> Vec<u8> {
+    let Some((chain, number)) = position else { return Vec::new() };
+    [chain.tenant.as_bytes().as_slice(), &[chain.stream as u8], &number.to_be_bytes()].concat()
+}
+
+/// Decodes the output of [`encode_audit_cursor`].
+///
+/// # Errors
+/// Returns `invalid_argument` if the cursor is malformed.
+pub fn decode_audit_cursor(cursor: &[u8]) -> Result<Option<(Chain, u64)>, Failure> {
+    if cursor.is_empty() {
+        return Ok(None);
+    }
+    let decode = || {
+        let cursor: &[u8; CURSOR_BYTES] = cursor.try_into().ok()?;
+        let (tenant, rest) = cursor.split_first_chunk::<16>()?;
+        let (stream, number) = rest.split_first()?;
+        let chain = Chain { tenant: TenantId::from_slice(tenant)?, stream: Stream::of(*stream)? };
+        Some((chain, u64::from_be_bytes(number.try_into().ok()?)))
+    };
+    let text = "invalid audit log cursor; pass `next` from the previous page";
+    decode().map(Some).ok_or_else(|| Failure::new(ErrorCode::InvalidArgument, text))
+}

@@ -1,0 +1,61 @@
+//! The identity of a caller and of its request.
+
+use std::fmt;
+
+use hay_common::ids::TenantId;
+use hay_common::model::Principal;
+use serde::{Deserialize, Serialize};
+
+/// SHA-256 of a bearer token.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TokenHash(pub [u8; 32]);
+
+impl fmt::Debug for TokenHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("TokenHash(…)")
+    }
+}
+
+/// The caller of a request and the tree that it addresses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Caller {
+    pub token: TokenHash,
+    /// The tree to use instead of that of the token's own tenant. Requires a grant or an administrator.
+    pub tree: Option<TenantId>,
+}
+
+impl From<&TokenHash> for Caller {
+    fn from(token: &TokenHash) -> Self {
+        Self { token: *token, tree: None }
+    }
+}
+
+/// Identifies a request that the client wants applied only once.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Idempotency {
+    /// The client's `Idempotency-Key`.
+    pub key: String,
+    /// SHA-256 of the request's identifying fields.
+    pub fingerprint: [u8; 32],
+}
+
+impl Idempotency {
+    /// Placeholder for a fingerprint that is not known yet.
+    pub const UNKNOWN_FINGERPRINT: [u8; 32] = [0; 32];
+
+    /// Returns a key for a request that is not fully known yet. It can only check whether the key was used.
+    pub fn without_fingerprint(key: &str) -> Self {
+        Self { key: key.to_owned(), fingerprint: Self::UNKNOWN_FINGERPRINT }
+    }
+}
+
+/// The identity that a token authenticates.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Whoami {
+    pub principal: Principal,
+    pub tenant_name: String,
+    /// Name of the user who owns the token. `None` for a tenant's own key.
+    pub user: Option<String>,
+    /// Whether the user is a manager of the tenant.
+    pub is_manager: bool,
+}

@@ -1,0 +1,85 @@
+//! API keys: the named bearer tokens of a tenant.
+
+use std::fmt;
+
+use hay_common::ids::{KeyId, PrincipalId, TenantId};
+use serde::{Deserialize, Serialize};
+
+use crate::caller::TokenHash;
+
+/// What a principal may do in its tenant's tree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Access {
+    /// Read only.
+    Read,
+    /// Read and write.
+    Write,
+}
+
+/// A new key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewKey {
+    pub tenant: TenantId,
+    /// Unique within the tenant.
+    pub name: String,
+    /// The key's user, or `None` for one of the tenant's own keys.
+    pub user: Option<String>,
+    /// The principal's id, used only for one of the tenant's own keys.
+    pub principal: PrincipalId,
+    /// Limits the access that the key's user or tenant has.
+    pub access: Access,
+    pub secret: NewSecret,
+    /// The key is invalid from this time on, in ms.
+    pub ends_ms: Option<u64>,
+}
+
+/// A new secret of a key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewSecret {
+    /// The access key id: random, but not secret.
+    pub id: KeyId,
+    /// SHA-256 of the secret.
+    pub token: TokenHash,
+    /// The secret itself, encrypted by the gateway.
+    pub sealed: EncryptedSecret,
+}
+
+/// A secret encrypted with a key that is stored elsewhere.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EncryptedSecret(pub Vec<u8>);
+
+impl fmt::Debug for EncryptedSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("EncryptedSecret(…)")
+    }
+}
+
+/// A request for a page of a tenant's keys, ordered by name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyQuery {
+    pub tenant: TenantId,
+    /// Cursor: start after this name. Empty for the first page.
+    pub after: String,
+    /// Maximum page size.
+    pub limit: usize,
+}
+
+/// A key as shown in listings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyInfo {
+    pub name: String,
+    pub principal: PrincipalId,
+    /// Whether the key is a cluster administrator's.
+    pub administrator: bool,
+    pub access: Access,
+    /// The creation time, in ms.
+    pub created_ms: u64,
+    /// The name of the key's user, or `None` for one of the tenant's own keys.
+    pub user: Option<String>,
+    /// The access key id of the current secret.
+    pub id: Option<KeyId>,
+    /// The key is invalid from this time on, in ms.
+    pub ends_ms: Option<u64>,
+    /// The access key id and expiry of each replaced secret.
+    pub previous: Vec<(Option<KeyId>, u64)>,
+}

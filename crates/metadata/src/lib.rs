@@ -1,0 +1,24 @@
+//! The requests and replies of the filer's metadata operations, shared by the gateway, the filer client, the
+//! filer and its state machine. This crate does no I/O. `hay_proto::convert` converts its types to and from gRPC
+//! messages.
+//!
+//! Types that derive `Serialize` are also stored, in the Raft log or in rows. Their encoding is postcard, which
+//! is positional: never reorder or remove a field or a variant, and add variants only at the end.
+
+pub mod action;
+pub mod audit;
+pub mod backups;
+pub mod caller;
+pub mod feed;
+pub mod files;
+pub mod keys;
+pub mod lookup;
+pub mod namespaces;
+pub mod permissions;
+pub mod policies;
+pub mod principals;
+pub mod shares;
+pub mod status;
+pub mod tenants;
+pub mod uploads;
+pub mod usage;

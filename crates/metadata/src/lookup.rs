@@ -1,0 +1,101 @@
+//! Lookups of entries, directory listings and contents.
+
+use hay_common::encryption::{RequiredEncryption, WrappedKey};
+use hay_common::ids::{ContentHash, ManifestId};
+use hay_common::model::{EntryInfo, LocatedChunk};
+
+use crate::caller::Caller;
+
+/// A lookup of an entry and a range of its chunks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ResolveItem {
+    pub caller: Caller,
+    /// A directory's path may end in a slash.
+    pub path: String,
+    /// The chunks to return with the entry.
+    pub chunks: ChunkRange,
+    /// The name or id of a tenant whose tree to use instead of the caller's.
+    pub tenant: Option<String>,
+}
+
+/// Selects the chunks of a file to return.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ChunkRange {
+    /// Start at the chunk that contains this byte.
+    pub offset: u64,
+    /// If set, overrides `offset`: start this many bytes before the end of the file.
+    pub suffix: Option<u64>,
+    /// Maximum number of chunks.
+    pub count: u32,
+}
+
+/// An entry and the requested chunks, from one snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Resolved {
+    pub entry: EntryInfo,
+    pub chunks: Vec<LocatedChunk>,
+}
+
+/// A request for further chunks of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ManifestQuery {
+    pub manifest: ManifestId,
+    /// Number of the first chunk to return.
+    pub first_number: u32,
+    pub count: u32,
+}
+
+/// Selects the entries to list.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ListQuery {
+    /// Empty for the root; otherwise ends in a slash.
+    pub directory: String,
+    /// Only names in `directory` with this prefix. Contains no slash.
+    pub prefix: String,
+    /// Include all descendants, not only direct children.
+    pub recursive: bool,
+    /// Maximum number of entries. 0 selects the default.
+    pub limit: usize,
+    /// Cursor: start after this path, relative to `directory`.
+    pub after: String,
+}
+
+/// One page of a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Page {
+    /// Sorted bytewise by path.
+    pub entries: Vec<EntryInfo>,
+    /// Whether more pages follow.
+    pub more: bool,
+}
+
+/// A query for which of some contents the tenant already owns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OwnedQuery {
+    pub hashes: Vec<ContentHash>,
+    /// The destination, whose encryption policy a copy must satisfy. If `None`, the tree's strictest policy
+    /// applies.
+    pub path: Option<String>,
+    /// If set, the query fails if these bytes would exceed the quota.
+    pub incoming: Option<IncomingBytes>,
+}
+
+/// Bytes that a gateway is about to store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct IncomingBytes {
+    /// The size as it will count against the quota.
+    pub bytes: u64,
+    /// Whether the bytes may be the whole file, and so replace the existing file in one commit.
+    pub replaces: bool,
+}
+
+/// Which of the requested contents a tenant owns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OwnedContents {
+    /// One flag per requested content.
+    pub owned: Vec<bool>,
+    /// How the contents that are not owned must be encrypted.
+    pub seal: Option<RequiredEncryption>,
+    /// The secrets needed to read the owned contents. Set only if the request included [`IncomingBytes`].
+    pub openers: Vec<WrappedKey>,
+}

@@ -1,0 +1,162 @@
+//! Granting, revoking and checking permissions in a tree.
+
+use std::fmt;
+
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{PrincipalId, TenantId};
+use serde::{Deserialize, Serialize};
+
+use crate::caller::Idempotency;
+use crate::namespaces::NamespaceSelector;
+use crate::principals::PrincipalRef;
+
+pub use hay_permissions::Relation;
+
+/// Parses a relation that a caller has named.
+///
+/// # Errors
+/// Returns `invalid_argument` if the name is unknown.
+pub fn parse_relation(name: &str) -> Result<Relation, Failure> {
+    Relation::named(name).ok_or_else(|| {
+        let text = format!("invalid permission {name:?}: use owner, editor or viewer");
+        Failure::new(ErrorCode::InvalidArgument, text)
+    })
+}
+
+/// Like [`parse_relation`], but an empty name means `None`.
+///
+/// # Errors
+/// Returns `invalid_argument` if the name is unknown.
+pub fn parse_optional_relation(name: &str) -> Result<Option<Relation>, Failure> {
+    Some(name).filter(|name| !name.is_empty()).map(parse_relation).transpose()
+}
+
+/// Grants or revokes a permission.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetPermission {
+    /// Refers to the entry that has this path when the command is applied.
+    pub path: String,
+    pub to: Grantee,
+    pub change: PermissionChange,
+    pub idempotency: Option<Idempotency>,
+}
+
+/// The recipient of a grant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Grantee {
+    /// Every authenticated caller.
+    Everybody,
+    /// A tenant's own keys and its managers.
+    Tenant {
+        /// The tenant's name or id.
+        name: String,
+    },
+    /// One key, user or group, by id.
+    Key {
+        /// The name or id of its tenant.
+        tenant: String,
+        principal: PrincipalId,
+    },
+    /// A user or group of the tenant that owns the tree.
+    Named(PrincipalRef),
+}
+
+impl fmt::Display for Grantee {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Everybody => f.write_str("everybody"),
+            Self::Tenant { name } => write!(f, "tenant {name}"),
+            Self::Key { tenant, principal } => write!(f, "principal {principal} of tenant {tenant}"),
+            Self::Named(named) => fmt::Display::fmt(named, f),
+        }
+    }
+}
+
+/// A grant or a revocation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PermissionChange {
+    Grant {
+        relation: Relation,
+        /// The grant is valid only before this time, in ms.
+        expires_ms: Option<u64>,
+    },
+    Revoke {
+        /// `None` revokes all relations.
+        relation: Option<Relation>,
+    },
+}
+
+/// A query about permissions, or about a path that leads into another tree.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PermissionQuery {
+    /// Resolves a tenant's name to its id, if the caller may see `path` in its tree.
+    OpenTree {
+        tenant: String,
+        path: String,
+        intent: Intent,
+    },
+    /// Checks whether a subject has a relation to the entry at a path.
+    Check {
+        path: String,
+        relation: Relation,
+        /// The subject to check, if it is not the caller.
+        other: Option<Grantee>,
+    },
+    Grants(GrantSelector),
+    /// Resolves a path that passes through a link.
+    FollowLink(String),
+    /// Resolves a path that may pass through the mount of a shared namespace.
+    FollowMount(String, Intent),
+    Namespaces(NamespaceSelector),
+}
+
+/// What a caller is about to do at a path. It only determines how a denial is audited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Intent {
+    Read,
+    Write,
+    Delete,
+    /// Manage grants, shares or policies.
+    Administer,
+}
+
+/// The tree, and the path within it, to which a query leads.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TreeLocation {
+    /// `None` if the path of a [`PermissionQuery::FollowMount`] contains no mount.
+    pub tree: Option<TenantId>,
+    /// Empty for [`PermissionQuery::OpenTree`].
+    pub path: String,
+}
+
+/// The reply to [`PermissionQuery::Check`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CheckResult {
+    pub allowed: bool,
+}
+
+/// Selects the grants to list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GrantSelector {
+    /// The grants on a path and its ancestors, from the innermost outwards.
+    At(String),
+    /// All grants of the tree after this cursor, in unspecified order. Each shows its path at the time of the
+    /// grant.
+    All(Vec<u8>),
+}
+
+/// A grant as shown in listings.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GrantInfo {
+    /// The entry's current path, or its path when the grant was made. See [`GrantSelector`].
+    pub path: String,
+    pub relation: Relation,
+    /// The grantee, with its tenant given by name.
+    pub to: Grantee,
+    /// When the grant expires, in ms.
+    pub expires_ms: Option<u64>,
+    /// When the grant was made, in ms.
+    pub created_ms: u64,
+    /// The principal that made the grant.
+    pub granted_by: PrincipalId,
+}

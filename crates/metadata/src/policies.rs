@@ -1,0 +1,171 @@
+//! Per-directory encryption and chunking policies, and the maintenance of encryption keys.
+
+use std::collections::BTreeMap;
+
+use hay_common::chunking::Chunking;
+use hay_common::encryption::{Encryption, KeyMaterial, WrappedKey};
+use hay_common::ids::{ContentHash, CopyId, DomainKeyId, TenantId};
+use serde::{Deserialize, Serialize};
+
+/// A policy that is set on a directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DirectoryPolicy<T> {
+    /// Empty for the root; otherwise ends in a slash. Updated by renames.
+    pub path: String,
+    /// The policy's value.
+    pub value: T,
+    /// When the policy was set, in ms.
+    pub set_ms: u64,
+}
+
+/// Sets the encryption policy for new contents in a directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetEncryption {
+    /// The tenant or shared namespace that contains the directory.
+    pub tenant: TenantId,
+    /// Empty for the root; otherwise ends in a slash.
+    pub path: String,
+    /// `None` inherits the parent directory's policy.
+    pub encryption: Option<Encryption>,
+    /// A new secret, used only if the tenant or the cluster has none yet.
+    pub key: Option<WrappedKey>,
+}
+
+/// Sets the chunking policy for new files in a directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetChunking {
+    /// The tenant or shared namespace that contains the directory.
+    pub tenant: TenantId,
+    /// Empty for the root; otherwise ends in a slash.
+    pub path: String,
+    /// `None` inherits the parent directory's policy.
+    pub chunking: Option<Chunking>,
+}
+
+/// A query for policies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PolicyQuery {
+    /// The encryption policy for this path.
+    Encryption(String),
+    /// The chunking policy for this path.
+    Chunking(String),
+    /// The cluster's encryption policies and the status of its secrets. For administrators.
+    Cluster,
+}
+
+/// The encryption policy at a path, and all policies of its tree.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EffectiveEncryption {
+    /// The mode that applies at the requested path.
+    pub encryption: Encryption,
+    /// The directory on which that mode is set. `None` if no policy applies.
+    pub set_on: Option<String>,
+    pub tree: TreeEncryption,
+}
+
+/// The chunking policy at a path, and all policies of its tree.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EffectiveChunking {
+    /// The mode that applies at the requested path.
+    pub chunking: Chunking,
+    /// The directory on which that mode is set. `None` if no policy applies.
+    pub set_on: Option<String>,
+    /// All policies in the tree, sorted by path.
+    pub directories: Vec<DirectoryPolicy<Chunking>>,
+}
+
+/// The encryption policies of a tree.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TreeEncryption {
+    pub tenant: TenantId,
+    /// The tenant's name.
+    pub name: String,
+    /// The policies, ordered by path.
+    pub directories: Vec<DirectoryPolicy<Encryption>>,
+}
+
+/// The cluster's encryption policies and a summary of its secrets.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ClusterEncryption {
+    /// The trees that have policies.
+    pub trees: Vec<TreeEncryption>,
+    /// Whether `trees` was truncated.
+    pub more: bool,
+    /// Number of secrets wrapped by each master key.
+    pub masters: BTreeMap<String, u64>,
+    /// Number of deleted tenants' secrets that importers still depend on.
+    pub retired: u64,
+}
+
+/// The results of a gateway's key maintenance. Outdated items are skipped.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct KeyMaintenance {
+    /// New secrets for tenants that had none.
+    pub new_secrets: Vec<(TenantId, WrappedKey)>,
+    /// Content keys that are now wrapped with the importer's own secret.
+    pub content_keys: Vec<RewrappedContentKey>,
+    /// Secrets that are now wrapped with another master key.
+    pub rewrapped: Vec<RewrappedSecret>,
+}
+
+/// A content key that was rewrapped with another secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RewrappedContentKey {
+    /// The importing tenant.
+    pub tenant: TenantId,
+    pub hash: ContentHash,
+    /// The copy that the tenant used when the gateway read it.
+    pub copy: CopyId,
+    /// The previous secret.
+    pub old_secret: DomainKeyId,
+    /// The new secret.
+    pub new_secret: DomainKeyId,
+    /// The content key, wrapped with `new_secret`.
+    pub content_key: Vec<u8>,
+}
+
+/// A secret that was rewrapped with another master key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RewrappedSecret {
+    /// The name of the previous master key.
+    pub old_master: String,
+    /// The newly wrapped secret.
+    pub key: WrappedKey,
+}
+
+/// A request for key maintenance work.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum KeysQuery {
+    #[default]
+    Nothing,
+    /// A page of all secrets after this cursor, which is empty for the first page.
+    All(Vec<u8>),
+    /// A page of the contents that tenants still read with the secrets of deleted tenants, with the same kind of
+    /// cursor.
+    Dependencies(Vec<u8>),
+}
+
+/// The reply to a [`KeysQuery`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct KeysPage {
+    pub keys: Vec<WrappedKey>,
+    pub dependencies: Vec<SecretDependency>,
+    /// Cursor for the next page. `None` after the last.
+    pub next: Option<Vec<u8>>,
+}
+
+/// A content that a tenant decrypts with a deleted tenant's secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SecretDependency {
+    /// The importing tenant.
+    pub tenant: TenantId,
+    pub hash: ContentHash,
+    /// The copy that the tenant reads.
+    pub copy: CopyId,
+    /// The secret with which the copy was originally encrypted.
+    pub original_secret: DomainKeyId,
+    /// The keys that currently decrypt the copy.
+    pub lock: KeyMaterial,
+    /// The importer's own secret, if it has one.
+    pub own_secret: Option<WrappedKey>,
+}

@@ -1,0 +1,165 @@
+//! Administrative changes, and tenants with their usage and quota.
+
+use hay_common::charging::Charging;
+use hay_common::ids::{EntryId, PrincipalId, TenantId};
+use serde::{Deserialize, Serialize};
+
+use crate::caller::{Idempotency, TokenHash};
+use crate::keys::{Access, NewKey, NewSecret};
+use crate::namespaces::ChangeNamespace;
+use crate::policies::{SetChunking, SetEncryption};
+use crate::principals::PrincipalChange;
+
+/// An administrative command. Requires an administrator, or a tenant's manager for changes to its users.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Administer {
+    pub change: Change,
+    pub idempotency: Option<Idempotency>,
+}
+
+/// An administrative change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Creates a tenant with an empty tree.
+    CreateTenant {
+        name: String,
+        tenant: TenantId,
+        /// The id of the root directory.
+        root: EntryId,
+    },
+    /// Deletes a tenant. Its tokens become invalid and its name free with this command. Its data is removed
+    /// in the background.
+    DeleteTenant {
+        /// Given by id, because another tenant may have taken the name before a retry.
+        tenant: TenantId,
+    },
+    /// Registers a bearer token as a named key.
+    CreateKey {
+        tenant: TenantId,
+        name: String,
+        /// The id of the key's principal.
+        principal: PrincipalId,
+        token: TokenHash,
+        access: Access,
+    },
+    /// Revokes a key.
+    RevokeKey { tenant: TenantId, name: String },
+    /// Sets a tenant's quota.
+    SetQuota { tenant: TenantId, quota: Quota },
+    /// Changes a tenant's users or groups.
+    Principals { tenant: TenantId, change: PrincipalChange },
+    /// Creates a key for a tenant or a user. Supersedes [`Change::CreateKey`].
+    MakeKey(NewKey),
+    /// Replaces a key's secret.
+    RotateKey {
+        tenant: TenantId,
+        name: String,
+        secret: NewSecret,
+        /// How long the previous secret stays valid, in ms.
+        overlap_ms: u64,
+    },
+    /// Suspends a tenant. Until it is resumed, its keys are refused and everything that it shares is hidden.
+    SuspendTenant { tenant: TenantId },
+    /// Resumes a suspended tenant.
+    ResumeTenant { tenant: TenantId },
+    /// Renames a tenant.
+    RenameTenant {
+        tenant: TenantId,
+        /// The new name, which must be unused.
+        name: String,
+    },
+    /// Creates or changes a shared namespace. Any principal that acts for a tenant may create one.
+    Namespace(ChangeNamespace),
+    /// Sets the cluster's charging mode.
+    SetCharging { mode: Charging },
+    /// Sets a directory's encryption policy.
+    Encryption(SetEncryption),
+    /// Sets a directory's chunking policy.
+    Chunking(SetChunking),
+}
+
+impl Change {
+    /// Whether the change increases the space used.
+    pub fn grows(&self) -> bool {
+        match self {
+            Self::CreateTenant { .. } | Self::CreateKey { .. } | Self::MakeKey(_) => true,
+            Self::Principals { change, .. } => change.grows(),
+            Self::Namespace(request) => request.op.grows(),
+            // A leaked secret must be replaceable even on a full disk.
+            Self::RotateKey { .. }
+            | Self::DeleteTenant { .. }
+            | Self::SuspendTenant { .. }
+            | Self::ResumeTenant { .. }
+            | Self::RenameTenant { .. }
+            | Self::RevokeKey { .. }
+            | Self::SetCharging { .. }
+            | Self::Encryption(_)
+            | Self::Chunking(_)
+            | Self::SetQuota { .. } => false,
+        }
+    }
+}
+
+/// A tenant's limits. Writes beyond a hard limit are refused; exceeding a soft limit only produces a warning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Quota {
+    /// Hard limit on the bytes of files and uploads in progress.
+    pub hard_bytes: Option<u64>,
+    /// Soft limit on the same bytes.
+    pub soft_bytes: Option<u64>,
+    /// Hard limit on the number of files and directories.
+    pub hard_objects: Option<u64>,
+    /// Soft limit on the same number.
+    pub soft_objects: Option<u64>,
+}
+
+impl Quota {
+    /// Whether any hard limit is set.
+    pub fn is_hard(&self) -> bool {
+        self.hard_bytes.is_some() || self.hard_objects.is_some()
+    }
+}
+
+/// Selects the tenants to list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TenantSelector {
+    /// The caller's own tenant. Requires one of its own keys or a manager.
+    Own,
+    /// The tenant with this name or id.
+    Named(String),
+    /// A page of all tenants, ordered by name.
+    All {
+        /// Cursor: start after this name. Empty for the first page.
+        after: String,
+        /// Maximum number of results.
+        limit: usize,
+    },
+    /// Deleted tenants that still have data, up to a limit.
+    Deleted,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tenant {
+    /// The id, name, usage and quota.
+    pub usage: Usage,
+    /// Creation time, in ms since the Unix epoch.
+    pub created_ms: u64,
+    /// When the tenant was deleted. Set while its data is still being removed.
+    pub deleted_ms: Option<u64>,
+    /// When the tenant was suspended, if it is.
+    pub suspended_ms: Option<u64>,
+}
+
+/// A tenant's usage and quota.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Usage {
+    pub tenant: TenantId,
+    pub name: String,
+    /// Total size of all files, before deduplication.
+    pub logical_bytes: u64,
+    /// Bytes of uploads in progress.
+    pub uploading_bytes: u64,
+    pub quota: Quota,
+    pub files: u64,
+    pub directories: u64,
+}

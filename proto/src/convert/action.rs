@@ -1,0 +1,152 @@
+//! Conversions of the types in `hay_metadata::action`.
+
+use hay_common::error::Failure;
+use hay_common::ids::{ContentHash, CopyId, ManifestId, SessionId};
+use hay_metadata::action::{Action, Command, Outcome};
+use hay_metadata::files::Put;
+
+use super::shares::decode_import_progress;
+use super::{WireId, decode_caller, encode_optional, encode_optional_array, optional, required};
+use crate::v1;
+use crate::v1::command::Op;
+
+impl From<Command> for v1::Command {
+    fn from(command: Command) -> Self {
+        Self {
+            caller: Some(command.caller.into()),
+            session: command.session.to_wire(),
+            sequence: command.sequence,
+            op: Some(command.action.into()),
+        }
+    }
+}
+
+impl TryFrom<v1::Command> for Command {
+    type Error = Failure;
+
+    fn try_from(command: v1::Command) -> Result<Self, Failure> {
+        Ok(Self {
+            caller: decode_caller(command.caller)?,
+            session: SessionId::from_wire("command.session", &command.session)?,
+            sequence: command.sequence,
+            action: required("command.op", command.op)?.try_into()?,
+        })
+    }
+}
+
+impl From<Action> for Op {
+    fn from(action: Action) -> Self {
+        match action {
+            Action::PutFile(put) => Self::PutFile(put.into()),
+            Action::PutStaged(put) => Self::PutFile(put.into()),
+            Action::Compose(compose) => Self::Compose(compose.into()),
+            Action::AddReferences(add) => Self::AddReferences(add.into()),
+            Action::AbandonManifest { manifest } => {
+                Self::AbandonManifest(v1::AbandonManifest { manifest: manifest.to_wire() })
+            }
+            Action::Discard(discard) => Self::Discard(discard.into()),
+            Action::MakeDirectory(mkdir) => Self::MakeDirectory(mkdir.into()),
+            Action::Delete(delete) => Self::Delete(delete.into()),
+            Action::ContinueDelete(directory, delete) => {
+                Self::Delete(v1::Delete { directory: directory.to_wire(), ..delete.into() })
+            }
+            Action::Rename(rename) => Self::Rename(rename.into()),
+            Action::ReportDamaged { hash, copy } => {
+                Self::ReportDamaged(v1::ReportDamaged { hash: hash.to_wire(), copy: copy.to_wire() })
+            }
+            Action::Administer(administer) => Self::Administer(administer.into()),
+            Action::SetPermission(set) => Self::Permit(set.into()),
+            Action::Sharing(sharing) => Self::Sharing(sharing.into()),
+            Action::Upload(op) => Self::Upload(op.into()),
+        }
+    }
+}
+
+impl TryFrom<Op> for Action {
+    type Error = Failure;
+
+    fn try_from(op: Op) -> Result<Self, Failure> {
+        Ok(match op {
+            Op::PutFile(put) if put.staged.is_some() => Self::PutStaged(put.try_into()?),
+            Op::PutFile(put) => Self::PutFile(put.try_into()?),
+            Op::Compose(compose) => Self::Compose(compose.try_into()?),
+            Op::AddReferences(add) => Self::AddReferences(add.try_into()?),
+            Op::AbandonManifest(abandon) => Self::AbandonManifest {
+                manifest: ManifestId::from_wire("abandon_manifest.manifest", &abandon.manifest)?,
+            },
+            Op::Discard(discard) => Self::Discard(discard.try_into()?),
+            Op::MakeDirectory(mkdir) => Self::MakeDirectory(mkdir.try_into()?),
+            Op::Delete(delete) => match optional("delete.directory", &delete.directory)? {
+                Some(directory) => Self::ContinueDelete(directory, delete.try_into()?),
+                None => Self::Delete(delete.try_into()?),
+            },
+            Op::Rename(rename) => Self::Rename(rename.try_into()?),
+            Op::ReportDamaged(report) => Self::ReportDamaged {
+                hash: ContentHash::from_wire("report_damaged.hash", &report.hash)?,
+                copy: CopyId::from_wire("report_damaged.copy", &report.copy)?,
+            },
+            Op::Administer(administer) => Self::Administer(administer.try_into()?),
+            Op::Permit(set) => Self::SetPermission(set.try_into()?),
+            Op::Sharing(sharing) => Self::Sharing(sharing.try_into()?),
+            Op::Upload(op) => Self::Upload(op.try_into()?),
+        })
+    }
+}
+
+impl From<Result<Outcome, Failure>> for v1::Outcome {
+    fn from(result: Result<Outcome, Failure>) -> Self {
+        let outcome = match result {
+            Ok(outcome) => outcome,
+            Err(failure) => return Self { failure: Some(failure.into()), ..Self::default() },
+        };
+        Self {
+            failure: None,
+            entry: outcome.entry.map(Into::into),
+            created: outcome.created,
+            more: outcome.more || outcome.import.is_some_and(|import| import.more),
+            removed: outcome.removed,
+            made: encode_optional_array(outcome.id),
+            replaced: outcome.replaced,
+            imported: outcome.import.map(Into::into),
+            directory: encode_optional(outcome.directory),
+        }
+    }
+}
+
+/// Fails with the command's own error, if it has one.
+impl TryFrom<v1::Outcome> for Outcome {
+    type Error = Failure;
+
+    fn try_from(outcome: v1::Outcome) -> Result<Self, Failure> {
+        if let Some(failure) = outcome.failure {
+            return Err(failure.into());
+        }
+        Ok(Self {
+            entry: outcome.entry.map(TryInto::try_into).transpose()?,
+            created: outcome.created,
+            id: outcome.made.as_ref().try_into().ok(),
+            replaced: outcome.replaced,
+            removed: outcome.removed,
+            more: outcome.more,
+            directory: optional("outcome.directory", &outcome.directory)?,
+            import: outcome
+                .imported
+                .map(|import| decode_import_progress(&import, outcome.more))
+                .transpose()?,
+        })
+    }
+}
+
+impl From<Put> for v1::Outcome {
+    fn from(put: Put) -> Self {
+        Self { entry: Some(put.entry.into()), created: put.created, ..Self::default() }
+    }
+}
+
+impl TryFrom<v1::Outcome> for Put {
+    type Error = Failure;
+
+    fn try_from(outcome: v1::Outcome) -> Result<Self, Failure> {
+        Ok(required("outcome.entry", Outcome::try_from(outcome)?.into_put())?)
+    }
+}

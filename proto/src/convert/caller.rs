@@ -1,0 +1,94 @@
+//! Conversions of the types in `hay_metadata::caller`.
+
+use bytes::Bytes;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{PrincipalId, TenantId};
+use hay_common::model::Principal;
+use hay_metadata::caller::{Caller, Idempotency, TokenHash, Whoami};
+
+use super::{ConvertError, WireId, array, encode_optional, non_empty, optional, required};
+use crate::v1;
+
+/// The filers' Raft group. There is only one.
+const GROUP: u32 = 0;
+
+impl From<Caller> for v1::Caller {
+    fn from(caller: Caller) -> Self {
+        Self { token_hash: caller.token.to_wire(), group: GROUP, tree: encode_optional(caller.tree) }
+    }
+}
+
+impl TryFrom<v1::Caller> for Caller {
+    type Error = Failure;
+
+    fn try_from(caller: v1::Caller) -> Result<Self, Failure> {
+        if caller.group != GROUP {
+            let text = format!("filer group {} does not exist; the only group is {GROUP}", caller.group);
+            return Err(Failure::new(ErrorCode::InvalidArgument, text));
+        }
+        Ok(Self {
+            tree: optional("caller.tree", &caller.tree)?,
+            token: TokenHash::from_wire("caller.token_hash", &caller.token_hash)?,
+        })
+    }
+}
+
+/// Decodes the required `caller` field of a request.
+pub fn decode_caller(caller: Option<v1::Caller>) -> Result<Caller, Failure> {
+    required("caller", caller)?.try_into()
+}
+
+impl WireId for TokenHash {
+    fn from_wire(field: &'static str, bytes: &[u8]) -> Result<Self, ConvertError> {
+        array(field, bytes).map(Self)
+    }
+
+    fn to_wire(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.0)
+    }
+}
+
+/// Returns the fields `idempotency_key` and `idempotency_fingerprint`.
+pub(super) fn encode_idempotency(idempotency: Option<Idempotency>) -> (String, Bytes) {
+    idempotency.map_or_else(Default::default, |i| (i.key, Bytes::copy_from_slice(&i.fingerprint)))
+}
+
+pub(super) fn decode_idempotency(
+    key: String,
+    fingerprint: &[u8],
+) -> Result<Option<Idempotency>, ConvertError> {
+    if key.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(Idempotency { key, fingerprint: array("idempotency_fingerprint", fingerprint)? }))
+}
+
+impl From<Whoami> for v1::WhoamiReply {
+    fn from(identity: Whoami) -> Self {
+        Self {
+            principal: identity.principal.id.to_wire(),
+            tenant: identity.principal.tenant.to_wire(),
+            tenant_name: identity.tenant_name,
+            administrator: identity.principal.administrator,
+            user: identity.user.unwrap_or_default(),
+            manager: identity.is_manager,
+        }
+    }
+}
+
+impl TryFrom<v1::WhoamiReply> for Whoami {
+    type Error = ConvertError;
+
+    fn try_from(reply: v1::WhoamiReply) -> Result<Self, ConvertError> {
+        Ok(Self {
+            principal: Principal {
+                id: PrincipalId::from_wire("whoami.principal", &reply.principal)?,
+                tenant: TenantId::from_wire("whoami.tenant", &reply.tenant)?,
+                administrator: reply.administrator,
+            },
+            tenant_name: reply.tenant_name,
+            user: non_empty(reply.user),
+            is_manager: reply.manager,
+        })
+    }
+}

@@ -1,0 +1,151 @@
+//! Conversions of the types in `hay_metadata::status`.
+
+use hay_common::ids::{ContentHash, VolumeId};
+use hay_metadata::status::{
+    ContentsCheck, GarbageStatus, MergerStatus, ReconcilerTotals, StagingStatus, UnreadableCopy, VolumeCheck,
+};
+
+use super::{ConvertError, WireId, decode_all, encode_all, encode_optional, non_empty, optional};
+use crate::v1;
+
+impl From<VolumeCheck> for v1::CheckVolumeReply {
+    fn from(check: VolumeCheck) -> Self {
+        Self {
+            needles: check.needles,
+            strays: check.orphans,
+            stray_bytes: check.orphan_bytes,
+            young: check.too_recent,
+            removed: check.removed,
+            next: check.next.unwrap_or_default(),
+            problem: check.problem,
+        }
+    }
+}
+
+impl From<v1::CheckVolumeReply> for VolumeCheck {
+    fn from(reply: v1::CheckVolumeReply) -> Self {
+        Self {
+            needles: reply.needles,
+            orphans: reply.strays,
+            orphan_bytes: reply.stray_bytes,
+            too_recent: reply.young,
+            removed: reply.removed,
+            next: non_empty(reply.next),
+            problem: reply.problem,
+        }
+    }
+}
+
+impl From<ContentsCheck> for v1::CheckContentsReply {
+    fn from(check: ContentsCheck) -> Self {
+        Self { copies: check.copies, unread: encode_all(check.unreadable), next: encode_optional(check.next) }
+    }
+}
+
+impl TryFrom<v1::CheckContentsReply> for ContentsCheck {
+    type Error = ConvertError;
+
+    fn try_from(reply: v1::CheckContentsReply) -> Result<Self, ConvertError> {
+        Ok(Self {
+            copies: reply.copies,
+            unreadable: decode_all(reply.unread)?,
+            next: optional("check_contents.next", &reply.next)?,
+        })
+    }
+}
+
+impl From<UnreadableCopy> for v1::LostCopy {
+    fn from(copy: UnreadableCopy) -> Self {
+        Self { hash: copy.hash.to_wire(), volume: copy.volume.0, lost: copy.lost, problem: copy.problem }
+    }
+}
+
+impl TryFrom<v1::LostCopy> for UnreadableCopy {
+    type Error = ConvertError;
+
+    fn try_from(copy: v1::LostCopy) -> Result<Self, ConvertError> {
+        let hash = ContentHash::from_wire("lost_copy.hash", &copy.hash)?;
+        Ok(Self { hash, volume: VolumeId(copy.volume), lost: copy.lost, problem: copy.problem })
+    }
+}
+
+impl From<GarbageStatus> for v1::GarbageReport {
+    fn from(status: GarbageStatus) -> Self {
+        Self {
+            grace_ms: status.grace_ms,
+            oldest_ms: status.oldest_ms,
+            condemned: status.marked,
+            condemned_bytes: status.marked_bytes,
+            gone: status.collected,
+            gone_bytes: status.collected_bytes,
+            hindered: status.blocked,
+            problem: status.problem,
+        }
+    }
+}
+
+impl From<v1::GarbageReport> for GarbageStatus {
+    fn from(report: v1::GarbageReport) -> Self {
+        Self {
+            grace_ms: report.grace_ms,
+            oldest_ms: report.oldest_ms,
+            marked: report.condemned,
+            marked_bytes: report.condemned_bytes,
+            collected: report.gone,
+            collected_bytes: report.gone_bytes,
+            blocked: report.hindered,
+            problem: report.problem,
+        }
+    }
+}
+
+impl From<StagingStatus> for v1::StagingReport {
+    fn from(StagingStatus { bytes_max, contents, bytes, problem }: StagingStatus) -> Self {
+        Self { bytes_max, contents, bytes, problem }
+    }
+}
+
+impl From<v1::StagingReport> for StagingStatus {
+    fn from(v1::StagingReport { bytes_max, contents, bytes, problem }: v1::StagingReport) -> Self {
+        Self { bytes_max, contents, bytes, problem }
+    }
+}
+
+impl From<MergerStatus> for v1::MergerReport {
+    fn from(status: MergerStatus) -> Self {
+        Self {
+            running: status.running,
+            looked: status.scanned,
+            joined: status.merged,
+            joined_bytes: status.merged_bytes,
+            ended_ms: status.ended_ms,
+            problem: status.problem,
+        }
+    }
+}
+
+impl From<v1::MergerReport> for MergerStatus {
+    fn from(report: v1::MergerReport) -> Self {
+        Self {
+            running: report.running,
+            scanned: report.looked,
+            merged: report.joined,
+            merged_bytes: report.joined_bytes,
+            ended_ms: report.ended_ms,
+            problem: report.problem,
+        }
+    }
+}
+
+impl From<ReconcilerTotals> for v1::ReconcilerReport {
+    fn from(ReconcilerTotals { needles, orphans, removed, copies, lost, last_ms }: ReconcilerTotals) -> Self {
+        Self { needles, strays: orphans, removed, copies, lost, last_ms }
+    }
+}
+
+impl From<v1::ReconcilerReport> for ReconcilerTotals {
+    fn from(report: v1::ReconcilerReport) -> Self {
+        let v1::ReconcilerReport { needles, strays: orphans, removed, copies, lost, last_ms } = report;
+        Self { needles, orphans, removed, copies, lost, last_ms }
+    }
+}

@@ -1,0 +1,309 @@
+//! Round trips of commands and their outcomes through the wire format.
+
+use hay_common::charging::Charging;
+use hay_common::chunking::Chunking;
+use hay_common::encryption::Encryption;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::identity::Identity;
+use hay_common::ids::ContentHash;
+use hay_common::model::{Chunk, Codec};
+use hay_common::staged::StagedData;
+use hay_metadata::action::{Action, Command, Outcome};
+use hay_metadata::caller::{Caller, Idempotency, TokenHash};
+use hay_metadata::files::*;
+use hay_metadata::keys::{Access, EncryptedSecret, NewKey, NewSecret};
+use hay_metadata::namespaces::{ChangeNamespace, NamespaceOp, NewMember, NewNamespace};
+use hay_metadata::permissions::{Grantee, PermissionChange, Relation, SetPermission};
+use hay_metadata::policies::{SetChunking, SetEncryption};
+use hay_metadata::principals::{PrincipalChange, PrincipalKind, PrincipalRef, Role};
+use hay_metadata::shares::*;
+use hay_metadata::tenants::{Administer, Change, Quota};
+use hay_metadata::uploads::*;
+
+use super::id;
+use crate::v1;
+
+/// Has different high and low halves.
+const SEED: u128 = 3 << 64 | 4;
+const HASH: ContentHash = ContentHash([7; 32]);
+const CHUNK: ChunkRef = ChunkRef { chunk: Chunk { hash: HASH, size: 3 }, new_copy: None };
+
+fn command(action: Action) -> Command {
+    Command {
+        caller: Caller { token: TokenHash([1; 32]), tree: Some(id(2)) },
+        session: id(3),
+        sequence: 4,
+        action,
+    }
+}
+
+#[track_caller]
+fn assert_round_trip(action: Action) {
+    let command = command(action);
+    assert_eq!(Command::try_from(v1::Command::from(command.clone())), Ok(command));
+}
+
+fn idempotency() -> Option<Idempotency> {
+    Some(Idempotency { key: "key".into(), fingerprint: [5; 32] })
+}
+
+fn condition() -> Condition {
+    Condition { if_match: vec![HASH], if_none_match_any: true, ..Condition::default() }
+}
+
+fn put(content: NewContent) -> PutFile {
+    let attributes =
+        Attributes { content_type: Some("text/plain".into()), user_metadata: vec![("a".into(), "b".into())] };
+    let put = PutFile::new("a/b".into(), attributes, NewIds { entry: id(6), directories: SEED });
+    PutFile { condition: condition(), content, idempotency: idempotency(), ..put }
+}
+
+#[test]
+fn file_commands_round_trip() {
+    let manifest = NewContent::Manifest { id: id(8), root: HASH, chunk_count: 2, size: 9 };
+    let source =
+        SourceFile { tree: Some(id(9)), path: "s".into(), entry: id(10), hash: HASH, modified_ms: 11 };
+    let delete =
+        Delete { path: "d/".into(), condition: condition(), recursive: true, idempotency: idempotency() };
+    for action in [
+        Action::PutFile(put(NewContent::Empty)),
+        Action::PutFile(put(manifest)),
+        Action::PutStaged(PutStaged {
+            file: put(NewContent::Chunk(CHUNK)),
+            copy: id(12),
+            codec: Codec::PLAIN,
+            data: StagedData::new("abc".into()),
+            staged_bytes_max: 0,
+        }),
+        Action::Compose(Compose { file: put(manifest), sources: vec![source] }),
+        Action::AddReferences(AddReferences {
+            manifest: id(8),
+            first_number: 1,
+            first_offset: 2,
+            chunks: vec![CHUNK],
+        }),
+        Action::AbandonManifest { manifest: id(8) },
+        Action::Discard(Discard { manifest: Some(id(8)), stored_bytes: 1, chunks: vec![CHUNK] }),
+        Action::MakeDirectory(MakeDirectory {
+            path: "d/".into(),
+            entry_id: id(6),
+            directory_seed: SEED,
+            exist_ok: true,
+            idempotency: idempotency(),
+        }),
+        Action::Delete(delete.clone()),
+        Action::ContinueDelete(id(13), delete),
+        Action::Rename(Rename {
+            from: "a".into(),
+            to: "b".into(),
+            replace: true,
+            condition: condition(),
+            directory_seed: SEED,
+            batch_size: 0,
+            idempotency: idempotency(),
+        }),
+        Action::ReportDamaged { hash: HASH, copy: id(12) },
+    ] {
+        assert_round_trip(action);
+    }
+}
+
+#[test]
+fn administrative_changes_round_trip() {
+    let (tenant, name) = (id(1), || "name".to_owned());
+    let token = TokenHash([2; 32]);
+    let secret = || NewSecret { id: id(3), token, sealed: EncryptedSecret(vec![4]) };
+    let principals = |change| Change::Principals { tenant, change };
+    let identity = || Identity { issuer: "issuer".into(), subject: "subject".into() };
+    let namespace = |op| Change::Namespace(ChangeNamespace { name: name(), op });
+    let member = |relation| NewMember { tenant: "member".into(), relation };
+    let quota = Quota { hard_bytes: Some(1), soft_bytes: Some(2), hard_objects: Some(3), soft_objects: None };
+    for change in [
+        Change::CreateTenant { name: name(), tenant, root: id(5) },
+        Change::DeleteTenant { tenant },
+        Change::SuspendTenant { tenant },
+        Change::ResumeTenant { tenant },
+        Change::RenameTenant { tenant, name: name() },
+        Change::SetQuota { tenant, quota },
+        Change::CreateKey { tenant, name: name(), principal: id(6), token, access: Access::Read },
+        Change::MakeKey(NewKey {
+            tenant,
+            name: name(),
+            user: Some("user".into()),
+            principal: id(6),
+            access: Access::Write,
+            secret: secret(),
+            ends_ms: Some(7),
+        }),
+        Change::RotateKey { tenant, name: name(), secret: secret(), overlap_ms: 8 },
+        Change::RevokeKey { tenant, name: name() },
+        principals(PrincipalChange::Create {
+            id: id(6),
+            name: name(),
+            kind: PrincipalKind::User(Role::Manager),
+        }),
+        principals(PrincipalChange::Create { id: id(6), name: name(), kind: PrincipalKind::Group }),
+        principals(PrincipalChange::Delete(PrincipalRef::Group(name()))),
+        principals(PrincipalChange::SetRole { user: name(), role: Role::Member }),
+        principals(PrincipalChange::AddMember { group: name(), member: PrincipalRef::User("user".into()) }),
+        principals(PrincipalChange::RemoveMember {
+            group: name(),
+            member: PrincipalRef::User("user".into()),
+        }),
+        principals(PrincipalChange::AddIdentity { user: name(), identity: identity() }),
+        principals(PrincipalChange::RemoveIdentity { user: name(), identity: identity() }),
+        namespace(NamespaceOp::Create(NewNamespace {
+            id: tenant,
+            root: id(5),
+            owner: Some("owner".into()),
+            members: vec![member(None)],
+            default: Relation::VIEWER,
+            seed: SEED,
+            key: None,
+        })),
+        namespace(NamespaceOp::Delete),
+        namespace(NamespaceOp::AddMember { member: member(Some(Relation::EDITOR)), seed: SEED }),
+        namespace(NamespaceOp::RemoveMember { member: "member".into() }),
+        namespace(NamespaceOp::Join { seed: SEED }),
+        namespace(NamespaceOp::Leave),
+        Change::SetCharging { mode: Charging::Split },
+        Change::Encryption(SetEncryption {
+            tenant,
+            path: "d/".into(),
+            encryption: Some(Encryption::Tenant),
+            key: None,
+        }),
+        Change::Chunking(SetChunking { tenant, path: "d/".into(), chunking: Some(Chunking::Content) }),
+    ] {
+        assert_round_trip(Action::Administer(Administer { change, idempotency: idempotency() }));
+    }
+}
+
+#[test]
+fn permission_and_sharing_commands_round_trip() {
+    let grant = PermissionChange::Grant { relation: Relation::OWNER, expires_ms: Some(1) };
+    for (to, change) in [
+        (Grantee::Everybody, grant),
+        (Grantee::Tenant { name: "tenant".into() }, PermissionChange::Revoke { relation: None }),
+        (Grantee::Key { tenant: "tenant".into(), principal: id(1) }, grant),
+        (
+            Grantee::Named(PrincipalRef::User("user".into())),
+            PermissionChange::Revoke { relation: Some(Relation::VIEWER) },
+        ),
+    ] {
+        assert_round_trip(Action::SetPermission(SetPermission {
+            path: "a".into(),
+            to,
+            change,
+            idempotency: idempotency(),
+        }));
+    }
+    let (reference, password) = (SecretHash([2; 32]), Some(SecretHash([3; 32])));
+    for change in [
+        SharingChange::Create(CreateShare {
+            share: id(4),
+            path: "a".into(),
+            reference,
+            expires_ms: Some(5),
+            allowed: vec!["tenant".into()],
+            max_imports: Some(6),
+            password,
+            keep: true,
+        }),
+        SharingChange::Revoke(id(4)),
+        SharingChange::Import(ImportShared {
+            import: id(7),
+            reference,
+            password,
+            target: "b".into(),
+            batch_size: 0,
+        }),
+        SharingChange::ContinueImport { import: id(7), batch_size: 0 },
+        SharingChange::Link(CreateLink {
+            source_tree: id(8),
+            source: "a".into(),
+            target: "b".into(),
+            relation: Relation::EDITOR,
+            entry_id: id(9),
+            directory_seed: SEED,
+        }),
+    ] {
+        assert_round_trip(Action::Sharing(Sharing { change, idempotency: idempotency() }));
+    }
+}
+
+#[test]
+fn upload_commands_round_trip() {
+    let (upload, progress) = (id(1), UploadProgress { chunks: 2, bytes: 3, replaced: 4 });
+    let begin = |mode| {
+        UploadOp::Begin(BeginUpload {
+            upload,
+            file: put(NewContent::Empty),
+            size: Some(5),
+            mode,
+            digest: Some([6; 32]),
+            client_metadata: "note".into(),
+            ttl_ms: 7,
+        })
+    };
+    let add = |chunks| UploadOp::AddChunks(AddChunks { upload, offset: 8, expected_bytes: Some(9), chunks });
+    for op in [
+        begin(UploadMode::Sequential),
+        begin(UploadMode::Pieces { bytes: 10 }),
+        add(ChunkSource::Inline(vec![CHUNK])),
+        add(ChunkSource::Manifest(id(11))),
+        UploadOp::SetSize { upload, size: 12 },
+        UploadOp::Complete(CompleteUpload { upload, path: "a".into(), progress, root: HASH }),
+        UploadOp::Abort { upload, started_by: Some(id(13)) },
+        UploadOp::Join(JoinUploads {
+            upload,
+            file: put(NewContent::Empty),
+            client_metadata: "note".into(),
+            parts: vec![ConcatPart { upload: id(14), progress }],
+            root: HASH,
+        }),
+        UploadOp::CompleteRechunked(CompleteRechunked {
+            upload,
+            path: "a".into(),
+            progress,
+            content: NewContent::Chunk(CHUNK),
+            client_metadata: "note".into(),
+        }),
+    ] {
+        assert_round_trip(Action::Upload(op));
+    }
+}
+
+#[test]
+fn outcomes_round_trip() {
+    let import = ImportProgress {
+        id: id(1),
+        files: 2,
+        directories: 3,
+        bytes: 4,
+        skipped: 5,
+        is_directory: true,
+        more: true,
+    };
+    for result in [
+        Ok(Outcome { id: Some([6; 16]), replaced: true, ..Outcome::default() }),
+        Ok(Outcome { removed: 7, more: true, directory: Some(id(8)), ..Outcome::default() }),
+        Ok(Outcome { import: Some(import), more: true, ..Outcome::default() }),
+        Err(Failure::new(ErrorCode::NotFound, "not found")),
+    ] {
+        assert_eq!(Outcome::try_from(v1::Outcome::from(result.clone())), result);
+    }
+}
+
+#[test]
+fn malformed_commands_are_rejected() {
+    let valid = v1::Command::from(command(Action::PutFile(put(NewContent::Empty))));
+    let code = |command: v1::Command| Command::try_from(command).unwrap_err().code;
+    let with_put = |put| v1::Command { op: Some(v1::command::Op::PutFile(put)), ..valid.clone() };
+    let put = v1::PutFile::from(put(NewContent::Empty));
+    assert_eq!(code(with_put(v1::PutFile { content: None, ..put.clone() })), ErrorCode::InvalidArgument);
+    assert_eq!(code(with_put(v1::PutFile { path: vec![0xff].into(), ..put })), ErrorCode::InvalidPath);
+    let other_group = valid.caller.clone().map(|caller| v1::Caller { group: 1, ..caller });
+    assert_eq!(code(v1::Command { caller: other_group, ..valid.clone() }), ErrorCode::InvalidArgument);
+    assert_eq!(code(v1::Command { op: None, ..valid }), ErrorCode::InvalidArgument);
+}

@@ -1,0 +1,328 @@
+//! Conversions of the types in `hay_metadata::uploads`.
+
+use bytes::Bytes;
+use hay_common::error::{ErrorCode, Failure};
+use hay_common::ids::{ContentHash, PrincipalId, UploadId};
+use hay_metadata::caller::Caller;
+use hay_metadata::files::NewContent;
+use hay_metadata::uploads::{
+    AddChunks, BeginUpload, ChunkSource, ChunksPage, CompleteRechunked, CompleteUpload, ConcatPart,
+    JoinUploads, Run, Upload, UploadMode, UploadOp, UploadProgress, UploadQuery, UploadResult, UploadStatus,
+};
+
+use super::files::{decode_put, encode_put};
+use super::{
+    ConvertError, WireId, decode_all, decode_caller, encode_all, encode_limit, encode_optional,
+    encode_optional_array, optional, optional_array, required, text,
+};
+use crate::v1;
+use crate::v1::complete_cut::Content as RechunkedContent;
+use crate::v1::put_file::Content;
+use crate::v1::upload_done::CameOfIt as WireResult;
+use crate::v1::uploading::Change as WireOp;
+use crate::v1::uploads_request::Ask as WireQuery;
+
+fn encode_progress(UploadProgress { chunks, bytes, replaced }: UploadProgress) -> Option<v1::UploadSeen> {
+    Some(v1::UploadSeen { chunks, bytes, replaced })
+}
+
+fn decode_progress(progress: Option<v1::UploadSeen>) -> Result<UploadProgress, ConvertError> {
+    let v1::UploadSeen { chunks, bytes, replaced } = required("uploading.seen", progress)?;
+    Ok(UploadProgress { chunks, bytes, replaced })
+}
+
+impl From<UploadOp> for v1::Uploading {
+    fn from(op: UploadOp) -> Self {
+        let op = match op {
+            UploadOp::Begin(begin) => WireOp::Begin(v1::BeginUpload {
+                id: begin.upload.to_wire(),
+                file: Some(encode_put(begin.file, None)),
+                size: begin.size,
+                piece_bytes: begin.mode.piece_bytes().unwrap_or(0),
+                digest: encode_optional_array(begin.digest),
+                note: begin.client_metadata,
+                life_ms: begin.ttl_ms,
+            }),
+            UploadOp::AddChunks(add) => {
+                let (chunks, manifest) = match add.chunks {
+                    ChunkSource::Inline(chunks) => (encode_all(chunks), Bytes::new()),
+                    ChunkSource::Manifest(manifest) => (Vec::new(), manifest.to_wire()),
+                };
+                WireOp::Take(v1::TakeChunks {
+                    upload: add.upload.to_wire(),
+                    offset: add.offset,
+                    behind: add.expected_bytes,
+                    chunks,
+                    manifest,
+                })
+            }
+            UploadOp::SetSize { upload, size } => {
+                WireOp::SetSize(v1::SetUploadSize { upload: upload.to_wire(), size })
+            }
+            UploadOp::Complete(complete) => WireOp::Complete(v1::CompleteUpload {
+                upload: complete.upload.to_wire(),
+                path: complete.path.into(),
+                seen: encode_progress(complete.progress),
+                root_hash: complete.root.to_wire(),
+            }),
+            UploadOp::Abort { upload, started_by } => WireOp::Abort(v1::AbortUpload {
+                upload: upload.to_wire(),
+                begun_by: encode_optional(started_by),
+            }),
+            UploadOp::Join(join) => WireOp::Join(v1::JoinUploads {
+                id: join.upload.to_wire(),
+                file: Some(encode_put(join.file, None)),
+                note: join.client_metadata,
+                parts: encode_all(join.parts),
+                root_hash: join.root.to_wire(),
+            }),
+            UploadOp::CompleteRechunked(complete) => WireOp::CompleteCut(v1::CompleteCut {
+                upload: complete.upload.to_wire(),
+                path: complete.path.into(),
+                seen: encode_progress(complete.progress),
+                content: match Content::from(complete.content) {
+                    Content::Empty(_) => None,
+                    Content::Chunk(chunk) => Some(RechunkedContent::Chunk(chunk)),
+                    Content::Manifest(manifest) => Some(RechunkedContent::Manifest(manifest)),
+                },
+                note: complete.client_metadata,
+            }),
+        };
+        Self { change: Some(op) }
+    }
+}
+
+impl TryFrom<v1::Uploading> for UploadOp {
+    type Error = Failure;
+
+    fn try_from(op: v1::Uploading) -> Result<Self, Failure> {
+        Ok(match required("uploading.change", op.change)? {
+            WireOp::Begin(begin) => Self::Begin(BeginUpload {
+                upload: UploadId::from_wire("begin_upload.id", &begin.id)?,
+                file: decode_put(required("begin_upload.file", begin.file)?)?.0,
+                size: begin.size,
+                mode: match begin.piece_bytes {
+                    0 => UploadMode::Sequential,
+                    bytes => UploadMode::Pieces { bytes },
+                },
+                digest: optional_array("begin_upload.digest", &begin.digest)?,
+                client_metadata: begin.note,
+                ttl_ms: begin.life_ms,
+            }),
+            WireOp::Take(add) => Self::AddChunks(AddChunks {
+                upload: UploadId::from_wire("take_chunks.upload", &add.upload)?,
+                offset: add.offset,
+                expected_bytes: add.behind,
+                chunks: match optional("take_chunks.manifest", &add.manifest)? {
+                    Some(manifest) => ChunkSource::Manifest(manifest),
+                    None => ChunkSource::Inline(decode_all(add.chunks)?),
+                },
+            }),
+            WireOp::SetSize(set) => Self::SetSize {
+                upload: UploadId::from_wire("set_upload_size.upload", &set.upload)?,
+                size: set.size,
+            },
+            WireOp::Complete(complete) => Self::Complete(CompleteUpload {
+                upload: UploadId::from_wire("complete_upload.upload", &complete.upload)?,
+                path: text("complete_upload.path", complete.path)?,
+                progress: decode_progress(complete.seen)?,
+                root: ContentHash::from_wire("complete_upload.root_hash", &complete.root_hash)?,
+            }),
+            WireOp::Abort(abort) => Self::Abort {
+                upload: UploadId::from_wire("abort_upload.upload", &abort.upload)?,
+                started_by: optional("abort_upload.begun_by", &abort.begun_by)?,
+            },
+            WireOp::Join(join) => Self::Join(JoinUploads {
+                upload: UploadId::from_wire("join_uploads.id", &join.id)?,
+                file: decode_put(required("join_uploads.file", join.file)?)?.0,
+                client_metadata: join.note,
+                parts: decode_all(join.parts)?,
+                root: ContentHash::from_wire("join_uploads.root_hash", &join.root_hash)?,
+            }),
+            WireOp::CompleteCut(complete) => Self::CompleteRechunked(CompleteRechunked {
+                upload: UploadId::from_wire("complete_cut.upload", &complete.upload)?,
+                path: text("complete_cut.path", complete.path)?,
+                progress: decode_progress(complete.seen)?,
+                content: NewContent::try_from(match required("complete_cut.content", complete.content)? {
+                    RechunkedContent::Chunk(chunk) => Content::Chunk(chunk),
+                    RechunkedContent::Manifest(manifest) => Content::Manifest(manifest),
+                })?,
+                client_metadata: complete.note,
+            }),
+        })
+    }
+}
+
+impl From<ConcatPart> for v1::JoinedPart {
+    fn from(part: ConcatPart) -> Self {
+        Self { upload: part.upload.to_wire(), seen: encode_progress(part.progress) }
+    }
+}
+
+impl TryFrom<v1::JoinedPart> for ConcatPart {
+    type Error = ConvertError;
+
+    fn try_from(part: v1::JoinedPart) -> Result<Self, ConvertError> {
+        let upload = UploadId::from_wire("joined_part.upload", &part.upload)?;
+        Ok(Self { upload, progress: decode_progress(part.seen)? })
+    }
+}
+
+impl From<(Caller, UploadQuery)> for v1::UploadsRequest {
+    fn from((caller, query): (Caller, UploadQuery)) -> Self {
+        let query = match query {
+            UploadQuery::One(id) => WireQuery::One(id.to_wire()),
+            UploadQuery::List { after, limit } => {
+                WireQuery::List(v1::ListUploads { after: encode_optional(after), limit: encode_limit(limit) })
+            }
+            UploadQuery::All { after, limit } => {
+                let (started_by, after) = after.unzip();
+                WireQuery::All(v1::ListAllUploads {
+                    begun_by: encode_optional(started_by),
+                    after: encode_optional(after),
+                    limit: encode_limit(limit),
+                })
+            }
+            UploadQuery::Chunks { upload, from, with_chunks } => {
+                WireQuery::Chunks(v1::UploadChunks { upload: upload.to_wire(), from, with_chunks })
+            }
+        };
+        Self { caller: Some(caller.into()), ask: Some(query) }
+    }
+}
+
+impl TryFrom<v1::UploadsRequest> for (Caller, UploadQuery) {
+    type Error = Failure;
+
+    fn try_from(request: v1::UploadsRequest) -> Result<Self, Failure> {
+        let query = match required("uploads.ask", request.ask)? {
+            WireQuery::One(id) => UploadQuery::One(UploadId::from_wire("uploads.one", &id)?),
+            WireQuery::List(list) => UploadQuery::List {
+                after: optional("list_uploads.after", &list.after)?,
+                limit: list.limit as usize,
+            },
+            WireQuery::All(list) => {
+                let started_by = optional::<PrincipalId>("list_all_uploads.begun_by", &list.begun_by)?;
+                let after = optional::<UploadId>("list_all_uploads.after", &list.after)?;
+                UploadQuery::All { after: started_by.zip(after), limit: list.limit as usize }
+            }
+            WireQuery::Chunks(chunks) => UploadQuery::Chunks {
+                upload: UploadId::from_wire("upload_chunks.upload", &chunks.upload)?,
+                from: chunks.from,
+                with_chunks: chunks.with_chunks,
+            },
+        };
+        Ok((decode_caller(request.caller)?, query))
+    }
+}
+
+impl From<UploadStatus> for v1::UploadsReply {
+    fn from(status: UploadStatus) -> Self {
+        match status {
+            UploadStatus::Open(upload) => Self { uploads: vec![upload.into()], ..Self::default() },
+            UploadStatus::Done { result, client_metadata, expires_ms } => {
+                let result = match result {
+                    UploadResult::Put(put) => WireResult::Put(put.into()),
+                    UploadResult::Joined(id) => WireResult::Joined(id.to_wire()),
+                };
+                let done = v1::UploadDone { came_of_it: Some(result), note: client_metadata, expires_ms };
+                Self { done: Some(done), ..Self::default() }
+            }
+        }
+    }
+}
+
+impl TryFrom<v1::UploadsReply> for UploadStatus {
+    type Error = Failure;
+
+    fn try_from(reply: v1::UploadsReply) -> Result<Self, Failure> {
+        if let Some(done) = reply.done {
+            let result = match required("upload_done.came_of_it", done.came_of_it)? {
+                WireResult::Put(outcome) => UploadResult::Put(outcome.try_into()?),
+                WireResult::Joined(id) => {
+                    UploadResult::Joined(UploadId::from_wire("upload_done.joined", &id)?)
+                }
+            };
+            return Ok(Self::Done { result, client_metadata: done.note, expires_ms: done.expires_ms });
+        }
+        let missing = || Failure::new(ErrorCode::Internal, "the filer's reply contains no upload");
+        Ok(Self::Open(reply.uploads.into_iter().next().ok_or_else(missing)?.try_into()?))
+    }
+}
+
+impl From<(Vec<Upload>, bool)> for v1::UploadsReply {
+    fn from((uploads, more): (Vec<Upload>, bool)) -> Self {
+        Self { uploads: encode_all(uploads), more, ..Self::default() }
+    }
+}
+
+impl TryFrom<v1::UploadsReply> for (Vec<Upload>, bool) {
+    type Error = ConvertError;
+
+    fn try_from(reply: v1::UploadsReply) -> Result<Self, ConvertError> {
+        Ok((decode_all(reply.uploads)?, reply.more))
+    }
+}
+
+impl From<Upload> for v1::Upload {
+    fn from(upload: Upload) -> Self {
+        Self {
+            id: upload.id.to_wire(),
+            path: upload.path.into(),
+            attributes: Some(upload.attributes.into()),
+            size: upload.size,
+            piece_bytes: upload.piece_bytes.unwrap_or(0),
+            digest: encode_optional_array(upload.digest),
+            note: upload.client_metadata,
+            begun_ms: upload.started_ms,
+            expires_ms: upload.expires_ms,
+            seen: encode_progress(upload.progress),
+            begun_by: upload.started_by.to_wire(),
+        }
+    }
+}
+
+impl TryFrom<v1::Upload> for Upload {
+    type Error = ConvertError;
+
+    fn try_from(upload: v1::Upload) -> Result<Self, ConvertError> {
+        Ok(Self {
+            id: UploadId::from_wire("upload.id", &upload.id)?,
+            path: text("upload.path", upload.path)?,
+            attributes: upload.attributes.unwrap_or_default().into(),
+            size: upload.size,
+            piece_bytes: Some(upload.piece_bytes).filter(|bytes| *bytes > 0),
+            digest: optional_array("upload.digest", &upload.digest)?,
+            client_metadata: upload.note,
+            started_ms: upload.begun_ms,
+            expires_ms: upload.expires_ms,
+            progress: decode_progress(upload.seen)?,
+            started_by: PrincipalId::from_wire("upload.begun_by", &upload.begun_by)?,
+        })
+    }
+}
+
+impl From<ChunksPage> for v1::UploadsReply {
+    fn from(page: ChunksPage) -> Self {
+        let run = |Run { first, chunks, offset, bytes }| v1::UploadRun { first, chunks, offset, bytes };
+        Self {
+            runs: page.runs.into_iter().map(run).collect(),
+            chunks: encode_all(page.chunks),
+            next: page.next,
+            ..Self::default()
+        }
+    }
+}
+
+impl TryFrom<v1::UploadsReply> for ChunksPage {
+    type Error = ConvertError;
+
+    fn try_from(reply: v1::UploadsReply) -> Result<Self, ConvertError> {
+        let run = |v1::UploadRun { first, chunks, offset, bytes }| Run { first, chunks, offset, bytes };
+        Ok(Self {
+            runs: reply.runs.into_iter().map(run).collect(),
+            chunks: decode_all(reply.chunks)?,
+            next: reply.next,
+        })
+    }
+}

@@ -1,0 +1,20 @@
+//! Multiplexes small unary calls on one stream, as specified in `haystore/v1/task.proto`.
+//!
+//! On its own stream, a small call spends several times its actual work on headers, tasks and serial
+//! wake-ups. Concurrent multiplexed calls share that overhead, including the system calls.
+
+mod client;
+mod driver;
+mod frames;
+mod server;
+
+use hay_common::limits::KIB;
+
+pub use client::use_own_stream;
+pub(super) use client::{Dispatch, Multiplexer};
+pub(super) use driver::{ConnectionDriver, StreamDriver};
+pub(super) use server::{Dispatcher, serve};
+
+const CONTENT_TYPE_GRPC: &str = "application/grpc";
+/// Initial capacity of a send buffer. It grows to the size of a batch and is reused.
+const BUFFER_BYTES: usize = 16 * KIB;

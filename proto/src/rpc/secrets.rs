@@ -1,0 +1,97 @@
+//! Encrypts secrets that are stored where others might read them. The encryption key is derived from the
+//! cluster key, which is stored elsewhere.
+//!
+//! ```text
+//! version (1) ‖ nonce (12) ‖ AES-256-GCM(secret) with its tag (16)
+//! ```
+
+use hay_common::random::Random;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+
+use super::cluster_key::ClusterKey;
+
+const VERSION: u8 = 1;
+
+/// Encrypts and decrypts secrets for one purpose.
+pub struct SecretCipher(Option<LessSafeKey>);
+
+impl ClusterKey {
+    /// Returns the cipher for `purpose`. It cannot decrypt secrets of another purpose.
+    pub fn cipher(&self, purpose: &str) -> SecretCipher {
+        // 32 bytes are always a valid AES-256 key.
+        SecretCipher(UnboundKey::new(&AES_256_GCM, &self.derive(purpose)).ok().map(LessSafeKey::new))
+    }
+}
+
+impl SecretCipher {
+    /// Encrypts `secret` and binds it to `owner`, so that it cannot be substituted for another owner's
+    /// secret.
+    pub fn encrypt(&self, owner: &[u8], secret: &[u8], random: &dyn Random) -> Vec<u8> {
+        let mut nonce = [0; NONCE_LEN];
+        random.fill(&mut nonce);
+        let mut ciphertext = secret.to_vec();
+        let key = self.0.as_ref();
+        let done = key.map(|key| {
+            key.seal_in_place_append_tag(
+                Nonce::assume_unique_for_key(nonce),
+                Aad::from(owner),
+                &mut ciphertext,
+            )
+        });
+        match done {
+            Some(Ok(())) => [&[VERSION][..], &nonce, &ciphertext].concat(),
+            // AES-GCM fails only for inputs of many gigabytes. Return nothing rather than the plaintext.
+            Some(Err(_)) | None => Vec::new(),
+        }
+    }
+
+    /// Decrypts the secret of `owner`. Returns `None` if it is invalid, or was encrypted for another owner or
+    /// cluster.
+    pub fn decrypt(&self, owner: &[u8], ciphertext: &[u8]) -> Option<Vec<u8>> {
+        let (&VERSION, rest) = ciphertext.split_first()? else { return None };
+        let (nonce, rest) = rest.split_first_chunk::<NONCE_LEN>()?;
+        let mut secret = rest.to_vec();
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let length = self.0.as_ref()?.open_in_place(nonce, Aad::from(owner), &mut secret).ok()?.len();
+        secret.truncate(length);
+        Some(secret)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_common::ids::ClusterId;
+    use hay_common::random::SeededRandom;
+
+    use super::*;
+
+    fn cipher(seed: u8, purpose: &str) -> SecretCipher {
+        ClusterKey::from_seed(ClusterId::from_random(3), &[seed; 32]).unwrap().cipher(purpose)
+    }
+
+    #[test]
+    fn secret_decrypts_only_for_its_owner() {
+        let (seals, random) = (cipher(1, "a"), SeededRandom::shared(1));
+        let ciphertext = seals.encrypt(b"owner", b"secret", random.as_ref());
+        assert_eq!(seals.decrypt(b"owner", &ciphertext).as_deref(), Some(&b"secret"[..]));
+        assert_eq!(ciphertext.len(), 1 + 12 + 6 + 16);
+        assert!(!ciphertext.windows(6).any(|part| part == b"secret"));
+        assert_ne!(
+            seals.encrypt(b"owner", b"secret", random.as_ref()),
+            ciphertext,
+            "equal secrets have different ciphertexts"
+        );
+        assert_eq!(seals.decrypt(b"other", &ciphertext), None);
+        for (seed, purpose) in [(2, "a"), (1, "b")] {
+            assert_eq!(self::cipher(seed, purpose).decrypt(b"owner", &ciphertext), None);
+        }
+        for bit in 0..ciphertext.len() * 8 {
+            let mut changed = ciphertext.clone();
+            changed[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(seals.decrypt(b"owner", &changed), None, "bit {bit}");
+        }
+        for length in 0..ciphertext.len() {
+            assert_eq!(seals.decrypt(b"owner", &ciphertext[..length]), None, "truncated at {length}");
+        }
+    }
+}
