@@ -6,7 +6,7 @@ mod transcode;
 use std::sync::Arc;
 
 use futures::stream;
-use hay_client::filer::{ChangeKind, Changes, ChangesPage, Since, TreeChange};
+use hay_client::filer::{ChangeKind, ChangesQuery, FeedChange, FeedPage, Since};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::CHANGES_PAGE_DEFAULT;
 use hay_proto::api::v1;
@@ -84,14 +84,16 @@ struct Watcher {
     app: Arc<App>,
     caller: Authenticated,
     tree_prefix: String,
-    query: Changes,
+    query: ChangesQuery,
+    wait: std::time::Duration,
 }
 
 impl Watcher {
     async fn next(&mut self) -> Result<v1::WatchReply, Status> {
-        let page = next_page(&self.app, &self.caller, self.query.clone()).await.map_err(to_status)?;
+        let page =
+            next_page(&self.app, &self.caller, self.query.clone(), self.wait).await.map_err(to_status)?;
         self.caller.check_not_expired(self.app.deps.clock.as_ref()).map_err(to_status)?;
-        self.query.since = Since::Cursor(page.next.clone());
+        self.query.since = Since::Cursor(page.next);
         Ok(reply(page, &self.tree_prefix))
     }
 }
@@ -105,17 +107,18 @@ impl Service for ChangeFeed {
         let v1::WatchRequest { prefix, after } = request.into_inner();
         let prefix = TreePath::parse_unencoded(&prefix).map_err(to_status)?;
         let (prefix, caller) = tree::open(&self.0, caller, prefix).await.map_err(to_status)?;
-        let query = Changes {
+        let query = ChangesQuery {
             since: since(&after).map_err(to_status)?,
             prefix: prefix.as_str().to_owned(),
-            limit: u32::try_from(CHANGES_PAGE_DEFAULT).unwrap_or(u32::MAX),
-            wait: std::time::Duration::ZERO,
+            limit: CHANGES_PAGE_DEFAULT,
         };
-        let mut watcher = Watcher { app: self.0.clone(), caller, tree_prefix: prefix.tree_prefix(), query };
+        let wait = std::time::Duration::ZERO;
+        let mut watcher =
+            Watcher { app: self.0.clone(), caller, tree_prefix: prefix.tree_prefix(), query, wait };
         // Fetch the first page immediately. It rejects invalid requests, and gives a client that starts now
         // its cursor.
         let first = watcher.next().await?;
-        watcher.query.wait = CHANGES_WAIT_MAX;
+        watcher.wait = CHANGES_WAIT_MAX;
         let rest = stream::unfold(Some(watcher), |watcher| async {
             let mut watcher = watcher?;
             if watcher.app.is_stopping() {
@@ -126,17 +129,17 @@ impl Service for ChangeFeed {
             let state = next.is_ok().then_some(watcher);
             Some((next, state))
         });
-        let first = stream::idempotency_key(std::future::ready(Ok(first)));
+        let first = stream::once(std::future::ready(Ok(first)));
         Ok(Response::new(Box::pin(futures::StreamExt::chain(first, rest))))
     }
 }
 
-fn reply(page: ChangesPage, tree_prefix: &str) -> v1::WatchReply {
+fn reply(page: FeedPage, tree_prefix: &str) -> v1::WatchReply {
     let changes = page.changes.into_iter().map(|change| change_message(change, tree_prefix)).collect();
-    v1::WatchReply { changes, next: hex::encode(&page.next) }
+    v1::WatchReply { changes, next: hex::encode(page.next.0) }
 }
 
-fn change_message(change: TreeChange, tree_prefix: &str) -> v1::Change {
+fn change_message(change: FeedChange, tree_prefix: &str) -> v1::Change {
     let kind = match change.kind {
         ChangeKind::Created => v1::change::Kind::Created,
         ChangeKind::Replaced => v1::change::Kind::Replaced,
@@ -151,6 +154,6 @@ fn change_message(change: TreeChange, tree_prefix: &str) -> v1::Change {
         size: change.file.map_or(0, |(_, size)| size),
         etag: change.file.map(|(hash, _)| entity_tag(hash)).unwrap_or_default(),
         time_ms: change.ms,
-        cursor: hex::encode(&change.cursor),
+        cursor: hex::encode(change.cursor.0),
     }
 }

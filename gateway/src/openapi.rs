@@ -132,7 +132,7 @@ fn operation_json(operation: &Operation, schemas: &mut Schemas) -> Value {
         "responses": responses(operation, schemas),
     });
     if let Value::Object(fields) = &mut value {
-        if matches!(operation.run, Some(Handler::Public(_))) && operation.access == AccessLevel::Public {
+        if matches!(operation.handler, Some(Handler::Public(_))) && operation.access == AccessLevel::Public {
             fields.insert("security".into(), json!([]));
         }
         if let Some(content) = content(operation.body_type, &mut schemas.requests) {

@@ -2,9 +2,9 @@
 
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
-use hay_common::units::{counted, format_bytes};
+use hay_common::units::{format_bytes, pluralize};
 
-use super::display::{joined, print};
+use super::display::{joined, print, text};
 use crate::prompt::confirm;
 
 /// Adds volumes that exist on volume servers to the masters' map, or merges left-over volumes into those that
@@ -62,7 +62,7 @@ fn report(batches: &[api::AdoptionResult], dry_run: bool, context: &Context) -> 
 
 fn lines(result: &api::AdoptionResult, dry_run: bool) -> Vec<String> {
     let mut lines = Vec::new();
-    let servers = counted(result.servers.into(), "volume server", "volume servers");
+    let servers = pluralize(result.servers.into(), "volume server", "volume servers");
     if result.volumes == 0 {
         lines.push(format!("found no unregistered volumes on {servers}"));
     } else {
@@ -70,7 +70,7 @@ fn lines(result: &api::AdoptionResult, dry_run: bool) -> Vec<String> {
         lines.push(format!(
             "{} {} on {servers}: {}{ellipsis}; {} needles, {}",
             if dry_run { "would adopt" } else { "adopted" },
-            counted(result.volumes.into(), "volume", "volumes"),
+            pluralize(result.volumes.into(), "volume", "volumes"),
             joined(&result.sample),
             result.needles,
             format_bytes(result.size_bytes),

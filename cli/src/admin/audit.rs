@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
-use hay_common::audit::{CLUSTER, Chain, Fault, Hash, Head, SavedHeads, Sealed, Verifier};
+use hay_common::audit::{CLUSTER, Chain, ChainedRecord, Fault, Hash, Head, SavedHeads, Verifier};
 use hay_http_client::AuditFilter;
 use serde_json::{Value, json};
 
@@ -149,9 +149,9 @@ impl Verification {
             };
             self.noted.see(&dropped);
             for record in records.by_ref().take(part.records) {
-                let sealed = sealed(record)?;
-                if let Some(record) = verifier.take(&sealed) {
-                    self.noted.see(&Head { number: record.number, hash: sealed.hash });
+                let chained = chained(record)?;
+                if let Some(record) = verifier.take(&chained) {
+                    self.noted.see(&Head { number: record.number, hash: chained.hash });
                 }
             }
             if part.end {
@@ -175,12 +175,12 @@ fn parse_head(head: &str) -> Result<Head, CommandError> {
     head.parse().map_err(|_| unknown_format())
 }
 
-fn sealed(record: &api::AuditRecord) -> Result<Sealed, CommandError> {
+fn chained(record: &api::AuditRecord) -> Result<ChainedRecord, CommandError> {
     let proof = record.proof.as_ref().ok_or_else(unknown_format)?;
     let bytes = |hex: &str| hex::decode(hex).map_err(|_| unknown_format());
     let hash =
         |hex: &str| -> Result<Hash, CommandError> { bytes(hex)?.try_into().map_err(|_| unknown_format()) };
-    Ok(Sealed {
+    Ok(ChainedRecord {
         before: hash(&proof.previous_hash)?,
         hash: hash(&proof.hash)?,
         record: bytes(&proof.record)?,
@@ -213,10 +213,10 @@ mod tests {
         }
     }
 
-    fn page(records: &[Sealed], (dropped, head): (Head, Head), next: Option<&str>) -> Step {
-        let proof = |sealed: &Sealed| {
+    fn page(records: &[ChainedRecord], (dropped, head): (Head, Head), next: Option<&str>) -> Step {
+        let proof = |chained: &ChainedRecord| {
             let hex = |bytes: &[u8]| hex::encode(bytes);
-            json!({ "stream": "deeds", "before": hex(&sealed.before), "hash": hex(&sealed.hash), "record": hex(&sealed.record) })
+            json!({ "stream": "deeds", "before": hex(&chained.before), "hash": hex(&chained.hash), "record": hex(&chained.record) })
         };
         let chain = json!({
             "tenant": null, "stream": "deeds", "dropped": dropped.to_string(), "head": head.to_string(),
@@ -240,10 +240,10 @@ mod tests {
         let mut head = none;
         let mut records = Vec::new();
         for n in 0..5 {
-            records.push(head.seal(CHAIN, n, event(&n.to_string())));
+            records.push(head.append(CHAIN, n, event(&n.to_string())));
             heads.push(head);
         }
-        let pages = |records: &[Sealed], head| {
+        let pages = |records: &[ChainedRecord], head| {
             vec![page(&records[..2], (none, head), Some("00")), page(&records[2..], (none, head), None)]
         };
         assert_eq!(verify(pages(&records, head), &[heads[1], heads[4]]).await, Exit::Ok);

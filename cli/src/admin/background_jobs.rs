@@ -1,7 +1,7 @@
 //! The background jobs of the servers, as `hay job list` shows them.
 
 use hay_api::ServerJobs;
-use hay_common::text::shown;
+use hay_common::text::escape_controls;
 use hay_common::units::format_time;
 use hay_http_client::{ApiError, Client};
 
@@ -20,19 +20,22 @@ pub(super) fn describe(servers: &[ServerJobs]) -> String {
     let mut rows = table(&["ROLE", "SERVER", "JOB", "STATE", "RUNS", "FAILURES", "LAST SUCCESS", "DETAIL"]);
     // Errors are sentences, which would make the table too wide.
     let mut errors = Vec::new();
-    let or_dash = |text: &Option<String>| shown(text.as_deref().unwrap_or("-"));
+    let or_dash = |text: &Option<String>| escape_controls(text.as_deref().unwrap_or("-"));
     for server in servers {
-        let name =
-            shown(format!("{} {}", server.role, server.address.as_deref().unwrap_or_default()).trim_end());
-        errors.extend(server.error.iter().map(|error| format!("{name}: {}", shown(error))));
+        let name = escape_controls(
+            format!("{} {}", server.role, server.address.as_deref().unwrap_or_default()).trim_end(),
+        );
+        errors.extend(server.error.iter().map(|error| format!("{name}: {}", escape_controls(error))));
         for job in &server.jobs {
             errors.extend(
-                job.error.iter().map(|error| format!("{name}, {}: {}", shown(&job.name), shown(error))),
+                job.error.iter().map(|error| {
+                    format!("{name}, {}: {}", escape_controls(&job.name), escape_controls(error))
+                }),
             );
             rows.add_row([
-                shown(&server.role),
+                escape_controls(&server.role),
                 or_dash(&server.address),
-                shown(&job.name),
+                escape_controls(&job.name),
                 job.state.name().to_owned(),
                 job.runs.to_string(),
                 job.failures.to_string(),
@@ -48,8 +51,8 @@ pub(super) fn describe(servers: &[ServerJobs]) -> String {
 mod tests {
     use serde_json::json;
 
-    use super::super::jobs::tests::words;
     use super::*;
+    use crate::admin::testing::words;
 
     #[test]
     fn errors_follow_the_table_and_unknown_states_are_shown() {

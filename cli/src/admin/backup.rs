@@ -7,14 +7,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use hay_api as api;
-use hay_command::{CommandError, Context, Exit, Output};
+use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::backup::BackupPart;
 use hay_common::disk::{RealDisk, atomic_publish};
-use hay_common::ids::BackupId;
+use hay_common::ids::{BackupId, VolumeId};
 use hay_common::units::{format_bytes, format_duration, format_time};
 use serde_json::json;
 
-use super::display::{optional, print, text};
+use super::display::{joined, optional, print, text};
 use crate::flags::BackupArgs;
 use crate::offline::{BackupDirectory, MANIFEST, Manifest, ROWS, sha256_file};
 use crate::prompt::confirm;

@@ -5,7 +5,7 @@ use std::io::Write;
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::charging::Charging;
-use hay_common::text::shown;
+use hay_common::text::escape_controls;
 use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
@@ -82,7 +82,7 @@ pub async fn usage_content(hash_or_path: &str, context: Context) -> Result<Exit,
         }
         for (name, references) in &content.tenant_refs {
             let charged = optional_size(content.charged_bytes.get(name).copied());
-            let tenant = shown(name.trim_start_matches("tenant:"));
+            let tenant = escape_controls(name.trim_start_matches("tenant:"));
             rows.add_row([
                 hash.clone(),
                 format_bytes(content.size.into()),
@@ -103,7 +103,7 @@ async fn file_contents(path: &str, context: &Context) -> Result<Vec<String>, Com
     let hashes = all_pages(async |after| {
         context.client.file_contents(path.as_str(), after).await.map(|page| (page.contents, page.next))
     });
-    hashes.await.map_err(|error| CommandError::from(error).about(&path.shown()))
+    hashes.await.map_err(|error| CommandError::from(error).about(&path.display()))
 }
 
 /// Lists the contents that a tenant imported, or that others imported from it.

@@ -2,8 +2,8 @@
 
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
-use hay_common::text::shown;
-use hay_common::units::{counted, format_bytes, format_duration, format_time};
+use hay_common::text::escape_controls;
+use hay_common::units::{format_bytes, format_duration, format_time, pluralize};
 use hay_http_client::ApiError;
 
 use super::display::{joined, optional, optional_size, print, table_of, text};
@@ -86,10 +86,12 @@ fn summary(status: &api::ClusterStatus) -> Vec<String> {
             "            {count} under-replicated: {ids}{ellipsis} (run `hay volume repair --all`)"
         ));
     }
-    lines.extend(status.warnings.iter().flatten().map(|warning| format!("warning     {}", shown(warning))));
+    lines.extend(
+        status.warnings.iter().flatten().map(|warning| format!("warning     {}", escape_controls(warning))),
+    );
     for (group, members) in [("masters", &status.masters), ("filers", &status.filers)] {
         lines.extend(members.iter().flatten().filter_map(|member| {
-            let problem = shown(member.problem.as_deref()?);
+            let problem = escape_controls(member.problem.as_deref()?);
             Some(format!("warning     {group}: {} is not responding: {problem}", text(&member.address)))
         }));
     }
@@ -143,7 +145,7 @@ fn excluded_servers(servers: &[api::VolumeServer]) -> Vec<String> {
         Some(format!(
             "{} gets no new volumes: {}",
             text(&server.address),
-            shown(server.no_new_volumes.as_deref()?)
+            escape_controls(server.no_new_volumes.as_deref()?)
         ))
     };
     servers.iter().filter(|server| server.alive == Some(true)).filter_map(line).collect()
@@ -155,7 +157,7 @@ fn yes_or_no(value: bool) -> String {
 
 /// Returns `line`, followed by an indented line for the problem if there is one.
 fn with_problem(line: String, label: &str, problem: Option<&str>) -> Vec<String> {
-    let problem = problem.map(|problem| format!("            {label}: {}", shown(problem)));
+    let problem = problem.map(|problem| format!("            {label}: {}", escape_controls(problem)));
     [line].into_iter().chain(problem).collect()
 }
 
@@ -202,7 +204,7 @@ fn gc_lines(filer: &api::FilerStatus) -> Vec<String> {
     );
     with_problem(
         line,
-        &format!("{} blocked", counted(gc.blocked, "deletion", "deletions")),
+        &format!("{} blocked", pluralize(gc.blocked, "deletion", "deletions")),
         gc.problem.as_deref(),
     )
 }

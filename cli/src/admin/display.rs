@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use hay_command::{CommandError, Exit, Output};
-use hay_common::text::shown;
+use hay_common::text::escape_controls;
 use hay_common::units::format_bytes;
 use serde::Serialize;
 use serde_json::json;
@@ -12,7 +12,7 @@ use serde_json::json;
 pub fn text(value: impl Display) -> String {
     match value.to_string() {
         text if text.is_empty() => "-".to_owned(),
-        text => shown(&text),
+        text => escape_controls(&text),
     }
 }
 

@@ -25,12 +25,16 @@ pub async fn encryption(command: EncryptionCommand, context: Context) -> Result<
         EncryptionCommand::Set { path, encryption } => {
             let path = RemotePath::parse(&path)?;
             let policy = context.client.set_encryption(&path, encryption).await;
-            print(context.out, &policy.map_err(|error| CommandError::from(error).about(&path.shown()))?, line)
+            print(
+                context.out,
+                &policy.map_err(|error| CommandError::from(error).about(&path.display()))?,
+                line,
+            )
         }
         EncryptionCommand::Show { path } => {
             let path = RemotePath::parse(&path)?;
             let policy = context.client.encryption(&path).await;
-            let policy = policy.map_err(|error| CommandError::from(error).about(&path.shown()))?;
+            let policy = policy.map_err(|error| CommandError::from(error).about(&path.display()))?;
             print(context.out, &policy, |policy| {
                 with_policy_table(line(policy), "ENCRYPTION", &policy.directories, row)
             })

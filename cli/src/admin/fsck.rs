@@ -4,13 +4,14 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::ids::VolumeId;
 use hay_common::model::VolumeState;
-use hay_common::units::counted;
+use hay_common::units::{format_bytes, pluralize};
 use serde::Serialize;
 use serde_json::json;
 
-use super::display::print;
+use super::display::{print, text};
 use super::paging::select_volumes;
 use crate::flags::FsckArgs;
+use crate::prompt::is_confirmed;
 
 /// Maximum number of unreadable contents to list.
 const LISTED_MAX: usize = 100;
@@ -49,7 +50,7 @@ pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, Comm
     let mut scan = scan_volumes(&volumes, false, &context).await?;
     let may_remove = args.repair && !args.dry_run && scan.orphans > 0;
     if may_remove && (args.yes || confirm_removal(&scan)?) {
-        let found = counted(scan.orphans, "orphan needle", "orphan needles");
+        let found = pluralize(scan.orphans, "orphan needle", "orphan needles");
         scan = scan_volumes(&volumes, true, &context).await?;
         context.out.note(format_args!("the first scan found {found}"));
     }
@@ -91,7 +92,7 @@ fn confirm_removal(scan: &OrphanScan) -> Result<bool, CommandError> {
     let question = format!(
         "Sealed volumes hold {} ({}) that no metadata references, out of {}. If metadata was lost, these are \
          all that remains of the files.\nDelete them?",
-        counted(scan.orphans, "orphan needle", "orphan needles"),
+        pluralize(scan.orphans, "orphan needle", "orphan needles"),
         format_bytes(scan.orphan_bytes),
         scan.needles,
     );
@@ -156,7 +157,7 @@ async fn scan_contents(context: &Context) -> Result<ContentScan, CommandError> {
 fn report(scan: &OrphanScan, volumes: usize, contents: &ContentScan) -> String {
     let mut lines = vec![format!(
         "checked {}: {} needles, {} orphans ({}), {} deleted; {} unreferenced needles are too recent to count as orphans",
-        counted(volumes as u64, "sealed volume", "sealed volumes"),
+        pluralize(volumes as u64, "sealed volume", "sealed volumes"),
         scan.needles,
         scan.orphans,
         format_bytes(scan.orphan_bytes),

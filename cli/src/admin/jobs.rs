@@ -1,7 +1,7 @@
 //! `hay job list`, `pause`, `resume` and `cancel`.
 
 use hay_command::{CommandError, Context, Exit};
-use hay_common::text::shown;
+use hay_common::text::escape_controls;
 use hay_common::tiers::{Job, JobAction, JobList, JobState};
 use hay_common::units::format_bytes;
 
@@ -48,7 +48,8 @@ fn list_text(list: &JobList) -> String {
     rows.add_rows(list.jobs.iter().map(row));
     let mut lines = vec![rows.trim_fmt()];
     // Problems are sentences, which would make the table too wide.
-    let problem = |job: &Job| Some(format!("volume {}: {}", job.volume, shown(job.problem.as_deref()?)));
+    let problem =
+        |job: &Job| Some(format!("volume {}: {}", job.volume, escape_controls(job.problem.as_deref()?)));
     lines.extend(list.jobs.iter().filter_map(problem));
     if list.more {
         lines.push("more moves are in progress than are listed".to_owned());
@@ -67,7 +68,7 @@ fn row(job: &Job) -> Vec<String> {
         job.volume.to_string(),
         job.from.to_string(),
         job.to.to_string(),
-        job.server.as_deref().map_or_else(none, shown),
+        job.server.as_deref().map_or_else(none, escape_controls),
         job.reason.map_or_else(none, |reason| reason.name().to_owned()),
         job.state.name().to_owned(),
         progress,

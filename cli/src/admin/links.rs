@@ -16,7 +16,7 @@ pub async fn link(args: LinkArgs, context: Context) -> Result<Exit, CommandError
         permissions: Some(vec![args.permission.name().to_owned()]),
     };
     let link = context.client.create_link(&request).await;
-    let link = link.map_err(|error| CommandError::from(error).about(&target.shown()))?;
+    let link = link.map_err(|error| CommandError::from(error).about(&target.display()))?;
     print(context.out, &link, |link| {
         format!("created link /{} to /{}", text(&link.target), text(&link.source))
     })

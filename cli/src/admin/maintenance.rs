@@ -9,7 +9,7 @@ use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
 use hay_common::model::VolumeState;
-use hay_common::units::{counted, format_bytes, format_time};
+use hay_common::units::{format_bytes, format_time, pluralize};
 use hay_http_client::Maintenance;
 use serde_json::json;
 
@@ -246,7 +246,7 @@ impl ReplicaTracker {
         let result = optional(self.status.progress.as_ref().map(|progress| &progress.result));
         let corruption = match self.corrupt_records() {
             0 => String::new(),
-            count => format!("; {} found", counted(count, "corrupt record", "corrupt records")),
+            count => format!("; {} found", pluralize(count, "corrupt record", "corrupt records")),
         };
         let outcome = match self.status.state {
             Some(Done) => format!("finished: {result}{corruption}"),

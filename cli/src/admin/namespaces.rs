@@ -2,8 +2,8 @@
 
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
-use hay_common::text::shown;
-use hay_common::units::{counted, format_bytes};
+use hay_common::text::escape_controls;
+use hay_common::units::{format_bytes, pluralize};
 use serde_json::json;
 
 use super::display::{optional, print, table_of, text};
@@ -28,7 +28,7 @@ pub async fn namespace(command: NamespaceCommand, context: Context) -> Result<Ex
             let has_invitations = members_of(&created).iter().any(|member| !member.joined);
             let hint =
                 if has_invitations { "; invited tenants must accept with `hay namespace join`" } else { "" };
-            print(out, &created, |_| format!("created /shared/{}{hint}", shown(&name)))
+            print(out, &created, |_| format!("created /shared/{}{hint}", escape_controls(&name)))
         }
         NamespaceCommand::List => list(&context).await,
         NamespaceCommand::Show { name } => show(&client.namespace(&name).await?, &context),
@@ -47,23 +47,27 @@ pub async fn namespace(command: NamespaceCommand, context: Context) -> Result<Ex
             let has_joined =
                 members_of(&namespace).iter().any(|member| member.tenant == label && member.joined);
             let relation = if has_joined { "is a member of" } else { "is invited to" };
-            print(out, &namespace, |_| format!("{} {relation} /shared/{}", shown(&tenant), shown(&name)))
+            print(out, &namespace, |_| {
+                format!("{} {relation} /shared/{}", escape_controls(&tenant), escape_controls(&name))
+            })
         }
         NamespaceCommand::RemoveMember { name, tenant } => {
             client.remove_namespace_member(&name, &tenant).await?;
             let result = json!({ "name": name, "removed": tenant });
-            print(out, &result, |_| format!("removed {} from /shared/{}", shown(&tenant), shown(&name)))
+            print(out, &result, |_| {
+                format!("removed {} from /shared/{}", escape_controls(&tenant), escape_controls(&name))
+            })
         }
         NamespaceCommand::Join { name } => {
             client.join_namespace(&name).await?;
             print(out, &json!({ "name": name, "joined": true }), |_| {
-                format!("joined /shared/{}", shown(&name))
+                format!("joined /shared/{}", escape_controls(&name))
             })
         }
         NamespaceCommand::Leave { name } => {
             client.leave_namespace(&name).await?;
             print(out, &json!({ "name": name, "joined": false }), |_| {
-                format!("left /shared/{}", shown(&name))
+                format!("left /shared/{}", escape_controls(&name))
             })
         }
     }
@@ -128,9 +132,9 @@ async fn delete(name: &str, (dry_run, yes): (bool, bool), context: &Context) -> 
     let description = format!(
         "{} ({}, {}, {})",
         text(&namespace.path),
-        counted(namespace.usage.files, "file", "files"),
+        pluralize(namespace.usage.files, "file", "files"),
         format_bytes(namespace.usage.logical_bytes),
-        counted(members_of(&namespace).len() as u64, "member", "members")
+        pluralize(members_of(&namespace).len() as u64, "member", "members")
     );
     if !dry_run {
         let question = format!("Permanently delete {description} with all its files?");

@@ -16,22 +16,22 @@ pub async fn permission(command: PermissionCommand, context: Context) -> Result<
         PermissionCommand::Grant { path, to, permission, expires } => {
             let path = RemotePath::parse(&path)?;
             let grant = client.grant(&path, grantee(&to), permission.name(), expires.as_deref()).await;
-            let grant = grant.map_err(|error| CommandError::from(error).about(&path.shown()))?;
+            let grant = grant.map_err(|error| CommandError::from(error).about(&path.display()))?;
             let until =
                 grant.expires_at.as_ref().map(|expiry| format!(" until {expiry}")).unwrap_or_default();
             print(out, &grant, |_| {
-                format!("granted {} on {} to {}{until}", permission.name(), path.shown(), to.to)
+                format!("granted {} on {} to {}{until}", permission.name(), path.display(), to.to)
             })
         }
         PermissionCommand::Revoke { path, to, permission } => {
             let (path, permission) = (RemotePath::parse(&path)?, permission.map(|level| level.name()));
             let revoked = client.revoke(&path, grantee(&to), permission).await;
-            revoked.map_err(|error| CommandError::from(error).about(&path.shown()))?;
-            print(out, &json!({ "revoked": { "path": path.shown(), "to": to.to } }), |_| {
+            revoked.map_err(|error| CommandError::from(error).about(&path.display()))?;
+            print(out, &json!({ "revoked": { "path": path.display(), "to": to.to } }), |_| {
                 format!(
                     "revoked {} on {} from {}",
                     permission.unwrap_or("all permissions"),
-                    path.shown(),
+                    path.display(),
                     to.to
                 )
             })
@@ -40,7 +40,7 @@ pub async fn permission(command: PermissionCommand, context: Context) -> Result<
             let path = RemotePath::parse(&path)?;
             let subject = to.as_deref().map(|to| Grantee { to, principal: key.as_deref() });
             let check = client.check_permission(&path, permission.name(), subject).await;
-            let check = check.map_err(|error| CommandError::from(error).about(&path.shown()))?;
+            let check = check.map_err(|error| CommandError::from(error).about(&path.display()))?;
             print(out, &check, |check| if check.allowed { "yes" } else { "no" }.to_owned())?;
             Ok(if check.allowed { Exit::Ok } else { Exit::Failed })
         }

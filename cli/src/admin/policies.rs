@@ -1,13 +1,13 @@
 //! Formats per-directory policies, for `hay chunking` and `hay encryption`.
 
-use hay_common::text::shown;
+use hay_common::text::escape_controls;
 
 use super::display::{table_of, text};
 
 /// Describes the policy that applies to `path`. `set_on` is the directory that sets it.
 pub fn policy_line(path: &str, policy: &str, set_on: Option<&str>) -> String {
-    let origin =
-        set_on.map_or_else(|| "default".to_owned(), |directory| format!("set on {}", shown(directory)));
+    let origin = set_on
+        .map_or_else(|| "default".to_owned(), |directory| format!("set on {}", escape_controls(directory)));
     format!("{}: {policy} ({origin})", text(path))
 }
 

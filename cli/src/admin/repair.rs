@@ -1,8 +1,18 @@
 //! `hay volume repair`.
 
-use super::volume::problem_suffix;
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit};
+use hay_common::ids::VolumeId;
+use hay_common::units::pluralize;
+use hay_http_client::RepairOptions;
+use serde_json::json;
 
-/// Error for `--without` when confirmation is impossible.
+use super::display::{print, text};
+use super::paging::select_volumes;
+use super::volume::problem_suffix;
+use crate::prompt::confirm;
+
+/// Error for `--lost-server` when confirmation is impossible.
 const LOST_SERVER_NO_TERMINAL: &str = "abandoning a server loses any data that only it holds, and there is no terminal to confirm on; \
                                        check with --dry-run, then add --yes";
 
@@ -49,7 +59,7 @@ pub async fn repair_all(
 ) -> Result<Exit, CommandError> {
     let (volumes, has_more) = select_volumes(VolumeId(after), true, |_| true, &context).await?;
     if !dry_run && !volumes.is_empty() {
-        let count = counted(volumes.len() as u64, "under-replicated volume", "under-replicated volumes");
+        let count = pluralize(volumes.len() as u64, "under-replicated volume", "under-replicated volumes");
         let lost = lost_server.map(|server| format!(", treating volume server {server} as permanently lost"));
         let more = if has_more { " More remain after these." } else { "" };
         let question = format!("Repair {count}{}?{more}", lost.unwrap_or_default());
@@ -136,10 +146,8 @@ fn step_line(id: VolumeId, dry_run: bool, step: &api::RepairStep) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hay_command::Exit;
     use hay_common::error::ErrorCode;
-    use hay_common::ids::VolumeId;
-    use serde_json::{Value, json};
+    use serde_json::Value;
 
     use super::*;
     use crate::admin::testing::{MockGateway, error_body, merged, parse, sample_volume, uuid};

@@ -8,23 +8,23 @@ use hay_command::{CommandError, Context, Exit};
 use hay_common::ids::ShareId;
 use hay_common::limits::SHARE_PASSWORD_BYTES_MAX;
 use hay_common::model::EntryKind;
-use hay_common::text::shown;
-use hay_common::units::{counted, format_bytes};
+use hay_common::text::escape_controls;
+use hay_common::units::{format_bytes, pluralize};
 use hay_http_client::ApiError;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
 use super::display::{joined, optional, print, table_of, text, variant_name};
 use super::paging::all_pages;
-use crate::files::stat_file_or_directory;
 use crate::flags::{ImportArgs, ShareArgs};
+use crate::lookup::stat_file_or_directory;
 use crate::prompt::confirm;
 
 /// Creates a share and prints its reference.
 pub async fn share_create(args: ShareArgs, context: Context) -> Result<Exit, CommandError> {
     let path = RemotePath::parse(&args.path)?;
     let password = args.password_file.as_deref().map(read_password).transpose()?;
-    let stat = stat_file_or_directory(&context, &path).await.map_err(|error| error.about(&path.shown()))?;
+    let stat = stat_file_or_directory(&context, &path).await.map_err(|error| error.about(&path.display()))?;
     let path = if stat.kind == EntryKind::Directory { path.as_directory() } else { path };
     let request = api::CreateShareRequest {
         path: path.as_str().to_owned(),
@@ -36,7 +36,7 @@ pub async fn share_create(args: ShareArgs, context: Context) -> Result<Exit, Com
         on_revoke: if args.keep { api::OnRevoke::Keep } else { api::OnRevoke::Withdraw },
     };
     let created = context.client.create_share(&request).await;
-    let created = created.map_err(|error| CommandError::from(error).about(&path.shown()))?;
+    let created = created.map_err(|error| CommandError::from(error).about(&path.display()))?;
     if created.share.expired {
         context.out.note("hay: the share has already expired, so it cannot be imported");
     }
@@ -60,7 +60,7 @@ fn revoke_command(id: &str, path: &RemotePath) -> String {
 
 /// Reads a password from the first line of a file, or of stdin for `-`.
 fn read_password(file: &Path) -> Result<String, CommandError> {
-    let name = shown(&file.display().to_string());
+    let name = escape_controls(&file.display().to_string());
     let io_error = |error: io::Error| CommandError::local(format!("{name}: {error}"));
     let source: Box<dyn Read> = match file == Path::new("-") {
         true => Box::new(io::stdin()),
@@ -152,15 +152,15 @@ pub async fn import(args: ImportArgs, context: Context) -> Result<Exit, CommandE
         password: args.password_file.as_deref().map(read_password).transpose()?,
     };
     let result = context.client.import(&request).await;
-    let result = result.map_err(|error| CommandError::from(error).about(&path.shown()))?;
+    let result = result.map_err(|error| CommandError::from(error).about(&path.display()))?;
     if result.skipped > 0 {
-        let files = counted(result.skipped, "file", "files");
+        let files = pluralize(result.skipped, "file", "files");
         context.out.note(format_args!(
             "hay: skipped {files} that the owner may not share, or whose destination already exists"
         ));
     }
     print(context.out, &result, |result| {
-        let files = counted(result.files, "file", "files");
+        let files = pluralize(result.files, "file", "files");
         format!("imported {files} ({}) to /{}", format_bytes(result.bytes), text(&result.path))
     })?;
     Ok(if result.skipped > 0 { Exit::Partial } else { Exit::Ok })

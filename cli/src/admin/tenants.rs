@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit, Progress};
-use hay_common::units::{counted, format_bytes};
+use hay_common::units::{format_bytes, pluralize};
 use serde_json::json;
 
 use super::display::{optional, print, table_of, text};
@@ -73,7 +73,7 @@ pub async fn tenant_delete(
 ) -> Result<Exit, CommandError> {
     let tenant = context.client.delete_tenant_dry_run(name).await?;
     let (files, size) =
-        (counted(tenant.usage.files, "file", "files"), format_bytes(tenant.usage.logical_bytes));
+        (pluralize(tenant.usage.files, "file", "files"), format_bytes(tenant.usage.logical_bytes));
     let description = format!("tenant {} ({files}, {size})", text(&tenant.usage.name));
     if !dry_run {
         let question = format!("Permanently delete {description} with all its keys and files?");

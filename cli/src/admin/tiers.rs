@@ -2,7 +2,7 @@
 
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
-use hay_common::text::shown;
+use hay_common::text::escape_controls;
 use hay_common::tiers::{JobList, Tier, TierStatus, TierUsage};
 use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
@@ -24,7 +24,7 @@ pub async fn tier(command: TierCommand, context: Context) -> Result<Exit, Comman
             let file = client
                 .file_tier(&path)
                 .await
-                .map_err(|error| CommandError::from(error).about(&path.shown()))?;
+                .map_err(|error| CommandError::from(error).about(&path.display()))?;
             print(out, &file, file_text)
         }
     }
@@ -40,7 +40,7 @@ fn status_text(status: &TierStatus) -> String {
     lines.push(format!("moves in progress  {}", status.jobs));
     lines.push(format!("moved so far       {}", format_bytes(status.moved_bytes)));
     lines.push(format!("bucket requests    {}", status.bucket_requests));
-    lines.extend(status.problems.iter().map(|problem| format!("problem: {}", shown(problem))));
+    lines.extend(status.problems.iter().map(|problem| format!("problem: {}", escape_controls(problem))));
     lines.join("\n")
 }
 
@@ -67,7 +67,7 @@ fn plan_text(plan: &JobList) -> String {
     let mut rows = table(&["VOLUME", "FROM", "TO", "SIZE", "REASON"]);
     for job in &plan.jobs {
         let reason = job.reason.map_or("-", |reason| reason.describe());
-        let problem = job.problem.as_deref().map(|problem| format!("; {}", shown(problem)));
+        let problem = job.problem.as_deref().map(|problem| format!("; {}", escape_controls(problem)));
         rows.add_row([
             job.volume.to_string(),
             job.from.to_string(),

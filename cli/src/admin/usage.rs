@@ -2,7 +2,7 @@
 
 use hay_api as api;
 use hay_command::{CommandError, Context, Exit, Output};
-use hay_common::text::shown;
+use hay_common::text::escape_controls;
 use hay_common::units::format_bytes;
 use serde_json::json;
 
@@ -37,7 +37,7 @@ pub fn print_usage(label: &str, usage: &api::TreeUsage, out: Output) -> std::io:
     out.line(format_args!("files         {}", usage.files))?;
     out.line(format_args!("directories   {}", usage.directories))?;
     for warning in &usage.warnings {
-        out.note(format_args!("hay: warning: {}", shown(warning)));
+        out.note(format_args!("hay: warning: {}", escape_controls(warning)));
     }
     Ok(())
 }

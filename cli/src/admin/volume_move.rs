@@ -4,7 +4,7 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::error::ErrorCode;
 use hay_common::ids::VolumeId;
-use hay_common::text::shown;
+use hay_common::text::escape_controls;
 use hay_common::tiers::{Job, JobState, Tier};
 use hay_common::units::format_bytes;
 
@@ -16,7 +16,7 @@ use crate::limits::MOVE_POLL_INTERVAL;
 pub async fn volume_move(args: MoveArgs, context: Context) -> Result<Exit, CommandError> {
     let job = context.client.move_volume(args.id, &args.to, args.dry_run).await?;
     let volume_label = format!("volume {} ({})", job.volume, format_bytes(job.total_bytes));
-    let route = format!("from {} to {}", job.from, shown(&args.to));
+    let route = format!("from {} to {}", job.from, escape_controls(&args.to));
     let line = match job.id.filter(|_| !args.dry_run) {
         None => format!("{volume_label} would move {route}"),
         Some(id) if args.wait => {
@@ -42,7 +42,7 @@ async fn wait(id: u64, args: &MoveArgs, context: &Context) -> Result<(), Command
             format!("job {id} was cancelled or failed{problem}; see `hay volume show {}`", args.id)
         }
     };
-    let message = format!("volume {} did not arrive at {}: {cause}", args.id, shown(&args.to));
+    let message = format!("volume {} did not arrive at {}: {cause}", args.id, escape_controls(&args.to));
     Err(CommandError { exit: Exit::Failed, code: "move_failed".into(), message })
 }
 
@@ -107,7 +107,7 @@ impl MoveTracker {
 
 fn problem_of(job: &Job) -> Option<String> {
     let paused = || (job.state == JobState::Paused).then(|| "the move is paused".to_owned());
-    job.problem.as_deref().map(shown).or_else(paused)
+    job.problem.as_deref().map(escape_controls).or_else(paused)
 }
 
 async fn locate(args: &MoveArgs, context: &Context) -> Result<Outcome, CommandError> {

@@ -127,7 +127,7 @@ impl Client {
     ) -> Result<FileChunkPage, ApiError> {
         let page: FileChunkPage = self.json(Method::GET, &routes::chunks(path, after)).await?;
         if page.etag.as_deref().map(|quoted| quoted.trim_matches('"')) != Some(etag) {
-            return Err(ApiError::Changed { path: path.shown() });
+            return Err(ApiError::Changed { path: path.display() });
         }
         Ok(page)
     }
@@ -173,7 +173,7 @@ impl Client {
         }
         let mut response = match self.send_streaming(request).await {
             Err(error) if progress.etag.is_some() && error.code() == Some(ErrorCode::PreconditionFailed) => {
-                return Err(ApiError::Changed { path: path.shown() });
+                return Err(ApiError::Changed { path: path.display() });
             }
             other => other?,
         };
@@ -193,7 +193,7 @@ impl Client {
             let piece = next.map_err(|error| self.transport_error(&url, &error))?.ok_or_else(|| {
                 self.connection_error(
                     &url,
-                    format!("{} ended after {} of {end} bytes", path.shown(), progress.offset),
+                    format!("{} ended after {} of {end} bytes", path.display(), progress.offset),
                 )
             })?;
             progress.offset += piece.len() as u64;
@@ -210,7 +210,7 @@ impl Client {
 }
 
 fn invalid_response(path: &RemotePath, cause: &str) -> ApiError {
-    ApiError::InvalidResponse { request: format!("GET {}", path.shown()), cause: cause.to_owned() }
+    ApiError::InvalidResponse { request: format!("GET {}", path.display()), cause: cause.to_owned() }
 }
 
 /// Validates the response headers. Returns the file's content hash and the offset at which the body ends.
@@ -223,7 +223,7 @@ fn check_head(
     let etag = etag_of(headers)
         .ok_or_else(|| invalid_response(path, "the ETag is missing or is not a content hash"))?;
     if progress.etag.is_some_and(|before| before != etag) {
-        return Err(ApiError::Changed { path: path.shown() });
+        return Err(ApiError::Changed { path: path.display() });
     }
     let length: Option<u64> =
         headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok());

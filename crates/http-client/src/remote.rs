@@ -47,8 +47,8 @@ impl RemotePath {
     }
 
     /// Formats the path for display, with a leading slash and control characters escaped.
-    pub fn shown(&self) -> String {
-        hay_common::text::shown(&self.absolute())
+    pub fn display(&self) -> String {
+        hay_common::text::escape_controls(&self.absolute())
     }
 
     /// The path with a leading slash.

@@ -29,8 +29,8 @@ use crate::openapi::path_parameter_names;
 use crate::reply::{HttpError, Reply, ReplyBody};
 use crate::request::json;
 use crate::request::unread::RequestBody;
-use crate::routes::table::{BodyType, Operation};
-use crate::routes::{HttpRequest, TABLE, dispatch_authenticated};
+use crate::routes::table::{BodyType, HttpRequest, Operation};
+use crate::routes::{TABLE, dispatch_authenticated};
 
 /// `None` means a broken build, which a test detects. Only the `Changes` service would then be available.
 static POOL: LazyLock<Option<DescriptorPool>> = LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).ok());

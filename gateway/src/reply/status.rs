@@ -1,7 +1,7 @@
 //! Converts the status of the masters and filers to the API's types.
 
 use hay_api as api;
-use hay_client::filer::{FilerStatus, Garbage, Merging, Reconciling, Staging};
+use hay_client::filer::{FilerStatus, GarbageStatus, MergerStatus, ReconcilerTotals, StagingStatus};
 use hay_client::master::{ClusterStatus, NodeStatus};
 
 use super::tenant::tenant_usage_json;
@@ -20,8 +20,8 @@ pub(crate) fn volume_counts_json(status: &ClusterStatus) -> api::VolumeCounts {
         writable: status.volumes_writable,
         sealed: status.volumes_sealed,
         creating: status.volumes_creating,
-        under_replicated: (!status.servers_unknown).then_some(status.volumes_lacking),
-        under_replicated_sample: status.lacking.clone(),
+        under_replicated: (!status.servers_unknown).then_some(status.volumes_under_replicated),
+        under_replicated_sample: status.first_under_replicated.clone(),
     }
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn filer_status_json(filer: &FilerStatus) -> api::FilerStatus {
     }
 }
 
-fn staging_status_json(staging: &Staging) -> api::StagingStatus {
+fn staging_status_json(staging: &StagingStatus) -> api::StagingStatus {
     api::StagingStatus {
         bytes_max: staging.bytes_max,
         contents: staging.contents,
@@ -78,34 +78,34 @@ fn staging_status_json(staging: &Staging) -> api::StagingStatus {
     }
 }
 
-fn gc_status_json(garbage: &Garbage) -> api::GcStatus {
+fn gc_status_json(garbage: &GarbageStatus) -> api::GcStatus {
     api::GcStatus {
         grace_ms: garbage.grace_ms,
         oldest_ms: garbage.oldest_ms,
-        marked: garbage.condemned,
-        marked_bytes: garbage.condemned_bytes,
-        deleted: garbage.gone,
-        deleted_bytes: garbage.gone_bytes,
-        blocked: garbage.hindered,
+        marked: garbage.marked,
+        marked_bytes: garbage.marked_bytes,
+        deleted: garbage.collected,
+        deleted_bytes: garbage.collected_bytes,
+        blocked: garbage.blocked,
         problem: non_empty(&garbage.problem),
     }
 }
 
-fn merger_status_json(merging: &Merging) -> api::MergerStatus {
+fn merger_status_json(merging: &MergerStatus) -> api::MergerStatus {
     api::MergerStatus {
         running: merging.running,
-        scanned: merging.looked,
-        merged: merging.joined,
-        merged_bytes: merging.joined_bytes,
+        scanned: merging.scanned,
+        merged: merging.merged,
+        merged_bytes: merging.merged_bytes,
         ended_ms: merging.ended_ms,
         problem: non_empty(&merging.problem),
     }
 }
 
-fn reconciler_status_json(status: Reconciling) -> api::ReconcilerStatus {
+fn reconciler_status_json(status: ReconcilerTotals) -> api::ReconcilerStatus {
     api::ReconcilerStatus {
         needles: status.needles,
-        orphans: api::OrphanCount(status.strays),
+        orphans: api::OrphanCount(status.orphans),
         removed: status.removed,
         copies: status.copies,
         lost: status.lost,

@@ -119,7 +119,7 @@ pub(super) async fn volumes(
     };
     let limit = u32::try_from(limit).unwrap_or(u32::MAX);
     let page = match query.flag("lacking")? {
-        true => app.deps.master.volumes_lacking(after, limit).await?,
+        true => app.deps.master.under_replicated_volumes(after, limit).await?,
         false => app.deps.master.volumes(after, limit).await?,
     };
     let next = page.volumes.last().filter(|_| page.more).map(|v| v.id);
@@ -173,14 +173,14 @@ pub(super) async fn volume_repair(
         target: step.target,
         address: step.address,
         reason: step.reason,
-        keeps_replica: step.stays,
+        keeps_replica: step.remains_member,
     };
     let repair = api::RepairPlan {
         volume: id,
         dry_run,
-        intact_replicas: plan.whole,
-        target_replicas: plan.wanted,
-        all_incomplete: plan.unsure,
+        intact_replicas: plan.complete_replicas,
+        target_replicas: plan.desired_replicas,
+        all_incomplete: plan.may_be_incomplete,
         cancelled: plan.cancelled.into_iter().map(cancelled).collect(),
         steps: plan.steps.into_iter().map(step).collect(),
     };

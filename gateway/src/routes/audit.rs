@@ -3,10 +3,9 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use hay_api as api;
-use hay_client::filer::Audit;
-use hay_common::audit::{CLUSTER, Chain, Part, Record, Sealed};
+use hay_client::filer::{AuditQuery, decode_audit_cursor, encode_audit_cursor};
+use hay_common::audit::{CLUSTER, Chain, ChainPage, ChainedRecord, Record};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::limits::{AUDIT_PAGE_DEFAULT, LIST_PAGE_MAX};
@@ -61,10 +60,10 @@ pub(super) async fn list(
         Failure::new(ErrorCode::InvalidArgument, "`after` must be the `next` of the previous page")
     })?;
     let with_proof = query.flag("proof")?;
-    let filter = Audit {
+    let filter = AuditQuery {
         tenant: tenant(app, caller, query.text("tenant").unwrap_or_default()).await?,
-        after: Bytes::from(after),
-        limit: u32::try_from(limit).unwrap_or(u32::MAX),
+        after: decode_audit_cursor(&after)?,
+        limit,
         principal: parsed::<PrincipalId>(&query, "principal", "a principal ID")?,
         since_ms: parsed(&query, "since_ms", "a time in Unix milliseconds")?.unwrap_or_default(),
         until_ms: parsed(&query, "until_ms", "a time in Unix milliseconds")?,
@@ -72,12 +71,12 @@ pub(super) async fn list(
     };
     let page = app.deps.filer.audit(token(caller), filter).await?;
     let records = page.parts.iter().flat_map(|part| {
-        part.records.iter().map(move |sealed| audit_record_json(part.chain, sealed, with_proof))
+        part.records.iter().map(move |chained| audit_record_json(part.chain, chained, with_proof))
     });
     let page = api::AuditPage {
         records: records.collect(),
         chains: page.parts.iter().map(audit_chain_json).collect(),
-        next: (!page.next.is_empty()).then(|| hex::encode(&page.next)),
+        next: page.next.is_some().then(|| hex::encode(encode_audit_cursor(page.next))),
     };
     Ok(reply::json(StatusCode::OK, &page))
 }
@@ -128,7 +127,7 @@ fn tenant_json(tenant: TenantId) -> Option<TenantId> {
     Some(tenant).filter(|tenant| *tenant != CLUSTER)
 }
 
-fn audit_chain_json(part: &Part) -> api::AuditChain {
+fn audit_chain_json(part: &ChainPage) -> api::AuditChain {
     api::AuditChain {
         tenant: tenant_json(part.chain.tenant),
         stream: part.chain.stream,
@@ -139,8 +138,8 @@ fn audit_chain_json(part: &Part) -> api::AuditChain {
     }
 }
 
-fn audit_record_json(chain: Chain, sealed: &Sealed, with_proof: bool) -> api::AuditRecord {
-    let decoded = Record::decode(&sealed.record);
+fn audit_record_json(chain: Chain, chained: &ChainedRecord, with_proof: bool) -> api::AuditRecord {
+    let decoded = Record::decode(&chained.record);
     let problem = decoded.as_ref().err().map(ToString::to_string);
     let event = decoded.ok().map(|Record { number, ms, event, .. }| api::AuditEvent {
         number,
@@ -156,9 +155,9 @@ fn audit_record_json(chain: Chain, sealed: &Sealed, with_proof: bool) -> api::Au
         other_tenant: event.other,
     });
     let proof = with_proof.then(|| api::AuditProof {
-        previous_hash: hex::encode(sealed.before),
-        hash: hex::encode(sealed.hash),
-        record: hex::encode(&sealed.record),
+        previous_hash: hex::encode(chained.before),
+        hash: hex::encode(chained.hash),
+        record: hex::encode(&chained.record),
     });
     api::AuditRecord { tenant: tenant_json(chain.tenant), stream: chain.stream, event, problem, proof }
 }
@@ -188,20 +187,20 @@ mod tests {
             other: None,
         };
         let mut head = Head::empty_chain(chain);
-        let sealed = head.seal(chain, 1_769_847_330_123, event);
+        let chained = head.append(chain, 1_769_847_330_123, event);
         let expected = json!({
             "tenant": null, "stream": "denials", "number": 1, "time": "2026-01-31T08:15:30.123Z", "principal": null,
             "action": "read", "object": "a/b", "entry": null, "detail": "", "outcome": "unauthenticated", "count": 300,
             "request": "00000000000000fe", "other_tenant": null,
         });
-        let to_json = |sealed: &Sealed, with_proof| {
-            serde_json::to_value(audit_record_json(chain, sealed, with_proof)).unwrap()
+        let to_json = |chained: &ChainedRecord, with_proof| {
+            serde_json::to_value(audit_record_json(chain, chained, with_proof)).unwrap()
         };
-        assert_eq!(to_json(&sealed, false), expected);
-        let with_hashes = to_json(&sealed, true);
+        assert_eq!(to_json(&chained, false), expected);
+        let with_hashes = to_json(&chained, true);
         assert_eq!(with_hashes["hash"], hex::encode(head.hash));
-        assert_eq!(with_hashes["record"], hex::encode(&sealed.record));
-        let damaged = to_json(&Sealed { record: vec![1], ..sealed }, false);
+        assert_eq!(with_hashes["record"], hex::encode(&chained.record));
+        let damaged = to_json(&ChainedRecord { record: vec![1], ..chained }, false);
         assert_eq!(damaged["problem"], "the audit record is damaged");
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hay_api as api;
-use hay_client::filer::{Backup, BackupsChange, KeysDone, KeysWanted};
+use hay_client::filer::{Backup, BackupsChange, KeyMaintenance, KeysQuery};
 use hay_common::backup::BackupPart;
 use hay_common::date::rfc3339;
 use hay_common::encryption::WrappedKey;
@@ -70,11 +70,11 @@ fn backup_json(backup: &Backup) -> api::Backup {
     api::Backup {
         id: backup.id,
         taken: api::Timestamp::from_unix_ms(backup.taken_ms),
-        remaining_s: backup.left_ms.map(|ms| ms / 1_000),
+        remaining_s: backup.remaining_ms.map(|ms| ms / 1_000),
         restored_from: backup.is_source,
         bytes: backup.export.map(|(bytes, _)| bytes),
         sha256: backup.export.map(|(_, digest)| hex::encode(digest)),
-        in_progress: backup.is_coming,
+        in_progress: backup.is_exporting,
         in_volumes: backup.in_volumes,
         problem: Some(backup.problem.clone()).filter(|problem| !problem.is_empty()),
     }
@@ -185,7 +185,7 @@ async fn backup_key(app: &App, id: BackupId) -> Result<Option<WrappedKey>, Failu
     if let Some(cached) = app.secrets.cached_backup_secret(id) {
         return Ok(Some(cached));
     }
-    let first = app.deps.filer.keep_keys(KeysDone::default(), KeysWanted::All(Vec::new())).await?;
+    let first = app.deps.filer.keep_keys(KeyMaintenance::default(), KeysQuery::All(Vec::new())).await?;
     match first.keys.is_empty() {
         true => Ok(None),
         false => app.secrets.generate_backup_secret(id, app.deps.random.as_ref()).await.map(Some),
@@ -200,7 +200,7 @@ async fn descriptor(
     master_key: Option<&str>,
 ) -> Result<Bytes, Failure> {
     let cluster = app.deps.master.cluster_status().await?.cluster;
-    let kept_until = backup.left_ms.map(|left| rfc3339(app.deps.clock.wall_ms().saturating_add(left)));
+    let kept_until = backup.remaining_ms.map(|left| rfc3339(app.deps.clock.wall_ms().saturating_add(left)));
     let descriptor = json!({
         "format": 1,
         "id": backup.id.to_string(),

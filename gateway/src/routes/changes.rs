@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use hay_api as api;
-use hay_client::filer::{ChangeKind, Changes, ChangesPage, Since, TreeChange};
+use hay_client::filer::{ChangeCursor, ChangeKind, ChangesQuery, FeedChange, FeedPage, Since};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::{CHANGE_CURSOR_BYTES, CHANGES_PAGE_DEFAULT, CHANGES_POLL_INTERVAL, LIST_PAGE_MAX};
 use hay_common::model::EntryKind;
@@ -47,7 +46,7 @@ pub(super) fn operations() -> Vec<Operation> {
     ]
 }
 
-fn change_event_json(change: TreeChange, tree_prefix: &str) -> api::ChangeEvent {
+fn change_event_json(change: FeedChange, tree_prefix: &str) -> api::ChangeEvent {
     let prefixed = |path: String| format!("{tree_prefix}{path}");
     api::ChangeEvent {
         change: match change.kind {
@@ -70,7 +69,7 @@ fn change_event_json(change: TreeChange, tree_prefix: &str) -> api::ChangeEvent 
         size: change.file.map(|(_, size)| size),
         etag: change.file.map(|(hash, _)| entity_tag(hash)),
         time: api::Timestamp::from_unix_ms(change.ms),
-        cursor: hex::encode(&change.cursor),
+        cursor: hex::encode(change.cursor.0),
         path: prefixed(change.path),
     }
 }
@@ -81,16 +80,15 @@ pub(super) async fn changes(app: &Arc<App>, caller: Authenticated, head: &Parts)
     let (prefix, caller) = tree::open(app, caller, prefix).await?;
     let limit = query.count("limit", CHANGES_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let wait = query.number("wait", CHANGES_WAIT_MAX.as_secs() as usize)?;
-    let feed_query = Changes {
+    let feed_query = ChangesQuery {
         since: since(query.text("after").unwrap_or(""))?,
         prefix: prefix.as_str().to_owned(),
-        limit: u32::try_from(limit).unwrap_or(u32::MAX),
-        wait: Duration::from_secs(wait as u64),
+        limit,
     };
-    let page = next_page(app, &caller, feed_query).await?;
+    let page = next_page(app, &caller, feed_query, Duration::from_secs(wait as u64)).await?;
     let tree_prefix = prefix.tree_prefix();
     let changes = page.changes.into_iter().map(|change| change_event_json(change, &tree_prefix)).collect();
-    let page = api::ChangePage { changes, next: hex::encode(&page.next), more: page.more };
+    let page = api::ChangePage { changes, next: hex::encode(page.next.0), more: page.more };
     Ok(reply::json(StatusCode::OK, &page))
 }
 
@@ -99,8 +97,8 @@ pub(crate) fn since(after: &str) -> Result<Since, Failure> {
     match after {
         "" => Ok(Since::Now),
         "oldest" => Ok(Since::Oldest),
-        cursor => match hex::decode(cursor) {
-            Ok(cursor) if cursor.len() == CHANGE_CURSOR_BYTES => Ok(Since::Cursor(Bytes::from(cursor))),
+        cursor => match hex::decode(cursor).map(<[u8; CHANGE_CURSOR_BYTES]>::try_from) {
+            Ok(Ok(cursor)) => Ok(Since::Cursor(ChangeCursor(cursor))),
             _ => {
                 let hint = "`after` must be a `next` or `cursor` from an earlier response, or `oldest`";
                 Err(Failure::new(ErrorCode::InvalidArgument, hint))
@@ -114,10 +112,11 @@ pub(crate) fn since(after: &str) -> Result<Since, Failure> {
 pub(crate) async fn next_page(
     app: &App,
     caller: &Authenticated,
-    mut feed_query: Changes,
-) -> Result<ChangesPage, Failure> {
-    let deadline = app.deps.clock.monotonic() + feed_query.wait;
-    let _permits = match feed_query.wait.is_zero() {
+    mut feed_query: ChangesQuery,
+    wait: Duration,
+) -> Result<FeedPage, Failure> {
+    let deadline = app.deps.clock.monotonic() + wait;
+    let _permits = match wait.is_zero() {
         true => None,
         false => Some((
             app.acquire_share(&app.fair_limits.watchers, caller).await?,
@@ -126,8 +125,11 @@ pub(crate) async fn next_page(
     };
     loop {
         let remaining = deadline.saturating_sub(app.deps.clock.monotonic());
-        let request = Changes { wait: remaining.min(CHANGES_POLL_INTERVAL), ..feed_query.clone() };
-        let page = app.deps.filer.changes(token(caller), request).await?;
+        let page = app
+            .deps
+            .filer
+            .changes(token(caller), feed_query.clone(), remaining.min(CHANGES_POLL_INTERVAL))
+            .await?;
         // During shutdown, return early so that the client resumes from its cursor on another gateway.
         if !page.changes.is_empty() || remaining.is_zero() || app.is_stopping() {
             return Ok(page);

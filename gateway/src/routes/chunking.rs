@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{Change, ChunkedDirectory};
+use hay_client::filer::{Change, DirectoryPolicy, SetChunking};
+use hay_common::chunking::Chunking;
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 
+use super::policy_path::open_for_policy;
 use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
-use super::tree;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::reply::{self, HttpError, Reply};
@@ -35,7 +36,7 @@ pub(super) fn operations() -> Vec<Operation> {
 async fn show(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
     let query = Query::parse(query)?;
     let path = TreePath::parse_unencoded(query.text("path").unwrap_or_default())?;
-    let (path, caller) = tree::open_for_policy(app, caller, path).await?;
+    let (path, caller) = open_for_policy(app, caller, path).await?;
     effective_policy(app, &caller, &path).await
 }
 
@@ -43,15 +44,15 @@ async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) ->
     let found = app.deps.filer.chunking(token(caller), path.as_str().to_owned()).await?;
     let tree_prefix = path.tree_prefix();
     // Report paths with the caller's tree prefix.
-    let directory = |policy: ChunkedDirectory| api::DirectoryChunking {
+    let directory = |policy: DirectoryPolicy<Chunking>| api::DirectoryChunking {
         path: format!("/{tree_prefix}{}", policy.path),
-        chunking: policy.chunking,
+        chunking: policy.value,
         since: api::Timestamp::from_unix_ms(policy.set_ms),
     };
     let body = api::EffectiveChunking {
         path: format!("/{tree_prefix}{}", path.as_str()),
         chunking: found.chunking,
-        set_on: found.said_of.map(|said_of| format!("/{tree_prefix}{said_of}")),
+        set_on: found.set_on.map(|said_of| format!("/{tree_prefix}{said_of}")),
         directories: found.directories.into_iter().map(directory).collect(),
     };
     Ok(reply::json(StatusCode::OK, &body))
@@ -60,12 +61,12 @@ async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) ->
 async fn set(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
     let by = app.administrator(&caller).await?.principal;
     let api::SetChunkingRequest { path, chunking } = json::read(request.body).await?;
-    let (path, target_caller) = tree::open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
+    let (path, target_caller) = open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let path = path.into_directory();
     let tenant = target_caller.tree().unwrap_or(by.tenant);
     let policy = chunking.map_or("inherit", |chunking| chunking.as_str());
     tracing::info!(by = %by.id, %tenant, path = path.as_str(), policy, "chunking policy change requested");
-    let change = Change::SetChunking { tenant, path: path.as_str().to_owned(), chunking };
+    let change = Change::Chunking(SetChunking { tenant, path: path.as_str().to_owned(), chunking });
     // The change is idempotent. The administrator makes it from its own tree, as for the encryption policy.
     app.deps.filer.administer(token(&caller), change, None).await?;
     effective_policy(app, &target_caller, &path).await

@@ -51,7 +51,7 @@ async fn chunks(
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let offset = query.number("after", usize::try_from(FILE_BYTES_MAX).unwrap_or(usize::MAX))? as u64;
     let count = |chunks: usize| u32::try_from(chunks).unwrap_or(u32::MAX);
-    let page = ChunkPage::location(offset).limit(count(limit));
+    let page = ChunkPage::at(offset).limit(count(limit));
     let found = look_up(app, location, page).await?.filter(|found| found.entry.kind == EntryKind::File);
     let Some(FoundEntry { entry, chunks: mut batch, caller, .. }) = found else {
         return Err(HttpError::new(

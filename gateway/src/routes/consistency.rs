@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::Unread;
+use hay_client::filer::UnreadableCopy;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::ContentHash;
 use http::StatusCode;
@@ -57,9 +57,9 @@ pub(super) async fn volume(
     let result = api::VolumeCheck {
         volume: id,
         needles: checked.needles,
-        orphans: api::OrphanCount(checked.strays),
-        orphan_bytes: checked.stray_bytes,
-        recent: checked.young,
+        orphans: api::OrphanCount(checked.orphans),
+        orphan_bytes: checked.orphan_bytes,
+        recent: checked.too_recent,
         removed: checked.removed,
         problem: Some(checked.problem).filter(|problem| !problem.is_empty()),
         next: checked.next,
@@ -79,7 +79,7 @@ pub(super) async fn contents(
     let after = query.text("after").map(hash).transpose();
     let after = after.map_err(|error| Failure::new(ErrorCode::InvalidArgument, error.to_string()))?;
     let checked = app.deps.filer.check_contents(after).await?;
-    let unread = |copy: Unread| api::UnreadableCopy {
+    let unread = |copy: UnreadableCopy| api::UnreadableCopy {
         hash: copy.hash.to_string(),
         volume: copy.volume,
         lost: copy.lost,
@@ -87,7 +87,7 @@ pub(super) async fn contents(
     };
     let result = api::ContentsCheck {
         copies: checked.copies,
-        unreadable: checked.unread.into_iter().map(unread).collect(),
+        unreadable: checked.unreadable.into_iter().map(unread).collect(),
         next: checked.next.map(|hash| hash.to_string()),
     };
     Ok(reply::json(StatusCode::OK, &result))

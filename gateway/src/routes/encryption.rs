@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{Change, EncryptedDirectory, EncryptedTree};
+use hay_client::filer::{Change, DirectoryPolicy, SetEncryption, TreeEncryption};
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
 use http::StatusCode;
 
+use super::policy_path::open_for_policy;
 use super::table::{AccessLevel, HttpRequest, Operation, Parameter, handler};
-use super::tree;
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::encryption::{rotate, unusable_keys};
@@ -43,20 +43,23 @@ pub(super) fn operations() -> Vec<Operation> {
     ]
 }
 
-/// Converts policies to JSON, prefixing each path with the caller's tree prefix `tree_prefix`.
-fn directories(tree_prefix: &str, policy: Vec<EncryptedDirectory>) -> Vec<api::DirectoryEncryption> {
-    let to_json = |policy: EncryptedDirectory| api::DirectoryEncryption {
+/// Converts policies to JSON, prefixing each path with the caller's tree prefix.
+fn directories(
+    tree_prefix: &str,
+    policies: Vec<DirectoryPolicy<Encryption>>,
+) -> Vec<api::DirectoryEncryption> {
+    let to_json = |policy: DirectoryPolicy<Encryption>| api::DirectoryEncryption {
         path: format!("/{tree_prefix}{}", policy.path),
-        encryption: policy.encryption,
+        encryption: policy.value,
         since: api::Timestamp::from_unix_ms(policy.set_ms),
     };
-    policy.into_iter().map(to_json).collect()
+    policies.into_iter().map(to_json).collect()
 }
 
 async fn show(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
     let query = Query::parse(query)?;
     let path = TreePath::parse_unencoded(query.text("path").unwrap_or_default())?;
-    let (path, caller) = tree::open_for_policy(app, caller, path).await?;
+    let (path, caller) = open_for_policy(app, caller, path).await?;
     effective_policy(app, &caller, &path).await
 }
 
@@ -66,7 +69,7 @@ async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) ->
     let body = api::EffectiveEncryption {
         path: format!("/{tree_prefix}{}", path.as_str()),
         encryption: found.encryption,
-        set_on: found.said_of.map(|said_of| format!("/{tree_prefix}{said_of}")),
+        set_on: found.set_on.map(|said_of| format!("/{tree_prefix}{said_of}")),
         directories: directories(&tree_prefix, found.tree.directories),
     };
     Ok(reply::json(StatusCode::OK, &body))
@@ -75,7 +78,7 @@ async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) ->
 async fn set(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
     let by = app.administrator(&caller).await?.principal;
     let api::SetEncryptionRequest { path, encryption } = json::read(request.body).await?;
-    let (path, target_caller) = tree::open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
+    let (path, target_caller) = open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let path = path.into_directory();
     let tenant = target_caller.tree().unwrap_or(by.tenant);
     // The filer ignores this secret if one already exists. Generating it fails without a master key, so an
@@ -88,7 +91,8 @@ async fn set(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Res
     };
     let policy = encryption.map_or("inherit", |encryption| encryption.as_str());
     tracing::info!(by = %by.id, %tenant, path = path.as_str(), policy, "encryption policy change requested");
-    let change = Change::SetEncryption { tenant, path: path.as_str().to_owned(), encryption, key };
+    let change =
+        Change::Encryption(SetEncryption { tenant, path: path.as_str().to_owned(), encryption, key });
     // The change is idempotent. The administrator makes it from its own tree, so that the target's audit log
     // shows the actor's tenant.
     app.deps.filer.administer(token(&caller), change, None).await?;
@@ -98,7 +102,7 @@ async fn set(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Res
 async fn status(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
     let found = app.deps.filer.cluster_encryption(token(caller)).await?;
     let mut unusable = unusable_keys(app).await;
-    let tree = |tree: EncryptedTree| api::TreeEncryption {
+    let tree = |tree: TreeEncryption| api::TreeEncryption {
         tenant: tree.tenant,
         name: tree.name,
         directories: directories("", tree.directories),

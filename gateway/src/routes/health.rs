@@ -118,8 +118,8 @@ pub(crate) async fn not_ready_reasons(app: &App) -> Vec<(String, String)> {
 pub(super) async fn metrics(app: &Arc<App>) -> Result<Reply, HttpError> {
     gauge!("hay_gateway_buffer_bytes").set((app.buffers.held() + app.partial_headers.held()) as f64);
     gauge!("hay_gateway_buffer_peak_bytes").set((app.buffers.peak() + app.partial_headers.peak()) as f64);
-    gauge!("hay_gateway_set_aside_bytes").set(app.uploads.spilled_bytes() as f64);
-    counter!("hay_gateway_set_aside_total").absolute(app.uploads.spill_count());
+    gauge!("hay_gateway_spilled_bytes").set(app.uploads.spilled_bytes() as f64);
+    counter!("hay_gateway_spills_total").absolute(app.uploads.spill_count());
     let in_flight = app.config.requests_max.saturating_sub(app.requests.available_permits());
     let receiving = app.config.bodies_max.saturating_sub(app.bodies.available_permits());
     app.meters.requests.set((in_flight + receiving) as f64);

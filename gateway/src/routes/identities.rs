@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{PeopleChange, WhichPeople};
+use hay_client::filer::{PrincipalChange, PrincipalSelector, PrincipalsQuery};
 use hay_common::error::ErrorCode;
 use hay_common::identity::Identity;
 use http::StatusCode;
@@ -62,8 +62,12 @@ async fn list(
 ) -> Result<Reply, HttpError> {
     let user = path::decode(raw)?.into_owned();
     let tenant = tenant_from_query(app, caller, &Query::parse(query)?).await?;
-    let which = WhichPeople::User(user);
-    let (found, _) = app.deps.filer.people(token(caller), tenant, which, (Vec::new(), 0)).await?;
+    let which = PrincipalSelector::User(user);
+    let (found, _) = app
+        .deps
+        .filer
+        .principals(token(caller), PrincipalsQuery { tenant, selector: which, after: Vec::new(), limit: 0 })
+        .await?;
     let to_json = |(Identity { issuer, subject }, created_ms)| api::Identity {
         issuer,
         subject,
@@ -91,7 +95,7 @@ async fn add(
     app.issuers.check(&issuer)?;
     let identity = Identity { issuer, subject };
     let fingerprint = fingerprint("add identity", &user, &identity);
-    let update = PeopleChange::AddIdentity(user, identity.clone());
+    let update = PrincipalChange::AddIdentity { user, identity: identity.clone() };
     change(app, caller, &request.head, (tenant, update), fingerprint).await?;
     let Identity { issuer, subject } = identity;
     Ok(reply::json(StatusCode::CREATED, &api::Identity { issuer, subject, created: None }))
@@ -106,6 +110,7 @@ async fn remove(app: &Arc<App>, caller: &Authenticated, raw: &str, head: &Parts)
         |name| query.required(name, "the parameters `issuer` and `subject` are required").map(str::to_owned);
     let identity = Identity { issuer: required("issuer")?, subject: required("subject")? };
     let fingerprint = fingerprint("remove identity", &user, &identity);
-    change(app, caller, head, (tenant, PeopleChange::RemoveIdentity(user, identity)), fingerprint).await?;
+    change(app, caller, head, (tenant, PrincipalChange::RemoveIdentity { user, identity }), fingerprint)
+        .await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }

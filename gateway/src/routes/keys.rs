@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hay_api as api;
-use hay_client::filer::{Change, Idempotency, Key, NewSecret};
+use hay_client::filer::{
+    Access, Change, EncryptedSecret, Idempotency, KeyInfo, KeyQuery, NewKey, NewSecret, TokenHash,
+};
 use hay_common::error::ErrorCode;
 use hay_common::ids::{KeyId, PrincipalId};
 use hay_common::limits::{ISSUED_TOKEN_TTL_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
@@ -86,14 +88,13 @@ pub(super) async fn list(
     let identity = app.manager(caller).await?;
     let tenant = managed_tenant(app, caller, &identity, query.text("tenant")).await?;
     let after = query.text("after").unwrap_or_default().to_owned();
-    let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-    let (keys, more) = app.deps.filer.tenant_keys(token(caller), tenant, after, limit).await?;
+    let (keys, more) = app.deps.filer.tenant_keys(token(caller), KeyQuery { tenant, after, limit }).await?;
     let next = keys.last().filter(|_| more).map(|last| last.name.clone());
     let keys = keys.iter().map(key_json).collect();
     Ok(reply::json(StatusCode::OK, &api::KeyPage { tenant, keys, next }))
 }
 
-fn key_json(key: &Key) -> api::Key {
+fn key_json(key: &KeyInfo) -> api::Key {
     let replaced = |(id, until_ms): &(Option<KeyId>, u64)| api::ReplacedSecret {
         access_key_id: id.map(format_key_id),
         valid_until: api::Timestamp::from_unix_ms(*until_ms),
@@ -102,12 +103,12 @@ fn key_json(key: &Key) -> api::Key {
         id: key.principal,
         name: key.name.clone(),
         user: key.user.clone(),
-        access: if key.read_only { api::Access::Read } else { api::Access::Write },
+        access: if key.access == Access::Read { api::Access::Read } else { api::Access::Write },
         administrator: key.administrator,
         created: api::Timestamp::from_unix_ms(key.created_ms),
-        access_key_id: key.access_key.map(format_key_id),
-        expires_at: key.expires_ms.map(api::Timestamp::from_unix_ms),
-        replaced: key.replaced.iter().map(replaced).collect(),
+        access_key_id: key.id.map(format_key_id),
+        expires_at: key.ends_ms.map(api::Timestamp::from_unix_ms),
+        replaced: key.previous.iter().map(replaced).collect(),
     }
 }
 
@@ -122,9 +123,9 @@ fn generate_secret(app: &App) -> (String, NewSecret) {
     let mut secret = [0; 32];
     random.fill(&mut secret);
     let (secret, id) = (format!("hay_{}", hex::encode(secret)), KeyId::from_random(random.u128()));
-    let sealed = app.seals.seal(id.as_bytes(), secret.as_bytes(), random);
-    let token_hash = Sha256::digest(secret.as_bytes()).into();
-    (secret, NewSecret { id, token_hash, sealed })
+    let sealed = app.seals.encrypt(id.as_bytes(), secret.as_bytes(), random);
+    let token = TokenHash(Sha256::digest(secret.as_bytes()).into());
+    (secret, NewSecret { id, token, sealed: EncryptedSecret(sealed) })
 }
 
 /// Rejects an idempotent retry, because only the first response contained the secret.
@@ -159,15 +160,15 @@ pub(super) async fn create(
     let principal = PrincipalId::from_random(app.deps.random.u128());
     let (token_text, secret) = generate_secret(app);
     let id = secret.id;
-    let change = Change::CreateKey {
+    let change = Change::MakeKey(NewKey {
         tenant,
         name: name.clone(),
         user: user.clone(),
         principal,
         secret,
-        read_only: access == api::Access::Read,
-        expires_ms,
-    };
+        access: if access == api::Access::Read { Access::Read } else { Access::Write },
+        ends_ms: expires_ms,
+    });
     let fingerprint = Fingerprint::new("create key").with(tenant.as_bytes()).with(name.as_bytes());
     let fingerprint = fingerprint.with(&[u8::from(access == api::Access::Read)]);
     let fingerprint = fingerprint.with(user.as_deref().unwrap_or_default().as_bytes());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{Idempotency, Intent, NewIds, NewLink};
+use hay_client::filer::{CreateLink, Idempotency, Intent, NewIds, SharingChange, parse_relation};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::model::EntryKind;
 use http::StatusCode;
@@ -62,15 +62,17 @@ pub(super) async fn create(
     let fingerprint = Fingerprint::new("create link").in_tree(caller.tree()).with(target.as_str().as_bytes());
     let fingerprint = fingerprint.with(source_tree.as_bytes()).with(source.as_str().as_bytes());
     let fingerprint = fingerprint.with(permission.as_bytes()).finish();
-    let link = NewLink {
+    let ids = NewIds::generate(app.deps.random.as_ref());
+    let link = CreateLink {
         source_tree,
         source: source.as_str().to_owned(),
         target: target.as_str().to_owned(),
-        relation: permission.to_owned(),
-        ids: NewIds::draw(app.deps.random.as_ref()),
+        relation: parse_relation(permission)?,
+        entry_id: ids.entry,
+        directory_seed: ids.directories,
     };
     let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
-    app.deps.filer.create_link(token(&caller), link, idempotency_key).await?;
+    app.deps.filer.change_sharing(token(&caller), SharingChange::Link(link), idempotency_key).await?;
     let [source, target] = [source, target].map(|path| format!("{}{}", path.tree_prefix(), path.as_str()));
     let link = api::Link { source, target, permissions: [permission.to_owned()], kind: EntryKind::Symlink };
     Ok(reply::json(StatusCode::CREATED, &link))

@@ -14,6 +14,7 @@ mod encryption;
 pub(crate) mod health;
 mod identities;
 mod ietf;
+mod ietf_start;
 mod jobs;
 mod keys;
 mod links;
@@ -22,6 +23,7 @@ mod namespaces;
 mod page;
 mod patch;
 mod permissions;
+mod policy_path;
 mod put;
 mod read;
 mod remove;
@@ -53,11 +55,11 @@ use crate::fair_share::SharePermit;
 use crate::grpc;
 use crate::meters::RouteLabel;
 use crate::reply::{HttpError, Reply};
+use crate::request::IsUpload;
 use crate::request::envelope;
 use crate::request::unread::RequestBody;
 use crate::routes::table::{BodyType, Call, Handler, HttpRequest, Route, RouteMatch, Table};
 use crate::server::activity::InFlight;
-use crate::server::service::IsUpload;
 use hay_common::error::{ErrorCode, Failure};
 
 /// Every operation of the HTTP API. Routing, `Allow` headers, documented access levels and the OpenAPI

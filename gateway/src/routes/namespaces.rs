@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{Change, Idempotency, Member, Namespace, NamespaceDeed, NewMember, WhichNamespaces};
+use hay_client::filer::{
+    Change, ChangeNamespace, Idempotency, Member, Namespace, NamespaceOp, NamespaceSelector, NewMember,
+    NewNamespace, parse_optional_relation, parse_relation,
+};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
@@ -120,13 +123,19 @@ fn tenant_name(text: &str) -> String {
     text.strip_prefix(TENANT).unwrap_or(text).to_owned()
 }
 
-fn new_member(member: &api::AddNamespaceMemberRequest) -> NewMember {
-    NewMember { tenant: tenant_name(&member.tenant), permission: member.permission.clone() }
+fn new_member(member: &api::AddNamespaceMemberRequest) -> Result<NewMember, Failure> {
+    let relation = parse_optional_relation(member.permission.as_deref().unwrap_or_default())?;
+    Ok(NewMember { tenant: tenant_name(&member.tenant), relation })
 }
 
-fn initial_member(member: &api::InitialMember) -> NewMember {
+/// Returns the name of the member's permission, which is empty for the default.
+fn permission_name(member: &NewMember) -> String {
+    member.relation.map(|relation| relation.to_string()).unwrap_or_default()
+}
+
+fn initial_member(member: &api::InitialMember) -> Result<NewMember, Failure> {
     match member {
-        api::InitialMember::Tenant(tenant) => NewMember { tenant: tenant_name(tenant), permission: None },
+        api::InitialMember::Tenant(tenant) => Ok(NewMember { tenant: tenant_name(tenant), relation: None }),
         api::InitialMember::WithPermission(member) => new_member(member),
     }
 }
@@ -143,8 +152,8 @@ fn namespace_name(path: &str) -> Result<&str, Failure> {
 
 /// Fetches a shared namespace with its members, if the caller may see it.
 pub(super) async fn find(app: &App, caller: &Authenticated, name: &str) -> Result<Namespace, Failure> {
-    let which = WhichNamespaces::Named(name.to_owned());
-    let (found, _) = app.deps.filer.namespaces(token(caller), which).await?;
+    let selector = NamespaceSelector::Named(name.to_owned());
+    let (found, _) = app.deps.filer.namespaces(token(caller), selector).await?;
     let missing =
         || Failure::new(ErrorCode::Internal, format!("the filer returned no result for namespace {name:?}"));
     found.into_iter().next().ok_or_else(missing)
@@ -167,8 +176,8 @@ async fn list(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> Re
     let query = Query::parse(query)?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let after = query.text("after").unwrap_or_default().to_owned();
-    let which = WhichNamespaces::All { after, limit: u32::try_from(limit).unwrap_or(u32::MAX) };
-    let (found, more) = app.deps.filer.namespaces(token(caller), which).await?;
+    let selector = NamespaceSelector::All { after, limit };
+    let (found, more) = app.deps.filer.namespaces(token(caller), selector).await?;
     let next = found.last().filter(|_| more).map(|last| last.usage.name.clone());
     let namespaces = found.iter().map(namespace_json).collect();
     Ok(reply::json(StatusCode::OK, &api::NamespacePage { namespaces, next }))
@@ -183,23 +192,22 @@ async fn create(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) ->
     app.whoami(caller).await?;
     let params: api::CreateNamespaceRequest = body::read(request.body).await?;
     let name = namespace_name(&params.path)?;
-    let members: Vec<NewMember> = params.members.iter().map(initial_member).collect();
+    let members: Vec<NewMember> = params.members.iter().map(initial_member).collect::<Result<_, _>>()?;
     let default_permission = params.default_permission.clone().unwrap_or_else(|| "viewer".to_owned());
     let owner = params.owner.as_deref().map(tenant_name);
     let mut fingerprint = Fingerprint::new("create namespace").with(default_permission.as_bytes());
     fingerprint = fingerprint.with(owner.as_deref().unwrap_or_default().as_bytes());
-    for NewMember { tenant, permission } in &members {
-        fingerprint =
-            fingerprint.with(tenant.as_bytes()).with(permission.as_deref().unwrap_or_default().as_bytes());
+    for member in &members {
+        fingerprint = fingerprint.with(member.tenant.as_bytes()).with(permission_name(member).as_bytes());
     }
     let random = app.deps.random.as_ref();
     let (id, root) = (TenantId::from_random(random.u128()), EntryId::from_random(random.u128()));
-    let ids = random.u128();
+    let (default, seed) = (parse_relation(&default_permission)?, random.u128());
     // Most namespaces need no secret. The filer returns an error if one is needed and none could be
     // generated.
     let key = app.secrets.generate(random).await.ok();
-    let deed = NamespaceDeed::Create { id, root, owner, members, default_permission, ids, key };
-    change(app, caller, (name, deed, fingerprint), &request.head).await?;
+    let op = NamespaceOp::Create(NewNamespace { id, root, owner, members, default, seed, key });
+    change(app, caller, (name, op, fingerprint), &request.head).await?;
     Ok(reply::json(StatusCode::CREATED, &with_members(&find(app, caller, name).await?)))
 }
 
@@ -207,12 +215,12 @@ async fn create(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) ->
 async fn change(
     app: &App,
     caller: &Authenticated,
-    (name, deed, fingerprint): (&str, NamespaceDeed, Fingerprint),
+    (name, op, fingerprint): (&str, NamespaceOp, Fingerprint),
     head: &Parts,
 ) -> Result<Option<TenantId>, HttpError> {
     let fingerprint = fingerprint.with(name.as_bytes()).finish();
     let idempotency_key = idempotency::key(&head.headers)?.map(|key| Idempotency { key, fingerprint });
-    let change = Change::Namespace { name: name.to_owned(), deed };
+    let change = Change::Namespace(ChangeNamespace { name: name.to_owned(), op });
     let affected = app.deps.filer.administer(token(caller), change, idempotency_key).await?;
     Ok(affected.and_then(|id| TenantId::from_slice(&id)))
 }
@@ -220,7 +228,7 @@ async fn change(
 async fn delete(app: &Arc<App>, caller: &Authenticated, raw: &str, head: &Parts) -> Result<Reply, HttpError> {
     let name = path::decode(raw)?;
     let fingerprint = Fingerprint::new("delete namespace");
-    let id = change(app, caller, (&name, NamespaceDeed::Delete, fingerprint), head).await?;
+    let id = change(app, caller, (&name, NamespaceOp::Delete, fingerprint), head).await?;
     Ok(reply::json(StatusCode::ACCEPTED, &api::DeletedNamespace { id }))
 }
 
@@ -232,11 +240,11 @@ async fn add_member(
 ) -> Result<Reply, HttpError> {
     app.whoami(caller).await?;
     let name = path::decode(raw)?;
-    let member = new_member(&body::read(request.body).await?);
+    let member = new_member(&body::read(request.body).await?)?;
     let fingerprint = Fingerprint::new("add namespace member").with(member.tenant.as_bytes());
-    let fingerprint = fingerprint.with(member.permission.as_deref().unwrap_or_default().as_bytes());
-    let deed = NamespaceDeed::AddMember { member, ids: app.deps.random.u128() };
-    change(app, caller, (&name, deed, fingerprint), &request.head).await?;
+    let fingerprint = fingerprint.with(permission_name(&member).as_bytes());
+    let op = NamespaceOp::AddMember { member, seed: app.deps.random.u128() };
+    change(app, caller, (&name, op, fingerprint), &request.head).await?;
     Ok(reply::json(StatusCode::OK, &with_members(&find(app, caller, &name).await?)))
 }
 
@@ -250,21 +258,21 @@ async fn remove_member(
     let member =
         tenant_name(query.required("member", "the parameter `member` is required: the tenant to remove")?);
     let fingerprint = Fingerprint::new("remove namespace member").with(member.as_bytes());
-    let deed = NamespaceDeed::RemoveMember(member);
-    change(app, caller, (&path::decode(raw)?, deed, fingerprint), head).await?;
+    let op = NamespaceOp::RemoveMember { member };
+    change(app, caller, (&path::decode(raw)?, op, fingerprint), head).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
 async fn join(app: &Arc<App>, caller: &Authenticated, raw: &str, head: &Parts) -> Result<Reply, HttpError> {
     let name = path::decode(raw)?;
-    let deed = NamespaceDeed::Join { ids: app.deps.random.u128() };
-    change(app, caller, (&name, deed, Fingerprint::new("join namespace")), head).await?;
+    let op = NamespaceOp::Join { seed: app.deps.random.u128() };
+    change(app, caller, (&name, op, Fingerprint::new("join namespace")), head).await?;
     Ok(reply::json(StatusCode::OK, &with_members(&find(app, caller, &name).await?)))
 }
 
 async fn leave(app: &Arc<App>, caller: &Authenticated, raw: &str, head: &Parts) -> Result<Reply, HttpError> {
     let fingerprint = Fingerprint::new("leave namespace");
-    change(app, caller, (&path::decode(raw)?, NamespaceDeed::Leave, fingerprint), head).await?;
+    change(app, caller, (&path::decode(raw)?, NamespaceOp::Leave, fingerprint), head).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -324,10 +332,10 @@ mod tests {
     fn requirements_example_parses() {
         let params = r#"{"path":"/shared/consortium","members":["tenant:A","tenant:B","tenant:C"],"default_permission":"viewer"}"#;
         let params: api::CreateNamespaceRequest = serde_json::from_str(params).unwrap();
-        let member = |name: &str| NewMember { tenant: name.to_owned(), permission: None };
+        let member = |name: &str| NewMember { tenant: name.to_owned(), relation: None };
         assert_eq!(namespace_name(&params.path), Ok("consortium"));
         assert_eq!(
-            params.members.iter().map(initial_member).collect::<Vec<_>>(),
+            params.members.iter().map(initial_member).collect::<Result<Vec<_>, _>>().unwrap(),
             ["A", "B", "C"].map(member)
         );
         assert_eq!((params.default_permission.as_deref(), params.owner), (Some("viewer"), None));
@@ -336,9 +344,10 @@ mod tests {
     #[test]
     fn members_and_paths_are_validated() {
         let member = |text: &str| {
-            serde_json::from_str::<api::InitialMember>(text).map(|member| initial_member(&member))
+            serde_json::from_str::<api::InitialMember>(text).map(|member| initial_member(&member).unwrap())
         };
-        let expected = NewMember { tenant: "a".to_owned(), permission: Some("editor".to_owned()) };
+        let expected =
+            NewMember { tenant: "a".to_owned(), relation: Some(hay_client::filer::Relation::EDITOR) };
         assert_eq!(member(r#"{"tenant":"tenant:a","permission":"editor"}"#).unwrap(), expected);
         assert!(member("7").unwrap_err().to_string().contains("a member must be"));
         for (path, expected) in [

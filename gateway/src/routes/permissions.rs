@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{Granted, Grantee, Idempotency, Permit, PermitChange, WhichGrants};
+use hay_client::filer::{
+    GrantInfo, GrantSelector, Grantee, Idempotency, PermissionChange, SetPermission, parse_relation,
+};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::PrincipalId;
 use http::StatusCode;
@@ -74,14 +76,14 @@ fn grantee(to: &str, principal: Option<&str>) -> Result<Grantee, Failure> {
     let tenant = Some(name).filter(|name| !name.is_empty() && to != EVERYBODY);
     match (tenant, principal) {
         (None, None) if to == EVERYBODY => Ok(Grantee::Everybody),
-        (Some(tenant), None) => Ok(Grantee::Tenant(tenant.to_owned())),
+        (Some(tenant), None) => Ok(Grantee::Tenant { name: tenant.to_owned() }),
         (Some(tenant), Some(id)) => {
             let principal: PrincipalId = id.parse().map_err(|_| {
                 invalid(format!(
                     "{id:?} is not a principal ID; the key's holder can get it from GET /api/nfs/whoami"
                 ))
             })?;
-            Ok(Grantee::Key(tenant.to_owned(), principal))
+            Ok(Grantee::Key { tenant: tenant.to_owned(), principal })
         }
         (None, _) => Err(invalid("`to` must be a tenant's name, or \"everybody\" without a principal")),
     }
@@ -111,13 +113,13 @@ pub(super) async fn grant(
         principal,
         expires_at: expires_ms.map(api::Timestamp::from_unix_ms),
     };
-    let permit = Permit {
+    let permit = SetPermission {
         path: path.as_str().to_owned(),
         to: grantee,
-        change: PermitChange::Grant(permission, expires_ms),
+        change: PermissionChange::Grant { relation: parse_relation(&permission)?, expires_ms },
         idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
     };
-    app.deps.filer.permit(token(&caller), permit).await?;
+    app.deps.filer.set_permission(token(&caller), permit).await?;
     Ok(reply::json(StatusCode::CREATED, &format_principal))
 }
 
@@ -135,13 +137,13 @@ pub(super) async fn revoke(app: &Arc<App>, caller: Authenticated, head: &Parts) 
     let (path, caller) = tree::open_for_grant(app, caller, required_path(&query)?).await?;
     let parts = [permission.unwrap_or(""), to, principal.unwrap_or("")];
     let fingerprint = fingerprint("revoke", &caller, &path, &parts).finish();
-    let permit = Permit {
+    let permit = SetPermission {
         path: path.as_str().to_owned(),
         to: grantee,
-        change: PermitChange::Revoke(permission.map(str::to_owned)),
+        change: PermissionChange::Revoke { relation: permission.map(parse_relation).transpose()? },
         idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
     };
-    app.deps.filer.permit(token(&caller), permit).await?;
+    app.deps.filer.set_permission(token(&caller), permit).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -164,38 +166,38 @@ pub(super) async fn list(
 ) -> Result<Reply, HttpError> {
     app.whoami(&caller).await?;
     let query = Query::parse(query)?;
-    let (which, tree_prefix, caller) = match query.text("path") {
+    let (selector, tree_prefix, caller) = match query.text("path") {
         Some(_) => {
             let (path, caller) = tree::open_for_grant(app, caller, required_path(&query)?).await?;
-            (WhichGrants::At(path.as_str().to_owned()), path.tree_prefix(), caller)
+            (GrantSelector::At(path.as_str().to_owned()), path.tree_prefix(), caller)
         }
         None => {
             let after = hex::decode(query.text("after").unwrap_or_default())
                 .map_err(|_| invalid("`after` must be the `next` of the previous page"))?;
-            (WhichGrants::All(after), String::new(), caller)
+            (GrantSelector::All(after), String::new(), caller)
         }
     };
-    let (grants, next) = app.deps.filer.grants(token(&caller), which).await?;
+    let (grants, next) = app.deps.filer.grants(token(&caller), selector).await?;
     let permissions = grants.iter().map(|grant| grant_json(grant, &tree_prefix)).collect();
     Ok(reply::json(StatusCode::OK, &api::GrantPage { permissions, next: next.map(hex::encode) }))
 }
 
 /// `tree_prefix` is the tree prefix of the caller's path, if it had one.
-fn grant_json(grant: &Granted, tree_prefix: &str) -> api::Grant {
+fn grant_json(grant: &GrantInfo, tree_prefix: &str) -> api::Grant {
     let (to, principal) = match &grant.to {
         Grantee::Everybody => (EVERYBODY.to_owned(), None),
-        Grantee::Tenant(tenant) => (format!("{TENANT}{tenant}"), None),
-        Grantee::Key(tenant, principal) => (format!("{TENANT}{tenant}"), Some(*principal)),
+        Grantee::Tenant { name: tenant } => (format!("{TENANT}{tenant}"), None),
+        Grantee::Key { tenant, principal } => (format!("{TENANT}{tenant}"), Some(*principal)),
         Grantee::Named(member) => (users::format_principal(member), None),
     };
     api::Grant {
         path: format!("{tree_prefix}{}", grant.path),
-        permission: grant.relation.clone(),
+        permission: grant.relation.to_string(),
         to,
         principal,
         expires_at: grant.expires_ms.map(api::Timestamp::from_unix_ms),
-        granted_at: api::Timestamp::from_unix_ms(grant.made_ms),
-        granted_by: grant.by,
+        granted_at: api::Timestamp::from_unix_ms(grant.created_ms),
+        granted_by: grant.granted_by,
     }
 }
 
@@ -211,13 +213,17 @@ pub(super) async fn check(
         query.required("permission", "the parameter `permission` is required: owner, editor or viewer")?;
     let other = query.text("to").map(|to| grantee(to, query.text("principal"))).transpose()?;
     let (path, caller) = tree::open(app, caller, required_path(&query)?).await?;
-    let allowed = app.deps.filer.check_permission(token(&caller), path.as_str(), permission, other).await?;
+    let allowed = app
+        .deps
+        .filer
+        .check_permission(token(&caller), path.as_str(), parse_relation(permission)?, other)
+        .await?;
     Ok(reply::json(StatusCode::OK, &api::PermissionCheck { allowed }))
 }
 
 #[cfg(test)]
 mod tests {
-    use hay_client::filer::NamedPrincipal;
+    use hay_client::filer::PrincipalRef;
 
     use super::*;
 
@@ -227,17 +233,17 @@ mod tests {
         let acme = || "acme".to_owned();
         for (to, principal, expected) in [
             ("everybody", None, Some(Grantee::Everybody)),
-            ("tenant:acme", None, Some(Grantee::Tenant(acme()))),
-            ("tenant:acme", Some(id.to_string()), Some(Grantee::Key(acme(), id))),
+            ("tenant:acme", None, Some(Grantee::Tenant { name: acme() })),
+            ("tenant:acme", Some(id.to_string()), Some(Grantee::Key { tenant: acme(), principal: id })),
             ("tenant:acme", Some("first".to_owned()), None),
             ("everybody", Some(id.to_string()), None),
             ("tenant:", None, None),
-            ("acme", None, Some(Grantee::Tenant(acme()))),
-            ("acme", Some(id.to_string()), Some(Grantee::Key(acme(), id))),
-            ("tenant:everybody", None, Some(Grantee::Tenant("everybody".to_owned()))),
-            ("user:ann", None, Some(Grantee::Named(NamedPrincipal::User("ann".to_owned())))),
-            ("group:a:b", None, Some(Grantee::Named(NamedPrincipal::Group("a:b".to_owned())))),
-            ("tenant:user:ann", None, Some(Grantee::Tenant("user:ann".to_owned()))),
+            ("acme", None, Some(Grantee::Tenant { name: acme() })),
+            ("acme", Some(id.to_string()), Some(Grantee::Key { tenant: acme(), principal: id })),
+            ("tenant:everybody", None, Some(Grantee::Tenant { name: "everybody".to_owned() })),
+            ("user:ann", None, Some(Grantee::Named(PrincipalRef::User("ann".to_owned())))),
+            ("group:a:b", None, Some(Grantee::Named(PrincipalRef::Group("a:b".to_owned())))),
+            ("tenant:user:ann", None, Some(Grantee::Tenant { name: "user:ann".to_owned() })),
             ("", None, None),
         ] {
             assert_eq!(grantee(to, principal.as_deref()).ok(), expected, "{to:?} {principal:?}");

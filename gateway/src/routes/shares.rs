@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{Idempotency, Intent, NewImport, NewShare, Share};
+use hay_client::filer::{
+    CreateShare, Idempotency, ImportShared, Intent, SecretHash, Share, ShareQuery, SharingChange,
+};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ImportId, ShareId};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
@@ -149,18 +151,19 @@ pub(super) async fn create(
         keep,
         locked: false,
     };
-    let new = NewShare {
-        id: share.id,
+    let new = CreateShare {
+        share: share.id,
         path: share.path.clone(),
-        reference_hash: Sha256::digest(reference.as_bytes()).into(),
+        reference: SecretHash(Sha256::digest(reference.as_bytes()).into()),
         expires_ms,
-        allowed_tenants: share.allowed_tenants.clone(),
+        allowed: share.allowed_tenants.clone(),
         max_imports: share.max_imports,
-        password_hash,
+        password: password_hash.map(SecretHash),
         keep,
     };
     let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
-    let created = app.deps.filer.create_share(token(&caller), new, idempotency_key).await?;
+    let created =
+        app.deps.filer.change_sharing(token(&caller), SharingChange::Create(new), idempotency_key).await?;
     if created != Some(share.id) {
         // An idempotent retry: only the first response contained the reference.
         let id = created.map(|id| id.to_string()).unwrap_or_default();
@@ -219,8 +222,7 @@ pub(super) async fn list(
     let after = query.text("after").filter(|after| !after.is_empty()).map(str::parse::<ShareId>).transpose();
     let after = after.map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
     let (tree_prefix, caller) = in_tree(app, caller, &query).await?;
-    let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-    let (shares, extra) = app.deps.filer.shares(token(&caller), after, limit).await?;
+    let (shares, extra) = app.deps.filer.shares(token(&caller), ShareQuery { after, limit }).await?;
     let (next, now_ms) = (shares.last().filter(|_| extra).map(|last| last.id), app.deps.clock.wall_ms());
     let shares = shares.iter().map(|share| share_json(share, &tree_prefix, now_ms)).collect();
     Ok(reply::json(StatusCode::OK, &api::SharePage { shares, next }))
@@ -245,7 +247,7 @@ pub(super) async fn revoke(
     };
     let fingerprint = Fingerprint::new("revoke share").in_tree(caller.tree()).with(share.as_bytes()).finish();
     let idempotency_key = idempotency::key(&head.headers)?.map(|key| Idempotency { key, fingerprint });
-    app.deps.filer.revoke_share(token(&caller), share, idempotency_key).await?;
+    app.deps.filer.change_sharing(token(&caller), SharingChange::Revoke(share), idempotency_key).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -268,16 +270,17 @@ pub(super) async fn import(
     let reference_hash: [u8; 32] = Sha256::digest(share_ref.as_bytes()).into();
     let fingerprint = Fingerprint::new("import").in_tree(caller.tree()).with(target.as_str().as_bytes());
     let fingerprint = fingerprint.with(&reference_hash).with(&password_hash.unwrap_or_default()).finish();
-    let new = NewImport {
-        id: ImportId::from_random(app.deps.random.u128()),
-        reference_hash,
-        password_hash,
+    let new = ImportShared {
+        import: ImportId::from_random(app.deps.random.u128()),
+        reference: SecretHash(reference_hash),
+        password: password_hash.map(SecretHash),
+        batch_size: 0,
         target: target.as_str().to_owned(),
     };
     let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
     let mut imported = app.deps.filer.import_shared(token(&caller), new, idempotency_key).await?;
-    while imported.extra {
-        imported = app.deps.filer.go_on_importing(token(&caller), imported.id).await?;
+    while imported.more {
+        imported = app.deps.filer.continue_import(token(&caller), imported.id).await?;
     }
     let path = if imported.is_directory { target.into_directory() } else { target };
     let value = api::ImportResult {
@@ -286,7 +289,7 @@ pub(super) async fn import(
         files: imported.files,
         directories: imported.directories,
         bytes: imported.bytes,
-        skipped: imported.left_out,
+        skipped: imported.skipped,
     };
     Ok(reply::json(StatusCode::CREATED, &value))
 }

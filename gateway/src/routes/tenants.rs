@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{Change, Idempotency, Quota, WhichTenants, Whoami};
+use hay_client::filer::{Change, Idempotency, KeyQuery, Quota, TenantSelector, Whoami};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{EntryId, TenantId};
 use hay_common::limits::{KEYS_PER_TENANT_MAX, LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
@@ -95,15 +95,15 @@ pub(super) async fn list(
     query: Option<&str>,
 ) -> Result<Reply, HttpError> {
     let query = Query::parse(query)?;
-    let which = match query.flag("deleted")? {
-        true => WhichTenants::Deleted,
+    let selector = match query.flag("deleted")? {
+        true => TenantSelector::Deleted,
         false => {
             let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
             let after = query.text("after").unwrap_or_default().to_owned();
-            WhichTenants::All { after, limit: u32::try_from(limit).unwrap_or(u32::MAX) }
+            TenantSelector::All { after, limit }
         }
     };
-    let (tenants, more) = app.deps.filer.tenants(token(caller), which).await?;
+    let (tenants, more) = app.deps.filer.tenants(token(caller), selector).await?;
     let next = tenants.last().filter(|_| more).map(|last| last.usage.name.clone());
     let tenants = tenants.iter().map(tenant_json).collect();
     Ok(reply::json(StatusCode::OK, &api::TenantPage { tenants, next }))
@@ -147,8 +147,14 @@ pub(super) async fn delete(
     let dry_run = Query::parse(head.uri.query())?.flag("dry_run")?;
     if dry_run {
         let tenant = find_tenant(app, caller, &name).await?;
-        let all = u32::try_from(KEYS_PER_TENANT_MAX).unwrap_or(u32::MAX);
-        let keys = app.deps.filer.tenant_keys(token(caller), tenant.usage.tenant, String::new(), all).await?;
+        let keys = app
+            .deps
+            .filer
+            .tenant_keys(
+                token(caller),
+                KeyQuery { tenant: tenant.usage.tenant, after: String::new(), limit: KEYS_PER_TENANT_MAX },
+            )
+            .await?;
         if keys.0.iter().any(|key| key.administrator) {
             let text = format!("tenant {name:?} cannot be deleted because it has an administrator key");
             return Err(HttpError::new(ErrorCode::PreconditionFailed, text));
@@ -156,7 +162,9 @@ pub(super) async fn delete(
         return Ok(reply::json(StatusCode::OK, &tenant_json(&tenant)));
     }
     let fingerprint = Fingerprint::new("delete tenant").with(name.as_bytes());
-    let tenant = change_named(app, caller, (&name, fingerprint), head, Change::DeleteTenant).await?;
+    let tenant =
+        change_named(app, caller, (&name, fingerprint), head, |tenant| Change::DeleteTenant { tenant })
+            .await?;
     tracing::info!(%by, name = %name, %tenant, "tenant deleted");
     Ok(reply::json(StatusCode::ACCEPTED, &api::DeletedTenant { id: tenant }))
 }
@@ -187,8 +195,8 @@ pub(super) async fn change(
     };
     let fingerprint = Fingerprint::new(action).with(name.as_bytes()).with(new.as_bytes());
     let build_change = |tenant| match change {
-        TenantChange::Suspend => Change::SuspendTenant(tenant),
-        TenantChange::Resume => Change::ResumeTenant(tenant),
+        TenantChange::Suspend => Change::SuspendTenant { tenant },
+        TenantChange::Resume => Change::ResumeTenant { tenant },
         TenantChange::Rename => Change::RenameTenant { tenant, name: new },
     };
     let tenant = change_named(app, caller, (&name, fingerprint), &request.head, build_change).await?;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use hay_api as api;
 use hay_client::filer::{
-    Attributes, CameOfIt, FoundUpload, Idempotency, Intent, NewIds, NewUpload, PutFile, Upload,
+    Attributes, BeginUpload, Idempotency, Intent, NewIds, PutFile, Upload, UploadMode, UploadResult,
+    UploadStatus,
 };
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, UploadId};
@@ -197,20 +198,23 @@ async fn init(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
     );
     let fingerprint = fingerprint.with(options.as_bytes()).with_condition(&condition).finish();
     let random = app.deps.random.as_ref();
-    let new = NewUpload {
-        id: UploadId::from_random(random.u128()),
-        put: PutFile {
-            path: path.as_str().to_owned(),
+    let new = BeginUpload {
+        upload: UploadId::from_random(random.u128()),
+        file: PutFile {
             condition,
-            attributes: Attributes { content_type: params.content_type, user_metadata },
-            ids: NewIds::draw(random),
             idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
+            ..PutFile::new(
+                path.as_str().to_owned(),
+                Attributes { content_type: params.content_type, user_metadata },
+                NewIds::generate(random),
+            )
         },
         size: params.total_size,
-        piece_bytes: Some(piece_bytes),
+        mode: UploadMode::Pieces { bytes: piece_bytes },
         digest,
-        note: UploadNote { path: path.tree_prefix() + path.as_str(), ..UploadNote::default() }.to_text(),
-        life,
+        client_metadata: UploadNote { path: path.tree_prefix() + path.as_str(), ..UploadNote::default() }
+            .to_text(),
+        ttl_ms: u64::try_from(life.as_millis()).unwrap_or(u64::MAX),
     };
     let started = begin(app, caller, new).await?;
     let chunk_count = params.total_size.map(|size| size.div_ceil(u64::from(piece_bytes)));
@@ -248,17 +252,17 @@ async fn chunk(
 fn upload_json(handle: &UploadHandle, upload: &Upload) -> api::Upload {
     api::Upload {
         upload_id: handle.name(),
-        path: UploadNote::parse(&upload.note).path,
+        path: UploadNote::parse(&upload.client_metadata).path,
         complete: false,
         etag: None,
         total_size: upload.size,
         chunk_size: upload.piece_bytes.map(u64::from),
         chunk_count: upload.size.zip(upload.piece_bytes).map(|(size, piece)| size.div_ceil(u64::from(piece))),
-        received_bytes: upload.seen.bytes,
+        received_bytes: upload.progress.bytes,
         received: None,
         next: None,
-        started_at: Some(api::Timestamp::from_unix_ms(upload.begun_ms)),
-        started_by: Some(upload.begun_by),
+        started_at: Some(api::Timestamp::from_unix_ms(upload.started_ms)),
+        started_by: Some(upload.started_by),
         expires_at: Some(api::Timestamp::from_unix_ms(upload.expires_ms)),
     }
 }
@@ -271,7 +275,7 @@ async fn show(
     let handle = UploadHandle::named(app, caller, name).await?;
     let from = Query::parse(query)?.number("after", u32::MAX as usize)?;
     let body = match handle.find(app).await? {
-        FoundUpload::Open(upload) => {
+        UploadStatus::Open(upload) => {
             let from = u32::try_from(from).unwrap_or(u32::MAX);
             let (ranges, next) = match upload.piece_bytes {
                 Some(_) => received(app, &handle, &upload, from, UPLOAD_RANGES_MAX).await?,
@@ -280,10 +284,10 @@ async fn show(
             let received = upload.piece_bytes.map(|_| ranges);
             api::Upload { received, next, ..upload_json(&handle, &upload) }
         }
-        FoundUpload::Done(came_of_it, note) => {
-            let put = match came_of_it {
-                CameOfIt::Put(put) => Some(put.entry),
-                CameOfIt::Joined(_) => None,
+        UploadStatus::Done { result, client_metadata: note, .. } => {
+            let put = match result {
+                UploadResult::Put(put) => Some(put.entry),
+                UploadResult::Joined(_) => None,
             };
             let size = put.as_ref().map(|entry| entry.size);
             api::Upload {
@@ -344,7 +348,7 @@ pub(super) fn done(Completed { put, fixed_chunk_hash }: Completed, path: String)
     }
     let mut reply = reply::json(status, &entry_json(entry, ""));
     validators(hash, modified_ms, reply.headers_mut());
-    sent_etag_header(sent, reply.headers_mut());
+    sent_etag_header(fixed_chunk_hash, reply.headers_mut());
     reply
 }
 
@@ -358,8 +362,8 @@ async fn finish(
     let expected = query.text("etag").map(|etag| etag.trim_matches('"').parse::<ContentHash>()).transpose();
     let expected = expected.map_err(|_| invalid_argument("`etag` must be 64 hexadecimal digits"))?;
     let note = match handle.find(app).await? {
-        FoundUpload::Open(upload) => upload.note,
-        FoundUpload::Done(_, note) => note,
+        UploadStatus::Open(upload) => upload.client_metadata,
+        UploadStatus::Done { client_metadata: note, .. } => note,
     };
     Ok(done(sequential::finish(app, handle, expected).await?, UploadNote::parse(&note).path))
 }
@@ -372,7 +376,7 @@ async fn abort(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Repl
 
 async fn list(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
     let query = Query::parse(query)?;
-    let limit = u32::try_from(query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?).unwrap_or(u32::MAX);
+    let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let after = query.text("after").filter(|after| !after.is_empty());
     let after = after.map(|after| UploadHandle::parse(caller, after)).transpose();
     let invalid_cursor = || invalid_argument("`after` must be the `next` of the previous page");
@@ -382,14 +386,18 @@ async fn list(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Res
         None => caller,
     };
     let (uploads, has_more) = if all {
-        let after =
-            after.map(|last| last.begun_by.map(|by| (by, last.id)).ok_or_else(invalid_cursor)).transpose()?;
+        let after = after
+            .map(|last| last.started_by.map(|by| (by, last.id)).ok_or_else(invalid_cursor))
+            .transpose()?;
         app.deps.filer.all_uploads(token(&caller), after, limit).await?
     } else {
         app.deps.filer.uploads(token(&caller), after.map(|last| last.id), limit).await?
     };
-    let handle =
-        |upload: &Upload| UploadHandle { id: upload.id, caller, begun_by: all.then_some(upload.begun_by) };
+    let handle = |upload: &Upload| UploadHandle {
+        id: upload.id,
+        caller,
+        started_by: all.then_some(upload.started_by),
+    };
     let next = uploads.last().filter(|_| has_more).map(|last| handle(last).name());
     let uploads = uploads.iter().map(|upload| upload_json(&handle(upload), upload)).collect();
     Ok(reply::json(StatusCode::OK, &api::UploadPage { uploads, next }))

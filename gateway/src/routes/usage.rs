@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hay_api as api;
 use hay_client::filer::{
-    Change, ContentReport, Resolve, SharedContent, SharedContents, UsageDay, UsagePeriod, UsageReport,
+    Change, ChunkRange, ContentReport, DailyUsage, Period, SharedContent, SharedQuery, Side, UsageReport,
 };
 use hay_common::date::rfc3339;
 use hay_common::error::{ErrorCode, Failure};
@@ -85,14 +85,14 @@ fn invalid_argument(text: impl Into<String>) -> Failure {
 
 const MS_PER_HOUR: u128 = 3_600_000;
 
-fn period_usage_json(day: &UsageDay) -> api::PeriodUsage {
+fn period_usage_json(day: &DailyUsage) -> api::PeriodUsage {
     api::PeriodUsage {
-        stored_byte_hours: day.stored_byte_ms / MS_PER_HOUR,
-        charged_byte_hours: day.charged_byte_ms / MS_PER_HOUR,
+        stored_byte_hours: day.stored / MS_PER_HOUR,
+        charged_byte_hours: day.charged / MS_PER_HOUR,
         bytes: day.bytes,
         files: day.files,
-        shared_in_bytes: day.shared_in_bytes,
-        shared_out_bytes: day.shared_out_bytes,
+        shared_in_bytes: day.shared_in,
+        shared_out_bytes: day.shared_out,
     }
 }
 
@@ -110,21 +110,24 @@ fn day(text: &str) -> Result<u64, Failure> {
     }
 }
 
-fn total(days: &[UsageDay]) -> UsageDay {
-    let last = days.last();
-    UsageDay {
-        begin_ms: 0,
-        stored_byte_ms: days.iter().map(|day| day.stored_byte_ms).sum(),
-        charged_byte_ms: days.iter().map(|day| day.charged_byte_ms).sum(),
+fn total(days: &[(u64, DailyUsage)]) -> DailyUsage {
+    let days = || days.iter().map(|(_, day)| day);
+    let last = days().next_back();
+    DailyUsage {
+        stored: days().map(|day| day.stored).sum(),
+        charged: days().map(|day| day.charged).sum(),
         bytes: last.map_or(0, |day| day.bytes),
         files: last.map_or(0, |day| day.files),
-        shared_in_bytes: days.iter().map(|day| day.shared_in_bytes).sum(),
-        shared_out_bytes: days.iter().map(|day| day.shared_out_bytes).sum(),
+        shared_in: days().map(|day| day.shared_in).sum(),
+        shared_out: days().map(|day| day.shared_out).sum(),
     }
 }
 
 fn usage_report_json(report: &UsageReport, (from_ms, to_ms): (u64, u64)) -> api::UsageReport {
-    let day = |day: &UsageDay| api::DailyUsage { day: date(day.begin_ms), usage: period_usage_json(day) };
+    let day = |(begin_ms, day): &(u64, DailyUsage)| api::DailyUsage {
+        day: date(*begin_ms),
+        usage: period_usage_json(day),
+    };
     api::UsageReport {
         tenant: report.tenant,
         name: report.name.clone(),
@@ -142,7 +145,7 @@ fn report_csv(report: &UsageReport) -> String {
     let head =
         "tenant,day,stored_byte_hours,charged_byte_hours,bytes,files,shared_in_bytes,shared_out_bytes\n";
     let mut table = head.to_owned();
-    let days = report.days.iter().map(|day| (date(day.begin_ms), period_usage_json(day)));
+    let days = report.days.iter().map(|(begin_ms, day)| (date(*begin_ms), period_usage_json(day)));
     for (day, usage) in days.chain([("total".to_owned(), period_usage_json(&total(&report.days)))]) {
         let api::PeriodUsage { stored_byte_hours, charged_byte_hours, bytes, files, .. } = usage;
         let (shared_in, shared_out) = (usage.shared_in_bytes, usage.shared_out_bytes);
@@ -175,7 +178,7 @@ async fn report(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> 
             Err(_) => Some(resolve_tenant(app, caller, name).await?),
         },
     };
-    let period = UsagePeriod { tenant, from_ms, to_ms };
+    let period = Period { tenant, from_ms, to_ms };
     let report = app.deps.filer.usage_report(token(caller), period).await?;
     Ok(match as_csv {
         true => reply::text(StatusCode::OK, "text/csv; charset=utf-8", report_csv(&report)),
@@ -199,9 +202,9 @@ async fn charging(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpE
     let state = app.deps.filer.charging(token(caller)).await?;
     let value = api::ChargingStatus {
         charging: state.mode,
-        in_force: state.in_force,
+        in_force: state.effective_mode,
         calculated_at: state.since_ms.map(api::Timestamp::from_unix_ms),
-        calculating: state.is_reckoning,
+        calculating: state.is_computing,
     };
     Ok(reply::json(StatusCode::OK, &value))
 }
@@ -214,7 +217,7 @@ async fn set_charging(
     let by = app.administrator(caller).await?.principal.id;
     let api::SetChargingRequest { charging: mode } = json::read(request.body).await?;
     tracing::info!(%by, %mode, "charging policy change requested");
-    app.deps.filer.administer(token(caller), Change::SetCharging(mode), None).await?;
+    app.deps.filer.administer(token(caller), Change::SetCharging { mode }, None).await?;
     charging(app, caller).await
 }
 
@@ -229,9 +232,8 @@ async fn file_contents(
     let offset = query.text("after").filter(|text| !text.is_empty()).map_or(Ok(0), str::parse::<u64>);
     let offset = offset.map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
     let (path, caller) = tree::open(app, caller, TreePath::parse_unencoded(path)?).await?;
-    let filter =
-        Resolve { path: path.as_str().to_owned(), offset, chunks: REFS_PER_ROW_MAX as u32, suffix: None };
-    let found = app.deps.filer.resolve(token(&caller), filter).await?;
+    let range = ChunkRange { offset, suffix: None, count: REFS_PER_ROW_MAX as u32 };
+    let found = app.deps.filer.resolve(token(&caller), path.as_str().to_owned(), range).await?;
     // The path has a trailing slash or is the root of a tree.
     if found.entry.kind == EntryKind::Directory {
         return Err(HttpError::new(ErrorCode::IsDirectory, "the path is a directory; specify a file"));
@@ -312,11 +314,11 @@ async fn shared(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> R
     let after = hex::decode(query.text("after").unwrap_or_default())
         .map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
     let hash = query.text("hash").filter(|text| !text.is_empty()).map(parse_hash).transpose()?;
-    let filter = SharedContents {
-        to_others: query.flag("to_others")?,
+    let filter = SharedQuery {
+        side: if query.flag("to_others")? { Side::To } else { Side::From },
         hash,
         after,
-        limit: u32::try_from(limit).unwrap_or(u32::MAX),
+        limit,
     };
     let caller = match query.text("tenant").filter(|name| !name.is_empty()) {
         None => caller,
@@ -332,7 +334,7 @@ async fn shared(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> R
 
 #[cfg(test)]
 mod tests {
-    use hay_client::filer::ContentTenant;
+    use hay_client::filer::ReferencingTenant;
     use hay_common::charging::Charging;
     use hay_common::ids::Cookie;
     use hay_common::ids::CopyId;
@@ -358,7 +360,7 @@ mod tests {
             stored_bytes: 11,
             state,
         };
-        let tenant = |n: u128, name: Option<&str>, references, pays| ContentTenant {
+        let tenant = |n: u128, name: Option<&str>, references, pays| ReferencingTenant {
             tenant: id(n),
             name: name.map(str::to_owned),
             references,
@@ -399,14 +401,10 @@ mod tests {
     #[test]
     fn report_sums_before_rounding() {
         // Half a byte-hour on each day.
-        let day = |n, stored_byte_ms| UsageDay {
-            begin_ms: 20_000 * DAY_MS + n * DAY_MS,
-            stored_byte_ms,
-            charged_byte_ms: 0,
-            bytes: n + 1,
-            files: 1,
-            shared_in_bytes: 3,
-            shared_out_bytes: 0,
+        let day = |n, stored| {
+            let usage =
+                DailyUsage { stored, charged: 0, bytes: n + 1, files: 1, shared_in: 3, shared_out: 0 };
+            (20_000 * DAY_MS + n * DAY_MS, usage)
         };
         let days = vec![day(0, 1_800_000), day(1, (1 << 100) + 1_800_000)];
         let report = UsageReport { tenant: id(1), name: None, charging: Charging::Full, days };

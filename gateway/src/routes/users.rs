@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use hay_api as api;
-use hay_client::filer::{Change, Idempotency, NamedPrincipal, PeopleChange, Person, WhichPeople};
+use hay_client::filer::{
+    Change, Idempotency, PrincipalChange, PrincipalKind, PrincipalRef, PrincipalSelector, PrincipalSummary,
+    PrincipalsQuery, Role,
+};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX};
@@ -104,41 +107,41 @@ const USER: &str = "user:";
 const GROUP: &str = "group:";
 
 /// Parses `user:NAME` or `group:NAME`.
-pub(super) fn parse_principal(text: &str) -> Option<NamedPrincipal> {
-    let user = text.strip_prefix(USER).map(|name| NamedPrincipal::User(name.to_owned()));
-    user.or_else(|| text.strip_prefix(GROUP).map(|name| NamedPrincipal::Group(name.to_owned())))
+pub(super) fn parse_principal(text: &str) -> Option<PrincipalRef> {
+    let user = text.strip_prefix(USER).map(|name| PrincipalRef::User(name.to_owned()));
+    user.or_else(|| text.strip_prefix(GROUP).map(|name| PrincipalRef::Group(name.to_owned())))
 }
 
 /// The inverse of [`parse_principal`].
-pub(super) fn format_principal(principal: &NamedPrincipal) -> String {
+pub(super) fn format_principal(principal: &PrincipalRef) -> String {
     match principal {
-        NamedPrincipal::User(name) => format!("{USER}{name}"),
-        NamedPrincipal::Group(name) => format!("{GROUP}{name}"),
+        PrincipalRef::User(name) => format!("{USER}{name}"),
+        PrincipalRef::Group(name) => format!("{GROUP}{name}"),
     }
 }
 
-fn member(text: &str) -> Result<NamedPrincipal, Failure> {
+fn member(text: &str) -> Result<PrincipalRef, Failure> {
     let invalid = || Failure::new(ErrorCode::InvalidArgument, "`member` must be user:NAME or group:NAME");
     parse_principal(text).ok_or_else(invalid)
 }
 
-fn principal_name(principal: &NamedPrincipal) -> &str {
-    let (NamedPrincipal::User(name) | NamedPrincipal::Group(name)) = principal;
+fn principal_name(principal: &PrincipalRef) -> &str {
+    let (PrincipalRef::User(name) | PrincipalRef::Group(name)) = principal;
     name
 }
 
-fn user_json(person: &Person) -> api::User {
+fn user_json(principal: &PrincipalSummary) -> api::User {
     api::User {
-        id: person.id,
-        name: principal_name(&person.named).to_owned(),
-        role: if person.is_manager { api::Role::Manager } else { api::Role::Member },
-        created: Some(api::Timestamp::from_unix_ms(person.created_ms)),
+        id: principal.id,
+        name: principal_name(&principal.name).to_owned(),
+        role: if principal.is_manager { api::Role::Manager } else { api::Role::Member },
+        created: Some(api::Timestamp::from_unix_ms(principal.created_ms)),
     }
 }
 
-fn group_json(person: &Person) -> api::Group {
-    let name = principal_name(&person.named).to_owned();
-    api::Group { id: person.id, name, created: Some(api::Timestamp::from_unix_ms(person.created_ms)) }
+fn group_json(principal: &PrincipalSummary) -> api::Group {
+    let name = principal_name(&principal.name).to_owned();
+    api::Group { id: principal.id, name, created: Some(api::Timestamp::from_unix_ms(principal.created_ms)) }
 }
 
 /// Fetches a page of users or groups according to `tenant=`, `after=` and `limit=`.
@@ -146,8 +149,8 @@ async fn page(
     app: &App,
     caller: &Authenticated,
     query: Option<&str>,
-    which: WhichPeople,
-) -> Result<(Vec<Person>, Option<String>), HttpError> {
+    selector: PrincipalSelector,
+) -> Result<(Vec<PrincipalSummary>, Option<String>), HttpError> {
     let query = Query::parse(query)?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let manager = app.manager(caller).await?;
@@ -156,9 +159,9 @@ async fn page(
     let after = after.map_err(|_| {
         Failure::new(ErrorCode::InvalidArgument, "`after` must be the `next` of the previous page")
     })?;
-    let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-    let (people, next) = app.deps.filer.people(token(caller), tenant, which, (after, limit)).await?;
-    Ok((people, next.map(hex::encode)))
+    let (principals, next) =
+        app.deps.filer.principals(token(caller), PrincipalsQuery { tenant, selector, after, limit }).await?;
+    Ok((principals, next.map(hex::encode)))
 }
 
 pub(super) async fn users(
@@ -166,7 +169,7 @@ pub(super) async fn users(
     caller: &Authenticated,
     query: Option<&str>,
 ) -> Result<Reply, HttpError> {
-    let (users, next) = page(app, caller, query, WhichPeople::Users).await?;
+    let (users, next) = page(app, caller, query, PrincipalSelector::Users).await?;
     let users = users.iter().map(user_json).collect();
     Ok(reply::json(StatusCode::OK, &api::UserPage { users, next }))
 }
@@ -176,7 +179,7 @@ pub(super) async fn groups(
     caller: &Authenticated,
     query: Option<&str>,
 ) -> Result<Reply, HttpError> {
-    let (groups, next) = page(app, caller, query, WhichPeople::Groups).await?;
+    let (groups, next) = page(app, caller, query, PrincipalSelector::Groups).await?;
     let groups = groups.iter().map(group_json).collect();
     Ok(reply::json(StatusCode::OK, &api::GroupPage { groups, next }))
 }
@@ -188,11 +191,17 @@ pub(super) async fn members(
     (raw, query): (&str, Option<&str>),
 ) -> Result<Reply, HttpError> {
     let group = path::decode(raw)?.into_owned();
-    let (members, next) = page(app, caller, query, WhichPeople::MembersOf(group)).await?;
-    let member =
-        |person: &Person| api::GroupMember { member: format_principal(&person.named), id: person.id };
+    let (members, next) = page(app, caller, query, PrincipalSelector::MembersOf(group)).await?;
+    let member = |principal: &PrincipalSummary| api::GroupMember {
+        member: format_principal(&principal.name),
+        id: principal.id,
+    };
     let members = members.iter().map(member).collect();
     Ok(reply::json(StatusCode::OK, &api::GroupMemberPage { members, next }))
+}
+
+fn filer_role(is_manager: bool) -> Role {
+    if is_manager { Role::Manager } else { Role::Member }
 }
 
 /// Submits a change, at most once per `Idempotency-Key`. Returns the ID of the user or group it created, if
@@ -201,13 +210,16 @@ pub(super) async fn change(
     app: &App,
     caller: &Authenticated,
     head: &Parts,
-    (tenant, change): (TenantId, PeopleChange),
+    (tenant, change): (TenantId, PrincipalChange),
     fingerprint: Fingerprint,
 ) -> Result<Option<PrincipalId>, HttpError> {
     let fingerprint = fingerprint.with(tenant.as_bytes()).finish();
     let idempotency_key = idempotency::key(&head.headers)?.map(|key| Idempotency { key, fingerprint });
-    let assigned_id =
-        app.deps.filer.administer(token(caller), Change::People { tenant, change }, idempotency_key).await?;
+    let assigned_id = app
+        .deps
+        .filer
+        .administer(token(caller), Change::Principals { tenant, change }, idempotency_key)
+        .await?;
     Ok(assigned_id.and_then(|id| PrincipalId::from_slice(&id)))
 }
 
@@ -222,8 +234,11 @@ pub(super) async fn create_user(
     let fingerprint =
         Fingerprint::new("create user").with(name.as_bytes()).with(&[u8::from(role == api::Role::Manager)]);
     let id = PrincipalId::from_random(app.deps.random.u128());
-    let named = NamedPrincipal::User(name.clone());
-    let update = PeopleChange::Create { id, named, is_manager: role == api::Role::Manager };
+    let update = PrincipalChange::Create {
+        id,
+        name: name.clone(),
+        kind: PrincipalKind::User(filer_role(role == api::Role::Manager)),
+    };
     let assigned_id = change(app, caller, &request.head, (tenant, update), fingerprint).await?;
     Ok(reply::json(
         StatusCode::CREATED,
@@ -241,7 +256,7 @@ pub(super) async fn create_group(
     let tenant = managed_tenant(app, caller, &manager, tenant.as_deref()).await?;
     let fingerprint = Fingerprint::new("create group").with(name.as_bytes());
     let id = PrincipalId::from_random(app.deps.random.u128());
-    let update = PeopleChange::Create { id, named: NamedPrincipal::Group(name.clone()), is_manager: false };
+    let update = PrincipalChange::Create { id, name: name.clone(), kind: PrincipalKind::Group };
     let assigned_id = change(app, caller, &request.head, (tenant, update), fingerprint).await?;
     Ok(reply::json(StatusCode::CREATED, &api::Group { id: assigned_id.unwrap_or(id), name, created: None }))
 }
@@ -266,8 +281,8 @@ pub(super) async fn delete(
     let name = path::decode(raw)?.into_owned();
     let tenant = tenant_from_query(app, caller, &Query::parse(head.uri.query())?).await?;
     let fingerprint = Fingerprint::new("delete principal").with(&[is_group.into()]).with(name.as_bytes());
-    let removed = if is_group { NamedPrincipal::Group(name) } else { NamedPrincipal::User(name) };
-    change(app, caller, head, (tenant, PeopleChange::Delete(removed)), fingerprint).await?;
+    let removed = if is_group { PrincipalRef::Group(name) } else { PrincipalRef::User(name) };
+    change(app, caller, head, (tenant, PrincipalChange::Delete(removed)), fingerprint).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -282,7 +297,7 @@ pub(super) async fn set_role(
     let api::SetRoleRequest { role } = json::read(request.body).await?;
     let is_manager = role == api::Role::Manager;
     let fingerprint = Fingerprint::new("set role").with(user.as_bytes()).with(&[is_manager.into()]);
-    let update = PeopleChange::SetRole { user, is_manager };
+    let update = PrincipalChange::SetRole { user, role: filer_role(is_manager) };
     change(app, caller, &request.head, (tenant, update), fingerprint).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
@@ -297,7 +312,7 @@ pub(super) async fn add_member(
     let tenant = tenant_from_query(app, caller, &Query::parse(request.head.uri.query())?).await?;
     let update: api::AddGroupMemberRequest = json::read(request.body).await?;
     let fingerprint = Fingerprint::new("add member").with(group.as_bytes()).with(update.member.as_bytes());
-    let update = PeopleChange::AddMember(group, member(&update.member)?);
+    let update = PrincipalChange::AddMember { group, member: member(&update.member)? };
     change(app, caller, &request.head, (tenant, update), fingerprint).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
@@ -314,7 +329,7 @@ pub(super) async fn remove_member(
     let tenant = tenant_from_query(app, caller, &query).await?;
     let removed = query.required("member", "the parameter `member` is required: user:NAME or group:NAME")?;
     let fingerprint = Fingerprint::new("remove member").with(group.as_bytes()).with(removed.as_bytes());
-    let update = PeopleChange::RemoveMember(group, member(removed)?);
+    let update = PrincipalChange::RemoveMember { group, member: member(removed)? };
     change(app, caller, head, (tenant, update), fingerprint).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use hay_api as api;
 use hay_client::master::{VolumeInfo, VolumeMember};
-use hay_client::volume::{Chore, ChoreState};
+use hay_client::volume::{VolumeJob, VolumeJobState};
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
 use hay_common::limits::VOLUMES_PER_CREATE_MAX;
@@ -51,22 +51,30 @@ pub(super) fn operations() -> Vec<Operation> {
             .query([DRY_RUN])
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         Operation::get("/api/nfs/volumes/{volume}/verify", "getVerification", AccessLevel::Administrator)
-            .handler(handler!(call => chore(call.app, &call.caller, (call.params.0, Chore::Verify), true)))
+            .handler(
+                handler!(call => chore(call.app, &call.caller, (call.params.0, VolumeJob::Verify), true)),
+            )
             .json_response::<api::VolumeMaintenance>(200)
             .summary("Returns the progress of a volume's scrub on each of its servers.")
             .errors([ErrorCode::NotFound]),
         Operation::post("/api/nfs/volumes/{volume}/verify", "verifyVolume", AccessLevel::Administrator)
-            .handler(handler!(call => chore(call.app, &call.caller, (call.params.0, Chore::Verify), false)))
+            .handler(
+                handler!(call => chore(call.app, &call.caller, (call.params.0, VolumeJob::Verify), false)),
+            )
             .json_response::<api::VolumeMaintenance>(200)
             .summary("Starts scrubbing every replica of a volume in the background.")
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         Operation::get("/api/nfs/volumes/{volume}/compact", "getCompaction", AccessLevel::Administrator)
-            .handler(handler!(call => chore(call.app, &call.caller, (call.params.0, Chore::Compact), true)))
+            .handler(
+                handler!(call => chore(call.app, &call.caller, (call.params.0, VolumeJob::Compact), true)),
+            )
             .json_response::<api::VolumeMaintenance>(200)
             .summary("Returns the progress of a volume's compaction on each of its servers.")
             .errors([ErrorCode::NotFound]),
         Operation::post("/api/nfs/volumes/{volume}/compact", "compactVolume", AccessLevel::Administrator)
-            .handler(handler!(call => chore(call.app, &call.caller, (call.params.0, Chore::Compact), false)))
+            .handler(
+                handler!(call => chore(call.app, &call.caller, (call.params.0, VolumeJob::Compact), false)),
+            )
             .json_response::<api::VolumeMaintenance>(200)
             .summary(
                 "Starts compacting every replica of a volume in the background, which reclaims the space of \
@@ -133,15 +141,15 @@ pub(super) async fn adopt(
     let adopted = api::AdoptionResult {
         dry_run,
         volumes: adopted.volumes,
-        sample: adopted.first,
+        sample: adopted.first_adopted,
         needles: adopted.needles,
         size_bytes: adopted.size_bytes,
-        under_replicated: adopted.lacking,
-        skipped: adopted.left,
-        skipped_sample: adopted.left_first.into_iter().map(left).collect(),
+        under_replicated: adopted.under_replicated,
+        skipped: adopted.skipped,
+        skipped_sample: adopted.first_skipped.into_iter().map(left).collect(),
         more: adopted.more,
         servers: adopted.servers,
-        unresponsive: adopted.silent,
+        unresponsive: adopted.unresponsive_servers,
     };
     Ok(reply::json(StatusCode::OK, &adopted))
 }
@@ -151,19 +159,19 @@ pub(super) async fn adopt(
 pub(super) async fn chore(
     app: &Arc<App>,
     caller: &Authenticated,
-    (id, chore): (&str, Chore),
+    (id, chore): (&str, VolumeJob),
     status_only: bool,
 ) -> Result<Reply, HttpError> {
     let by = app.administrator(caller).await?.principal.id;
     let id = volume_id(id)?;
     let mut volume = find_volume(app, id).await?;
     if !status_only {
-        if chore == Chore::Compact && volume.state == VolumeState::Writable && volume.garbage_bytes > 0 {
+        if chore == VolumeJob::Compact && volume.state == VolumeState::Writable && volume.garbage_bytes > 0 {
             tracing::info!(%by, volume = %id, "sealing volume for compaction");
             volume = app.deps.master.seal_volume(id, false).await?;
         }
         check_can_start(&volume, chore)?;
-        let action = if chore == Chore::Compact { "compact" } else { "verify" };
+        let action = if chore == VolumeJob::Compact { "compact" } else { "verify" };
         tracing::info!(%by, volume = %id, action, "volume maintenance requested");
     }
     // A member that is still receiving its initial copy is not a replica yet, and verifies the data as it
@@ -173,19 +181,19 @@ pub(super) async fn chore(
     Ok(reply::json(StatusCode::OK, &api::VolumeMaintenance { volume: id, servers }))
 }
 
-fn check_can_start(volume: &VolumeInfo, chore: Chore) -> Result<(), Failure> {
+fn check_can_start(volume: &VolumeInfo, chore: VolumeJob) -> Result<(), Failure> {
     let id = volume.id;
     match (chore, volume.state) {
         (_, VolumeState::Creating) => {
             Err(Failure::new(ErrorCode::PreconditionFailed, format!("volume {id} is still being created")))
         }
-        (Chore::Compact, VolumeState::Writable) if volume.garbage_bytes > 0 => {
+        (VolumeJob::Compact, VolumeState::Writable) if volume.garbage_bytes > 0 => {
             let text = format!(
                 "volume {id} is being sealed, and its servers have not confirmed that yet; try again"
             );
             Err(Failure::new(ErrorCode::PreconditionFailed, text))
         }
-        (Chore::Compact, VolumeState::Writable) => {
+        (VolumeJob::Compact, VolumeState::Writable) => {
             let text = format!(
                 "volume {id} has no garbage and still takes writes; to rewrite it anyway, first run `hay volume \
                  seal {id}`"
@@ -201,11 +209,11 @@ async fn query_replica(
     app: &Arc<App>,
     member: &VolumeMember,
     id: VolumeId,
-    chore: Chore,
+    chore: VolumeJob,
     status_only: bool,
 ) -> api::ReplicaMaintenance {
     let reply = match member.alive {
-        true => app.deps.volumes.chore(&member.address, id, chore, status_only).await,
+        true => app.deps.volumes.job(&member.address, id, chore, status_only).await,
         false => Err(Failure::new(
             ErrorCode::Unavailable,
             "the masters receive no heartbeats from this volume server",
@@ -215,7 +223,7 @@ async fn query_replica(
         Ok(status) => {
             let progress = api::MaintenanceProgress {
                 done_bytes: status.done_bytes,
-                total_bytes: status.of_bytes,
+                total_bytes: status.total_bytes,
                 ended_ms: status.ended_ms,
                 result: status.result,
                 damaged: status.damaged,
@@ -227,12 +235,12 @@ async fn query_replica(
     api::ReplicaMaintenance { node: member.node, address: member.address.clone(), state, progress, problem }
 }
 
-fn maintenance_state(state: ChoreState) -> api::MaintenanceState {
+fn maintenance_state(state: VolumeJobState) -> api::MaintenanceState {
     match state {
-        ChoreState::Unknown => api::MaintenanceState::Unknown,
-        ChoreState::Waiting => api::MaintenanceState::Waiting,
-        ChoreState::Running => api::MaintenanceState::Running,
-        ChoreState::Done => api::MaintenanceState::Done,
-        ChoreState::Failed => api::MaintenanceState::Failed,
+        VolumeJobState::Unknown => api::MaintenanceState::Unknown,
+        VolumeJobState::Waiting => api::MaintenanceState::Waiting,
+        VolumeJobState::Running => api::MaintenanceState::Running,
+        VolumeJobState::Done => api::MaintenanceState::Done,
+        VolumeJobState::Failed => api::MaintenanceState::Failed,
     }
 }
