@@ -94,7 +94,7 @@ done
 n=1
 while [ "$n" -le "$gateways" ]; do
     start "gateway-$n" gateway --http "127.0.0.1:$((port + 40 + n))" --masters "$at_masters" --filers "$at_filers" \
-        --aside-dir "$dir/gateway-$n"
+        --spill-dir "$dir/gateway-$n"
     n=$((n + 1))
 done
 

@@ -4,11 +4,12 @@
 //! else ends the process. Servers are started by `hay-server`, and benchmarks by `hay-bench`.
 
 mod admin;
-mod ask;
 mod files;
 mod flags;
 mod limits;
+mod lookup;
 mod offline;
+mod prompt;
 mod run;
 #[cfg(test)]
 mod tests;

@@ -8,20 +8,19 @@ use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches};
+use hay_api::{Access, CreateKeyRequest};
 use hay_bench::flags::{BenchArgs, BenchPart};
-use hay_command::{Context, Exit, Output, Stop};
-use hay_common::charging::Charging;
+use hay_command::{CommandError, Context, Exit, Output};
 use hay_common::clock::SystemClock;
 use hay_common::random::{SharedRandom, SystemRandom};
 use hay_http_client::config::{self, Sources, Token};
-use hay_http_client::{Client, NewKey};
+use hay_http_client::{Client, Maintenance, MemberKind};
 use hay_server::roles::SettingsError;
 use hay_server::{roles, standalone};
 
-use crate::admin::MemberKind;
 use crate::flags::{
     AuditCommand, Cli, ClusterCommand, Command, EncryptionCommand, FilerCommand, Global, KeyCommand,
-    ShareCommand, TenantCommand, UploadCommand, UsageArgs, UsageCommand, VolumeCommand, trimmed,
+    ShareCommand, TenantCommand, UploadCommand, UsageArgs, UsageCommand, VolumeCommand, with_tidy_help,
 };
 use crate::{admin, files, offline};
 
@@ -37,9 +36,9 @@ pub fn main() -> ExitCode {
     let out = Output::new(cli.global.json);
     let exit = match run(cli, out) {
         Ok(exit) => exit,
-        Err(stop) => {
-            report(out, &stop);
-            stop.exit
+        Err(error) => {
+            report(out, &error);
+            error.exit
         }
     };
     ExitCode::from(exit as u8)
@@ -47,36 +46,36 @@ pub fn main() -> ExitCode {
 
 /// Parses the arguments. For help and usage errors, clap prints the message and exits with 0 or 2.
 fn parse(arguments: Vec<OsString>) -> Result<Cli, SettingsError> {
-    let command = trimmed(roles::with_settings(Cli::command(), &arguments)?);
+    let command = with_tidy_help(roles::with_settings(Cli::command(), &arguments)?);
     let matches = command.get_matches_from(arguments);
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // An explicit `--credentials` overrides `HAY_TOKEN`, which may belong to another tenant.
-    let is_typed = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
-    if is_typed("credentials") && !is_typed("token") {
+    let is_on_command_line = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
+    if is_on_command_line("credentials") && !is_on_command_line("token") {
         cli.global.token = None;
     }
     Ok(cli)
 }
 
-fn report(out: Output, stop: &Stop) {
-    if stop.message.is_empty() {
+fn report(out: Output, error: &CommandError) {
+    if error.message.is_empty() {
         return;
     }
-    out.note(format_args!("hay: {}", stop.message));
+    out.note(format_args!("hay: {}", error.message));
     if out.json() {
-        let error = serde_json::json!({ "error": { "code": stop.code, "message": stop.message } });
+        let document = serde_json::json!({ "error": { "code": error.code, "message": error.message } });
         // If this write fails, the exit code still reports the error.
-        let _ = out.value(&error);
+        let _ = out.value(&document);
     }
 }
 
-fn run(cli: Cli, out: Output) -> Result<Exit, Stop> {
+fn run(cli: Cli, out: Output) -> Result<Exit, CommandError> {
     let global = cli.global;
     match cli.command {
-        Command::Server(args) => role(standalone::run(args)),
-        Command::Master(args) => role(roles::run_master(args)),
-        Command::VolumeServer(args) => role(roles::run_volume_server(args)),
-        Command::Filer(FilerCommand::Run(args)) => role(roles::run_filer(*args)),
+        Command::Server(args) => server_exit(standalone::run(args)),
+        Command::Master(args) => server_exit(roles::run_master(args)),
+        Command::VolumeServer(args) => server_exit(roles::run_volume_server(args)),
+        Command::Filer(FilerCommand::Run(args)) => server_exit(roles::run_filer(*args)),
         Command::Filer(FilerCommand::Convert(args)) => offline::convert(&args, out),
         Command::Filer(FilerCommand::Backup(args)) => block_on(admin::backup(args, context(&global, out)?)),
         Command::Filer(FilerCommand::Restore(args)) => {
@@ -89,7 +88,7 @@ fn run(cli: Cli, out: Output) -> Result<Exit, Stop> {
             offline::restored(&args, out, random()?, SystemClock::shared())
         }
         Command::Filer(FilerCommand::SharedContent(args)) => offline::shared_content(&args, out),
-        Command::Gateway(args) => role(roles::run_gateway(args)),
+        Command::Gateway(args) => server_exit(roles::run_gateway(args)),
         Command::Completions(args) => completions(args.shell),
         Command::ManPages { dir } => man_pages(&dir),
         Command::Openapi => {
@@ -99,7 +98,7 @@ fn run(cli: Cli, out: Output) -> Result<Exit, Stop> {
         Command::Inspect(args) => offline::inspect(&args, out),
         Command::Fsck(args) if args.cluster => block_on(admin::fsck_cluster(args, context(&global, out)?)),
         Command::Fsck(args) => offline::fsck(&args, out, &SystemClock::shared()),
-        Command::BenchFloor(args) => hay_bench::run_floor(args, SystemClock::shared()),
+        Command::BenchBaseline(args) => hay_bench::run_baseline(args, SystemClock::shared()),
         Command::Wait(args) => {
             let sources = sources(&global);
             block_on(admin::wait(args, sources, random()?, out, SystemClock::shared()))
@@ -168,14 +167,14 @@ fn run(cli: Cli, out: Output) -> Result<Exit, Stop> {
         Command::Cluster(ClusterCommand::RemoveFiler { filer, dry_run, yes }) => {
             block_on(admin::remove_member(MemberKind::Filer, &filer, dry_run, yes, context(&global, out)?))
         }
-        Command::Cluster(ClusterCommand::ForgetServer { forgotten, dry_run, yes }) => {
-            block_on(admin::forget_server(&forgotten, dry_run, yes, context(&global, out)?))
+        Command::Cluster(ClusterCommand::ForgetServer { volume_server, dry_run, yes }) => {
+            block_on(admin::forget_server(&volume_server, dry_run, yes, context(&global, out)?))
         }
         Command::Cluster(ClusterCommand::AdoptVolumes { dry_run, merge, yes }) => {
             block_on(admin::adopt_volumes((dry_run, merge), yes, context(&global, out)?))
         }
-        Command::Cluster(ClusterCommand::GoOnAlone(args)) => {
-            block_on(offline::go_on_alone(args, out, (random()?, SystemClock::shared())))
+        Command::Cluster(ClusterCommand::ForceRecover(args)) => {
+            block_on(offline::force_recover(args, out, (random()?, SystemClock::shared())))
         }
         Command::Cluster(ClusterCommand::NewKey { file }) => admin::new_cluster_key(&file, out),
         Command::Tier(command) => block_on(admin::tier(command, context(&global, out)?)),
@@ -183,8 +182,8 @@ fn run(cli: Cli, out: Output) -> Result<Exit, Stop> {
         Command::Volume(VolumeCommand::Move(args)) => {
             block_on(admin::volume_move(args, context(&global, out)?))
         }
-        Command::Volume(VolumeCommand::List { lacking }) => {
-            block_on(admin::volume_list(lacking, context(&global, out)?))
+        Command::Volume(VolumeCommand::List { unhealthy }) => {
+            block_on(admin::volume_list(unhealthy, context(&global, out)?))
         }
         Command::Volume(VolumeCommand::Show { id }) => {
             block_on(admin::volume_show(id, context(&global, out)?))
@@ -196,44 +195,42 @@ fn run(cli: Cli, out: Output) -> Result<Exit, Stop> {
             block_on(admin::volume_seal(&ids, dry_run, yes, context(&global, out)?))
         }
         Command::Volume(VolumeCommand::Verify(args)) => {
-            block_on(admin::volume_chore(admin::Chore::Verify, args, context(&global, out)?))
+            block_on(admin::volume_maintenance(Maintenance::Verify, args, context(&global, out)?))
         }
         Command::Volume(VolumeCommand::Compact(args)) => {
-            block_on(admin::volume_chore(admin::Chore::Compact, args, context(&global, out)?))
+            block_on(admin::volume_maintenance(Maintenance::Compact, args, context(&global, out)?))
         }
-        Command::Volume(VolumeCommand::Repair { id, after, dry_run, yes, give_up, without, .. }) => {
-            let (context, lost) = (context(&global, out)?, without.as_deref());
+        Command::Volume(VolumeCommand::Repair { id, after, dry_run, yes, cancel, lost_server, .. }) => {
+            let (context, lost) = (context(&global, out)?, lost_server.as_deref());
             match id {
-                Some(id) => block_on(admin::volume_repair(id, (dry_run, give_up, yes), lost, context)),
+                Some(id) => block_on(admin::volume_repair(id, (dry_run, cancel, yes), lost, context)),
                 None => block_on(admin::repair_all(after, (dry_run, yes), lost, context)),
             }
         }
     }
 }
 
-fn tenant(command: TenantCommand, context: Context) -> Result<Exit, Stop> {
+fn tenant(command: TenantCommand, context: Context) -> Result<Exit, CommandError> {
     match command {
         TenantCommand::List { deleted } => block_on(admin::tenant_list(deleted, context)),
         TenantCommand::Create { name } => block_on(admin::tenant_create(&name, context)),
         TenantCommand::Quota { name, limits } => block_on(admin::tenant_quota(&name, limits, context)),
-        TenantCommand::Suspend { name } => block_on(admin::tenant_change(&name, "suspend", None, context)),
-        TenantCommand::Resume { name } => block_on(admin::tenant_change(&name, "resume", None, context)),
-        TenantCommand::Rename { name, to } => {
-            block_on(admin::tenant_change(&name, "rename", Some(&to), context))
-        }
+        TenantCommand::Suspend { name } => block_on(admin::tenant_suspend(&name, context)),
+        TenantCommand::Resume { name } => block_on(admin::tenant_resume(&name, context)),
+        TenantCommand::Rename { name, to } => block_on(admin::tenant_rename(&name, &to, context)),
         TenantCommand::Delete { name, dry_run, yes, no_wait } => {
             block_on(admin::tenant_delete(&name, (dry_run, yes, no_wait), context))
         }
     }
 }
 
-fn key(command: KeyCommand, context: Context) -> Result<Exit, Stop> {
+fn key(command: KeyCommand, context: Context) -> Result<Exit, CommandError> {
     match command {
         KeyCommand::List { tenant } => block_on(admin::key_list(&tenant, context)),
         KeyCommand::Create { tenant, name, user, read_only, expires, save } => {
-            let (user, expires) = (user.as_deref(), expires.as_deref());
-            let key = NewKey { tenant: &tenant, name: &name, user, read_only, expires };
-            block_on(admin::key_create(key, save.as_deref(), context))
+            let access = if read_only { Access::Read } else { Access::Write };
+            let request = CreateKeyRequest { tenant: Some(tenant), name, access, user, expires_at: expires };
+            block_on(admin::key_create(&request, save.as_deref(), context))
         }
         KeyCommand::Rotate { tenant, name, overlap, save } => {
             block_on(admin::key_rotate((&tenant, &name), overlap, save.as_deref(), context))
@@ -245,7 +242,7 @@ fn key(command: KeyCommand, context: Context) -> Result<Exit, Stop> {
     }
 }
 
-fn upload(command: UploadCommand, context: Context) -> Result<Exit, Stop> {
+fn upload(command: UploadCommand, context: Context) -> Result<Exit, CommandError> {
     match command {
         UploadCommand::List { path, all } => block_on(files::list_uploads(&path, all, context)),
         UploadCommand::Resume { id, file } => block_on(files::resume(&id, &file, context)),
@@ -253,18 +250,16 @@ fn upload(command: UploadCommand, context: Context) -> Result<Exit, Stop> {
     }
 }
 
-fn usage(args: UsageArgs, context: Context) -> Result<Exit, Stop> {
+fn usage(args: UsageArgs, context: Context) -> Result<Exit, CommandError> {
     match args.command {
         None => block_on(admin::usage(context)),
         Some(UsageCommand::Report(args)) => block_on(admin::usage_report(args, context)),
-        Some(UsageCommand::Charging { mode }) => {
-            block_on(admin::usage_charging(mode.map(Charging::name), context))
-        }
-        Some(UsageCommand::Content { what }) => block_on(admin::usage_content(&what, context)),
+        Some(UsageCommand::Charging { mode }) => block_on(admin::usage_charging(mode, context)),
+        Some(UsageCommand::Content { content }) => block_on(admin::usage_content(&content, context)),
     }
 }
 
-fn share(command: ShareCommand, context: Context) -> Result<Exit, Stop> {
+fn share(command: ShareCommand, context: Context) -> Result<Exit, CommandError> {
     match command {
         ShareCommand::Create(args) => block_on(admin::share_create(args, context)),
         ShareCommand::List { tenant } => {
@@ -278,26 +273,29 @@ fn share(command: ShareCommand, context: Context) -> Result<Exit, Stop> {
     }
 }
 
-fn role(ended: anyhow::Result<()>) -> Result<Exit, Stop> {
-    ended.map(|()| Exit::Ok).map_err(|error| Stop::local(format!("{error:#}")))
+fn server_exit(result: anyhow::Result<()>) -> Result<Exit, CommandError> {
+    result.map(|()| Exit::Ok).map_err(|error| CommandError::local(format!("{error:#}")))
 }
 
-fn completions(shell: clap_complete::Shell) -> Result<Exit, Stop> {
+fn completions(shell: clap_complete::Shell) -> Result<Exit, CommandError> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut trimmed(Cli::command()), "hay", &mut script);
+    clap_complete::generate(shell, &mut with_tidy_help(Cli::command()), "hay", &mut script);
     std::io::Write::write_all(&mut std::io::stdout().lock(), &script)?;
     Ok(Exit::Ok)
 }
 
-fn man_pages(dir: &Path) -> Result<Exit, Stop> {
-    let written =
-        std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(trimmed(Cli::command()), dir));
-    written.map_err(|error| Stop::local(format!("cannot write man pages to {}: {error}", dir.display())))?;
+fn man_pages(dir: &Path) -> Result<Exit, CommandError> {
+    let written = std::fs::create_dir_all(dir)
+        .and_then(|()| clap_mangen::generate_to(with_tidy_help(Cli::command()), dir));
+    written.map_err(|error| {
+        CommandError::local(format!("cannot write man pages to {}: {error}", dir.display()))
+    })?;
     Ok(Exit::Ok)
 }
 
-fn random() -> Result<SharedRandom, Stop> {
-    SystemRandom::shared().map_err(|error| Stop::local(format!("the system gives no randomness: {error}")))
+fn random() -> Result<SharedRandom, CommandError> {
+    SystemRandom::shared()
+        .map_err(|error| CommandError::local(format!("cannot read random bytes from the system: {error}")))
 }
 
 fn sources(global: &Global) -> Sources {
@@ -308,25 +306,25 @@ fn sources(global: &Global) -> Sources {
     }
 }
 
-fn context(global: &Global, out: Output) -> Result<Context, Stop> {
+fn context(global: &Global, out: Output) -> Result<Context, CommandError> {
     let target = config::resolve(&sources(global), Path::new("."))?;
     for server in target.servers.iter().filter(|server| config::is_exposed(server)) {
-        out.note(format_args!("hay: warning: the token goes to {server} without TLS"));
+        out.note(format_args!("hay: warning: the token is sent to {server} without TLS"));
     }
     // On a terminal, the note replaces a progress bar, which is then redrawn below it.
     let clear_line = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
     let client = Client::new(target, random()?)?
-        .reporting_retries(move |cause| out.note(format_args!("{clear_line}hay: {cause}; retrying")));
+        .with_retry_reporter(move |cause| out.note(format_args!("{clear_line}hay: {cause}; retrying")));
     Ok(Context { client, out, clock: SystemClock::shared() })
 }
 
-fn block_on(action: impl Future<Output = Result<Exit, Stop>>) -> Result<Exit, Stop> {
+fn block_on(action: impl Future<Output = Result<Exit, CommandError>>) -> Result<Exit, CommandError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .map_err(|error| Stop::local(format!("threads can't be started: {error}")))?;
-    let ended = runtime.block_on(action);
+        .map_err(|error| CommandError::local(format!("cannot start the async runtime: {error}")))?;
+    let result = runtime.block_on(action);
     // Abandoned blocking readers must not delay the exit.
     runtime.shutdown_background();
-    ended
+    result
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use hay_command::{Context, Exit, Progress, Stop};
+use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::error::ErrorCode;
 use hay_http_client::Fetched;
 use hay_http_client::remote::RemotePath;
@@ -11,28 +11,30 @@ use super::download::{DownloadError, download};
 use crate::flags::CatArgs;
 
 /// Prints files to stdout. Rejects `--json`, because the output is raw bytes.
-pub async fn cat(args: CatArgs, context: Context) -> Result<Exit, Stop> {
+pub async fn cat(args: CatArgs, context: Context) -> Result<Exit, CommandError> {
     if context.out.json() {
-        return Err(Stop::usage("cat prints bytes, not JSON: use `hay get --json` to fetch into a file"));
+        return Err(CommandError::usage(
+            "`hay cat` does not support --json; use `hay get --json` to download to a file",
+        ));
     }
     for path in &args.paths {
         let path = RemotePath::parse(path)?;
         // No progress bar, since it would mix with the output on the terminal.
         copy_to_stdout(&context, &path, &Progress::hidden())
             .await
-            .map_err(|error| told(error.into()).about(&path.shown()))?;
+            .map_err(|error| with_hint(error.into()).about(&path.display()))?;
     }
     Ok(Exit::Ok)
 }
 
 /// Replaces the server's "is a directory" message, which refers to API routes, with CLI advice.
-fn told(stop: Stop) -> Stop {
-    if stop.code != ErrorCode::IsDirectory.as_str() {
-        return stop;
+fn with_hint(error: CommandError) -> CommandError {
+    if error.code != ErrorCode::IsDirectory.as_str() {
+        return error;
     }
-    Stop {
-        message: "is a directory: `hay ls` lists it, `hay get -r` fetches what is in it".to_owned(),
-        ..stop
+    CommandError {
+        message: "is a directory; list it with `hay ls`, or download it with `hay get -r`".to_owned(),
+        ..error
     }
 }
 

@@ -8,30 +8,31 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use hay_command::{Context, Exit, Progress, Stop};
+use hay_command::{CommandError, Context, Exit, Progress};
 use hay_common::error::ErrorCode;
 use hay_common::ids::ContentHash;
 use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::manifest;
 use hay_common::model::Chunk;
-use hay_common::text::shown;
-use hay_common::units::show_bytes;
+use hay_common::text::escape_controls;
+use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{ApiError, Client, Ongoing};
-use serde_json::{Value, json};
+use hay_http_client::{ApiError, Client};
+use serde_json::json;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::source::{self, Opened, Source, SourceError};
-use super::upload::{Destination, UploadError, blocking, compare};
-use crate::admin::fields::{list as list_at, size, table, text};
+use super::destination::{Destination, UploadError, blocking, compare};
+use super::source::{self, OpenFile, Source, SourceError};
+use crate::admin::display::{optional, optional_size, print, table_of, text};
+use crate::admin::paging::all_pages;
 
 const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
 /// Number of chunks of one file that are read or sent concurrently.
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 /// Limits the chunks in flight across all files, since each holds 8 MiB of memory.
-static PLACES: Semaphore = Semaphore::const_new(2 * AT_ONCE);
+static PERMITS: Semaphore = Semaphore::const_new(2 * CONCURRENCY);
 
 /// Uploads a large file and returns its size. Resumes the upload `id` if given; otherwise resumes a matching
 /// upload to the same path, or starts a new one.
@@ -40,27 +41,27 @@ static PLACES: Semaphore = Semaphore::const_new(2 * AT_ONCE);
 /// Received chunks stay on the server after a failure, unless the upload cannot be resumed.
 pub async fn upload(
     client: &Client,
-    opened: Opened,
+    opened: OpenFile,
     to: &Destination<'_>,
     id: Option<&str>,
     progress: &Progress,
 ) -> Result<u64, UploadError> {
     let opened = Arc::new(opened);
-    let (id, known) = match id {
-        Some(id) => (id.to_owned(), client.chunks_of_upload(id).await?),
-        None => resume_or_begin(client, &opened, to).await?,
+    let (id, received) = match id {
+        Some(id) => (id.to_owned(), client.received_chunks(id).await?),
+        None => resume_or_start(client, &opened, to).await?,
     };
-    let is_new = known.is_empty();
-    let sent = send_all(client, &opened, (&id, known), progress).await;
-    let is_useless = match &sent {
+    let is_new = received.is_empty();
+    let sent = send_all(client, &opened, (&id, received), progress).await;
+    let should_abort = match &sent {
         Err(error) if !is_resumable(error) => true,
         // An upload that received nothing is not worth resuming, and the server limits their number.
-        Err(UploadError::Api(ApiError::Refused { .. }) | UploadError::Source(_)) if is_new => {
+        Err(UploadError::Api(ApiError::Server { .. }) | UploadError::Source(_)) if is_new => {
             client.upload(&id).await.is_ok_and(|upload| upload.received_bytes == 0)
         }
         _ => false,
     };
-    if is_useless {
+    if should_abort {
         // If this fails, the upload expires, or the next attempt aborts it to get under the quota.
         let _ = client.abort_upload(&id).await;
     }
@@ -78,13 +79,13 @@ fn is_resumable(error: &UploadError) -> bool {
 }
 
 /// Returns the id and the received chunks of an interrupted upload of this file, or else of a new upload.
-async fn resume_or_begin(
+async fn resume_or_start(
     client: &Client,
-    opened: &Arc<Opened>,
+    opened: &Arc<OpenFile>,
     to: &Destination<'_>,
 ) -> Result<(String, BTreeMap<usize, String>), UploadError> {
     let mut superseded = Vec::new();
-    if let Some(found) = begun_before(client, to.path, opened, &mut superseded).await? {
+    if let Some(found) = find_interrupted(client, to.path, opened, &mut superseded).await? {
         return Ok(found);
     }
     let begin = || client.begin_upload(to.path, (opened.len(), CHUNK), to.content_type);
@@ -96,7 +97,7 @@ async fn resume_or_begin(
             }
             begin().await?
         }
-        begun => begun?,
+        started => started?,
     };
     Ok((id, BTreeMap::new()))
 }
@@ -104,31 +105,32 @@ async fn resume_or_begin(
 /// Sends the chunks that the upload is missing and completes it. Returns the file's size.
 async fn send_all(
     client: &Client,
-    opened: &Arc<Opened>,
-    (id, known): (&str, BTreeMap<usize, String>),
+    opened: &Arc<OpenFile>,
+    (id, received): (&str, BTreeMap<usize, String>),
     progress: &Progress,
 ) -> Result<u64, UploadError> {
     let size = opened.len();
-    let known = Arc::new(known);
+    let received = Arc::new(received);
     let count = usize::try_from(size.div_ceil(CHUNK)).unwrap_or(usize::MAX);
     let mut chunks: Vec<Option<Chunk>> = vec![None; count];
     let mut sending = JoinSet::new();
     let mut numbers = 0..count;
     loop {
-        while sending.len() < AT_ONCE
+        while sending.len() < CONCURRENCY
             && let Some(number) = numbers.next()
         {
-            let (client, opened, known, id) = (client.clone(), opened.clone(), known.clone(), id.to_owned());
+            let (client, opened, received, id) =
+                (client.clone(), opened.clone(), received.clone(), id.to_owned());
             let progress = progress.clone();
             sending.spawn(async move {
-                let chunk = send(&client, &id, (&opened, number), &known, &progress).await?;
+                let chunk = send(&client, &id, (&opened, number), &received, &progress).await?;
                 Ok::<_, UploadError>((number, chunk))
             });
         }
         let Some(sent) = sending.join_next().await else { break };
         let (number, chunk) = sent.map_err(|error| SourceError::Io(std::io::Error::other(error)))??;
-        if let Some(place) = chunks.get_mut(number) {
-            *place = Some(chunk);
+        if let Some(slot) = chunks.get_mut(number) {
+            *slot = Some(chunk);
         }
     }
     if opened.has_changed().map_err(SourceError::Io)? {
@@ -149,16 +151,16 @@ fn extent(size: u64, number: usize) -> (u64, usize) {
 async fn send(
     client: &Client,
     id: &str,
-    (opened, number): (&Arc<Opened>, usize),
-    known: &BTreeMap<usize, String>,
+    (opened, number): (&Arc<OpenFile>, usize),
+    received: &BTreeMap<usize, String>,
     progress: &Progress,
 ) -> Result<Chunk, UploadError> {
     // The semaphore is never closed, so this cannot fail.
-    let _place = PLACES.acquire().await;
+    let _permit = PERMITS.acquire().await;
     let (bytes, hash) = read(opened, number).await?;
     let chunk = Chunk { hash, size: bytes.len() as u32 };
-    if known.get(&number) == Some(&hash.to_string()) {
-        progress.found(u64::from(chunk.size));
+    if received.get(&number) == Some(&hash.to_string()) {
+        progress.skip(u64::from(chunk.size));
     } else {
         client.send_chunk(id, number, (bytes, hash)).await?;
         progress.advance(u64::from(chunk.size));
@@ -166,7 +168,7 @@ async fn send(
     Ok(chunk)
 }
 
-async fn read(opened: &Arc<Opened>, number: usize) -> Result<(bytes::Bytes, ContentHash), UploadError> {
+async fn read(opened: &Arc<OpenFile>, number: usize) -> Result<(bytes::Bytes, ContentHash), UploadError> {
     let opened = opened.clone();
     let read = move || {
         let (offset, length) = extent(opened.len(), number);
@@ -182,17 +184,16 @@ async fn read(opened: &Arc<Opened>, number: usize) -> Result<(bytes::Bytes, Cont
 
 /// Finds an interrupted upload of this file: same path and size, and its first received chunk matches.
 /// Adds the caller's uploads of other data to that path to `superseded`.
-async fn begun_before(
+async fn find_interrupted(
     client: &Client,
     path: &RemotePath,
-    opened: &Arc<Opened>,
+    opened: &Arc<OpenFile>,
     superseded: &mut Vec<String>,
 ) -> Result<Option<(String, BTreeMap<usize, String>)>, UploadError> {
     let mut after = String::new();
     loop {
         let page = client.uploads(path.as_str(), false, &after).await?;
-        for upload in list_at(&page, &["uploads"]) {
-            let Ok(upload) = serde_json::from_value::<Ongoing>(upload.clone()) else { continue };
+        for upload in page.uploads {
             if upload.path != path.as_str() || upload.chunk_size != Some(CHUNK) || upload.received_bytes == 0
             {
                 continue;
@@ -201,94 +202,92 @@ async fn begun_before(
             if upload.total_size != Some(opened.len()) {
                 continue;
             }
-            let known = match client.chunks_of_upload(&upload.upload_id).await {
-                Ok(known) => known,
+            let received = match client.received_chunks(&upload.upload_id).await {
+                Ok(received) => received,
                 // The upload was completed or aborted since it was listed.
-                Err(ApiError::Refused { .. }) => continue,
+                Err(ApiError::Server { .. }) => continue,
                 Err(error) => return Err(error.into()),
             };
-            if let Some((number, hash)) = known.first_key_value()
+            if let Some((number, hash)) = received.first_key_value()
                 && read(opened, *number).await?.1.to_string() == *hash
             {
-                return Ok(Some((upload.upload_id, known)));
+                return Ok(Some((upload.upload_id, received)));
             }
         }
-        match page.get("next").and_then(Value::as_str) {
-            Some(next) => next.clone_into(&mut after),
+        match page.next {
+            Some(next) => after = next,
             None => return Ok(None),
         }
     }
 }
 
 /// `hay upload resume`.
-pub async fn resume(id: &str, file: &Path, context: Context) -> Result<Exit, Stop> {
-    let upload = context.client.upload(id).await.map_err(|error| Stop::from(error).about(&shown(id)))?;
-    let name = shown(&file.display().to_string());
+pub async fn resume(id: &str, file: &Path, context: Context) -> Result<Exit, CommandError> {
+    let upload = context
+        .client
+        .upload(id)
+        .await
+        .map_err(|error| CommandError::from(error).about(&escape_controls(id)))?;
+    let name = escape_controls(&file.display().to_string());
     let opened = match source::open(file, true) {
         Ok(Source::Stream(opened)) if upload.total_size == Some(opened.len()) => opened,
         Ok(_) => {
-            let size = upload.total_size.map_or_else(|| "unknown".to_owned(), show_bytes);
-            return Err(Stop::usage(format!("{name} is not the file of this upload, whose size is {size}")));
+            let size = upload.total_size.map_or_else(|| "unknown".to_owned(), format_bytes);
+            return Err(CommandError::usage(format!(
+                "{name} does not match the upload, whose size is {size}; pass the original file"
+            )));
         }
-        Err(error) => return Err(Stop::local(format!("{name}: {error}"))),
+        Err(error) => return Err(CommandError::local(format!("{name}: {error}"))),
     };
     if upload.chunk_size != Some(CHUNK) {
-        return Err(Stop::usage("this upload was begun by another program, which has to go on with it"));
+        return Err(CommandError::usage(
+            "the upload was started by another client with a different chunk size; resume it with that client",
+        ));
     }
     let path = RemotePath::parse(&upload.path)?;
-    let progress = Progress::new("storing");
+    let progress = Progress::new("uploading");
     progress.expect(opened.len());
     let to = Destination { path: &path, content_type: None, appends: false, clock: &context.clock };
     let sent = self::upload(&context.client, opened, &to, Some(id), &progress).await;
     progress.finish();
-    let bytes = sent.map_err(|error| Stop::from(error).about(&name))?;
+    let bytes = sent.map_err(|error| CommandError::from(error).about(&name))?;
     if context.out.json() {
         context.out.value(&json!({ "path": format!("/{}", path.as_str()), "bytes": bytes }))?;
     } else {
-        context.out.line(format_args!("{}  {}", path.shown(), show_bytes(bytes)))?;
+        context.out.line(format_args!("{}  {}", path.display(), format_bytes(bytes)))?;
     }
     Ok(Exit::Ok)
 }
 
 /// `hay upload list`.
-pub async fn list(path: &str, all: bool, context: Context) -> Result<Exit, Stop> {
+pub async fn list(path: &str, all: bool, context: Context) -> Result<Exit, CommandError> {
     let path = RemotePath::parse(path)?;
-    let (mut uploads, mut after): (Vec<Value>, _) = (Vec::new(), String::new());
-    loop {
-        let page = context.client.uploads(path.as_str(), all, &after).await?;
-        uploads.extend(list_at(&page, &["uploads"]).iter().cloned());
-        match page.get("next").and_then(Value::as_str) {
-            Some(next) => next.clone_into(&mut after),
-            None => break,
-        }
-    }
-    if context.out.json() {
-        context.out.value(&json!({ "uploads": uploads }))?;
-        return Ok(Exit::Ok);
-    }
-    let mut rows = table(&["PATH", "SIZE", "RECEIVED", "BEGUN", "BY", "KEPT UNTIL", "ID"]);
-    for upload in &uploads {
-        rows.add_row([
-            text(upload, "path"),
-            size(upload, "total_size"),
-            size(upload, "received_bytes"),
-            text(upload, "begun"),
-            text(upload, "begun_by"),
-            text(upload, "expires_at"),
-            text(upload, "upload_id"),
-        ]);
-    }
-    context.out.line(format_args!("{}", rows.trim_fmt()))?;
-    Ok(Exit::Ok)
+    let uploads = all_pages(async |after| {
+        context.client.uploads(path.as_str(), all, after).await.map(|page| (page.uploads, page.next))
+    })
+    .await?;
+    print(context.out, &json!({ "uploads": uploads }), |_| {
+        table_of(["PATH", "SIZE", "RECEIVED", "STARTED", "BY", "EXPIRES", "ID"], &uploads, |upload| {
+            [
+                text(&upload.path),
+                optional_size(upload.total_size),
+                format_bytes(upload.received_bytes),
+                optional(upload.started_at.as_ref()),
+                optional(upload.started_by),
+                optional(upload.expires_at.as_ref()),
+                text(&upload.upload_id),
+            ]
+        })
+    })
 }
 
 /// `hay upload abort`.
-pub async fn abort(ids: &[String], context: Context) -> Result<Exit, Stop> {
+pub async fn abort(ids: &[String], context: Context) -> Result<Exit, CommandError> {
     for id in ids {
         let aborted = context.client.abort_upload(id).await;
-        aborted.map_err(|error| Stop::from(error).about(&shown(id)))?;
+        aborted.map_err(|error| CommandError::from(error).about(&escape_controls(id)))?;
         if !context.out.json() {
-            context.out.line(format_args!("upload {} is given up", shown(id)))?;
+            context.out.line(format_args!("aborted upload {}", escape_controls(id)))?;
         }
     }
     if context.out.json() {
@@ -300,36 +299,38 @@ pub async fn abort(ids: &[String], context: Context) -> Result<Exit, Stop> {
 #[cfg(test)]
 mod tests {
     use hay_common::clock::SystemClock;
-    use hay_http_client::scripted::{Act, answer, play};
+    use hay_http_client::mock::{Step, response, start_mock};
 
     use super::*;
 
     #[tokio::test]
-    async fn an_upload_of_which_nothing_has_come_is_not_left_behind() {
+    async fn rejected_empty_upload_is_aborted() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
-        std::fs::write(&file, vec![1; source::WHOLE_BYTES_MAX as usize + 1]).unwrap();
-        let Ok(Source::Stream(opened)) = source::open(&file, false) else { panic!("it is large") };
-        let refusal = br#"{"error":{"code":"quota_exceeded","message":"no room"}}"#;
-        let begun = br#"{"upload_id":"ab","path":"x","received_bytes":0}"#;
-        let (client, log) = play(vec![
-            Act::Answer(answer("200 OK", "", br#"{"uploads":[]}"#)),
-            Act::Answer(answer("201 Created", "", begun)),
-            Act::Answer(answer("413 Payload Too Large", "", refusal)),
-            Act::Answer(answer("200 OK", "", begun)),
-            Act::Answer(answer("204 No Content", "", b"")),
+        std::fs::write(&file, vec![1; source::IN_MEMORY_BYTES_MAX as usize + 1]).unwrap();
+        let Ok(Source::Stream(opened)) = source::open(&file, false) else {
+            panic!("expected a streamed source")
+        };
+        let rejection = br#"{"error":{"code":"quota_exceeded","message":"quota exceeded"}}"#;
+        let started = br#"{"upload_id":"ab","path":"x","complete":false,"received_bytes":0}"#;
+        let (client, log) = start_mock(vec![
+            Step::Respond(response("200 OK", "", br#"{"uploads":[]}"#)),
+            Step::Respond(response("201 Created", "", started)),
+            Step::Respond(response("413 Payload Too Large", "", rejection)),
+            Step::Respond(response("200 OK", "", started)),
+            Step::Respond(response("204 No Content", "", b"")),
         ])
         .await;
         let (path, clock) = (RemotePath::parse("/x").unwrap(), SystemClock::shared());
         let to = Destination { path: &path, content_type: None, appends: false, clock: &clock };
         let sent = upload(&client, opened, &to, None, &Progress::hidden()).await;
-        assert!(matches!(sent, Err(UploadError::Api(ApiError::Refused { status: 413, .. }))), "{sent:?}");
+        assert!(matches!(sent, Err(UploadError::Api(ApiError::Server { status: 413, .. }))), "{sent:?}");
         let log = log.lock().clone();
         assert!(log.last().unwrap().head.starts_with("DELETE /api/nfs/upload/ab "), "{log:?}");
     }
 
     #[test]
-    fn chunks_cover_a_file() {
+    fn chunk_extents_cover_file() {
         assert_eq!(extent(CHUNK + 5, 0), (0, CHUNK_BYTES_MAX));
         assert_eq!(extent(CHUNK + 5, 1), (CHUNK, 5));
         assert_eq!(extent(CHUNK, 0), (0, CHUNK_BYTES_MAX));

@@ -1,168 +1,169 @@
 //! `hay cp` and `hay concat`.
 
-use hay_command::{Context, Exit, Progress, Stop};
-use hay_common::text::shown;
-use hay_common::units::show_bytes;
+use hay_api::Entry;
+use hay_command::{CommandError, Context, Exit, Progress};
+use hay_common::model::EntryKind;
+use hay_common::text::escape_controls;
+use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{Entry, EntryType};
 use tokio::task::JoinSet;
 
 use super::get::relative_to;
 use super::put::JOBS_MAX;
-use super::rename::new_name;
-use super::stat::stat_either;
-use super::tally::{End, Tally};
+use super::rename::resolve_destination;
+use super::totals::{Summary, Totals};
 use crate::flags::{ConcatArgs, CpArgs};
+use crate::lookup::stat_file_or_directory;
 
 /// Copies a file or a directory's contents on the server.
-pub async fn copy(args: CpArgs, context: Context) -> Result<Exit, Stop> {
+pub async fn copy(args: CpArgs, context: Context) -> Result<Exit, CommandError> {
     let (from, to) = (RemotePath::parse(&args.from)?, RemotePath::parse(&args.to)?);
-    let there = stat_either(&context, &from).await.map_err(|stop| stop.about(&from.shown()))?;
-    if there.kind == EntryType::Directory {
+    let stat = stat_file_or_directory(&context, &from).await.map_err(|error| error.about(&from.display()))?;
+    if stat.kind == EntryKind::Directory {
         if !args.recursive {
-            return Err(Stop::usage(format!("{} is a directory: use -r", from.shown())));
+            return Err(CommandError::usage(format!("{} is a directory; use -r", from.display())));
         }
-        return copy_folder(&args, (&from.as_directory(), &to.as_directory()), &context).await;
+        return copy_directory(&args, (&from.as_directory(), &to.as_directory()), &context).await;
     }
-    let to = new_name(&from, &to, &context).await?;
-    let bytes = there.size.unwrap_or_default();
+    let to = resolve_destination(&from, &to, &context).await?;
+    let bytes = stat.size.unwrap_or_default();
     let copied = context.client.copy(&from, &to, bytes).await;
-    let copied = copied.map_err(|error| Stop::from(error).about(&from.shown()))?;
+    let copied = copied.map_err(|error| CommandError::from(error).about(&from.display()))?;
     if context.out.json() {
         let etag = copied.etag.map(|etag| etag.to_string());
         let [from, to] = [&from, &to].map(|path| format!("/{}", path.as_str()));
         context.out.value(&serde_json::json!({ "from": from, "to": to, "bytes": bytes, "etag": etag }))?;
     } else {
-        context.out.line(format_args!("{}  {}", to.shown(), show_bytes(bytes)))?;
+        context.out.line(format_args!("{}  {}", to.display(), format_bytes(bytes)))?;
     }
     Ok(Exit::Ok)
 }
 
 /// Concatenates files on the server.
-pub async fn concat(args: ConcatArgs, context: Context) -> Result<Exit, Stop> {
+pub async fn concat(args: ConcatArgs, context: Context) -> Result<Exit, CommandError> {
     let target = RemotePath::parse(&args.target)?;
     let parts: Vec<RemotePath> =
         args.parts.iter().map(|part| RemotePath::parse(part)).collect::<Result<_, _>>()?;
-    let mut reading: u64 = 0;
+    let mut total_bytes: u64 = 0;
     for part in &parts {
-        let there = context.client.stat(part).await;
-        let there = there.map_err(|error| Stop::from(error).about(&part.shown()))?;
-        reading = reading.saturating_add(there.size.unwrap_or_default());
+        let stat = context.client.stat(part).await;
+        let stat = stat.map_err(|error| CommandError::from(error).about(&part.display()))?;
+        total_bytes = total_bytes.saturating_add(stat.size.unwrap_or_default());
     }
-    let made = context.client.concat(&target, &parts, reading).await;
-    let made = made.map_err(|error| Stop::from(error).about(&target.shown()))?;
-    let bytes = made.get("size").and_then(serde_json::Value::as_u64).unwrap_or_default();
+    let created = context.client.concat(&target, &parts, total_bytes).await;
+    let created = created.map_err(|error| CommandError::from(error).about(&target.display()))?;
+    let bytes = created.size;
     if context.out.json() {
-        let etag = made.get("etag").and_then(|etag| Some(etag.as_str()?.trim_matches('"')));
+        let etag = created.etag.as_deref().map(|etag| etag.trim_matches('"'));
         let path = format!("/{}", target.as_str());
         context.out.value(&serde_json::json!({ "path": path, "bytes": bytes, "etag": etag }))?;
     } else {
-        context.out.line(format_args!("{}  {}", target.shown(), show_bytes(bytes)))?;
+        context.out.line(format_args!("{}  {}", target.display(), format_bytes(bytes)))?;
     }
     Ok(Exit::Ok)
 }
 
 /// An entry's path and the result of copying it: its size, or `None` for a directory.
-type Copied = (String, Result<Option<u64>, Stop>);
+type CopyResult = (String, Result<Option<u64>, CommandError>);
 
-struct FolderCopy<'a> {
+struct DirectoryCopy<'a> {
     context: &'a Context,
     from: &'a RemotePath,
     to: &'a RemotePath,
-    tally: Tally,
-    running: JoinSet<Copied>,
-    gone: Option<Stop>,
+    totals: Totals,
+    running: JoinSet<CopyResult>,
+    fatal_error: Option<CommandError>,
 }
 
-async fn copy_folder(
+async fn copy_directory(
     args: &CpArgs,
     (from, to): (&RemotePath, &RemotePath),
     context: &Context,
-) -> Result<Exit, Stop> {
+) -> Result<Exit, CommandError> {
     if to.as_str().starts_with(from.as_str()) {
-        let text = format!("{} can't be copied into itself, to {}", from.shown(), to.shown());
-        return Err(Stop::usage(text));
+        let text = format!("cannot copy {} into itself ({})", from.display(), to.display());
+        return Err(CommandError::usage(text));
     }
     let started = context.clock.monotonic();
-    let (tally, running) = (Tally::default(), JoinSet::new());
-    let mut copy = FolderCopy { context, from, to, tally, running, gone: None };
+    let (totals, running) = (Totals::default(), JoinSet::new());
+    let mut copy = DirectoryCopy { context, from, to, totals, running, fatal_error: None };
     let listed = copy.run(args.jobs.get().min(JOBS_MAX)).await;
-    let FolderCopy { tally, gone, .. } = copy;
-    let gone = gone.or(listed.err());
+    let DirectoryCopy { totals, fatal_error, .. } = copy;
+    let fatal_error = fatal_error.or(listed.err());
     let seconds = (context.clock.monotonic() - started).as_secs_f64();
-    let places = [("from", format!("/{}", from.as_str())), ("to", format!("/{}", to.as_str()))];
-    let end = End { places: &places, to: to.shown(), done: "copied", seconds, gone };
-    tally.tell(context.out, end)
+    let paths = [("from", format!("/{}", from.as_str())), ("to", format!("/{}", to.as_str()))];
+    let summary = Summary { paths: &paths, to: to.display(), verb: "copied", seconds, fatal_error };
+    totals.print_summary(context.out, summary)
 }
 
-impl FolderCopy<'_> {
+impl DirectoryCopy<'_> {
     /// Copies one listing page at a time, because the full listing may not fit in memory.
-    async fn run(&mut self, jobs: usize) -> Result<(), Stop> {
+    async fn run(&mut self, jobs: usize) -> Result<(), CommandError> {
         let mut after: Option<String> = None;
         let listed = loop {
             let page = match self.context.client.list(self.from, true, after.as_deref()).await {
                 Ok(page) => page,
-                Err(error) => break Err(Stop::from(error).about(&self.from.shown())),
+                Err(error) => break Err(CommandError::from(error).about(&self.from.display())),
             };
             for entry in &page.entries {
-                if self.gone.is_some() {
+                if self.fatal_error.is_some() {
                     break;
                 }
-                self.take(entry);
+                self.start(entry);
                 while self.running.len() >= jobs {
-                    self.settle_one().await;
+                    self.join_one().await;
                 }
             }
-            after = page.next.filter(|_| self.gone.is_none());
+            after = page.next.filter(|_| self.fatal_error.is_none());
             if after.is_none() {
                 break Ok(());
             }
         };
         while !self.running.is_empty() {
-            self.settle_one().await;
+            self.join_one().await;
         }
         listed
     }
 
-    fn take(&mut self, entry: &Entry) {
+    fn start(&mut self, entry: &Entry) {
         let paths = relative_to(self.from, entry)
             .and_then(|relative| Some((self.from.join(relative).ok()?, self.to.join(relative).ok()?)));
         let Some((from, to)) = paths else {
-            return self.fail(&entry.path, &Stop::local("its name is no path"));
+            return self.fail(&entry.path, &CommandError::local("the name is not a valid path"));
         };
         let (client, bytes) = (self.context.client.clone(), entry.size);
         match entry.kind {
             // A link's target belongs to another tenant and may be large.
-            EntryType::Symlink => self.tally.skipped.symlinks += 1,
-            EntryType::Mount => self.tally.skipped.namespaces += 1,
-            EntryType::Directory => drop(self.running.spawn(async move {
-                let made = client.make_directory(&to).await;
-                (from.shown(), made.map(|()| None).map_err(Stop::from))
+            EntryKind::Symlink => self.totals.skipped.symlinks += 1,
+            EntryKind::Mount => self.totals.skipped.namespaces += 1,
+            EntryKind::Directory => drop(self.running.spawn(async move {
+                let created = client.make_directory(&to).await;
+                (from.display(), created.map(|()| None).map_err(CommandError::from))
             })),
-            EntryType::File => drop(self.running.spawn(async move {
+            EntryKind::File => drop(self.running.spawn(async move {
                 let copied = client.copy(&from, &to, bytes).await;
-                (from.shown(), copied.map(|_| Some(bytes)).map_err(Stop::from))
+                (from.display(), copied.map(|_| Some(bytes)).map_err(CommandError::from))
             })),
         }
     }
 
-    async fn settle_one(&mut self) {
+    async fn join_one(&mut self) {
         match self.running.join_next().await {
-            Some(Ok((_, Ok(None)))) => self.tally.directories += 1,
-            Some(Ok((_, Ok(Some(bytes))))) => self.tally.file(bytes),
-            Some(Ok((path, Err(stop)))) => {
-                self.fail(&path, &stop);
-                if stop.ends_everything() {
-                    self.gone.get_or_insert(stop);
+            Some(Ok((_, Ok(None)))) => self.totals.directories += 1,
+            Some(Ok((_, Ok(Some(bytes))))) => self.totals.add_file(bytes),
+            Some(Ok((path, Err(error)))) => {
+                self.fail(&path, &error);
+                if error.is_fatal() {
+                    self.fatal_error.get_or_insert(error);
                 }
             }
-            Some(Err(panicked)) => self.fail("a copy", &Stop::local(panicked.to_string())),
+            Some(Err(panicked)) => self.fail("copy task", &CommandError::local(panicked.to_string())),
             None => {}
         }
     }
 
-    fn fail(&mut self, path: &str, stop: &Stop) {
-        self.tally.fail(&shown(path), stop, self.context.out, &Progress::hidden());
+    fn fail(&mut self, path: &str, error: &CommandError) {
+        self.totals.fail(&escape_controls(path), error, self.context.out, &Progress::hidden());
     }
 }
 
@@ -173,20 +174,20 @@ mod tests {
 
     use hay_command::Output;
     use hay_common::clock::SystemClock;
-    use hay_http_client::scripted::{Act, answer, play};
+    use hay_http_client::mock::{Step, response, start_mock};
 
     use super::*;
 
     #[tokio::test]
-    async fn what_is_in_a_directory_is_copied_file_by_file() {
-        let page = br#"{"entries":[{"name":"b","path":"a/b","type":"file","size":3},
-            {"name":"l","path":"a/l","type":"symlink"}],"next":null}"#;
+    async fn directory_is_copied_file_by_file() {
+        let page = br#"{"entries":[{"name":"b","path":"a/b","type":"file","size":3,"modified":""},
+            {"name":"l","path":"a/l","type":"symlink","size":0,"modified":""}],"next":null}"#;
         let script = [
-            answer("200 OK", "x-haystore-type: directory\r\n", b""),
-            answer("200 OK", "", page),
-            answer("201 Created", "", b"{}"),
+            response("200 OK", "x-haystore-type: directory\r\n", b""),
+            response("200 OK", "", page),
+            response("201 Created", "", b"{}"),
         ];
-        let (client, log) = play(script.into_iter().map(Act::Answer).collect()).await;
+        let (client, log) = start_mock(script.into_iter().map(Step::Respond).collect()).await;
         let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
         let args = |to: &str| CpArgs {
             from: "/a".to_owned(),
@@ -199,20 +200,21 @@ mod tests {
         assert!(sent.head.starts_with("PUT /api/nfs/files/copy/b "), "{}", sent.head);
         assert_eq!(sent.header("x-haystore-copy-source"), Some("/a/b"));
 
-        let there = answer("200 OK", "x-haystore-type: directory\r\n", b"");
-        let (client, _) = play(vec![Act::Answer(there)]).await;
+        let stat = response("200 OK", "x-haystore-type: directory\r\n", b"");
+        let (client, _) = start_mock(vec![Step::Respond(stat)]).await;
         let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
         assert_eq!(copy(args("/a/deeper"), context).await.unwrap_err().exit, Exit::Usage);
     }
 
     #[tokio::test]
-    async fn who_joins_large_files_waits_for_as_long_as_their_bytes_take() {
+    async fn concat_timeout_grows_with_size() {
         // A HEAD response for a 1 TiB file.
         let part = b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 1099511627776\r\n\r\n".to_vec();
-        let made = answer("201 Created", "", br#"{"size":2199023255552}"#);
-        let (client, log) = play([part.clone(), part, made].into_iter().map(Act::Answer).collect()).await;
+        let created = response("201 Created", "", br#"{"size":2199023255552}"#);
+        let (client, log) =
+            start_mock([part.clone(), part, created].into_iter().map(Step::Respond).collect()).await;
         // With no base timeout, only the size-based allowance remains.
-        let client = client.with_patience(Duration::ZERO);
+        let client = client.with_stall_timeout(Duration::ZERO);
         let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
         let args = ConcatArgs { target: "/all".to_owned(), parts: vec!["/a".to_owned(), "/b".to_owned()] };
         assert_eq!(concat(args, context).await, Ok(Exit::Ok));

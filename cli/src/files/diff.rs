@@ -4,25 +4,26 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use hay_command::{Context, Exit, Progress, Stop};
-use hay_common::text::shown;
-use hay_common::units::{counted, show_bytes};
-use hay_http_client::EntryType;
+use hay_command::{CommandError, Context, Exit, Progress};
+use hay_common::model::EntryKind;
+use hay_common::text::escape_controls;
+use hay_common::units::{format_bytes, pluralize};
 use hay_http_client::remote::RemotePath;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
 use super::download::{DownloadError, Incoming, download};
 use super::get::relative_to;
-use super::local::{LocalError, LocalRoot};
-use super::put::{JOBS_MAX, check_folder, walk_in_background};
+use super::local::LocalRoot;
+use super::local_error::LocalError;
+use super::put::{JOBS_MAX, check_directory, walk_in_background};
 use super::source::read_piece;
-use super::tally::Tally;
-use super::walk::Found;
+use super::totals::Totals;
+use super::walk::WalkEntry;
 use crate::flags::DiffArgs;
 
 /// Maximum number of differences listed in JSON output. All are counted, and text output prints all.
-const DIFFERENCES_KEPT: usize = 10_000;
+const DIFFERENCES_LISTED_MAX: usize = 10_000;
 
 /// How the two sides differ at a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -45,26 +46,26 @@ struct Line {
 }
 
 /// Compares a file or a directory.
-pub async fn diff(args: DiffArgs, context: Context) -> Result<Exit, Stop> {
+pub async fn diff(args: DiffArgs, context: Context) -> Result<Exit, CommandError> {
     let remote = RemotePath::parse(&args.remote)?;
     let mut diff = Diff {
         context: &context,
         remote: if args.recursive { remote.as_directory() } else { remote },
         progress: Progress::new("comparing"),
-        tally: Tally::default(),
+        totals: Totals::default(),
         differences: Vec::new(),
         different: 0,
         running: JoinSet::new(),
         jobs: args.jobs.get().min(JOBS_MAX),
-        gone: None,
+        fatal_error: None,
     };
     if args.recursive {
-        check_folder(&args.local)?;
-        diff.folders(&args).await?;
+        check_directory(&args.local)?;
+        diff.compare_directories(&args).await?;
     } else {
         let path = diff.remote.clone();
         diff.compare(args.local.clone(), path);
-        diff.settle_one().await;
+        diff.join_one().await;
     }
     diff.finish()
 }
@@ -73,86 +74,93 @@ struct Diff<'a> {
     context: &'a Context,
     remote: RemotePath,
     progress: Progress,
-    tally: Tally,
+    totals: Totals,
     differences: Vec<Line>,
     different: u64,
-    running: JoinSet<(String, Result<Option<u64>, Stop>)>,
+    running: JoinSet<(String, Result<Option<u64>, CommandError>)>,
     jobs: usize,
-    gone: Option<Stop>,
+    fatal_error: Option<CommandError>,
 }
 
 impl Diff<'_> {
-    async fn folders(&mut self, args: &DiffArgs) -> Result<(), Stop> {
+    async fn compare_directories(&mut self, args: &DiffArgs) -> Result<(), CommandError> {
         let mut found = walk_in_background(args.local.clone(), args.follow, self.progress.clone());
-        while self.gone.is_none() {
+        while self.fatal_error.is_none() {
             let Some(next) = found.recv().await else { break };
             match next {
-                Found::File { local, relative, .. } => match self.remote.join(&relative) {
+                WalkEntry::File { local, relative, .. } => match self.remote.join(&relative) {
                     Ok(path) => self.compare(local, path),
                     Err(error) => self.fail(&relative, &error.into()),
                 },
-                Found::EmptyDirectory { relative } => self.directory(&relative).await?,
-                Found::Symlink => self.tally.skipped.symlinks += 1,
-                Found::Special => self.tally.skipped.special += 1,
-                Found::Part => self.tally.skipped.parts += 1,
-                Found::Problem { local, cause } => {
-                    self.fail(&local.display().to_string(), &Stop::local(cause.to_string()));
+                WalkEntry::EmptyDirectory { relative } => self.directory(&relative).await?,
+                WalkEntry::Symlink => self.totals.skipped.symlinks += 1,
+                WalkEntry::Special => self.totals.skipped.special += 1,
+                WalkEntry::Part => self.totals.skipped.parts += 1,
+                WalkEntry::Problem { local, cause } => {
+                    self.fail(&local.display().to_string(), &CommandError::local(cause.to_string()));
                 }
             }
             while self.running.len() >= self.jobs {
-                self.settle_one().await;
+                self.join_one().await;
             }
         }
         drop(found);
         while !self.running.is_empty() {
-            self.settle_one().await;
+            self.join_one().await;
         }
-        if self.gone.is_none() { self.only_remote(&args.local).await } else { Ok(()) }
+        if self.fatal_error.is_none() { self.report_remote_only(&args.local).await } else { Ok(()) }
     }
 
-    async fn directory(&mut self, relative: &str) -> Result<(), Stop> {
+    async fn directory(&mut self, relative: &str) -> Result<(), CommandError> {
         let path = self.remote.join(relative)?;
         if path.is_root() {
             return Ok(());
         }
         match self.context.client.stat(&path.as_directory()).await {
-            Ok(stat) if stat.kind == EntryType::Directory => self.tally.directories += 1,
-            Ok(_) => self.differs(&path.shown(), Difference::Kind),
-            Err(error) => match Stop::from(error) {
-                stop if stop.exit == Exit::NotFound => self.differs(&path.shown(), Difference::OnlyLocal),
-                stop if stop.exit == Exit::Failed => self.differs(&path.shown(), Difference::Kind),
-                stop => return Err(stop),
+            Ok(stat) if stat.kind == EntryKind::Directory => self.totals.directories += 1,
+            Ok(_) => self.report_difference(&path.display(), Difference::Kind),
+            Err(error) => match CommandError::from(error) {
+                error if error.exit == Exit::NotFound => {
+                    self.report_difference(&path.display(), Difference::OnlyLocal)
+                }
+                error if error.exit == Exit::Failed => {
+                    self.report_difference(&path.display(), Difference::Kind)
+                }
+                error => return Err(error),
             },
         }
         Ok(())
     }
 
     /// Reports stored entries that do not exist locally. Those that do exist were already compared.
-    async fn only_remote(&mut self, local: &Path) -> Result<(), Stop> {
-        let root =
-            LocalRoot::open(local).map_err(|error| Stop::local(format!("{}: {error}", local.display())))?;
+    async fn report_remote_only(&mut self, local: &Path) -> Result<(), CommandError> {
+        let root = LocalRoot::open(local)
+            .map_err(|error| CommandError::local(format!("{}: {error}", local.display())))?;
         let mut after: Option<String> = None;
         loop {
             let page = self.context.client.list(&self.remote, true, after.as_deref()).await?;
             for entry in &page.entries {
                 match entry.kind {
-                    EntryType::Symlink => {
-                        self.tally.skipped.symlinks += 1;
+                    EntryKind::Symlink => {
+                        self.totals.skipped.symlinks += 1;
                         continue;
                     }
-                    EntryType::Mount => {
-                        self.tally.skipped.namespaces += 1;
+                    EntryKind::Mount => {
+                        self.totals.skipped.namespaces += 1;
                         continue;
                     }
-                    EntryType::File | EntryType::Directory => {}
+                    EntryKind::File | EntryKind::Directory => {}
                 }
-                let here = relative_to(&self.remote, entry).map(|relative| root.exists(relative));
-                match here {
+                let local_side = relative_to(&self.remote, entry).map(|relative| root.exists(relative));
+                match local_side {
                     Some(Ok(true)) => {}
                     Some(Ok(false) | Err(LocalError::UnsafeName)) | None => {
-                        self.differs(&shown(&format!("/{}", entry.path)), Difference::OnlyRemote);
+                        self.report_difference(
+                            &escape_controls(&format!("/{}", entry.path)),
+                            Difference::OnlyRemote,
+                        );
                     }
-                    Some(Err(error)) => self.fail(&entry.path, &Stop::local(error.to_string())),
+                    Some(Err(error)) => self.fail(&entry.path, &CommandError::local(error.to_string())),
                 }
             }
             match page.next {
@@ -172,73 +180,73 @@ impl Diff<'_> {
                 }
                 same_bytes(file, incoming)
             });
-            (path.shown(), same.await.map_err(Stop::from))
+            (path.display(), same.await.map_err(CommandError::from))
         });
     }
 
-    async fn settle_one(&mut self) {
+    async fn join_one(&mut self) {
         match self.running.join_next().await {
-            Some(Ok((_, Ok(Some(bytes))))) => self.tally.file(bytes),
-            Some(Ok((path, Ok(None)))) => self.differs(&path, Difference::Bytes),
-            Some(Ok((path, Err(stop)))) => match stop.code.as_str() {
-                "not_found" => self.differs(&path, Difference::OnlyLocal),
-                "is_directory" | "not_directory" => self.differs(&path, Difference::Kind),
+            Some(Ok((_, Ok(Some(bytes))))) => self.totals.add_file(bytes),
+            Some(Ok((path, Ok(None)))) => self.report_difference(&path, Difference::Bytes),
+            Some(Ok((path, Err(error)))) => match error.code.as_str() {
+                "not_found" => self.report_difference(&path, Difference::OnlyLocal),
+                "is_directory" | "not_directory" => self.report_difference(&path, Difference::Kind),
                 _ => {
-                    self.fail(&path, &stop);
-                    if stop.ends_everything() {
-                        self.gone.get_or_insert(stop);
+                    self.fail(&path, &error);
+                    if error.is_fatal() {
+                        self.fatal_error.get_or_insert(error);
                     }
                 }
             },
-            Some(Err(panicked)) => self.fail("a comparison", &Stop::local(panicked.to_string())),
+            Some(Err(panicked)) => self.fail("comparison task", &CommandError::local(panicked.to_string())),
             None => {}
         }
     }
 
-    fn differs(&mut self, path: &str, difference: Difference) {
+    fn report_difference(&mut self, path: &str, difference: Difference) {
         self.different += 1;
         if !self.context.out.json() {
-            let words = match difference {
+            let description = match difference {
                 Difference::OnlyLocal => "only local",
-                Difference::OnlyRemote => "only stored",
+                Difference::OnlyRemote => "only on the server",
                 Difference::Bytes => "differs",
                 Difference::Kind => "is a file on one side, a directory on the other",
             };
-            self.progress.say(|| {
+            self.progress.suspend(|| {
                 // A write error will surface when the summary is printed.
-                let _ = self.context.out.line(format_args!("{path}: {words}"));
+                let _ = self.context.out.line(format_args!("{path}: {description}"));
             });
         }
-        if self.differences.len() < DIFFERENCES_KEPT {
+        if self.differences.len() < DIFFERENCES_LISTED_MAX {
             self.differences.push(Line { path: path.to_owned(), difference });
         }
     }
 
-    fn fail(&mut self, path: &str, stop: &Stop) {
-        self.tally.fail(&shown(path), stop, self.context.out, &self.progress);
+    fn fail(&mut self, path: &str, error: &CommandError) {
+        self.totals.fail(&escape_controls(path), error, self.context.out, &self.progress);
     }
 
-    fn finish(self) -> Result<Exit, Stop> {
+    fn finish(self) -> Result<Exit, CommandError> {
         self.progress.finish();
         let out = self.context.out;
-        let same = self.different == 0 && self.tally.failed == 0 && self.gone.is_none();
+        let same = self.different == 0 && self.totals.failed == 0 && self.fatal_error.is_none();
         if out.json() {
             out.value(&serde_json::json!({
-                "same": same, "files": self.tally.files, "bytes": self.tally.bytes,
+                "same": same, "files": self.totals.files, "bytes": self.totals.bytes,
                 "different": self.different, "differences": self.differences,
-                "skipped": self.tally.skipped, "failed": self.tally.failed, "failures": self.tally.failures,
+                "skipped": self.totals.skipped, "failed": self.totals.failed, "failures": self.totals.failures,
             }))?;
         } else {
             out.line(format_args!(
-                "{}, {} the same{}{}",
-                counted(self.tally.files, "file", "files"),
-                show_bytes(self.tally.bytes),
+                "{}, {} identical{}{}",
+                pluralize(self.totals.files, "file", "files"),
+                format_bytes(self.totals.bytes),
                 if self.different == 0 { String::new() } else { format!(", {} different", self.different) },
-                self.tally.remarks()
+                self.totals.summary_suffix()
             ))?;
         }
-        match self.gone {
-            Some(stop) => Err(stop),
+        match self.fatal_error {
+            Some(error) => Err(error),
             None if same => Ok(Exit::Ok),
             None => Ok(Exit::Failed),
         }
@@ -252,9 +260,9 @@ fn same_bytes(mut local: impl Read, mut incoming: Incoming) -> Result<Option<u64
     while let Some(piece) = incoming.next() {
         let mut stored = &piece[..];
         while same && !stored.is_empty() {
-            let here = read_piece(&mut local, stored.len() as u64)?;
-            same = !here.is_empty() && stored.starts_with(&here);
-            stored = stored.get(here.len()..).unwrap_or_default();
+            let local_side = read_piece(&mut local, stored.len() as u64)?;
+            same = !local_side.is_empty() && stored.starts_with(&local_side);
+            stored = stored.get(local_side.len()..).unwrap_or_default();
         }
     }
     same = same && read_piece(&mut local, 1)?.is_empty();

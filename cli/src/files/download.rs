@@ -3,15 +3,15 @@
 use std::io;
 
 use bytes::Bytes;
-use hay_command::{Progress, Stop};
+use hay_command::{CommandError, Progress};
 use hay_common::hashing::ContentHasher;
 use hay_common::ids::ContentHash;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{ApiError, Client, Coming, Fetched, PIECES_IN_FLIGHT};
+use hay_http_client::{ApiError, Client, DOWNLOAD_QUEUE_PIECES, DownloadEvent, Fetched};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinError;
 
-use super::local::LocalError;
+use super::local_error::LocalError;
 
 /// Why a download failed.
 #[derive(Debug, thiserror::Error)]
@@ -23,12 +23,12 @@ pub enum DownloadError {
     #[error(transparent)]
     Local(#[from] LocalError),
     /// The received bytes do not match the file's content hash.
-    #[error("the bytes that came have the content hash {got}, not {expected}: they are damaged")]
-    Damaged {
+    #[error("the downloaded data is corrupt: its content hash is {actual}, expected {expected}")]
+    HashMismatch {
         /// The file's ETag.
         expected: ContentHash,
         /// The hash of the received bytes.
-        got: ContentHash,
+        actual: ContentHash,
     },
 }
 
@@ -38,7 +38,7 @@ impl From<io::Error> for DownloadError {
     }
 }
 
-impl From<DownloadError> for Stop {
+impl From<DownloadError> for CommandError {
     fn from(error: DownloadError) -> Self {
         match error {
             DownloadError::Api(error) => error.into(),
@@ -46,7 +46,7 @@ impl From<DownloadError> for Stop {
             DownloadError::Local(error) => {
                 Self { code: "unsafe_target".into(), ..Self::local(error.to_string()) }
             }
-            DownloadError::Damaged { .. } => {
+            DownloadError::HashMismatch { .. } => {
                 Self { code: "damaged".into(), ..Self::local(error.to_string()) }
             }
         }
@@ -55,7 +55,7 @@ impl From<DownloadError> for Stop {
 
 /// The receiving end of a download, for use on a blocking thread.
 pub struct Incoming {
-    pieces: mpsc::Receiver<Coming>,
+    pieces: mpsc::Receiver<DownloadEvent>,
     end: oneshot::Receiver<Fetched>,
     progress: Progress,
     hasher: ContentHasher,
@@ -66,8 +66,8 @@ impl Incoming {
     pub fn next(&mut self) -> Option<Bytes> {
         let piece = loop {
             match self.pieces.blocking_recv()? {
-                Coming::Cut(sizes) => self.hasher = ContentHasher::cut(sizes),
-                Coming::Bytes(piece) => break piece,
+                DownloadEvent::ChunkSizes(sizes) => self.hasher = ContentHasher::with_chunk_sizes(sizes),
+                DownloadEvent::Bytes(piece) => break piece,
             }
         };
         self.hasher.push(&piece);
@@ -78,24 +78,24 @@ impl Incoming {
     /// Drains the stream and checks that it was complete and has the expected hash.
     ///
     /// # Errors
-    /// Returns `Cancelled` if the stream broke (the fetching task has the cause), or `Damaged` if the hash
+    /// Returns `Cancelled` if the stream broke (the fetching task has the cause), or `HashMismatch` if the hash
     /// differs.
     pub fn verify(mut self) -> Result<Fetched, DownloadError> {
         while self.next().is_some() {}
         let fetched = self.end.blocking_recv().map_err(|_| ApiError::Cancelled)?;
-        verdict(fetched, self.hasher.finish())
+        check_hash(fetched, self.hasher.finish())
     }
 }
 
-fn verdict(fetched: Fetched, got: ContentHash) -> Result<Fetched, DownloadError> {
-    if got == fetched.etag {
+fn check_hash(fetched: Fetched, actual: ContentHash) -> Result<Fetched, DownloadError> {
+    if actual == fetched.etag {
         Ok(fetched)
     } else {
-        Err(DownloadError::Damaged { expected: fetched.etag, got })
+        Err(DownloadError::HashMismatch { expected: fetched.etag, actual })
     }
 }
 
-/// Downloads `path` into `take`, which runs on a blocking thread.
+/// Downloads `path` into `consume`, which runs on a blocking thread.
 ///
 /// # Errors
 /// Returns the root cause: the consumer's error, unless the consumer only saw the stream break.
@@ -103,12 +103,12 @@ pub async fn download<T: Send + 'static>(
     client: &Client,
     path: &RemotePath,
     progress: &Progress,
-    take: impl FnOnce(Incoming) -> Result<T, DownloadError> + Send + 'static,
+    consume: impl FnOnce(Incoming) -> Result<T, DownloadError> + Send + 'static,
 ) -> Result<T, DownloadError> {
-    let (tx, pieces) = mpsc::channel(PIECES_IN_FLIGHT);
+    let (tx, pieces) = mpsc::channel(DOWNLOAD_QUEUE_PIECES);
     let (end_tx, end) = oneshot::channel();
     let incoming = Incoming { pieces, end, progress: progress.clone(), hasher: ContentHasher::new() };
-    let taker = tokio::task::spawn_blocking(move || take(incoming));
+    let consumer = tokio::task::spawn_blocking(move || consume(incoming));
     let fetched = client.fetch(path, &tx).await;
     drop(tx);
     if let Ok(fetched) = &fetched {
@@ -117,17 +117,17 @@ pub async fn download<T: Send + 'static>(
     } else {
         drop(end_tx);
     }
-    settle(taker.await, fetched)
+    combine_results(consumer.await, fetched)
 }
 
 /// Combines both results. The consumer's wins, unless it only saw the stream break.
-pub fn settle<T, F>(
-    taken: Result<Result<T, DownloadError>, JoinError>,
+pub fn combine_results<T, F>(
+    consumed: Result<Result<T, DownloadError>, JoinError>,
     fetched: Result<F, ApiError>,
 ) -> Result<T, DownloadError> {
-    match (taken.unwrap_or_else(|panicked| Err(io::Error::other(panicked).into())), fetched) {
+    match (consumed.unwrap_or_else(|panicked| Err(io::Error::other(panicked).into())), fetched) {
         (Err(DownloadError::Api(ApiError::Cancelled)), Err(error)) => Err(error.into()),
-        (taken, _) => taken,
+        (consumed, _) => consumed,
     }
 }
 
@@ -139,13 +139,16 @@ mod tests {
     use hay_common::model::Chunk;
 
     fn incoming(pieces: &[&'static [u8]], end: Option<Fetched>) -> Incoming {
-        coming(pieces.iter().map(|piece| Coming::Bytes(Bytes::from_static(piece))).collect(), end)
+        from_messages(
+            pieces.iter().map(|piece| DownloadEvent::Bytes(Bytes::from_static(piece))).collect(),
+            end,
+        )
     }
 
-    fn coming(all: Vec<Coming>, end: Option<Fetched>) -> Incoming {
+    fn from_messages(all: Vec<DownloadEvent>, end: Option<Fetched>) -> Incoming {
         let (tx, rx) = mpsc::channel(all.len().max(1));
-        for one in all {
-            tx.try_send(one).unwrap();
+        for message in all {
+            tx.try_send(message).unwrap();
         }
         let (end_tx, end_rx) = oneshot::channel();
         if let Some(end) = end {
@@ -155,31 +158,34 @@ mod tests {
     }
 
     #[test]
-    fn only_the_right_bytes_pass() {
+    fn verify_rejects_wrong_or_truncated_data() {
         let fetched = Fetched { etag: content_hash(b"hello"), size: 5 };
         assert_eq!(incoming(&[b"hel", b"lo"], Some(fetched)).verify().unwrap(), fetched);
         let damaged = incoming(&[b"hel", b"l0"], Some(fetched)).verify();
-        assert!(matches!(damaged, Err(DownloadError::Damaged { .. })));
-        let cut = incoming(&[b"hel"], Some(fetched)).verify();
-        assert!(matches!(cut, Err(DownloadError::Damaged { .. })));
+        assert!(matches!(damaged, Err(DownloadError::HashMismatch { .. })));
+        let truncated = incoming(&[b"hel"], Some(fetched)).verify();
+        assert!(matches!(truncated, Err(DownloadError::HashMismatch { .. })));
     }
 
     #[test]
-    fn one_wrong_byte_shows_whatever_the_chunks_are() {
+    fn verify_uses_chunk_boundaries() {
         let chunk = |bytes: &[u8]| Chunk { hash: content_hash(bytes), size: bytes.len() as u32 };
         let etag = manifest::content_hash(&[chunk(b"hel"), chunk(b"lo, you")]);
         let verify = |sizes: &[u32], bytes: &'static [u8]| {
-            let all = vec![Coming::Cut(sizes.to_vec()), Coming::Bytes(Bytes::from_static(bytes))];
-            coming(all, Some(Fetched { etag, size: 10 })).verify()
+            let all = vec![
+                DownloadEvent::ChunkSizes(sizes.to_vec()),
+                DownloadEvent::Bytes(Bytes::from_static(bytes)),
+            ];
+            from_messages(all, Some(Fetched { etag, size: 10 })).verify()
         };
         assert!(verify(&[3, 7], b"hello, you").is_ok());
         for (sizes, bytes) in [([3, 7], b"hello, yov"), ([3, 7], b"Hello, you"), ([4, 6], b"hello, you")] {
-            assert!(matches!(verify(&sizes, bytes), Err(DownloadError::Damaged { .. })), "{sizes:?}");
+            assert!(matches!(verify(&sizes, bytes), Err(DownloadError::HashMismatch { .. })), "{sizes:?}");
         }
     }
 
     #[test]
-    fn a_broken_stream_is_never_taken_for_a_whole_file() {
+    fn broken_stream_fails_verification() {
         let broken = incoming(&[b"hello"], None).verify();
         assert!(matches!(broken, Err(DownloadError::Api(ApiError::Cancelled))));
     }

@@ -2,17 +2,17 @@
 
 use std::io::{self, Write};
 
-use hay_command::{Context, Exit, Stop};
+use hay_api::{Entry, Timestamp};
+use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
-use hay_common::text::shown;
-use hay_common::units::show_time;
+use hay_common::model::EntryKind;
+use hay_common::text::escape_controls;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{Entry, EntryType};
 
 use crate::flags::LsArgs;
 
 /// Lists a directory one page at a time, without holding the full listing in memory.
-pub async fn list(args: LsArgs, context: Context) -> Result<Exit, Stop> {
+pub async fn list(args: LsArgs, context: Context) -> Result<Exit, CommandError> {
     let path = RemotePath::parse(&args.path)?;
     let directory = path.as_directory();
     let prefix = args.prefix.as_deref().unwrap_or_default();
@@ -21,7 +21,7 @@ pub async fn list(args: LsArgs, context: Context) -> Result<Exit, Stop> {
         Err(error) if error.code() == Some(ErrorCode::NotDirectory) && may_be_file => {
             return list_file(&args, &path, &context).await;
         }
-        other => other.map_err(|error| Stop::from(error).about(&path.shown()))?,
+        other => other.map_err(|error| CommandError::from(error).about(&path.display()))?,
     };
     let mut writer =
         Writer { json: context.out.json(), long: args.long, recursive: args.recursive, first: true };
@@ -41,7 +41,7 @@ pub async fn list(args: LsArgs, context: Context) -> Result<Exit, Stop> {
     Ok(Exit::Ok)
 }
 
-async fn list_file(args: &LsArgs, path: &RemotePath, context: &Context) -> Result<Exit, Stop> {
+async fn list_file(args: &LsArgs, path: &RemotePath, context: &Context) -> Result<Exit, CommandError> {
     let stat = context.client.stat(path).await?;
     let entry = Entry {
         name: path.name()?.to_owned(),
@@ -49,7 +49,7 @@ async fn list_file(args: &LsArgs, path: &RemotePath, context: &Context) -> Resul
         kind: stat.kind,
         size: stat.size.unwrap_or(0),
         etag: stat.etag,
-        modified: stat.modified.map(serde_json::Value::String),
+        modified: Timestamp(stat.modified.unwrap_or_default()),
         content_type: stat.content_type,
         target: None,
     };
@@ -90,30 +90,21 @@ impl Writer {
         } else {
             entry.name.as_str()
         };
-        let is_directory = matches!(entry.kind, EntryType::Directory | EntryType::Mount);
+        let is_directory = matches!(entry.kind, EntryKind::Directory | EntryKind::Mount);
         let slash = if is_directory && !name.ends_with('/') { "/" } else { "" };
-        let leads = entry.target.as_ref().map(|target| format!(" -> /{}", shown(target)));
-        let leads = leads.filter(|_| self.long).unwrap_or_default();
-        let name = format!("{}{slash}{leads}", shown(name));
+        let link_suffix = entry.target.as_ref().map(|target| format!(" -> /{}", escape_controls(target)));
+        let link_suffix = link_suffix.filter(|_| self.long).unwrap_or_default();
+        let name = format!("{}{slash}{link_suffix}", escape_controls(name));
         if !self.long {
             return name;
         }
-        let size = if entry.kind == EntryType::File { entry.size.to_string() } else { "-".to_owned() };
+        let size = if entry.kind == EntryKind::File { entry.size.to_string() } else { "-".to_owned() };
         let etag: String = entry.etag.as_deref().unwrap_or("-").chars().take(12).collect();
-        format!("{size:>14}  {:<24}  {etag:<12}  {name}", modified(entry.modified.as_ref()))
+        format!("{size:>14}  {:<24}  {etag:<12}  {name}", escape_controls(&entry.modified.0))
     }
 
     fn end(&self) -> io::Result<()> {
         if self.json { io::stdout().lock().write_all(b"]}\n") } else { Ok(()) }
-    }
-}
-
-/// Formats a modification time, which the server sends as text or as milliseconds since the Unix epoch.
-pub fn modified(value: Option<&serde_json::Value>) -> String {
-    match value {
-        Some(serde_json::Value::String(text)) => shown(text),
-        Some(number) => number.as_u64().map_or_else(|| "-".to_owned(), show_time),
-        None => "-".to_owned(),
     }
 }
 
@@ -122,11 +113,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_name_entries_and_steer_no_terminal() {
+    fn lines_escape_control_characters() {
         let dir = RemotePath::parse("/a/").unwrap();
         let entry: Entry = serde_json::from_value(serde_json::json!({
-            "name": "b\u{1b}c", "path": "a/d/b\u{1b}c", "type": "file", "size": 12, "modified": 0,
-            "etag": "\"0123456789abcdef\"", "content_type": null, "later": "unknown"
+            "name": "b\u{1b}c", "path": "a/d/b\u{1b}c", "type": "file", "size": 12, "modified": "1970-01-01T00:00:00Z",
+            "etag": "0123456789abcdef", "content_type": null, "later": "unknown"
         }))
         .unwrap();
         let writer = |long, recursive| Writer { json: false, long, recursive, first: true };
@@ -137,7 +128,7 @@ mod tests {
             "            12  1970-01-01T00:00:00Z      0123456789ab  b\\u{1b}c"
         );
         let sub: Entry =
-            serde_json::from_value(serde_json::json!({ "name": "d", "path": "a/d/", "type": "directory" }))
+            serde_json::from_value(serde_json::json!({ "name": "d", "path": "a/d/", "type": "directory", "size": 0, "modified": "" }))
                 .unwrap();
         assert_eq!(writer(false, false).line(&dir, &sub), "d/");
     }

@@ -20,33 +20,8 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
+use super::local_error::LocalError;
 use super::overwrite::{self, Existing};
-
-/// Why a local file cannot be written.
-#[derive(Debug, thiserror::Error)]
-pub enum LocalError {
-    /// The stored name would escape the root or is invalid locally.
-    #[error("is no name for a local file (it would lead outside the target, or can't exist)")]
-    UnsafeName,
-    /// A parent in the path is not a directory.
-    #[error("{0:?} is in the way: it is not a directory (symlinks are not followed below the target)")]
-    InTheWay(String),
-    /// The temporary file was moved or replaced while it was being written.
-    #[error("{0:?}, where it was being written, is another file by now")]
-    Moved(String),
-    /// The destination is a directory.
-    #[error("a directory of that name is in the way")]
-    IsDirectory,
-    /// The destination is a symlink whose target does not exist.
-    #[error("the local target is a dangling symlink; remove it, or create the file that it points to")]
-    Dangling,
-    /// The destination exists, and the user may not write to it.
-    #[error("the local file is not writable (permission denied); change its mode or remove it")]
-    ReadOnly,
-    /// An operating system error.
-    #[error("can't be written: {0}")]
-    Io(#[from] io::Error),
-}
 
 /// Splits a stored path into local names.
 ///
@@ -68,7 +43,7 @@ pub struct LocalRoot {
 }
 
 /// Suffix of partially downloaded files.
-const PART_ENDING: &str = ".hay-part";
+const PART_SUFFIX: &str = ".hay-part";
 
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 const PART: OFlags = OFlags::RDWR.union(OFlags::NOFOLLOW).union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
@@ -88,112 +63,122 @@ impl LocalRoot {
 
     /// Opens the directory at `segments`, creating missing ones on the way.
     fn descend(&self, segments: &[&str]) -> Result<Arc<OwnedFd>, LocalError> {
-        let mut here = self.directory.clone();
+        let mut current = self.directory.clone();
         for segment in segments {
-            let entered = openat(&here, *segment, DIRECTORY | OFlags::NOFOLLOW, Mode::empty());
+            let entered = openat(&current, *segment, DIRECTORY | OFlags::NOFOLLOW, Mode::empty());
             let entered = match entered {
                 Err(Errno::NOENT) => {
-                    match mkdirat(&here, *segment, Mode::from_raw_mode(0o777)) {
+                    match mkdirat(&current, *segment, Mode::from_raw_mode(0o777)) {
                         // A concurrent transfer may have just created it.
                         Ok(()) | Err(Errno::EXIST) => {}
                         Err(error) => return Err(LocalError::Io(error.into())),
                     }
-                    openat(&here, *segment, DIRECTORY | OFlags::NOFOLLOW, Mode::empty())
+                    openat(&current, *segment, DIRECTORY | OFlags::NOFOLLOW, Mode::empty())
                 }
                 other => other,
             };
-            here = match entered {
+            current = match entered {
                 Ok(fd) => Arc::new(fd),
-                Err(Errno::NOTDIR | Errno::LOOP) => return Err(LocalError::InTheWay((*segment).to_owned())),
+                Err(Errno::NOTDIR | Errno::LOOP) => {
+                    return Err(LocalError::NotADirectory((*segment).to_owned()));
+                }
                 Err(error) => return Err(LocalError::Io(error.into())),
             };
         }
-        Ok(here)
+        Ok(current)
     }
 
     /// Creates an empty file that has a temporary name until it is published. The name is deterministic, so a
     /// file left by a killed command is reused. A partial large file is left alone, so that it can still be
     /// resumed. An existing FIFO or device is opened instead.
     pub fn create(&self, relative: &str, random: &dyn Random) -> Result<PartFile, LocalError> {
-        let place = Place::of(self, relative)?;
-        overwrite::check(&place.directory, &place.name)?;
-        if place.existing == Existing::Special {
-            let special = overwrite::open(&place.directory, &place.name)?;
-            return Ok(self.part(&place, String::new(), special.into(), End::Direct));
+        let target = Target::resolve(self, relative)?;
+        overwrite::check(&target.directory, &target.name)?;
+        if target.existing == Existing::Special {
+            let special = overwrite::open(&target.directory, &target.name)?;
+            return Ok(self.part_file(&target, String::new(), special.into(), OnDrop::Direct));
         }
-        let mut part = self.resume_at(&place, random)?;
+        let mut part = self.resume_at(&target, random)?;
         if part.file.metadata()?.len() > CHUNK_BYTES_MAX as u64 {
-            return self.own(&place, random);
+            return self.create_unique(&target, random);
         }
-        if part.end == End::Kept {
-            part.end = End::Removed;
+        if part.on_drop == OnDrop::Keep {
+            part.on_drop = OnDrop::Remove;
         }
         part.file.set_len(0)?;
         Ok(part)
     }
 
     /// Creates an empty temporary file with a random name.
-    fn own(&self, place: &Place, random: &dyn Random) -> Result<PartFile, LocalError> {
-        let own = format!(".hay-{:016x}.part", random.u64());
-        match place.open(&own, NEW_PART) {
-            Ok(fd) => Ok(self.part(place, own, fd, End::Removed)),
+    fn create_unique(&self, target: &Target, random: &dyn Random) -> Result<PartFile, LocalError> {
+        let unique = format!(".hay-{:016x}.part", random.u64());
+        match target.open(&unique, NEW_PART) {
+            Ok(fd) => Ok(self.part_file(target, unique, fd, OnDrop::Remove)),
             // A file may be writable although its directory is not.
             Err(Errno::ACCESS | Errno::PERM | Errno::ROFS | Errno::NOENT)
-                if place.existing == Existing::File =>
+                if target.existing == Existing::File =>
             {
-                Ok(self.part(place, own, unnamed_file(random)?.into(), End::Unnamed))
+                Ok(self.part_file(target, unique, unnamed_file(random)?.into(), OnDrop::Unnamed))
             }
             Err(error) => Err(LocalError::Io(error.into())),
         }
     }
 
-    fn part(&self, place: &Place, part: String, fd: OwnedFd, end: End) -> PartFile {
-        let Place { directory, above, name, .. } = place.clone();
-        PartFile { directory, part, name, file: File::from(fd), end, above, unsynced: self.unsynced.clone() }
+    fn part_file(&self, target: &Target, part: String, fd: OwnedFd, on_drop: OnDrop) -> PartFile {
+        let Target { directory, parent, name, .. } = target.clone();
+        PartFile {
+            directory,
+            part,
+            name,
+            file: File::from(fd),
+            on_drop,
+            parent,
+            unsynced: self.unsynced.clone(),
+        }
     }
 
     /// Opens the resumable temporary file of a large download. Existing data is kept, and the file survives
     /// being dropped unfinished. It is locked, so a concurrent download gets a separate file.
     pub fn resume(&self, relative: &str, random: &dyn Random) -> Result<PartFile, LocalError> {
-        self.resume_at(&Place::of(self, relative)?, random)
+        self.resume_at(&Target::resolve(self, relative)?, random)
     }
 
-    fn resume_at(&self, place: &Place, random: &dyn Random) -> Result<PartFile, LocalError> {
+    fn resume_at(&self, target: &Target, random: &dyn Random) -> Result<PartFile, LocalError> {
         let lock = |fd: &OwnedFd| flock(fd, FlockOperation::NonBlockingLockExclusive);
-        let part = part_name(&place.name);
+        let part = part_name(&target.name);
         // The creator owns the file unless another process locked it first. On file systems without locks, an
         // existing file is never reused.
-        if let Ok(fd) = place.open(&part, NEW_PART)
+        if let Ok(fd) = target.open(&part, NEW_PART)
             && lock(&fd) != Err(Errno::WOULDBLOCK)
-            && is_plainly(&place.directory, &part, &fd)
+            && is_only_link(&target.directory, &part, &fd)
         {
-            return Ok(self.part(place, part, fd, End::Kept));
+            return Ok(self.part_file(target, part, fd, OnDrop::Keep));
         }
-        let own = self.own(place, random)?;
-        if let Ok(fd) = place.open(&part, PART)
+        let own = self.create_unique(target, random)?;
+        if let Ok(fd) = target.open(&part, PART)
             && lock(&fd).is_ok()
-            && is_plainly(&place.directory, &part, &fd)
-            && have_one_owner(&fd, &own.file)
+            && is_only_link(&target.directory, &part, &fd)
+            && have_same_owner(&fd, &own.file)
         {
-            return Ok(self.part(place, part, fd, End::Kept));
+            return Ok(self.part_file(target, part, fd, OnDrop::Keep));
         }
         Ok(own)
     }
 
     /// Marks the directory of an already existing file for syncing, since an interrupted command may not have
     /// synced it.
-    pub fn found(&self, relative: &str) {
-        let above = relative.rsplit_once('/').map_or("", |(above, _)| above);
-        self.unsynced.lock().insert(above.to_owned());
+    pub fn mark_unsynced(&self, relative: &str) {
+        let parent = relative.rsplit_once('/').map_or("", |(parent, _)| parent);
+        self.unsynced.lock().insert(parent.to_owned());
     }
 
     /// Makes the names of all published files durable. Syncing once at the end is cheaper than once per file.
     /// Blocks.
-    pub fn sync_names(&self) -> Result<(), LocalError> {
+    pub fn sync_directories(&self) -> Result<(), LocalError> {
         let mut directories = BTreeSet::new();
         for directory in std::mem::take(&mut *self.unsynced.lock()) {
-            let above = directory.match_indices('/').filter_map(|(end, _)| directory.get(..end));
-            directories.extend(above.map(str::to_owned));
+            let ancestors = directory.match_indices('/').filter_map(|(slash, _)| directory.get(..slash));
+            directories.extend(ancestors.map(str::to_owned));
             directories.extend([String::new(), directory]);
         }
         for directory in directories {
@@ -210,21 +195,21 @@ impl LocalRoot {
 
     /// Whether the destination is a FIFO or device, which must be written in order.
     pub fn is_special(&self, relative: &str) -> bool {
-        Place::of(self, relative).is_ok_and(|place| place.existing == Existing::Special)
+        Target::resolve(self, relative).is_ok_and(|target| target.existing == Existing::Special)
     }
 
     /// Opens the destination for reading, if it is a regular file or a symlink to one.
     pub fn existing(&self, relative: &str) -> Option<File> {
         let segments = local_segments(relative).ok()?;
-        let (name, above) = segments.split_last()?;
-        let mut here = self.directory.clone();
-        for segment in above {
-            here = Arc::new(openat(&here, *segment, DIRECTORY | OFlags::NOFOLLOW, Mode::empty()).ok()?);
+        let (name, parent) = segments.split_last()?;
+        let mut current = self.directory.clone();
+        for segment in parent {
+            current = Arc::new(openat(&current, *segment, DIRECTORY | OFlags::NOFOLLOW, Mode::empty()).ok()?);
         }
         // Opening a FIFO or device has side effects.
-        overwrite::examine(&here, name).ok().filter(|existing| *existing == Existing::File)?;
+        overwrite::examine(&current, name).ok().filter(|existing| *existing == Existing::File)?;
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        openat(&here, *name, flags, Mode::empty()).ok().map(File::from)
+        openat(&current, *name, flags, Mode::empty()).ok().map(File::from)
     }
 
     /// Whether an entry exists at a stored path. A final symlink is not followed.
@@ -241,26 +226,26 @@ impl LocalRoot {
 
 /// A file's destination: its open parent directory and its name.
 #[derive(Clone)]
-struct Place {
+struct Target {
     directory: Arc<OwnedFd>,
     /// The parent directory's path relative to the root.
-    above: String,
+    parent: String,
     name: String,
     existing: Existing,
 }
 
-impl Place {
-    fn of(root: &LocalRoot, relative: &str) -> Result<Self, LocalError> {
+impl Target {
+    fn resolve(root: &LocalRoot, relative: &str) -> Result<Self, LocalError> {
         let segments = local_segments(relative)?;
-        let (name, above) = segments.split_last().ok_or(LocalError::UnsafeName)?;
-        let directory = root.descend(above)?;
+        let (name, parent) = segments.split_last().ok_or(LocalError::UnsafeName)?;
+        let directory = root.descend(parent)?;
         let existing = overwrite::examine(&directory, name)?;
-        Ok(Self { directory, above: above.join("/"), name: (*name).to_owned(), existing })
+        Ok(Self { directory, parent: parent.join("/"), name: (*name).to_owned(), existing })
     }
 
     fn open(&self, part: &str, flags: OFlags) -> rustix::io::Result<OwnedFd> {
         // The existing file may be private, and its mode is applied only at the end.
-        let mode = if self.existing == Existing::Nothing { 0o666 } else { 0o600 };
+        let mode = if self.existing == Existing::Missing { 0o666 } else { 0o600 };
         openat(&self.directory, part, flags, Mode::from_raw_mode(mode))
     }
 }
@@ -273,45 +258,45 @@ pub fn unnamed_file(random: &dyn Random) -> io::Result<File> {
 }
 
 /// Whether `name` is the temporary name of a partial download.
-pub fn is_part(name: &str) -> bool {
+pub fn is_partial_download(name: &str) -> bool {
     name.starts_with('.')
-        && (name.ends_with(PART_ENDING) || (name.starts_with(".hay-") && name.ends_with(".part")))
+        && (name.ends_with(PART_SUFFIX) || (name.starts_with(".hay-") && name.ends_with(".part")))
 }
 
 /// Returns a file's temporary name, using a hash if it would be too long.
 fn part_name(name: &str) -> String {
     const NAME_BYTES_MAX: usize = 255;
-    let part = format!(".{name}{PART_ENDING}");
+    let part = format!(".{name}{PART_SUFFIX}");
     if part.len() <= NAME_BYTES_MAX {
         return part;
     }
     let hash = content_hash(name.as_bytes()).to_string();
-    format!(".{hash:.32}{PART_ENDING}")
+    format!(".{hash:.32}{PART_SUFFIX}")
 }
 
 /// Whether `file` is a regular file whose only link is `name`. This prevents writing through a planted link,
 /// or to a file that another command has just published.
-fn is_plainly(directory: &OwnedFd, name: &str, file: impl AsFd) -> bool {
-    let (Ok(open), Ok(there)) = (fstat(file), statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)) else {
+fn is_only_link(directory: &OwnedFd, name: &str, file: impl AsFd) -> bool {
+    let (Ok(open), Ok(named)) = (fstat(file), statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)) else {
         return false;
     };
     let is_file = FileType::from_raw_mode(open.st_mode) == FileType::RegularFile;
-    is_file && open.st_nlink == 1 && (open.st_dev, open.st_ino) == (there.st_dev, there.st_ino)
+    is_file && open.st_nlink == 1 && (open.st_dev, open.st_ino) == (named.st_dev, named.st_ino)
 }
 
 /// Whether two files have the same owner. Another user's partial file is never resumed, because that user
 /// could modify it after verification.
-fn have_one_owner(one: impl AsFd, other: impl AsFd) -> bool {
+fn have_same_owner(one: impl AsFd, other: impl AsFd) -> bool {
     matches!((fstat(one), fstat(other)), (Ok(one), Ok(other)) if one.st_uid == other.st_uid)
 }
 
 /// What happens to a temporary file when it is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+enum OnDrop {
     /// It is deleted.
-    Removed,
+    Remove,
     /// It is kept for resuming, unless it is empty.
-    Kept,
+    Keep,
     /// It has been renamed to its final name.
     Published,
     /// It has no name, and can only be copied to the destination.
@@ -326,8 +311,8 @@ pub struct PartFile {
     part: String,
     name: String,
     file: File,
-    end: End,
-    above: String,
+    on_drop: OnDrop,
+    parent: String,
     unsynced: Arc<Mutex<BTreeSet<String>>>,
 }
 
@@ -343,7 +328,7 @@ impl PartFile {
 
     /// Whether writes go straight to a FIFO or device.
     pub fn is_direct(&self) -> bool {
-        self.end == End::Direct
+        self.on_drop == OnDrop::Direct
     }
 
     /// Fails if the destination exists and must not be overwritten.
@@ -361,11 +346,11 @@ impl PartFile {
                 Err(error) => Err(LocalError::Io(error.into())),
             };
         }
-        if overwrite::examine(&self.directory, &self.name)? == Existing::Nothing {
+        if overwrite::examine(&self.directory, &self.name)? == Existing::Missing {
             return self.rename();
         }
         let old = overwrite::open(&self.directory, &self.name)?;
-        if self.end != End::Unnamed
+        if self.on_drop != OnDrop::Unnamed
             && !overwrite::is_symlink(&self.directory, &self.name)
             && overwrite::prepare_rename(&self.file, &old)
         {
@@ -376,29 +361,29 @@ impl PartFile {
             }
         }
         overwrite::copy_into(&self.file, &old)?;
-        self.end = End::Removed;
+        self.on_drop = OnDrop::Remove;
         Ok(())
     }
 
     /// Renames the file to its final name. After a power loss, either the old or the new file is intact;
-    /// [`LocalRoot::sync_names`] ensures that it is the new one.
+    /// [`LocalRoot::sync_directories`] ensures that it is the new one.
     fn rename(&mut self) -> Result<(), LocalError> {
         // Sync before renaming, so that an existing file is replaced only by a complete one. Some file
         // systems also report a full disk only now.
         if let Err(error) = self.file.sync_data() {
             // The unwritten data may still be in the page cache, where a retry would verify it as correct.
-            self.end = End::Removed;
+            self.on_drop = OnDrop::Remove;
             return Err(LocalError::Io(error));
         }
-        if !is_plainly(&self.directory, &self.part, &self.file) {
+        if !is_only_link(&self.directory, &self.part, &self.file) {
             return Err(LocalError::Moved(self.part.clone()));
         }
         match renameat(&self.directory, &self.part, &self.directory, &self.name) {
-            Ok(()) => self.end = End::Published,
+            Ok(()) => self.on_drop = OnDrop::Published,
             Err(Errno::ISDIR | Errno::EXIST | Errno::NOTEMPTY) => return Err(LocalError::IsDirectory),
             Err(error) => return Err(LocalError::Io(error.into())),
         }
-        self.unsynced.lock().insert(std::mem::take(&mut self.above));
+        self.unsynced.lock().insert(std::mem::take(&mut self.parent));
         Ok(())
     }
 }
@@ -420,8 +405,8 @@ impl Write for PartFile {
 impl Drop for PartFile {
     fn drop(&mut self) {
         let is_empty = || self.file.metadata().is_ok_and(|metadata| metadata.len() == 0);
-        let is_left = self.end == End::Removed || (self.end == End::Kept && is_empty());
-        if is_left && is_plainly(&self.directory, &self.part, &self.file) {
+        let should_remove = self.on_drop == OnDrop::Remove || (self.on_drop == OnDrop::Keep && is_empty());
+        if should_remove && is_only_link(&self.directory, &self.part, &self.file) {
             // If this fails, the leftover file is recognisable by its name.
             let _ = unlinkat(&self.directory, &self.part, AtFlags::empty());
         }
@@ -452,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn files_appear_whole_or_not_at_all() {
+    fn files_are_published_atomically() {
         let dir = tempfile::tempdir().unwrap();
         let root = LocalRoot::open(dir.path()).unwrap();
         put(&root, "a/b/c", b"one").unwrap();
@@ -468,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_lead_out_are_refused() {
+    fn escaping_names_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let inside = dir.path().join("inside");
         std::fs::create_dir(&inside).unwrap();
@@ -491,8 +476,8 @@ mod tests {
         symlink(&outside, inside.join("dir")).unwrap();
         symlink(outside.join("victim"), inside.join("file")).unwrap();
         let root = LocalRoot::open(&inside).unwrap();
-        assert!(matches!(put(&root, "dir/victim", b"x"), Err(LocalError::InTheWay(_))));
-        assert!(matches!(root.make_directory("dir/sub"), Err(LocalError::InTheWay(_))));
+        assert!(matches!(put(&root, "dir/victim", b"x"), Err(LocalError::NotADirectory(_))));
+        assert!(matches!(root.make_directory("dir/sub"), Err(LocalError::NotADirectory(_))));
         assert_eq!(std::fs::read(outside.join("victim")).unwrap(), b"kept");
         put(&root, "file", b"new").unwrap();
         assert_eq!(std::fs::read(outside.join("victim")).unwrap(), b"new");
@@ -500,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_left_of_a_small_file_is_taken_over_by_one_at_a_time() {
+    fn leftover_part_file_is_reused_exclusively() {
         let dir = tempfile::tempdir().unwrap();
         let root = LocalRoot::open(dir.path()).unwrap();
         // Left over by a killed command.
@@ -518,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_file_is_replaced_atomically_and_never_exposed() {
+    fn replacement_is_atomic_and_keeps_permissions() {
         use std::os::unix::fs::{MetadataExt, PermissionsExt};
         let dir = tempfile::tempdir().unwrap();
         let (root, path) = (LocalRoot::open(dir.path()).unwrap(), dir.path().join("a"));
@@ -531,7 +516,7 @@ mod tests {
         assert_eq!(part.file.metadata().unwrap().mode() & 0o077, 0);
         part.write_all(b"new").unwrap();
         part.publish().unwrap();
-        let properties = |of: std::fs::Metadata| (of.mode(), of.uid(), of.gid());
+        let properties = |file: std::fs::Metadata| (file.mode(), file.uid(), file.gid());
         assert_eq!(properties(path.metadata().unwrap()), properties(old.metadata().unwrap()));
         assert_eq!(io::read_to_string(old).unwrap(), "old");
         assert_eq!(std::fs::read(path).unwrap(), b"new");
@@ -539,45 +524,46 @@ mod tests {
 
     /// procfs files cannot be synced, which simulates a disk failure.
     #[test]
-    fn what_does_not_reach_the_disk_gets_no_name() {
+    fn failed_sync_prevents_publishing() {
         let root = LocalRoot::open(Path::new("/proc/self")).unwrap();
         let file = File::options().write(true).open("/proc/self/comm").unwrap();
-        let part = root.part(&Place::of(&root, "new").unwrap(), "comm".into(), file.into(), End::Kept);
-        let Err(LocalError::Io(error)) = part.publish() else { panic!("it has its name") };
+        let part =
+            root.part_file(&Target::resolve(&root, "new").unwrap(), "comm".into(), file.into(), OnDrop::Keep);
+        let Err(LocalError::Io(error)) = part.publish() else { panic!("expected the sync to fail") };
         assert_eq!(error.raw_os_error(), Some(Errno::INVAL.raw_os_error()));
     }
 
     #[test]
-    fn a_large_file_is_gone_on_with_by_one_at_a_time() {
+    fn large_download_is_resumed_exclusively() {
         let dir = tempfile::tempdir().unwrap();
         let root = LocalRoot::open(dir.path()).unwrap();
         let random = SeededRandom::shared(9);
         drop(root.resume("a/large", random.as_ref()).unwrap());
-        assert_eq!(names(&dir.path().join("a")), [""; 0], "nothing had come");
+        assert_eq!(names(&dir.path().join("a")), [""; 0], "an empty partial file is removed");
         let mut first = root.resume("a/large", random.as_ref()).unwrap();
         first.file().write_all(b"half").unwrap();
         let second = root.resume("a/large", random.as_ref()).unwrap();
-        assert_eq!(second.file.metadata().unwrap().len(), 0, "it has a file of its own");
+        assert_eq!(second.file.metadata().unwrap().len(), 0, "a concurrent download gets a separate file");
         drop((first, second));
         assert_eq!(names(&dir.path().join("a")), [".large.hay-part"]);
         let again = root.resume("a/large", random.as_ref()).unwrap();
         assert_eq!(again.file.metadata().unwrap().len(), 4);
         // `create`, used when the size is unknown, must not discard a partial large file.
-        let most = CHUNK_BYTES_MAX as u64 + 1;
-        again.file.set_len(most).unwrap();
+        let large_len = CHUNK_BYTES_MAX as u64 + 1;
+        again.file.set_len(large_len).unwrap();
         drop(again);
         drop(root.create("a/large", random.as_ref()).unwrap());
         let again = root.resume("a/large", random.as_ref()).unwrap();
-        assert_eq!(again.file.metadata().unwrap().len(), most);
+        assert_eq!(again.file.metadata().unwrap().len(), large_len);
         again.publish().unwrap();
-        root.sync_names().unwrap();
+        root.sync_directories().unwrap();
         assert_eq!(names(&dir.path().join("a")), ["large"]);
         assert!(root.existing("a/large").is_some() && root.existing("a").is_none());
         assert!(part_name(&"x".repeat(255)).len() < 60 && part_name("x") == ".x.hay-part");
     }
 
     #[test]
-    fn what_lies_in_wait_under_the_name_of_a_part_is_not_written_to() {
+    fn existing_link_at_part_name_is_not_written() {
         let dir = tempfile::tempdir().unwrap();
         let (root, random) = (LocalRoot::open(dir.path()).unwrap(), SeededRandom::shared(10));
         let victim = dir.path().join("victim");
@@ -600,12 +586,12 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_in_the_way_is_named() {
+    fn file_and_directory_conflicts_are_reported() {
         let dir = tempfile::tempdir().unwrap();
         let root = LocalRoot::open(dir.path()).unwrap();
         root.make_directory("a").unwrap();
         assert!(matches!(put(&root, "a", b""), Err(LocalError::IsDirectory)));
         put(&root, "f", b"").unwrap();
-        assert!(matches!(put(&root, "f/g", b""), Err(LocalError::InTheWay(_))));
+        assert!(matches!(put(&root, "f/g", b""), Err(LocalError::NotADirectory(_))));
     }
 }

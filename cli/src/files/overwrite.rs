@@ -16,13 +16,13 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::local::LocalError;
+use super::local_error::LocalError;
 use crate::limits::EXTENDED_ATTRIBUTE_BYTES_MAX;
 
 /// What a destination name refers to, with symlinks followed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Existing {
-    Nothing,
+    Missing,
     File,
     /// A FIFO, device or socket.
     Special,
@@ -38,7 +38,7 @@ pub fn examine(directory: &OwnedFd, name: &str) -> Result<Existing, LocalError> 
         Ok(FileType::Directory) => Err(LocalError::IsDirectory),
         Ok(_) => Ok(Existing::Special),
         Err(Errno::NOENT) if is_symlink(directory, name) => Err(LocalError::Dangling),
-        Err(Errno::NOENT) => Ok(Existing::Nothing),
+        Err(Errno::NOENT) => Ok(Existing::Missing),
         Err(error) => Err(LocalError::Io(error.into())),
     }
 }
@@ -66,13 +66,13 @@ pub fn is_symlink(directory: &OwnedFd, name: &str) -> bool {
 /// Gives `new` the owner and mode of `old`. Returns whether renaming `new` over `old` would then change only
 /// the contents.
 pub fn prepare_rename(new: &File, old: &File) -> bool {
-    let (Ok(has), Ok(wanted)) = (new.metadata(), old.metadata()) else { return false };
+    let (Ok(current), Ok(wanted)) = (new.metadata(), old.metadata()) else { return false };
     // The kernel decides whether the set-user-ID and set-group-ID bits survive a write.
     if wanted.nlink() != 1 || wanted.mode() & 0o6000 != 0 {
         return false;
     }
     let (uid, gid) = (wanted.uid(), wanted.gid());
-    ((has.uid(), has.gid()) == (uid, gid) || fchown(new, Some(uid), Some(gid)).is_ok())
+    ((current.uid(), current.gid()) == (uid, gid) || fchown(new, Some(uid), Some(gid)).is_ok())
         && new.set_permissions(wanted.permissions()).is_ok()
         && matches!((attributes(new), attributes(old)), (Ok(new), Ok(old)) if new == old)
 }
@@ -110,6 +110,6 @@ pub fn copy_into(mut new: &File, mut old: &File) -> io::Result<()> {
     let copied =
         io::copy(&mut new, &mut old).and_then(|_| old.set_len(length)).and_then(|()| old.sync_data());
     copied.map_err(|error| {
-        io::Error::new(error.kind(), format!("{error}; the file is partly overwritten, so fetch it again"))
+        io::Error::new(error.kind(), format!("{error}; the file is partly overwritten, so download it again"))
     })
 }

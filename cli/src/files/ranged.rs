@@ -12,26 +12,27 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hay_api::FileChunk;
 use hay_command::Progress;
 use hay_common::hashing::content_hash;
 use hay_common::ids::ContentHash;
 use hay_common::manifest::RootBuilder;
 use hay_common::model::Chunk;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{ApiError, Client, Coming, Fetched, FileChunk, PIECES_IN_FLIGHT};
+use hay_http_client::{ApiError, Client, DOWNLOAD_QUEUE_PIECES, DownloadEvent, Fetched};
 use sha2::{Digest, Sha256};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{JoinError, JoinSet};
 
-use super::download::{DownloadError, settle};
+use super::download::{DownloadError, combine_results};
 use super::local::{LocalRoot, PartFile};
 
 /// Consecutive chunks are requested together, up to about this many bytes.
 const SPAN_BYTES: u64 = 16 << 20;
 /// Number of ranges of one file that are fetched concurrently.
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 /// Limits the ranges in flight across all files.
-static PLACES: Semaphore = Semaphore::const_new(2 * AT_ONCE);
+static PERMITS: Semaphore = Semaphore::const_new(2 * CONCURRENCY);
 /// The download fails if the file keeps being replaced and this many versions were tried.
 const VERSIONS_MAX: u32 = 5;
 const READ_BYTES: usize = 256 << 10;
@@ -46,29 +47,29 @@ pub async fn fetch(
     (root, relative): (LocalRoot, String),
     progress: &Progress,
 ) -> Result<Fetched, DownloadError> {
-    let (random, here, place) = (client.random().clone(), root.clone(), relative.clone());
-    let mut part = blocking(move || Ok(here.resume(&place, random.as_ref())?)).await?;
+    let (random, local, name) = (client.random().clone(), root.clone(), relative.clone());
+    let mut part = blocking(move || Ok(local.resume(&name, random.as_ref())?)).await?;
     let mut versions = 1;
     loop {
-        let moved = progress.part();
+        let attempt_progress = progress.child();
         let file = part.handle()?;
         let is_new = file.metadata()?.len() == 0;
-        let version = Version::now(client, path, file, moved.clone()).await?;
-        let known = version.known;
-        let there = root.existing(&relative).filter(|_| is_new);
-        match version.come(there, &part).await {
+        let version = Version::current(client, path, file, attempt_progress.clone()).await?;
+        let expected = version.expected;
+        let existing_file = root.existing(&relative).filter(|_| is_new);
+        match version.download_missing(existing_file, &part).await {
             Ok(true) => {
-                part.file().set_len(known.size)?;
-                return blocking(move || Ok(part.publish()?)).await.map(|()| known);
+                part.file().set_len(expected.size)?;
+                return blocking(move || Ok(part.publish()?)).await.map(|()| expected);
             }
             Ok(false) => {
-                root.found(&relative);
-                return Ok(known);
+                root.mark_unsynced(&relative);
+                return Ok(expected);
             }
             Err(DownloadError::Api(ApiError::Changed { .. })) if versions < VERSIONS_MAX => versions += 1,
             Err(error) => return Err(error),
         }
-        moved.take_back();
+        attempt_progress.rewind();
     }
 }
 
@@ -76,14 +77,14 @@ pub async fn fetch(
 struct Version {
     client: Client,
     path: RemotePath,
-    known: Fetched,
+    expected: Fetched,
     file: File,
     progress: Progress,
 }
 
 impl Version {
     /// Looks up the current version at `path`.
-    async fn now(
+    async fn current(
         client: &Client,
         path: &RemotePath,
         file: File,
@@ -92,20 +93,28 @@ impl Version {
         let stat = client.stat(path).await?;
         let etag = stat.etag.as_deref().and_then(|etag| etag.parse().ok());
         let (Some(etag), Some(size)) = (etag, stat.size) else {
-            return Err(odd(path, "it has no size, or no ETag that is a content hash"));
+            return Err(invalid_response(
+                path,
+                "the response has no size, or its ETag is not a content hash",
+            ));
         };
-        let known = Fetched { etag, size };
-        Ok(Arc::new(Self { client: client.clone(), path: path.clone(), known, file, progress }))
+        let expected = Fetched { etag, size };
+        Ok(Arc::new(Self { client: client.clone(), path: path.clone(), expected, file, progress }))
     }
 
-    /// Downloads the missing chunks. Returns `false` without downloading if `there`, the file already at the
+    /// Downloads the missing chunks. Returns `false` without downloading if `existing_file`, the file already at the
     /// destination, is identical.
-    async fn come(self: &Arc<Self>, there: Option<File>, part: &PartFile) -> Result<bool, DownloadError> {
-        let size = self.known.size;
-        if let Some(there) = there.filter(|there| there.metadata().is_ok_and(|there| there.len() == size))
-            && self.is_in(there).await?
+    async fn download_missing(
+        self: &Arc<Self>,
+        existing_file: Option<File>,
+        part: &PartFile,
+    ) -> Result<bool, DownloadError> {
+        let size = self.expected.size;
+        if let Some(existing_file) = existing_file.filter(|existing_file| {
+            existing_file.metadata().is_ok_and(|existing_file| existing_file.len() == size)
+        }) && self.matches_file(existing_file).await?
         {
-            self.progress.found(size);
+            self.progress.skip(size);
             return Ok(false);
         }
         part.check_destination()?;
@@ -117,23 +126,23 @@ impl Version {
                 Ok(None) => break,
                 Err(error) => failed = Some(error),
             }
-            while running.len() >= AT_ONCE {
-                failed = failed.or(ended(running.join_next().await));
+            while running.len() >= CONCURRENCY {
+                failed = failed.or(task_error(running.join_next().await));
             }
         }
         // Wait for all tasks even after a failure, so that none writes to the file later.
         while !running.is_empty() {
-            failed = failed.or(ended(running.join_next().await));
+            failed = failed.or(task_error(running.join_next().await));
         }
         failed.map_or(Ok(true), Err)
     }
 
     /// Whether a local file contains this entire version.
-    async fn is_in(self: &Arc<Self>, there: File) -> Result<bool, DownloadError> {
-        let (mut spans, there) = (Spans::new(self), Arc::new(there));
+    async fn matches_file(self: &Arc<Self>, existing_file: File) -> Result<bool, DownloadError> {
+        let (mut spans, existing_file) = (Spans::new(self), Arc::new(existing_file));
         while let Some(span) = spans.next().await? {
-            let there = Arc::clone(&there);
-            if !blocking(move || Ok(span.count_in(&there)? == span.chunks.len())).await? {
+            let existing_file = Arc::clone(&existing_file);
+            if !blocking(move || Ok(span.count_present(&existing_file)? == span.chunks.len())).await? {
                 return Ok(false);
             }
         }
@@ -143,12 +152,12 @@ impl Version {
     /// Downloads a span, starting at its first missing chunk.
     async fn fetch(self: Arc<Self>, span: Span) -> Result<(), DownloadError> {
         // The semaphore is never closed, so this cannot fail.
-        let _place = PLACES.acquire().await;
+        let _permit = PERMITS.acquire().await;
         let this = Arc::clone(&self);
         let span = blocking(move || {
-            let count = span.count_in(&this.file)?;
-            let (here, missing) = span.split(count);
-            this.progress.found(here);
+            let count = span.count_present(&this.file)?;
+            let (present_bytes, missing) = span.split(count);
+            this.progress.skip(present_bytes);
             Ok(missing)
         })
         .await?;
@@ -156,33 +165,37 @@ impl Version {
         if range.is_empty() {
             return Ok(());
         }
-        let (pieces, coming) = mpsc::channel(PIECES_IN_FLIGHT);
+        let (pieces, receiver) = mpsc::channel(DOWNLOAD_QUEUE_PIECES);
         let this = Arc::clone(&self);
-        let taker = tokio::task::spawn_blocking(move || this.take(&span, coming));
-        let fetched = self.client.fetch_part(&self.path, (self.known.etag, range), &pieces).await;
+        let consumer = tokio::task::spawn_blocking(move || this.write_span(&span, receiver));
+        let fetched = self.client.fetch_part(&self.path, (self.expected.etag, range), &pieces).await;
         drop(pieces);
-        settle(taker.await, fetched)
+        combine_results(consumer.await, fetched)
     }
 
     /// Writes a span as it arrives and verifies each chunk's hash. Blocks.
-    fn take(&self, span: &Span, mut coming: mpsc::Receiver<Coming>) -> Result<(), DownloadError> {
+    fn write_span(
+        &self,
+        span: &Span,
+        mut receiver: mpsc::Receiver<DownloadEvent>,
+    ) -> Result<(), DownloadError> {
         let (mut at, mut piece) = (span.start, Bytes::new());
         for chunk in &span.chunks {
             let (mut hasher, end) = (Sha256::new(), at + u64::from(chunk.size));
             while at < end {
                 if piece.is_empty() {
-                    match coming.blocking_recv() {
-                        Some(Coming::Bytes(next)) => piece = next,
-                        Some(Coming::Cut(_)) => {}
+                    match receiver.blocking_recv() {
+                        Some(DownloadEvent::Bytes(next)) => piece = next,
+                        Some(DownloadEvent::ChunkSizes(_)) => {}
                         None => return Err(ApiError::Cancelled.into()),
                     }
                 }
                 let left = usize::try_from(end - at).unwrap_or(usize::MAX);
-                let now = piece.split_to(piece.len().min(left));
-                self.file.write_all_at(&now, at)?;
-                hasher.update(&now);
-                self.progress.advance(now.len() as u64);
-                at += now.len() as u64;
+                let data = piece.split_to(piece.len().min(left));
+                self.file.write_all_at(&data, at)?;
+                hasher.update(&data);
+                self.progress.advance(data.len() as u64);
+                at += data.len() as u64;
             }
             compare(chunk.hash, ContentHash(hasher.finalize().into()))?;
         }
@@ -198,14 +211,14 @@ struct Span {
 
 impl Span {
     fn range(&self) -> Range<u64> {
-        self.start..self.start + bytes_of(&self.chunks)
+        self.start..self.start + total_bytes(&self.chunks)
     }
 
     /// Counts the leading chunks that `file` already has at the right offsets. Blocks.
-    fn count_in(&self, file: &File) -> io::Result<usize> {
+    fn count_present(&self, file: &File) -> io::Result<usize> {
         let (mut at, mut buffer) = (self.start, vec![0; READ_BYTES]);
         for (count, chunk) in self.chunks.iter().enumerate() {
-            if !holds(file, at, chunk, &mut buffer)? {
+            if !contains_chunk(file, at, chunk, &mut buffer)? {
                 return Ok(count);
             }
             at += u64::from(chunk.size);
@@ -215,9 +228,9 @@ impl Span {
 
     /// Returns the size of the first `count` chunks, and the span of the remaining ones.
     fn split(mut self, count: usize) -> (u64, Self) {
-        let behind = self.chunks.split_off(count.min(self.chunks.len()));
-        let bytes = bytes_of(&self.chunks);
-        (bytes, Self { start: self.start + bytes, chunks: behind })
+        let remaining = self.chunks.split_off(count.min(self.chunks.len()));
+        let bytes = total_bytes(&self.chunks);
+        (bytes, Self { start: self.start + bytes, chunks: remaining })
     }
 }
 
@@ -242,17 +255,17 @@ impl<'v> Spans<'v> {
     /// `None`.
     async fn next(&mut self) -> Result<Option<Span>, DownloadError> {
         let version = self.version;
-        let Version { client, path, known, .. } = version;
+        let Version { client, path, expected, .. } = version;
         let (start, mut chunks) = (self.at, Vec::new());
         while self.at - start < SPAN_BYTES {
             if let Some(chunk) = self.page.next() {
-                chunks.push(self.checked(&chunk)?);
+                chunks.push(self.validate_chunk(&chunk)?);
                 continue;
             }
             let Some(after) = self.next.filter(|_| chunks.is_empty()) else { break };
-            let page = client.chunks_page(path, &known.etag.to_string(), after).await?;
+            let page = client.chunks_page(path, &expected.etag.to_string(), after).await?;
             if page.chunks.is_empty() && page.next.is_some() {
-                return Err(odd(path, "a page of its chunks is empty"));
+                return Err(invalid_response(path, "a page of the chunk list is empty"));
             }
             (self.page, self.next) = (page.chunks.into_iter(), page.next.map(Some));
         }
@@ -260,14 +273,16 @@ impl<'v> Spans<'v> {
             return Ok(Some(Span { start, chunks }));
         }
         let root = std::mem::take(&mut self.root);
-        let got = if root.chunk_count() > 1 { root.finish() } else { self.first };
-        compare(known.etag, got.unwrap_or_else(|| content_hash(b"")))?;
+        let actual = if root.chunk_count() > 1 { root.finish() } else { self.first };
+        compare(expected.etag, actual.unwrap_or_else(|| content_hash(b"")))?;
         Ok(None)
     }
 
-    fn checked(&mut self, listed: &FileChunk) -> Result<Chunk, DownloadError> {
+    fn validate_chunk(&mut self, listed: &FileChunk) -> Result<Chunk, DownloadError> {
         let hash = listed.hash.parse::<ContentHash>().ok().filter(|_| listed.offset == self.at);
-        let hash = hash.ok_or_else(|| odd(&self.version.path, "the list of its chunks makes no sense"))?;
+        let hash = hash.ok_or_else(|| {
+            invalid_response(&self.version.path, "the chunk list has an invalid hash or offset")
+        })?;
         let chunk = Chunk { hash, size: listed.size };
         self.at += u64::from(listed.size);
         self.root.push(chunk);
@@ -276,16 +291,16 @@ impl<'v> Spans<'v> {
     }
 }
 
-fn bytes_of(chunks: &[Chunk]) -> u64 {
+fn total_bytes(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
 /// Whether `file` contains `chunk` at offset `at`.
-fn holds(file: &File, mut at: u64, chunk: &Chunk, buffer: &mut [u8]) -> io::Result<bool> {
+fn contains_chunk(file: &File, mut at: u64, chunk: &Chunk, buffer: &mut [u8]) -> io::Result<bool> {
     let (mut hasher, mut left) = (Sha256::new(), chunk.size as usize);
     while left > 0 {
-        let most = left.min(buffer.len());
-        let count = match file.read_at(buffer.get_mut(..most).unwrap_or_default(), at) {
+        let length = left.min(buffer.len());
+        let count = match file.read_at(buffer.get_mut(..length).unwrap_or_default(), at) {
             Ok(0) => return Ok(false),
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -298,12 +313,12 @@ fn holds(file: &File, mut at: u64, chunk: &Chunk, buffer: &mut [u8]) -> io::Resu
     Ok(ContentHash(hasher.finalize().into()) == chunk.hash)
 }
 
-fn compare(expected: ContentHash, got: ContentHash) -> Result<(), DownloadError> {
-    if got == expected { Ok(()) } else { Err(DownloadError::Damaged { expected, got }) }
+fn compare(expected: ContentHash, actual: ContentHash) -> Result<(), DownloadError> {
+    if actual == expected { Ok(()) } else { Err(DownloadError::HashMismatch { expected, actual }) }
 }
 
 /// Returns a task's error, if it failed.
-fn ended(task: Option<Result<Result<(), DownloadError>, JoinError>>) -> Option<DownloadError> {
+fn task_error(task: Option<Result<Result<(), DownloadError>, JoinError>>) -> Option<DownloadError> {
     task?.unwrap_or_else(|panicked| Err(io::Error::other(panicked).into())).err()
 }
 
@@ -314,82 +329,86 @@ async fn blocking<T: Send + 'static>(
     done.unwrap_or_else(|panicked| Err(io::Error::other(panicked).into()))
 }
 
-fn odd(path: &RemotePath, cause: &str) -> DownloadError {
-    ApiError::Answer { what: path.shown(), cause: cause.to_owned() }.into()
+fn invalid_response(path: &RemotePath, cause: &str) -> DownloadError {
+    ApiError::InvalidResponse { request: path.display(), cause: cause.to_owned() }.into()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use hay_common::manifest;
-    use hay_http_client::scripted::{Act, answer, play};
+    use hay_http_client::mock::{Step, response, start_mock};
     use serde_json::json;
 
     const CHUNKS: [&[u8]; 3] = [b"hello, ", b"wide ", b"world"];
 
-    fn chunks(of: &[&[u8]]) -> Vec<Chunk> {
-        of.iter().map(|bytes| Chunk { hash: content_hash(bytes), size: bytes.len() as u32 }).collect()
+    fn chunks(parts: &[&[u8]]) -> Vec<Chunk> {
+        parts.iter().map(|bytes| Chunk { hash: content_hash(bytes), size: bytes.len() as u32 }).collect()
     }
 
-    fn head(of: &[&[u8]]) -> Act {
-        let etag = format!("etag: \"{}\"\r\n", manifest::content_hash(&chunks(of)));
+    fn head(parts: &[&[u8]]) -> Step {
+        let etag = format!("etag: \"{}\"\r\n", manifest::content_hash(&chunks(parts)));
         // A HEAD response has the length but no body.
-        let mut bytes = answer("200 OK", &etag, &of.concat());
-        bytes.truncate(bytes.len() - of.concat().len());
-        Act::Answer(bytes)
+        let mut bytes = response("200 OK", &etag, &parts.concat());
+        bytes.truncate(bytes.len() - parts.concat().len());
+        Step::Respond(bytes)
     }
 
-    fn list(of: &[&[u8]]) -> Act {
+    fn list(parts: &[&[u8]]) -> Step {
         let mut at = 0;
-        let listed = chunks(of).into_iter().map(|chunk| {
+        let listed = chunks(parts).into_iter().map(|chunk| {
             at += chunk.size;
             json!({ "hash": chunk.hash.to_string(), "offset": at - chunk.size, "size": chunk.size })
         });
-        let etag = format!("\"{}\"", manifest::content_hash(&chunks(of)));
-        let page = json!({ "etag": etag, "chunks": listed.collect::<Vec<_>>(), "next": null });
-        Act::Answer(answer("200 OK", "", page.to_string().as_bytes()))
+        let etag = format!("\"{}\"", manifest::content_hash(&chunks(parts)));
+        let page = json!({ "etag": etag, "size": 0, "chunks": listed.collect::<Vec<_>>(), "next": null });
+        Step::Respond(response("200 OK", "", page.to_string().as_bytes()))
     }
 
-    fn rest(of: &[&[u8]], from: usize, cut: usize) -> Act {
-        let whole = of.concat();
-        let etag = manifest::content_hash(&chunks(of));
+    fn rest(parts: &[&[u8]], from: usize, missing_bytes: usize) -> Step {
+        let complete = parts.concat();
+        let etag = manifest::content_hash(&chunks(parts));
         let range = format!(
             "etag: \"{etag}\"\r\ncontent-range: bytes {from}-{}/{}\r\n",
-            whole.len() - 1,
-            whole.len()
+            complete.len() - 1,
+            complete.len()
         );
-        let mut bytes = answer("206 Partial Content", &range, &whole[from..]);
-        bytes.truncate(bytes.len() - cut);
-        Act::Answer(bytes)
+        let mut bytes = response("206 Partial Content", &range, &complete[from..]);
+        bytes.truncate(bytes.len() - missing_bytes);
+        Step::Respond(bytes)
     }
 
     /// Downloads from a scripted server into `dir`. Returns the result and the requested ranges.
     async fn fetched(
         dir: &std::path::Path,
-        script: Vec<Act>,
+        script: Vec<Step>,
     ) -> (Result<Fetched, DownloadError>, Vec<String>) {
-        let (client, log) = play(script).await;
+        let (client, log) = start_mock(script).await;
         let (path, root) = (RemotePath::parse("/x").unwrap(), LocalRoot::open(dir).unwrap());
         let fetched = fetch(&client, &path, (root, "x".to_owned()), &Progress::hidden()).await;
         let log = log.lock();
-        (fetched, log.iter().filter_map(|asked| asked.header("range")).map(str::to_owned).collect())
+        (fetched, log.iter().filter_map(|request| request.header("range")).map(str::to_owned).collect())
     }
 
     #[tokio::test]
-    async fn what_has_come_is_kept_and_what_is_wrong_comes_again() {
+    async fn valid_chunks_are_kept_and_wrong_ones_refetched() {
         let dir = tempfile::tempdir().unwrap();
-        let (part, whole) = (dir.path().join(".x.hay-part"), dir.path().join("x"));
+        let (part, complete) = (dir.path().join(".x.hay-part"), dir.path().join("x"));
         std::fs::write(&part, b"hello, wild").unwrap();
         let script = vec![head(&CHUNKS), list(&CHUNKS), rest(&CHUNKS, 7, 4), rest(&CHUNKS, 13, 0)];
         let (fetched, ranges) = fetched(dir.path(), script).await;
         assert_eq!(fetched.unwrap().size, 17);
-        assert_eq!(ranges, ["bytes=7-16", "bytes=13-16"], "it goes on after a lost connection, too");
-        assert_eq!(std::fs::read(&whole).unwrap(), CHUNKS.concat());
+        assert_eq!(
+            ranges,
+            ["bytes=7-16", "bytes=13-16"],
+            "the download also resumes after a lost connection"
+        );
+        assert_eq!(std::fs::read(&complete).unwrap(), CHUNKS.concat());
         assert!(!part.exists());
     }
 
     #[tokio::test]
-    async fn a_file_that_is_there_is_not_fetched_again() {
+    async fn identical_file_is_not_downloaded() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("x"), CHUNKS.concat()).unwrap();
         let (fetched, ranges) = fetched(dir.path(), vec![head(&CHUNKS), list(&CHUNKS)]).await;
@@ -398,26 +417,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_is_there_is_made_to_last() {
+    async fn directory_of_identical_file_is_synced() {
         let dir = tempfile::tempdir().unwrap();
-        let above = dir.path().join("a");
-        std::fs::create_dir(&above).unwrap();
-        std::fs::write(above.join("x"), CHUNKS.concat()).unwrap();
-        let (client, _) = play(vec![head(&CHUNKS), list(&CHUNKS)]).await;
+        let parent = dir.path().join("a");
+        std::fs::create_dir(&parent).unwrap();
+        std::fs::write(parent.join("x"), CHUNKS.concat()).unwrap();
+        let (client, _) = start_mock(vec![head(&CHUNKS), list(&CHUNKS)]).await;
         let (path, root) = (RemotePath::parse("/x").unwrap(), LocalRoot::open(dir.path()).unwrap());
-        let place = (root.clone(), "a/x".to_owned());
-        fetch(&client, &path, place, &Progress::hidden()).await.unwrap();
+        let target = (root.clone(), "a/x".to_owned());
+        fetch(&client, &path, target, &Progress::hidden()).await.unwrap();
         // Replace the directory with a file: the resulting error proves that it is synced.
-        std::fs::remove_dir_all(&above).unwrap();
-        std::fs::write(&above, "").unwrap();
-        assert!(root.sync_names().is_err());
+        std::fs::remove_dir_all(&parent).unwrap();
+        std::fs::write(&parent, "").unwrap();
+        assert!(root.sync_directories().is_err());
     }
 
     #[tokio::test]
-    async fn of_a_file_that_is_replaced_meanwhile_comes_the_new_one() {
+    async fn replaced_file_downloads_new_version() {
         let dir = tempfile::tempdir().unwrap();
         let new: [&[u8]; 2] = [b"hello, ", b"you"];
-        let changed = answer(
+        let changed = response(
             "412 Precondition Failed",
             "",
             br#"{"error":{"code":"precondition_failed","message":"m"}}"#,
@@ -426,34 +445,34 @@ mod tests {
             head(&CHUNKS),
             list(&CHUNKS),
             rest(&CHUNKS, 0, 2),
-            Act::Answer(changed),
+            Step::Respond(changed),
             head(&new),
             list(&new),
             rest(&new, 7, 0),
         ];
         let (fetched, ranges) = fetched(dir.path(), script).await;
         assert_eq!(fetched.unwrap().size, 10);
-        assert_eq!(ranges, ["bytes=0-16", "bytes=15-16", "bytes=7-9"], "what is the same stays");
+        assert_eq!(ranges, ["bytes=0-16", "bytes=15-16", "bytes=7-9"], "unchanged chunks are reused");
         assert_eq!(std::fs::read(dir.path().join("x")).unwrap(), b"hello, you");
     }
 
     #[tokio::test]
-    async fn neither_a_wrong_byte_nor_a_wrong_list_becomes_a_file() {
+    async fn corrupt_data_or_chunk_list_is_not_published() {
         let dir = tempfile::tempdir().unwrap();
         let wrong: [&[u8]; 3] = [b"hello, ", b"wild ", b"world"];
         let mut bytes = rest(&CHUNKS, 0, 0);
-        if let Act::Answer(bytes) = &mut bytes {
+        if let Step::Respond(bytes) = &mut bytes {
             *bytes.last_mut().unwrap() ^= 1;
         }
         let (damaged, _) = fetched(dir.path(), vec![head(&CHUNKS), list(&CHUNKS), bytes]).await;
-        assert!(matches!(damaged, Err(DownloadError::Damaged { .. })), "{damaged:?}");
+        assert!(matches!(damaged, Err(DownloadError::HashMismatch { .. })), "{damaged:?}");
         // A chunk list with this file's ETag but another file's chunks.
-        let Act::Answer(list) = list(&wrong) else { panic!("it is an answer") };
-        let tag = |of: &[&[u8]]| manifest::content_hash(&chunks(of)).to_string();
+        let Step::Respond(list) = list(&wrong) else { panic!("expected a response") };
+        let tag = |parts: &[&[u8]]| manifest::content_hash(&chunks(parts)).to_string();
         let list = String::from_utf8(list).unwrap().replace(&tag(&wrong), &tag(&CHUNKS));
         std::fs::write(dir.path().join(".x.hay-part"), wrong.concat()).unwrap();
-        let (damaged, _) = fetched(dir.path(), vec![head(&CHUNKS), Act::Answer(list.into_bytes())]).await;
-        assert!(matches!(damaged, Err(DownloadError::Damaged { .. })), "{damaged:?}");
+        let (damaged, _) = fetched(dir.path(), vec![head(&CHUNKS), Step::Respond(list.into_bytes())]).await;
+        assert!(matches!(damaged, Err(DownloadError::HashMismatch { .. })), "{damaged:?}");
         assert!(!dir.path().join("x").exists());
     }
 }

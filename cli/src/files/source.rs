@@ -15,35 +15,35 @@ use rustix::fs::OFlags;
 use tokio::sync::mpsc;
 
 /// Files up to this size are read in one piece, and can be resent from memory.
-pub const WHOLE_BYTES_MAX: u64 = 1 << 20;
+pub const IN_MEMORY_BYTES_MAX: u64 = 1 << 20;
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Why a local file cannot be uploaded.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
     /// The file cannot be opened or read.
-    #[error("can't be read: {0}")]
+    #[error("cannot read: {0}")]
     Io(#[from] io::Error),
     /// The path is a directory, pipe or device.
     #[error("is not a regular file")]
     NotAFile,
     /// The file was modified while being read.
-    #[error("changed while it was being read; nothing of it was stored")]
+    #[error("changed while it was being read, and was not stored; upload it again")]
     Changed,
     /// The connection stopped accepting data. The sending task has the cause.
-    #[error("the connection took no more")]
+    #[error("the connection was closed during the upload")]
     Closed,
 }
 
 /// The metadata that must not change while a file is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Look {
+struct Fingerprint {
     len: u64,
     modified: (i64, i64),
 }
 
-impl Look {
-    fn at(metadata: &Metadata) -> Self {
+impl Fingerprint {
+    fn of(metadata: &Metadata) -> Self {
         Self { len: metadata.len(), modified: (metadata.mtime(), metadata.mtime_nsec()) }
     }
 }
@@ -51,15 +51,15 @@ impl Look {
 /// A file ready to be sent.
 pub enum Source {
     /// A small file, already in memory.
-    Whole { bytes: Bytes, hash: ContentHash },
-    /// A large file, to be streamed by [`Opened::send`].
-    Stream(Opened),
+    InMemory { bytes: Bytes, hash: ContentHash },
+    /// A large file, to be streamed by [`OpenFile::send`].
+    Stream(OpenFile),
 }
 
 /// An open file of known length.
-pub struct Opened {
+pub struct OpenFile {
     file: File,
-    look: Look,
+    fingerprint: Fingerprint,
 }
 
 /// Opens a file, and reads it if it is small. Blocks.
@@ -74,27 +74,27 @@ pub fn open(path: &Path, follow: bool) -> Result<Source, SourceError> {
     if !metadata.is_file() {
         return Err(SourceError::NotAFile);
     }
-    let mut opened = Opened { look: Look::at(&metadata), file };
-    if opened.look.len > WHOLE_BYTES_MAX {
+    let mut opened = OpenFile { fingerprint: Fingerprint::of(&metadata), file };
+    if opened.fingerprint.len > IN_MEMORY_BYTES_MAX {
         return Ok(Source::Stream(opened));
     }
-    let mut bytes = Vec::with_capacity(usize::try_from(opened.look.len).unwrap_or(0) + 1);
-    (&mut opened.file).take(opened.look.len + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 != opened.look.len || opened.has_changed()? {
+    let mut bytes = Vec::with_capacity(usize::try_from(opened.fingerprint.len).unwrap_or(0) + 1);
+    (&mut opened.file).take(opened.fingerprint.len + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 != opened.fingerprint.len || opened.has_changed()? {
         return Err(SourceError::Changed);
     }
     let hash = content_hash(&bytes);
-    Ok(Source::Whole { bytes: bytes.into(), hash })
+    Ok(Source::InMemory { bytes: bytes.into(), hash })
 }
 
-impl Opened {
+impl OpenFile {
     pub fn len(&self) -> u64 {
-        self.look.len
+        self.fingerprint.len
     }
 
     /// Whether the length or modification time has changed since the file was opened.
     pub fn has_changed(&self) -> io::Result<bool> {
-        Ok(Look::at(&self.file.metadata()?) != self.look)
+        Ok(Fingerprint::of(&self.file.metadata()?) != self.fingerprint)
     }
 
     /// Reads exactly `length` bytes at `offset`. Blocks.
@@ -117,12 +117,12 @@ impl Opened {
         stop: &AtomicBool,
         progress: &Progress,
     ) -> Result<ContentHash, SourceError> {
-        let ended = self.send_all(pieces, stop, progress);
-        if ended.is_err() {
+        let result = self.send_all(pieces, stop, progress);
+        if result.is_err() {
             // The body must fail rather than end normally. If the receiver is gone, it has already failed.
-            let _ = pieces.try_send(Err(io::Error::other("the local file could not be read whole")));
+            let _ = pieces.try_send(Err(io::Error::other("the local file could not be read completely")));
         }
-        ended
+        result
     }
 
     fn send_all(
@@ -132,7 +132,7 @@ impl Opened {
         progress: &Progress,
     ) -> Result<ContentHash, SourceError> {
         let mut hasher = ContentHasher::new();
-        let mut left = self.look.len;
+        let mut left = self.fingerprint.len;
         while left > 0 {
             if stop.load(Ordering::Relaxed) {
                 return Err(SourceError::Closed);
@@ -155,9 +155,9 @@ impl Opened {
     }
 }
 
-/// Reads up to `at_most` bytes, capped at one piece. Returns an empty buffer at the end of the input.
-pub fn read_piece(file: &mut impl Read, at_most: u64) -> io::Result<Bytes> {
-    let mut buffer = vec![0; usize::try_from(at_most).unwrap_or(usize::MAX).min(PIECE_BYTES)];
+/// Reads up to `limit` bytes, capped at one piece. Returns an empty buffer at the end of the input.
+pub fn read_piece(file: &mut impl Read, limit: u64) -> io::Result<Bytes> {
+    let mut buffer = vec![0; usize::try_from(limit).unwrap_or(usize::MAX).min(PIECE_BYTES)];
     let mut filled = 0;
     while let Some(rest) = buffer.get_mut(filled..).filter(|rest| !rest.is_empty()) {
         match file.read(rest) {
@@ -176,16 +176,19 @@ mod tests {
     use super::*;
     use std::io::Write;
 
-    fn streamed(dir: &Path, bytes: usize) -> (std::path::PathBuf, Opened) {
+    fn streamed(dir: &Path, bytes: usize) -> (std::path::PathBuf, OpenFile) {
         let path = dir.join("large");
         std::fs::write(&path, vec![3; bytes]).unwrap();
         match open(&path, false).unwrap() {
             Source::Stream(opened) => (path, opened),
-            Source::Whole { .. } => panic!("it is large"),
+            Source::InMemory { .. } => panic!("expected a streamed source"),
         }
     }
 
-    fn drain(opened: Opened, between: impl FnOnce() + Send) -> (Result<ContentHash, SourceError>, u64, bool) {
+    fn drain(
+        opened: OpenFile,
+        between: impl FnOnce() + Send,
+    ) -> (Result<ContentHash, SourceError>, u64, bool) {
         let (tx, mut rx) = mpsc::channel(1);
         std::thread::scope(|scope| {
             let sender =
@@ -206,23 +209,23 @@ mod tests {
     }
 
     #[test]
-    fn small_files_come_whole_and_large_ones_stream() {
+    fn small_files_are_buffered_and_large_ones_streamed() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("small"), b"abc").unwrap();
-        let Source::Whole { bytes, hash } = open(&dir.path().join("small"), false).unwrap() else {
-            panic!("it is small")
+        let Source::InMemory { bytes, hash } = open(&dir.path().join("small"), false).unwrap() else {
+            panic!("expected an in-memory source")
         };
         assert_eq!((&bytes[..], hash), (&b"abc"[..], content_hash(b"abc")));
-        let size = 3 * PIECE_BYTES + WHOLE_BYTES_MAX as usize + 1;
+        let size = 3 * PIECE_BYTES + IN_MEMORY_BYTES_MAX as usize + 1;
         let (_, opened) = streamed(dir.path(), size);
         let (hash, bytes, ended) = drain(opened, || ());
         assert_eq!((hash.unwrap(), bytes, ended), (content_hash(&vec![3; size]), size as u64, true));
     }
 
     #[test]
-    fn a_file_that_grows_shrinks_or_is_touched_is_never_sent_whole() {
+    fn modified_file_is_never_sent_completely() {
         let dir = tempfile::tempdir().unwrap();
-        let size = WHOLE_BYTES_MAX as usize * 3;
+        let size = IN_MEMORY_BYTES_MAX as usize * 3;
         for change in ["grow", "shrink", "touch"] {
             let (path, opened) = streamed(dir.path(), size);
             let (ended, bytes, end) = drain(opened, || {

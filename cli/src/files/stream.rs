@@ -21,9 +21,10 @@ use hay_http_client::Client;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
+use super::destination::{Destination, UploadError, blocking, compare};
 use super::local::unnamed_file;
 use super::source::SourceError;
-use super::upload::{Destination, UploadError, blocking, compare, upload_bytes, upload_file};
+use super::upload::{upload_bytes, upload_file};
 use crate::limits::{
     STREAM_CHUNKS_IN_FLIGHT, STREAM_POLL_INTERVAL, STREAM_RENEW_INTERVAL, STREAM_UPLOAD_TTL,
 };
@@ -160,15 +161,15 @@ mod tests {
     use std::os::fd::OwnedFd;
     use std::os::unix::net::UnixStream;
 
-    use hay_http_client::scripted::{Act, answer, play};
+    use hay_http_client::mock::{Step, response, start_mock};
 
     use super::*;
 
     #[tokio::test]
-    async fn an_idle_stream_renews_its_upload_and_a_refusal_ends_the_wait() {
-        let stored = || Act::Answer(answer("204 No Content", "", b""));
+    async fn idle_stream_renews_upload_until_rejected() {
+        let stored = || Step::Respond(response("204 No Content", "", b""));
         let (client, log) =
-            play(vec![stored(), stored(), Act::Answer(answer("404 Not Found", "", b""))]).await;
+            start_mock(vec![stored(), stored(), Step::Respond(response("404 Not Found", "", b""))]).await;
         let (reader, _writer) = UnixStream::pair().unwrap();
         reader.set_nonblocking(true).unwrap();
         let input = Arc::new(File::from(OwnedFd::from(reader)));
@@ -179,6 +180,6 @@ mod tests {
         assert!(matches!(sent, Err(UploadError::Api(_))), "{sent:?}");
         let log = log.lock();
         assert_eq!(log.len(), 3);
-        assert!(log.iter().all(|asked| asked.head.contains("/ab/chunk/0 ") && asked.body == bytes));
+        assert!(log.iter().all(|request| request.head.contains("/ab/chunk/0 ") && request.body == bytes));
     }
 }

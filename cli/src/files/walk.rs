@@ -1,17 +1,16 @@
 //! Walks a local directory tree and classifies its entries for upload.
 
-use std::fs::{self, FileType, Metadata};
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use hay_common::limits::PATH_DEPTH_MAX;
+use walkdir::{DirEntry, WalkDir};
 
-use super::local::is_part;
+use super::local::is_partial_download;
 
 /// An entry found by the walk.
 #[derive(Debug)]
-pub enum Found {
+pub enum WalkEntry {
     /// A regular file.
     File {
         local: PathBuf,
@@ -39,126 +38,99 @@ pub enum Found {
 #[derive(Debug, thiserror::Error)]
 pub enum WalkError {
     /// The entry cannot be read.
-    #[error("can't be read: {0}")]
+    #[error("cannot read: {0}")]
     Io(#[from] io::Error),
     /// The name is not UTF-8, which stored paths require.
-    #[error("its name is not UTF-8, and stored paths are")]
+    #[error("the name is not UTF-8, which stored paths require")]
     NotUtf8,
     /// A followed symlink leads to one of its own ancestors.
-    #[error("a symlink leads back to a directory above it; not followed")]
+    #[error("the symlink points to one of its parent directories and was not followed")]
     Cycle,
     /// The entry exceeds the maximum depth of a stored path.
     #[error("is more than {PATH_DEPTH_MAX} directories deep")]
     TooDeep,
 }
 
+impl From<walkdir::Error> for WalkError {
+    fn from(error: walkdir::Error) -> Self {
+        // A symlink loop is the only error without an I/O cause.
+        error.into_io_error().map_or(Self::Cycle, Self::Io)
+    }
+}
+
 /// Walks `root` depth first, in no particular order within a directory. Stops when `sink` returns `false`.
 /// Blocks.
-pub fn walk(root: &Path, follow: bool, sink: &mut dyn FnMut(Found) -> bool) {
-    let mut walk = Walk { follow, above: Vec::new(), sink, open: true };
-    walk.directory(root, String::new());
+pub fn walk(root: &Path, follow: bool, sink: &mut dyn FnMut(WalkEntry) -> bool) {
+    let mut entries = WalkDir::new(root).follow_links(follow).into_iter();
+    // The innermost directory, with its depth, while nothing in it has turned out to be uploadable. Its
+    // parents need no tracking, because uploading it creates them.
+    let mut empty: Option<(usize, String)> = None;
+    // The directories from the root to the current entry, indexed by depth.
+    let mut parents: Vec<PathBuf> = Vec::new();
+    while let Some(next) = entries.next() {
+        let depth = next.as_ref().map_or_else(walkdir::Error::depth, DirEntry::depth);
+        let path = next.as_ref().map_or_else(walkdir::Error::path, |entry| Some(entry.path()));
+        parents.truncate(depth);
+        // An error without a path is attributed to the directory that was being read.
+        let local = path.or(parents.last().map(PathBuf::as_path)).unwrap_or(root).to_owned();
+        if let Some((_, relative)) = empty.take_if(|(parent_depth, _)| depth <= *parent_depth) {
+            // A directory that cannot be listed is followed by its own error, and is not empty.
+            let is_unreadable = local == root.join(&relative);
+            if !is_unreadable && !sink(WalkEntry::EmptyDirectory { relative }) {
+                return;
+            }
+        }
+        let is_directory = next.as_ref().is_ok_and(|entry| depth == 0 || entry.file_type().is_dir());
+        let relative = local.strip_prefix(root).ok().and_then(Path::to_str).map(str::to_owned);
+        let found = match (next, relative) {
+            (_, None) => Err(WalkError::NotUtf8),
+            (Err(error), _) => Err(error.into()),
+            (Ok(_), _) if is_directory && depth >= PATH_DEPTH_MAX => Err(WalkError::TooDeep),
+            (Ok(_), Some(relative)) if is_directory => {
+                empty = Some((depth, relative));
+                parents.push(local);
+                continue;
+            }
+            (Ok(entry), Some(relative)) => classify(entry, relative),
+        };
+        if is_directory {
+            entries.skip_current_dir();
+        }
+        if matches!(found, Ok(WalkEntry::File { .. }) | Err(WalkError::Cycle | WalkError::TooDeep)) {
+            empty = None;
+        }
+        if !sink(found.unwrap_or_else(|cause| WalkEntry::Problem { local, cause })) {
+            return;
+        }
+    }
+    if let Some((_, relative)) = empty {
+        sink(WalkEntry::EmptyDirectory { relative });
+    }
 }
 
-struct Walk<'a> {
-    follow: bool,
-    // Device and inode of each ancestor directory, to detect symlink cycles.
-    above: Vec<(u64, u64)>,
-    sink: &'a mut dyn FnMut(Found) -> bool,
-    open: bool,
-}
-
-impl Walk<'_> {
-    fn tell(&mut self, found: Found) {
-        self.open = self.open && (self.sink)(found);
-    }
-
-    fn problem(&mut self, local: &Path, cause: impl Into<WalkError>) {
-        self.tell(Found::Problem { local: local.to_owned(), cause: cause.into() });
-    }
-
-    /// Walks one directory. The maximum path depth bounds the recursion.
-    fn directory(&mut self, local: &Path, relative: String) {
-        if self.above.len() >= PATH_DEPTH_MAX {
-            return self.problem(local, WalkError::TooDeep);
-        }
-        let listed = fs::metadata(local).and_then(|metadata| Ok((metadata, fs::read_dir(local)?)));
-        let (metadata, entries) = match listed {
-            Ok(listed) => listed,
-            Err(error) => return self.problem(local, error),
-        };
-        let identity = (metadata.dev(), metadata.ino());
-        if self.above.contains(&identity) {
-            return self.problem(local, WalkError::Cycle);
-        }
-        self.above.push(identity);
-        let mut kept = 0u64;
-        for entry in entries {
-            if !self.open {
-                break;
-            }
-            match entry {
-                Ok(entry) => kept += u64::from(self.entry(&entry, &relative)),
-                Err(error) => self.problem(local, error),
-            }
-        }
-        self.above.pop();
-        if kept == 0 {
-            self.tell(Found::EmptyDirectory { relative });
-        }
-    }
-
-    /// Handles one entry. Returns whether uploading it implicitly creates its parent directory.
-    fn entry(&mut self, entry: &fs::DirEntry, parent: &str) -> bool {
-        let local = entry.path();
-        let name = entry.file_name();
-        let Some(name) = name.to_str() else {
-            self.problem(&local, WalkError::NotUtf8);
-            return false;
-        };
-        let relative = if parent.is_empty() { name.to_owned() } else { format!("{parent}/{name}") };
-        let (kind, metadata) = match self.look(entry, &local) {
-            Ok(look) => look,
-            Err(error) => {
-                self.problem(&local, error);
-                return false;
-            }
-        };
-        if kind.is_dir() {
-            self.directory(&local, relative);
-            return true;
-        }
-        let found = if kind.is_file() && is_part(name) {
-            Found::Part
-        } else if kind.is_file() {
-            Found::File { size: metadata.map_or(0, |m| m.len()), local, relative }
-        } else if kind.is_symlink() {
-            Found::Symlink
-        } else {
-            Found::Special
-        };
-        let kept = matches!(found, Found::File { .. });
-        self.tell(found);
-        kept
-    }
-
-    fn look(&self, entry: &fs::DirEntry, local: &Path) -> io::Result<(FileType, Option<Metadata>)> {
-        let kind = entry.file_type()?;
-        if kind.is_file() || (kind.is_symlink() && self.follow) {
-            let metadata = if self.follow { fs::metadata(local)? } else { entry.metadata()? };
-            return Ok((metadata.file_type(), Some(metadata)));
-        }
-        Ok((kind, None))
-    }
+/// Classifies an entry that is not a directory.
+fn classify(entry: DirEntry, relative: String) -> Result<WalkEntry, WalkError> {
+    let kind = entry.file_type();
+    Ok(if kind.is_file() && entry.file_name().to_str().is_some_and(is_partial_download) {
+        WalkEntry::Part
+    } else if kind.is_file() {
+        WalkEntry::File { size: entry.metadata()?.len(), local: entry.into_path(), relative }
+    } else if kind.is_symlink() {
+        WalkEntry::Symlink
+    } else {
+        WalkEntry::Special
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
     use std::os::unix::ffi::OsStrExt;
     use std::os::unix::fs::symlink;
 
     #[derive(Debug, Default, PartialEq, Eq)]
-    struct Seen {
+    struct Collected {
         files: Vec<(String, u64)>,
         empty: Vec<String>,
         symlinks: u64,
@@ -167,22 +139,22 @@ mod tests {
         problems: Vec<String>,
     }
 
-    fn see(root: &Path, follow: bool) -> Seen {
-        let mut seen = Seen::default();
+    fn collect(root: &Path, follow: bool) -> Collected {
+        let mut collected = Collected::default();
         walk(root, follow, &mut |found| {
             match found {
-                Found::File { relative, size, .. } => seen.files.push((relative, size)),
-                Found::EmptyDirectory { relative } => seen.empty.push(relative),
-                Found::Symlink => seen.symlinks += 1,
-                Found::Special => seen.special += 1,
-                Found::Part => seen.parts += 1,
-                Found::Problem { cause, .. } => seen.problems.push(cause.to_string()),
+                WalkEntry::File { relative, size, .. } => collected.files.push((relative, size)),
+                WalkEntry::EmptyDirectory { relative } => collected.empty.push(relative),
+                WalkEntry::Symlink => collected.symlinks += 1,
+                WalkEntry::Special => collected.special += 1,
+                WalkEntry::Part => collected.parts += 1,
+                WalkEntry::Problem { cause, .. } => collected.problems.push(cause.to_string()),
             }
             true
         });
-        seen.files.sort();
-        seen.empty.sort();
-        seen
+        collected.files.sort();
+        collected.empty.sort();
+        collected
     }
 
     fn tree() -> tempfile::TempDir {
@@ -200,49 +172,70 @@ mod tests {
     }
 
     #[test]
-    fn symlinks_and_special_files_are_counted_and_empty_directories_kept() {
-        let seen = see(tree().path(), false);
-        assert_eq!(seen.files, [("a/b/one".to_owned(), 1), ("two".to_owned(), 2)]);
-        assert_eq!(seen.empty, ["empty", "only-links"]);
-        assert_eq!((seen.symlinks, seen.special, seen.problems.len()), (2, 1, 0));
+    fn entries_are_classified() {
+        let collected = collect(tree().path(), false);
+        assert_eq!(collected.files, [("a/b/one".to_owned(), 1), ("two".to_owned(), 2)]);
+        assert_eq!(collected.empty, ["empty", "only-links"]);
+        assert_eq!((collected.symlinks, collected.special, collected.problems.len()), (2, 1, 0));
         let dir = tempfile::tempdir().unwrap();
         for name in [".x.hay-part", ".hay-0123456789abcdef.part", ".hay-notes", "x.part"] {
             fs::write(dir.path().join(name), b"").unwrap();
         }
-        let seen = see(dir.path(), false);
-        assert_eq!((seen.files.len(), seen.parts), (2, 2));
+        let collected = collect(dir.path(), false);
+        assert_eq!((collected.files.len(), collected.parts), (2, 2));
     }
 
     #[test]
-    fn followed_symlinks_never_go_round() {
-        let seen = see(tree().path(), true);
+    fn symlink_cycle_is_reported() {
+        let collected = collect(tree().path(), true);
         assert_eq!(
-            seen.files,
+            collected.files,
             [("a/b/one".to_owned(), 1), ("only-links/to-two".to_owned(), 2), ("two".to_owned(), 2)]
         );
-        assert_eq!(seen.problems, [WalkError::Cycle.to_string()]);
+        assert_eq!(collected.problems, [WalkError::Cycle.to_string()]);
     }
 
     #[test]
-    fn names_that_are_not_utf8_and_dangling_links_are_named_and_the_rest_goes_on() {
+    fn invalid_entries_are_reported_and_walk_continues() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(std::ffi::OsStr::from_bytes(b"bad\xff")), b"").unwrap();
         fs::write(dir.path().join("good"), b"").unwrap();
         symlink("nowhere", dir.path().join("dangling")).unwrap();
-        let seen = see(dir.path(), true);
-        assert_eq!(seen.files, [("good".to_owned(), 0)]);
-        assert_eq!(seen.problems.len(), 2, "{:?}", seen.problems);
+        let collected = collect(dir.path(), true);
+        assert_eq!(collected.files, [("good".to_owned(), 0)]);
+        assert_eq!(collected.problems.len(), 2, "{:?}", collected.problems);
     }
 
     #[test]
-    fn an_empty_folder_is_a_directory_and_a_deep_one_ends() {
+    fn symlinked_root_is_followed_and_non_utf8_directory_is_not_entered() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(see(dir.path(), false).empty, [""]);
+        let invalid = dir.path().join("real/a").join(std::ffi::OsStr::from_bytes(b"bad\xff"));
+        fs::create_dir_all(&invalid).unwrap();
+        fs::write(invalid.join("file"), b"").unwrap();
+        symlink("real", dir.path().join("link")).unwrap();
+        for (root, follow) in [("link", false), ("link", true), ("real/", false)] {
+            let problems = vec![WalkError::NotUtf8.to_string()];
+            let expected = Collected { empty: vec!["a".to_owned()], problems, ..Collected::default() };
+            assert_eq!(collect(&dir.path().join(root), follow), expected, "{root}");
+        }
+    }
+
+    #[test]
+    fn unlistable_root_is_an_error_and_not_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        let collected = collect(&dir.path().join("missing"), false);
+        assert_eq!((collected.empty.len(), collected.problems.len()), (0, 1));
+    }
+
+    #[test]
+    fn empty_root_is_reported_and_depth_is_limited() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(collect(dir.path(), false).empty, [""]);
         let mut deep = dir.path().to_owned();
         for _ in 0..PATH_DEPTH_MAX + 3 {
             deep.push("d");
         }
         fs::create_dir_all(&deep).unwrap();
-        assert_eq!(see(dir.path(), false).problems, [WalkError::TooDeep.to_string()]);
+        assert_eq!(collect(dir.path(), false).problems, [WalkError::TooDeep.to_string()]);
     }
 }

@@ -4,38 +4,39 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use hay_command::{Context, Exit, Stop};
-use hay_common::text::shown;
+use hay_api::{ChangeEvent, ChangePage};
+use hay_command::{CommandError, Context, Exit};
+use hay_common::text::escape_controls;
+use hay_http_client::ApiError;
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{ApiError, Change, Changes};
 
-use super::get::{named_target, open_root};
-use super::local::LocalError;
+use super::get::{open_root, split_target};
+use super::local_error::LocalError;
 use crate::flags::WatchArgs;
 
 /// How long one long-poll request waits for a change, in seconds.
 const WAIT_S: u64 = 30;
 /// Retry interval while the server is unavailable.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Size limit for the cursor file, larger than any cursor.
 const CURSOR_BYTES_MAX: u64 = 256;
 
 /// Prints changes as they occur, until the process is stopped.
-pub async fn watch(args: WatchArgs, context: Context) -> Result<Exit, Stop> {
+pub async fn watch(args: WatchArgs, context: Context) -> Result<Exit, CommandError> {
     let prefix = RemotePath::parse(&args.prefix)?;
-    let kept = args.resume.as_deref().map(read_cursor).transpose()?.flatten();
-    let mut after = args.after.or(kept);
+    let saved = args.resume.as_deref().map(read_cursor).transpose()?.flatten();
+    let mut after = args.after.or(saved);
     if after.is_none() {
         // Get the current cursor without waiting, so that no later change is missed even if the server fails.
         after = Some(page(&context, &prefix, None, 0).await?.next);
-        keep(&context, args.resume.as_deref(), after.as_deref())?;
+        save_cursor(&context, args.resume.as_deref(), after.as_deref())?;
     }
     loop {
-        let Changes { changes, next } = page(&context, &prefix, after.as_deref(), WAIT_S).await?;
+        let ChangePage { changes, next, .. } = page(&context, &prefix, after.as_deref(), WAIT_S).await?;
         print(&changes, context.out.json())?;
         if after.as_ref() != Some(&next) {
             after = Some(next);
-            keep(&context, args.resume.as_deref(), after.as_deref())?;
+            save_cursor(&context, args.resume.as_deref(), after.as_deref())?;
         }
     }
 }
@@ -46,35 +47,35 @@ async fn page(
     prefix: &RemotePath,
     after: Option<&str>,
     wait_s: u64,
-) -> Result<Changes, Stop> {
-    let mut is_told = false;
+) -> Result<ChangePage, CommandError> {
+    let mut is_reported = false;
     loop {
         match context.client.changes(prefix, after, wait_s).await {
             Ok(page) => {
-                if is_told {
-                    context.out.note("hay: it goes on");
+                if is_reported {
+                    context.out.note("hay: reconnected");
                 }
                 return Ok(page);
             }
-            Err(error) if error.is_transient() => tell(context, &error, &mut is_told),
+            Err(error) if error.is_transient() => report_once(context, &error, &mut is_reported),
             Err(error) => return Err(error.into()),
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-fn tell(context: &Context, error: &ApiError, is_told: &mut bool) {
-    if !std::mem::replace(is_told, true) {
-        context.out.note(format_args!("hay: {error}; waiting for it"));
+fn report_once(context: &Context, error: &ApiError, is_reported: &mut bool) {
+    if !std::mem::replace(is_reported, true) {
+        context.out.note(format_args!("hay: {error}; retrying"));
     }
 }
 
 /// Prints and flushes complete lines, so that the cursor can safely be saved afterwards.
-fn print(changes: &[Change], json: bool) -> io::Result<()> {
+fn print(changes: &[ChangeEvent], json: bool) -> io::Result<()> {
     let mut lines = Vec::new();
     for change in changes {
         if json {
-            serde_json::to_writer(&mut lines, &change.0)?;
+            serde_json::to_writer(&mut lines, &serde_json::json!(change))?;
         } else {
             lines.extend_from_slice(line(change).as_bytes());
         }
@@ -85,75 +86,82 @@ fn print(changes: &[Change], json: bool) -> io::Result<()> {
     out.flush()
 }
 
-fn line(change: &Change) -> String {
-    let path = format!("/{}", shown(change.text("path")));
-    let path = match change.text("from") {
+fn line(change: &ChangeEvent) -> String {
+    let path = format!("/{}", escape_controls(&change.path));
+    let path = match change.from.as_deref().unwrap_or_default() {
         "" => path,
-        from => format!("/{} → {path}", shown(from)),
+        from => format!("/{} → {path}", escape_controls(from)),
     };
-    format!("{:<24}  {:<8}  {path}", shown(change.text("time")), shown(change.text("change")))
+    format!("{:<24}  {:<8}  {path}", escape_controls(&change.time.0), escape_controls(&change.change))
 }
 
-fn read_cursor(path: &Path) -> Result<Option<String>, Stop> {
-    let told = |error: io::Error| Stop::local(format!("{}: {error}", path.display()));
+fn read_cursor(path: &Path) -> Result<Option<String>, CommandError> {
+    let io_error = |error: io::Error| CommandError::local(format!("{}: {error}", path.display()));
     let mut text = String::new();
     let file = match std::fs::File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        file => file.map_err(told)?,
+        file => file.map_err(io_error)?,
     };
-    io::Read::read_to_string(&mut io::Read::take(file, CURSOR_BYTES_MAX), &mut text).map_err(told)?;
+    io::Read::read_to_string(&mut io::Read::take(file, CURSOR_BYTES_MAX), &mut text).map_err(io_error)?;
     match text.trim() {
-        "" => Err(Stop::local(format!("{} holds no cursor: remove it to begin from now on", path.display()))),
+        "" => Err(CommandError::local(format!(
+            "{} contains no cursor; remove it to watch from the current position",
+            path.display()
+        ))),
         cursor => Ok(Some(cursor.to_owned())),
     }
 }
 
-fn keep(context: &Context, file: Option<&Path>, cursor: Option<&str>) -> Result<(), Stop> {
+fn save_cursor(context: &Context, file: Option<&Path>, cursor: Option<&str>) -> Result<(), CommandError> {
     let Some((path, cursor)) = file.zip(cursor) else { return Ok(()) };
-    let (directory, name) = named_target(path)?;
+    let (directory, name) = split_target(path)?;
     let root = open_root(&directory)?;
     let write = || -> Result<(), LocalError> {
         let mut part = root.create(&name, context.client.random().as_ref())?;
         writeln!(part, "{cursor}")?;
         part.publish()?;
-        root.sync_names()
+        root.sync_directories()
     };
-    write().map_err(|error| Stop::local(format!("{}: {error}", path.display())))
+    write().map_err(|error| CommandError::local(format!("{}: {error}", path.display())))
 }
 
 #[cfg(test)]
 mod tests {
     use hay_command::Output;
     use hay_common::clock::SystemClock;
-    use hay_http_client::scripted::{Act, answer, play};
+    use hay_http_client::mock::{Step, response, start_mock};
     use serde_json::json;
 
     use super::*;
 
-    fn change(value: serde_json::Value) -> Change {
+    fn change(value: serde_json::Value) -> ChangeEvent {
         serde_json::from_value(value).unwrap()
     }
 
     #[test]
-    fn lines_say_what_became_of_what() {
+    fn line_shows_change_and_paths() {
         let time = "2026-01-31T08:15:30.123Z";
-        let file = change(json!({ "change": "created", "path": "a\u{1b}b", "from": null, "time": time }));
+        let file = change(
+            json!({ "change": "created", "type": "file", "id": "1", "cursor": "01", "path": "a\u{1b}b", "from": null, "time": time }),
+        );
         assert_eq!(line(&file), "2026-01-31T08:15:30.123Z  created   /a\\u{1b}b");
-        let moved = change(json!({ "change": "renamed", "path": "b/", "from": "a/", "time": time }));
+        let moved = change(
+            json!({ "change": "renamed", "type": "directory", "id": "2", "cursor": "02", "path": "b/", "from": "a/", "time": time }),
+        );
         assert_eq!(line(&moved), "2026-01-31T08:15:30.123Z  renamed   /a/ → /b/");
     }
 
     #[tokio::test]
-    async fn it_goes_on_from_its_cursor_while_the_server_is_away_and_after_it_was_ended() {
+    async fn watch_resumes_from_cursor() {
         let page = |next: &str| {
             let body = json!({ "changes": [], "next": next, "more": false }).to_string();
-            Act::Answer(answer("200 OK", "", body.as_bytes()))
+            Step::Respond(response("200 OK", "", body.as_bytes()))
         };
         let gone =
-            json!({ "error": { "code": "changes_gone", "message": "list the tree anew" } }).to_string();
-        let gone = || Act::Answer(answer("410 Gone", "", gone.as_bytes()));
-        let script = vec![page("01"), page("02"), Act::Hang, page("03"), gone(), gone()];
-        let (client, log) = play(script).await;
+            json!({ "error": { "code": "changes_gone", "message": "list the tree again" } }).to_string();
+        let gone = || Step::Respond(response("410 Gone", "", gone.as_bytes()));
+        let script = vec![page("01"), page("02"), Step::Disconnect, page("03"), gone(), gone()];
+        let (client, log) = start_mock(script).await;
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("cursor");
         let run = || {
@@ -163,11 +171,12 @@ mod tests {
             watch(args, context)
         };
         assert_eq!(run().await.unwrap_err().code, "changes_gone");
-        assert_eq!(run().await.unwrap_err().message, "list the tree anew");
-        let asked: Vec<String> =
-            log.lock().iter().map(|asked| asked.head.split(' ').nth(1).unwrap().to_owned()).collect();
+        assert_eq!(run().await.unwrap_err().message, "list the tree again");
+        let requests: Vec<String> =
+            log.lock().iter().map(|requests| requests.head.split(' ').nth(1).unwrap().to_owned()).collect();
         let at = |rest: &str| format!("/api/nfs/changes?prefix=a%20b%2F&wait={rest}");
-        let wanted = ["0", "30&after=01", "30&after=02", "30&after=02", "30&after=03", "30&after=03"].map(at);
-        assert_eq!(asked, wanted);
+        let expected =
+            ["0", "30&after=01", "30&after=02", "30&after=02", "30&after=03", "30&after=03"].map(at);
+        assert_eq!(requests, expected);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use hay_common::units::parse_duration;
 
-use super::MoveArgs;
+use super::tiers::MoveArgs;
 
 /// `hay cluster …`.
 #[derive(Debug, Clone, Subcommand)]
@@ -110,7 +110,7 @@ to move its replicas to other servers. A server that does come back is registere
         // A field named `server` would clash with the global `--server` flag.
         /// Volume server id or address
         #[arg(value_name = "SERVER")]
-        forgotten: String,
+        volume_server: String,
         /// Only check whether the server can be unregistered
         #[arg(long)]
         dry_run: bool,
@@ -126,7 +126,7 @@ Examples:
   hay cluster adopt-volumes --merge --dry-run
 
 Use this after replacing all masters with empty ones, or after recovering from a single master with `hay
-cluster go-on-alone`. Volumes that are missing from the map cannot be read, and `hay cluster status`
+cluster force-recover`. Volumes that are missing from the map cannot be read, and `hay cluster status`
 reports them. Start all volume servers first, and run the command again for any that arrive later.
 Adopted volumes are sealed: they can be read, and writes go to new volumes.
 
@@ -151,8 +151,8 @@ Never adopt volumes while the original masters still exist: start those instead 
     /// Recover from a permanently lost quorum by making one stopped master or filer the only member
     #[command(after_help = "\
 Examples:
-  hay cluster go-on-alone --dir /srv/haystore/master --dry-run
-  hay cluster go-on-alone --dir /srv/haystore/filer --yes
+  hay cluster force-recover --dir /srv/haystore/master --dry-run
+  hay cluster force-recover --dir /srv/haystore/filer --yes
 
 Use this only when a majority of the members is permanently lost. If several survive, choose the one
 whose log ends last, as shown by --dry-run. It keeps all its data, but writes that only the lost members
@@ -162,7 +162,8 @@ The command refuses if another member responds, because two groups would then ac
 
 The other members are removed from the group. Never restart one with its old directory; with an empty one
 it joins as a new member. After recovering a master, see `hay cluster adopt-volumes`.")]
-    GoOnAlone(AloneArgs),
+    #[command(alias = "go-on-alone")]
+    ForceRecover(ForceRecoverArgs),
     /// Generate the key shared by all processes of a new cluster
     #[command(after_help = "\
 Example:
@@ -176,9 +177,9 @@ safe place.")]
     },
 }
 
-/// `hay cluster go-on-alone`.
+/// `hay cluster force-recover`.
 #[derive(Debug, Clone, Args)]
-pub struct AloneArgs {
+pub struct ForceRecoverArgs {
     /// Directory of a stopped master or filer
     #[arg(long, value_name = "DIR")]
     pub dir: PathBuf,
@@ -186,8 +187,8 @@ pub struct AloneArgs {
     #[arg(long)]
     pub dry_run: bool,
     /// Proceed even if an unrelated process responds at a lost member's address
-    #[arg(long)]
-    pub although_others_answer: bool,
+    #[arg(long, alias = "although-others-answer")]
+    pub ignore_reachable_members: bool,
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub yes: bool,
@@ -197,11 +198,11 @@ pub struct AloneArgs {
 #[derive(Debug, Clone, Subcommand)]
 pub enum VolumeCommand {
     /// List volumes
-    #[command(after_help = "Examples:\n  hay volume list\n  hay volume list --lacking")]
+    #[command(after_help = "Examples:\n  hay volume list\n  hay volume list --unhealthy")]
     List {
         /// List only volumes that are under-replicated or unreadable, or have divergent replicas
-        #[arg(long)]
-        lacking: bool,
+        #[arg(long, alias = "lacking")]
+        unhealthy: bool,
     },
     /// Show a volume and its replicas
     #[command(after_help = "Example:\n  hay volume show 3")]
@@ -215,8 +216,8 @@ Examples:
   hay volume repair 3 --dry-run
   hay volume repair 3 && hay volume show 3
   hay volume repair --all --yes
-  hay volume repair 3 --give-up
-  hay volume repair 3 --without 10.0.0.12:7002 --dry-run
+  hay volume repair 3 --cancel
+  hay volume repair 3 --lost-server 10.0.0.12:7002 --dry-run
 
 Repair runs in the background; `hay volume show` shows the target replica and anything that blocks it.
 Running the command again reports repairs in progress, and moves a stalled repair to another server if
@@ -225,7 +226,7 @@ up to 1,000 repairs and prints the command for the rest.
 
 After a loss of all masters, two volumes may have been merged under one id. Their replicas copy missing
 needles from each other, and wait for absent servers, which may hold unique data. If such a server is
-permanently lost, name it with --without to give up that data.")]
+permanently lost, name it with --lost-server to abandon that data.")]
     Repair {
         /// Volume id
         #[arg(required_unless_present = "all", conflicts_with = "all")]
@@ -238,11 +239,11 @@ permanently lost, name it with --without to give up that data.")]
         after: u32,
         /// Cancel the repair in progress. Existing replicas are kept; a partial new replica stays on disk,
         /// unused
-        #[arg(long, conflicts_with = "all")]
-        give_up: bool,
-        /// Id or address of a permanently lost volume server; data that only it held is given up
-        #[arg(long, value_name = "SERVER", conflicts_with = "give_up")]
-        without: Option<String>,
+        #[arg(long, alias = "give-up", conflicts_with = "all")]
+        cancel: bool,
+        /// Id or address of a permanently lost volume server; data that only it held is abandoned
+        #[arg(long, alias = "without", value_name = "SERVER", conflicts_with = "cancel")]
+        lost_server: Option<String>,
         /// Only show what would be done
         #[arg(long)]
         dry_run: bool,
@@ -264,7 +265,7 @@ Either all requested volumes are created or none. Each server has at most 8 unse
     Create {
         /// Content size class; by default, create --count volumes of each class
         #[arg(long)]
-        class: Option<Contents>,
+        class: Option<SizeClassFlag>,
         /// Number of volumes to create
         #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
         count: u32,
@@ -307,7 +308,7 @@ Exit codes with --wait:
   1  a needle, deletion journal or state file was corrupt, even if it was repaired; or the job failed on
      every server
   6  the job failed on some servers; the other replicas are intact")]
-    Verify(ChoreArgs),
+    Verify(MaintenanceArgs),
     /// Reclaim deleted space by rewriting every replica of volumes
     #[command(after_help = "\
 Examples:
@@ -320,33 +321,23 @@ enough free space for the new file alongside the old one. A writable volume with
 --gc-grace, one hour by default.
 
 Compaction verifies all the data it reads, so the exit codes are those of `hay volume verify`.")]
-    Compact(ChoreArgs),
+    Compact(MaintenanceArgs),
     /// Move a volume to another tier, or one of its replicas to another server
     Move(MoveArgs),
 }
 
 /// Size class of the contents that a volume stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Contents {
+pub enum SizeClassFlag {
     /// Contents of up to 256 KiB
     Small,
     /// Contents larger than 256 KiB
     Large,
 }
 
-impl Contents {
-    /// The name of the class in the HTTP API.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Small => "small",
-            Self::Large => "large",
-        }
-    }
-}
-
 /// `hay volume verify` and `hay volume compact`.
 #[derive(Debug, Clone, Args)]
-pub struct ChoreArgs {
+pub struct MaintenanceArgs {
     /// Volume ids
     #[arg(value_name = "ID", required_unless_present = "all", conflicts_with = "all")]
     pub ids: Vec<u32>,

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use hay_common::audit::Head;
-use hay_common::units::parse_moment;
+use hay_common::units::parse_timestamp;
 
 /// `hay audit …`.
 #[derive(Debug, Clone, Subcommand)]
@@ -30,7 +30,7 @@ Examples:
 
 Records form hash chains. An attacker who can write to the filers' disks could still rewrite or truncate
 the end of a chain. To detect that, filers write the chain heads to their server logs every ten minutes
-(`the audit log ends here`, field `head`). Store those logs elsewhere and pass heads from them with
+(`audit chain head`, field `head`). Store those logs elsewhere and pass heads from them with
 --head. The exit code is 1 if verification fails.")]
     Verify {
         /// Verify only this tenant's log, or `cluster` for the cluster's own
@@ -52,10 +52,10 @@ pub struct AuditListArgs {
     #[arg(long, value_name = "ID")]
     pub principal: Option<String>,
     /// Start of the time range, e.g. 2026-01-31 or 2026-01-31T08:15:30Z
-    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
     pub since: Option<u64>,
     /// End of the time range
-    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
     pub until: Option<u64>,
     /// List only records whose path or object name starts with this prefix
     #[arg(long, value_name = "PREFIX")]

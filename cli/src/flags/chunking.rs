@@ -49,6 +49,6 @@ pub type Mode = Option<Chunking>;
 fn parse_mode(text: &str) -> Result<Mode, String> {
     match text {
         "inherit" => Ok(None),
-        mode => mode.parse().map(Some).map_err(|_| "one of fixed, content and inherit is meant".to_owned()),
+        mode => mode.parse().map(Some).map_err(|_| "expected fixed, content or inherit".to_owned()),
     }
 }

@@ -78,8 +78,6 @@ pub type Mode = Option<Encryption>;
 fn parse_mode(text: &str) -> Result<Mode, String> {
     match text {
         "inherit" => Ok(None),
-        mode => {
-            mode.parse().map(Some).map_err(|_| "one of none, content, tenant and inherit is meant".to_owned())
-        }
+        mode => mode.parse().map(Some).map_err(|_| "expected none, content, tenant or inherit".to_owned()),
     }
 }

@@ -14,7 +14,7 @@ const BANDWIDTH_MIN: u64 = 128 << 10;
 fn parse_bandwidth(text: &str) -> Result<u64, String> {
     let bytes = parse_size(text.strip_suffix("/s").unwrap_or(text)).map_err(|error| error.to_string())?;
     if bytes < BANDWIDTH_MIN {
-        return Err("it is at least 128KiB: a server gives up whoever sends more slowly".to_owned());
+        return Err("the minimum is 128KiB, because the server times out slower clients".to_owned());
     }
     Ok(bytes)
 }
@@ -262,7 +262,7 @@ To process each change exactly once, save its `cursor` (--json) atomically with 
 with --after and that cursor. --resume FILE saves the cursor for you, but repeats changes if `hay watch`
 is killed between printing them and updating FILE.
 
-Changes are kept for a week by default (the filer's --changes-kept). An older cursor fails with
+Changes are kept for a week by default (the filer's --changes-retention). An older cursor fails with
 `changes_gone`; list the tree again and watch from the current position."
 )]
 pub struct WatchArgs {

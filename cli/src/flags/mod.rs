@@ -9,21 +9,24 @@ mod files;
 mod links;
 mod namespaces;
 mod offline;
-mod people;
 mod permissions;
 mod shares;
 mod tenants;
 mod tiers;
 mod uploads;
 mod usage;
+mod users;
 
 use std::path::PathBuf;
 
 use clap::{Arg, Args, Parser, Subcommand};
-use hay_bench::flags::{BenchArgs, FloorArgs};
+use hay_bench::flags::{BaselineArgs, BenchArgs};
 use hay_server::{roles, standalone};
 
-pub use admin::{AloneArgs, ChoreArgs, ClusterCommand, CompletionsArgs, Contents, VolumeCommand, WaitArgs};
+pub use admin::{
+    ClusterCommand, CompletionsArgs, ForceRecoverArgs, MaintenanceArgs, SizeClassFlag, VolumeCommand,
+    WaitArgs,
+};
 pub use audit::{AuditCommand, AuditListArgs};
 pub use chunking::ChunkingCommand;
 pub use copies::{ConcatArgs, CpArgs};
@@ -38,13 +41,13 @@ pub use offline::{
     BackupArgs, ConvertArgs, DatabaseArgs, FilerCommand, FindBackupArgs, FsckArgs, InspectArgs, NeedleName,
     Origin, RestoreArgs, RestoredArgs, SharedContentArgs, SharedContentStep,
 };
-pub use people::{GroupCommand, IdentityArgs, IdentityCommand, Role, UserCommand};
 pub use permissions::{GranteeArgs, PermissionCommand};
 pub use shares::{ImportArgs, ShareArgs, ShareCommand, SharedContentsArgs};
 pub use tenants::{KeyCommand, Limit, QuotaArgs, TenantCommand};
 pub use tiers::{JobArgs, JobCommand, MoveArgs, TierCommand};
 pub use uploads::UploadCommand;
 pub use usage::{UsageArgs, UsageCommand, UsageReportArgs};
+pub use users::{GroupCommand, IdentityArgs, IdentityCommand, Role, UserCommand};
 
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("HAY_COMMIT"), ")");
 
@@ -208,7 +211,7 @@ pub enum Command {
     /// Show the hot, warm and cold storage tiers, and what will move between them
     #[command(subcommand)]
     Tier(TierCommand),
-    /// List, pause, resume and cancel moves of volumes
+    /// List background jobs, and pause, resume or cancel volume moves
     #[command(subcommand)]
     Job(JobCommand),
     /// Wait until the server is ready
@@ -231,69 +234,70 @@ pub enum Command {
         dir: PathBuf,
     },
     /// Run one side of a benchmark's baseline measurement as a child process
-    #[command(hide = true)]
-    BenchFloor(FloorArgs),
+    #[command(hide = true, alias = "bench-floor")]
+    BenchBaseline(BaselineArgs),
 }
 
 /// Whether a command connects to a gateway. `path` holds the command and subcommand names.
-fn asks_a_gateway(path: &[&str]) -> bool {
+fn connects_to_gateway(path: &[&str]) -> bool {
     match path {
-        ["inspect" | "completions" | "man-pages" | "openapi" | "bench-floor", ..]
+        ["inspect" | "completions" | "man-pages" | "openapi" | "bench-baseline", ..]
         | ["cluster", "new-key"] => false,
         ["encryption", "new-master-key"] => false,
         ["filer", "convert" | "restore" | "restored" | "find-backup" | "shared-content"] => false,
         ["bench", "store" | "paths" | "auth" | "tiers"] => false,
-        _ => !serves(path),
+        _ => !is_server(path),
     }
 }
 
 /// Whether a command runs a long-lived server.
-fn serves(path: &[&str]) -> bool {
+fn is_server(path: &[&str]) -> bool {
     matches!(path, ["server" | "master" | "volume-server" | "filer" | "gateway"])
 }
 
 /// Prepares the help output: reflows its paragraphs and hides global flags from commands that ignore them.
-pub fn trimmed(command: clap::Command) -> clap::Command {
+pub fn with_tidy_help(command: clap::Command) -> clap::Command {
     let global: Vec<Arg> = command.get_arguments().filter(|flag| flag.is_global_set()).cloned().collect();
-    trim_below(with_flowing_help(command), &[], &global)
+    tidy_subcommands(with_reflowed_help(command), &[], &global)
 }
 
 /// Removes source line breaks from the text after the flags, so that clap wraps it to the terminal width.
-fn with_flowing_help(command: clap::Command) -> clap::Command {
-    let short = command.get_after_help().map(|text| flowing(&text.to_string()));
-    let long = command.get_after_long_help().map(|text| flowing(&text.to_string()));
+fn with_reflowed_help(command: clap::Command) -> clap::Command {
+    let short = command.get_after_help().map(|text| reflow(&text.to_string()));
+    let long = command.get_after_long_help().map(|text| reflow(&text.to_string()));
     let command = short.into_iter().fold(command, clap::Command::after_help);
     long.into_iter().fold(command, clap::Command::after_long_help)
 }
 
 /// Joins each paragraph into one line. Indented lines (examples and lists) are left unchanged.
-fn flowing(text: &str) -> String {
+fn reflow(text: &str) -> String {
     let is_prose = |line: &str| !line.is_empty() && !line.starts_with(' ');
-    let mut flowing = String::with_capacity(text.len());
-    let mut before = None;
+    let mut output = String::with_capacity(text.len());
+    let mut previous = None;
     for line in text.lines() {
-        match before {
-            Some(before) if is_prose(before) && is_prose(line) => flowing.push(' '),
-            Some(_) => flowing.push('\n'),
+        match previous {
+            Some(previous) if is_prose(previous) && is_prose(line) => output.push(' '),
+            Some(_) => output.push('\n'),
             None => (),
         }
-        flowing.push_str(line);
-        before = Some(line);
+        output.push_str(line);
+        previous = Some(line);
     }
-    flowing
+    output
 }
 
-fn trim_below(command: clap::Command, path: &[&str], global: &[Arg]) -> clap::Command {
+fn tidy_subcommands(command: clap::Command, path: &[&str], global: &[Arg]) -> clap::Command {
     let names: Vec<String> = command.get_subcommands().map(|sub| sub.get_name().to_owned()).collect();
     names.iter().fold(command, |command, name| {
         let path = [path, &[name]].concat();
         let is_hidden = |flag: &Arg| match flag.get_id().as_str() {
-            "json" => serves(&path),
-            _ => !asks_a_gateway(&path),
+            "json" => is_server(&path),
+            _ => !connects_to_gateway(&path),
         };
         // clap does not propagate a global flag to a subcommand that already defines it.
         let flags: Vec<Arg> = global.iter().map(|flag| flag.clone().hide(is_hidden(flag))).collect();
-        command.mut_subcommand(name, |sub| trim_below(with_flowing_help(sub.args(flags)), &path, global))
+        command
+            .mut_subcommand(name, |sub| tidy_subcommands(with_reflowed_help(sub.args(flags)), &path, global))
     })
 }
 
@@ -303,13 +307,13 @@ mod tests {
     use clap::{CommandFactory, FromArgMatches};
 
     #[test]
-    fn the_flags_fit_together() {
+    fn command_definition_is_consistent() {
         Cli::command().debug_assert();
-        trimmed(Cli::command()).debug_assert();
+        with_tidy_help(Cli::command()).debug_assert();
     }
 
     #[test]
-    fn every_visible_command_teaches_by_example() {
+    fn every_visible_command_has_an_example() {
         fn check(command: &clap::Command) {
             for sub in command.get_subcommands().filter(|c| !c.is_hide_set() && c.get_name() != "help") {
                 if sub.has_subcommands() {
@@ -343,10 +347,10 @@ mod tests {
     }
 
     #[test]
-    fn every_example_can_be_typed_as_it_stands() {
+    fn every_example_parses() {
         fn check(command: &clap::Command) -> usize {
             let texts = [command.get_after_help(), command.get_after_long_help()];
-            let mut tried = 0;
+            let mut checked = 0;
             for text in texts.into_iter().flatten().map(ToString::to_string) {
                 // A longer line would wrap on an 80-column terminal and could not be pasted into a shell.
                 let is_call = |line: &&str| line.starts_with("  hay ") || line.starts_with("      -");
@@ -357,28 +361,28 @@ mod tests {
                     if text.contains("export HAY_CLUSTER_KEY=") {
                         call.push("--cluster-key=x".to_owned());
                     }
-                    let parsed = trimmed(Cli::command()).try_get_matches_from(&call);
+                    let parsed = with_tidy_help(Cli::command()).try_get_matches_from(&call);
                     let parsed = parsed.and_then(|matches| Cli::from_arg_matches(&matches));
                     assert!(parsed.is_ok(), "{}: {}", call.join(" "), parsed.unwrap_err());
-                    tried += 1;
+                    checked += 1;
                 }
             }
-            tried + command.get_subcommands().map(check).sum::<usize>()
+            checked + command.get_subcommands().map(check).sum::<usize>()
         }
         assert!(check(&Cli::command()) > 100);
     }
 
     #[test]
-    fn paragraphs_of_a_help_text_flow_and_examples_do_not() {
+    fn reflow_joins_paragraphs_but_not_examples() {
         let text = "Examples:\n  hay a\n  hay b\n\nOne sentence\ngoes on.\n\n  full  a list\n  split stays\nAnother.";
-        let flows =
+        let expected =
             "Examples:\n  hay a\n  hay b\n\nOne sentence goes on.\n\n  full  a list\n  split stays\nAnother.";
-        assert_eq!(flowing(text), flows);
+        assert_eq!(reflow(text), expected);
     }
 
     #[test]
-    fn help_shows_only_flags_that_a_command_makes_something_of() {
-        let mut command = trimmed(Cli::command());
+    fn help_hides_unused_global_flags() {
+        let mut command = with_tidy_help(Cli::command());
         command.build();
         let shown = |path: &[&str]| {
             let found = path.iter().fold(&command, |command, name| command.find_subcommand(name).unwrap());
@@ -396,40 +400,40 @@ mod tests {
         }
         // Global flags are still accepted in any position.
         for call in ["hay --server a ls", "hay ls --server a", "hay filer backup --list --server a"] {
-            let matches = trimmed(Cli::command()).try_get_matches_from(call.split(' ')).unwrap();
+            let matches = with_tidy_help(Cli::command()).try_get_matches_from(call.split(' ')).unwrap();
             let cli = Cli::from_arg_matches(&matches).unwrap();
             assert_eq!(cli.global.server.as_deref(), Some("a"), "{call}");
         }
     }
 
     #[test]
-    fn only_engines_that_keep_files_are_offered_where_files_are_made() {
+    fn offline_commands_accept_only_embedded_engines() {
         let parsed =
             |call: &str| Cli::try_parse_from(call.split(' ')).map(drop).map_err(|error| error.to_string());
         for call in ["hay filer restore --from a --dir b --path-index-mode", "hay bench paths --dir a --mode"]
         {
             parsed(&format!("{call} leveldb")).unwrap();
-            let refused = parsed(&format!("{call} postgres")).unwrap_err();
-            assert!(refused.contains("[possible values: memory, leveldb, rocksdb]"), "{refused}");
+            let error = parsed(&format!("{call} postgres")).unwrap_err();
+            assert!(error.contains("[possible values: memory, leveldb, rocksdb]"), "{error}");
         }
         parsed("hay server --path-index-mode postgres").unwrap();
     }
 
     #[test]
-    fn what_the_server_would_refuse_is_no_flag() {
-        for (call, why) in [
+    fn invalid_values_are_usage_errors() {
+        for (call, cause) in [
             ("hay usage report --from yesterday", "write 2026-01-31"),
             ("hay usage report --to 2026-02-30", "write 2026-01-31"),
             ("hay namespace create a --default-permission owner", "[possible values: viewer, editor]"),
         ] {
-            let refused = Cli::try_parse_from(call.split(' ')).unwrap_err();
-            assert_eq!((refused.exit_code(), refused.to_string().contains(why)), (2, true), "{refused}");
+            let error = Cli::try_parse_from(call.split(' ')).unwrap_err();
+            assert_eq!((error.exit_code(), error.to_string().contains(cause)), (2, true), "{error}");
         }
         Cli::try_parse_from("hay usage report --from 2026-01-31".split(' ')).unwrap();
     }
 
     #[test]
-    fn a_parsed_token_is_not_shown() {
+    fn debug_output_omits_token() {
         let cli = Cli::parse_from(["hay", "usage", "--token", "hay_secret"]);
         assert_eq!(cli.global.token.as_deref(), Some("hay_secret"));
         assert!(!format!("{cli:?}").contains("hay_secret"));

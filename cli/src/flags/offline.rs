@@ -8,8 +8,8 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use hay_common::ids::{BackupId, Cookie, NeedleKey, TenantId};
 use hay_common::units::parse_duration;
 use hay_filer::PathIndexMode;
+use hay_server::flags::{EngineFlag, FileEngineFlag, LayoutFlag};
 use hay_server::roles::{FilerArgs, MasterKeyFlags, PostgresFlags};
-use hay_server::standalone::{EngineFlag, FileEngineFlag, LayoutFlag};
 
 /// `hay filer`: runs a filer or one of the metadata maintenance subcommands.
 #[derive(Debug)]
@@ -99,7 +99,7 @@ fn parse_engine(text: &str) -> Result<Origin, String> {
     let all = PathIndexMode::ALL.map(PathIndexMode::as_str).join(", ");
     PathIndexMode::parse(text)
         .map(Origin::Files)
-        .ok_or_else(|| format!("{text:?} is none of {all}, postgres"))
+        .ok_or_else(|| format!("unknown engine {text:?}; expected {all} or postgres"))
 }
 
 /// `hay filer convert`.
@@ -280,7 +280,7 @@ pub struct BackupArgs {
 Examples:
   hay filer find-backup --masters 10.0.0.1:7001,10.0.0.2:7001 \\
       --cluster-key ./cluster.key --insecure-no-tls --to ./found
-  hay filer restore --from ./found --dir ./filer-anew
+  hay filer restore --from ./found --dir ./filer-new
 
 For a standalone server (`hay server --dir ./data`), stop it first:
   hay filer find-backup --dir ./data --to ./found
@@ -333,8 +333,8 @@ pub struct FindBackupArgs {
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Examples:
-  hay filer restore --from ./backup-monday --dir ./filer-anew
-  hay filer --dir ./filer-anew --cluster-key ./cluster.key \\
+  hay filer restore --from ./backup-monday --dir ./filer-new
+  hay filer --dir ./filer-new --cluster-key ./cluster.key \\
       --masters 127.0.0.1:7001
 
 For a standalone server (`hay server --dir ./data`), stop it first:
@@ -361,8 +361,8 @@ pub struct RestoreArgs {
     #[arg(long, value_enum, default_value = "shared")]
     pub path_index_layout: LayoutFlag,
     /// Restore an expired backup, although some of its files may have lost their contents
-    #[arg(long)]
-    pub even_if_contents_may_be_gone: bool,
+    #[arg(long, alias = "even-if-contents-may-be-gone")]
+    pub allow_expired: bool,
 }
 
 /// `hay inspect`.
@@ -521,7 +521,7 @@ impl FromStr for NeedleName {
         let (key, cookie) = text.split_once('/').map_or((text, None), |(key, cookie)| (key, Some(cookie)));
         let is_hex = |text: &str, digits| text.len() == digits && text.bytes().all(|b| b.is_ascii_hexdigit());
         if !is_hex(key, 32) || !cookie.is_none_or(|cookie| is_hex(cookie, 8)) {
-            return Err("write the key's 32 hexadecimal digits, or KEY/COOKIE with 8 more".to_owned());
+            return Err("expected KEY (32 hexadecimal digits) or KEY/COOKIE (8 more)".to_owned());
         }
         let key = u128::from_str_radix(key, 16).map_err(|error| error.to_string())?;
         let cookie = cookie.map(|cookie| u32::from_str_radix(cookie, 16)).transpose();
@@ -534,32 +534,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_release_of_a_backup_is_tried_or_confirmed() {
-        let is_taken = |flags: &str| {
+    fn dry_run_and_yes_require_release() {
+        let is_accepted = |flags: &str| {
             let command = BackupArgs::augment_args(Command::new("backup").no_binary_name(true));
             command.try_get_matches_from(flags.split(' ')).is_ok()
         };
         let id = "0b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40";
         for flag in ["--dry-run", "--yes"] {
-            assert!(is_taken(&format!("--release {id} {flag}")), "{flag}");
+            assert!(is_accepted(&format!("--release {id} {flag}")), "{flag}");
             for other in ["--to a", "--into-volumes", "--list", "--keep 1d"] {
-                assert!(!is_taken(&format!("{other} {flag}")), "{other} {flag}");
+                assert!(!is_accepted(&format!("{other} {flag}")), "{other} {flag}");
             }
         }
-        assert!(!is_taken("--release monday --yes"));
+        assert!(!is_accepted("--release monday --yes"));
     }
 
     #[test]
-    fn needles_are_named_as_they_are_shown() {
+    fn needle_name_parses_key_and_cookie() {
         let key = "a0a1a2a3a4a5a6a7a8a9aaabacadaeaf";
-        let alone: NeedleName = key.parse().unwrap();
-        assert_eq!((alone.key.to_string().as_str(), alone.cookie), (key, None));
-        let whole: NeedleName = format!("{key}/CAFE1234").parse().unwrap();
-        assert_eq!(whole, NeedleName { cookie: Some(Cookie(0xcafe_1234)), ..alone });
-        for wrong in
+        let key_only: NeedleName = key.parse().unwrap();
+        assert_eq!((key_only.key.to_string().as_str(), key_only.cookie), (key, None));
+        let with_cookie: NeedleName = format!("{key}/CAFE1234").parse().unwrap();
+        assert_eq!(with_cookie, NeedleName { cookie: Some(Cookie(0xcafe_1234)), ..key_only });
+        for invalid in
             ["", "a0", &key[1..], &format!("{key}/"), &format!("{key}/123"), &format!("+{}", &key[1..])]
         {
-            assert!(wrong.parse::<NeedleName>().is_err(), "{wrong}");
+            assert!(invalid.parse::<NeedleName>().is_err(), "{invalid}");
         }
     }
 }

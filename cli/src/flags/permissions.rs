@@ -29,7 +29,7 @@ impl Permission {
 pub struct GranteeArgs {
     /// Grantee: another tenant (acme or tenant:acme), your own user or group (user:ann, group:staff), or
     /// `everybody` for any authenticated caller
-    #[arg(long, value_name = "WHOM")]
+    #[arg(long, value_name = "GRANTEE")]
     pub to: String,
     /// Id of a single key, user or group of that tenant. Its managers can find ids with `hay key list`, `hay
     /// user list` and `hay group list`, and a key's holder with `/api/nfs/whoami`
@@ -86,7 +86,7 @@ Grants on parent directories still apply; `hay permission list /reports` shows t
     #[command(after_help = "\
 Examples:
   hay permission check /tenant:partner/reports --permission editor
-  hay permission check /reports/2026.pdf --to tenant:acme && echo yes they can
+  hay permission check /reports/2026.pdf --to tenant:acme && echo allowed
 
 The exit code is 0 if access is allowed and 1 if it is denied.")]
     Check {
@@ -96,7 +96,7 @@ The exit code is 0 if access is allowed and 1 if it is denied.")]
         #[arg(long, value_enum, default_value = "viewer")]
         permission: Permission,
         /// Check this grantee instead of yourself; same syntax as in `hay permission grant`
-        #[arg(long, value_name = "WHOM")]
+        #[arg(long, value_name = "GRANTEE")]
         to: Option<String>,
         /// Id of a single key, user or group of that tenant
         #[arg(long, value_name = "ID", requires = "to")]

@@ -116,16 +116,16 @@ pub struct Limit(pub Option<u64>);
 fn parse_ttl(text: &str) -> Result<Duration, String> {
     let ttl = parse_duration(text).map_err(|error| error.to_string())?;
     if ttl.as_secs() == 0 || ttl > ISSUED_TOKEN_TTL_MAX {
-        return Err("a token is good for 1s to 12h: what needs it for longer takes a key".to_owned());
+        return Err("the lifetime must be between 1s and 12h; create a key for longer access".to_owned());
     }
     Ok(ttl)
 }
 
-fn limit_of_bytes(text: &str) -> Result<Limit, UnitError> {
+fn parse_byte_limit(text: &str) -> Result<Limit, UnitError> {
     if text == "none" { Ok(Limit(None)) } else { parse_size(text).map(|bytes| Limit(Some(bytes))) }
 }
 
-fn limit_of_objects(text: &str) -> Result<Limit, std::num::ParseIntError> {
+fn parse_object_limit(text: &str) -> Result<Limit, std::num::ParseIntError> {
     if text == "none" { Ok(Limit(None)) } else { text.parse().map(|objects| Limit(Some(objects))) }
 }
 
@@ -133,16 +133,16 @@ fn limit_of_objects(text: &str) -> Result<Limit, std::num::ParseIntError> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Args)]
 pub struct QuotaArgs {
     /// Hard limit on stored bytes, e.g. 500GB or 2TiB; `none` removes the limit
-    #[arg(long, value_name = "SIZE", value_parser = limit_of_bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_byte_limit)]
     pub bytes: Option<Limit>,
     /// Soft limit on stored bytes; exceeding it causes a warning in `hay usage` and `hay cluster status`
-    #[arg(long, value_name = "SIZE", value_parser = limit_of_bytes)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_byte_limit)]
     pub soft_bytes: Option<Limit>,
     /// Hard limit on the number of files and directories
-    #[arg(long, value_name = "N", value_parser = limit_of_objects)]
+    #[arg(long, value_name = "N", value_parser = parse_object_limit)]
     pub objects: Option<Limit>,
     /// Soft limit on the number of files and directories; exceeding it causes a warning
-    #[arg(long, value_name = "N", value_parser = limit_of_objects)]
+    #[arg(long, value_name = "N", value_parser = parse_object_limit)]
     pub soft_objects: Option<Limit>,
 }
 

@@ -67,11 +67,12 @@ pub struct MoveArgs {
 /// `hay job …`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum JobCommand {
-    /// List the moves in progress
+    /// List the servers' background jobs and the volume moves in progress
     #[command(after_help = "\
 Examples:
   hay job list
   hay job list --json | jq '.jobs[] | select(.problem)'
+  hay job list --json | jq '.background[].jobs[] | select(.error)'
 
 A move is listed until its old replicas are released, and can have one row for each of them.")]
     List,

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use hay_common::charging::Charging;
-use hay_common::units::parse_day;
+use hay_common::units::parse_date;
 
 /// `hay usage`.
 #[derive(Debug, Clone, Args)]
@@ -24,7 +24,7 @@ Examples:
   hay usage report --json | jq .total.stored_byte_hours
 
 Storing 1 GiB for two hours counts as 2 GiB·h. Days are in UTC. Records are kept for 400 days by default
-(the server's --usage-kept). Only administrators can report on other tenants.")]
+(the server's --usage-retention). Only administrators can report on other tenants.")]
     Report(UsageReportArgs),
     /// Show or set how tenants are charged for contents they have in common
     #[command(after_help = "\
@@ -52,7 +52,8 @@ Each chunk of a file larger than 8 MiB is a separate content. You can give a con
 a path. Administrators only.")]
     Content {
         /// A file, or the SHA-256 of a content
-        what: String,
+        #[arg(value_name = "PATH|SHA-256")]
+        content: String,
     },
 }
 
@@ -62,10 +63,10 @@ pub struct UsageReportArgs {
     /// Tenant name or id; defaults to your own
     pub tenant: Option<String>,
     /// First day, e.g. 2026-12-01; defaults to the first of the month
-    #[arg(long, value_name = "DAY", value_parser = parse_day)]
+    #[arg(long, value_name = "DAY", value_parser = parse_date)]
     pub from: Option<String>,
     /// Last day; defaults to today
-    #[arg(long, value_name = "DAY", value_parser = parse_day)]
+    #[arg(long, value_name = "DAY", value_parser = parse_date)]
     pub to: Option<String>,
     /// Print CSV
     #[arg(long)]

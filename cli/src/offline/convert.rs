@@ -4,31 +4,32 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hay_command::{Exit, Output, Stop};
+use hay_command::{CommandError, Exit, Output};
 use hay_common::disk::RealDisk;
 use hay_common::ids::ClusterId;
-use hay_common::units::{counted, show_bytes};
-use hay_filer::store::{self, Content, Step};
+use hay_common::units::{format_bytes, pluralize};
+use hay_filer::store::{self, RowsSummary, Step};
 use hay_filer::{FilerConfig, PathIndexMode};
 use hay_proto::rpc::credential::ClusterKey;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 
+use super::errors::local_error;
 use crate::flags::{ConvertArgs, Origin};
 
 /// The result of a conversion: both engines, the filer's new flags, and a summary of the rows (`None` if
 /// there was nothing to convert).
-struct Done {
+struct Conversion {
     from: &'static str,
     to: &'static str,
     flags: &'static str,
-    content: Option<Content>,
+    content: Option<RowsSummary>,
 }
 
 /// Converts a stopped filer's metadata to another engine.
-pub fn convert(args: &ConvertArgs, out: Output) -> Result<Exit, Stop> {
-    let to = args.to.in_files().map(|engine| engine.laid_out(args.layout)).transpose();
-    let to = to.map_err(|error| Stop::usage(error.to_string()))?;
+pub fn convert(args: &ConvertArgs, out: Output) -> Result<Exit, CommandError> {
+    let to = args.to.embedded().map(|engine| engine.with_layout(args.layout)).transpose();
+    let to = to.map_err(|error| CommandError::usage(error.to_string()))?;
     // A server's or filer's `--dir` keeps the metadata in the `filer` subdirectory.
     let inner = args.dir.join("filer");
     let dir = if inner.is_dir() { inner } else { args.dir.clone() };
@@ -36,33 +37,35 @@ pub fn convert(args: &ConvertArgs, out: Output) -> Result<Exit, Stop> {
     if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}: {human_pos} rows, {per_sec}") {
         bar.set_style(style);
     }
-    let shown = bar.clone();
+    let spinner = bar.clone();
     let comparing = AtomicBool::new(false);
     let progress = move |step: Step| {
         let rows = match step {
             Step::Copied(rows) => rows,
             Step::Compared(rows) => {
                 if !comparing.swap(true, Ordering::Relaxed) {
-                    shown.reset();
+                    spinner.reset();
                 }
                 rows
             }
         };
-        shown.set_message(if comparing.load(Ordering::Relaxed) { "comparing" } else { "copying" });
-        shown.inc(rows);
+        spinner.set_message(if comparing.load(Ordering::Relaxed) { "comparing" } else { "copying" });
+        spinner.inc(rows);
     };
     let from = match args.from {
         Some(Origin::Files(mode)) => Some(mode),
         Some(Origin::Postgres) | None => None,
     };
-    let done = match (args.from == Some(Origin::Postgres), to) {
-        (true, None) => Err(Stop::usage("the metadata is in postgres already, as you say".to_owned())),
-        (true, Some(to)) => out_of_database(args, dir, to, Arc::new(progress)),
+    let result = match (args.from == Some(Origin::Postgres), to) {
+        (true, None) => Err(CommandError::usage(
+            "--from and --to are both postgres; there is nothing to convert".to_owned(),
+        )),
+        (true, Some(to)) => from_database(args, dir, to, Arc::new(progress)),
         (false, None) => into_database(args, dir, from, Arc::new(progress)),
         (false, Some(to)) => between_files(from, to, &dir, progress),
     };
     bar.finish_and_clear();
-    let Done { from, to, flags, content } = done?;
+    let Conversion { from, to, flags, content } = result?;
     match &content {
         _ if out.json() => out.value(&json!({
             "from": from,
@@ -71,18 +74,14 @@ pub fn convert(args: &ConvertArgs, out: Output) -> Result<Exit, Stop> {
             "bytes": content.as_ref().map(|content| content.bytes),
             "digest": content.as_ref().map(|content| hex::encode(content.digest)),
         }))?,
-        None => out.line(format_args!("the metadata is in {to} already"))?,
+        None => out.line(format_args!("the metadata is already in {to}"))?,
         Some(content) => out.line(format_args!(
-            "{} with {}, the same in {from} and {to}. Start the filer with {flags}",
-            counted(content.rows, "row", "rows"),
-            show_bytes(content.bytes),
+            "converted and verified {} ({}) from {from} to {to}. Start the filer with {flags}",
+            pluralize(content.rows, "row", "rows"),
+            format_bytes(content.bytes),
         ))?,
     }
     Ok(Exit::Ok)
-}
-
-fn failed(error: impl Into<anyhow::Error>) -> Stop {
-    Stop::local(format!("{:#}", error.into()))
 }
 
 fn between_files(
@@ -90,49 +89,62 @@ fn between_files(
     to: PathIndexMode,
     dir: &Path,
     progress: impl Fn(Step),
-) -> Result<Done, Stop> {
-    let done =
-        store::convert(dir, from, to, &RealDisk::shared(), &mut |step| progress(step)).map_err(failed)?;
-    Ok(Done { from: done.from.as_str(), to: done.to.as_str(), flags: done.to.flags(), content: done.content })
+) -> Result<Conversion, CommandError> {
+    let result = store::convert(dir, from, to, &RealDisk::shared(), &mut |step| progress(step))
+        .map_err(local_error)?;
+    Ok(Conversion {
+        from: result.from.as_str(),
+        to: result.to.as_str(),
+        flags: result.to.flags(),
+        content: result.content,
+    })
 }
 
-fn cluster(args: &ConvertArgs) -> Result<ClusterId, Stop> {
+fn cluster(args: &ConvertArgs) -> Result<ClusterId, CommandError> {
     let path = args.cluster_key.clone().unwrap_or_else(|| args.dir.join("cluster.key"));
     let missing =
-        || Stop::usage(format!("there is no cluster key {}: name it with --cluster-key", path.display()));
-    let key = ClusterKey::load(&RealDisk, &path).map_err(failed)?;
+        || CommandError::usage(format!("cluster key file {} not found; set --cluster-key", path.display()));
+    let key = ClusterKey::load(&RealDisk, &path).map_err(local_error)?;
     key.map(|key| key.cluster()).ok_or_else(missing)
 }
 
-fn out_of_database(
+fn from_database(
     args: &ConvertArgs,
     dir: PathBuf,
     to: PathIndexMode,
     progress: hay_filer::Progress,
-) -> Result<Done, Stop> {
-    let database = args.postgres.address(args.insecure_no_tls).map_err(failed)?;
+) -> Result<Conversion, CommandError> {
+    let database = args.postgres.address(args.insecure_no_tls).map_err(local_error)?;
     let config = FilerConfig { path_index_mode: to, ..FilerConfig::new(dir, cluster(args)?) };
-    let runtime = tokio::runtime::Runtime::new().map_err(failed)?;
-    let brought =
+    let runtime = tokio::runtime::Runtime::new().map_err(local_error)?;
+    let converted =
         runtime.block_on(hay_filer::from_postgres(&config, RealDisk::shared(), &database, progress));
-    Ok(Done { from: "postgres", to: to.as_str(), flags: to.flags(), content: brought.map_err(failed)? })
+    Ok(Conversion {
+        from: "postgres",
+        to: to.as_str(),
+        flags: to.flags(),
+        content: converted.map_err(local_error)?,
+    })
 }
 
 fn into_database(
     args: &ConvertArgs,
     dir: PathBuf,
-    named: Option<PathIndexMode>,
+    expected: Option<PathIndexMode>,
     progress: hay_filer::Progress,
-) -> Result<Done, Stop> {
-    let database = args.postgres.address(args.insecure_no_tls).map_err(failed)?;
+) -> Result<Conversion, CommandError> {
+    let database = args.postgres.address(args.insecure_no_tls).map_err(local_error)?;
     let (disk, cluster) = (RealDisk::shared(), cluster(args)?);
-    let mode = store::mode_of(&dir, disk.as_ref()).map_err(failed)?.unwrap_or_default();
-    if let Some(named) = named.filter(|named| *named != mode) {
-        return Err(Stop::usage(format!("the metadata in {} is in {mode}, not in {named}", dir.display())));
+    let mode = store::mode_of(&dir, disk.as_ref()).map_err(local_error)?.unwrap_or_default();
+    if let Some(expected) = expected.filter(|expected| *expected != mode) {
+        return Err(CommandError::usage(format!(
+            "the metadata in {} is in {mode}, but --from is {expected}",
+            dir.display()
+        )));
     }
     let config = FilerConfig { path_index_mode: mode, ..FilerConfig::new(dir, cluster) };
-    let runtime = tokio::runtime::Runtime::new().map_err(failed)?;
-    let brought = runtime.block_on(hay_filer::into_postgres(&config, disk, &database, progress));
-    let content = brought.map_err(failed)?;
-    Ok(Done { from: mode.as_str(), to: "postgres", flags: "--path-index-mode postgres", content })
+    let runtime = tokio::runtime::Runtime::new().map_err(local_error)?;
+    let converted = runtime.block_on(hay_filer::into_postgres(&config, disk, &database, progress));
+    let content = converted.map_err(local_error)?;
+    Ok(Conversion { from: mode.as_str(), to: "postgres", flags: "--path-index-mode postgres", content })
 }

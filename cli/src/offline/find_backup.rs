@@ -17,7 +17,7 @@ use hay_client::group::{Members, masters};
 use hay_client::master::VolumeInfo;
 use hay_client::volume::NeedleRange;
 use hay_client::{Peers, ReplicaReader};
-use hay_command::{Exit, Output, Progress, Stop};
+use hay_command::{CommandError, Exit, Output, Progress};
 use hay_common::backup::BackupPart;
 use hay_common::clock::SystemClock;
 use hay_common::disk::{RealDisk, atomic_publish};
@@ -25,26 +25,27 @@ use hay_common::error::Failure;
 use hay_common::ids::{BackupId, Cookie, NodeId, VolumeId};
 use hay_common::model::SizeClass;
 use hay_common::random::SharedRandom;
-use hay_common::text::shown;
-use hay_common::units::{counted, show_bytes};
+use hay_common::text::escape_controls;
+use hay_common::units::{format_bytes, pluralize};
 use hay_gateway::BackupOpener;
 use hay_http_client::config::is_exposed;
 use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::{Credentials, Peer, Role};
-use hay_server::standalone::Stored;
+use hay_server::standalone::OfflineStore;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
-use super::{MANIFEST, Manifest, ROWS, sum};
+use super::backup_directory::{BackupDirectory, MANIFEST, Manifest, ROWS, sha256_file};
+use super::errors::local_error;
 use crate::flags::FindBackupArgs;
-use crate::limits::BACKUP_LOOKS_MAX;
+use crate::limits::BACKUP_SCANS_MAX;
 
 /// Number of parts read concurrently.
-const READS_AT_ONCE: usize = 4;
+const READ_CONCURRENCY: usize = 4;
 
 /// The location of a needle on one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Place {
+struct Location {
     address: String,
     volume: VolumeId,
     cookie: Cookie,
@@ -52,85 +53,89 @@ struct Place {
 }
 
 /// The locations of each part. Some may be ordinary contents whose keys happen to match.
-type Parts = BTreeMap<BackupPart, Vec<Place>>;
+type Parts = BTreeMap<BackupPart, Vec<Location>>;
 
 /// A backup whose manifest (part 0) was found.
 #[derive(Debug, Clone)]
-struct Found {
+struct FoundBackup {
     part: BackupPart,
     manifest: Manifest,
     /// Number of parts that were not found.
     missing: u64,
 }
 
-fn local(error: impl Into<anyhow::Error>) -> Stop {
-    Stop::local(format!("{:#}", error.into()))
-}
-
 /// Returns the decryptor for a backup's parts, or `None` if they are not encrypted.
-fn opener(args: &FindBackupArgs, manifest: &Manifest) -> Result<Option<BackupOpener>, Stop> {
+fn opener(args: &FindBackupArgs, manifest: &Manifest) -> Result<Option<BackupOpener>, CommandError> {
     let Some(master) = &manifest.master_key else { return Ok(None) };
-    let keys = args.master_key.keys().map_err(|error| Stop::usage(format!("{error:#}")))?;
+    let keys = args.master_key.keys().map_err(|error| CommandError::usage(format!("{error:#}")))?;
     if keys.is_none() {
         let text = format!(
-            "backup {} is encrypted, and opens with master key {master}: name the file that has it with --master-key-file, or Vault",
+            "backup {} is encrypted with master key {master}; set --master-key-file or --vault-address",
             manifest.id
         );
-        return Err(Stop::usage(text));
+        return Err(CommandError::usage(text));
     }
     Ok(Some(BackupOpener::new(keys, SystemClock::shared())))
 }
 
 /// Scans the volumes for backups, and lists them or downloads one.
-pub async fn find_backup(args: FindBackupArgs, out: Output, random: SharedRandom) -> Result<Exit, Stop> {
+pub async fn find_backup(
+    args: FindBackupArgs,
+    out: Output,
+    random: SharedRandom,
+) -> Result<Exit, CommandError> {
     match &args.dir {
         Some(dir) => {
-            let stored = Stored::open(dir, random).await.map_err(local)?;
-            let done = find(&args, &stored.reader, out).await;
-            stored.close().await;
-            done
+            let store = OfflineStore::open(dir, random).await.map_err(local_error)?;
+            let result = find(&args, &store.reader, out).await;
+            store.close().await;
+            result
         }
-        None => find(&args, &of_cluster(&args, &random)?, out).await,
+        None => find(&args, &connect_to_cluster(&args, &random)?, out).await,
     }
 }
 
 /// Connects to the masters and volume servers with a filer's credentials.
-fn of_cluster(args: &FindBackupArgs, random: &SharedRandom) -> Result<ReplicaReader, Stop> {
-    let path = args.cluster_key.as_deref().ok_or_else(|| Stop::usage("--masters goes with --cluster-key"))?;
-    let key = ClusterKey::load(&RealDisk, path).map_err(local)?;
-    let key = key.ok_or_else(|| Stop::usage(format!("there is no cluster key {}", path.display())))?;
-    if let Some(far) = args.masters.iter().find(|master| is_exposed(&format!("http://{master}")))
+fn connect_to_cluster(args: &FindBackupArgs, random: &SharedRandom) -> Result<ReplicaReader, CommandError> {
+    let path =
+        args.cluster_key.as_deref().ok_or_else(|| CommandError::usage("--masters requires --cluster-key"))?;
+    let key = ClusterKey::load(&RealDisk, path).map_err(local_error)?;
+    let key =
+        key.ok_or_else(|| CommandError::usage(format!("cluster key file {} not found", path.display())))?;
+    if let Some(remote) = args.masters.iter().find(|master| is_exposed(&format!("http://{master}")))
         && !args.insecure_no_tls
     {
-        let text =
-            format!("{far} is another machine, and there is no TLS yet: allow it with --insecure-no-tls");
-        return Err(Stop::usage(text));
+        let text = format!(
+            "{remote} is not a loopback address, and TLS is not supported yet; allow this with --insecure-no-tls"
+        );
+        return Err(CommandError::usage(text));
     }
     let (clock, peer) =
         (SystemClock::shared(), Peer { role: Role::Filer, node: NodeId::from_random(random.u128()) });
     let signer = Credentials::new(Arc::new(key), peer, clock.clone());
-    let members = Members::at(&args.masters).map_err(|error| Stop::usage(format!("--masters: {error}")))?;
+    let members =
+        Members::at(&args.masters).map_err(|error| CommandError::usage(format!("--masters: {error}")))?;
     Ok(ReplicaReader::new(masters(members, &signer, clock, random.clone()), Peers::new(Some(signer))))
 }
 
-async fn find(args: &FindBackupArgs, reader: &ReplicaReader, out: Output) -> Result<Exit, Stop> {
-    let told = |failure: Failure| Stop::local(format!("the masters: {}", failure.message));
-    let mut volumes = reader.volumes().await.map_err(told)?;
+async fn find(args: &FindBackupArgs, reader: &ReplicaReader, out: Output) -> Result<Exit, CommandError> {
+    let masters_error = |failure: Failure| {
+        CommandError::local(format!("cannot get the volume list from the masters: {}", failure.message))
+    };
+    let mut volumes = reader.volumes().await.map_err(masters_error)?;
     volumes.retain(|volume| {
         volume.class == SizeClass::Large && (args.volumes.is_empty() || args.volumes.contains(&volume.id.0))
     });
-    let (parts, unseen) = look_through(reader, &volumes, out).await;
-    for (volume, why) in &unseen {
-        out.note(format_args!(
-            "volume {volume} could not be looked through, and may hold a newer backup: {why}"
-        ));
+    let (parts, unscanned) = scan_volumes(reader, &volumes, out).await;
+    for (volume, cause) in &unscanned {
+        out.note(format_args!("volume {volume} could not be scanned and may hold a newer backup: {cause}"));
     }
-    let (found, untold) = backups(reader, &parts, out).await;
+    let (found, unreadable) = backups(reader, &parts, out).await;
     let Some(to) = &args.to else {
-        show(&found, &unseen, out)?;
-        return Ok(if unseen.is_empty() && untold == 0 { Exit::Ok } else { Exit::Partial });
+        show(&found, &unscanned, out)?;
+        return Ok(if unscanned.is_empty() && unreadable == 0 { Exit::Ok } else { Exit::Partial });
     };
-    is_surely_newest(args.backup.as_deref(), unseen.len(), untold)?;
+    check_none_newer(args.backup.as_deref(), unscanned.len(), unreadable)?;
     let chosen = choose(&found, args.backup.as_deref())?;
     let from = Source { reader, parts: &parts, opener: opener(args, &chosen.manifest)? };
     // The downloaded backup is not encrypted.
@@ -140,70 +145,78 @@ async fn find(args: &FindBackupArgs, reader: &ReplicaReader, out: Output) -> Res
         out.value(&manifest)?;
     } else {
         out.line(format_args!(
-            "backup {} of {} is in {}: {}. `hay filer restore --from` makes a filer of it",
+            "downloaded backup {} of {} to {} ({}); restore it with `hay filer restore --from`",
             chosen.manifest.id,
             chosen.manifest.taken,
             to.display(),
-            show_bytes(chosen.manifest.bytes)
+            format_bytes(chosen.manifest.bytes)
         ))?;
     }
     Ok(Exit::Ok)
 }
 
 /// Scans `volumes`. Returns the parts found, and the volumes that could not be scanned with the reasons.
-async fn look_through(
+async fn scan_volumes(
     reader: &ReplicaReader,
     volumes: &[VolumeInfo],
     out: Output,
 ) -> (Parts, Vec<(VolumeId, String)>) {
     let bar = if out.json() { ProgressBar::hidden() } else { ProgressBar::new(volumes.len() as u64) };
-    let (mut parts, mut unseen) = (Parts::new(), Vec::new());
-    let looks = volumes.iter().map(|volume| async move { (volume.id, look(reader, volume).await) });
-    let mut looks = stream::iter(looks).buffer_unordered(BACKUP_LOOKS_MAX);
-    while let Some((volume, looked)) = looks.next().await {
+    let (mut parts, mut unscanned) = (Parts::new(), Vec::new());
+    let scans = volumes.iter().map(|volume| async move { (volume.id, scan_volume(reader, volume).await) });
+    let mut scans = stream::iter(scans).buffer_unordered(BACKUP_SCANS_MAX);
+    while let Some((volume, scanned)) = scans.next().await {
         bar.inc(1);
-        match looked {
+        match scanned {
             Ok(found) => {
-                found.into_iter().for_each(|(part, place)| parts.entry(part).or_default().push(place))
+                found.into_iter().for_each(|(part, location)| parts.entry(part).or_default().push(location))
             }
-            Err(why) => unseen.push((volume, why)),
+            Err(cause) => unscanned.push((volume, cause)),
         }
     }
     bar.finish_and_clear();
-    (parts, unseen)
+    (parts, unscanned)
 }
 
 /// Scans all live replicas of one volume. Fails with a reason if no complete replica could be scanned.
-async fn look(reader: &ReplicaReader, volume: &VolumeInfo) -> Result<Vec<(BackupPart, Place)>, String> {
-    let has_living = volume.members.iter().any(|member| member.alive);
+async fn scan_volume(
+    reader: &ReplicaReader,
+    volume: &VolumeInfo,
+) -> Result<Vec<(BackupPart, Location)>, String> {
+    let any_alive = volume.members.iter().any(|member| member.alive);
     // Newly started masters consider no server alive yet, so try all in that case.
-    let asked = volume.members.iter().filter(|member| member.alive || !has_living);
-    let (mut found, mut is_seen, mut why) = (Vec::new(), false, "no server has it".to_owned());
-    for member in asked {
+    let candidates = volume.members.iter().filter(|member| member.alive || !any_alive);
+    let (mut found, mut is_scanned, mut cause) =
+        (Vec::new(), false, "no server has a complete replica".to_owned());
+    for member in candidates {
         match parts_at(reader, &member.address, volume.id).await {
             Ok(parts) => {
                 // A replica that is still being filled has only some of the needles.
-                is_seen |= !member.filling;
+                is_scanned |= !member.filling;
                 found.extend(parts);
             }
-            Err(failure) => why = format!("{}: {}", member.address, failure.message),
+            Err(failure) => cause = format!("{}: {}", member.address, failure.message),
         }
     }
-    if is_seen { Ok(found) } else { Err(why) }
+    if is_scanned { Ok(found) } else { Err(cause) }
 }
 
 async fn parts_at(
     reader: &ReplicaReader,
     address: &str,
     volume: VolumeId,
-) -> Result<Vec<(BackupPart, Place)>, Failure> {
+) -> Result<Vec<(BackupPart, Location)>, Failure> {
     let (mut found, mut from) = (Vec::new(), None);
     loop {
-        let page = reader.list_as_it_stands(address, volume, from).await?;
+        let page = reader.list_allowing_stale(address, volume, from).await?;
         for needle in page.needles {
-            let place =
-                Place { address: address.to_owned(), volume, cookie: needle.cookie, length: needle.length };
-            found.extend(BackupPart::of_key(needle.key).map(|part| (part, place)));
+            let location = Location {
+                address: address.to_owned(),
+                volume,
+                cookie: needle.cookie,
+                length: needle.length,
+            };
+            found.extend(BackupPart::from_key(needle.key).map(|part| (part, location)));
         }
         from = page.next;
         if from.is_none() {
@@ -221,113 +234,117 @@ struct Source<'s> {
 
 impl Source<'_> {
     /// Reads a part from the first replica that returns it.
-    async fn read(&self, part: BackupPart) -> Result<Bytes, Stop> {
-        let mut why = "it is nowhere".to_owned();
-        for place in self.parts.get(&part).map_or(&[][..], Vec::as_slice) {
-            match self.read_at(part, place).await {
+    async fn read(&self, part: BackupPart) -> Result<Bytes, CommandError> {
+        let mut cause = "it was not found in any volume".to_owned();
+        for location in self.parts.get(&part).map_or(&[][..], Vec::as_slice) {
+            match self.read_at(part, location).await {
                 Ok(data) => return Ok(data),
                 Err(failure) => {
-                    why = format!("{}, volume {}: {}", place.address, place.volume, failure.message)
+                    cause = format!("{}, volume {}: {}", location.address, location.volume, failure.message)
                 }
             }
         }
-        Err(Stop::local(format!("part {} of the backup can't be read: {why}", part.number)))
+        Err(CommandError::local(format!("cannot read part {} of the backup: {cause}", part.number)))
     }
 
-    async fn read_at(&self, part: BackupPart, place: &Place) -> Result<Bytes, Failure> {
-        let Place { address, volume, cookie, length } = place;
+    async fn read_at(&self, part: BackupPart, location: &Location) -> Result<Bytes, Failure> {
+        let Location { address, volume, cookie, length } = location;
         let range =
             NeedleRange { volume: *volume, key: part.key(), cookie: *cookie, offset: 0, length: *length };
-        let stored = self.reader.read(address, range).await?;
+        let store = self.reader.read(address, range).await?;
         match &self.opener {
-            Some(opener) => opener.open(part, &stored).await,
-            None => Ok(stored),
+            Some(opener) => opener.open(part, &store).await,
+            None => Ok(store),
         }
     }
 }
 
 /// Returns the backups that the parts belong to, newest first, and the number of unreadable manifests.
-async fn backups(reader: &ReplicaReader, parts: &Parts, out: Output) -> (Vec<Found>, usize) {
-    let (mut found, mut untold) = (Vec::new(), 0);
+async fn backups(reader: &ReplicaReader, parts: &Parts, out: Output) -> (Vec<FoundBackup>, usize) {
+    let (mut found, mut unreadable) = (Vec::new(), 0);
     // Manifests are never encrypted.
     let from = Source { reader, parts, opener: None };
     for part in parts.keys().filter(|part| part.number == 0) {
         match from.read(*part).await {
-            Ok(data) => found.extend(described(*part, &data, parts)),
-            Err(stop) => {
-                untold += 1;
-                out.note(format_args!("a backup that can't be told: {}", stop.message));
+            Ok(data) => found.extend(parse_manifest(*part, &data, parts)),
+            Err(error) => {
+                unreadable += 1;
+                out.note(format_args!("skipped a backup with an unreadable manifest: {}", error.message));
             }
         }
     }
     found.sort_by(|a, b| b.manifest.taken.cmp(&a.manifest.taken));
-    (found, untold)
+    (found, unreadable)
 }
 
 /// Fails if a newer backup might be unreachable, unless the user named a specific one.
-fn is_surely_newest(wanted: Option<&str>, unseen: usize, untold: usize) -> Result<(), Stop> {
-    if wanted.is_some() || unseen + untold == 0 {
+fn check_none_newer(wanted: Option<&str>, unscanned: usize, unreadable: usize) -> Result<(), CommandError> {
+    if wanted.is_some() || unscanned + unreadable == 0 {
         return Ok(());
     }
     let message = format!(
-        "{} and {} can't be read, where a newer backup may be: bring back the servers that are away, or name one with --backup (--list shows them)",
-        counted(unseen as u64, "volume", "volumes"),
-        counted(untold as u64, "backup", "backups")
+        "{} and {} are unreadable, so a newer backup may exist; start the missing servers, or choose one \
+         with --backup (see --list)",
+        pluralize(unscanned as u64, "volume", "volumes"),
+        pluralize(unreadable as u64, "backup", "backups")
     );
-    Err(Stop { exit: Exit::NotFound, code: "not_found".into(), message })
+    Err(CommandError { exit: Exit::NotFound, code: "not_found".into(), message })
 }
 
 /// Parses a backup's manifest. Returns `None` for an ordinary content whose key happens to match.
-fn described(part: BackupPart, data: &[u8], parts: &Parts) -> Option<Found> {
+fn parse_manifest(part: BackupPart, data: &[u8], parts: &Parts) -> Option<FoundBackup> {
     let manifest: Manifest = serde_json::from_slice(data).ok()?;
     let id: BackupId = manifest.id.parse().ok()?;
     let numbers = 1..=BackupPart::count(manifest.bytes);
-    let is_there = |number: u64| parts.contains_key(&BackupPart { number: number as u32, ..part });
-    let missing = numbers.filter(|number| !is_there(*number)).count() as u64;
-    (BackupPart::new(id, 0) == part).then_some(Found { part, manifest, missing })
+    let is_present = |number: u64| parts.contains_key(&BackupPart { number: number as u32, ..part });
+    let missing = numbers.filter(|number| !is_present(*number)).count() as u64;
+    (BackupPart::new(id, 0) == part).then_some(FoundBackup { part, manifest, missing })
 }
 
 /// Chooses the requested backup, or else the newest. Never falls back to an older one, because the missing
 /// parts may be on a server that is only temporarily down.
-fn choose<'f>(found: &'f [Found], wanted: Option<&str>) -> Result<&'f Found, Stop> {
-    let not_found = |message: String| Stop { exit: Exit::NotFound, code: "not_found".into(), message };
+fn choose<'f>(found: &'f [FoundBackup], wanted: Option<&str>) -> Result<&'f FoundBackup, CommandError> {
+    let not_found =
+        |message: String| CommandError { exit: Exit::NotFound, code: "not_found".into(), message };
     let chosen = match wanted {
         Some(id) => found.iter().find(|found| found.manifest.id == id),
         None => found.first(),
     };
     let Some(chosen) = chosen else {
-        let which = wanted.map_or_else(|| "a backup".to_owned(), |id| format!("backup {id}"));
-        return Err(not_found(format!("{which} is in none of the volumes that could be looked through")));
+        let subject = wanted.map_or_else(|| "no backup".to_owned(), |id| format!("no backup with id {id}"));
+        return Err(not_found(format!("found {subject} in the volumes that could be scanned")));
     };
     if chosen.missing == 0 {
         return Ok(chosen);
     }
-    let older = found.iter().find(|older| older.missing == 0).map_or_else(String::new, |whole| {
-        format!(", or take the one of {}: --backup {}", whole.manifest.taken, whole.manifest.id)
+    let older = found.iter().find(|older| older.missing == 0).map_or_else(String::new, |older| {
+        format!(", or use the backup of {} with --backup {}", older.manifest.taken, older.manifest.id)
     });
     Err(not_found(format!(
-        "of backup {}, of {}, {} on no server that answers: bring back the servers that are away{older}",
+        "backup {} of {} is incomplete: {} not on any reachable server; start the missing servers{older}",
         chosen.manifest.id,
         chosen.manifest.taken,
-        counted(chosen.missing, "part is", "parts are")
+        pluralize(chosen.missing, "part is", "parts are")
     )))
 }
 
-fn show(found: &[Found], unseen: &[(VolumeId, String)], out: Output) -> Result<(), Stop> {
+fn show(found: &[FoundBackup], unscanned: &[(VolumeId, String)], out: Output) -> Result<(), CommandError> {
     if out.json() {
-        let backup = |found: &Found| json!({ "backup": found.manifest, "missing_parts": found.missing });
-        let unseen: Vec<Value> =
-            unseen.iter().map(|(volume, why)| json!({ "volume": volume.0, "problem": why })).collect();
-        out.value(&json!({ "backups": found.iter().map(backup).collect::<Vec<_>>(), "unseen": unseen }))?;
+        let backup =
+            |found: &FoundBackup| json!({ "backup": found.manifest, "missing_parts": found.missing });
+        let problems: Vec<Value> =
+            unscanned.iter().map(|(volume, cause)| json!({ "volume": volume.0, "problem": cause })).collect();
+        out.value(&json!({ "backups": found.iter().map(backup).collect::<Vec<_>>(), "unseen": problems }))?;
         return Ok(());
     }
-    for Found { manifest, missing, .. } in found {
+    for FoundBackup { manifest, missing, .. } in found {
         let state = match missing {
-            0 => "whole".to_owned(),
-            missing => format!("{} not found", counted(*missing, "part", "parts")),
+            0 => "complete".to_owned(),
+            missing => format!("{} not found", pluralize(*missing, "part", "parts")),
         };
-        let size = show_bytes(manifest.bytes);
-        let key = manifest.master_key.as_ref().map(|key| format!(", encrypted with {}", shown(key)));
+        let size = format_bytes(manifest.bytes);
+        let key =
+            manifest.master_key.as_ref().map(|key| format!(", encrypted with {}", escape_controls(key)));
         let key = key.unwrap_or_default();
         out.line(format_args!("{}  {}  {size}  {state}{key}", manifest.id, manifest.taken))?;
     }
@@ -341,38 +358,41 @@ async fn fetch(
     manifest: &Manifest,
     to: &Path,
     out: Output,
-) -> Result<(), Stop> {
-    let told = |path: &Path| {
+) -> Result<(), CommandError> {
+    let io_error = |path: &Path| {
         let path = path.display().to_string();
-        move |error: std::io::Error| Stop::local(format!("{path}: {error}"))
+        move |error: std::io::Error| CommandError::local(format!("{path}: {error}"))
     };
     if from.opener.is_some() {
         // Detect a wrong master key before creating anything.
         from.read(BackupPart { number: 1, ..first }).await?;
     }
-    let _directory = super::BackupDirectory::create(to).map_err(told(to))?;
+    let _directory = BackupDirectory::create(to).map_err(io_error(to))?;
     let path = to.join(ROWS);
     let mut options = std::fs::File::options();
-    let mut file = options.write(true).create_new(true).mode(0o600).open(&path).map_err(told(&path))?;
+    let mut file = options.write(true).create_new(true).mode(0o600).open(&path).map_err(io_error(&path))?;
     let progress = if out.json() { Progress::hidden() } else { Progress::new("backup") };
     progress.expect(manifest.bytes);
     let reads = (1..=BackupPart::count(manifest.bytes))
         .map(|number| from.read(BackupPart { number: number as u32, ..first }));
-    let mut reads = stream::iter(reads).buffered(READS_AT_ONCE);
+    let mut reads = stream::iter(reads).buffered(READ_CONCURRENCY);
     while let Some(data) = reads.next().await {
         let data = data?;
-        file.write_all(&data).map_err(told(&path))?;
+        file.write_all(&data).map_err(io_error(&path))?;
         progress.advance(data.len() as u64);
     }
     progress.finish();
-    file.sync_all().map_err(told(&path))?;
-    if hex::encode(sum(&path)?) != manifest.sha256 {
-        return Err(Stop::local(format!("{} has another SHA-256 than the backup had", path.display())));
+    file.sync_all().map_err(io_error(&path))?;
+    if hex::encode(sha256_file(&path)?) != manifest.sha256 {
+        return Err(CommandError::local(format!(
+            "{} is corrupt: its SHA-256 does not match the backup's manifest",
+            path.display()
+        )));
     }
     // The manifest is written last and marks the backup as complete.
     let path = to.join(MANIFEST);
     let manifest = serde_json::to_vec_pretty(manifest).map_err(std::io::Error::from)?;
-    atomic_publish(&RealDisk, &path, &[&manifest[..], b"\n"].concat()).map_err(told(&path))
+    atomic_publish(&RealDisk, &path, &[&manifest[..], b"\n"].concat()).map_err(io_error(&path))
 }
 
 #[cfg(test)]
@@ -397,33 +417,33 @@ mod tests {
     const NEW: &str = "1b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40";
 
     /// Two backups, of which only these parts exist.
-    fn found(parts: &[(&str, u32)]) -> Vec<Found> {
+    fn found(parts: &[(&str, u32)]) -> Vec<FoundBackup> {
         let part = |(id, number): &(&str, u32)| (BackupPart::new(id.parse().unwrap(), *number), Vec::new());
         let parts: Parts = parts.iter().map(part).collect();
-        let of = |id: &str, taken: &str| {
+        let backup = |id: &str, taken: &str| {
             let data = serde_json::to_vec(&manifest(id, taken)).unwrap();
-            described(BackupPart::new(id.parse().unwrap(), 0), &data, &parts).unwrap()
+            parse_manifest(BackupPart::new(id.parse().unwrap(), 0), &data, &parts).unwrap()
         };
-        vec![of(NEW, "2026-02"), of(OLD, "2026-01")]
+        vec![backup(NEW, "2026-02"), backup(OLD, "2026-01")]
     }
 
     #[test]
-    fn the_newest_is_taken_and_an_older_one_only_when_it_is_asked_for() {
-        let whole = found(&[(NEW, 1), (NEW, 2), (OLD, 1), (OLD, 2)]);
-        assert_eq!(choose(&whole, None).unwrap().manifest.id, NEW);
-        assert_eq!(choose(&whole, Some(OLD)).unwrap().manifest.id, OLD);
+    fn newest_backup_is_default_and_never_skipped() {
+        let complete = found(&[(NEW, 1), (NEW, 2), (OLD, 1), (OLD, 2)]);
+        assert_eq!(choose(&complete, None).unwrap().manifest.id, NEW);
+        assert_eq!(choose(&complete, Some(OLD)).unwrap().manifest.id, OLD);
         let part = found(&[(NEW, 2), (OLD, 1), (OLD, 2)]);
-        let refused = choose(&part, None).unwrap_err().message;
-        assert!(refused.contains("1 part is") && refused.contains(OLD), "{refused}");
+        let message = choose(&part, None).unwrap_err().message;
+        assert!(message.contains("1 part is") && message.contains(OLD), "{message}");
         assert_eq!(choose(&[], None).unwrap_err().exit, Exit::NotFound);
-        assert_eq!(choose(&whole, Some("other")).unwrap_err().exit, Exit::NotFound);
+        assert_eq!(choose(&complete, Some("other")).unwrap_err().exit, Exit::NotFound);
     }
 
     #[test]
-    fn what_only_looks_like_a_backup_is_none() {
+    fn ordinary_content_is_not_a_backup() {
         let part = BackupPart::new(NEW.parse().unwrap(), 0);
-        assert!(described(part, b"a text of somebody", &Parts::new()).is_none());
+        assert!(parse_manifest(part, b"ordinary file content", &Parts::new()).is_none());
         let other = serde_json::to_vec(&manifest(OLD, "2026-01")).unwrap();
-        assert!(described(part, &other, &Parts::new()).is_none());
+        assert!(parse_manifest(part, &other, &Parts::new()).is_none());
     }
 }

@@ -2,19 +2,19 @@
 
 use std::path::Path;
 
-use hay_command::{Exit, Output, Progress, Stop};
+use hay_command::{CommandError, Exit, Output, Progress};
 use hay_common::clock::SharedClock;
 use hay_common::disk::RealDisk;
-use hay_common::text::shown;
-use hay_common::units::{counted, show_bytes};
+use hay_common::text::escape_controls;
+use hay_common::units::{format_bytes, pluralize};
 use hay_server::tiers::recorded_directories;
 use hay_volume_server::store::StoreError;
-use hay_volume_server::store::check::{Cure, Directory, Finding, Report, VolumeReport};
+use hay_volume_server::store::check::{Directory, Finding, Fix, Report, VolumeReport};
 use serde::Serialize;
 
-use super::blind;
-use crate::ask::is_confirmed;
+use super::errors::unreadable;
 use crate::flags::FsckArgs;
+use crate::prompt::is_confirmed;
 
 /// The JSON of a store with tiers. `all` keeps the fields of a single directory, so that scripts see every
 /// finding.
@@ -26,52 +26,55 @@ struct TieredReport<'a> {
 }
 
 /// Checks a stopped server's volume directories and, with `--repair`, repairs them.
-pub fn fsck(args: &FsckArgs, out: Output, clock: &SharedClock) -> Result<Exit, Stop> {
-    let dir = args.dir.as_deref().ok_or_else(|| Stop::usage("name a directory, or say --cluster"))?;
-    let unseen = |error: StoreError| blind(dir, format!("{:#}", anyhow::Error::new(error)));
-    let recorded = recorded_directories(&RealDisk, dir).map_err(|error| blind(dir, format!("{error:#}")))?;
+pub fn fsck(args: &FsckArgs, out: Output, clock: &SharedClock) -> Result<Exit, CommandError> {
+    let dir = args.dir.as_deref().ok_or_else(|| CommandError::usage("give a directory or --cluster"))?;
+    let store_error = |error: StoreError| unreadable(dir, format!("{:#}", anyhow::Error::new(error)));
+    let recorded =
+        recorded_directories(&RealDisk, dir).map_err(|error| unreadable(dir, format!("{error:#}")))?;
     let is_tiered = recorded.is_some();
     let paths =
         recorded.map_or_else(|| vec![dir.to_owned()], |all| all.into_iter().map(|dir| dir.path).collect());
     // Lock all directories first, so that no server starts between two checks.
     let (mut directories, mut absent) = (Vec::new(), Vec::new());
     for path in &paths {
-        match without_files(path).filter(|_| is_tiered) {
+        match report_if_empty(path).filter(|_| is_tiered) {
             Some(report) => absent.push(report),
-            None => directories.push(Directory::open(RealDisk::shared(), path).map_err(unseen)?),
+            None => directories.push(Directory::open(RealDisk::shared(), path).map_err(store_error)?),
         }
     }
     let progress = Progress::new("checking");
-    progress.expect(directories.iter().map(Directory::data_bytes).sum::<Result<u64, _>>().map_err(unseen)?);
+    progress
+        .expect(directories.iter().map(Directory::data_bytes).sum::<Result<u64, _>>().map_err(store_error)?);
     let checked: Result<Vec<_>, _> =
         directories.iter().map(|directory| directory.check(&|bytes| progress.advance(bytes))).collect();
     progress.finish();
-    let mut reports = checked.map_err(unseen)?;
+    let mut reports = checked.map_err(store_error)?;
     if args.repair && !args.dry_run {
         // Ask all questions first, because a refusal promises that nothing was changed.
-        let answers = reports.iter().map(|report| wants_inventory(report, args.yes));
+        let answers = reports.iter().map(|report| confirm_inventory(report, args.yes));
         let answers = answers.collect::<Result<Vec<_>, _>>()?;
         for ((directory, report), inventory) in directories.iter().zip(&mut reports).zip(answers) {
-            if report.all().any(|finding| finding.cure.is_some()) {
-                directory.repair(report, inventory, clock).map_err(unseen)?;
+            if report.all().any(|finding| finding.fix.is_some()) {
+                directory.repair(report, inventory, clock).map_err(store_error)?;
             }
         }
     }
     reports.extend(absent);
-    let left = reports.iter().flat_map(Report::all).filter(|finding| finding.wrong && !finding.cured).count();
+    let remaining =
+        reports.iter().flat_map(Report::all).filter(|finding| finding.is_error && !finding.fixed).count();
     if !out.json() {
-        show(&reports, args, left as u64, out)?;
+        show(&reports, args, remaining as u64, out)?;
     } else if is_tiered {
         out.value(&TieredReport { all: merged(dir, &reports), directories: &reports })?;
     } else {
         out.value(&merged(dir, &reports))?;
     }
-    Ok(if left == 0 { Exit::Ok } else { Exit::Failed })
+    Ok(if remaining == 0 { Exit::Ok } else { Exit::Failed })
 }
 
 /// The report for a recorded directory that is missing or empty. `None` if it has to be checked.
-fn without_files(path: &Path) -> Option<Report> {
-    let what = match std::fs::read_dir(path).map(|mut entries| entries.next().is_none()) {
+fn report_if_empty(path: &Path) -> Option<Report> {
+    let message = match std::fs::read_dir(path).map(|mut entries| entries.next().is_none()) {
         Ok(true) => "the directory is empty; mount its disk, or the next start continues without its volumes",
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             "the directory is missing; mount its disk, or create it empty if the disk is lost"
@@ -80,7 +83,7 @@ fn without_files(path: &Path) -> Option<Report> {
     };
     let file = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let finding =
-        Finding { file, offset: None, what: what.to_owned(), wrong: true, cure: None, cured: false };
+        Finding { file, offset: None, message: message.to_owned(), is_error: true, fix: None, fixed: false };
     Some(Report {
         dir: path.to_owned(),
         node: None,
@@ -105,76 +108,78 @@ fn merged(dir: &Path, reports: &[Report]) -> Report {
 }
 
 /// Asks before rebuilding the inventory, because volumes that are already lost would then go undetected.
-fn wants_inventory(report: &Report, yes: bool) -> Result<bool, Stop> {
-    let is_lost = report.all().any(|finding| finding.cure == Some(Cure::Inventory));
+fn confirm_inventory(report: &Report, yes: bool) -> Result<bool, CommandError> {
+    let is_lost = report.all().any(|finding| finding.fix == Some(Fix::Inventory));
     if !is_lost || yes {
         return Ok(is_lost);
     }
-    let there: Vec<String> = report.volumes.iter().map(|volume| volume.id.to_string()).collect();
+    let present: Vec<String> = report.volumes.iter().map(|volume| volume.id.to_string()).collect();
     let question = format!(
-        "{}: The list of volumes that must be there is lost. Found are: {}.\nMake a list of these? Others will not be missed.",
+        "{}: the volume inventory is missing. Volumes found: {}.\nRebuild it from these? Volumes that are already lost will go undetected.",
         report.dir.display(),
-        if there.is_empty() { "none".to_owned() } else { there.join(", ") }
+        if present.is_empty() { "none".to_owned() } else { present.join(", ") }
     );
     is_confirmed(
         &question,
-        "the inventory can't be made without asking, and there is no terminal: say --yes. Nothing was changed",
+        "rebuilding the inventory needs confirmation, but stdin is not a terminal; add --yes. Nothing was changed",
     )
 }
 
-fn show(reports: &[Report], args: &FsckArgs, left: u64, out: Output) -> Result<(), Stop> {
+fn show(reports: &[Report], args: &FsckArgs, remaining: u64, out: Output) -> Result<(), CommandError> {
     reports.iter().try_for_each(|report| show_directory(report, args, out))?;
-    match left {
-        0 => out.line("nothing is wrong")?,
-        left => out.line(format_args!("{} wrong", counted(left, "thing is", "things are")))?,
+    match remaining {
+        0 => out.line("no problems")?,
+        remaining => {
+            out.line(format_args!("{}", pluralize(remaining, "problem remains", "problems remain")))?
+        }
     }
     Ok(())
 }
 
-fn show_directory(report: &Report, args: &FsckArgs, out: Output) -> Result<(), Stop> {
-    let whose =
-        report.node.map_or_else(|| "a server whose id is lost".to_owned(), |node| format!("server {node}"));
+fn show_directory(report: &Report, args: &FsckArgs, out: Output) -> Result<(), CommandError> {
+    let server =
+        report.node.map_or_else(|| "a server with a missing id".to_owned(), |node| format!("server {node}"));
     out.line(format_args!(
-        "{}: {} of {whose}",
+        "{}: {} of {server}",
         report.dir.display(),
-        counted(report.volumes.len() as u64, "volume", "volumes")
+        pluralize(report.volumes.len() as u64, "volume", "volumes")
     ))?;
-    let does = if args.repair && !args.dry_run { "not repaired" } else { "--repair" };
-    report.findings.iter().try_for_each(|finding| out.line(line(finding, does)))?;
+    let repair_label = if args.repair && !args.dry_run { "not repaired" } else { "--repair" };
+    report.findings.iter().try_for_each(|finding| out.line(line(finding, repair_label)))?;
     for volume in &report.volumes {
         out.line(heading(volume))?;
-        volume.findings.iter().try_for_each(|finding| out.line(line(finding, does)))?;
+        volume.findings.iter().try_for_each(|finding| out.line(line(finding, repair_label)))?;
     }
     Ok(())
 }
 
 fn heading(volume: &VolumeReport) -> String {
     let sealed = if volume.sealed { ", sealed" } else { "" };
-    let needles = counted(volume.needles, "needle", "needles");
-    let (bytes, garbage) = (show_bytes(volume.bytes), show_bytes(volume.garbage_bytes));
-    format!("volume {}{sealed}: {needles}, {bytes}, {garbage} of it garbage", volume.id)
+    let needles = pluralize(volume.needles, "needle", "needles");
+    let (bytes, garbage) = (format_bytes(volume.bytes), format_bytes(volume.garbage_bytes));
+    format!("volume {}{sealed}: {needles}, {bytes}, {garbage} garbage", volume.id)
 }
 
-fn line(finding: &Finding, does: &str) -> String {
-    let kind = if finding.wrong { "wrong" } else { "note" };
+fn line(finding: &Finding, repair_label: &str) -> String {
+    let kind = if finding.is_error { "error" } else { "note" };
     let at = finding.offset.map(|offset| format!(" at {offset}")).unwrap_or_default();
-    let cure = finding.cure.map(|cure| {
-        let what = match cure {
-            Cure::Checkpoint => "written anew from the data",
-            Cure::Tail => "what follows is set aside and cut off",
-            Cure::Journal => "cut off there",
-            Cure::State => "written anew, as far as it can be told",
-            Cure::Settle => "finished as by a start",
-            Cure::Inventory => "made of the volumes that are there",
+    let fix = finding.fix.map(|fix| {
+        let action = match fix {
+            Fix::Checkpoint => "rebuild the checkpoint from the data",
+            Fix::Tail => "quarantine and truncate the torn tail",
+            Fix::Journal => "truncate the journal at this offset",
+            Fix::State => "rebuild the state file from the available data",
+            Fix::Rewrite => "finish or discard the interrupted rewrite, as at startup",
+            Fix::Inventory => "rebuild the inventory from the volumes present",
         };
-        format!("\n         {}: {what}", if finding.cured { "repaired" } else { does })
+        format!("\n         {}: {action}", if finding.fixed { "repaired" } else { repair_label })
     });
-    shown_lines(&format!("  {kind:<6} {}{at}: {}{}", finding.file, finding.what, cure.unwrap_or_default()))
+    escape_lines(&format!("  {kind:<6} {}{at}: {}{}", finding.file, finding.message, fix.unwrap_or_default()))
 }
 
 /// Escapes control characters in each line, since file names and reasons may contain them.
-fn shown_lines(text: &str) -> String {
-    text.split('\n').map(shown).collect::<Vec<_>>().join("\n")
+fn escape_lines(text: &str) -> String {
+    text.split('\n').map(escape_controls).collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]
@@ -182,10 +187,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_or_missing_tier_directory_is_an_error() {
+    fn empty_or_missing_tier_directory_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         for path in [dir.path().to_owned(), dir.path().join("missing")] {
-            assert!(without_files(&path).unwrap().all().any(|finding| finding.wrong), "{}", path.display());
+            assert!(
+                report_if_empty(&path).unwrap().all().any(|finding| finding.is_error),
+                "{}",
+                path.display()
+            );
         }
     }
 }

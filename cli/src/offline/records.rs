@@ -4,48 +4,49 @@ use std::io::IoSlice;
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use hay_command::{Exit, Output, Progress, Stop};
+use hay_command::{CommandError, Exit, Output, Progress};
 use hay_common::disk::{Disk, OpenMode, RealDisk};
-use hay_common::units::{counted, show_time};
-use hay_needle::{ALIGN_BYTES, Front, Header, Index, NeedleHeader, Seen};
+use hay_common::units::{format_time, pluralize};
+use hay_needle::{ALIGN_BYTES, Header, Index, NeedleHeader, NeedlePrefix, ScannedRecord};
 use serde_json::{Value, json};
 
-use super::blind;
+use super::errors::unreadable;
 use super::source::RecordFile;
 use crate::flags::{InspectArgs, NeedleName};
 
 /// One line of a record listing.
 enum Row {
-    Record(Seen),
+    Record(ScannedRecord),
     /// A byte range in which no record can be read.
     Gap(u64, u64),
 }
 
 /// Lists one page of records, including unreadable gaps between them.
-pub fn list(file: &RecordFile, args: &InspectArgs, out: Output) -> Result<Exit, Stop> {
+pub fn list(file: &RecordFile, args: &InspectArgs, out: Output) -> Result<Exit, CommandError> {
     let from = args.from.max(file.first).next_multiple_of(ALIGN_BYTES as u64);
     let mut at = from;
-    let (mut rows, mut next, mut is_whole) = (Vec::new(), None, true);
-    let mut seen = |record: Seen| {
+    let (mut rows, mut next, mut is_intact) = (Vec::new(), None, true);
+    let mut visit = |record: ScannedRecord| {
         if rows.len() >= args.limit {
             next = Some(record.offset);
             return ControlFlow::Break(());
         }
         if record.offset > at {
-            is_whole = false;
+            is_intact = false;
             rows.push(Row::Gap(at, record.offset));
         }
         at = record.offset + record.header.record_len();
-        is_whole &= record.intact;
+        is_intact &= record.intact;
         rows.push(Row::Record(record));
         ControlFlow::Continue(())
     };
-    let read = file.records().pass(from, &mut Index::new(), &mut seen, &|_| ());
-    let outcome = read.map_err(|error| blind(&args.file, error))?;
-    let end = file.end().map_err(|error| blind(&args.file, error))?;
-    let is_cut = outcome.torn.is_some() || outcome.corrupt.last().is_some_and(|last| last.range.end == end);
-    if next.is_none() && at < end && is_cut {
-        is_whole = false;
+    let read = file.records().scan(from, &mut Index::new(), &mut visit, &|_| ());
+    let outcome = read.map_err(|error| unreadable(&args.file, error))?;
+    let end = file.end().map_err(|error| unreadable(&args.file, error))?;
+    let has_bad_tail =
+        outcome.torn.is_some() || outcome.corrupt.last().is_some_and(|last| last.range.end == end);
+    if next.is_none() && at < end && has_bad_tail {
+        is_intact = false;
         rows.push(Row::Gap(at, end));
     }
     if out.json() {
@@ -56,7 +57,7 @@ pub fn list(file: &RecordFile, args: &InspectArgs, out: Output) -> Result<Exit, 
             out.note(format_args!("more: --from {next}"));
         }
     }
-    Ok(if is_whole { Exit::Ok } else { Exit::Failed })
+    Ok(if is_intact { Exit::Ok } else { Exit::Failed })
 }
 
 impl Row {
@@ -65,8 +66,8 @@ impl Row {
             Self::Record(record) => line(record),
             Self::Gap(from, to) => {
                 format!(
-                    "{from:>12}  damaged    {}: no record can be read there",
-                    counted(to - from, "byte", "bytes")
+                    "{from:>12}  damaged    {}: no readable record",
+                    pluralize(to - from, "byte", "bytes")
                 )
             }
         }
@@ -80,8 +81,8 @@ impl Row {
     }
 }
 
-fn line(record: &Seen) -> String {
-    let what = match record.header {
+fn line(record: &ScannedRecord) -> String {
+    let description = match record.header {
         Header::Needle(NeedleHeader { key, cookie, codec, length }) => {
             let damage = if record.intact { "" } else { "  DAMAGED" };
             format!("needle     {key}/{cookie:?}  {length:>8} bytes  codec {codec}{damage}")
@@ -89,16 +90,16 @@ fn line(record: &Seen) -> String {
         Header::Tombstone { key, cookie, offset } => format!("tombstone  {key}/{cookie:?}  at {offset}"),
         Header::Batch(batch) => format!(
             "batch      {}, {} bytes, {}; synced to {}",
-            counted(u64::from(batch.records), "record", "records"),
+            pluralize(u64::from(batch.records), "record", "records"),
             batch.bytes,
-            show_time(batch.time_ms),
+            format_time(batch.time_ms),
             batch.synced
         ),
     };
-    format!("{:>12}  {what}", record.offset)
+    format!("{:>12}  {description}", record.offset)
 }
 
-fn json(record: &Seen) -> Value {
+fn json(record: &ScannedRecord) -> Value {
     let offset = record.offset;
     match record.header {
         Header::Needle(NeedleHeader { key, cookie, codec, length }) => json!({
@@ -117,17 +118,22 @@ fn json(record: &Seen) -> Value {
 }
 
 /// Finds all needles and tombstones that match `name`. Several needles may share a key.
-pub fn find(file: &RecordFile, args: &InspectArgs, name: NeedleName, out: Output) -> Result<Exit, Stop> {
-    let progress = Progress::new("looking");
-    progress.expect(file.end().map_err(|error| blind(&args.file, error))?.saturating_sub(file.first));
+pub fn find(
+    file: &RecordFile,
+    args: &InspectArgs,
+    name: NeedleName,
+    out: Output,
+) -> Result<Exit, CommandError> {
+    let progress = Progress::new("searching");
+    progress.expect(file.end().map_err(|error| unreadable(&args.file, error))?.saturating_sub(file.first));
     let mut found = Vec::new();
-    let mut seen = |record: Seen| {
-        let of = match record.header {
+    let mut visit = |record: ScannedRecord| {
+        let id = match record.header {
             Header::Needle(needle) => Some((needle.key, needle.cookie)),
             Header::Tombstone { key, cookie, .. } => Some((key, cookie)),
             Header::Batch(_) => None,
         };
-        if of
+        if id
             .is_some_and(|(key, cookie)| key == name.key && name.cookie.is_none_or(|wanted| wanted == cookie))
         {
             found.push(record);
@@ -135,9 +141,9 @@ pub fn find(file: &RecordFile, args: &InspectArgs, name: NeedleName, out: Output
         ControlFlow::Continue(())
     };
     let read =
-        file.records().pass(file.first, &mut Index::new(), &mut seen, &|bytes| progress.advance(bytes));
+        file.records().scan(file.first, &mut Index::new(), &mut visit, &|bytes| progress.advance(bytes));
     progress.finish();
-    read.map_err(|error| blind(&args.file, error))?;
+    read.map_err(|error| unreadable(&args.file, error))?;
     let extracted = args.extract.as_deref().map(|target| extract(file, args, &found, target)).transpose()?;
     if out.json() {
         out.value(&json!({ "records": found.iter().map(json).collect::<Vec<_>>(), "extracted": extracted }))?;
@@ -150,14 +156,20 @@ pub fn find(file: &RecordFile, args: &InspectArgs, name: NeedleName, out: Output
         true if found.iter().all(|record| record.intact) => Ok(Exit::Ok),
         true => Ok(Exit::Failed),
         false => {
-            let message = format!("{} holds no needle of that name that can be read", args.file.display());
-            Err(Stop { exit: Exit::NotFound, code: "not_found".into(), message })
+            let message =
+                format!("{} contains no readable needle with that key and cookie", args.file.display());
+            Err(CommandError { exit: Exit::NotFound, code: "not_found".into(), message })
         }
     }
 }
 
 /// Writes the selected needle's data to `target` and returns its length.
-fn extract(file: &RecordFile, args: &InspectArgs, found: &[Seen], target: &Path) -> Result<usize, Stop> {
+fn extract(
+    file: &RecordFile,
+    args: &InspectArgs,
+    found: &[ScannedRecord],
+    target: &Path,
+) -> Result<usize, CommandError> {
     let needles = found.iter().filter_map(|record| match record.header {
         Header::Needle(needle) => Some((record, needle)),
         _ => None,
@@ -165,22 +177,22 @@ fn extract(file: &RecordFile, args: &InspectArgs, found: &[Seen], target: &Path)
     let mut needles: Vec<_> = needles.collect();
     // A crash can leave duplicates with the same cookie, which count as one needle.
     if needles.iter().any(|(_, needle)| needles.iter().any(|(_, other)| needle.cookie != other.cookie)) {
-        return Err(Stop::usage("several needles have that key: name one as KEY/COOKIE"));
+        return Err(CommandError::usage("several needles have that key; choose one with KEY/COOKIE"));
     }
     needles.sort_by_key(|(record, _)| !record.intact);
     let Some((record, needle)) = needles.first() else { return Ok(0) };
     let len = record.header.record_len() as usize;
-    let bytes = file.read(record.offset, len).map_err(|error| blind(&args.file, error))?;
+    let bytes = file.read(record.offset, len).map_err(|error| unreadable(&args.file, error))?;
     let seeds = file.records().seeds;
-    let data = Front::decode(&bytes, seeds, record.offset, needle.key, needle.cookie)
+    let data = NeedlePrefix::decode(&bytes, seeds, record.offset, needle.key, needle.cookie)
         .and_then(|front| front.data(&bytes));
     let data = data.map_err(|error| {
-        Stop::local(format!("the needle at offset {}: {error}; nothing was written", record.offset))
+        CommandError::local(format!("the needle at offset {}: {error}; nothing was written", record.offset))
     })?;
     let written = RealDisk.open(target, OpenMode::CreateNew).and_then(|new| {
         new.write_all_at(&[IoSlice::new(data)], 0)?;
         new.sync_data()
     });
-    written.map_err(|error| Stop::local(format!("{}: {error}", target.display())))?;
+    written.map_err(|error| CommandError::local(format!("{}: {error}", target.display())))?;
     Ok(data.len())
 }

@@ -1,11 +1,12 @@
 //! `hay filer restored`.
 
-use hay_command::{Exit, Output, Stop};
+use hay_command::{CommandError, Exit, Output};
 use hay_common::clock::SharedClock;
 use hay_common::random::SharedRandom;
 use serde_json::json;
 
-use super::{database, failed};
+use super::database::database;
+use super::errors::local_error;
 use crate::flags::RestoredArgs;
 
 /// Records in the filers' PostgreSQL database that it was restored from a dump.
@@ -14,18 +15,18 @@ pub fn restored(
     out: Output,
     random: SharedRandom,
     clock: SharedClock,
-) -> Result<Exit, Stop> {
+) -> Result<Exit, CommandError> {
     let (database, cluster) = database(&args.database)?;
-    let runtime = tokio::runtime::Runtime::new().map_err(failed)?;
-    let noted = runtime.block_on(hay_filer::note_restored(&database, cluster, (random, clock)));
-    let backup = noted.map_err(failed)?;
+    let runtime = tokio::runtime::Runtime::new().map_err(local_error)?;
+    let marked = runtime.block_on(hay_filer::mark_restored(&database, cluster, (random, clock)));
+    let backup = marked.map_err(local_error)?;
     if out.json() {
         out.value(&json!({ "backup": backup.to_string() }))?;
         return Ok(Exit::Ok);
     }
     out.line(format_args!(
-        "the database is known to be restored: start the filers. What was stored after the dump stays in the volumes. When nobody needs that \
-         any more: hay filer backup --release {backup}"
+        "marked the database as restored; start the filers. Contents stored after the dump stay in the \
+         volumes until you run `hay filer backup --release {backup}`"
     ))?;
     Ok(Exit::Ok)
 }

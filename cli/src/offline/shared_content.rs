@@ -1,20 +1,21 @@
 //! `hay filer shared-content`.
 
-use hay_command::{Exit, Output, Stop};
-use hay_common::units::counted;
+use hay_command::{CommandError, Exit, Output};
+use hay_common::units::pluralize;
 use hay_filer::{SharedContent, SharedContentSteps};
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use super::{database, failed};
+use super::database::database;
+use super::errors::local_error;
 use crate::flags::{SharedContentArgs, SharedContentStep as Step};
 
 /// Runs one step of building the shared-content index, or queries it.
-pub fn shared_content(args: &SharedContentArgs, out: Output) -> Result<Exit, Stop> {
+pub fn shared_content(args: &SharedContentArgs, out: Output) -> Result<Exit, CommandError> {
     let (database, cluster) = database(&args.database)?;
-    let runtime = tokio::runtime::Runtime::new().map_err(failed)?;
+    let runtime = tokio::runtime::Runtime::new().map_err(local_error)?;
     runtime.block_on(async {
-        let index = SharedContent::at(&database, cluster).await.map_err(failed)?;
+        let index = SharedContent::at(&database, cluster).await.map_err(local_error)?;
         if args.step == Step::List {
             return list(args, &index, out).await;
         }
@@ -28,13 +29,13 @@ pub fn shared_content(args: &SharedContentArgs, out: Output) -> Result<Exit, Sto
             Step::Status | Step::List => Ok(()),
         };
         bar.finish_and_clear();
-        done.map_err(failed)?;
-        let steps = index.steps().await.map_err(failed)?;
+        done.map_err(local_error)?;
+        let steps = index.steps().await.map_err(local_error)?;
         show(steps, out)
     })
 }
 
-fn show(steps: SharedContentSteps, out: Output) -> Result<Exit, Stop> {
+fn show(steps: SharedContentSteps, out: Output) -> Result<Exit, CommandError> {
     let SharedContentSteps { deployed, filled, written, read } = steps;
     if out.json() {
         let steps = json!({ "deployed": deployed, "filled": filled, "written": written, "read": read });
@@ -42,21 +43,21 @@ fn show(steps: SharedContentSteps, out: Output) -> Result<Exit, Stop> {
         return Ok(Exit::Ok);
     }
     let next = match (deployed, filled, written, read) {
-        (false, ..) => "it is not there. Next: deploy",
-        (_, false, ..) => "it is there, and not filled yet. Next: fill",
-        (_, _, false, _) => "it holds what there was. Next: write",
-        (.., false) => "filers write to it what comes. Next: read",
-        (.., true) => "it is written and read",
+        (false, ..) => "not deployed. Next step: deploy",
+        (_, false, ..) => "deployed but empty. Next step: fill",
+        (_, _, false, _) => "backfilled. Next step: write",
+        (.., false) => "maintained by the filers. Next step: read",
+        (.., true) => "maintained and used for queries",
     };
-    out.line(format_args!("the index of shared contents: {next}"))?;
+    out.line(format_args!("shared-content index: {next}"))?;
     Ok(Exit::Ok)
 }
 
-async fn list(args: &SharedContentArgs, index: &SharedContent, out: Output) -> Result<Exit, Stop> {
+async fn list(args: &SharedContentArgs, index: &SharedContent, out: Output) -> Result<Exit, CommandError> {
     let Some(tenant) = args.tenant else {
-        return Err(Stop::usage("say whose contents: --tenant ID".to_owned()));
+        return Err(CommandError::usage("`list` requires --tenant ID".to_owned()));
     };
-    let found = index.of(tenant, &args.after, args.limit).await.map_err(failed)?;
+    let found = index.of(tenant, &args.after, args.limit).await.map_err(local_error)?;
     if out.json() {
         let all: Vec<_> =
             found.iter().map(|(hash, others)| json!({ "hash": hash, "others": others })).collect();
@@ -64,7 +65,7 @@ async fn list(args: &SharedContentArgs, index: &SharedContent, out: Output) -> R
         return Ok(Exit::Ok);
     }
     for (hash, others) in found {
-        out.line(format_args!("{hash}  {}", counted(others, "other tenant", "other tenants")))?;
+        out.line(format_args!("{hash}  {}", pluralize(others, "other tenant", "other tenants")))?;
     }
     Ok(Exit::Ok)
 }

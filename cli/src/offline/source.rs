@@ -4,14 +4,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hay_command::Stop;
+use hay_command::CommandError;
 use hay_common::disk::{Disk, DiskFile, OpenMode, RealDisk, read_exact_at};
 use hay_common::ids::{Incarnation, VolumeId};
 use hay_needle::{Checkpoint, SUPERBLOCK_BYTES, Seeds, State, Superblock, SuperblockError};
 use hay_volume_server::store::check::Records;
 use serde::Serialize;
 
-use super::blind;
+use super::errors::unreadable;
 
 /// A file opened for inspection.
 pub enum Source {
@@ -60,29 +60,30 @@ impl Source {
     ///
     /// # Errors
     /// Fails if the file does not belong to a volume or has an unsupported version.
-    pub fn open(path: &Path) -> Result<Self, Stop> {
-        let (file, start) = open(path).map_err(|error| blind(path, error))?;
+    pub fn open(path: &Path) -> Result<Self, CommandError> {
+        let (file, start) = open(path).map_err(|error| unreadable(path, error))?;
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if start.starts_with(b"HAYSTATE") {
-            return State::decode(&start).map(Self::State).map_err(|error| blind(path, error));
+            return State::decode(&start).map(Self::State).map_err(|error| unreadable(path, error));
         }
         if start.starts_with(b"HAYCHKPT") {
             return Ok(Self::Checkpoint(file));
         }
-        let beside = |stem: &str| {
-            let why = || blind(path, "it can only be read beside its volume, or the state file of that");
-            ids_beside(&path.with_file_name(stem)).ok_or_else(why)
+        let sibling_ids = |stem: &str| {
+            let cause = || unreadable(path, "the volume's .vol or .state file must be in the same directory");
+            volume_ids(&path.with_file_name(stem)).ok_or_else(cause)
         };
         if let Some(stem) = name.strip_suffix(".tombstones") {
-            let ids = beside(stem)?;
+            let ids = sibling_ids(stem)?;
             let records = RecordFile::new(Kind::Tombstones, ids, file);
-            return Ok(Self::Records(RecordFile { seeds: records.seeds.of_journal(), ..records }));
+            return Ok(Self::Records(RecordFile { seeds: records.seeds.for_journal(), ..records }));
         }
         if let Some((stem, offset)) = name.split_once(".torn-") {
             // A second tail at the same offset has a numeric suffix.
             let offset = offset.split('-').next().and_then(|offset| offset.parse().ok());
-            let base = offset.ok_or_else(|| blind(path, "its name does not say where it was cut off"))?;
-            let records = RecordFile::new(Kind::Torn, beside(stem)?, file);
+            let base =
+                offset.ok_or_else(|| unreadable(path, "the file name has no offset after `.torn-`"))?;
+            let records = RecordFile::new(Kind::Torn, sibling_ids(stem)?, file);
             return Ok(Self::Records(RecordFile { base, first: base, ..records }));
         }
         match Superblock::decode(&start) {
@@ -96,11 +97,11 @@ impl Source {
             Err(error @ (SuperblockError::NotAVolume | SuperblockError::Damaged))
                 if name.ends_with(".vol") =>
             {
-                let ids = state_ids(&path.with_extension("")).ok_or_else(|| blind(path, &error))?;
+                let ids = state_ids(&path.with_extension("")).ok_or_else(|| unreadable(path, &error))?;
                 Ok(Self::Records(RecordFile::volume(path, ids, file, Err(error))))
             }
-            Err(SuperblockError::NotAVolume) => Err(blind(path, "it is none of a volume's files")),
-            Err(error) => Err(blind(path, error)),
+            Err(SuperblockError::NotAVolume) => Err(unreadable(path, "not a volume file")),
+            Err(error) => Err(unreadable(path, error)),
         }
     }
 }
@@ -149,16 +150,16 @@ fn open(path: &Path) -> io::Result<(Arc<dyn DiskFile>, Vec<u8>)> {
     Ok((file, start))
 }
 
-/// Appends `ending` to `stem`. Unlike `with_extension`, this keeps the dot in the stem of a rewrite in
+/// Appends `suffix` to `stem`. Unlike `with_extension`, this keeps the dot in the stem of a rewrite in
 /// progress.
-fn with_ending(stem: &Path, ending: &str) -> PathBuf {
+fn with_suffix(stem: &Path, suffix: &str) -> PathBuf {
     let mut name = stem.as_os_str().to_owned();
-    name.push(ending);
+    name.push(suffix);
     name.into()
 }
 
 fn state(stem: &Path) -> Option<State> {
-    let (_, bytes) = open(&with_ending(stem, ".state")).ok()?;
+    let (_, bytes) = open(&with_suffix(stem, ".state")).ok()?;
     State::decode(&bytes).ok()
 }
 
@@ -166,8 +167,8 @@ fn state_ids(stem: &Path) -> Option<Ids> {
     state(stem).map(|state| (state.volume, state.incarnation))
 }
 
-fn ids_beside(stem: &Path) -> Option<Ids> {
-    let block = open(&with_ending(stem, ".vol")).ok().and_then(|(_, bytes)| Superblock::decode(&bytes).ok());
+fn volume_ids(stem: &Path) -> Option<Ids> {
+    let block = open(&with_suffix(stem, ".vol")).ok().and_then(|(_, bytes)| Superblock::decode(&bytes).ok());
     block.map(|block| (block.volume, block.incarnation)).or_else(|| state_ids(stem))
 }
 
@@ -176,7 +177,7 @@ fn ids_beside(stem: &Path) -> Option<Ids> {
 fn synced(stem: &Path, (volume, incarnation): Ids) -> u64 {
     let sealed = state(stem).filter(|state| state.incarnation == incarnation).and_then(|state| state.sealed);
     let checkpoint =
-        open(&with_ending(stem, ".checkpoint")).and_then(|(file, bytes)| Ok((file.len()?, bytes)));
+        open(&with_suffix(stem, ".checkpoint")).and_then(|(file, bytes)| Ok((file.len()?, bytes)));
     let covered = checkpoint.ok().and_then(|(len, bytes)| {
         let (head, ..) = Checkpoint::decode(&bytes, len, volume, incarnation).ok()?;
         Some(head.covered)

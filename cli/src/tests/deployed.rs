@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{CommandFactory, FromArgMatches};
 use hay_server::roles::with_settings;
 
-use crate::flags::{Cli, trimmed};
+use crate::flags::{Cli, with_tidy_help};
 
 fn deploy() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy")
@@ -14,13 +14,13 @@ fn deploy() -> PathBuf {
 
 fn parse(words: &[String]) -> Result<Cli, String> {
     let words: Vec<OsString> = words.iter().map(Into::into).collect();
-    let command = trimmed(with_settings(Cli::command(), &words).map_err(|error| error.to_string())?);
+    let command = with_tidy_help(with_settings(Cli::command(), &words).map_err(|error| error.to_string())?);
     let matches = command.try_get_matches_from(words).map_err(|error| error.to_string())?;
     Cli::from_arg_matches(&matches).map_err(|error| error.to_string())
 }
 
 #[test]
-fn settings_of_each_role_are_understood() {
+fn deployed_settings_parse() {
     for role in ["master", "volume-server", "filer", "gateway"] {
         let file = deploy().join(role).with_extension("toml").display().to_string();
         let parsed = parse(&["hay", role, "--config", &file].map(str::to_owned));
@@ -29,7 +29,7 @@ fn settings_of_each_role_are_understood() {
 }
 
 #[test]
-fn commands_in_kubernetes_are_understood() {
+fn kubernetes_commands_parse() {
     let text = std::fs::read_to_string(deploy().join("kubernetes.yaml")).unwrap();
     let mut roles = 0;
     for list in text.lines().filter_map(|line| line.trim().strip_prefix("command: ")) {

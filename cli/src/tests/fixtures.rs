@@ -24,12 +24,12 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tar::{Archive, Builder, EntryType, Header};
 
-use super::in_process::{InProcess, typed};
+use super::in_process::{InProcess, parse_flags};
 use crate::flags::{BackupArgs, RestoreArgs};
 use crate::{admin, offline};
 
 /// The simulated creation time of the stores, fixed so that nothing in them expires with real time.
-const MADE_MS: u64 = 1_700_000_000_000;
+const CREATED_MS: u64 = 1_700_000_000_000;
 const DAY_MS: u64 = 24 * 3_600_000;
 /// The newest set of fixtures. A release that changes a stored format adds a set with the next number.
 const NEWEST: &str = "stores-3";
@@ -61,15 +61,16 @@ impl Clock for ClockFrom {
     }
 }
 
-/// The contents of `told.json`: what a test needs to know about a fixture.
+/// The contents of `expected.json`: what a test needs to know about a fixture.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Told {
+struct Expected {
     /// Bearer tokens by holder. The administrator's is in the store itself.
     tokens: BTreeMap<String, String>,
     /// Ids that the store generated, needed to continue uploads and revoke shares.
     names: BTreeMap<String, String>,
     /// GET responses, keyed by "WHO ROUTE".
-    answers: BTreeMap<String, Value>,
+    #[serde(rename = "answers")]
+    responses: BTreeMap<String, Value>,
     /// For each file's "WHO ROUTE", the status and the SHA-256 of its bytes (only the last MiB of a large
     /// file).
     contents: BTreeMap<String, (u16, String)>,
@@ -79,16 +80,16 @@ struct Told {
 struct Store {
     server: InProcess,
     http: reqwest::Client,
-    told: Told,
+    expected: Expected,
 }
 
-struct Answer {
+struct Response {
     status: u16,
     headers: http::HeaderMap,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl Response {
     fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).map(|value| value.to_str().unwrap())
     }
@@ -99,21 +100,21 @@ impl Answer {
 }
 
 impl Store {
-    async fn start(place: &Path, engine: &str, now_ms: u64, told: Told) -> Self {
-        let key = place.join("master.key");
+    async fn start(dir: &Path, engine: &str, now_ms: u64, expected: Expected) -> Self {
+        let key = dir.join("master.key");
         if !key.exists() {
             write_private(&key, MASTER_KEY.as_bytes());
         }
         let flags = ["--path-index-mode", engine, "--master-key-file", key.to_str().unwrap()];
-        let server = InProcess::start(&place.join("data"), &flags, ClockFrom::at(now_ms)).await;
-        Self { server, http: reqwest::Client::builder().no_proxy().build().unwrap(), told }
+        let server = InProcess::start(&dir.join("data"), &flags, ClockFrom::at(now_ms)).await;
+        Self { server, http: reqwest::Client::builder().no_proxy().build().unwrap(), expected }
     }
 
-    /// Sends a request as `who`. `call` is a method and a route below `/api/`.
-    async fn send(&self, who: &str, call: &str, headers: &[(&str, &str)], body: Vec<u8>) -> Answer {
+    /// Sends a request as `caller`. `call` is a method and a route below `/api/`.
+    async fn send(&self, caller: &str, call: &str, headers: &[(&str, &str)], body: Vec<u8>) -> Response {
         let (method, route) = call.split_once(' ').unwrap();
         let target = self.server.client.target();
-        let token = self.told.tokens.get(who).map_or(target.token.reveal(), String::as_str);
+        let token = self.expected.tokens.get(caller).map_or(target.token.reveal(), String::as_str);
         let url = format!("{}/api/{route}", target.servers[0]);
         let mut request = self.http.request(method.parse().unwrap(), url).bearer_auth(token);
         for (name, value) in headers {
@@ -122,80 +123,85 @@ impl Store {
         if body.is_empty() && method != "GET" && method != "HEAD" {
             request = request.header("content-length", "0");
         }
-        let answer = request.body(body).send().await.unwrap();
-        let (status, headers) = (answer.status().as_u16(), answer.headers().clone());
-        Answer { status, headers, body: answer.bytes().await.unwrap().into() }
+        let response = request.body(body).send().await.unwrap();
+        let (status, headers) = (response.status().as_u16(), response.headers().clone());
+        Response { status, headers, body: response.bytes().await.unwrap().into() }
     }
 
     /// Sends a write request and asserts that it succeeds.
-    async fn does(&self, who: &str, call: &str, body: impl Into<Vec<u8>>) -> Value {
+    async fn write(&self, caller: &str, call: &str, body: impl Into<Vec<u8>>) -> Value {
         let body = body.into();
         // Derive the idempotency key from the request, so that repeating it tests the stored replies.
-        let key = Sha256::new().chain_update(who).chain_update(call).chain_update(&body).finalize();
-        let answer = self.send(who, call, &[("idempotency-key", &hex::encode(key))], body).await;
-        assert!((200..300).contains(&answer.status), "{who} {call}: {} {}", answer.status, answer.text());
-        serde_json::from_slice(&answer.body).unwrap_or_default()
+        let key = Sha256::new().chain_update(caller).chain_update(call).chain_update(&body).finalize();
+        let response = self.send(caller, call, &[("idempotency-key", &hex::encode(key))], body).await;
+        assert!(
+            (200..300).contains(&response.status),
+            "{caller} {call}: {} {}",
+            response.status,
+            response.text()
+        );
+        serde_json::from_slice(&response.body).unwrap_or_default()
     }
 
-    async fn asks(&self, who: &str, route: &str) -> Value {
-        let answer = self.send(who, &format!("GET {route}"), &[], Vec::new()).await;
-        assert_eq!(answer.status, 200, "{who} {route}: {}", answer.text());
-        let mut answer: Value = serde_json::from_slice(&answer.body).unwrap();
+    async fn get(&self, caller: &str, route: &str) -> Value {
+        let response = self.send(caller, &format!("GET {route}"), &[], Vec::new()).await;
+        assert_eq!(response.status, 200, "{caller} {route}: {}", response.text());
+        let mut response: Value = serde_json::from_slice(&response.body).unwrap();
         // The audit chain heads change whenever the store is used.
-        answer.as_object_mut().unwrap().remove("chains");
-        answer
+        response.as_object_mut().unwrap().remove("chains");
+        response
     }
 
     /// Returns the status and the SHA-256 of a file's bytes (only the last MiB of a large file).
-    async fn content(&self, who: &str, route: &str) -> (u16, String) {
-        let head = self.send(who, &format!("HEAD {route}"), &[], Vec::new()).await;
+    async fn content(&self, caller: &str, route: &str) -> (u16, String) {
+        let head = self.send(caller, &format!("HEAD {route}"), &[], Vec::new()).await;
         let size = head.header("content-length").map_or(0, |size| size.parse().unwrap());
         let last = format!("bytes={}-", usize::saturating_sub(size, MIB));
         let headers = [("range", last.as_str())];
         let headers = if size > 32 * MIB { &headers[..] } else { &[] };
-        let answer = self.send(who, &format!("GET {route}"), headers, Vec::new()).await;
+        let response = self.send(caller, &format!("GET {route}"), headers, Vec::new()).await;
         // Error messages are allowed to change.
-        let bytes = if answer.status < 300 { &answer.body[..] } else { b"" };
-        (answer.status, hex::encode(Sha256::digest(bytes)))
+        let bytes = if response.status < 300 { &response.body[..] } else { b"" };
+        (response.status, hex::encode(Sha256::digest(bytes)))
     }
 
     /// Records the responses that later versions must reproduce.
-    async fn remember(&mut self) {
-        for (who, tree) in TREES {
+    async fn record_responses(&mut self) {
+        for (caller, tree) in TREES {
             let route = format!("nfs/list/{tree}?recursive=true");
-            let listed = self.asks(who, &route).await;
+            let listed = self.get(caller, &route).await;
             for entry in listed["entries"].as_array().unwrap() {
                 if ["file", "symlink"].contains(&entry["type"].as_str().unwrap()) {
                     let route = format!("nfs/files/{}", entry["path"].as_str().unwrap());
-                    let content = self.content(who, &route).await;
-                    self.told.contents.insert(format!("{who} {route}"), content);
+                    let content = self.content(caller, &route).await;
+                    self.expected.contents.insert(format!("{caller} {route}"), content);
                 }
             }
-            self.told.answers.insert(format!("{who} {route}"), listed);
+            self.expected.responses.insert(format!("{caller} {route}"), listed);
         }
-        let now = self.server.commands().clock.wall_ms().to_string();
-        for call in ASKED {
+        let now = self.server.context().clock.wall_ms().to_string();
+        for call in REQUESTS {
             let call = call.replace("NOW", &now);
-            let (who, route) = call.split_once(' ').unwrap();
-            let answer = self.asks(who, route).await;
-            self.told.answers.insert(call, answer);
+            let (caller, route) = call.split_once(' ').unwrap();
+            let response = self.get(caller, route).await;
+            self.expected.responses.insert(call, response);
         }
     }
 
     /// Asserts that all responses match the recorded ones.
-    async fn is_as_it_was(&self) {
-        for (call, then) in &self.told.answers {
-            let (who, route) = call.split_once(' ').unwrap();
-            let now = self.asks(who, route).await;
-            assert!(is_kept(then, &now), "{call}\nthen: {then}\nnow:  {now}");
+    async fn assert_unchanged(&self) {
+        for (call, recorded) in &self.expected.responses {
+            let (caller, route) = call.split_once(' ').unwrap();
+            let now = self.get(caller, route).await;
+            assert!(is_subset(recorded, &now), "{call}\nthen: {recorded}\nnow:  {now}");
         }
-        self.reads_as_it_did(|_| true).await;
+        self.assert_contents_unchanged(|_| true).await;
     }
 
-    async fn reads_as_it_did(&self, is_meant: impl Fn(&str) -> bool) {
-        for (call, then) in self.told.contents.iter().filter(|(call, _)| is_meant(call)) {
-            let (who, route) = call.split_once(' ').unwrap();
-            assert_eq!(self.content(who, route).await, *then, "{call}");
+    async fn assert_contents_unchanged(&self, filter: impl Fn(&str) -> bool) {
+        for (call, recorded) in self.expected.contents.iter().filter(|(call, _)| filter(call)) {
+            let (caller, route) = call.split_once(' ').unwrap();
+            assert_eq!(self.content(caller, route).await, *recorded, "{call}");
         }
     }
 }
@@ -204,7 +210,7 @@ impl Store {
 const TREES: &[(&str, &str)] = &[("acme", ""), ("acme", "shared/lab/"), ("globex", ""), ("ann", "archive/")];
 
 /// The other requests to record, as "WHO ROUTE".
-const ASKED: &[&str] = &[
+const REQUESTS: &[&str] = &[
     "admin nfs/tenants",
     "admin nfs/keys?tenant=acme",
     "admin nfs/users?tenant=acme",
@@ -225,21 +231,22 @@ const ASKED: &[&str] = &[
     "ann nfs/whoami",
 ];
 
-/// Whether `now` contains everything in `then`. Later versions may add fields.
-fn is_kept(then: &Value, now: &Value) -> bool {
-    match (then, now) {
-        (Value::Object(then), Value::Object(now)) => {
-            then.iter().all(|(name, then)| now.get(name).is_some_and(|now| is_kept(then, now)))
+/// Whether `now` contains everything in `recorded`. Later versions may add fields.
+fn is_subset(recorded: &Value, now: &Value) -> bool {
+    match (recorded, now) {
+        (Value::Object(recorded), Value::Object(now)) => {
+            recorded.iter().all(|(name, recorded)| now.get(name).is_some_and(|now| is_subset(recorded, now)))
         }
-        (Value::Array(then), Value::Array(now)) => {
-            then.len() == now.len() && then.iter().zip(now).all(|(then, now)| is_kept(then, now))
+        (Value::Array(recorded), Value::Array(now)) => {
+            recorded.len() == now.len()
+                && recorded.iter().zip(now).all(|(recorded, now)| is_subset(recorded, now))
         }
-        _ => then == now,
+        _ => recorded == now,
     }
 }
 
 /// Generates compressible bytes that differ from one MiB to the next.
-fn long(bytes: usize) -> Vec<u8> {
+fn compressible(bytes: usize) -> Vec<u8> {
     let mut text = Vec::with_capacity(bytes + 32);
     while text.len() < bytes {
         text.extend_from_slice(format!("{:4} It was a good year.\n", text.len() / MIB).as_bytes());
@@ -249,106 +256,106 @@ fn long(bytes: usize) -> Vec<u8> {
 }
 
 /// Fills an empty store with data of every kind.
-async fn fill(store: &mut Store, place: &Path) {
+async fn fill(store: &mut Store, dir: &Path) {
     // Tenants, users and keys.
     for tenant in ["acme", "globex", "initech"] {
-        store.does("admin", "POST nfs/tenants", json!({ "name": tenant }).to_string()).await;
+        store.write("admin", "POST nfs/tenants", json!({ "name": tenant }).to_string()).await;
         let key = json!({ "tenant": tenant, "name": "office", "access": "write" });
-        let key = store.does("admin", "POST nfs/keys", key.to_string()).await;
-        store.told.tokens.insert(tenant.to_owned(), key["token"].as_str().unwrap().to_owned());
+        let key = store.write("admin", "POST nfs/keys", key.to_string()).await;
+        store.expected.tokens.insert(tenant.to_owned(), key["token"].as_str().unwrap().to_owned());
     }
-    store.does("admin", "POST nfs/users", r#"{"tenant":"acme","name":"ann"}"#).await;
+    store.write("admin", "POST nfs/users", r#"{"tenant":"acme","name":"ann"}"#).await;
     let key = r#"{"tenant":"acme","name":"ann","user":"ann","access":"write","expires_at":"2099-12-31"}"#;
-    let key = store.does("admin", "POST nfs/keys", key).await;
-    store.told.tokens.insert("ann".to_owned(), key["token"].as_str().unwrap().to_owned());
-    store.does("admin", "POST nfs/groups", r#"{"tenant":"acme","name":"staff"}"#).await;
-    store.does("admin", "POST nfs/groups/staff/members?tenant=acme", r#"{"member":"user:ann"}"#).await;
-    let key = store.does("admin", "POST nfs/keys/office/rotate?tenant=acme", r#"{"overlap_s":3600}"#).await;
-    store.told.tokens.insert("acme".to_owned(), key["token"].as_str().unwrap().to_owned());
-    store.does("admin", "PUT nfs/tenants/acme/quota", r#"{"hard_bytes":1000000000000}"#).await;
-    store.does("admin", "PUT nfs/usage/charging", r#"{"charging":"split"}"#).await;
+    let key = store.write("admin", "POST nfs/keys", key).await;
+    store.expected.tokens.insert("ann".to_owned(), key["token"].as_str().unwrap().to_owned());
+    store.write("admin", "POST nfs/groups", r#"{"tenant":"acme","name":"staff"}"#).await;
+    store.write("admin", "POST nfs/groups/staff/members?tenant=acme", r#"{"member":"user:ann"}"#).await;
+    let key = store.write("admin", "POST nfs/keys/office/rotate?tenant=acme", r#"{"overlap_s":3600}"#).await;
+    store.expected.tokens.insert("acme".to_owned(), key["token"].as_str().unwrap().to_owned());
+    store.write("admin", "PUT nfs/tenants/acme/quota", r#"{"hard_bytes":1000000000000}"#).await;
+    store.write("admin", "PUT nfs/usage/charging", r#"{"charging":"split"}"#).await;
 
     // Files: empty, small, single-chunk and multi-chunk, with encryption and chunking policies.
     for directory in ["secret/", "backups/", "empty/"] {
-        store.does("acme", &format!("PUT nfs/files/{directory}"), "").await;
+        store.write("acme", &format!("PUT nfs/files/{directory}"), "").await;
     }
     let secret = r#"{"path":"/tenant:acme/secret/","encryption":"tenant"}"#;
-    store.does("admin", "PUT nfs/encryption", secret).await;
-    let cut = r#"{"path":"/tenant:acme/backups/","chunking":"content"}"#;
-    store.does("admin", "PUT nfs/chunking", cut).await;
+    store.write("admin", "PUT nfs/encryption", secret).await;
+    let chunking = r#"{"path":"/tenant:acme/backups/","chunking":"content"}"#;
+    store.write("admin", "PUT nfs/chunking", chunking).await;
     for (path, bytes) in [
         ("reports/2026.txt", b"It was a good year.\n".to_vec()),
         ("reports/größe 1.txt", b"1 m\n".to_vec()),
         ("reports/nothing", Vec::new()),
         ("reports/old.txt", b"It was a year.\n".to_vec()),
-        ("reports/table.csv", long(100_000)),
+        ("reports/table.csv", compressible(100_000)),
         ("secret/plan.txt", b"Next year will be better.\n".to_vec()),
-        ("secret/table.csv", long(10_000)),
-        ("backups/monday.tar", long(10 * MIB)),
-        ("media/long.bin", long(20 * MIB + 7)),
+        ("secret/table.csv", compressible(10_000)),
+        ("backups/monday.tar", compressible(10 * MIB)),
+        ("media/long.bin", compressible(20 * MIB + 7)),
     ] {
-        store.does("acme", &format!("PUT nfs/files/{path}"), bytes).await;
+        store.write("acme", &format!("PUT nfs/files/{path}"), bytes).await;
     }
-    store.does("globex", "PUT nfs/files/table.csv", long(100_000)).await;
+    store.write("globex", "PUT nfs/files/table.csv", compressible(100_000)).await;
     let parts = json!({ "path": "media/joined", "parts": [
         { "path": "reports/table.csv" }, { "path": "media/long.bin", "range": "bytes=5-9999999" },
     ] });
-    store.does("acme", "POST nfs/concat", parts.to_string()).await;
+    store.write("acme", "POST nfs/concat", parts.to_string()).await;
 
     // A file with enough chunks to need a manifest tree.
     let upload = r#"{"path":"media/four","total_size":1048576,"chunk_size":262144}"#;
-    let upload = store.does("acme", "POST nfs/upload/init", upload).await;
+    let upload = store.write("acme", "POST nfs/upload/init", upload).await;
     let upload = format!("nfs/upload/{}", upload["upload_id"].as_str().unwrap());
-    for (number, piece) in long(MIB).chunks(MIB / 4).enumerate() {
-        store.does("acme", &format!("PUT {upload}/chunk/{number}"), piece.to_vec()).await;
+    for (number, piece) in compressible(MIB).chunks(MIB / 4).enumerate() {
+        store.write("acme", &format!("PUT {upload}/chunk/{number}"), piece.to_vec()).await;
     }
-    store.does("acme", &format!("POST {upload}/complete"), "").await;
+    store.write("acme", &format!("POST {upload}/complete"), "").await;
     let four = vec![json!({ "path": "media/four" }); 256];
-    store.does("acme", "POST nfs/concat", json!({ "path": "media/many", "parts": four }).to_string()).await;
-    store.does("acme", "POST nfs/rename", r#"{"from":"media/","to":"archive/"}"#).await;
-    store.does("acme", "DELETE nfs/files/reports/old.txt", "").await;
+    store.write("acme", "POST nfs/concat", json!({ "path": "media/many", "parts": four }).to_string()).await;
+    store.write("acme", "POST nfs/rename", r#"{"from":"media/","to":"archive/"}"#).await;
+    store.write("acme", "DELETE nfs/files/reports/old.txt", "").await;
 
     // Sharing between tenants.
     let viewer = r#"{"path":"/reports","permission":"viewer","to":"tenant:globex"}"#;
-    store.does("acme", "POST nfs/permissions", viewer).await;
+    store.write("acme", "POST nfs/permissions", viewer).await;
     let staff = r#"{"path":"/archive","permission":"editor","to":"group:staff"}"#;
-    store.does("acme", "POST nfs/permissions", staff).await;
+    store.write("acme", "POST nfs/permissions", staff).await;
     let link = r#"{"source":"/tenant:acme/reports/2026.txt","target":"/tenant:globex/partner.txt"}"#;
-    store.does("globex", "POST nfs/symlinks", link).await;
+    store.write("globex", "POST nfs/symlinks", link).await;
     for (path, target) in [("reports/", "from-acme/"), ("secret/plan.txt", "taken-back.txt")] {
         let share = json!({ "path": format!("/tenant:acme/{path}"), "allowed_tenants": ["tenant:globex"] });
-        let share = store.does("acme", "POST nfs/shares", share.to_string()).await;
+        let share = store.write("acme", "POST nfs/shares", share.to_string()).await;
         let import =
             json!({ "share_ref": share["share_ref"], "target_path": format!("/tenant:globex/{target}") });
-        store.does("globex", "POST nfs/imports", import.to_string()).await;
-        store.told.names.insert(format!("share of {path}"), share["id"].as_str().unwrap().to_owned());
+        store.write("globex", "POST nfs/imports", import.to_string()).await;
+        store.expected.names.insert(format!("share of {path}"), share["id"].as_str().unwrap().to_owned());
     }
-    let share = &store.told.names["share of secret/plan.txt"];
-    store.does("acme", &format!("DELETE nfs/shares/{share}"), "").await;
+    let share = &store.expected.names["share of secret/plan.txt"];
+    store.write("acme", &format!("DELETE nfs/shares/{share}"), "").await;
     let lab =
         r#"{"path":"/shared/lab","members":["tenant:acme","tenant:globex"],"default_permission":"editor"}"#;
-    store.does("admin", "POST nfs/namespaces", lab).await;
-    store.does("acme", "PUT nfs/files/shared/lab/notes.txt", "We go on tomorrow.\n").await;
+    store.write("admin", "POST nfs/namespaces", lab).await;
+    store.write("acme", "PUT nfs/files/shared/lab/notes.txt", "We go on tomorrow.\n").await;
 
     // Everything so far is in the snapshots and the backup. The rest is only in the logs.
-    let backup = place.join("backup");
-    let backup: BackupArgs = typed(&["--to", backup.to_str().unwrap(), "--keep", "3650d"]);
-    admin::backup(backup, store.server.commands()).await.unwrap();
+    let backup = dir.join("backup");
+    let backup: BackupArgs = parse_flags(&["--to", backup.to_str().unwrap(), "--keep", "3650d"]);
+    admin::backup(backup, store.server.context()).await.unwrap();
     store.server.roles.snapshots().await.unwrap();
-    store.does("acme", "PUT nfs/files/reports/2027.txt", "It was a better year.\n").await;
-    store.does("acme", "PUT nfs/files/reports/table.csv", long(200_000)).await;
-    store.does("acme", "DELETE nfs/files/archive/four", "").await;
-    store.does("admin", "POST nfs/tenants/initech/suspend", "").await;
+    store.write("acme", "PUT nfs/files/reports/2027.txt", "It was a better year.\n").await;
+    store.write("acme", "PUT nfs/files/reports/table.csv", compressible(200_000)).await;
+    store.write("acme", "DELETE nfs/files/archive/four", "").await;
+    store.write("admin", "POST nfs/tenants/initech/suspend", "").await;
 
     // An open invitation, and a denial in both tenants' audit logs.
     store
-        .does("globex", "POST nfs/namespaces", r#"{"path":"/shared/plans","members":["tenant:acme"]}"#)
+        .write("globex", "POST nfs/namespaces", r#"{"path":"/shared/plans","members":["tenant:acme"]}"#)
         .await;
-    store.told.names.insert("invitation".to_owned(), "plans".to_owned());
+    store.expected.names.insert("invitation".to_owned(), "plans".to_owned());
     let denied = store.send("globex", "DELETE nfs/files/tenant:acme/secret/plan.txt", &[], Vec::new()).await;
     assert_eq!(denied.status, 404);
     let is_logged = async {
-        while !store.asks("acme", "nfs/audit").await.to_string().contains("forbidden") {
+        while !store.get("acme", "nfs/audit").await.to_string().contains("forbidden") {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -356,33 +363,33 @@ async fn fill(store: &mut Store, place: &Path) {
 
     // Unfinished uploads.
     let upload = r#"{"path":"archive/later.bin","total_size":600000,"chunk_size":262144}"#;
-    let upload = store.does("acme", "POST nfs/upload/init", upload).await;
+    let upload = store.write("acme", "POST nfs/upload/init", upload).await;
     let upload = upload["upload_id"].as_str().unwrap().to_owned();
-    store.does("acme", &format!("PUT nfs/upload/{upload}/chunk/1"), long(262_144)).await;
-    store.told.names.insert("upload".to_owned(), upload);
+    store.write("acme", &format!("PUT nfs/upload/{upload}/chunk/1"), compressible(262_144)).await;
+    store.expected.names.insert("upload".to_owned(), upload);
     let headers = [("upload-complete", "?0"), ("upload-length", "11")];
-    let begun = store.send("acme", "POST nfs/files/archive/notes.txt", &headers, Vec::new()).await;
-    let at = begun.header("location").unwrap().split_once("/api/").unwrap().1;
+    let started = store.send("acme", "POST nfs/files/archive/notes.txt", &headers, Vec::new()).await;
+    let at = started.header("location").unwrap().split_once("/api/").unwrap().1;
     let headers = [("upload-complete", "?0"), ("upload-offset", "0"), PARTIAL];
-    let come = store.send("acme", &format!("PATCH {at}"), &headers, b"hello ".to_vec()).await;
-    assert_eq!(come.status, 204, "{}", come.text());
-    store.told.names.insert("partial".to_owned(), at.to_owned());
+    let patched = store.send("acme", &format!("PATCH {at}"), &headers, b"hello ".to_vec()).await;
+    assert_eq!(patched.status, 204, "{}", patched.text());
+    store.expected.names.insert("partial".to_owned(), at.to_owned());
 }
 
 const PARTIAL: (&str, &str) = ("content-type", "application/partial-upload");
 
-/// Creates a fixture in `place`: a store as a killed server would leave it, and its recorded responses.
-async fn make(place: &Path, engine: &str) {
-    let made = tempfile::tempdir().unwrap();
-    let mut store = Store::start(made.path(), engine, MADE_MS, Told::default()).await;
-    fill(&mut store, made.path()).await;
-    store.remember().await;
+/// Creates a fixture in `dir`: a store as a killed server would leave it, and its recorded responses.
+async fn create_fixture(dir: &Path, engine: &str) {
+    let scratch = tempfile::tempdir().unwrap();
+    let mut store = Store::start(scratch.path(), engine, CREATED_MS, Expected::default()).await;
+    fill(&mut store, scratch.path()).await;
+    store.record_responses().await;
     // Copy the metadata first, so that the logs cover all of it and the volumes hold everything it
     // references.
     for part in ["data/filer", "data/master", "data/volume", "data", "backup"] {
-        copy(made.path(), Path::new(part), place);
+        copy(scratch.path(), Path::new(part), dir);
     }
-    fs::write(place.join("told.json"), serde_json::to_vec_pretty(&store.told).unwrap()).unwrap();
+    fs::write(dir.join("told.json"), serde_json::to_vec_pretty(&store.expected).unwrap()).unwrap();
     store.server.stop().await;
 }
 
@@ -405,21 +412,21 @@ fn copy(from: &Path, part: &Path, to: &Path) {
 }
 
 /// Archives a directory in a deterministic order.
-fn pack(place: &Path, file: &Path) {
+fn pack(dir: &Path, file: &Path) {
     let mut builder = Builder::new(zstd::Encoder::new(File::create_new(file).unwrap(), 19).unwrap());
-    let mut open = vec![PathBuf::new()];
-    while let Some(path) = open.pop() {
-        let (is_dir, bytes) = match fs::read(place.join(&path)) {
+    let mut pending = vec![PathBuf::new()];
+    while let Some(path) = pending.pop() {
+        let (is_dir, bytes) = match fs::read(dir.join(&path)) {
             Ok(bytes) => (false, bytes),
             Err(_) => (true, Vec::new()),
         };
         if is_dir {
-            let mut below: Vec<PathBuf> = fs::read_dir(place.join(&path))
+            let mut below: Vec<PathBuf> = fs::read_dir(dir.join(&path))
                 .unwrap()
                 .map(|entry| path.join(entry.unwrap().file_name()))
                 .collect();
             below.sort_by(|a, b| b.cmp(a));
-            open.extend(below);
+            pending.extend(below);
         }
         if path == Path::new("") {
             continue;
@@ -433,11 +440,11 @@ fn pack(place: &Path, file: &Path) {
     builder.into_inner().unwrap().finish().unwrap();
 }
 
-fn unpack(file: &Path, place: &Path) {
+fn unpack(file: &Path, dir: &Path) {
     let mut archive = Archive::new(zstd::Decoder::new(File::open(file).unwrap()).unwrap());
     for entry in archive.entries().unwrap() {
         let mut entry = entry.unwrap();
-        let path = place.join(entry.path().unwrap());
+        let path = dir.join(entry.path().unwrap());
         if entry.header().entry_type().is_dir() {
             fs::DirBuilder::new().mode(0o700).create(path).unwrap();
             continue;
@@ -460,94 +467,94 @@ fn write_private(path: &Path, bytes: &[u8]) {
     }
 }
 
-fn told(place: &Path) -> Told {
-    let mut told: Told = serde_json::from_slice(&fs::read(place.join("told.json")).unwrap()).unwrap();
+fn load_expected(dir: &Path) -> Expected {
+    let mut expected: Expected = serde_json::from_slice(&fs::read(dir.join("told.json")).unwrap()).unwrap();
     // Earlier releases wrongly listed the content of the revoked share.
-    let (_, revoked) = &told.contents["acme nfs/files/secret/plan.txt"];
-    let given = told.answers.get_mut("acme nfs/shares/contents?to_others=true").unwrap();
-    given["contents"].as_array_mut().unwrap().retain(|content| content["content_hash"] != *revoked);
-    told
+    let (_, revoked) = &expected.contents["acme nfs/files/secret/plan.txt"];
+    let shared = expected.responses.get_mut("acme nfs/shares/contents?to_others=true").unwrap();
+    shared["contents"].as_array_mut().unwrap().retain(|content| content["content_hash"] != *revoked);
+    expected
 }
 
 /// Completes the unfinished uploads and exercises the other operations.
-async fn goes_on(store: &Store) {
+async fn continue_using(store: &Store) {
     // Repeat a request as if its response had been lost.
-    store.does("acme", "PUT nfs/files/reports/2027.txt", "It was a better year.\n").await;
+    store.write("acme", "PUT nfs/files/reports/2027.txt", "It was a better year.\n").await;
     let changes = "nfs/changes?after=oldest";
-    assert_eq!(store.asks("acme", changes).await, store.told.answers[&format!("acme {changes}")]);
+    assert_eq!(store.get("acme", changes).await, store.expected.responses[&format!("acme {changes}")]);
 
-    let upload = format!("nfs/upload/{}", store.told.names["upload"]);
+    let upload = format!("nfs/upload/{}", store.expected.names["upload"]);
     for (number, bytes) in [(0, 262_144), (2, 600_000 - 2 * 262_144)] {
-        store.does("acme", &format!("PUT {upload}/chunk/{number}"), long(bytes)).await;
+        store.write("acme", &format!("PUT {upload}/chunk/{number}"), compressible(bytes)).await;
     }
-    store.does("acme", &format!("POST {upload}/complete"), "").await;
+    store.write("acme", &format!("POST {upload}/complete"), "").await;
     let headers = [("upload-complete", "?1"), ("upload-offset", "6"), PARTIAL];
-    let partial = format!("PATCH {}", store.told.names["partial"]);
-    let ended = store.send("acme", &partial, &headers, b"world".to_vec()).await;
-    assert!(ended.status < 300, "{}", ended.text());
+    let partial = format!("PATCH {}", store.expected.names["partial"]);
+    let completed = store.send("acme", &partial, &headers, b"world".to_vec()).await;
+    assert!(completed.status < 300, "{}", completed.text());
 
-    if let Some(name) = store.told.names.get("invitation") {
+    if let Some(name) = store.expected.names.get("invitation") {
         let early = store.send("acme", &format!("PUT nfs/files/shared/{name}/f"), &[], Vec::new()).await;
         assert_eq!(early.status, 403, "{}", early.text());
-        store.does("acme", &format!("POST nfs/namespaces/{name}/join"), "").await;
+        store.write("acme", &format!("POST nfs/namespaces/{name}/join"), "").await;
     }
-    store.does("acme", "PUT nfs/files/new/file.txt", "new\n").await;
-    store.does("acme", "PUT nfs/files/secret/new.bin", long(9 * MIB)).await;
-    store.does("acme", "POST nfs/rename", r#"{"from":"reports/","to":"reports-of-then/"}"#).await;
-    store.does("acme", "DELETE nfs/files/archive/?recursive=true", "").await;
-    let share = &store.told.names["share of reports/"];
-    store.does("acme", &format!("DELETE nfs/shares/{share}"), "").await;
-    store.does("admin", "POST nfs/tenants/initech/resume", "").await;
-    has_gone_on(store).await;
+    store.write("acme", "PUT nfs/files/new/file.txt", "new\n").await;
+    store.write("acme", "PUT nfs/files/secret/new.bin", compressible(9 * MIB)).await;
+    store.write("acme", "POST nfs/rename", r#"{"from":"reports/","to":"reports-of-then/"}"#).await;
+    store.write("acme", "DELETE nfs/files/archive/?recursive=true", "").await;
+    let share = &store.expected.names["share of reports/"];
+    store.write("acme", &format!("DELETE nfs/shares/{share}"), "").await;
+    store.write("admin", "POST nfs/tenants/initech/resume", "").await;
+    assert_continued(store).await;
 }
 
-async fn has_gone_on(store: &Store) {
-    let of = |bytes: &[u8]| hex::encode(Sha256::digest(bytes));
-    for (who, route, status, bytes) in [
+async fn assert_continued(store: &Store) {
+    let sha256 = |bytes: &[u8]| hex::encode(Sha256::digest(bytes));
+    for (caller, route, status, bytes) in [
         ("acme", "nfs/files/new/file.txt", 200, b"new\n".to_vec()),
-        ("acme", "nfs/files/secret/new.bin", 200, long(9 * MIB)),
+        ("acme", "nfs/files/secret/new.bin", 200, compressible(9 * MIB)),
         ("acme", "nfs/files/reports-of-then/2026.txt", 200, b"It was a good year.\n".to_vec()),
         ("acme", "nfs/files/archive/notes.txt", 404, Vec::new()),
         ("globex", "nfs/files/from-acme/2026.txt", 410, Vec::new()),
         ("globex", "nfs/files/shared/lab/notes.txt", 200, b"We go on tomorrow.\n".to_vec()),
         ("initech", "nfs/files/nothing", 404, Vec::new()),
     ] {
-        assert_eq!(store.content(who, route).await, (status, of(&bytes)), "{who} {route}");
+        assert_eq!(store.content(caller, route).await, (status, sha256(&bytes)), "{caller} {route}");
     }
 }
 
 /// Runs all checks on a store written by an earlier version.
 async fn open(packed: &Path, engine: &str) {
     // Open it once shortly after its creation and once years later.
-    for now_ms in [MADE_MS + 60_000, MADE_MS + 3_000 * DAY_MS] {
-        let place = tempfile::tempdir().unwrap();
-        unpack(packed, place.path());
-        let store = Store::start(place.path(), engine, now_ms, told(place.path())).await;
-        store.is_as_it_was().await;
-        goes_on(&store).await;
-        let verified = admin::audit_verify(None, Vec::new(), store.server.commands()).await.unwrap();
+    for now_ms in [CREATED_MS + 60_000, CREATED_MS + 3_000 * DAY_MS] {
+        let dir = tempfile::tempdir().unwrap();
+        unpack(packed, dir.path());
+        let store = Store::start(dir.path(), engine, now_ms, load_expected(dir.path())).await;
+        store.assert_unchanged().await;
+        continue_using(&store).await;
+        let verified = admin::audit_verify(None, Vec::new(), store.server.context()).await.unwrap();
         assert_eq!(verified, Exit::Ok);
         store.server.stop().await;
-        let store = Store::start(place.path(), engine, now_ms + DAY_MS, told(place.path())).await;
-        has_gone_on(&store).await;
+        let store = Store::start(dir.path(), engine, now_ms + DAY_MS, load_expected(dir.path())).await;
+        assert_continued(&store).await;
         store.server.stop().await;
     }
     // Restore from the backup.
-    let place = tempfile::tempdir().unwrap();
-    unpack(packed, place.path());
-    let (data, backup) = (place.path().join("data"), place.path().join("backup"));
+    let dir = tempfile::tempdir().unwrap();
+    unpack(packed, dir.path());
+    let (data, backup) = (dir.path().join("data"), dir.path().join("backup"));
     fs::remove_dir_all(data.join("filer")).unwrap();
     let [data, backup] = [&data, &backup].map(|path| path.to_str().unwrap());
-    let restore: RestoreArgs = typed(&["--from", backup, "--dir", data, "--path-index-mode", engine]);
+    let restore: RestoreArgs = parse_flags(&["--from", backup, "--dir", data, "--path-index-mode", engine]);
     let random = SystemRandom::shared().unwrap();
-    offline::restore(&restore, Output::new(true), &random, &ClockFrom::at(MADE_MS + DAY_MS)).unwrap();
-    let store = Store::start(place.path(), engine, MADE_MS + DAY_MS, told(place.path())).await;
-    store.reads_as_it_did(|call| !call.contains("2027") && !call.contains("table")).await;
+    offline::restore(&restore, Output::new(true), &random, &ClockFrom::at(CREATED_MS + DAY_MS)).unwrap();
+    let store = Store::start(dir.path(), engine, CREATED_MS + DAY_MS, load_expected(dir.path())).await;
+    store.assert_contents_unchanged(|call| !call.contains("2027") && !call.contains("table")).await;
     store.server.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_released_store_opens_and_goes_on() {
+async fn released_stores_open_and_accept_writes() {
     let mut found = 0;
     for entry in fs::read_dir(fixtures()).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
@@ -560,19 +567,19 @@ async fn every_released_store_opens_and_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_of_today_can_be_kept_for_later_versions() {
+async fn a_store_of_today_round_trips_as_fixture() {
     let name = |engine: &str| format!("{NEWEST}-{engine}.tar.zst");
-    if let Some(kept) = std::env::var_os("HAY_FIXTURE").map(PathBuf::from) {
+    if let Some(output) = std::env::var_os("HAY_FIXTURE").map(PathBuf::from) {
         for engine in ENGINES {
-            let place = tempfile::tempdir().unwrap();
-            make(place.path(), engine).await;
-            pack(place.path(), &kept.join(name(engine)));
+            let dir = tempfile::tempdir().unwrap();
+            create_fixture(dir.path(), engine).await;
+            pack(dir.path(), &output.join(name(engine)));
         }
         return;
     }
-    let (place, packed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    make(place.path(), ENGINES[0]).await;
+    let (dir, packed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    create_fixture(dir.path(), ENGINES[0]).await;
     let packed = packed.path().join(name(ENGINES[0]));
-    pack(place.path(), &packed);
+    pack(dir.path(), &packed);
     open(&packed, ENGINES[0]).await;
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hay_command::{Context as Commands, Output};
+use hay_command::{Context, Output};
 use hay_common::clock::SharedClock;
 use hay_common::disk::RealDisk;
 use hay_common::random::SystemRandom;
@@ -17,7 +17,7 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 
 /// Parses a command's flags from words.
-pub fn typed<T: clap::Args>(words: &[&str]) -> T {
+pub fn parse_flags<T: clap::Args>(words: &[&str]) -> T {
     let command = T::augment_args(clap::Command::new("hay").no_binary_name(true));
     T::from_arg_matches(&command.try_get_matches_from(words).unwrap()).unwrap()
 }
@@ -40,14 +40,14 @@ impl InProcess {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = format!("http://{}", listener.local_addr().unwrap());
         let credentials =
-            Credentials::of_directory(disk.as_ref(), &directory, &server, false, random.as_ref());
+            Credentials::for_directory(disk.as_ref(), &directory, &server, false, random.as_ref());
         let (credentials, is_new) = credentials.unwrap();
         let metrics = PrometheusBuilder::new().build_recorder().handle();
         let env =
             Environment { disk: disk.clone(), clock: clock.clone(), random: random.clone(), key, metrics };
         let token = (hay_filer::TokenHash(credentials.token_hash()), is_new);
         // Disable scrubbing and the free-space reserve.
-        let args: Args = typed(&[&["--scrub-every", "0", "--free-space-reserve", "0"], flags].concat());
+        let args: Args = parse_flags(&[&["--scrub-every", "0", "--free-space-reserve", "0"], flags].concat());
         let roles = Roles::start(&args, &directory, env, listener, token).await.unwrap();
         directory.complete(disk.as_ref()).unwrap();
         let token = Some(Token::new(&credentials.token));
@@ -60,8 +60,8 @@ impl InProcess {
     }
 
     /// A context for running commands as the administrator.
-    pub fn commands(&self) -> Commands {
-        Commands { client: self.client.clone(), out: Output::new(true), clock: self.clock.clone() }
+    pub fn context(&self) -> Context {
+        Context { client: self.client.clone(), out: Output::new(true), clock: self.clock.clone() }
     }
 
     /// Shuts the server down cleanly.

@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches};
 use hay_common::tiers::TieringPolicy;
+use hay_server::flags::{CompressFlag, EngineFlag, LayoutFlag};
 use hay_server::roles::{GatewayArgs, with_settings};
-use hay_server::standalone::{Args, CompressFlag, EngineFlag, LayoutFlag};
+use hay_server::standalone::Args;
 
-use crate::flags::{Cli, Command as Typed, FilerCommand};
+use crate::flags::{Cli, Command, FilerCommand};
 
-fn typed(role: &str, file: &str, flags: &[&str]) -> Result<Typed, String> {
-    typed_from("settings.toml", role, file, flags)
+fn parse_role(role: &str, file: &str, flags: &[&str]) -> Result<Command, String> {
+    parse_file("settings.toml", role, file, flags)
 }
 
-fn typed_from(name: &str, role: &str, file: &str, flags: &[&str]) -> Result<Typed, String> {
+fn parse_file(name: &str, role: &str, file: &str, flags: &[&str]) -> Result<Command, String> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join(name);
     std::fs::write(&path, file).unwrap();
@@ -27,13 +28,13 @@ fn typed_from(name: &str, role: &str, file: &str, flags: &[&str]) -> Result<Type
 }
 
 fn parse(file: &str, flags: &[&str]) -> Result<GatewayArgs, String> {
-    match typed("gateway", file, flags)? {
-        Typed::Gateway(args) => Ok(args),
+    match parse_role("gateway", file, flags)? {
+        Command::Gateway(args) => Ok(args),
         other => panic!("{other:?}"),
     }
 }
 
-const WHOLE: &str = r#"
+const GATEWAY_SETTINGS: &str = r#"
     cluster_key = "/etc/haystore/cluster.key"
     masters = ["a:1", "b:2"]
     filers = "c:3"
@@ -45,22 +46,22 @@ const WHOLE: &str = r#"
 "#;
 
 #[test]
-fn the_file_stands_in_for_flags() {
-    let args = parse(WHOLE, &[]).unwrap();
+fn file_supplies_defaults_for_flags() {
+    let args = parse(GATEWAY_SETTINGS, &[]).unwrap();
     assert_eq!(args.masters, ["a:1", "b:2"]);
     assert_eq!(args.filers, ["c:3"]);
     assert_eq!((args.process.insecure_no_tls, args.process.workers), (true, 3));
     assert_eq!(args.compress, CompressFlag::Off);
     assert!(args.oidc.oidc_issuer.len() == 2 && args.oidc.config().is_ok());
-    let args = parse(WHOLE, &["--masters", "d:4,e:5", "--workers", "1"]).unwrap();
+    let args = parse(GATEWAY_SETTINGS, &["--masters", "d:4,e:5", "--workers", "1"]).unwrap();
     assert_eq!((args.masters.len(), args.process.workers), (2, 1));
 }
 
 #[test]
-fn the_path_index_may_be_set_in_a_table() {
-    let filer = |file| typed("filer", file, &["--dir", "d", "--cluster-key", "k", "--masters", "a:1"]);
-    let whole = "[storage.path_index]\nmode = \"memory\"\nlayout = \"per_tenant\"\ncache_size_mb = 7";
-    let Ok(Typed::Filer(FilerCommand::Run(args))) = filer(whole) else { panic!("{:?}", filer(whole)) };
+fn path_index_is_set_in_toml_table() {
+    let filer = |file| parse_role("filer", file, &["--dir", "d", "--cluster-key", "k", "--masters", "a:1"]);
+    let table = "[storage.path_index]\nmode = \"memory\"\nlayout = \"per_tenant\"\ncache_size_mb = 7";
+    let Ok(Command::Filer(FilerCommand::Run(args))) = filer(table) else { panic!("{:?}", filer(table)) };
     assert_eq!((args.path_index_mode, args.path_index_layout), (EngineFlag::Memory, LayoutFlag::PerTenant));
     assert_eq!(args.cache_size_mb, 7);
     assert!(filer("storage.path_index.kind = 1").unwrap_err().contains("storage.path_index.kind"));
@@ -68,21 +69,21 @@ fn the_path_index_may_be_set_in_a_table() {
 }
 
 #[test]
-fn what_can_not_be_used_is_named() {
+fn invalid_settings_are_reported() {
     assert!(parse("mastres = [\"a:1\"]", &[]).unwrap_err().contains("mastres"));
     assert!(parse("masters = 1.5", &[]).unwrap_err().contains("masters"));
     assert!(parse("masters = [", &[]).unwrap_err().contains("invalid TOML"));
     assert!(parse("config = \"x\"", &[]).unwrap_err().contains("config"));
-    assert!(parse("aside-dir = [\"a\", \"b\"]", &[]).unwrap_err().contains("one value, not 2"));
-    assert!(parse("aside-dir = \"a\"\naside_dir = \"b\"", &[]).unwrap_err().contains("twice"));
-    let lacking = parse("masters = [\"a:1\"]", &[]).unwrap_err();
-    assert!(lacking.contains("--filers"), "{lacking}");
+    assert!(parse("spill-dir = [\"a\", \"b\"]", &[]).unwrap_err().contains("one value, not 2"));
+    assert!(parse("spill-dir = \"a\"\nspill_dir = \"b\"", &[]).unwrap_err().contains("twice"));
+    let missing = parse("masters = [\"a:1\"]", &[]).unwrap_err();
+    assert!(missing.contains("--filers"), "{missing}");
     assert!(parse("workers = \"many\"\n", &[]).unwrap_err().contains("many"));
 }
 
 fn server(name: &str, file: &str, flags: &[&str]) -> Args {
-    match typed_from(name, "server", file, flags).unwrap() {
-        Typed::Server(args) => args,
+    match parse_file(name, "server", file, flags).unwrap() {
+        Command::Server(args) => args,
         other => panic!("{other:?}"),
     }
 }
@@ -107,7 +108,7 @@ promote_reads = 2
 "#;
 
 #[test]
-fn a_server_takes_its_tiers_from_yaml_or_toml() {
+fn tiers_are_set_in_yaml_or_toml() {
     let windows = format!("\u{feff}{}", TIERS_YAML.replace('\n', "\r\n"));
     for (name, file) in [("a.yaml", TIERS_YAML), ("A.YML", &windows), ("a.toml", TIERS_TOML)] {
         let args = server(name, file, &[]);
@@ -127,7 +128,7 @@ fn a_server_takes_its_tiers_from_yaml_or_toml() {
 }
 
 #[test]
-fn the_path_index_may_be_set_in_block_yaml() {
+fn path_index_is_set_in_block_yaml() {
     let file =
         "storage:\n  path_index:\n    mode: leveldb  # memory | leveldb | rocksdb\n    cache_size_mb: 7\n";
     let args = server("a.yaml", file, &[]);
@@ -135,7 +136,7 @@ fn the_path_index_may_be_set_in_block_yaml() {
 }
 
 #[test]
-fn a_file_without_settings_changes_nothing() {
+fn empty_file_changes_nothing() {
     for (name, file) in [("a.toml", ""), ("a.yaml", "\u{feff}"), ("a.yaml", "tiering:\nstorage: {tiers: {}}")]
     {
         let args = server(name, file, &[]);
@@ -144,12 +145,12 @@ fn a_file_without_settings_changes_nothing() {
 }
 
 #[test]
-fn tenant_weights_are_a_map_whose_keys_are_kept_as_written() {
+fn tenant_weight_keys_are_kept_verbatim() {
     let file = "tiering:\n  tenant_weights: {acme.com: 4, batch-jobs: 0}\n  default_weight: 2\n";
     let args = server("a.yaml", file, &[]);
     assert_eq!(args.weights.by_tenant().unwrap(), [("acme.com".to_owned(), 4), ("batch-jobs".to_owned(), 0)]);
     assert_eq!((args.weights.default_weight, args.tiering.policy().unwrap()), (2, None));
-    let args = parse(&format!("{WHOLE}\n[tiering.tenant_weights]\nacme = 64"), &[]).unwrap();
+    let args = parse(&format!("{GATEWAY_SETTINGS}\n[tiering.tenant_weights]\nacme = 64"), &[]).unwrap();
     assert_eq!((args.weights.tenant_weight, args.weights.default_weight), (vec![("acme".to_owned(), 64)], 1));
 }
 
@@ -158,14 +159,14 @@ fn every_tier_flag_has_a_setting_in_its_section() {
     let file = "dir: d\ncluster_key: k\nmasters: [a:1]\nstorage:\n  tiers:\n    hot: {promoted_percent: 10}\n    \
                 warm: {dir: w, listen: '127.0.0.1:2'}\n    \
                 cold: {url: 's3://c', region: r, shared: True, listen: '127.0.0.1:3'}";
-    let Typed::VolumeServer(args) = typed_from("a.yaml", "volume-server", file, &[]).unwrap() else {
+    let Command::VolumeServer(args) = parse_file("a.yaml", "volume-server", file, &[]).unwrap() else {
         panic!()
     };
     assert_eq!((args.tiers.promoted_percent, args.tiers.cold_shared), (Some(10), true));
     assert_eq!([args.warm_listen, args.cold_listen].map(|listen| listen.unwrap().port()), [2, 3]);
     let file = "dir: d\ncluster_key: k\n\
                 tiering: {demote_below: 3, promote_above: 4, pressure_percent: 6, relief_percent: 5, move_rate: 1k}";
-    let Typed::Master(args) = typed_from("a.yaml", "master", file, &[]).unwrap() else { panic!() };
+    let Command::Master(args) = parse_file("a.yaml", "master", file, &[]).unwrap() else { panic!() };
     let expected = TieringPolicy {
         demote_below: 3,
         promote_above: 4,
@@ -178,7 +179,7 @@ fn every_tier_flag_has_a_setting_in_its_section() {
 }
 
 #[test]
-fn an_error_names_the_file_the_line_and_the_key() {
+fn error_names_file_line_and_key() {
     for (role, file, expected) in [
         (
             "server",
@@ -206,11 +207,11 @@ fn an_error_names_the_file_the_line_and_the_key() {
         ),
         ("volume-server", "tiering:\n  warm_after: 1d", "a setting of `hay server` and `hay master`, not"),
     ] {
-        let error = typed_from("hay.yaml", role, file, &[]).unwrap_err();
+        let error = parse_file("hay.yaml", role, file, &[]).unwrap_err();
         assert!(error.contains("hay.yaml, line ") && error.contains(expected), "{file}: {error}");
     }
-    let error = typed("server", "[storage.tiers.hot]\ndir = 'a'\nmax_sise = '1GB'", &[]).unwrap_err();
+    let error = parse_role("server", "[storage.tiers.hot]\ndir = 'a'\nmax_sise = '1GB'", &[]).unwrap_err();
     assert!(error.contains("settings.toml, line 3: unknown setting `storage.tiers.hot.max_sise`"), "{error}");
-    let error = typed("server", "cold_url = 's3://key:hunter2@archive/hay'", &[]).unwrap_err();
+    let error = parse_role("server", "cold_url = 's3://key:hunter2@archive/hay'", &[]).unwrap_err();
     assert!(!error.contains("hunter2"), "{error}");
 }

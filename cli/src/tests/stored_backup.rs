@@ -5,28 +5,28 @@ use hay_common::clock::SystemClock;
 use hay_common::random::SystemRandom;
 use hay_http_client::remote::RemotePath;
 
-use super::in_process::{InProcess, typed};
+use super::in_process::{InProcess, parse_flags};
 use crate::flags::{BackupArgs, FindBackupArgs, RestoreArgs};
 use crate::{admin, offline};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_metadata_come_back_from_the_volumes() {
-    let place = tempfile::tempdir().unwrap();
-    let (dir, found) = (place.path().join("data"), place.path().join("found"));
+async fn metadata_is_restored_from_backup_in_volumes() {
+    let temp = tempfile::tempdir().unwrap();
+    let (dir, found) = (temp.path().join("data"), temp.path().join("found"));
     let (data, to) = (dir.to_str().unwrap(), found.to_str().unwrap());
     let [kept, later] = ["/kept/", "/later/"].map(|path| RemotePath::parse(path).unwrap());
     let server = InProcess::start(&dir, &[], SystemClock::shared()).await;
     server.client.make_directory(&kept).await.unwrap();
-    let backup: BackupArgs = typed(&["--into-volumes", "--keep", "1h"]);
-    admin::backup(backup, server.commands()).await.unwrap();
+    let backup: BackupArgs = parse_flags(&["--into-volumes", "--keep", "1h"]);
+    admin::backup(backup, server.context()).await.unwrap();
     server.client.make_directory(&later).await.unwrap();
     server.stop().await;
     std::fs::remove_dir_all(dir.join("filer")).unwrap();
 
     let (out, random) = (Output::new(true), SystemRandom::shared().unwrap());
-    let find: FindBackupArgs = typed(&["--dir", data, "--to", to]);
+    let find: FindBackupArgs = parse_flags(&["--dir", data, "--to", to]);
     offline::find_backup(find, out, random.clone()).await.unwrap();
-    let restore: RestoreArgs = typed(&["--from", to, "--dir", data]);
+    let restore: RestoreArgs = parse_flags(&["--from", to, "--dir", data]);
     offline::restore(&restore, out, &random, &SystemClock::shared()).unwrap();
     let server = InProcess::start(&dir, &[], SystemClock::shared()).await;
     server.client.stat(&kept).await.unwrap();

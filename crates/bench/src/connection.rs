@@ -11,7 +11,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
-use super::content::WrongBytes;
+use super::content::VerifyError;
 use super::load::LoadError;
 
 /// A persistent connection for sequential requests with body type `B`.
@@ -35,9 +35,9 @@ impl<B: Body<Data = Bytes, Error = Infallible> + Send + 'static> Connection<B> {
 
     /// Sends a request and returns the response. An unsuccessful status becomes an error.
     async fn send(&mut self, request: Request<B>) -> Result<Response<Incoming>, LoadError> {
-        self.sender.ready().await.map_err(|e| LoadError::Broken(e.to_string()))?;
+        self.sender.ready().await.map_err(|e| LoadError::ConnectionLost(e.to_string()))?;
         let response =
-            self.sender.send_request(request).await.map_err(|e| LoadError::Broken(e.to_string()))?;
+            self.sender.send_request(request).await.map_err(|e| LoadError::ConnectionLost(e.to_string()))?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
@@ -52,22 +52,22 @@ impl<B: Body<Data = Bytes, Error = Infallible> + Send + 'static> Connection<B> {
     pub async fn write(&mut self, request: Request<B>) -> Result<(), LoadError> {
         let mut body = self.send(request).await?.into_body();
         while let Some(frame) = body.frame().await {
-            frame.map_err(|e| LoadError::Broken(e.to_string()))?;
+            frame.map_err(|e| LoadError::ConnectionLost(e.to_string()))?;
         }
         Ok(())
     }
 
-    /// Sends a request and passes each piece of the response body to `take` for verification.
+    /// Sends a request and passes each piece of the response body to `verify` for verification.
     pub async fn read(
         &mut self,
         request: Request<B>,
-        mut take: impl FnMut(&[u8]) -> Result<(), WrongBytes>,
+        mut verify: impl FnMut(&[u8]) -> Result<(), VerifyError>,
     ) -> Result<(), LoadError> {
         let mut body = self.send(request).await?.into_body();
         while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|e| LoadError::Broken(e.to_string()))?;
+            let frame = frame.map_err(|e| LoadError::ConnectionLost(e.to_string()))?;
             if let Some(data) = frame.data_ref() {
-                take(data)?;
+                verify(data)?;
             }
         }
         Ok(())

@@ -34,9 +34,9 @@ impl Contents {
         Self { seed, size, pool: words.iter().map(|word| u64::from_le_bytes(*word)).collect() }
     }
 
-    /// If `is` is set, makes the objects compress to about a third of their size.
-    pub fn compressible(mut self, is: bool) -> Self {
-        if is {
+    /// If `enabled` is set, makes the objects compress to about a third of their size.
+    pub fn compressible(mut self, enabled: bool) -> Self {
+        if enabled {
             self.pool = self.pool.iter().map(|word| word & 0xffff).collect();
         }
         self
@@ -75,7 +75,7 @@ impl Contents {
     }
 
     /// Generates an entire object in one buffer.
-    pub fn whole(&self, object: u64) -> Bytes {
+    pub fn object_bytes(&self, object: u64) -> Bytes {
         if self.segments() == 1 {
             return self.segment(object, 0);
         }
@@ -162,40 +162,40 @@ pub struct Verifier {
 
 /// The received bytes do not match the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum WrongBytes {
+pub enum VerifyError {
     /// The contents differ in the piece that starts at this offset.
-    #[error("other bytes than were stored, from byte {0} on")]
+    #[error("the contents differ in the piece at offset {0}")]
     Different(u64),
     /// The length is wrong.
-    #[error("{0} bytes instead of the object's")]
+    #[error("unexpected length of {0} bytes")]
     Length(u64),
 }
 
 impl Verifier {
     /// Verifies the next piece.
-    pub fn take(&mut self, mut piece: &[u8]) -> Result<(), WrongBytes> {
+    pub fn update(&mut self, mut piece: &[u8]) -> Result<(), VerifyError> {
         while !piece.is_empty() {
             if self.expected.is_empty() {
                 if self.segment == self.contents.segments() {
-                    return Err(WrongBytes::Length(self.done + piece.len() as u64));
+                    return Err(VerifyError::Length(self.done + piece.len() as u64));
                 }
                 self.expected = self.contents.segment(self.object, self.segment);
                 self.segment += 1;
             }
             let len = piece.len().min(self.expected.len());
-            let (now, later) = piece.split_at(len);
-            if self.expected.split_to(len) != now {
-                return Err(WrongBytes::Different(self.done));
+            let (head, rest) = piece.split_at(len);
+            if self.expected.split_to(len) != head {
+                return Err(VerifyError::Different(self.done));
             }
             self.done += len as u64;
-            piece = later;
+            piece = rest;
         }
         Ok(())
     }
 
     /// Checks that the entire object has arrived.
-    pub fn finish(self) -> Result<(), WrongBytes> {
-        if self.done == self.contents.size { Ok(()) } else { Err(WrongBytes::Length(self.done)) }
+    pub fn finish(self) -> Result<(), VerifyError> {
+        if self.done == self.contents.size { Ok(()) } else { Err(VerifyError::Length(self.done)) }
     }
 }
 
@@ -206,12 +206,12 @@ mod tests {
     use std::collections::HashSet;
 
     #[test]
-    fn every_segment_of_every_object_has_other_words() {
+    fn all_words_are_unique() {
         let contents = Contents::new(1, 3 * SEGMENT_BYTES as u64);
         let mut seen = HashSet::new();
         for object in 0..20 {
-            for word in contents.whole(object).as_chunks::<8>().0 {
-                assert!(seen.insert(*word), "8 bytes came twice");
+            for word in contents.object_bytes(object).as_chunks::<8>().0 {
+                assert!(seen.insert(*word), "duplicate word");
             }
         }
     }
@@ -219,38 +219,41 @@ mod tests {
     #[test]
     fn compressible_objects_shrink_and_differ() {
         let contents = Contents::new(1, 4096).compressible(true);
-        let shrunk = hay_common::codec::Encoder::default().encode(&contents.whole(0)).unwrap();
+        let shrunk = hay_common::codec::Encoder::default().encode(&contents.object_bytes(0)).unwrap();
         assert!((800..2000).contains(&shrunk.len()), "{}", shrunk.len());
-        assert_ne!(contents.whole(0), contents.whole(1));
+        assert_ne!(contents.object_bytes(0), contents.object_bytes(1));
     }
 
     #[tokio::test]
-    async fn the_body_the_segments_and_the_whole_agree() {
+    async fn streamed_body_matches_buffer() {
         for size in [0, 1, 7, 4096, SEGMENT_BYTES, SEGMENT_BYTES + 1, 3 * SEGMENT_BYTES - 5] {
             let contents = Contents::new(9, size as u64);
-            let whole = contents.whole(5);
-            assert_eq!(whole.len(), size);
+            let object_bytes = contents.object_bytes(5);
+            assert_eq!(object_bytes.len(), size);
             assert_eq!(contents.body(5).size_hint().exact(), Some(size as u64));
-            assert_eq!(contents.body(5).collect().await.unwrap().to_bytes(), whole);
+            assert_eq!(contents.body(5).collect().await.unwrap().to_bytes(), object_bytes);
         }
     }
 
     #[test]
-    fn the_verifier_takes_the_object_and_nothing_else() {
+    fn verifier_accepts_only_exact_object() {
         let contents = Contents::new(2, SEGMENT_BYTES as u64 + 100);
-        let whole = contents.whole(3).to_vec();
+        let object_bytes = contents.object_bytes(3).to_vec();
         let verify = |bytes: &[u8]| {
             let mut verifier = contents.verifier(3);
-            bytes.chunks(1000).try_for_each(|piece| verifier.take(piece)).and_then(|()| verifier.finish())
+            bytes.chunks(1000).try_for_each(|piece| verifier.update(piece)).and_then(|()| verifier.finish())
         };
-        assert_eq!(verify(&whole), Ok(()));
-        assert_eq!(verify(&whole[1..]), Err(WrongBytes::Different(0)));
-        assert_eq!(verify(&whole[..whole.len() - 1]), Err(WrongBytes::Length(whole.len() as u64 - 1)));
-        let mut long = whole.clone();
+        assert_eq!(verify(&object_bytes), Ok(()));
+        assert_eq!(verify(&object_bytes[1..]), Err(VerifyError::Different(0)));
+        assert_eq!(
+            verify(&object_bytes[..object_bytes.len() - 1]),
+            Err(VerifyError::Length(object_bytes.len() as u64 - 1))
+        );
+        let mut long = object_bytes.clone();
         long.push(0);
-        assert!(matches!(verify(&long), Err(WrongBytes::Length(_))));
-        let mut flipped = whole;
+        assert!(matches!(verify(&long), Err(VerifyError::Length(_))));
+        let mut flipped = object_bytes;
         *flipped.last_mut().unwrap() ^= 1;
-        assert!(matches!(verify(&flipped), Err(WrongBytes::Different(_))));
+        assert!(matches!(verify(&flipped), Err(VerifyError::Different(_))));
     }
 }

@@ -1,6 +1,6 @@
 //! The remote directory that a run creates for its files and removes afterwards.
 
-use hay_command::{Output, Stop};
+use hay_command::{CommandError, Output};
 use hay_common::error::ErrorCode::{IsDirectory, NotDirectory, NotFound, PreconditionFailed};
 use hay_http_client::Client;
 use hay_http_client::remote::RemotePath;
@@ -13,14 +13,16 @@ pub struct Directory<'a> {
 }
 
 impl<'a> Directory<'a> {
-    /// Uses `named`, or a random name under the root. [`Directory::make`] creates the directory.
-    pub fn new(runtime: &'a Runtime, client: &'a Client, named: Option<&str>) -> Result<Self, Stop> {
-        let path = match named {
-            Some(named) => RemotePath::parse(named)?.as_directory(),
+    /// Uses `prefix`, or a random name under the root. [`Directory::create`] creates the directory.
+    pub fn new(runtime: &'a Runtime, client: &'a Client, prefix: Option<&str>) -> Result<Self, CommandError> {
+        let path = match prefix {
+            Some(prefix) => RemotePath::parse(prefix)?.as_directory(),
             None => RemotePath::parse(&format!("hay-bench-{:08x}/", client.random().u32()))?,
         };
         if path.is_root() {
-            return Err(Stop::usage("--prefix can't be the root: it is removed at the end"));
+            return Err(CommandError::usage(
+                "--prefix must not be the root, because it is removed at the end",
+            ));
         }
         Ok(Self { runtime, client, path })
     }
@@ -31,13 +33,14 @@ impl<'a> Directory<'a> {
 
     /// Creates the directory, failing if it exists. A separate existence check could race and take over
     /// another client's directory.
-    pub fn make(&self) -> Result<(), Stop> {
-        let made = self.runtime.block_on(self.client.make_new_directory(&self.path));
-        made.map_err(|error| match error.code() {
-            Some(IsDirectory | NotDirectory | PreconditionFailed) => {
-                Stop::usage(format!("{} is there already: name another --prefix", self.path.shown()))
-            }
-            _ => Stop::from(error).about(&self.path.shown()),
+    pub fn create(&self) -> Result<(), CommandError> {
+        let created = self.runtime.block_on(self.client.make_new_directory(&self.path));
+        created.map_err(|error| match error.code() {
+            Some(IsDirectory | NotDirectory | PreconditionFailed) => CommandError::usage(format!(
+                "{} already exists; choose another --prefix",
+                self.path.display()
+            )),
+            _ => CommandError::from(error).about(&self.path.display()),
         })
     }
 
@@ -48,7 +51,7 @@ impl<'a> Directory<'a> {
             // Nothing was stored.
             Err(error) if error.code() == Some(NotFound) => {}
             Err(error) => {
-                let path = self.path.shown();
+                let path = self.path.display();
                 out.note(format_args!("hay: {path} could not be removed: {error}; run `hay rm -r {path}`"));
             }
         }

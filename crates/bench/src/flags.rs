@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use hay_common::units::{parse_duration, parse_size};
-use hay_server::standalone::{FileEngineFlag, IndexFlag, LayoutFlag};
+use hay_server::flags::{FileEngineFlag, IndexFlag, LayoutFlag};
 
 use crate::tiers::TiersArgs;
 
@@ -36,11 +36,11 @@ Examples:
   hay bench large --size 4GiB                       large-file throughput
   hay bench tiers --dir /mnt/disk/bench             hit rate and cost of tiered storage
 
-The benchmark alternates between Haystore and a baseline (the floor) in slices of at most 5 s. A floor
+The benchmark alternates between Haystore and a baseline in slices of at most 5 s. A baseline
 does the same work without a store, on the same machine and with the same load client:
   read   a bare HTTP server that serves objects of the same size from memory
   write  the slower of a bare HTTP sink and a group commit by as many writers
-         to a prewritten file in --floor-dir
+         to a prewritten file in --baseline-dir
   both   also bare gRPC between two processes: two calls per read and three per
          write up to 1 MiB (grpc_calls_ratio), a stream from 8 MiB
          (grpc_stream_ratio)
@@ -72,8 +72,8 @@ pub struct BenchArgs {
     #[command(flatten)]
     pub pairing: PairArgs,
     /// Directory on the same file system as the server's data; defaults to the credentials file's directory
-    #[arg(long, value_name = "DIR")]
-    pub floor_dir: Option<PathBuf>,
+    #[arg(long, alias = "floor-dir", value_name = "DIR")]
+    pub baseline_dir: Option<PathBuf>,
     /// Number of load client threads; defaults to half the CPUs
     #[arg(long, value_name = "N")]
     pub client_threads: Option<NonZeroUsize>,
@@ -130,7 +130,7 @@ Examples:
   hay bench large --size 512MiB --json              small enough for a server with data in memory
 
 Uploads fresh random data, downloads it and verifies it: as one file over one connection, as one file per
-connection, and as one file in parallel chunks and ranges. These runs alternate with baselines (floors)
+connection, and as one file in parallel chunks and ranges. These runs alternate with baselines
 that process as many bytes without a store:
   sha256  hash them on one core
   copy    copy them to a new file in --dir and sync it
@@ -207,8 +207,8 @@ Examples:
 Requires an administrator's token. The benchmark creates two tenants and deletes them at the end. The
 baseline reads 4 KiB files with the owning tenant's key. It alternates with reads by:
   granted  a user of that tenant with a grant on the directory
-  guest    the other tenant, with a grant; each file is audited once an hour
-  told     the same with a new key each time, so every read is audited first
+  foreign  the other tenant, with a grant; each file is audited once an hour
+  audited  the same with a new key each time, so every read is audited first
 
 The reported overhead is the median over all pairs. A pair with more than 10% CPU steal is repeated.
 Finally, the other tenant imports a directory.")]
@@ -317,7 +317,7 @@ Measurements, in order:
            with and without sync; the baseline writes the same bytes to an
            existing file, with a bare group commit for concurrent callers
 
-As in `hay bench`, the store alternates with its baseline (the floor), and the reported ratio is the
+As in `hay bench`, the store alternates with its baseline, and the reported ratio is the
 median over all pairs. A pair with more than 10% CPU steal is repeated."
 )]
 pub struct StoreBenchArgs {
@@ -354,14 +354,14 @@ pub struct NamedRole {
 }
 
 fn parse_role(text: &str) -> Result<NamedRole, String> {
-    let bad = || format!("{text:?} is not NAME=ADDRESS, as in filer=127.0.0.1:7181");
+    let bad = || format!("{text:?} is not of the form NAME=ADDRESS, such as filer=127.0.0.1:7181");
     let (name, operations) = text.split_once('=').ok_or_else(bad)?;
     Ok(NamedRole { name: name.to_owned(), operations: operations.parse().map_err(|_| bad())? })
 }
 
 /// The baseline that a child process runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum FloorKind {
+pub enum BaselineKind {
     /// A bare HTTP server that serves GETs from memory and discards PUTs.
     Http,
     /// A bare gRPC server with unary and streaming calls; it serves from memory and discards writes.
@@ -372,13 +372,13 @@ pub enum FloorKind {
     Large,
 }
 
-/// `hay bench-floor`, a child process of `hay bench`. Prints its address on stdout and exits when stdin
+/// `hay bench-baseline`, a child process of `hay bench`. Prints its address on stdout and exits when stdin
 /// closes.
 #[derive(Debug, Clone, Args)]
-pub struct FloorArgs {
+pub struct BaselineArgs {
     /// The baseline to run.
     #[arg(value_enum)]
-    pub kind: FloorKind,
+    pub kind: BaselineKind,
     /// Object size in bytes.
     #[arg(long)]
     pub size: u64,

@@ -36,7 +36,7 @@ const FRAME_BYTES: u32 = 1 << 20;
 
 /// A request, which may ask for the object.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Ask {
+struct CallRequest {
     #[prost(bool, tag = "1")]
     object: bool,
     /// The payload of a write.
@@ -57,38 +57,38 @@ type Parts = Pin<Box<dyn Stream<Item = Result<Part, Status>> + Send>>;
 #[derive(Clone)]
 struct FromMemory(Bytes);
 
-impl ServerStreamingService<Ask> for FromMemory {
+impl ServerStreamingService<CallRequest> for FromMemory {
     type Response = Part;
     type ResponseStream = Parts;
     type Future = Ready<Result<Response<Parts>, Status>>;
 
-    fn call(&mut self, _: Request<Ask>) -> Self::Future {
-        let parts: Parts = Box::pin(stream::iter(parts_of(self.0.clone()).map(Ok)));
+    fn call(&mut self, _: Request<CallRequest>) -> Self::Future {
+        let parts: Parts = Box::pin(stream::iter(split_into_parts(self.0.clone()).map(Ok)));
         ready(Ok(Response::new(parts)))
     }
 }
 
 /// Discards a streamed object and acknowledges it.
-struct IntoNothing;
+struct Discard;
 
-impl ClientStreamingService<Part> for IntoNothing {
-    type Response = Ask;
-    type Future = BoxFuture<'static, Result<Response<Ask>, Status>>;
+impl ClientStreamingService<Part> for Discard {
+    type Response = CallRequest;
+    type Future = BoxFuture<'static, Result<Response<CallRequest>, Status>>;
 
     fn call(&mut self, request: Request<Streaming<Part>>) -> Self::Future {
         Box::pin(async move {
             let mut parts = request.into_inner();
             while parts.message().await?.is_some() {}
-            Ok(Response::new(Ask::default()))
+            Ok(Response::new(CallRequest::default()))
         })
     }
 }
 
-impl UnaryService<Ask> for FromMemory {
+impl UnaryService<CallRequest> for FromMemory {
     type Response = Part;
     type Future = Ready<Result<Response<Part>, Status>>;
 
-    fn call(&mut self, request: Request<Ask>) -> Self::Future {
+    fn call(&mut self, request: Request<CallRequest>) -> Self::Future {
         let data = if request.get_ref().object { self.0.clone() } else { Bytes::new() };
         ready(Ok(Response::new(Part { data })))
     }
@@ -103,7 +103,7 @@ pub async fn serve(listener: TcpListener, object: Bytes) -> std::io::Result<()> 
         tokio::spawn(async move {
             let service = service_fn(move |request: hyper::Request<Incoming>| {
                 let object = FromMemory(object.clone());
-                async move { Ok::<_, Infallible>(answer(object, request).await) }
+                async move { Ok::<_, Infallible>(respond(object, request).await) }
             });
             // The client reports broken connections.
             let _ = http2::Builder::new(TokioExecutor::new())
@@ -117,14 +117,17 @@ pub async fn serve(listener: TcpListener, object: Bytes) -> std::io::Result<()> 
     }
 }
 
-async fn answer(object: FromMemory, request: hyper::Request<Incoming>) -> hyper::Response<tonic::body::Body> {
-    let parts = || tonic::server::Grpc::new(ProstCodec::<Part, Ask>::default());
+async fn respond(
+    object: FromMemory,
+    request: hyper::Request<Incoming>,
+) -> hyper::Response<tonic::body::Body> {
+    let parts = || tonic::server::Grpc::new(ProstCodec::<Part, CallRequest>::default());
     match request.uri().path() {
         READ => parts().server_streaming(object, request).await,
         CALL => parts().unary(object, request).await,
         _ => {
-            let mut sink = tonic::server::Grpc::new(ProstCodec::<Ask, Part>::default());
-            sink.client_streaming(IntoNothing, request).await
+            let mut sink = tonic::server::Grpc::new(ProstCodec::<CallRequest, Part>::default());
+            sink.client_streaming(Discard, request).await
         }
     }
 }
@@ -155,56 +158,62 @@ pub struct GrpcLoad {
 impl GrpcLoad {
     /// Creates a load that transfers object 0 of `contents`.
     pub fn new(address: SocketAddr, contents: Contents, exchange: Exchange) -> Self {
-        let object = contents.whole(0);
+        let object = contents.object_bytes(0);
         Self { address, contents, object, exchange }
     }
 
-    async fn call(&self, grpc: &mut tonic::client::Grpc<Channel>, ask: Ask) -> Result<Part, LoadError> {
-        grpc.ready().await.map_err(|e| LoadError::Broken(e.to_string()))?;
-        let codec = ProstCodec::<Ask, Part>::default();
-        let answer = grpc.unary(Request::new(ask), PathAndQuery::from_static(CALL), codec).await;
-        Ok(answer.map_err(|s| broken(&s))?.into_inner())
+    async fn call(
+        &self,
+        grpc: &mut tonic::client::Grpc<Channel>,
+        request: CallRequest,
+    ) -> Result<Part, LoadError> {
+        grpc.ready().await.map_err(|e| LoadError::ConnectionLost(e.to_string()))?;
+        let codec = ProstCodec::<CallRequest, Part>::default();
+        let respond = grpc.unary(Request::new(request), PathAndQuery::from_static(CALL), codec).await;
+        Ok(respond.map_err(|s| broken(&s))?.into_inner())
     }
 
     async fn read_calls(&self, grpc: &mut tonic::client::Grpc<Channel>) -> Result<(), LoadError> {
-        self.call(grpc, Ask::default()).await?;
-        let part = self.call(grpc, Ask { object: true, data: Bytes::new() }).await?;
+        self.call(grpc, CallRequest::default()).await?;
+        let part = self.call(grpc, CallRequest { object: true, data: Bytes::new() }).await?;
         let mut verifier = self.contents.verifier(0);
-        verifier.take(&part.data)?;
+        verifier.update(&part.data)?;
         Ok(verifier.finish()?)
     }
 
     async fn write_calls(&self, grpc: &mut tonic::client::Grpc<Channel>) -> Result<(), LoadError> {
-        self.call(grpc, Ask::default()).await?;
-        self.call(grpc, Ask { object: false, data: self.object.clone() }).await?;
-        self.call(grpc, Ask::default()).await.map(drop)
+        self.call(grpc, CallRequest::default()).await?;
+        self.call(grpc, CallRequest { object: false, data: self.object.clone() }).await?;
+        self.call(grpc, CallRequest::default()).await.map(drop)
     }
 
     async fn read_stream(&self, grpc: &mut tonic::client::Grpc<Channel>) -> Result<(), LoadError> {
-        grpc.ready().await.map_err(|e| LoadError::Broken(e.to_string()))?;
-        let codec = ProstCodec::<Ask, Part>::default();
+        grpc.ready().await.map_err(|e| LoadError::ConnectionLost(e.to_string()))?;
+        let codec = ProstCodec::<CallRequest, Part>::default();
         let path = PathAndQuery::from_static(READ);
-        let response =
-            grpc.server_streaming(Request::new(Ask::default()), path, codec).await.map_err(|s| broken(&s))?;
+        let response = grpc
+            .server_streaming(Request::new(CallRequest::default()), path, codec)
+            .await
+            .map_err(|s| broken(&s))?;
         let mut parts = response.into_inner();
         let mut verifier = self.contents.verifier(0);
         while let Some(part) = parts.message().await.map_err(|s| broken(&s))? {
-            verifier.take(&part.data)?;
+            verifier.update(&part.data)?;
         }
         Ok(verifier.finish()?)
     }
 
     async fn write_stream(&self, grpc: &mut tonic::client::Grpc<Channel>) -> Result<(), LoadError> {
-        grpc.ready().await.map_err(|e| LoadError::Broken(e.to_string()))?;
-        let codec = ProstCodec::<Part, Ask>::default();
+        grpc.ready().await.map_err(|e| LoadError::ConnectionLost(e.to_string()))?;
+        let codec = ProstCodec::<Part, CallRequest>::default();
         let path = PathAndQuery::from_static(WRITE);
-        let request = Request::new(stream::iter(parts_of(self.object.clone())));
+        let request = Request::new(stream::iter(split_into_parts(self.object.clone())));
         grpc.client_streaming(request, path, codec).await.map(drop).map_err(|s| broken(&s))
     }
 }
 
 /// Splits an object into stream messages.
-fn parts_of(mut left: Bytes) -> impl Iterator<Item = Part> + Send {
+fn split_into_parts(mut left: Bytes) -> impl Iterator<Item = Part> + Send {
     std::iter::from_fn(move || {
         let data = left.split_to(left.len().min(RPC_BULK_PART_BYTES));
         (!data.is_empty()).then_some(Part { data })
@@ -212,7 +221,7 @@ fn parts_of(mut left: Bytes) -> impl Iterator<Item = Part> + Send {
 }
 
 fn broken(status: &Status) -> LoadError {
-    LoadError::Broken(status.to_string())
+    LoadError::ConnectionLost(status.to_string())
 }
 
 impl Load for GrpcLoad {
@@ -243,7 +252,7 @@ impl Load for GrpcLoad {
         Ok(sessions)
     }
 
-    async fn once(&self, grpc: &mut Self::Session, _: u64) -> Result<(), LoadError> {
+    async fn execute(&self, grpc: &mut Self::Session, _: u64) -> Result<(), LoadError> {
         match self.exchange {
             Exchange::ReadStream => self.read_stream(grpc).await,
             Exchange::WriteStream => self.write_stream(grpc).await,

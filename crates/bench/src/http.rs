@@ -27,14 +27,14 @@ pub enum Reads {
     /// Pseudo-randomly among the first `stored`, to defeat caching.
     Stored { stored: u64, seed: u64 },
     /// Sequentially, each once.
-    InTurn,
+    Sequential,
     /// Always object 0, which the baseline holds in memory.
     First,
 }
 
 /// The kind of request to send.
 #[derive(Debug, Clone, Copy)]
-pub enum Ask {
+pub enum Operation {
     /// PUT a new object.
     Write,
     /// GET and verify an object.
@@ -49,7 +49,7 @@ pub struct HttpLoad {
     directory: String,
     query: String,
     contents: Contents,
-    ask: Ask,
+    operation: Operation,
 }
 
 impl HttpLoad {
@@ -59,10 +59,10 @@ impl HttpLoad {
         authorization: Option<HeaderValue>,
         prefix: &str,
         contents: Contents,
-        ask: Ask,
+        operation: Operation,
     ) -> Self {
         let directory = format!("/api/nfs/files/{prefix}");
-        Self::below(address, authorization, (directory, String::new()), contents, ask)
+        Self::below(address, authorization, (directory, String::new()), contents, operation)
     }
 
     /// Targets any server, below the URL path `directory`, appending `query` to each request.
@@ -71,12 +71,12 @@ impl HttpLoad {
         authorization: Option<HeaderValue>,
         (directory, query): (String, String),
         contents: Contents,
-        ask: Ask,
+        operation: Operation,
     ) -> Self {
         // A socket address is always a valid header value.
         let host =
             HeaderValue::try_from(address.to_string()).unwrap_or(HeaderValue::from_static("localhost"));
-        Self { address, host, authorization, directory, query, contents, ask }
+        Self { address, host, authorization, directory, query, contents, operation }
     }
 
     fn request(
@@ -101,21 +101,21 @@ impl Load for HttpLoad {
         Connection::open(self.address).await
     }
 
-    async fn once(&self, connection: &mut Self::Session, number: u64) -> Result<(), LoadError> {
-        match self.ask {
-            Ask::Write => {
+    async fn execute(&self, connection: &mut Self::Session, number: u64) -> Result<(), LoadError> {
+        match self.operation {
+            Operation::Write => {
                 let request = self.request(Method::PUT, number, self.contents.body(number))?;
                 connection.write(request).await
             }
-            Ask::Read(reads) => {
+            Operation::Read(reads) => {
                 let object = match reads {
                     Reads::Stored { stored, seed } => scatter(number, seed) % stored.max(1),
-                    Reads::InTurn => number,
+                    Reads::Sequential => number,
                     Reads::First => 0,
                 };
                 let request = self.request(Method::GET, object, ObjectBody::empty())?;
                 let mut verifier = self.contents.verifier(object);
-                connection.read(request, |piece| verifier.take(piece)).await?;
+                connection.read(request, |piece| verifier.update(piece)).await?;
                 Ok(verifier.finish()?)
             }
         }
@@ -129,13 +129,13 @@ fn scatter(number: u64, seed: u64) -> u64 {
 
 /// Runs a bare HTTP server that answers every GET with `object` and discards every PUT.
 pub async fn serve(listener: TcpListener, object: Bytes) -> std::io::Result<()> {
-    serve_with(listener, move |request| answer(request, object.clone())).await
+    serve_with(listener, move |request| respond(request, object.clone())).await
 }
 
-/// Runs a bare HTTP server with the handler `answer`.
+/// Runs a bare HTTP server with the handler `respond`.
 pub async fn serve_with<F, B>(
     listener: TcpListener,
-    answer: impl Fn(Request<Incoming>) -> F + Clone + Send + 'static,
+    respond: impl Fn(Request<Incoming>) -> F + Clone + Send + 'static,
 ) -> std::io::Result<()>
 where
     F: Future<Output = Result<Response<B>, Infallible>> + Send + 'static,
@@ -144,7 +144,7 @@ where
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
-        let service = service_fn(answer.clone());
+        let service = service_fn(respond.clone());
         tokio::spawn(async move {
             // The client reports broken connections.
             let _ = http1::Builder::new()
@@ -155,7 +155,7 @@ where
     }
 }
 
-async fn answer(request: Request<Incoming>, object: Bytes) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn respond(request: Request<Incoming>, object: Bytes) -> Result<Response<Full<Bytes>>, Infallible> {
     if request.method() == Method::GET {
         let mut response = Response::new(Full::new(object));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));

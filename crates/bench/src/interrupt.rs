@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hay_command::Stop;
+use hay_command::CommandError;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -14,10 +14,10 @@ impl Interrupt {
     /// Starts listening for Ctrl-C on `runtime`.
     pub fn listen(runtime: &Runtime) -> Self {
         let flag = Arc::new(AtomicBool::new(false));
-        let told = flag.clone();
+        let task_flag = flag.clone();
         runtime.spawn(async move {
             if tokio::signal::ctrl_c().await.is_ok() {
-                told.store(true, Ordering::Relaxed);
+                task_flag.store(true, Ordering::Relaxed);
             }
         });
         Self(flag)
@@ -42,9 +42,9 @@ impl Interrupt {
     }
 
     /// Fails if the run was interrupted.
-    pub fn check(&self) -> Result<(), Stop> {
+    pub fn check(&self) -> Result<(), CommandError> {
         match self.0.load(Ordering::Relaxed) {
-            true => Err(Stop { code: "interrupted".into(), ..Stop::local("interrupted") }),
+            true => Err(CommandError { code: "interrupted".into(), ..CommandError::local("interrupted") }),
             false => Ok(()),
         }
     }

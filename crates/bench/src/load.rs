@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use hay_common::clock::Clock;
 use hdrhistogram::Histogram;
 
-use super::content::WrongBytes;
+use super::content::VerifyError;
 
 /// Highest latency that the histogram tracks. Longer ones are clamped to it.
 const LATENCY_NS_MAX: u64 = 600_000_000_000;
@@ -21,22 +21,22 @@ const LATENCY_NS_MAX: u64 = 600_000_000_000;
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The connection could not be established.
-    #[error("{0} can't be reached: {1}")]
+    #[error("cannot connect to {0}: {1}")]
     Connect(SocketAddr, String),
     /// The connection broke.
-    #[error("the connection broke: {0}")]
-    Broken(String),
+    #[error("connection lost: {0}")]
+    ConnectionLost(String),
     /// The server returned an error status.
-    #[error("the server answered {0}: {1}")]
+    #[error("the server returned status {0}: {1}")]
     Refused(u16, String),
     /// The data read differs from the data written.
-    #[error("object read back wrong: {0}")]
-    Wrong(#[from] WrongBytes),
+    #[error("object verification failed: {0}")]
+    Verify(#[from] VerifyError),
     /// An in-process store or a disk failed.
     #[error("{0}")]
     Local(String),
     /// Threads or runtimes could not be created.
-    #[error("the load client can't start: {0}")]
+    #[error("cannot start the load client: {0}")]
     Start(String),
 }
 
@@ -62,12 +62,16 @@ pub trait Load: Sync {
         Ok(sessions)
     }
     /// Performs one operation. `number` is unique to this call.
-    fn once(&self, session: &mut Self::Session, number: u64) -> impl Future<Output = Result<(), LoadError>>;
+    fn execute(
+        &self,
+        session: &mut Self::Session,
+        number: u64,
+    ) -> impl Future<Output = Result<(), LoadError>>;
 }
 
 /// The limits and concurrency of a slice.
 #[derive(Debug, Clone, Copy)]
-pub struct Extent {
+pub struct SliceLimits {
     /// The first operation's number.
     pub from: u64,
     /// Maximum number of operations.
@@ -105,13 +109,13 @@ pub fn latencies() -> Result<Histogram<u64>, LoadError> {
 /// Runs one slice. Setting `stop` ends it early.
 pub fn run<L: Load>(
     load: &L,
-    extent: Extent,
+    limits: SliceLimits,
     clock: &dyn Clock,
     stop: &AtomicBool,
 ) -> Result<Slice, LoadError> {
-    let threads = extent.threads.clamp(1, extent.concurrency.max(1));
+    let threads = limits.threads.clamp(1, limits.concurrency.max(1));
     let shared = Shared {
-        extent,
+        limits,
         next: AtomicU64::new(0),
         barrier: Barrier::new(threads),
         failed: AtomicBool::new(false),
@@ -121,28 +125,30 @@ pub fn run<L: Load>(
     let results: Vec<Result<Slice, LoadError>> = std::thread::scope(|scope| {
         let spawned: Vec<_> = (0..threads)
             .map(|thread| {
-                let share = extent.concurrency / threads + usize::from(thread < extent.concurrency % threads);
+                let share = limits.concurrency / threads + usize::from(thread < limits.concurrency % threads);
                 let shared = &shared;
                 scope.spawn(move || run_thread(load, share, shared))
             })
             .collect();
         spawned
             .into_iter()
-            .map(|thread| thread.join().unwrap_or_else(|_| Err(LoadError::Start("a thread died".into()))))
+            .map(|thread| {
+                thread.join().unwrap_or_else(|_| Err(LoadError::Start("a worker thread panicked".into())))
+            })
             .collect()
     });
-    let mut whole = Slice { ops: 0, elapsed: Duration::ZERO, latency: latencies()? };
+    let mut total = Slice { ops: 0, elapsed: Duration::ZERO, latency: latencies()? };
     for result in results {
         let slice = result?;
-        whole.ops += slice.ops;
-        whole.elapsed = whole.elapsed.max(slice.elapsed);
-        whole.latency.add(&slice.latency).map_err(|e| LoadError::Start(e.to_string()))?;
+        total.ops += slice.ops;
+        total.elapsed = total.elapsed.max(slice.elapsed);
+        total.latency.add(&slice.latency).map_err(|e| LoadError::Start(e.to_string()))?;
     }
-    Ok(whole)
+    Ok(total)
 }
 
 struct Shared<'a> {
-    extent: Extent,
+    limits: SliceLimits,
     next: AtomicU64,
     barrier: Barrier,
     failed: AtomicBool,
@@ -195,19 +201,19 @@ async fn work<L: Load>(
     started: Duration,
 ) -> Result<Histogram<u64>, LoadError> {
     let mut latency = latencies()?;
-    let extent = shared.extent;
+    let limits = shared.limits;
     loop {
-        let begun = shared.clock.monotonic();
-        let ended = shared.stop.load(Ordering::Relaxed) || shared.failed.load(Ordering::Relaxed);
-        if ended || begun - started >= extent.time_max {
+        let op_started = shared.clock.monotonic();
+        let is_stopped = shared.stop.load(Ordering::Relaxed) || shared.failed.load(Ordering::Relaxed);
+        if is_stopped || op_started - started >= limits.time_max {
             return Ok(latency);
         }
         let number = shared.next.fetch_add(1, Ordering::Relaxed);
-        if number >= extent.count_max {
+        if number >= limits.count_max {
             return Ok(latency);
         }
-        load.once(&mut session, extent.from + number).await?;
-        let ns = (shared.clock.monotonic() - begun).as_nanos();
+        load.execute(&mut session, limits.from + number).await?;
+        let ns = (shared.clock.monotonic() - op_started).as_nanos();
         latency.saturating_record(u64::try_from(ns).unwrap_or(u64::MAX));
     }
 }
@@ -230,25 +236,25 @@ mod tests {
             Ok(())
         }
 
-        async fn once(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
+        async fn execute(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
             tokio::task::yield_now().await;
             if number == self.fail_at {
-                return Err(LoadError::Broken("as told".into()));
+                return Err(LoadError::ConnectionLost("injected".into()));
             }
             self.seen.lock().push(number);
             Ok(())
         }
     }
 
-    fn extent(count_max: u64) -> Extent {
-        Extent { from: 100, count_max, time_max: Duration::from_secs(600), concurrency: 5, threads: 2 }
+    fn limits(count_max: u64) -> SliceLimits {
+        SliceLimits { from: 100, count_max, time_max: Duration::from_secs(600), concurrency: 5, threads: 2 }
     }
 
     #[test]
-    fn every_number_is_done_once() {
+    fn each_operation_runs_once() {
         let load = Counting { seen: Mutex::default(), fail_at: u64::MAX };
         let slice =
-            run(&load, extent(1_000), SystemClock::shared().as_ref(), &AtomicBool::new(false)).unwrap();
+            run(&load, limits(1_000), SystemClock::shared().as_ref(), &AtomicBool::new(false)).unwrap();
         let mut seen = load.seen.into_inner();
         seen.sort_unstable();
         assert_eq!(seen, (100..1_100).collect::<Vec<_>>());
@@ -258,15 +264,15 @@ mod tests {
     #[test]
     fn one_error_ends_the_slice() {
         let load = Counting { seen: Mutex::default(), fail_at: 150 };
-        let slice = run(&load, extent(u64::MAX), SystemClock::shared().as_ref(), &AtomicBool::new(false));
-        assert!(matches!(slice, Err(LoadError::Broken(_))));
+        let slice = run(&load, limits(u64::MAX), SystemClock::shared().as_ref(), &AtomicBool::new(false));
+        assert!(matches!(slice, Err(LoadError::ConnectionLost(_))));
     }
 
     #[test]
-    fn it_can_be_stopped() {
+    fn stop_flag_ends_slice() {
         let load = Counting { seen: Mutex::default(), fail_at: u64::MAX };
         let slice =
-            run(&load, extent(u64::MAX), SystemClock::shared().as_ref(), &AtomicBool::new(true)).unwrap();
+            run(&load, limits(u64::MAX), SystemClock::shared().as_ref(), &AtomicBool::new(true)).unwrap();
         assert_eq!(slice.ops, 0);
     }
 }

@@ -75,7 +75,7 @@ broken line here
 ";
 
     #[test]
-    fn names_are_summed_over_their_labels() {
+    fn metrics_are_summed_over_labels() {
         let scrape = Scrape::parse(TEXT);
         assert_eq!(scrape.get(names::CPU_SECONDS), Some(12.5));
         assert_eq!(scrape.get(names::APPEND_SYNCS), Some(15.0));
@@ -83,7 +83,7 @@ broken line here
     }
 
     #[test]
-    fn growth_counts_from_nothing_where_nothing_was() {
+    fn absent_counter_starts_at_zero() {
         let before = Scrape::parse("process_cpu_seconds_total 2\n");
         let after = Scrape::parse(TEXT);
         assert_eq!(after.since(&before, names::CPU_SECONDS), Some(10.5));

@@ -3,11 +3,11 @@
 use std::cell::Cell;
 use std::net::SocketAddr;
 
-use hay_command::Stop;
+use hay_command::CommandError;
 
 use super::content::Contents;
-use super::http::{Ask, HttpLoad, Reads};
-use super::{procfs, run};
+use super::http::{HttpLoad, Operation, Reads};
+use super::{counters, target};
 
 /// A store that accepts PUT and GET below a base URL.
 pub struct Peer {
@@ -26,9 +26,10 @@ impl Peer {
     ///
     /// # Errors
     /// Fails if `url` is not an `http://` URL or its host cannot be resolved.
-    pub fn new(url: &str, process: Option<u32>) -> Result<Self, Stop> {
-        let address = run::address_at(url)?;
-        let url = reqwest::Url::parse(url).map_err(|error| Stop::usage(format!("--peer {url}: {error}")))?;
+    pub fn new(url: &str, process: Option<u32>) -> Result<Self, CommandError> {
+        let address = target::resolve_url(url)?;
+        let url = reqwest::Url::parse(url)
+            .map_err(|error| CommandError::usage(format!("--peer {url}: {error}")))?;
         let directory = format!("{}/", url.path().trim_end_matches('/'));
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
         Ok(Self { address, directory, query, process, next: Cell::new(0) })
@@ -36,16 +37,16 @@ impl Peer {
 
     /// Returns a load that writes new objects.
     pub fn writes(&self, contents: Contents) -> HttpLoad {
-        self.load(contents, Ask::Write)
+        self.load(contents, Operation::Write)
     }
 
     /// Returns a load that reads the objects written so far.
     pub fn reads(&self, contents: Contents, seed: u64) -> HttpLoad {
-        self.load(contents, Ask::Read(Reads::Stored { stored: self.next.get(), seed }))
+        self.load(contents, Operation::Read(Reads::Stored { stored: self.next.get(), seed }))
     }
 
-    fn load(&self, contents: Contents, ask: Ask) -> HttpLoad {
-        HttpLoad::below(self.address, None, (self.directory.clone(), self.query.clone()), contents, ask)
+    fn load(&self, contents: Contents, operation: Operation) -> HttpLoad {
+        HttpLoad::below(self.address, None, (self.directory.clone(), self.query.clone()), contents, operation)
     }
 
     /// The first operation number of the next slice.
@@ -54,13 +55,13 @@ impl Peer {
     }
 
     /// Records `ops` completed operations.
-    pub fn done(&self, ops: u64) {
+    pub fn advance(&self, ops: u64) {
         self.next.set(self.next.get() + ops);
     }
 
     /// CPU time used by the store's process, in seconds.
     pub fn cpu_seconds(&self) -> Option<f64> {
-        self.process.and_then(procfs::cpu_seconds)
+        self.process.and_then(counters::cpu_seconds)
     }
 }
 
@@ -70,34 +71,38 @@ mod tests {
     use std::time::Duration;
 
     use hay_common::clock::SystemClock;
-    use hay_http_client::scripted::{Act, answer, play};
+    use hay_http_client::mock::{Step, response, start_mock};
 
     use super::*;
-    use crate::load::{self, Extent};
+    use crate::load::{self, SliceLimits};
 
     #[test]
-    fn every_object_is_new_and_goes_below_the_url() {
+    fn writes_use_new_names_below_base_url() {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let created = || Act::Answer(answer("201 Created", "", b""));
-        let (client, log) = runtime.block_on(play(vec![created(), created()]));
+        let created = || Step::Respond(response("201 Created", "", b""));
+        let (client, log) = runtime.block_on(start_mock(vec![created(), created()]));
         let peer = Peer::new(&format!("{}/bench/?fsync=true", client.server()), None).unwrap();
         for _ in 0..2 {
             let time_max = Duration::from_secs(600);
-            let extent = Extent { from: peer.next(), count_max: 1, time_max, concurrency: 1, threads: 1 };
+            let limits =
+                SliceLimits { from: peer.next(), count_max: 1, time_max, concurrency: 1, threads: 1 };
             let load = peer.writes(Contents::new(3, 10));
             let slice =
-                load::run(&load, extent, SystemClock::shared().as_ref(), &AtomicBool::new(false)).unwrap();
-            peer.done(slice.ops);
+                load::run(&load, limits, SystemClock::shared().as_ref(), &AtomicBool::new(false)).unwrap();
+            peer.advance(slice.ops);
         }
-        let asked = log.lock().clone();
-        let lines: Vec<&str> = asked.iter().filter_map(|asked| asked.head.lines().next()).collect();
+        let requests = log.lock().clone();
+        let lines: Vec<&str> = requests.iter().filter_map(|requests| requests.head.lines().next()).collect();
         assert_eq!(lines, ["PUT /bench/0/0?fsync=true HTTP/1.1", "PUT /bench/0/1?fsync=true HTTP/1.1"]);
-        assert!(asked.iter().all(|asked| asked.header("authorization").is_none()), "it gets no token");
+        assert!(
+            requests.iter().all(|requests| requests.header("authorization").is_none()),
+            "the peer must not receive the token"
+        );
     }
 
     #[test]
-    fn only_plain_http_can_be_measured() {
+    fn peer_url_must_be_plain_http() {
         assert!(Peer::new("https://127.0.0.1:8888/bench", None).is_err());
         assert!(Peer::new("127.0.0.1:8888", None).is_err());
     }

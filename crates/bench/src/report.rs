@@ -1,13 +1,13 @@
 //! The report of `hay bench`, as JSON or text.
 
 use hay_command::Output;
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use super::alternate::Kept;
+use super::alternate::Accepted;
 use super::load::{LoadError, latencies};
-use super::stats::{add, median, per};
+use super::stats::{add, divide, median};
 
 /// The results of one mode. The first seven fields are the stable interface; the others are diagnostics.
 #[derive(Debug, Clone, Serialize)]
@@ -25,7 +25,8 @@ pub struct ModeReport {
     /// Maximum latency.
     pub max_us: f64,
     /// Median over all pairs of the workload's rate divided by the slower baseline's.
-    pub floor_ratio: Option<f64>,
+    #[serde(rename = "floor_ratio")]
+    pub baseline_ratio: Option<f64>,
     /// For large objects, the ratio to a bare gRPC stream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grpc_stream_ratio: Option<f64>,
@@ -60,10 +61,11 @@ pub struct ModeReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_per_sync: Option<f64>,
     /// The results of each baseline.
-    pub floors: Vec<FloorReport>,
+    #[serde(rename = "floors")]
+    pub baselines: Vec<BaselineReport>,
     /// The results of the store named with `--peer`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub peer: Option<FloorReport>,
+    pub peer: Option<BaselineReport>,
 }
 
 /// The CPU use of one cluster process.
@@ -76,7 +78,7 @@ pub struct RoleReport {
 
 /// The results of one baseline.
 #[derive(Debug, Clone, Serialize)]
-pub struct FloorReport {
+pub struct BaselineReport {
     /// `http`, `sync`, `grpc` (a stream), `calls` or `peer`.
     pub name: &'static str,
     /// Median rate of its slices.
@@ -124,20 +126,9 @@ pub struct Report {
     pub cpus: usize,
 }
 
-/// The rates of one accepted pair.
-#[derive(Debug, Clone)]
-pub struct Pair {
-    /// The workload's operations per second.
-    pub work: f64,
-    /// Each baseline's rate, in the order of the baseline names.
-    pub floors: Vec<f64>,
-    /// CPU steal during the pair, in percent.
-    pub steal_percent: f64,
-}
-
 /// Totals over the slices of a mode.
 #[derive(Debug, Clone, Default)]
-pub struct Sums {
+pub struct Totals {
     pub ops: u64,
     pub seconds: f64,
     /// CPU seconds of the server and the other processes, if they report it.
@@ -150,15 +141,15 @@ pub struct Sums {
     pub volumes: Option<PerSync>,
 }
 
-impl Sums {
+impl Totals {
     /// Adds another slice's totals.
-    pub fn with(mut self, more: &Self) -> Self {
+    pub fn plus(mut self, more: &Self) -> Self {
         self.ops += more.ops;
         self.seconds += more.seconds;
         self.cpu_s = add(self.cpu_s, more.cpu_s);
         self.roles.resize(more.roles.len(), None);
-        for (so_far, more) in self.roles.iter_mut().zip(&more.roles) {
-            *so_far = add(*so_far, *more);
+        for (total, more) in self.roles.iter_mut().zip(&more.roles) {
+            *total = add(*total, *more);
         }
         self.log = PerSync::add(self.log, more.log);
         self.volumes = PerSync::add(self.volumes, more.volumes);
@@ -182,23 +173,23 @@ impl PerSync {
     }
 
     /// Adds the counts of two slices.
-    pub fn add(so_far: Option<Self>, more: Option<Self>) -> Option<Self> {
-        let (Some(a), Some(b)) = (so_far, more) else { return so_far.or(more) };
+    pub fn add(total: Option<Self>, more: Option<Self>) -> Option<Self> {
+        let (Some(a), Some(b)) = (total, more) else { return total.or(more) };
         Some(Self { items: a.items + b.items, bytes: a.bytes + b.bytes, syncs: a.syncs + b.syncs })
     }
 
-    fn items_each(self) -> Option<f64> {
-        per(self.items, self.syncs)
+    fn items_per_sync(self) -> Option<f64> {
+        divide(self.items, self.syncs)
     }
 
-    fn bytes_each(self) -> Option<f64> {
-        per(self.bytes, self.syncs)
+    fn bytes_per_sync(self) -> Option<f64> {
+        divide(self.bytes, self.syncs)
     }
 }
 
 /// Totals over the slices of one baseline.
 #[derive(Debug, Clone)]
-pub struct FloorSums {
+pub struct BaselineTotals {
     pub name: &'static str,
     pub ops: u64,
     pub cpu_s: Option<f64>,
@@ -206,7 +197,7 @@ pub struct FloorSums {
     pub latency: Option<Histogram<u64>>,
 }
 
-impl FloorSums {
+impl BaselineTotals {
     /// Starts with zero totals.
     pub fn new(name: &'static str) -> Self {
         Self { name, ops: 0, cpu_s: None, latency: None }
@@ -217,44 +208,49 @@ impl FloorSums {
     }
 
     /// Adds another slice's latencies.
-    pub fn note_latency(&mut self, latency: &Histogram<u64>) -> Result<(), LoadError> {
-        let so_far = match self.latency.take() {
-            Some(so_far) => so_far,
+    pub fn add_latency(&mut self, latency: &Histogram<u64>) -> Result<(), LoadError> {
+        let total = match self.latency.take() {
+            Some(total) => total,
             None => latencies()?,
         };
-        let all = self.latency.insert(so_far);
+        let all = self.latency.insert(total);
         all.add(latency).map_err(|error| LoadError::Start(error.to_string()))
     }
 }
 
-/// Name of a gRPC comparison, which is reported separately and excluded from `floor_ratio`.
+/// Name of a gRPC comparison, which is reported separately and excluded from `baseline_ratio`.
 pub const GRPC: &str = "grpc";
 /// See [`GRPC`].
 pub const CALLS: &str = "calls";
 /// Name of the comparison with another store, which is not a baseline.
 pub const PEER: &str = "peer";
 
-/// Builds a mode's report. `size` is the bytes per operation, and `sums` the totals of the accepted slices.
-pub fn mode_report(size: u64, kept: &Kept<Sums>, sums: &Sums, floors: &[FloorSums]) -> ModeReport {
-    let Kept { pairs, repeated, latency, .. } = kept;
+/// Builds a mode's report. `size` is the bytes per operation, and `totals` the totals of the accepted slices.
+pub fn mode_report(
+    size: u64,
+    accepted: &Accepted<Totals>,
+    totals: &Totals,
+    baselines: &[BaselineTotals],
+) -> ModeReport {
+    let Accepted { pairs, repeated, latency, .. } = accepted;
     let us = |quantile: f64| latency.value_at_quantile(quantile) as f64 / 1_000.0;
-    let ops_per_s = per(sums.ops as f64, sums.seconds).unwrap_or(0.0);
-    let mut floors: Vec<FloorReport> = floors
+    let ops_per_s = divide(totals.ops as f64, totals.seconds).unwrap_or(0.0);
+    let mut baselines: Vec<BaselineReport> = baselines
         .iter()
         .enumerate()
-        .map(|(number, floor)| {
-            let rates = || pairs.iter().filter_map(move |pair| pair.floors.get(number).copied());
-            FloorReport {
-                name: floor.name,
+        .map(|(number, baseline)| {
+            let rates = || pairs.iter().filter_map(move |pair| pair.baselines.get(number).copied());
+            BaselineReport {
+                name: baseline.name,
                 ops_per_s: median(rates()),
-                ratio: median(pairs.iter().zip(rates()).filter_map(|(pair, rate)| per(pair.work, rate))),
-                cpu_us_per_op: floor.cpu_s.and_then(|cpu| per(cpu * 1e6, floor.ops as f64)),
-                p50_us: floor.us(0.5),
-                p99_us: floor.us(0.99),
+                ratio: median(pairs.iter().zip(rates()).filter_map(|(pair, rate)| divide(pair.work, rate))),
+                cpu_us_per_op: baseline.cpu_s.and_then(|cpu| divide(cpu * 1e6, baseline.ops as f64)),
+                p50_us: baseline.us(0.5),
+                p99_us: baseline.us(0.99),
             }
         })
         .collect();
-    let peer = floors.pop_if(|floor| floor.name == PEER);
+    let peer = baselines.pop_if(|baseline| baseline.name == PEER);
     ModeReport {
         ops_per_s,
         bytes_per_s: ops_per_s * size as f64,
@@ -262,42 +258,42 @@ pub fn mode_report(size: u64, kept: &Kept<Sums>, sums: &Sums, floors: &[FloorSum
         p99_us: us(0.99),
         p999_us: us(0.999),
         max_us: latency.max() as f64 / 1_000.0,
-        floor_ratio: slower_floor_ratio(&floors),
-        grpc_stream_ratio: ratio_of(&floors, GRPC),
-        grpc_calls_ratio: ratio_of(&floors, CALLS),
-        ops: sums.ops,
+        baseline_ratio: slowest_baseline_ratio(&baselines),
+        grpc_stream_ratio: ratio_of(&baselines, GRPC),
+        grpc_calls_ratio: ratio_of(&baselines, CALLS),
+        ops: totals.ops,
         pairs: pairs.len(),
         pairs_repeated: *repeated,
         steal_percent_median: median(pairs.iter().map(|pair| pair.steal_percent)),
         steal_percent_max: pairs.iter().map(|pair| pair.steal_percent).reduce(f64::max),
-        server_cpu_us_per_op: sums.cpu_s.and_then(|cpu| per(cpu * 1e6, sums.ops as f64)),
+        server_cpu_us_per_op: totals.cpu_s.and_then(|cpu| divide(cpu * 1e6, totals.ops as f64)),
         roles: Vec::new(),
-        commands_per_sync: sums.log.and_then(PerSync::items_each),
-        log_bytes_per_sync: sums.log.and_then(PerSync::bytes_each),
-        appends_per_sync: sums.volumes.and_then(PerSync::items_each),
-        bytes_per_sync: sums.volumes.and_then(PerSync::bytes_each),
-        floors,
+        commands_per_sync: totals.log.and_then(PerSync::items_per_sync),
+        log_bytes_per_sync: totals.log.and_then(PerSync::bytes_per_sync),
+        appends_per_sync: totals.volumes.and_then(PerSync::items_per_sync),
+        bytes_per_sync: totals.volumes.and_then(PerSync::bytes_per_sync),
+        baselines,
         peer,
     }
 }
 
-fn ratio_of(floors: &[FloorReport], name: &str) -> Option<f64> {
-    floors.iter().find(|floor| floor.name == name).and_then(|floor| floor.ratio)
+fn ratio_of(baselines: &[BaselineReport], name: &str) -> Option<f64> {
+    baselines.iter().find(|baseline| baseline.name == name).and_then(|baseline| baseline.ratio)
 }
 
 /// Computes each process's CPU time per operation.
-pub fn role_reports<'a>(names: impl Iterator<Item = &'a str>, sums: &Sums) -> Vec<RoleReport> {
-    let cpu = |used: &Option<f64>| used.and_then(|cpu| per(cpu * 1e6, sums.ops as f64));
+pub fn role_reports<'a>(names: impl Iterator<Item = &'a str>, totals: &Totals) -> Vec<RoleReport> {
+    let cpu = |used: &Option<f64>| used.and_then(|cpu| divide(cpu * 1e6, totals.ops as f64));
     let role = |(name, used): (&str, _)| RoleReport { name: name.to_owned(), cpu_us_per_op: cpu(used) };
-    names.zip(&sums.roles).map(role).collect()
+    names.zip(&totals.roles).map(role).collect()
 }
 
 /// The ratio to the baseline that is slower over the entire run. Choosing per pair would let noise inflate
 /// the ratio.
-fn slower_floor_ratio(floors: &[FloorReport]) -> Option<f64> {
-    let floors = floors.iter().filter(|floor| ![GRPC, CALLS].contains(&floor.name));
-    let slower =
-        floors.min_by(|a, b| a.ops_per_s.unwrap_or(f64::MAX).total_cmp(&b.ops_per_s.unwrap_or(f64::MAX)))?;
+fn slowest_baseline_ratio(baselines: &[BaselineReport]) -> Option<f64> {
+    let baselines = baselines.iter().filter(|baseline| ![GRPC, CALLS].contains(&baseline.name));
+    let slower = baselines
+        .min_by(|a, b| a.ops_per_s.unwrap_or(f64::MAX).total_cmp(&b.ops_per_s.unwrap_or(f64::MAX)))?;
     slower.ratio
 }
 
@@ -313,9 +309,9 @@ impl Report {
     /// Prints the report as text.
     pub fn print(&self, out: Output) -> std::io::Result<()> {
         out.line(format_args!(
-            "{} objects of {}, {} at once, durability {}",
+            "{} objects of {}, concurrency {}, durability {}",
             self.count,
-            show_bytes(self.size_bytes),
+            format_bytes(self.size_bytes),
             self.concurrency,
             self.durability
         ))?;
@@ -324,17 +320,17 @@ impl Report {
                 print_mode(out, name, mode)?;
             }
         }
-        let peak = self.server.peak_rss_bytes.map_or_else(|| "-".to_owned(), show_bytes);
+        let peak = self.server.peak_rss_bytes.map_or_else(|| "-".to_owned(), format_bytes);
         out.line(format_args!("\nserver  CPU {} s, peak memory {peak}", number(self.server.cpu_s, 2)))
     }
 }
 
 fn print_mode(out: Output, name: &str, mode: &ModeReport) -> std::io::Result<()> {
     out.line(format_args!(
-        "\n{name:<6}  {:.0} ops/s, {}/s: {} of its floor",
+        "\n{name:<6}  {:.0} ops/s, {}/s: {} of the baseline",
         mode.ops_per_s,
-        show_bytes(mode.bytes_per_s as u64),
-        percent(mode.floor_ratio)
+        format_bytes(mode.bytes_per_s as u64),
+        percent(mode.baseline_ratio)
     ))?;
     out.line(format_args!(
         "        latency  p50 {:.0} µs, p99 {:.0} µs, p99.9 {:.0} µs, max {:.0} µs",
@@ -353,18 +349,18 @@ fn print_mode(out: Output, name: &str, mode: &ModeReport) -> std::io::Result<()>
             number(mode.bytes_per_sync, 0)
         ))?;
     }
-    for floor in &mode.floors {
+    for baseline in &mode.baselines {
         out.line(format_args!(
-            "        floor    {:<5} {} ops/s, {} CPU µs per operation: {}",
-            floor.name,
-            number(floor.ops_per_s, 0),
-            number(floor.cpu_us_per_op, 1),
-            percent(floor.ratio)
+            "        baseline {:<5} {} ops/s, {} CPU µs per operation: {}",
+            baseline.name,
+            number(baseline.ops_per_s, 0),
+            number(baseline.cpu_us_per_op, 1),
+            percent(baseline.ratio)
         ))?;
     }
     if let Some(peer) = &mode.peer {
         out.line(format_args!(
-            "        peer     {} ops/s, {} CPU µs per operation, p50 {} µs, p99 {} µs: {} times as many here",
+            "        peer     {} ops/s, {} CPU µs per operation, p50 {} µs, p99 {} µs; Haystore is {} times as fast",
             number(peer.ops_per_s, 0),
             number(peer.cpu_us_per_op, 1),
             number(peer.p50_us, 0),
@@ -385,17 +381,18 @@ fn print_mode(out: Output, name: &str, mode: &ModeReport) -> std::io::Result<()>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::alternate::Pair;
 
-    fn pair(work: f64, floors: &[f64]) -> Pair {
-        Pair { work, floors: floors.to_vec(), steal_percent: 1.0 }
+    fn pair(work: f64, baselines: &[f64]) -> Pair {
+        Pair { work, baselines: baselines.to_vec(), steal_percent: 1.0 }
     }
 
-    fn floor(name: &'static str) -> FloorSums {
-        FloorSums { ops: 100, cpu_s: Some(0.002), ..FloorSums::new(name) }
+    fn baseline(name: &'static str) -> BaselineTotals {
+        BaselineTotals { ops: 100, cpu_s: Some(0.002), ..BaselineTotals::new(name) }
     }
 
-    fn report(pairs: &[Pair], floors: &[FloorSums]) -> ModeReport {
-        let sums = Sums {
+    fn report(pairs: &[Pair], baselines: &[BaselineTotals]) -> ModeReport {
+        let totals = Totals {
             ops: 1_000,
             seconds: 2.0,
             cpu_s: Some(0.05),
@@ -404,70 +401,70 @@ mod tests {
             volumes: PerSync::new(Some(1_000.0), Some(4_096_000.0), Some(125.0)),
         };
         let latency = latencies().unwrap();
-        let kept = Kept { pairs: pairs.to_vec(), repeated: 0, latency, told: Vec::new() };
-        mode_report(4096, &kept, &sums, floors)
+        let accepted = Accepted { pairs: pairs.to_vec(), repeated: 0, latency, extras: Vec::new() };
+        mode_report(4096, &accepted, &totals, baselines)
     }
 
     #[test]
-    fn the_ratio_is_the_median_of_the_pairs_not_the_ratio_of_medians() {
+    fn ratio_is_median_of_pair_ratios() {
         let pairs = [pair(10.0, &[100.0]), pair(50.0, &[60.0]), pair(30.0, &[50.0])];
         // The ratios are 0.1, 0.83 and 0.6; the ratio of the medians would be 30 / 60.
-        assert_eq!(report(&pairs, &[floor("http")]).floor_ratio, Some(0.6));
+        assert_eq!(report(&pairs, &[baseline("http")]).baseline_ratio, Some(0.6));
     }
 
     #[test]
-    fn writes_are_held_against_the_slower_floor_of_the_whole_run() {
+    fn ratio_uses_slowest_baseline_overall() {
         // The other baseline is slower in the second pair only, which must not affect the choice.
         let pairs = [pair(5.0, &[50.0, 10.0]), pair(5.0, &[8.0, 10.0]), pair(5.0, &[50.0, 10.0])];
-        let report = report(&pairs, &[floor("http"), floor("sync")]);
-        assert_eq!(report.floor_ratio, Some(0.5));
-        assert_eq!(report.floors[0].ratio, Some(0.1));
+        let report = report(&pairs, &[baseline("http"), baseline("sync")]);
+        assert_eq!(report.baseline_ratio, Some(0.5));
+        assert_eq!(report.baselines[0].ratio, Some(0.1));
     }
 
     #[test]
-    fn a_grpc_stream_stands_beside_the_floor() {
+    fn grpc_ratios_are_reported_separately() {
         let pairs = [pair(4.0, &[10.0, 5.0])];
-        let against = |name| report(&pairs, &[floor("http"), floor(name)]);
-        assert_eq!((against(GRPC).floor_ratio, against(GRPC).grpc_stream_ratio), (Some(0.4), Some(0.8)));
-        assert_eq!((against(CALLS).floor_ratio, against(CALLS).grpc_calls_ratio), (Some(0.4), Some(0.8)));
+        let against = |name| report(&pairs, &[baseline("http"), baseline(name)]);
+        assert_eq!((against(GRPC).baseline_ratio, against(GRPC).grpc_stream_ratio), (Some(0.4), Some(0.8)));
+        assert_eq!((against(CALLS).baseline_ratio, against(CALLS).grpc_calls_ratio), (Some(0.4), Some(0.8)));
     }
 
     #[test]
-    fn another_store_is_no_floor() {
-        let mut peer = floor(PEER);
+    fn peer_is_not_a_baseline() {
+        let mut peer = baseline(PEER);
         let mut latency = latencies().unwrap();
         latency.record_n(2_000, 99).unwrap();
         latency.record(9_000_000).unwrap();
-        peer.note_latency(&latency).unwrap();
-        let report = report(&[pair(4.0, &[8.0, 2.0])], &[floor("http"), peer]);
-        assert_eq!((report.floor_ratio, report.floors.len()), (Some(0.5), 1));
+        peer.add_latency(&latency).unwrap();
+        let report = report(&[pair(4.0, &[8.0, 2.0])], &[baseline("http"), peer]);
+        assert_eq!((report.baseline_ratio, report.baselines.len()), (Some(0.5), 1));
         let peer = report.peer.unwrap();
         assert_eq!((peer.ratio, peer.cpu_us_per_op), (Some(2.0), Some(20.0)));
         assert_eq!((peer.p50_us.unwrap().round(), peer.p99_us.unwrap().round()), (2.0, 2.0));
     }
 
     #[test]
-    fn sums_become_figures_for_each_operation_and_sync() {
-        let report = report(&[pair(1.0, &[2.0])], &[floor("http")]);
+    fn totals_are_divided_per_operation_and_sync() {
+        let report = report(&[pair(1.0, &[2.0])], &[baseline("http")]);
         assert_eq!((report.ops_per_s, report.bytes_per_s), (500.0, 2_048_000.0));
         assert_eq!(report.server_cpu_us_per_op, Some(50.0));
         assert_eq!((report.commands_per_sync, report.appends_per_sync), (Some(9.0), Some(8.0)));
         assert_eq!(report.bytes_per_sync, Some(32_768.0));
-        assert_eq!(report.floors[0].cpu_us_per_op, Some(20.0));
+        assert_eq!(report.baselines[0].cpu_us_per_op, Some(20.0));
     }
 
     #[test]
-    fn every_process_of_a_cluster_has_its_share() {
-        let sums = Sums { ops: 1_000, roles: vec![Some(0.04), None], ..Sums::default() };
-        let roles = role_reports(["gateway", "filer"].into_iter(), &sums);
+    fn cpu_time_is_reported_per_process() {
+        let totals = Totals { ops: 1_000, roles: vec![Some(0.04), None], ..Totals::default() };
+        let roles = role_reports(["gateway", "filer"].into_iter(), &totals);
         let shares: Vec<_> = roles.iter().map(|role| (role.name.as_str(), role.cpu_us_per_op)).collect();
         assert_eq!(shares, [("gateway", Some(40.0)), ("filer", None)]);
     }
 
     #[test]
-    fn the_json_has_the_agreed_names() {
-        let mode = report(&[pair(1.0, &[2.0])], &[floor("http")]);
-        let whole = Report {
+    fn json_field_names_are_stable() {
+        let mode = report(&[pair(1.0, &[2.0])], &[baseline("http")]);
+        let full = Report {
             write: Some(mode.clone()),
             read: Some(mode),
             server: ServerReport { cpu_s: Some(1.0), peak_rss_bytes: Some(5) },
@@ -478,7 +475,7 @@ mod tests {
             client_threads: 1,
             cpus: 2,
         };
-        let json = serde_json::to_value(&whole).unwrap();
+        let json = serde_json::to_value(&full).unwrap();
         for mode in ["write", "read"] {
             for name in ["ops_per_s", "bytes_per_s", "p50_us", "p99_us", "p999_us", "max_us", "floor_ratio"] {
                 assert!(json[mode][name].is_number(), "{mode}.{name}");

@@ -13,15 +13,15 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
 }
 
 /// Adds the values that are present.
-pub fn add(so_far: Option<f64>, more: Option<f64>) -> Option<f64> {
-    match (so_far, more) {
+pub fn add(total: Option<f64>, more: Option<f64>) -> Option<f64> {
+    match (total, more) {
         (Some(a), Some(b)) => Some(a + b),
         (a, b) => a.or(b),
     }
 }
 
 /// `part / whole`, or `None` unless `whole` is positive.
-pub fn per(part: f64, whole: f64) -> Option<f64> {
+pub fn divide(part: f64, whole: f64) -> Option<f64> {
     (whole > 0.0).then(|| part / whole)
 }
 
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_is_the_middle() {
+    fn median_ignores_non_finite_values() {
         assert_eq!(median([]), None);
         assert_eq!(median([3.0]), Some(3.0));
         assert_eq!(median([9.0, 1.0, 5.0]), Some(5.0));
@@ -39,8 +39,8 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_divided_by_nothing() {
-        assert_eq!(per(1.0, 0.0), None);
-        assert_eq!(per(1.0, 4.0), Some(0.25));
+    fn division_by_zero_is_none() {
+        assert_eq!(divide(1.0, 0.0), None);
+        assert_eq!(divide(1.0, 4.0), Some(0.25));
     }
 }

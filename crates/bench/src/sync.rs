@@ -14,7 +14,7 @@ use hay_common::random::Random;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
-use super::load::{self, Extent, Load, LoadError};
+use super::load::{self, Load, LoadError, SliceLimits};
 
 /// Minimum size of the prewritten file. It holds many groups and takes a second or two to write.
 const FILE_BYTES_MIN: u64 = 64 << 20;
@@ -37,7 +37,7 @@ pub struct SyncSlice {
 }
 
 /// The group commit baseline and its private, prewritten file.
-pub struct SyncFloor {
+pub struct SyncBaseline {
     file: Arc<dyn DiskFile>,
     file_bytes: u64,
     data: Bytes,
@@ -51,7 +51,7 @@ struct Write {
 }
 
 /// Creates an unlinked file in `directory`, which disappears however the process ends.
-pub fn nameless(directory: &Path, random: &dyn Random) -> io::Result<Arc<dyn DiskFile>> {
+pub fn unlinked_file(directory: &Path, random: &dyn Random) -> io::Result<Arc<dyn DiskFile>> {
     let disk = RealDisk::shared();
     let path = directory.join(format!(".hay-bench-{:016x}", random.u64()));
     let file = disk.open(&path, OpenMode::CreateNew)?;
@@ -59,13 +59,13 @@ pub fn nameless(directory: &Path, random: &dyn Random) -> io::Result<Arc<dyn Dis
     Ok(file)
 }
 
-impl SyncFloor {
+impl SyncBaseline {
     /// Creates and zero-fills the file that the slices overwrite. Blocks.
     pub fn prepare(directory: &Path, data: Bytes, writers: usize, random: &dyn Random) -> io::Result<Self> {
-        let file = nameless(directory, random)?;
+        let file = unlinked_file(directory, random)?;
         let wanted = (data.len() as u64).saturating_mul(writers as u64).saturating_mul(4);
         let file_bytes = wanted.clamp(FILE_BYTES_MIN, FILE_BYTES_MAX).max(data.len() as u64);
-        file.zero_ahead(0, file_bytes)?;
+        file.preallocate_zeros(0, file_bytes)?;
         Ok(Self { file, file_bytes, data, writers, synced: true })
     }
 
@@ -78,30 +78,30 @@ impl SyncFloor {
     /// Runs for `time`. Blocks.
     pub fn run(&self, time: Duration, clock: &dyn Clock) -> io::Result<SyncSlice> {
         if self.writers == 1 {
-            return self.run_alone(time, clock);
+            return self.run_single_writer(time, clock);
         }
         let (to, writes) = mpsc::channel(self.writers);
         std::thread::scope(|scope| {
             let committer = scope.spawn(move || self.commit(writes));
             let writers = Writers { data: self.data.clone(), to };
-            let extent = Extent {
+            let limits = SliceLimits {
                 from: 0,
                 count_max: u64::MAX,
                 time_max: time,
                 concurrency: self.writers,
                 threads: 1,
             };
-            let slice = load::run(&writers, extent, clock, &AtomicBool::new(false));
+            let slice = load::run(&writers, limits, clock, &AtomicBool::new(false));
             // Dropping the sender stops the committer thread.
             drop(writers);
-            let syncs = committer.join().map_err(|_| io::Error::other("the committer died"))?;
+            let syncs = committer.join().map_err(|_| io::Error::other("the committer thread panicked"))?;
             let slice = slice.map_err(io::Error::other)?;
             Ok(SyncSlice { ops: slice.ops, syncs, elapsed_ns: ns(slice.elapsed) })
         })
     }
 
     /// A single writer has no group to join, so it writes directly.
-    fn run_alone(&self, time: Duration, clock: &dyn Clock) -> io::Result<SyncSlice> {
+    fn run_single_writer(&self, time: Duration, clock: &dyn Clock) -> io::Result<SyncSlice> {
         let started = clock.monotonic();
         let (mut position, mut ops) = (0, 0);
         loop {
@@ -165,11 +165,11 @@ impl Load for Writers {
         Ok(())
     }
 
-    async fn once(&self, (): &mut (), _: u64) -> Result<(), LoadError> {
-        let gone = || LoadError::Local("the committer is gone".to_owned());
-        let (done, answer) = oneshot::channel();
-        self.to.send(Write { data: self.data.clone(), done }).await.map_err(|_| gone())?;
-        answer.await.map_err(|_| gone())?.map_err(LoadError::local)
+    async fn execute(&self, (): &mut (), _: u64) -> Result<(), LoadError> {
+        let stopped = || LoadError::Local("the committer thread has stopped".to_owned());
+        let (done, result) = oneshot::channel();
+        self.to.send(Write { data: self.data.clone(), done }).await.map_err(|_| stopped())?;
+        result.await.map_err(|_| stopped())?.map_err(LoadError::local)
     }
 }
 

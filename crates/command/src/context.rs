@@ -17,8 +17,8 @@ pub struct Context {
 
 impl Context {
     /// Limits the combined rate of all uploads and downloads.
-    pub fn limited(self, bytes_per_s: Option<u64>) -> Self {
+    pub fn with_bandwidth(self, bytes_per_s: Option<u64>) -> Self {
         let bandwidth = bytes_per_s.map(|bytes_per_s| Bandwidth::new(bytes_per_s, self.clock.clone()));
-        Self { client: self.client.limited(bandwidth), ..self }
+        Self { client: self.client.with_bandwidth(bandwidth), ..self }
     }
 }

@@ -1,11 +1,11 @@
 //! What the `hay` commands and the benchmarks share: context, output, progress bars and exit codes.
 
 mod context;
+mod error;
 mod output;
 mod progress;
-mod stop;
 
 pub use context::Context;
+pub use error::{CommandError, Exit};
 pub use output::Output;
 pub use progress::Progress;
-pub use stop::{Exit, Stop};

@@ -24,7 +24,7 @@ impl Output {
 
     /// Prints a line of text to stdout. A closed pipe is not an error.
     pub fn line(self, text: impl Display) -> io::Result<()> {
-        unless_closed(writeln!(io::stdout().lock(), "{text}"))
+        ignore_broken_pipe(writeln!(io::stdout().lock(), "{text}"))
     }
 
     /// Prints a JSON document to stdout on one line.
@@ -34,7 +34,7 @@ impl Output {
     pub fn value(self, value: &impl Serialize) -> io::Result<()> {
         let mut out = io::stdout().lock();
         let written = serde_json::to_writer(&mut out, value).map_err(io::Error::from);
-        unless_closed(written.and_then(|()| out.write_all(b"\n")))
+        ignore_broken_pipe(written.and_then(|()| out.write_all(b"\n")))
     }
 
     /// Prints a diagnostic to stderr, ignoring write errors.
@@ -45,7 +45,7 @@ impl Output {
 
 /// Ignores a broken pipe, so that `hay volume repair --all --yes | head` still finishes its work and returns
 /// its exit code. Commands that only list write to stdout directly and stop at a broken pipe.
-fn unless_closed(written: io::Result<()>) -> io::Result<()> {
+fn ignore_broken_pipe(written: io::Result<()>) -> io::Result<()> {
     match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written,
@@ -57,11 +57,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_closed_pipe_ends_no_command_and_a_full_disk_does() {
+    fn broken_pipe_is_ignored_but_full_disk_is_not() {
         let (reader, mut closed) = io::pipe().unwrap();
         drop(reader);
-        assert!(unless_closed(closed.write_all(b"line\n")).is_ok());
+        assert!(ignore_broken_pipe(closed.write_all(b"line\n")).is_ok());
         let mut full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-        assert!(unless_closed(full.write_all(b"line\n")).is_err());
+        assert!(ignore_broken_pipe(full.write_all(b"line\n")).is_err());
     }
 }

@@ -8,40 +8,40 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 const TEMPLATE: &str = "{spinner} {msg} {bytes}/{total_bytes} {wide_bar} {binary_bytes_per_sec}, {eta} left";
 /// Template for a transfer of unknown size.
-const TEMPLATE_OPEN: &str = "{spinner} {msg} {bytes}, {binary_bytes_per_sec}";
+const TEMPLATE_UNKNOWN_SIZE: &str = "{spinner} {msg} {bytes}, {binary_bytes_per_sec}";
 
 /// A command's progress bar. Cheap to clone.
 #[derive(Clone)]
 pub struct Progress {
     bar: ProgressBar,
-    moved: Arc<AtomicU64>,
+    transferred: Arc<AtomicU64>,
 }
 
 impl Progress {
-    /// Creates a bar labelled `what`, with a total of zero.
-    pub fn new(what: &'static str) -> Self {
-        Self::with(what, TEMPLATE)
+    /// Creates a bar labelled `label`, with a total of zero.
+    pub fn new(label: &'static str) -> Self {
+        Self::with_template(label, TEMPLATE)
     }
 
     /// Creates a bar for a transfer of unknown size.
-    pub fn open(what: &'static str) -> Self {
-        Self::with(what, TEMPLATE_OPEN)
+    pub fn unknown_size(label: &'static str) -> Self {
+        Self::with_template(label, TEMPLATE_UNKNOWN_SIZE)
     }
 
-    fn with(what: &'static str, template: &str) -> Self {
+    fn with_template(label: &'static str, template: &str) -> Self {
         // The draw target is hidden automatically if stderr is not a terminal.
         let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
         if let Ok(style) = ProgressStyle::with_template(template) {
             bar.set_style(style);
         }
-        bar.set_message(what);
+        bar.set_message(label);
         bar.enable_steady_tick(Duration::from_millis(200));
-        Self { bar, moved: Arc::default() }
+        Self { bar, transferred: Arc::default() }
     }
 
     /// Creates a bar that is never drawn.
     pub fn hidden() -> Self {
-        Self { bar: ProgressBar::hidden(), moved: Arc::default() }
+        Self { bar: ProgressBar::hidden(), transferred: Arc::default() }
     }
 
     /// Adds `bytes` to the total.
@@ -51,12 +51,12 @@ impl Progress {
 
     /// Records transferred bytes.
     pub fn advance(&self, bytes: u64) {
-        self.moved.fetch_add(bytes, Ordering::Relaxed);
+        self.transferred.fetch_add(bytes, Ordering::Relaxed);
         self.bar.inc(bytes);
     }
 
     /// Records bytes that were already at the destination, without distorting the rate estimate.
-    pub fn found(&self, bytes: u64) {
+    pub fn skip(&self, bytes: u64) {
         if bytes > 0 {
             self.advance(bytes);
             self.bar.reset_eta();
@@ -64,17 +64,17 @@ impl Progress {
     }
 
     /// Returns a handle to the same bar with its own byte count, for one attempt at one file.
-    pub fn part(&self) -> Self {
-        Self { bar: self.bar.clone(), moved: Arc::default() }
+    pub fn child(&self) -> Self {
+        Self { bar: self.bar.clone(), transferred: Arc::default() }
     }
 
     /// Subtracts this handle's bytes from the bar, because they must be transferred again.
-    pub fn take_back(&self) {
-        self.bar.dec(self.moved.swap(0, Ordering::Relaxed));
+    pub fn rewind(&self) {
+        self.bar.dec(self.transferred.swap(0, Ordering::Relaxed));
     }
 
     /// Hides the bar while `line` prints.
-    pub fn say(&self, line: impl FnOnce()) {
+    pub fn suspend(&self, line: impl FnOnce()) {
         self.bar.suspend(line);
     }
 

@@ -19,8 +19,10 @@ use hay_common::random::Random;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::limits::FREE_SPACE_RESERVE_PART;
+use crate::limits::FREE_SPACE_RESERVE_DIVISOR;
 
+/// Name of the tenant created on the first start.
+pub(crate) const FIRST_TENANT: &str = "default";
 /// The format version of a directory that never had tiers.
 const FORMAT_UNTIERED: u32 = 1;
 /// The format version once volumes may be outside `DIR/volume`, where older releases would miss them.
@@ -35,18 +37,18 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
     /// Another process holds the lock.
-    #[error("{} is in use by another server: stop it first, or name another directory with --dir", .0.display())]
+    #[error("{} is in use by another server; stop it first, or choose another directory with --dir", .0.display())]
     InUse(PathBuf),
     /// The directory is not empty and is not a Haystore data directory.
     #[error(
-        "{} holds files but no Haystore: name an empty or new directory with --dir (nothing was changed)", .0.display()
+        "{} is not empty and is not a Haystore data directory; choose an empty or new directory with --dir (nothing was changed)", .0.display()
     )]
     Foreign(PathBuf),
     /// The directory has a different format version.
     #[error(
-        "{} has format {found}, this build reads formats {FORMAT_UNTIERED} and {FORMAT}: {}", .dir.display(),
-        if *.found > FORMAT { "it was written by a newer Haystore; use that one" }
-        else { "it was written by an early Haystore; read it with that one and store it anew" }
+        "{} has format {found}, but this release reads formats {FORMAT_UNTIERED} and {FORMAT}; {}", .dir.display(),
+        if *.found > FORMAT { "start it with the newer release that wrote it" }
+        else { "download the files with the release that wrote it, and upload them again" }
     )]
     OtherFormat {
         dir: PathBuf,
@@ -54,11 +56,11 @@ pub enum DirectoryError {
         found: u32,
     },
     /// A file or subdirectory is missing or malformed.
-    #[error("{} is damaged: {what}", .path.display())]
-    Damaged { path: PathBuf, what: String },
+    #[error("{} is damaged: {cause}", .path.display())]
+    Damaged { path: PathBuf, cause: String },
     /// The credentials file with the administrator's token is missing.
     #[error(
-        "{} is missing and only its token's hash is kept: put the file back, or start once with --new-token",
+        "{} is missing, and its token cannot be recovered; restore the file, or start once with --new-token",
         .0.display()
     )]
     NoCredentials(PathBuf),
@@ -96,7 +98,7 @@ impl DataDirectory {
                 let number = text.strip_suffix(STARTING).unwrap_or(text);
                 let found = number.parse::<u32>().map_err(|_| DirectoryError::Damaged {
                     path: format.clone(),
-                    what: "it should hold one number".into(),
+                    cause: "expected a format version number".into(),
                 })?;
                 if !(FORMAT_UNTIERED..=FORMAT).contains(&found) {
                     return Err(DirectoryError::OtherFormat { dir: path.to_owned(), found });
@@ -111,9 +113,9 @@ impl DataDirectory {
                 }
                 publish_format(disk, path, FORMAT_UNTIERED, true)?;
                 // Make the directory's own entry durable too.
-                let above = path.canonicalize().map_err(io)?;
-                if let Some(above) = above.parent() {
-                    disk.sync_dir(above).map_err(io)?;
+                let parent = path.canonicalize().map_err(io)?;
+                if let Some(parent) = parent.parent() {
+                    disk.sync_dir(parent).map_err(io)?;
                 }
                 (FORMAT_UNTIERED, true)
             }
@@ -134,11 +136,11 @@ impl DataDirectory {
         } else if disk.file_len(&path).map_err(io)?.is_none() {
             return Err(DirectoryError::Damaged {
                 path,
-                what: "it is missing, and this is no new directory".into(),
+                cause: "it is missing from an existing data directory; mount its disk or restore it".into(),
             });
         } else if disk.read_dir(&path).map_err(io)?.is_empty() {
-            let what = "it is empty, and this is no new directory: is a disk not mounted?".into();
-            return Err(DirectoryError::Damaged { path, what });
+            let cause = "it is empty in an existing data directory; mount its disk or restore it".into();
+            return Err(DirectoryError::Damaged { path, cause });
         }
         Ok(path)
     }
@@ -195,18 +197,18 @@ fn publish_format(disk: &dyn Disk, dir: &Path, version: u32, is_new: bool) -> Re
         .map_err(|source| DirectoryError::Io { path, source })
 }
 
-/// Returns the free-space reserve in bytes for the disk that holds `path`: `told` if it was configured, or
+/// Returns the free-space reserve in bytes for the disk that holds `path`: `configured` if it was configured, or
 /// else the default for the disk's size.
-pub fn reserve(disk: &dyn Disk, path: &Path, told: Option<u64>) -> Result<u64, DirectoryError> {
+pub fn reserve(disk: &dyn Disk, path: &Path, configured: Option<u64>) -> Result<u64, DirectoryError> {
     let io = |source| DirectoryError::Io { path: path.to_owned(), source };
-    match told {
+    match configured {
         Some(bytes) => Ok(bytes),
-        None => Ok(usual_reserve(disk.space(path).map_err(io)?.total)),
+        None => Ok(default_reserve(disk.space(path).map_err(io)?.total)),
     }
 }
 
-fn usual_reserve(total_bytes: u64) -> u64 {
-    FREE_SPACE_RESERVE_BYTES.max(total_bytes / FREE_SPACE_RESERVE_PART)
+fn default_reserve(total_bytes: u64) -> u64 {
+    FREE_SPACE_RESERVE_BYTES.max(total_bytes / FREE_SPACE_RESERVE_DIVISOR)
 }
 
 /// The contents of `credentials.toml`.
@@ -227,7 +229,7 @@ impl Credentials {
     ///
     /// # Errors
     /// Fails if the file was lost or on an I/O error.
-    pub fn of_directory(
+    pub fn for_directory(
         disk: &dyn Disk,
         directory: &DataDirectory,
         server: &str,
@@ -248,11 +250,11 @@ impl Credentials {
     pub fn generate(server: &str, random: &dyn Random) -> Self {
         let mut secret = [0; 32];
         random.fill(&mut secret);
-        Self::of_secret(server, secret)
+        Self::from_secret(server, secret)
     }
 
     /// Builds the token for a 256-bit secret.
-    pub fn of_secret(server: &str, secret: [u8; 32]) -> Self {
+    pub fn from_secret(server: &str, secret: [u8; 32]) -> Self {
         Self { server: server.to_owned(), token: format!("hay_{}", hex::encode(secret)) }
     }
 
@@ -264,7 +266,7 @@ impl Credentials {
         let Some(text) = read_small(disk, path)? else { return Ok(None) };
         toml::from_str(&text).map(Some).map_err(|_| DirectoryError::Damaged {
             path: path.to_owned(),
-            what: "it needs the lines server = \"…\" and token = \"…\"".into(),
+            cause: "expected the lines server = \"…\" and token = \"…\"".into(),
         })
     }
 
@@ -284,14 +286,14 @@ impl Credentials {
 pub(crate) fn read_small(disk: &dyn Disk, path: &Path) -> Result<Option<String>, DirectoryError> {
     let io = |source| DirectoryError::Io { path: path.to_owned(), source };
     let Some(len) = disk.file_len(path).map_err(io)? else { return Ok(None) };
-    let damaged = |what: &str| DirectoryError::Damaged { path: path.to_owned(), what: what.into() };
+    let damaged = |cause: &str| DirectoryError::Damaged { path: path.to_owned(), cause: cause.into() };
     if len > FILE_BYTES_MAX {
-        return Err(damaged("it is far too long"));
+        return Err(damaged("the file is too large"));
     }
     let mut bytes = vec![0; usize::try_from(len).unwrap_or_default()];
     let file = disk.open(path, OpenMode::Read).map_err(io)?;
     read_exact_at(file.as_ref(), &mut bytes, 0).map_err(io)?;
-    String::from_utf8(bytes).map(Some).map_err(|_| damaged("it is no text"))
+    String::from_utf8(bytes).map(Some).map_err(|_| damaged("it is not UTF-8 text"))
 }
 
 #[cfg(test)]
@@ -303,33 +305,36 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn a_directory_is_taken_once_and_known_again() {
+    fn directory_is_locked_and_can_be_reopened() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a/b");
-        let mut held = DataDirectory::open(&RealDisk, &path).unwrap();
+        let mut directory = DataDirectory::open(&RealDisk, &path).unwrap();
         assert!(matches!(DataDirectory::open(&RealDisk, &path), Err(DirectoryError::InUse(_))));
-        std::fs::write(held.role(&RealDisk, "filer").unwrap().join("x"), b"x").unwrap();
-        held.complete(&RealDisk).unwrap();
-        drop(held);
+        std::fs::write(directory.role(&RealDisk, "filer").unwrap().join("x"), b"x").unwrap();
+        directory.complete(&RealDisk).unwrap();
+        drop(directory);
         DataDirectory::open(&RealDisk, &path).unwrap().role(&RealDisk, "filer").unwrap();
     }
 
     #[test]
-    fn a_lost_role_is_made_anew_only_before_the_first_start_is_through() {
+    fn role_directory_is_created_only_on_first_start() {
         let dir = tempfile::tempdir().unwrap();
         let crashed = DataDirectory::open(&RealDisk, dir.path()).unwrap();
         drop(crashed);
-        let mut held = DataDirectory::open(&RealDisk, dir.path()).unwrap();
-        let role = held.role(&RealDisk, "volume").unwrap();
-        held.complete(&RealDisk).unwrap();
-        assert!(matches!(held.role(&RealDisk, "volume"), Err(DirectoryError::Damaged { .. })), "emptied");
+        let mut directory = DataDirectory::open(&RealDisk, dir.path()).unwrap();
+        let role = directory.role(&RealDisk, "volume").unwrap();
+        directory.complete(&RealDisk).unwrap();
+        assert!(
+            matches!(directory.role(&RealDisk, "volume"), Err(DirectoryError::Damaged { .. })),
+            "an empty role directory is rejected"
+        );
         std::fs::write(role.join("node"), b"x").unwrap();
-        held.role(&RealDisk, "volume").unwrap();
+        directory.role(&RealDisk, "volume").unwrap();
         std::fs::remove_dir_all(&role).unwrap();
-        assert!(matches!(held.role(&RealDisk, "volume"), Err(DirectoryError::Damaged { .. })));
-        drop(held);
-        let again = DataDirectory::open(&RealDisk, dir.path()).unwrap();
-        assert!(matches!(again.role(&RealDisk, "volume"), Err(DirectoryError::Damaged { .. })));
+        assert!(matches!(directory.role(&RealDisk, "volume"), Err(DirectoryError::Damaged { .. })));
+        drop(directory);
+        let reopened = DataDirectory::open(&RealDisk, dir.path()).unwrap();
+        assert!(matches!(reopened.role(&RealDisk, "volume"), Err(DirectoryError::Damaged { .. })));
     }
 
     #[test]
@@ -350,9 +355,9 @@ mod tests {
     }
 
     #[test]
-    fn more_stays_free_on_a_large_disk_unless_told_otherwise() {
-        for (total, usual) in [(0, GIB), (1_400 * GIB, GIB), (2_800 * GIB, 2 * GIB)] {
-            assert_eq!(usual_reserve(total), usual, "{total}");
+    fn reserve_grows_with_disk_unless_configured() {
+        for (total, default) in [(0, GIB), (1_400 * GIB, GIB), (2_800 * GIB, 2 * GIB)] {
+            assert_eq!(default_reserve(total), default, "{total}");
         }
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(reserve(&RealDisk, dir.path(), Some(7)).unwrap(), 7);

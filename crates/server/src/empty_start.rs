@@ -106,8 +106,8 @@ impl EmptyStart {
         if recreate {
             return Ok(directory.create_role(disk, "filer")?);
         }
-        let is_alone = matches!(self.metadata, Metadata::SingleFiler | Metadata::Standalone);
-        if is_alone && disk.file_len(&directory.join("filer/raft"))?.is_none() {
+        let is_single_filer = matches!(self.metadata, Metadata::SingleFiler | Metadata::Standalone);
+        if is_single_filer && disk.file_len(&directory.join("filer/raft"))?.is_none() {
             self.check().wait().await.map_err(anyhow::Error::msg)?;
         }
         Ok(directory.role(disk, "filer")?)

@@ -6,6 +6,7 @@
 pub mod allocator;
 pub mod directory;
 mod empty_start;
+pub mod flags;
 mod limited_disk;
 mod limits;
 pub mod open_files;

@@ -6,7 +6,7 @@ use hay_common::limits::{KIB, MIB};
 
 /// The default reserve is this fraction (1/n) of the disk, if that exceeds `FREE_SPACE_RESERVE_BYTES`. Half of it
 /// is for the live data of a volume under compaction, so a full disk has about 2,000 volumes.
-pub const FREE_SPACE_RESERVE_PART: u64 = 1_400;
+pub const FREE_SPACE_RESERVE_DIVISOR: u64 = 1_400;
 
 /// How long a stopping role waits for calls in flight before it closes the remaining streams.
 pub const ROLE_STOP_GRACE: Duration = Duration::from_secs(5);
@@ -38,19 +38,19 @@ pub const PROMOTED_PERCENT_MAX: u64 = 90;
 /// A smaller share for promoted copies is rounded up to this.
 pub const PROMOTED_BYTES_MIN: u64 = 16 * MIB as u64;
 /// Without `max_size`, promoted copies get this fraction (1/n) of the file system.
-pub const PROMOTED_DISK_PART: u64 = 10;
+pub const PROMOTED_DISK_DIVISOR: u64 = 10;
 /// A limited directory needs this fraction (1/n) of its capacity free to create a volume.
-pub const LIMITED_ROOM_PART: u64 = 64;
+pub const NEW_VOLUME_SPACE_DIVISOR: u64 = 64;
 /// The least free space that a directory needs to create a volume.
-pub const LIMITED_ROOM_BYTES_MIN: u64 = 32 * MIB as u64;
+pub const NEW_VOLUME_SPACE_BYTES_MIN: u64 = 32 * MIB as u64;
 /// The default reserve of a limited directory is this fraction (1/n) of its capacity.
-pub const LIMITED_RESERVE_PART: u64 = 16;
+pub const LIMITED_RESERVE_DIVISOR: u64 = 16;
 /// The smallest default reserve of a limited directory.
 pub const LIMITED_RESERVE_BYTES_MIN: u64 = 32 * MIB as u64;
 /// `--free-space-reserve` applies to a limited directory only up to this fraction (1/n) of its capacity.
-pub const LIMITED_RESERVE_PART_MAX: u64 = 4;
+pub const LIMITED_RESERVE_CAP_DIVISOR: u64 = 4;
 /// A volume is zero-filled ahead by at most this fraction (1/n) of the free space that creating it needs.
-pub const ZERO_AHEAD_ROOM_PART: u64 = 16;
+pub const ZERO_AHEAD_DIVISOR: u64 = 16;
 
 // ---- size limits of directories ----
 

@@ -13,16 +13,16 @@ pub fn connections() -> usize {
 /// Raises the soft limit to `wanted` or the hard limit, whichever is lower. Returns the resulting limit.
 pub fn raise(wanted: u64) -> u64 {
     let limit = getrlimit(Resource::Nofile);
-    let now = limit.current.unwrap_or(u64::MAX);
+    let current_limit = limit.current.unwrap_or(u64::MAX);
     let reachable = wanted.min(limit.maximum.unwrap_or(u64::MAX));
-    if now >= reachable {
-        return now;
+    if current_limit >= reachable {
+        return current_limit;
     }
     match setrlimit(Resource::Nofile, Rlimit { current: Some(reachable), maximum: limit.maximum }) {
         Ok(()) => reachable,
         Err(error) => {
-            tracing::warn!(%error, now, "the limit on open files could not be raised");
-            now
+            tracing::warn!(%error, limit = current_limit, "cannot raise the open-file limit");
+            current_limit
         }
     }
 }

@@ -12,35 +12,35 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Repeats of a signal within this interval count as one. A terminal sends SIGINT to a whole process group,
 /// and another member of the group may forward it.
-const SAME_WISH: Duration = Duration::from_secs(1);
+const REPEAT_WINDOW: Duration = Duration::from_secs(1);
 
 /// Listens for the signals that stop a server.
-pub struct Stop {
+pub struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
-    heard: Heard,
+    arrivals: Arrivals,
     clock: SharedClock,
     /// Set once `wait` has been called.
     is_awaited: Arc<AtomicBool>,
 }
 
-impl Stop {
+impl ShutdownSignals {
     /// Installs the handlers, so that these signals no longer terminate the process.
     pub fn listen(clock: SharedClock) -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
-            heard: Heard::default(),
+            arrivals: Arrivals::default(),
             clock,
             is_awaited: Arc::default(),
         })
     }
 
-    /// Returns a listener that handles signals until [`Stop::wait`] is first called, so that a slow startup
+    /// Returns a listener that handles signals until [`ShutdownSignals::wait`] is first called, so that a slow startup
     /// can be interrupted.
-    pub fn early(&self) -> anyhow::Result<Early> {
-        let signals = Self::listen(self.clock.clone()).context("signals can't be received")?;
-        Ok(Early { signals, is_awaited: self.is_awaited.clone() })
+    pub fn during_startup(&self) -> anyhow::Result<StartupSignals> {
+        let signals = Self::listen(self.clock.clone()).context("cannot install signal handlers")?;
+        Ok(StartupSignals { signals, is_awaited: self.is_awaited.clone() })
     }
 
     /// Waits for a stop signal and returns its name. A second call waits for a deliberate repeat.
@@ -51,22 +51,22 @@ impl Stop {
                 _ = self.interrupt.recv() => true,
                 _ = self.terminate.recv() => false,
             };
-            if self.heard.counts(interrupt, self.clock.monotonic()) {
+            if self.arrivals.is_new_request(interrupt, self.clock.monotonic()) {
                 return if interrupt { "SIGINT" } else { "SIGTERM" };
             }
         }
     }
 }
 
-/// See [`Stop::early`].
-pub struct Early {
-    signals: Stop,
+/// See [`ShutdownSignals::during_startup`].
+pub struct StartupSignals {
+    signals: ShutdownSignals,
     is_awaited: Arc<AtomicBool>,
 }
 
-impl Early {
+impl StartupSignals {
     /// Runs `work`, but fails if a signal arrives before `work` starts waiting for signals itself.
-    pub async fn or<T>(mut self, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    pub async fn run<T>(mut self, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
         let signal = async {
             let signal = self.signals.wait().await;
             if self.is_awaited.load(Ordering::SeqCst) {
@@ -75,29 +75,29 @@ impl Early {
             signal
         };
         tokio::select! {
-            ended = work => ended,
+            result = work => result,
             // The next startup can recover from an interruption at any point.
-            signal = signal => anyhow::bail!("{signal} while it started; the next start recovers"),
+            signal = signal => anyhow::bail!("startup was interrupted by {signal}; the next start will recover"),
         }
     }
 }
 
 /// Monotonic time at which each kind of signal first arrived.
 #[derive(Default)]
-struct Heard {
+struct Arrivals {
     interrupt: Option<Duration>,
     terminate: Option<Duration>,
 }
 
-impl Heard {
+impl Arrivals {
     /// Whether a signal is a new request to stop. The first signal is; a later one is only if its own kind
-    /// first arrived at least `SAME_WISH` ago. The other kind may be the same request by another route, as
+    /// first arrived at least `REPEAT_WINDOW` ago. The other kind may be the same request by another route, as
     /// when an interrupted `make run` terminates its children.
-    fn counts(&mut self, interrupt: bool, now: Duration) -> bool {
+    fn is_new_request(&mut self, interrupt: bool, now: Duration) -> bool {
         let first = self.interrupt.is_none() && self.terminate.is_none();
-        let own = if interrupt { &mut self.interrupt } else { &mut self.terminate };
-        let since = *own.get_or_insert(now);
-        first || now.saturating_sub(since) >= SAME_WISH
+        let first_arrival = if interrupt { &mut self.interrupt } else { &mut self.terminate };
+        let since = *first_arrival.get_or_insert(now);
+        first || now.saturating_sub(since) >= REPEAT_WINDOW
     }
 }
 
@@ -106,18 +106,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_wish_that_comes_twice_is_no_insisting() {
+    fn repeated_signal_counts_only_after_window() {
         let at = Duration::from_millis;
-        let mut heard = Heard::default();
-        assert!(heard.counts(true, at(0)));
+        let mut arrivals = Arrivals::default();
+        assert!(arrivals.is_new_request(true, at(0)));
         // The `make run` script forwards the stop as SIGTERM, possibly much later.
-        assert!(!heard.counts(false, at(3)));
-        assert!(!heard.counts(true, at(900)));
-        assert!(heard.counts(true, at(1000)), "pressed again");
+        assert!(!arrivals.is_new_request(false, at(3)));
+        assert!(!arrivals.is_new_request(true, at(900)));
+        assert!(arrivals.is_new_request(true, at(1000)), "a later Ctrl-C is a new request");
 
-        let mut heard = Heard::default();
-        assert!(heard.counts(true, at(0)));
-        assert!(!heard.counts(false, at(5000)));
-        assert!(heard.counts(false, at(7000)));
+        let mut arrivals = Arrivals::default();
+        assert!(arrivals.is_new_request(true, at(0)));
+        assert!(!arrivals.is_new_request(false, at(5000)));
+        assert!(arrivals.is_new_request(false, at(7000)));
     }
 }

@@ -4,25 +4,25 @@
 //! Running those commands would take hours. Rows that a check never reads, such as user and key names, are
 //! omitted.
 
-use hay_command::Stop;
+use hay_command::CommandError;
 use hay_common::ids::{EntryId, PrincipalId, SessionId, TenantId};
 use hay_common::limits::USERS_PER_TENANT_MAX;
 use hay_common::random::SharedRandom;
 use hay_filer::TokenHash;
-use hay_filer::store::{InOrder, Machine};
+use hay_filer::store::{Machine, SortedRows};
 use hay_namespace::command::{Action, Administer, Change, ClientCommand, Op};
-use hay_namespace::people::PeopleChange;
+use hay_namespace::principals::PrincipalChange;
 use hay_namespace::schema::values::{
-    Access, Attribute, Content, EntryRow, GrantRow, HeldRow, Role, Row, Sort, TokenRow,
+    Access, Attribute, Content, EntryRow, GrantIndexRow, GrantRow, PrincipalKind, Role, Row, TokenRow,
 };
 use hay_namespace::schema::{grants, keys};
 use hay_permissions::{Id, Kind, Object, Relation, Subject, Tuple, Userset};
 
 use crate::content::mix;
-use crate::paths::{BATCH, TOKEN, apply, failed, open_session};
+use crate::paths::{BATCH, TOKEN, apply, local_error, open_session};
 
 /// Number of granted directories per tenant, and their nesting depth.
-const FOLDERS: u64 = 100;
+const DIRECTORIES: u64 = 100;
 const DEPTH: usize = 5;
 /// Numbers of groups of users (teams) and groups of teams (divisions). One top group contains all divisions.
 const TEAMS: u64 = 100;
@@ -36,33 +36,33 @@ type KeyAndValue = (Vec<u8>, Vec<u8>);
 
 /// How a user is granted access to a file. All users of a tenant use the same kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum GrantKind {
     /// A direct grant to the user.
     Direct,
     /// A grant on the directory five levels above the file.
-    Folders,
+    Directories,
     /// A grant through three nested groups.
     Groups,
     /// A grant to a group of 10,000 users.
     LargeGroup,
 }
 
-impl Way {
-    pub const ALL: [Self; 4] = [Self::Direct, Self::Folders, Self::Groups, Self::LargeGroup];
+impl GrantKind {
+    pub const ALL: [Self; 4] = [Self::Direct, Self::Directories, Self::Groups, Self::LargeGroup];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Direct => "direct",
-            Self::Folders => "five_folders",
+            Self::Directories => "five_folders",
             Self::Groups => "groups_three_deep",
             Self::LargeGroup => "large_group",
         }
     }
 
-    fn of(tenant: u64) -> Self {
+    fn for_tenant(tenant: u64) -> Self {
         match tenant % 4 {
             0 => Self::Direct,
-            1 => Self::Folders,
+            1 => Self::Directories,
             2 => Self::Groups,
             _ => Self::LargeGroup,
         }
@@ -70,7 +70,7 @@ impl Way {
 }
 
 /// A user and a file that the user may read.
-pub struct Person {
+pub struct User {
     pub token: TokenHash,
     pub path: String,
     /// Keys of the rows that any check must read: the token, the entries up to the granted one, and the
@@ -87,13 +87,13 @@ struct File {
 
 /// Describes the generated tenants, users and grants.
 #[derive(Debug, Clone, Copy)]
-pub struct Granted {
+pub struct Dataset {
     tenants: u64,
     /// Number of users per tenant.
-    people: u64,
+    users: u64,
     /// The principal that made all grants, and when.
-    by: PrincipalId,
-    made_ms: u64,
+    granted_by: PrincipalId,
+    created_ms: u64,
 }
 
 fn tenant_id(tenant: u64) -> TenantId {
@@ -127,9 +127,9 @@ fn token(number: u64) -> TokenHash {
     TokenHash(hash)
 }
 
-fn sees(entry: EntryId, subject: Subject) -> Tuple {
+fn viewer_tuple(entry: EntryId, subject: Subject) -> Tuple {
     let object = Object { kind: Kind::Entry, id: Id(*entry.as_bytes()) };
-    Tuple { of: Userset { object, relation: Relation::VIEWER }, subject }
+    Tuple { userset: Userset { object, relation: Relation::VIEWER }, subject }
 }
 
 fn members(group: u64) -> Userset {
@@ -137,33 +137,33 @@ fn members(group: u64) -> Userset {
     Userset { object, relation: Relation::MEMBER }
 }
 
-fn is_in(group: u64, subject: Subject) -> Tuple {
-    Tuple { of: members(group), subject }
+fn member_tuple(group: u64, subject: Subject) -> Tuple {
+    Tuple { userset: members(group), subject }
 }
 
-fn person(number: u64) -> Subject {
+fn user_subject(number: u64) -> Subject {
     Subject::Principal(Id(*principal(number).as_bytes()))
 }
 
-impl Granted {
+impl Dataset {
     /// Plans about `count` tuples, in at least four tenants.
-    pub fn of_tuples(count: u64, by: PrincipalId, made_ms: u64) -> Self {
-        let people = USERS_PER_TENANT_MAX as u64;
-        Self { tenants: (count / people).next_multiple_of(4).max(4), people, by, made_ms }
+    pub fn with_tuples(count: u64, by: PrincipalId, created_ms: u64) -> Self {
+        let users = USERS_PER_TENANT_MAX as u64;
+        Self { tenants: (count / users).next_multiple_of(4).max(4), users, granted_by: by, created_ms }
     }
 
     /// The exact number of tuples.
     pub fn tuples(&self) -> u64 {
-        let of_groups = self.teams() + DIVISIONS + 1;
-        self.tenants * self.people + self.tenants / 4 * (of_groups + 1)
+        let group_tuples = self.teams() + DIVISIONS + 1;
+        self.tenants * self.users + self.tenants / 4 * (group_tuples + 1)
     }
 
     fn teams(&self) -> u64 {
-        TEAMS.min(self.people)
+        TEAMS.min(self.users)
     }
 
-    fn folders(&self) -> u64 {
-        FOLDERS.min(self.people)
+    fn granted_directories(&self) -> u64 {
+        DIRECTORIES.min(self.users)
     }
 
     fn first(tenant: u64) -> u64 {
@@ -173,97 +173,97 @@ impl Granted {
     /// The numbers of a tenant's groups. The last one contains all users.
     fn groups(&self, tenant: u64) -> std::ops::Range<u64> {
         let from = Self::first(tenant) + GROUPS;
-        match Way::of(tenant) {
-            Way::Groups => from..from + self.teams() + DIVISIONS + 1,
-            Way::LargeGroup => from..from + 1,
-            Way::Direct | Way::Folders => from..from,
+        match GrantKind::for_tenant(tenant) {
+            GrantKind::Groups => from..from + self.teams() + DIVISIONS + 1,
+            GrantKind::LargeGroup => from..from + 1,
+            GrantKind::Direct | GrantKind::Directories => from..from,
         }
     }
 
     fn file(tenant: u64, nth: u64) -> File {
         let number = Self::first(tenant) + nth;
-        let (path, directories) = match Way::of(tenant) {
-            Way::Direct => (format!("direct/{nth:05}"), 0),
-            Way::Folders => (format!("folders/{nth:05}/1/2/3/4/file"), DEPTH),
-            Way::Groups | Way::LargeGroup => (format!("shared/{nth:05}"), 0),
+        let (path, directories) = match GrantKind::for_tenant(tenant) {
+            GrantKind::Direct => (format!("direct/{nth:05}"), 0),
+            GrantKind::Directories => (format!("folders/{nth:05}/1/2/3/4/file"), DEPTH),
+            GrantKind::Groups | GrantKind::LargeGroup => (format!("shared/{nth:05}"), 0),
         };
         // The first file also creates the top-level directory.
         File { number, path, new_directories: directories + usize::from(nth == 0) }
     }
 
     fn files(&self, tenant: u64) -> impl Iterator<Item = File> {
-        let count = match Way::of(tenant) {
-            Way::Direct => self.people,
-            Way::Folders => self.folders(),
-            Way::Groups | Way::LargeGroup => 1,
+        let count = match GrantKind::for_tenant(tenant) {
+            GrantKind::Direct => self.users,
+            GrantKind::Directories => self.granted_directories(),
+            GrantKind::Groups | GrantKind::LargeGroup => 1,
         };
         (0..count).map(move |nth| Self::file(tenant, nth))
     }
 
     /// The chain of tuples that gives a user access, starting at the user and ending at the file or its
     /// parent directory.
-    fn leading(&self, tenant: u64, nth: u64) -> Vec<(Tuple, String)> {
+    fn access_chain(&self, tenant: u64, nth: u64) -> Vec<(Tuple, String)> {
         let (first, groups) = (Self::first(tenant), self.groups(tenant));
-        let (who, of_group) = (person(first + nth), |tuple| (tuple, String::new()));
+        let (subject, without_path) = (user_subject(first + nth), |tuple| (tuple, String::new()));
         let (last, file) = (groups.end.saturating_sub(1), Self::file(tenant, 0));
-        let to_all = (sees(file_id(file.number), Subject::Set(members(last))), file.path);
-        match Way::of(tenant) {
-            Way::Direct => {
+        let group_grant = (viewer_tuple(file_id(file.number), Subject::Set(members(last))), file.path);
+        match GrantKind::for_tenant(tenant) {
+            GrantKind::Direct => {
                 let file = Self::file(tenant, nth);
-                vec![(sees(file_id(file.number), who), file.path)]
+                vec![(viewer_tuple(file_id(file.number), subject), file.path)]
             }
-            Way::Folders => {
-                let folder = nth % self.folders();
-                let id = directory_id(first + folder, DEPTH - 1);
-                vec![(sees(id, who), format!("folders/{folder:05}/"))]
+            GrantKind::Directories => {
+                let directory_number = nth % self.granted_directories();
+                let id = directory_id(first + directory_number, DEPTH - 1);
+                vec![(viewer_tuple(id, subject), format!("folders/{directory_number:05}/"))]
             }
-            Way::Groups => {
+            GrantKind::Groups => {
                 let team = groups.start + nth % self.teams();
                 let division = groups.start + self.teams() + nth % self.teams() % DIVISIONS;
                 vec![
-                    of_group(is_in(team, who)),
-                    of_group(is_in(division, Subject::Set(members(team)))),
-                    of_group(is_in(last, Subject::Set(members(division)))),
-                    to_all,
+                    without_path(member_tuple(team, subject)),
+                    without_path(member_tuple(division, Subject::Set(members(team)))),
+                    without_path(member_tuple(last, Subject::Set(members(division)))),
+                    group_grant,
                 ]
             }
-            Way::LargeGroup => vec![of_group(is_in(last, who)), to_all],
+            GrantKind::LargeGroup => vec![without_path(member_tuple(last, subject)), group_grant],
         }
     }
 
-    /// Picks a user with this kind of grant, using the random number `drawn`.
-    pub fn person(&self, way: Way, drawn: u64) -> Person {
-        let place = Way::ALL.iter().position(|one| *one == way).unwrap_or_default() as u64;
-        let tenant = drawn % (self.tenants / 4) * 4 + place;
-        let nth = mix(drawn) % self.people;
+    /// Picks a user with this kind of grant, using the random number `random_number`.
+    pub fn pick_user(&self, grant_kind: GrantKind, random_number: u64) -> User {
+        let kind_index = GrantKind::ALL.iter().position(|one| *one == grant_kind).unwrap_or_default() as u64;
+        let tenant = random_number % (self.tenants / 4) * 4 + kind_index;
+        let nth = mix(random_number) % self.users;
         let id = tenant_id(tenant);
-        let File { path, .. } = match way {
-            Way::Direct => Self::file(tenant, nth),
-            Way::Folders => Self::file(tenant, nth % self.folders()),
-            Way::Groups | Way::LargeGroup => Self::file(tenant, 0),
+        let File { path, .. } = match grant_kind {
+            GrantKind::Direct => Self::file(tenant, nth),
+            GrantKind::Directories => Self::file(tenant, nth % self.granted_directories()),
+            GrantKind::Groups | GrantKind::LargeGroup => Self::file(tenant, 0),
         };
         let token = token(Self::first(tenant) + nth);
         let mut rows = vec![keys::token(&token), keys::entry(id, path.as_bytes())];
-        if way == Way::Folders {
-            let above = path.rmatch_indices('/').take(DEPTH);
-            let above = above.filter_map(|(slash, _)| path.get(..=slash));
-            rows.extend(above.map(|directory| keys::entry(id, directory.as_bytes())));
+        if grant_kind == GrantKind::Directories {
+            let parents = path.rmatch_indices('/').take(DEPTH);
+            let parents = parents.filter_map(|(slash, _)| path.get(..=slash));
+            rows.extend(parents.map(|directory| keys::entry(id, directory.as_bytes())));
         }
-        rows.extend(self.leading(tenant, nth).iter().map(|(tuple, _)| grants::grant(id, tuple)));
-        Person { token, path, rows }
+        rows.extend(self.access_chain(tenant, nth).iter().map(|(tuple, _)| grants::grant(id, tuple)));
+        User { token, path, rows }
     }
 
     fn tokens(&self, tenant: u64) -> Vec<KeyAndValue> {
-        let of_user = |nth| {
+        let token_row = |nth| {
             let number = Self::first(tenant) + nth;
             let row = TokenRow::new(principal(number), tenant_id(tenant), Access::Read);
             (keys::token(&token(number)), TokenRow { user: Some(Role::Member), ..row }.encode())
         };
-        (0..self.people).map(of_user).collect()
+        (0..self.users).map(token_row).collect()
     }
 
     fn entries(&self, tenant: u64) -> Vec<KeyAndValue> {
-        let (id, way, mut rows) = (tenant_id(tenant), Way::of(tenant), Vec::new());
+        let (id, grant_kind, mut rows) = (tenant_id(tenant), GrantKind::for_tenant(tenant), Vec::new());
         let mut add = |path: &str, mut row: EntryRow, is_granted: bool| {
             row.attributes.extend(is_granted.then_some(Attribute::Granted));
             rows.push((keys::entry(id, path.as_bytes()), row.encode()));
@@ -271,19 +271,19 @@ impl Granted {
         for File { number, path, new_directories } in self.files(tenant) {
             let slashes = path.rmatch_indices('/').take(new_directories).enumerate();
             for (nth, (slash, _)) in slashes {
-                let row = EntryRow::directory(directory_id(number, nth), self.made_ms);
-                let is_granted = way == Way::Folders && nth == DEPTH - 1;
+                let row = EntryRow::directory(directory_id(number, nth), self.created_ms);
+                let is_granted = grant_kind == GrantKind::Directories && nth == DEPTH - 1;
                 add(path.get(..=slash).unwrap_or_default(), row, is_granted);
             }
-            let row = EntryRow::directory(file_id(number), self.made_ms);
-            add(&path, EntryRow { content: Content::Empty, ..row }, way != Way::Folders);
+            let row = EntryRow::directory(file_id(number), self.created_ms);
+            add(&path, EntryRow { content: Content::Empty, ..row }, grant_kind != GrantKind::Directories);
         }
         rows
     }
 
     /// All distinct tuples of a tenant.
-    fn of_tenant(&self, tenant: u64) -> Vec<(Tuple, String)> {
-        let mut all: Vec<_> = (0..self.people).flat_map(|nth| self.leading(tenant, nth)).collect();
+    fn tenant_tuples(&self, tenant: u64) -> Vec<(Tuple, String)> {
+        let mut all: Vec<_> = (0..self.users).flat_map(|nth| self.access_chain(tenant, nth)).collect();
         all.sort_unstable();
         all.dedup();
         all
@@ -292,59 +292,65 @@ impl Granted {
     fn grants(&self, tenant: u64) -> Vec<KeyAndValue> {
         let id = tenant_id(tenant);
         let row = |(tuple, path): (Tuple, String)| {
-            let row = GrantRow { expires_ms: None, made_ms: self.made_ms, by: self.by, holder: id, path };
+            let row = GrantRow {
+                expires_ms: None,
+                created_ms: self.created_ms,
+                granted_by: self.granted_by,
+                holder: id,
+                path,
+            };
             (grants::grant(id, &tuple), row.encode())
         };
-        self.of_tenant(tenant).into_iter().map(row).collect()
+        self.tenant_tuples(tenant).into_iter().map(row).collect()
     }
 
-    fn held(&self, tenant: u64) -> Vec<KeyAndValue> {
+    fn grant_index(&self, tenant: u64) -> Vec<KeyAndValue> {
         let id = tenant_id(tenant);
         let row = |(tuple, _): (Tuple, String)| {
-            (grants::held(id, id, &tuple), HeldRow { expires_ms: None }.encode())
+            (grants::subject_index(id, id, &tuple), GrantIndexRow { expires_ms: None }.encode())
         };
-        self.of_tenant(tenant).into_iter().map(row).collect()
+        self.tenant_tuples(tenant).into_iter().map(row).collect()
     }
 
     /// Bulk-loads all rows.
-    pub fn load(&self, machine: &Machine) -> Result<(), Stop> {
-        let parts = [Self::tokens, Self::entries, Self::grants, Self::held].map(|part| {
+    pub fn load(&self, machine: &Machine) -> Result<(), CommandError> {
+        let parts = [Self::tokens, Self::entries, Self::grants, Self::grant_index].map(|part| {
             let granted = *self;
             let sorted = move |tenant| {
                 let mut rows = part(&granted, tenant);
                 rows.sort_unstable();
                 rows
             };
-            Box::new((0..granted.tenants).flat_map(sorted)) as InOrder
+            Box::new((0..granted.tenants).flat_map(sorted)) as SortedRows
         });
-        machine.load(parts.into()).map_err(failed)
+        machine.load(parts.into()).map_err(local_error)
     }
 
     /// Creates the tenants and their groups. Must follow `load`, because their keys fall between the
     /// bulk-loaded ones.
-    pub fn make_owners(&self, machine: &mut Machine, random: &SharedRandom) -> Result<(), Stop> {
-        let session = open_session(machine, random, self.made_ms)?;
+    pub fn create_tenants(&self, machine: &mut Machine, random: &SharedRandom) -> Result<(), CommandError> {
+        let session = open_session(machine, random, self.created_ms)?;
         let changes = (0..self.tenants).flat_map(|n| {
             let tenant = tenant_id(n);
             let root = EntryId::from_random(directory_seed(Self::first(n)) | 1 << 40);
-            let made = Change::CreateTenant { name: format!("bench-{n}"), tenant, root };
-            let groups = self.groups(n).map(move |group| Change::People {
+            let created = Change::CreateTenant { name: format!("bench-{n}"), tenant, root };
+            let groups = self.groups(n).map(move |group| Change::Principals {
                 tenant,
-                change: PeopleChange::Create {
+                change: PrincipalChange::Create {
                     id: principal(group),
                     name: format!("group-{group}"),
-                    sort: Sort::Group,
+                    kind: PrincipalKind::Group,
                 },
             });
-            std::iter::once(made).chain(groups)
+            std::iter::once(created).chain(groups)
         });
         let mut commands = changes.zip(1..).map(|(change, sequence)| command(session, sequence, change));
         loop {
-            let some: Vec<Op> = commands.by_ref().take(BATCH as usize).collect();
-            if some.is_empty() {
+            let batch: Vec<Op> = commands.by_ref().take(BATCH as usize).collect();
+            if batch.is_empty() {
                 return Ok(());
             }
-            apply(machine, some, self.made_ms)?;
+            apply(machine, batch, self.created_ms)?;
         }
     }
 }
@@ -363,34 +369,36 @@ mod tests {
     use hay_filer::store::{self, Effort, Reader};
     use hay_namespace::apply::Refusal;
     use hay_namespace::command::{Condition, NewContent, PutFile};
-    use hay_namespace::people::Named;
-    use hay_namespace::permissions::{Grantee, Need, Permit, PermitChange, enter_for};
+    use hay_namespace::permissions::{
+        Grantee, PermissionChange, RequiredAccess, SetPermission, authorize_for,
+    };
+    use hay_namespace::principals::PrincipalRef;
     use hay_namespace::query::whoami;
     use hay_namespace::rows::{Order, Rows, Walk};
     use hay_namespace::schema::keys::Family;
-    use hay_namespace::schema::values::Sealed;
+    use hay_namespace::schema::values::EncryptedSecret;
     use hay_namespace::tenants::{NewKey, NewSecret};
 
     use super::*;
-    use crate::paths::begin;
+    use crate::paths::bootstrap_tenant;
 
     const WALL_MS: u64 = 1_790_000_000_000;
 
     fn query<T: Send + 'static>(
         reader: &Reader,
-        look: impl Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,
+        read: impl Fn(&dyn Rows) -> Result<T, Refusal> + Send + 'static,
     ) -> T {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        runtime.block_on(reader.query(Effort::Large, look)).unwrap()
+        runtime.block_on(reader.query(Effort::Large, read)).unwrap()
     }
 
     fn stored(reader: &Reader) -> Vec<KeyAndValue> {
         query(reader, |rows| {
             let mut found = Vec::new();
-            for family in [Family::Token, Family::Entry, Family::Grant, Family::Held] {
+            for family in [Family::Token, Family::Entry, Family::Grant, Family::GrantIndex] {
                 rows.walk(&keys::all(family), Order::Forward, &mut |key, value| {
                     found.push((key.to_vec(), value.to_vec()));
-                    Ok(Walk::On)
+                    Ok(Walk::Continue)
                 })?;
             }
             Ok(found)
@@ -398,7 +406,7 @@ mod tests {
     }
 
     /// Creates the same data with ordinary commands.
-    fn one_by_one(granted: &Granted, machine: &mut Machine, session: SessionId) {
+    fn create_with_commands(granted: &Dataset, machine: &mut Machine, session: SessionId) {
         let mut sequence = 1_000_000;
         let mut act = |tree: TenantId, action| {
             sequence += 1;
@@ -408,11 +416,12 @@ mod tests {
         let administer = |change| Action::Administer(Administer { change, idempotency: None });
         for n in 0..granted.tenants {
             let tenant = tenant_id(n);
-            for nth in 0..granted.people {
-                let number = Granted::first(n) + nth;
-                let (name, sort) = (format!("user-{nth}"), Sort::User(Role::Member));
-                let change = PeopleChange::Create { id: principal(number), name: name.clone(), sort };
-                act(tenant, administer(Change::People { tenant, change }));
+            for nth in 0..granted.users {
+                let number = Dataset::first(n) + nth;
+                let (name, sort) = (format!("user-{nth}"), PrincipalKind::User(Role::Member));
+                let change =
+                    PrincipalChange::Create { id: principal(number), name: name.clone(), kind: sort };
+                act(tenant, administer(Change::Principals { tenant, change }));
                 let id = KeyId::from_random(u128::from(number + 1) << 80);
                 act(
                     tenant,
@@ -422,7 +431,7 @@ mod tests {
                         user: Some(name),
                         principal: principal(number),
                         access: Access::Read,
-                        secret: NewSecret { id, token: token(number), sealed: Sealed(vec![1]) },
+                        secret: NewSecret { id, token: token(number), sealed: EncryptedSecret(vec![1]) },
                         ends_ms: None,
                     })),
                 );
@@ -440,20 +449,28 @@ mod tests {
                 };
                 act(tenant, Action::PutFile(put));
             }
-            for (tuple, path) in granted.of_tenant(n) {
+            for (tuple, path) in granted.tenant_tuples(n) {
                 let (id, is_group) = match tuple.subject {
                     Subject::Principal(id) => (id, false),
                     Subject::Set(set) => (set.object.id, true),
                     other => panic!("{other:?}"),
                 };
                 let name = PrincipalId::from_slice(&id.0).unwrap().to_string();
-                let member = if is_group { Named::Group(name) } else { Named::User(name) };
-                let action = if tuple.of.relation == Relation::MEMBER {
-                    let group = PrincipalId::from_slice(&tuple.of.object.id.0).unwrap().to_string();
-                    administer(Change::People { tenant, change: PeopleChange::AddMember { group, member } })
+                let member = if is_group { PrincipalRef::Group(name) } else { PrincipalRef::User(name) };
+                let action = if tuple.userset.relation == Relation::MEMBER {
+                    let group = PrincipalId::from_slice(&tuple.userset.object.id.0).unwrap().to_string();
+                    administer(Change::Principals {
+                        tenant,
+                        change: PrincipalChange::AddMember { group, member },
+                    })
                 } else {
-                    let change = PermitChange::Grant { relation: Relation::VIEWER, expires_ms: None };
-                    Action::Permit(Permit { path, to: Grantee::Named(member), change, idempotency: None })
+                    let change = PermissionChange::Grant { relation: Relation::VIEWER, expires_ms: None };
+                    Action::SetPermission(SetPermission {
+                        path,
+                        to: Grantee::Named(member),
+                        change,
+                        idempotency: None,
+                    })
                 };
                 act(tenant, action);
             }
@@ -462,37 +479,40 @@ mod tests {
 
     /// The loaded rows must match byte for byte, and every generated check must succeed.
     #[test]
-    fn what_is_loaded_is_what_commands_leave() {
+    fn bulk_load_matches_commands() {
         let random = SeededRandom::shared(1);
         let opened = || {
             let dir = tempfile::tempdir().unwrap();
             let opened = store::open(dir.path(), PathIndexMode::RocksDb, 1 << 20, RealDisk::shared());
             let (mut machine, reader) = opened.unwrap();
-            begin(&mut machine, &SeededRandom::shared(2), WALL_MS).unwrap();
+            bootstrap_tenant(&mut machine, &SeededRandom::shared(2), WALL_MS).unwrap();
             (dir, machine, reader)
         };
         let (_loaded_in, mut machine, reader) = opened();
         let by = query(&reader, |rows| whoami(rows, &TOKEN)).principal.principal;
-        let granted = Granted { tenants: 8, people: 12, by, made_ms: WALL_MS };
+        let granted = Dataset { tenants: 8, users: 12, granted_by: by, created_ms: WALL_MS };
         granted.load(&machine).unwrap();
-        granted.make_owners(&mut machine, &random).unwrap();
+        granted.create_tenants(&mut machine, &random).unwrap();
 
-        let (_made_in, mut other, made) = opened();
-        granted.make_owners(&mut other, &random).unwrap();
+        let (_created_in, mut other, created) = opened();
+        granted.create_tenants(&mut other, &random).unwrap();
         let session = open_session(&mut other, &random, WALL_MS).unwrap();
-        one_by_one(&granted, &mut other, session);
-        let (loaded, made) = (stored(&reader), stored(&made));
-        assert_eq!(loaded.len(), made.len());
-        assert!(loaded == made);
+        create_with_commands(&granted, &mut other, session);
+        let (loaded, created) = (stored(&reader), stored(&created));
+        assert_eq!(loaded.len(), created.len());
+        assert!(loaded == created);
         let tuples = loaded.iter().filter(|(key, _)| key[0] == Family::Grant as u8).count();
         assert_eq!(tuples as u64, granted.tuples());
 
-        for (way, drawn) in Way::ALL.into_iter().flat_map(|way| (0..30).map(move |drawn| (way, drawn))) {
-            let Person { token, path, rows: needed } = granted.person(way, drawn);
+        for (grant_kind, random_number) in GrantKind::ALL
+            .into_iter()
+            .flat_map(|grant_kind| (0..30).map(move |random_number| (grant_kind, random_number)))
+        {
+            let User { token, path, rows: needed } = granted.pick_user(grant_kind, random_number);
             query(&reader, move |rows| {
-                enter_for(rows, &token, Need::Read(&path))?;
+                authorize_for(rows, &token, RequiredAccess::Read(&path))?;
                 let missing = needed.iter().filter(|key| rows.get(key).unwrap().is_none()).count();
-                assert_eq!(missing, 0, "{way:?} {drawn}");
+                assert_eq!(missing, 0, "{grant_kind:?} {random_number}");
                 Ok(())
             });
         }

@@ -5,33 +5,33 @@ mod report;
 
 use std::path::Path;
 
-use hay_command::{Exit, Output, Stop};
+use hay_command::{CommandError, Exit, Output};
 use hay_common::clock::SharedClock;
 use hay_common::disk::RealDisk;
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, MIB};
 use hay_common::random::{SeededRandom, SharedRandom};
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 use hay_filer::PathIndexMode;
 use hay_filer::store::{self, Effort, Machine, Reader};
-use hay_namespace::permissions::{Need, enter_for};
+use hay_namespace::permissions::{RequiredAccess, authorize_for};
 use hay_namespace::query::whoami;
 use rocksdb::{BlockBasedOptions, Cache, DB, Options};
 use tokio::runtime::Runtime;
 
 use super::load::latencies;
 use super::paths::report::Latency;
-use super::paths::{TOKEN, begin, failed};
-use super::store::ground::{Ground, VOLUMES};
+use super::paths::{TOKEN, bootstrap_tenant, local_error};
+use super::store::work_dir::{VOLUMES, WorkDir};
 use crate::flags::AuthBenchArgs;
-use load::{Granted, Person, Way};
+use load::{Dataset, GrantKind, User};
 use report::{AuthReport, Checks};
 
 /// Disk space budgeted per tuple, including its user's key.
 const DISK_BYTES_PER_TUPLE: u64 = 500;
 /// Size of the hot set of users that are checked repeatedly.
-const REGULARS: u64 = 200;
+const HOT_USERS: u64 = 200;
 /// Number of operations before switching between checks and baseline lookups.
-const TURN: usize = 500;
+const BATCH_SIZE: usize = 500;
 /// Name of the database within a filer's directory.
 const STATE: &str = "state-1";
 
@@ -41,22 +41,23 @@ pub fn run(
     out: Output,
     clock: &SharedClock,
     random: &SharedRandom,
-) -> Result<Exit, Stop> {
+) -> Result<Exit, CommandError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let runtime = runtime.map_err(|error| Stop::local(format!("threads can't be started: {error}")))?;
-    let ground = Ground::take(&args.dir)?;
-    let wanted = args.tuples.get().saturating_mul(DISK_BYTES_PER_TUPLE);
-    let free = ground.space()?.free;
+    let runtime =
+        runtime.map_err(|error| CommandError::local(format!("cannot start the async runtime: {error}")))?;
+    let work_dir = WorkDir::claim(&args.dir)?;
+    let needed = args.tuples.get().saturating_mul(DISK_BYTES_PER_TUPLE);
+    let free = work_dir.space()?.free;
     let bench = AuthBench { args, clock, random, runtime };
-    let outcome = if free < wanted.saturating_add(FREE_SPACE_RESERVE_BYTES) {
-        let (dir, free, wanted) = (args.dir.display(), show_bytes(free), show_bytes(wanted));
-        Err(Stop::local(format!(
-            "{dir} has {free} free, and {wanted} may be needed: take fewer tuples (--tuples)"
+    let outcome = if free < needed.saturating_add(FREE_SPACE_RESERVE_BYTES) {
+        let (dir, free, needed) = (args.dir.display(), format_bytes(free), format_bytes(needed));
+        Err(CommandError::local(format!(
+            "{dir} has {free} free, but the benchmark may need {needed}; use fewer tuples (--tuples)"
         )))
     } else {
-        bench.measure(&ground.part(VOLUMES).join("filer"), out)
+        bench.measure(&work_dir.join(VOLUMES).join("filer"), out)
     };
-    ground.leave(args.keep, out);
+    work_dir.clean_up(args.keep, out);
     let report = outcome?;
     if out.json() {
         out.value(&report)?;
@@ -74,89 +75,96 @@ struct AuthBench<'a> {
 }
 
 impl AuthBench<'_> {
-    fn measure(&self, dir: &Path, out: Output) -> Result<AuthReport, Stop> {
+    fn measure(&self, dir: &Path, out: Output) -> Result<AuthReport, CommandError> {
         let started = self.clock.monotonic();
         let cache_bytes = self.args.cache_size_mb.get() * MIB;
         let opened = store::open(dir, PathIndexMode::RocksDb, cache_bytes, RealDisk::shared());
-        let (mut machine, reader) = opened.map_err(failed)?;
+        let (mut machine, reader) = opened.map_err(local_error)?;
         let granted = self.fill(&mut machine, &reader)?;
         let loaded_s = (self.clock.monotonic() - started).as_secs_f64();
         out.note(format_args!("{} tuples loaded: {loaded_s:.1} s", granted.tuples()));
         let bare = open_bare(&dir.join(STATE), cache_bytes)?;
-        let mut checks = Vec::with_capacity(Way::ALL.len());
-        for way in Way::ALL {
-            let one = self.checks(&reader, &bare, &granted, way)?;
-            out.note(format_args!("{}: 99 % within {:.0} µs", way.name(), one.any.p99_us));
-            checks.push(one);
+        let mut checks = Vec::with_capacity(GrantKind::ALL.len());
+        for grant_kind in GrantKind::ALL {
+            let result = self.checks(&reader, &bare, &granted, grant_kind)?;
+            out.note(format_args!("{}: p99 {:.0} µs", grant_kind.name(), result.uniform.p99_us));
+            checks.push(result);
         }
         Ok(AuthReport { tuples: granted.tuples(), cache_size_mb: self.args.cache_size_mb, loaded_s, checks })
     }
 
-    fn fill(&self, machine: &mut Machine, reader: &Reader) -> Result<Granted, Stop> {
+    fn fill(&self, machine: &mut Machine, reader: &Reader) -> Result<Dataset, CommandError> {
         let wall_ms = self.clock.wall_ms();
-        begin(machine, self.random, wall_ms)?;
-        let who = self.runtime.block_on(reader.query(Effort::Small, |rows| whoami(rows, &TOKEN)));
-        let by = who.map_err(|failure| Stop::local(failure.to_string()))?.principal.principal;
-        let granted = Granted::of_tuples(self.args.tuples.get(), by, wall_ms);
+        bootstrap_tenant(machine, self.random, wall_ms)?;
+        let identity = self.runtime.block_on(reader.query(Effort::Small, |rows| whoami(rows, &TOKEN)));
+        let by = identity.map_err(|failure| CommandError::local(failure.to_string()))?.principal.principal;
+        let granted = Dataset::with_tuples(self.args.tuples.get(), by, wall_ms);
         granted.load(machine)?;
-        granted.make_owners(machine, self.random)?;
+        granted.create_tenants(machine, self.random)?;
         Ok(granted)
     }
 
     /// Measures one kind of grant, first for a hot set of users and then for random ones. The random set has
     /// a warm-up pass, since it would otherwise hit the disk when the database exceeds memory.
-    fn checks(&self, reader: &Reader, bare: &DB, granted: &Granted, way: Way) -> Result<Checks, Stop> {
+    fn checks(
+        &self,
+        reader: &Reader,
+        bare: &DB,
+        granted: &Dataset,
+        grant_kind: GrantKind,
+    ) -> Result<Checks, CommandError> {
         let count = self.args.count.get();
-        let regulars = self.draw(granted, way, REGULARS);
-        let again: Vec<&Person> = regulars.iter().cycle().take(count as usize).collect();
-        self.timed(reader, bare, &regulars.iter().collect::<Vec<_>>())?;
-        let (regular, _) = self.timed(reader, bare, &again)?;
-        let people = self.draw(granted, way, count);
-        let people: Vec<&Person> = people.iter().collect();
-        self.timed(reader, bare, &people)?;
-        let (any, floor) = self.timed(reader, bare, &people)?;
-        let lookups = people.first().map_or(0, |person| person.rows.len());
-        Ok(Checks::new(way.name(), count, (regular, any), (lookups, floor)))
+        let hot_users = self.draw(granted, grant_kind, HOT_USERS);
+        let repeated: Vec<&User> = hot_users.iter().cycle().take(count as usize).collect();
+        self.timed(reader, bare, &hot_users.iter().collect::<Vec<_>>())?;
+        let (hot, _) = self.timed(reader, bare, &repeated)?;
+        let users = self.draw(granted, grant_kind, count);
+        let users: Vec<&User> = users.iter().collect();
+        self.timed(reader, bare, &users)?;
+        let (uniform, baseline) = self.timed(reader, bare, &users)?;
+        let lookups = users.first().map_or(0, |user| user.rows.len());
+        Ok(Checks::new(grant_kind.name(), count, (hot, uniform), (lookups, baseline)))
     }
 
-    fn draw(&self, granted: &Granted, way: Way, count: u64) -> Vec<Person> {
+    fn draw(&self, granted: &Dataset, grant_kind: GrantKind, count: u64) -> Vec<User> {
         let random = SeededRandom::shared(self.random.u64());
-        (0..count).map(|_| granted.person(way, random.u64())).collect()
+        (0..count).map(|_| granted.pick_user(grant_kind, random.u64())).collect()
     }
 
     /// Returns the latency of the checks and of bare lookups of the rows they need, measured alternately.
-    fn timed(&self, reader: &Reader, bare: &DB, people: &[&Person]) -> Result<(Latency, Latency), Stop> {
+    fn timed(&self, reader: &Reader, bare: &DB, users: &[&User]) -> Result<(Latency, Latency), CommandError> {
         let (mut checks, mut lookups) = (latencies()?, latencies()?);
-        for some in people.chunks(TURN) {
-            for person in some {
-                let (token, path) = (person.token, person.path.clone());
+        for batch in users.chunks(BATCH_SIZE) {
+            for user in batch {
+                let (token, path) = (user.token, user.path.clone());
                 let started = self.clock.monotonic();
-                let check = reader
-                    .query(Effort::Small, move |rows| enter_for(rows, &token, Need::Read(&path)).map(drop));
-                self.runtime.block_on(check).map_err(|failure| Stop::local(failure.to_string()))?;
+                let check = reader.query(Effort::Small, move |rows| {
+                    authorize_for(rows, &token, RequiredAccess::Read(&path)).map(drop)
+                });
+                self.runtime.block_on(check).map_err(|failure| CommandError::local(failure.to_string()))?;
                 checks.saturating_record((self.clock.monotonic() - started).as_nanos() as u64);
             }
-            for person in some {
+            for user in batch {
                 let started = self.clock.monotonic();
-                for key in &person.rows {
-                    if bare.get_pinned(key).map_err(failed)?.is_none() {
-                        return Err(Stop::local("a row that was loaded is not there"));
+                for key in &user.rows {
+                    if bare.get_pinned(key).map_err(local_error)?.is_none() {
+                        return Err(CommandError::local("a bulk-loaded row is missing from the database"));
                     }
                 }
                 lookups.saturating_record((self.clock.monotonic() - started).as_nanos() as u64);
             }
         }
-        Ok((Latency::of(&checks, None), Latency::of(&lookups, None)))
+        Ok((Latency::new(&checks, None), Latency::new(&lookups, None)))
     }
 }
 
 /// Opens the same files as a bare, read-only RocksDB. Writes made after the bulk load are not visible in it.
-fn open_bare(dir: &Path, cache_bytes: usize) -> Result<DB, Stop> {
+fn open_bare(dir: &Path, cache_bytes: usize) -> Result<DB, CommandError> {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(&Cache::new_lru_cache(cache_bytes));
     blocks.set_bloom_filter(10.0, false);
     blocks.set_cache_index_and_filter_blocks(true);
     let mut options = Options::default();
     options.set_block_based_table_factory(&blocks);
-    DB::open_for_read_only(&options, dir, false).map_err(failed)
+    DB::open_for_read_only(&options, dir, false).map_err(local_error)
 }

@@ -6,23 +6,27 @@ use hay_command::Output;
 use serde::Serialize;
 
 use crate::paths::report::Latency;
-use crate::stats::per;
+use crate::stats::divide;
 
 /// Results of sequential permission checks for one kind of grant.
 #[derive(Debug, Clone, Serialize)]
 pub struct Checks {
     /// The kind of grant.
-    pub way: &'static str,
+    #[serde(rename = "way")]
+    pub grant_kind: &'static str,
     /// Checks per second, for random users.
     pub per_s: f64,
     /// Latency for a small set of users checked repeatedly.
-    pub regular: Latency,
+    #[serde(rename = "regular")]
+    pub hot: Latency,
     /// Latency for random users whose rows are in the page cache.
-    pub any: Latency,
+    #[serde(rename = "any")]
+    pub uniform: Latency,
     /// Minimum number of rows that a check must read.
     pub lookups: usize,
     /// Latency of looking up those rows in a bare RocksDB.
-    pub floor: Latency,
+    #[serde(rename = "floor")]
+    pub baseline: Latency,
     /// Baseline time divided by check time.
     pub ratio: Option<f64>,
 }
@@ -30,14 +34,14 @@ pub struct Checks {
 impl Checks {
     /// Summarises runs of `count` checks each.
     pub fn new(
-        way: &'static str,
+        grant_kind: &'static str,
         count: u64,
-        (regular, any): (Latency, Latency),
-        (lookups, floor): (usize, Latency),
+        (hot, uniform): (Latency, Latency),
+        (lookups, baseline): (usize, Latency),
     ) -> Self {
-        let per_s = count as f64 / any.total_s.max(1e-9);
-        let ratio = per(floor.total_s, any.total_s);
-        Self { way, per_s, regular, any, lookups, floor, ratio }
+        let per_s = count as f64 / uniform.total_s.max(1e-9);
+        let ratio = divide(baseline.total_s, uniform.total_s);
+        Self { grant_kind, per_s, hot, uniform, lookups, baseline, ratio }
     }
 }
 
@@ -58,12 +62,12 @@ impl AuthReport {
     /// Prints the report as text.
     pub fn print(&self, out: Output) -> std::io::Result<()> {
         out.line(format_args!("{} tuples, {} MiB of cache", self.tuples, self.cache_size_mb))?;
-        out.line("  any people         checks/s     p50     p99   again and again: p50, p99   bare lookups: p50, p99   ratio")?;
-        for Checks { way, per_s, regular, any, lookups, floor, ratio } in &self.checks {
+        out.line("  random users       checks/s     p50     p99    repeated users: p50, p99   bare lookups: p50, p99   ratio")?;
+        for Checks { grant_kind, per_s, hot, uniform, lookups, baseline, ratio } in &self.checks {
             let ratio = ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{:.0} %", ratio * 100.0));
             out.line(format_args!(
-                "  {way:<17} {per_s:>9.0} {:>4.0} µs {:>4.0} µs   {:>15.0} µs {:>4.0} µs   {lookups:>8}: {:>4.0} µs {:>4.0} µs   {ratio:>5}",
-                any.p50_us, any.p99_us, regular.p50_us, regular.p99_us, floor.p50_us, floor.p99_us
+                "  {grant_kind:<17} {per_s:>9.0} {:>4.0} µs {:>4.0} µs   {:>15.0} µs {:>4.0} µs   {lookups:>8}: {:>4.0} µs {:>4.0} µs   {ratio:>5}",
+                uniform.p50_us, uniform.p99_us, hot.p50_us, hot.p99_us, baseline.p50_us, baseline.p99_us
             ))?;
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! `hay bench large`: uploads and downloads large files over one and several connections, alternating with
 //! baselines that use no store.
 
-mod floor;
+mod baseline;
 mod pattern;
 mod report;
 mod transfer;
@@ -13,30 +13,30 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use hay_command::{Context, Exit, Stop};
+use hay_command::{CommandError, Context, Exit};
 use hay_common::disk::{Disk, RealDisk};
 use hay_common::limits::{CHUNK_BYTES_MAX, FREE_SPACE_RESERVE_BYTES};
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 use http::HeaderValue;
 use serde::Serialize;
 use tokio::runtime::Runtime;
 
 use super::alternate::Alternation;
+use super::baseline::Baseline;
+use super::counters;
 use super::directory::Directory;
-use super::floor::Floor;
 use super::interrupt::Interrupt;
-use super::load::{self, Extent, Slice};
+use super::load::{self, Slice, SliceLimits};
 use super::metrics::{Scrape, names};
-use super::pairs::Course;
-use super::procfs;
 use super::report::ServerReport;
-use super::run::{address_of, authorization, durability, floor_dir, of_same_length};
-use crate::flags::{FloorArgs, FloorKind, LargeBenchArgs};
-pub use floor::serve;
-use floor::{Copies, keep, sink, source};
+use super::schedule::Schedule;
+use super::target::{authorization, baseline_dir, dummy_authorization, durability, server_address};
+use crate::flags::{BaselineArgs, BaselineKind, LargeBenchArgs};
+pub use baseline::serve;
+use baseline::{Copies, sink_path, source, store_path};
 use pattern::Pattern;
-use report::{LOOP, LargeReport, Spent, TransferReport, rate};
-use transfer::{Part, Transfers, Way, cut};
+use report::{CpuCost, LOOP, LargeReport, TransferReport, rate};
+use transfer::{Direction, Part, Transfers, split_ranges};
 
 /// Chunk size of a parallel upload, as in `hay put`.
 const CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
@@ -59,25 +59,26 @@ pub enum Layout {
 
 impl Layout {
     /// The layouts to measure with `streams` connections.
-    fn of(streams: usize) -> &'static [Self] {
+    fn for_streams(streams: usize) -> &'static [Self] {
         if streams == 1 { &[Self::File] } else { &[Self::Files, Self::Parts] }
     }
 
-    fn shown(self, streams: usize) -> String {
+    fn describe(self, streams: usize) -> String {
         match self {
             Self::File => "one file".to_owned(),
-            Self::Files => format!("{streams} files at once"),
+            Self::Files => format!("{streams} concurrent files"),
             Self::Parts => format!("one file in {streams} streams"),
         }
     }
 }
 
 /// Runs the benchmark and prints the report.
-pub fn run(args: &LargeBenchArgs, context: &Context) -> Result<Exit, Stop> {
+pub fn run(args: &LargeBenchArgs, context: &Context) -> Result<Exit, CommandError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let runtime = runtime.map_err(|error| Stop::local(format!("threads can't be started: {error}")))?;
+    let runtime =
+        runtime.map_err(|error| CommandError::local(format!("cannot start the async runtime: {error}")))?;
     let bench = Large::new(args, context, &runtime)?;
-    bench.directory.make()?;
+    bench.directory.create()?;
     let outcome = bench.measure();
     bench.directory.remove(context.out);
     let report = outcome?;
@@ -97,7 +98,7 @@ struct Large<'a> {
     authorization: HeaderValue,
     directory: Directory<'a>,
     pattern: Pattern,
-    floor: Floor,
+    baseline: Baseline,
     copies: Copies,
     cpus: usize,
     threads: usize,
@@ -106,19 +107,26 @@ struct Large<'a> {
 }
 
 impl<'a> Large<'a> {
-    fn new(args: &'a LargeBenchArgs, context: &'a Context, runtime: &'a Runtime) -> Result<Self, Stop> {
-        let most = args.streams.iter().map(|streams| streams.get() as u64).max().unwrap_or(1);
-        if args.size < most {
-            return Err(Stop::usage(format!("{} bytes are too few for {most} connections", args.size)));
+    fn new(
+        args: &'a LargeBenchArgs,
+        context: &'a Context,
+        runtime: &'a Runtime,
+    ) -> Result<Self, CommandError> {
+        let streams_max = args.streams.iter().map(|streams| streams.get() as u64).max().unwrap_or(1);
+        if args.size < streams_max {
+            return Err(CommandError::usage(format!(
+                "a --size of {} bytes is too small for {streams_max} connections",
+                args.size
+            )));
         }
         let (target, random) = (context.client.target(), context.client.random());
-        let dir = floor_dir((args.dir.as_deref(), "--dir"), target, context.out);
-        has_room(args, &dir, context)?;
+        let dir = baseline_dir((args.dir.as_deref(), "--dir"), target, context.out);
+        check_space(args, &dir, context)?;
         let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let seed = random.u64();
         let pattern = Pattern::new(seed);
-        let floor = Floor::start(&FloorArgs {
-            kind: FloorKind::Large,
+        let baseline = Baseline::start(&BaselineArgs {
+            kind: BaselineKind::Large,
             size: args.size,
             seed,
             compressible: false,
@@ -134,22 +142,22 @@ impl<'a> Large<'a> {
             interrupt: Interrupt::listen(runtime),
             authorization: authorization(target)?,
             directory: Directory::new(runtime, &context.client, None)?,
-            copies: Copies::prepare(&dir, pattern.run(), random)?,
+            copies: Copies::prepare(&dir, pattern.block(), random)?,
             pattern,
-            floor,
+            baseline,
             cpus,
             threads: args.client_threads.map_or((cpus / 2).max(1), NonZeroUsize::get),
             uploads: AtomicU64::new(0),
         })
     }
 
-    fn measure(&self) -> Result<LargeReport, Stop> {
+    fn measure(&self) -> Result<LargeReport, CommandError> {
         let before = self.server_cpu();
         let mut transfers = Vec::new();
         for streams in self.args.streams.iter().map(|streams| streams.get()) {
-            for layout in Layout::of(streams) {
-                transfers.push(self.up(streams, *layout)?);
-                transfers.push(self.down(streams, *layout)?);
+            for layout in Layout::for_streams(streams) {
+                transfers.push(self.measure_uploads(streams, *layout)?);
+                transfers.push(self.measure_downloads(streams, *layout)?);
             }
         }
         let peak = self.scrape().and_then(|scrape| scrape.get(names::PEAK_RSS_BYTES));
@@ -167,72 +175,76 @@ impl<'a> Large<'a> {
     }
 
     /// Measures uploads against the baselines for each of their steps.
-    fn up(&self, streams: usize, layout: Layout) -> Result<TransferReport, Stop> {
-        let mut spent = ["sha256", "copy", "http", LOOP].map(|name| (name, Spent::default()));
-        let report = self.pairs((Way::Up, streams, layout), &mut spent, |time| {
+    fn measure_uploads(&self, streams: usize, layout: Layout) -> Result<TransferReport, CommandError> {
+        let mut cost = ["sha256", "copy", "http", LOOP].map(|name| (name, CpuCost::default()));
+        let report = self.pairs((Direction::Up, streams, layout), &mut cost, |time| {
             let clock = &self.context.clock;
-            let own = |bytes, rate: f64, before| {
-                (rate, Spent { bytes, server_s: None, client_s: since(own_cpu(), before) })
+            let client_only = |bytes, rate: f64, before| {
+                (rate, CpuCost { bytes, server_s: None, client_s: since(own_cpu(), before) })
             };
             let before = own_cpu();
-            let (bytes, hashed) = floor::hash(self.pattern.run(), time.min(HASH_TIME_MAX), clock.as_ref());
-            let hashed = own(bytes, hashed, before);
+            let (bytes, hashed) =
+                baseline::hash(self.pattern.block(), time.min(HASH_TIME_MAX), clock.as_ref());
+            let hashed = client_only(bytes, hashed, before);
             let before = own_cpu();
             let copied = self.copies.copy(self.args.size, clock.as_ref())?;
-            let copied = own(self.args.size, copied, before);
-            let (sunk, kept) = (self.to_floor(streams, sink)?, self.to_floor(streams, keep)?);
-            Ok(vec![hashed, copied, sunk, kept])
+            let copied = client_only(self.args.size, copied, before);
+            let (discarded, stored) =
+                (self.upload_to_baseline(streams, sink_path)?, self.upload_to_baseline(streams, store_path)?);
+            Ok(vec![hashed, copied, discarded, stored])
         })?;
-        self.copies.forget();
-        self.runtime.block_on(self.load(self.floor.address()?, Way::Up, Vec::new()).post(keep()))?;
+        self.copies.clear();
+        self.runtime
+            .block_on(self.load(self.baseline.address()?, Direction::Up, Vec::new()).post(store_path()))?;
         Ok(report)
     }
 
     /// Measures downloads of the last upload against a bare server that serves from memory.
-    fn down(&self, streams: usize, layout: Layout) -> Result<TransferReport, Stop> {
-        let mut spent = [("http", Spent::default())];
-        self.pairs((Way::Down, streams, layout), &mut spent, |_| {
-            let whole = |(file, bytes)| Part::whole(source(file, bytes), file, bytes);
-            Ok(vec![self.at_floor(Way::Down, self.shares(streams).map(whole).collect())?])
+    fn measure_downloads(&self, streams: usize, layout: Layout) -> Result<TransferReport, CommandError> {
+        let mut cost = [("http", CpuCost::default())];
+        self.pairs((Direction::Down, streams, layout), &mut cost, |_| {
+            let part = |(file, bytes)| Part::whole(source(file, bytes), file, bytes);
+            Ok(vec![self.transfer_baseline(Direction::Down, self.shares(streams).map(part).collect())?])
         })
     }
 
     /// Runs pairs of a transfer and its baselines. `run` returns each baseline's rate and CPU use, in the
-    /// order of `floors`.
+    /// order of `baselines`.
     fn pairs(
         &self,
-        (way, streams, layout): (Way, usize, Layout),
-        floors: &mut [(&'static str, Spent)],
-        mut run: impl FnMut(Duration) -> Result<Vec<(f64, Spent)>, Stop>,
-    ) -> Result<TransferReport, Stop> {
-        let names: Vec<_> = floors.iter().map(|(name, _)| *name).collect();
-        let what = match way {
-            Way::Up => format!("up, {}", layout.shown(streams)),
-            Way::Down => format!("down, {}", layout.shown(streams)),
+        (direction, streams, layout): (Direction, usize, Layout),
+        baselines: &mut [(&'static str, CpuCost)],
+        mut run: impl FnMut(Duration) -> Result<Vec<(f64, CpuCost)>, CommandError>,
+    ) -> Result<TransferReport, CommandError> {
+        let names: Vec<_> = baselines.iter().map(|(name, _)| *name).collect();
+        let label = match direction {
+            Direction::Up => format!("up, {}", layout.describe(streams)),
+            Direction::Down => format!("down, {}", layout.describe(streams)),
         };
         let out = self.context.out;
-        let alternation = Alternation { what: &what, floors: &names, slice: SLICE, shown: rate, out };
-        let kept = alternation.run(
+        let alternation =
+            Alternation { label: &label, baselines: &names, slice: SLICE, format_rate: rate, out };
+        let accepted = alternation.run(
             // No operation quota: every slice transfers the same number of bytes.
-            Course::new(self.args.pairs, 0),
-            |_, _| match way {
-                Way::Up => self.upload(streams, layout),
-                Way::Down => self.download(streams, layout),
+            Schedule::new(self.args.pairs, 0),
+            |_, _| match direction {
+                Direction::Up => self.upload(streams, layout),
+                Direction::Down => self.download(streams, layout),
             },
             |time| {
-                let ran = run(time)?;
-                for ((_, so_far), (_, spent)) in floors.iter_mut().zip(&ran) {
-                    *so_far = so_far.with(spent);
+                let results = run(time)?;
+                for ((_, total), (_, cost)) in baselines.iter_mut().zip(&results) {
+                    *total = total.plus(cost);
                 }
-                Ok(ran.into_iter().map(|(rate, _)| rate).collect())
+                Ok(results.into_iter().map(|(rate, _)| rate).collect())
             },
         )?;
-        Ok(TransferReport::new((way, streams, layout), &kept, floors))
+        Ok(TransferReport::new((direction, streams, layout), &accepted, baselines))
     }
 
     /// Divides the total size into one file per connection. Yields each file's number and size.
     fn shares(&self, streams: usize) -> impl Iterator<Item = (u64, u64)> {
-        let shares = cut(self.args.size, self.args.size.div_ceil(streams as u64));
+        let shares = split_ranges(self.args.size, self.args.size.div_ceil(streams as u64));
         (0..).zip(shares).map(|(file, share)| (file, share.end - share.start))
     }
 
@@ -247,76 +259,86 @@ impl<'a> Large<'a> {
         (self.uploads.load(Relaxed) << 32) + name
     }
 
-    fn whole_files(&self, streams: usize) -> Vec<Part> {
+    fn file_parts(&self, streams: usize) -> Vec<Part> {
         self.shares(streams)
             .map(|(name, bytes)| Part::whole(self.target(name), self.file(name), bytes))
             .collect()
     }
 
-    fn upload(&self, streams: usize, layout: Layout) -> Result<(Slice, Spent), Stop> {
+    fn upload(&self, streams: usize, layout: Layout) -> Result<(Slice, CpuCost), CommandError> {
         self.uploads.fetch_add(1, Relaxed);
         if layout != Layout::Parts {
-            return self.at_server(streams, Way::Up, self.whole_files(streams), None);
+            return self.transfer_server(streams, Direction::Up, self.file_parts(streams), None);
         }
         let started = self.context.clock.monotonic();
         let path = self.directory.path().join(&format!("{}/0", self.uploads.load(Relaxed)))?;
-        let begun = self.context.client.begin_upload(&path, (self.args.size, CHUNK_BYTES), None);
-        let upload = format!("/api/nfs/upload/{}", self.runtime.block_on(begun)?);
-        let chunks = (0..).zip(cut(self.args.size, CHUNK_BYTES));
+        let created = self.context.client.begin_upload(&path, (self.args.size, CHUNK_BYTES), None);
+        let upload = format!("/api/nfs/upload/{}", self.runtime.block_on(created)?);
+        let chunks = (0..).zip(split_ranges(self.args.size, CHUNK_BYTES));
         let part = |(number, range): (u64, _)| {
             let target = format!("{upload}/chunk/{number}");
             Part { target, file: self.file(0), range, is_ranged: true }
         };
         let complete = Some(format!("{upload}/complete"));
-        let (mut slice, spent) = self.at_server(streams, Way::Up, chunks.map(part).collect(), complete)?;
+        let (mut slice, cost) =
+            self.transfer_server(streams, Direction::Up, chunks.map(part).collect(), complete)?;
         slice.elapsed = self.context.clock.monotonic() - started;
-        Ok((slice, spent))
+        Ok((slice, cost))
     }
 
-    fn download(&self, streams: usize, layout: Layout) -> Result<(Slice, Spent), Stop> {
+    fn download(&self, streams: usize, layout: Layout) -> Result<(Slice, CpuCost), CommandError> {
         let parts = match layout {
-            Layout::File | Layout::Files => self.whole_files(streams),
+            Layout::File | Layout::Files => self.file_parts(streams),
             Layout::Parts => {
-                let ranges = cut(self.args.size, self.args.size.div_ceil(streams as u64)).into_iter();
+                let ranges =
+                    split_ranges(self.args.size, self.args.size.div_ceil(streams as u64)).into_iter();
                 let part =
                     |range| Part { target: self.target(0), file: self.file(0), range, is_ranged: true };
                 ranges.map(part).collect()
             }
         };
-        self.at_server(streams, Way::Down, parts, None)
+        self.transfer_server(streams, Direction::Down, parts, None)
     }
 
-    /// Transfers parts to or from the server, then sends a POST to `afterwards` if it is given.
-    fn at_server(
+    /// Transfers parts to or from the server, then sends a POST to `completion_url` if it is given.
+    fn transfer_server(
         &self,
         streams: usize,
-        way: Way,
+        direction: Direction,
         parts: Vec<Part>,
-        afterwards: Option<String>,
-    ) -> Result<(Slice, Spent), Stop> {
-        let address = address_of(self.context.client.target())?;
-        let load = self.load(address, way, parts);
+        completion_url: Option<String>,
+    ) -> Result<(Slice, CpuCost), CommandError> {
+        let address = server_address(self.context.client.target())?;
+        let load = self.load(address, direction, parts);
         let load = Transfers { authorization: self.authorization.clone(), ..load };
-        self.transfer(&load, streams, || self.server_cpu(), afterwards)
+        self.transfer(&load, streams, || self.server_cpu(), completion_url)
     }
 
-    fn to_floor(&self, streams: usize, target: fn() -> String) -> Result<(f64, Spent), Stop> {
+    fn upload_to_baseline(
+        &self,
+        streams: usize,
+        target: fn() -> String,
+    ) -> Result<(f64, CpuCost), CommandError> {
         let part = |(file, bytes)| Part::whole(target(), file, bytes);
-        self.at_floor(Way::Up, self.shares(streams).map(part).collect())
+        self.transfer_baseline(Direction::Up, self.shares(streams).map(part).collect())
     }
 
     /// Transfers all parts concurrently to or from the baseline server.
-    fn at_floor(&self, way: Way, parts: Vec<Part>) -> Result<(f64, Spent), Stop> {
-        let (address, streams) = (self.floor.address()?, parts.len());
-        let load = self.load(address, way, parts);
-        let (slice, spent) = self.transfer(&load, streams, || self.floor.cpu_seconds(), None)?;
-        Ok((slice.rate(), spent))
+    fn transfer_baseline(
+        &self,
+        direction: Direction,
+        parts: Vec<Part>,
+    ) -> Result<(f64, CpuCost), CommandError> {
+        let (address, streams) = (self.baseline.address()?, parts.len());
+        let load = self.load(address, direction, parts);
+        let (slice, cost) = self.transfer(&load, streams, || self.baseline.cpu_seconds(), None)?;
+        Ok((slice.rate(), cost))
     }
 
     /// Builds a load for the baseline, with a dummy token of the same length.
-    fn load(&self, address: SocketAddr, way: Way, parts: Vec<Part>) -> Transfers<'_> {
-        let authorization = of_same_length(&self.authorization);
-        Transfers { address, authorization, pattern: &self.pattern, way, parts }
+    fn load(&self, address: SocketAddr, direction: Direction, parts: Vec<Part>) -> Transfers<'_> {
+        let authorization = dummy_authorization(&self.authorization);
+        Transfers { address, authorization, pattern: &self.pattern, direction, parts }
     }
 
     /// Transfers each part once. The slice's `ops` counts bytes.
@@ -325,25 +347,25 @@ impl<'a> Large<'a> {
         load: &Transfers<'_>,
         concurrency: usize,
         server_cpu: impl Fn() -> Option<f64>,
-        afterwards: Option<String>,
-    ) -> Result<(Slice, Spent), Stop> {
+        completion_url: Option<String>,
+    ) -> Result<(Slice, CpuCost), CommandError> {
         let count_max = load.parts.len() as u64;
-        let extent =
-            Extent { from: 0, count_max, time_max: Duration::MAX, concurrency, threads: self.threads };
+        let limits =
+            SliceLimits { from: 0, count_max, time_max: Duration::MAX, concurrency, threads: self.threads };
         let before = (server_cpu(), own_cpu());
-        let slice = load::run(load, extent, self.context.clock.as_ref(), self.interrupt.flag())?;
+        let slice = load::run(load, limits, self.context.clock.as_ref(), self.interrupt.flag())?;
         self.interrupt.check()?;
-        if let Some(target) = afterwards {
+        if let Some(target) = completion_url {
             self.runtime.block_on(load.post(target))?;
         }
         let client_s = since(own_cpu(), before.1);
-        let spent = Spent { bytes: load.bytes(), server_s: since(server_cpu(), before.0), client_s };
-        Ok((Slice { ops: spent.bytes, ..slice }, spent))
+        let cost = CpuCost { bytes: load.bytes(), server_s: since(server_cpu(), before.0), client_s };
+        Ok((Slice { ops: cost.bytes, ..slice }, cost))
     }
 
     fn scrape(&self) -> Option<Scrape> {
-        let told = self.runtime.block_on(self.context.client.metrics()).ok()?;
-        Some(Scrape::parse(&told))
+        let text = self.runtime.block_on(self.context.client.metrics()).ok()?;
+        Some(Scrape::parse(&text))
     }
 
     fn server_cpu(&self) -> Option<f64> {
@@ -356,30 +378,30 @@ fn since(after: Option<f64>, before: Option<f64>) -> Option<f64> {
 }
 
 fn own_cpu() -> Option<f64> {
-    procfs::cpu_seconds(std::process::id())
+    counters::cpu_seconds(std::process::id())
 }
 
 /// Prints how much the run will store, and fails if `dir` has too little free space.
-fn has_room(args: &LargeBenchArgs, dir: &Path, context: &Context) -> Result<(), Stop> {
-    let kinds: usize = args.streams.iter().map(|streams| Layout::of(streams.get()).len()).sum();
+fn check_space(args: &LargeBenchArgs, dir: &Path, context: &Context) -> Result<(), CommandError> {
+    let kinds: usize = args.streams.iter().map(|streams| Layout::for_streams(streams.get()).len()).sum();
     let stored = args.size.saturating_mul(u64::from(args.pairs)).saturating_mul(kinds as u64);
     // The copy baseline and the loop baseline each keep one file per pair.
-    let floors = args.size.saturating_mul(2 * u64::from(args.pairs));
+    let baselines = args.size.saturating_mul(2 * u64::from(args.pairs));
     context.out.note(format_args!(
-        "{} are stored, and stay on the server's disks until it has collected them; up to {} more in {} at a time",
-        show_bytes(stored),
-        show_bytes(floors),
+        "storing {}, which stays on the server until garbage collection; the baselines use up to {} in {}",
+        format_bytes(stored),
+        format_bytes(baselines),
         dir.display()
     ));
     let free = RealDisk.space(dir)?.free;
     // The default directory also holds the server's data.
-    let wanted = floors.saturating_add(if args.dir.is_none() { stored } else { 0 });
-    if free < wanted.saturating_add(FREE_SPACE_RESERVE_BYTES) {
-        return Err(Stop::local(format!(
-            "{} has {} free, and {} of them must stay so: take a smaller --size, or fewer --pairs",
+    let needed = baselines.saturating_add(if args.dir.is_none() { stored } else { 0 });
+    if free < needed.saturating_add(FREE_SPACE_RESERVE_BYTES) {
+        return Err(CommandError::local(format!(
+            "{} has {} free, of which {} is reserved; use a smaller --size or fewer --pairs",
             dir.display(),
-            show_bytes(free),
-            show_bytes(FREE_SPACE_RESERVE_BYTES)
+            format_bytes(free),
+            format_bytes(FREE_SPACE_RESERVE_BYTES)
         )));
     }
     Ok(())

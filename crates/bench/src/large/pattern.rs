@@ -12,49 +12,49 @@ use hay_common::limits::CHUNK_BYTES_MAX;
 use hay_common::random::SeededRandom;
 use hyper::body::{Body, Frame, SizeHint};
 
-use crate::content::{WrongBytes, mix};
+use crate::content::{VerifyError, mix};
 
 /// Distance between stamps, short enough that every chunk contains one.
-const STRETCH_BYTES: usize = 64 << 10;
+const STAMP_INTERVAL_BYTES: usize = 64 << 10;
 const STAMP_BYTES: usize = 16;
 
 /// Defines the contents of all files in a run. Cheap to clone.
 #[derive(Clone)]
 pub struct Pattern {
     seed: u64,
-    run: Bytes,
+    block: Bytes,
 }
 
 impl Pattern {
     /// The same seed gives the same contents.
     pub fn new(seed: u64) -> Self {
-        let mut run = vec![0; CHUNK_BYTES_MAX];
-        SeededRandom::shared(seed).fill(&mut run);
-        Self { seed, run: run.into() }
+        let mut block = vec![0; CHUNK_BYTES_MAX];
+        SeededRandom::shared(seed).fill(&mut block);
+        Self { seed, block: block.into() }
     }
 
     /// The random block, without stamps.
-    pub fn run(&self) -> &Bytes {
-        &self.run
+    pub fn block(&self) -> &Bytes {
+        &self.block
     }
 
-    fn stamp(&self, file: u64, stretch: u64) -> [u8; STAMP_BYTES] {
-        let name = mix(mix(self.seed ^ mix(file)) ^ stretch);
+    fn stamp(&self, file: u64, segment: u64) -> [u8; STAMP_BYTES] {
+        let name = mix(mix(self.seed ^ mix(file)) ^ segment);
         (u128::from(name) << 64 | u128::from(mix(name))).to_le_bytes()
     }
 
     /// Returns the longest prefix of `range` that is contiguous in memory.
     fn piece(&self, file: u64, range: &Range<u64>) -> Bytes {
         let wanted = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(usize::MAX);
-        let within = (range.start % STRETCH_BYTES as u64) as usize;
+        let within = (range.start % STAMP_INTERVAL_BYTES as u64) as usize;
         if within < STAMP_BYTES {
-            let stamp = self.stamp(file, range.start / STRETCH_BYTES as u64);
+            let stamp = self.stamp(file, range.start / STAMP_INTERVAL_BYTES as u64);
             let end = STAMP_BYTES.min(within.saturating_add(wanted));
             return Bytes::copy_from_slice(stamp.get(within..end).unwrap_or_default());
         }
-        // The block's length is a multiple of `STRETCH_BYTES`, so this slice stays in bounds.
-        let start = (range.start % self.run.len() as u64) as usize;
-        self.run.slice(start..start + wanted.min(STRETCH_BYTES - within))
+        // The block's length is a multiple of `STAMP_INTERVAL_BYTES`, so this slice stays in bounds.
+        let start = (range.start % self.block.len() as u64) as usize;
+        self.block.slice(start..start + wanted.min(STAMP_INTERVAL_BYTES - within))
     }
 
     /// Returns a range of a file as an HTTP body.
@@ -63,8 +63,8 @@ impl Pattern {
     }
 
     /// Returns a verifier that checks a range of a file incrementally.
-    pub fn check(&self, file: u64, range: Range<u64>) -> Check<'_> {
-        Check { pattern: self, file, range }
+    pub fn verifier(&self, file: u64, range: Range<u64>) -> PatternVerifier<'_> {
+        PatternVerifier { pattern: self, file, range }
     }
 }
 
@@ -101,37 +101,37 @@ impl Body for PatternBody {
 }
 
 /// Verifies a range of a file as it arrives.
-pub struct Check<'a> {
+pub struct PatternVerifier<'a> {
     pattern: &'a Pattern,
     file: u64,
     /// The range that has yet to arrive.
     range: Range<u64>,
 }
 
-impl Check<'_> {
+impl PatternVerifier<'_> {
     /// Verifies the next bytes.
     ///
     /// # Errors
     /// Fails if they differ or exceed the range.
-    pub fn take(&mut self, mut came: &[u8]) -> Result<(), WrongBytes> {
-        while !came.is_empty() {
+    pub fn update(&mut self, mut received: &[u8]) -> Result<(), VerifyError> {
+        while !received.is_empty() {
             let expected = self.pattern.piece(self.file, &self.range);
             if expected.is_empty() {
-                return Err(WrongBytes::Length(self.range.start + came.len() as u64));
+                return Err(VerifyError::Length(self.range.start + received.len() as u64));
             }
-            let (now, later) = came.split_at(came.len().min(expected.len()));
-            if expected.get(..now.len()) != Some(now) {
-                return Err(WrongBytes::Different(self.range.start));
+            let (head, rest) = received.split_at(received.len().min(expected.len()));
+            if expected.get(..head.len()) != Some(head) {
+                return Err(VerifyError::Different(self.range.start));
             }
-            self.range.start += now.len() as u64;
-            came = later;
+            self.range.start += head.len() as u64;
+            received = rest;
         }
         Ok(())
     }
 
     /// Checks that the entire range has arrived.
-    pub fn finish(self) -> Result<(), WrongBytes> {
-        if self.range.is_empty() { Ok(()) } else { Err(WrongBytes::Length(self.range.start)) }
+    pub fn finish(self) -> Result<(), VerifyError> {
+        if self.range.is_empty() { Ok(()) } else { Err(VerifyError::Length(self.range.start)) }
     }
 }
 
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ranges_are_those_of_the_whole() {
+    async fn ranges_match_whole_file() {
         let pattern = Pattern::new(1);
         let end = CHUNK_BYTES_MAX as u64 + 100_000;
         let whole = bytes(&pattern, 7, 0..end).await;
@@ -161,31 +161,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_two_stretches_are_alike() {
+    async fn segments_are_unique() {
         let pattern = Pattern::new(2);
         let mut seen = HashSet::new();
         for file in 0..3 {
             let whole = bytes(&pattern, file, 0..2 * CHUNK_BYTES_MAX as u64).await;
-            assert!(whole.chunks(STRETCH_BYTES).all(|stretch| seen.insert(stretch.to_vec())));
+            assert!(whole.chunks(STAMP_INTERVAL_BYTES).all(|segment| seen.insert(segment.to_vec())));
         }
     }
 
     #[tokio::test]
-    async fn the_check_takes_the_right_bytes_and_no_others() {
+    async fn verifier_accepts_only_exact_range() {
         let pattern = Pattern::new(3);
         let range = 40..200_000;
         let right = bytes(&pattern, 4, range.clone()).await.to_vec();
         let check = |bytes: &[u8]| {
-            let mut check = pattern.check(4, range.clone());
-            bytes.chunks(9_999).try_for_each(|piece| check.take(piece)).and_then(|()| check.finish())
+            let mut check = pattern.verifier(4, range.clone());
+            bytes.chunks(9_999).try_for_each(|piece| check.update(piece)).and_then(|()| check.finish())
         };
         assert_eq!(check(&right), Ok(()));
-        assert_eq!(check(&right[..right.len() - 1]), Err(WrongBytes::Length(199_999)));
-        assert_eq!(check(&[&right[..], b"x"].concat()), Err(WrongBytes::Length(200_001)));
-        for at in [0, STRETCH_BYTES, right.len() - 1] {
+        assert_eq!(check(&right[..right.len() - 1]), Err(VerifyError::Length(199_999)));
+        assert_eq!(check(&[&right[..], b"x"].concat()), Err(VerifyError::Length(200_001)));
+        for at in [0, STAMP_INTERVAL_BYTES, right.len() - 1] {
             let mut wrong = right.clone();
             wrong[at] ^= 1;
-            assert!(matches!(check(&wrong), Err(WrongBytes::Different(_))), "{at}");
+            assert!(matches!(check(&wrong), Err(VerifyError::Different(_))), "{at}");
         }
     }
 }

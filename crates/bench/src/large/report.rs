@@ -1,14 +1,14 @@
 //! The report of `hay bench large`, as JSON or text.
 
 use hay_command::Output;
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 use serde::Serialize;
 
 use super::Layout;
-use super::transfer::Way;
-use crate::alternate::Kept;
-use crate::report::{Pair, ServerReport};
-use crate::stats::{add, median, per};
+use super::transfer::Direction;
+use crate::alternate::{Accepted, Pair};
+use crate::report::ServerReport;
+use crate::stats::{add, divide, median};
 
 /// Name of the baseline that does all of a server's work. Each other baseline does one step.
 pub const LOOP: &str = "loop";
@@ -16,7 +16,7 @@ const GIB: f64 = (1_u64 << 30) as f64;
 
 /// The CPU time spent on a transfer.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Spent {
+pub struct CpuCost {
     /// Bytes transferred.
     pub bytes: u64,
     /// CPU seconds of the server or baseline process.
@@ -25,9 +25,9 @@ pub struct Spent {
     pub client_s: Option<f64>,
 }
 
-impl Spent {
+impl CpuCost {
     /// Returns the sum of both.
-    pub fn with(self, more: &Self) -> Self {
+    pub fn plus(self, more: &Self) -> Self {
         Self {
             bytes: self.bytes + more.bytes,
             server_s: add(self.server_s, more.server_s),
@@ -35,9 +35,9 @@ impl Spent {
         }
     }
 
-    fn each_gib(&self) -> CpuReport {
-        let each = |seconds: Option<f64>| per(seconds?, self.bytes as f64 / GIB);
-        CpuReport { server: each(self.server_s), client: each(self.client_s) }
+    fn per_gib(&self) -> CpuReport {
+        let value = |seconds: Option<f64>| divide(seconds?, self.bytes as f64 / GIB);
+        CpuReport { server: value(self.server_s), client: value(self.client_s) }
     }
 }
 
@@ -52,7 +52,7 @@ pub struct CpuReport {
 
 /// The results of one baseline.
 #[derive(Debug, Clone, Serialize)]
-pub struct FloorReport {
+pub struct BaselineReport {
     pub name: &'static str,
     /// Median throughput.
     pub bytes_per_s: Option<f64>,
@@ -64,7 +64,7 @@ pub struct FloorReport {
 /// The results of one kind of upload or download.
 #[derive(Debug, Clone, Serialize)]
 pub struct TransferReport {
-    pub direction: Way,
+    pub direction: Direction,
     /// Number of concurrent connections.
     pub streams: usize,
     /// How the data was divided among the connections.
@@ -72,15 +72,18 @@ pub struct TransferReport {
     /// Median throughput.
     pub bytes_per_s: Option<f64>,
     /// The slowest single-step baseline.
-    pub floor: Option<&'static str>,
+    #[serde(rename = "floor")]
+    pub baseline: Option<&'static str>,
     /// Throughput relative to that baseline.
-    pub floor_ratio: Option<f64>,
+    #[serde(rename = "floor_ratio")]
+    pub baseline_ratio: Option<f64>,
     /// Throughput relative to the `loop` baseline.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loop_ratio: Option<f64>,
     /// CPU cost of the Haystore transfers.
     pub cpu_s_per_gib: CpuReport,
-    pub floors: Vec<FloorReport>,
+    #[serde(rename = "floors")]
+    pub baselines: Vec<BaselineReport>,
     /// Number of accepted pairs.
     pub pairs: usize,
     /// Number of pairs repeated because of CPU steal.
@@ -90,40 +93,45 @@ pub struct TransferReport {
 }
 
 impl TransferReport {
-    /// Summarises the accepted pairs. `floors` has each baseline's name and CPU time.
+    /// Summarises the accepted pairs. `baselines` has each baseline's name and CPU time.
     pub fn new(
-        (direction, streams, layout): (Way, usize, Layout),
-        kept: &Kept<Spent>,
-        floors: &[(&'static str, Spent)],
+        (direction, streams, layout): (Direction, usize, Layout),
+        accepted: &Accepted<CpuCost>,
+        baselines: &[(&'static str, CpuCost)],
     ) -> Self {
-        let pairs = &kept.pairs;
-        let floor = |(number, (name, spent)): (usize, &(&'static str, Spent))| {
-            let rate = |pair: &Pair| pair.floors.get(number).copied();
-            FloorReport {
+        let pairs = &accepted.pairs;
+        let baseline = |(number, (name, cost)): (usize, &(&'static str, CpuCost))| {
+            let rate = |pair: &Pair| pair.baselines.get(number).copied();
+            BaselineReport {
                 name,
                 bytes_per_s: median(pairs.iter().filter_map(rate)),
-                ratio: median(pairs.iter().filter_map(|pair| per(pair.work, rate(pair)?))),
-                cpu_s_per_gib: spent.each_gib(),
+                ratio: median(pairs.iter().filter_map(|pair| divide(pair.work, rate(pair)?))),
+                cpu_s_per_gib: cost.per_gib(),
             }
         };
-        let floors: Vec<_> = floors.iter().enumerate().map(floor).collect();
+        let baselines: Vec<_> = baselines.iter().enumerate().map(baseline).collect();
         // Choose one baseline for all pairs. Choosing per pair would let noise inflate the ratio.
-        let rate = |floor: &FloorReport| floor.bytes_per_s.unwrap_or(f64::MAX);
-        let slowest =
-            floors.iter().filter(|floor| floor.name != LOOP).min_by(|a, b| rate(a).total_cmp(&rate(b)));
+        let rate = |baseline: &BaselineReport| baseline.bytes_per_s.unwrap_or(f64::MAX);
+        let slowest = baselines
+            .iter()
+            .filter(|baseline| baseline.name != LOOP)
+            .min_by(|a, b| rate(a).total_cmp(&rate(b)));
         Self {
             direction,
             streams,
             layout,
             bytes_per_s: median(pairs.iter().map(|pair| pair.work)),
-            floor: slowest.map(|floor| floor.name),
-            floor_ratio: slowest.and_then(|floor| floor.ratio),
-            loop_ratio: floors.iter().find(|floor| floor.name == LOOP).and_then(|floor| floor.ratio),
-            cpu_s_per_gib: kept.told.iter().fold(Spent::default(), Spent::with).each_gib(),
+            baseline: slowest.map(|baseline| baseline.name),
+            baseline_ratio: slowest.and_then(|baseline| baseline.ratio),
+            loop_ratio: baselines
+                .iter()
+                .find(|baseline| baseline.name == LOOP)
+                .and_then(|baseline| baseline.ratio),
+            cpu_s_per_gib: accepted.extras.iter().fold(CpuCost::default(), CpuCost::plus).per_gib(),
             pairs: pairs.len(),
-            pairs_repeated: kept.repeated,
+            pairs_repeated: accepted.repeated,
             steal_percent_median: median(pairs.iter().map(|pair| pair.steal_percent)),
-            floors,
+            baselines,
         }
     }
 
@@ -131,28 +139,28 @@ impl TransferReport {
         let percent =
             |ratio: Option<f64>| ratio.map_or("-".to_owned(), |ratio| format!("{:.0} %", 100.0 * ratio));
         let cpu = |cpu: CpuReport| {
-            let seconds = |each: Option<f64>| each.map_or("-".to_owned(), |each| format!("{each:.2}"));
+            let seconds = |value: Option<f64>| value.map_or("-".to_owned(), |value| format!("{value:.2}"));
             format!("{} + {}", seconds(cpu.server), seconds(cpu.client))
         };
-        let way = match self.direction {
-            Way::Up => "up",
-            Way::Down => "down",
+        let direction = match self.direction {
+            Direction::Up => "up",
+            Direction::Down => "down",
         };
         out.line(format_args!(
-            "\n{way:<5} {:<28} {:>13}  {:>5} of {:<7}  CPU {}",
-            self.layout.shown(self.streams),
+            "\n{direction:<5} {:<28} {:>13}  {:>5} of {:<7}  CPU {}",
+            self.layout.describe(self.streams),
             rate(self.bytes_per_s.unwrap_or_default()),
-            percent(self.floor_ratio),
-            self.floor.unwrap_or("-"),
+            percent(self.baseline_ratio),
+            self.baseline.unwrap_or("-"),
             cpu(self.cpu_s_per_gib)
         ))?;
-        for floor in &self.floors {
+        for baseline in &self.baselines {
             out.line(format_args!(
                 "      {:<28} {:>13}  {:>5}             CPU {}",
-                format!("floor {}", floor.name),
-                rate(floor.bytes_per_s.unwrap_or_default()),
-                percent(floor.ratio),
-                cpu(floor.cpu_s_per_gib)
+                format!("baseline {}", baseline.name),
+                rate(baseline.bytes_per_s.unwrap_or_default()),
+                percent(baseline.ratio),
+                cpu(baseline.cpu_s_per_gib)
             ))?;
         }
         Ok(())
@@ -161,7 +169,7 @@ impl TransferReport {
 
 /// Formats a throughput.
 pub fn rate(bytes_per_s: f64) -> String {
-    format!("{}/s", show_bytes(bytes_per_s as u64))
+    format!("{}/s", format_bytes(bytes_per_s as u64))
 }
 
 /// The complete report.
@@ -185,13 +193,13 @@ impl LargeReport {
     /// Prints the report as text.
     pub fn print(&self, out: Output) -> std::io::Result<()> {
         out.line(format_args!(
-            "{} each time, durability {}. CPU: seconds for a GiB, of the server and of the client, which share {} cores",
-            show_bytes(self.size_bytes),
+            "{} per transfer, durability {}. CPU is in seconds per GiB, for server + client, which share {} cores",
+            format_bytes(self.size_bytes),
             self.durability,
             self.cpus
         ))?;
         self.transfers.iter().try_for_each(|transfer| transfer.print(out))?;
-        let peak = self.server.peak_rss_bytes.map_or("-".to_owned(), show_bytes);
+        let peak = self.server.peak_rss_bytes.map_or("-".to_owned(), format_bytes);
         out.line(format_args!("\nserver  peak memory {peak}"))
     }
 }
@@ -202,43 +210,43 @@ mod tests {
     use crate::load::latencies;
 
     fn report(pairs: &[(f64, &[f64])], names: &[&'static str]) -> TransferReport {
-        let pair = |(work, floors): &(f64, &[f64])| Pair {
+        let pair = |(work, baselines): &(f64, &[f64])| Pair {
             work: *work,
-            floors: floors.to_vec(),
+            baselines: baselines.to_vec(),
             steal_percent: 1.0,
         };
-        let spent = Spent { bytes: 1 << 29, server_s: Some(1.0), client_s: None };
-        let kept = Kept {
+        let cost = CpuCost { bytes: 1 << 29, server_s: Some(1.0), client_s: None };
+        let accepted = Accepted {
             pairs: pairs.iter().map(pair).collect(),
             repeated: 0,
             latency: latencies().unwrap(),
-            told: vec![spent; 2],
+            extras: vec![cost; 2],
         };
-        let floors: Vec<_> = names.iter().map(|name| (*name, spent)).collect();
-        TransferReport::new((Way::Up, 8, Layout::Files), &kept, &floors)
+        let baselines: Vec<_> = names.iter().map(|name| (*name, cost)).collect();
+        TransferReport::new((Direction::Up, 8, Layout::Files), &accepted, &baselines)
     }
 
     #[test]
-    fn work_is_held_against_the_slowest_part_and_against_the_loop_besides() {
+    fn ratios_use_slowest_step_and_loop() {
         let pairs: [(f64, &[f64]); 3] =
             [(6.0, &[30.0, 10.0, 8.0]), (6.0, &[9.0, 12.0, 8.0]), (5.0, &[30.0, 10.0, 10.0])];
         let report = report(&pairs, &["http", "copy", LOOP]);
         assert_eq!(
-            (report.floor, report.floor_ratio, report.loop_ratio),
+            (report.baseline, report.baseline_ratio, report.loop_ratio),
             (Some("copy"), Some(0.5), Some(0.75))
         );
         assert_eq!(report.bytes_per_s, Some(6.0));
     }
 
     #[test]
-    fn cpu_time_is_told_for_each_gib() {
+    fn cpu_time_is_reported_per_gib() {
         let report = report(&[(1.0, &[2.0])], &["http"]);
         assert_eq!((report.cpu_s_per_gib.server, report.cpu_s_per_gib.client), (Some(2.0), None));
-        assert_eq!((report.floors[0].cpu_s_per_gib.server, report.loop_ratio), (Some(2.0), None));
+        assert_eq!((report.baselines[0].cpu_s_per_gib.server, report.loop_ratio), (Some(2.0), None));
     }
 
     #[test]
-    fn the_json_has_the_agreed_names() {
+    fn json_field_names_are_stable() {
         let transfer = report(&[(1.0, &[2.0])], &["http"]);
         let json = serde_json::to_value(&transfer).unwrap();
         assert_eq!((&json["direction"], &json["layout"]), (&"up".into(), &"files".into()));

@@ -11,10 +11,10 @@ use super::pattern::{Pattern, PatternBody};
 use crate::connection::Connection;
 use crate::load::{Load, LoadError};
 
-/// Splits `0..bytes` into ranges of length `each`. The last may be shorter.
-pub fn cut(bytes: u64, each: u64) -> Vec<Range<u64>> {
-    let each = each.max(1);
-    (0..bytes.div_ceil(each)).map(|n| n * each..((n + 1) * each).min(bytes)).collect()
+/// Splits `0..bytes` into ranges of length `length`. The last may be shorter.
+pub fn split_ranges(bytes: u64, length: u64) -> Vec<Range<u64>> {
+    let length = length.max(1);
+    (0..bytes.div_ceil(length)).map(|n| n * length..((n + 1) * length).min(bytes)).collect()
 }
 
 /// The data of one request.
@@ -40,7 +40,7 @@ impl Part {
 /// The direction of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Way {
+pub enum Direction {
     /// Upload with PUT.
     Up,
     /// Download with GET and verify.
@@ -53,7 +53,7 @@ pub struct Transfers<'a> {
     /// The `Authorization` header.
     pub authorization: HeaderValue,
     pub pattern: &'a Pattern,
-    pub way: Way,
+    pub direction: Direction,
     pub parts: Vec<Part>,
 }
 
@@ -66,11 +66,11 @@ impl Transfers<'_> {
     fn request(&self, method: Method, part: &Part) -> Result<Request<PatternBody>, LoadError> {
         let mut request = Request::builder().method(method).uri(&part.target);
         request = request.header(HOST, self.address.to_string()).header(AUTHORIZATION, &self.authorization);
-        if part.is_ranged && self.way == Way::Down {
+        if part.is_ranged && self.direction == Direction::Down {
             let last = part.range.end.saturating_sub(1);
             request = request.header(RANGE, format!("bytes={}-{last}", part.range.start));
         }
-        let sent = if self.way == Way::Up { part.range.clone() } else { 0..0 };
+        let sent = if self.direction == Direction::Up { part.range.clone() } else { 0..0 };
         request.body(self.pattern.body(part.file, sent)).map_err(|error| LoadError::Start(error.to_string()))
     }
 
@@ -88,14 +88,14 @@ impl Load for Transfers<'_> {
         Connection::open(self.address).await
     }
 
-    async fn once(&self, connection: &mut Self::Session, number: u64) -> Result<(), LoadError> {
+    async fn execute(&self, connection: &mut Self::Session, number: u64) -> Result<(), LoadError> {
         let part = usize::try_from(number).ok().and_then(|number| self.parts.get(number));
         let Some(part) = part else { return Ok(()) };
-        match self.way {
-            Way::Up => connection.write(self.request(Method::PUT, part)?).await,
-            Way::Down => {
-                let mut check = self.pattern.check(part.file, part.range.clone());
-                connection.read(self.request(Method::GET, part)?, |piece| check.take(piece)).await?;
+        match self.direction {
+            Direction::Up => connection.write(self.request(Method::PUT, part)?).await,
+            Direction::Down => {
+                let mut check = self.pattern.verifier(part.file, part.range.clone());
+                connection.read(self.request(Method::GET, part)?, |piece| check.update(piece)).await?;
                 Ok(check.finish()?)
             }
         }
@@ -107,10 +107,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_have_every_byte_once() {
-        assert_eq!(cut(10, 4), [0..4, 4..8, 8..10]);
-        assert_eq!(cut(8, 4), [0..4, 4..8]);
-        assert_eq!(cut(5, 4), [0..4, 4..5]);
-        assert_eq!(cut(0, 4), []);
+    fn ranges_cover_every_byte_once() {
+        assert_eq!(split_ranges(10, 4), [0..4, 4..8, 8..10]);
+        assert_eq!(split_ranges(8, 4), [0..4, 4..8]);
+        assert_eq!(split_ranges(5, 4), [0..4, 4..5]);
+        assert_eq!(split_ranges(0, 4), []);
     }
 }

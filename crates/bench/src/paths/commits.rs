@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use hay_client::FilerClient;
-use hay_client::filer::{Attributes, Caller, ChunkRef, Condition, Content, NewIds, PutFile};
-use hay_command::{Output, Stop};
+use hay_client::filer::{Attributes, Caller, ChunkRef, NewContent, NewIds, PutFile};
+use hay_command::{CommandError, Output};
 use hay_common::clock::Clock;
 use hay_common::disk::RealDisk;
 use hay_common::ids::{ContentHash, Cookie, CopyId, NodeId, VolumeId};
@@ -21,12 +21,12 @@ use hay_proto::rpc::{Guard, Peer, Role, direct_filer};
 use rocksdb::{DB, WriteBatch, WriteOptions};
 
 use super::report::Commits;
-use super::{PathsBench, TOKEN, failed};
-use crate::alternate::{Alternation, ops};
-use crate::load::{self, Extent, Load, LoadError};
-use crate::pairs::Course;
-use crate::procfs::cpu_seconds;
-use crate::stats::{median, per};
+use super::{PathsBench, TOKEN, local_error};
+use crate::alternate::{Alternation, Pair, ops};
+use crate::counters::cpu_seconds;
+use crate::load::{self, Load, LoadError, SliceLimits};
+use crate::schedule::Schedule;
+use crate::stats::{divide, median};
 
 /// Numbers of concurrent clients to measure.
 const CONCURRENCIES: [usize; 2] = [16, 64];
@@ -46,7 +46,7 @@ impl Load for Puts<'_> {
         Ok(())
     }
 
-    async fn once(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
+    async fn execute(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
         let session = self.client.session().await.map_err(LoadError::local)?;
         let mut hash = [0; 32];
         self.random.fill(&mut hash);
@@ -57,26 +57,30 @@ impl Load for Puts<'_> {
             stored_bytes: 4_096,
             state: CopyState::Live,
         };
-        let put = PutFile {
-            path: format!("commits/{:04}/{number:012}", number / 1_000),
-            condition: Condition::default(),
-            attributes: Attributes { content_type: None, user_metadata: Vec::new() },
-            ids: NewIds::draw(self.random.as_ref()),
-            idempotency: None,
-        };
+        let put = PutFile::new(
+            format!("commits/{:04}/{number:012}", number / 1_000),
+            Attributes { content_type: None, user_metadata: Vec::new() },
+            NewIds::generate(self.random.as_ref()),
+        );
         let chunk = Chunk { hash: ContentHash(hash), size: 4_096 };
-        let content = Content::Chunk(ChunkRef { chunk, new_copy: Some(copy) });
-        let caller = Caller { token_hash: TOKEN.0, tree: None };
+        let content = NewContent::Chunk(ChunkRef { chunk, new_copy: Some(copy) });
+        let caller = Caller { token: TOKEN, tree: None };
         self.client.put(caller, &session.ticket(), put, content).await.map(drop).map_err(LoadError::local)
     }
 }
 
 /// A bare RocksDB, which group-commits the writes of concurrent threads.
-struct Bare(DB);
+struct BareRocksDb(DB);
 
-impl Bare {
+impl BareRocksDb {
     /// Returns the commits per second of `writers` threads that write `bytes` bytes per commit.
-    fn run(&self, writers: usize, bytes: usize, time: Duration, clock: &dyn Clock) -> Result<f64, Stop> {
+    fn run(
+        &self,
+        writers: usize,
+        bytes: usize,
+        time: Duration,
+        clock: &dyn Clock,
+    ) -> Result<f64, CommandError> {
         let started = clock.monotonic();
         let write = |writer: usize| -> Result<u64, rocksdb::Error> {
             let mut synced = WriteOptions::default();
@@ -93,13 +97,13 @@ impl Bare {
             }
             Ok(done)
         };
-        let done: Result<Vec<u64>, Stop> = std::thread::scope(|scope| {
+        let done: Result<Vec<u64>, CommandError> = std::thread::scope(|scope| {
             let threads: Vec<_> = (0..writers).map(|writer| scope.spawn(move || write(writer))).collect();
-            let ended = threads.into_iter().map(|thread| match thread.join() {
-                Ok(done) => done.map_err(failed),
-                Err(_) => Err(Stop::local("a thread died")),
+            let results = threads.into_iter().map(|thread| match thread.join() {
+                Ok(done) => done.map_err(local_error),
+                Err(_) => Err(CommandError::local("a worker thread panicked")),
             });
-            ended.collect()
+            results.collect()
         });
         let seconds = clock.monotonic().saturating_sub(started).as_secs_f64();
         Ok(done?.iter().sum::<u64>() as f64 / seconds.max(1e-9))
@@ -117,10 +121,10 @@ fn since(now: GroupCounters, before: GroupCounters) -> GroupCounters {
 
 impl PathsBench<'_> {
     /// Starts a filer in `dir` and measures its commits.
-    pub(super) fn commits(&self, dir: &Path, out: Output) -> Result<Vec<Commits>, Stop> {
+    pub(super) fn commits(&self, dir: &Path, out: Output) -> Result<Vec<Commits>, CommandError> {
         std::fs::create_dir(dir)?;
         let key = ClusterKey::load_or_create(&RealDisk, &dir.join("cluster.key"), self.random.as_ref());
-        let key = key.map_err(failed)?;
+        let key = key.map_err(local_error)?;
         let config = FilerConfig {
             path_index_mode: self.mode,
             cache_size_mb: self.args.cache_size_mb.get(),
@@ -128,10 +132,10 @@ impl PathsBench<'_> {
         };
         let deps =
             FilerDeps { disk: RealDisk::shared(), clock: self.clock.clone(), random: self.random.clone() };
-        let filer = self.runtime.block_on(Filer::start(config, deps)).map_err(failed)?;
+        let filer = self.runtime.block_on(Filer::start(config, deps)).map_err(local_error)?;
         let measured =
-            self.runtime.block_on(filer.bootstrap("bench", TOKEN)).map_err(failed).and_then(|_| {
-                let bare = Bare(DB::open_default(dir.join("bare")).map_err(failed)?);
+            self.runtime.block_on(filer.bootstrap("bench", TOKEN)).map_err(local_error).and_then(|_| {
+                let bare = BareRocksDb(DB::open_default(dir.join("bare")).map_err(local_error)?);
                 let guard = Arc::new(Guard::new(&key, self.clock.clone()));
                 let peer = Peer { role: Role::Gateway, node: NodeId::from_random(self.random.u128()) };
                 let filers = direct_filer(filer.clone(), guard, peer);
@@ -141,7 +145,7 @@ impl PathsBench<'_> {
                     .map(|clients| self.pairs(&filer, &client, &bare, (clients, &mut from), out));
                 pairs.into_iter().collect()
             });
-        self.runtime.block_on(filer.shutdown()).map_err(failed)?;
+        self.runtime.block_on(filer.shutdown()).map_err(local_error)?;
         measured
     }
 
@@ -149,33 +153,34 @@ impl PathsBench<'_> {
         &self,
         filer: &Filer,
         client: &FilerClient,
-        bare: &Bare,
+        bare: &BareRocksDb,
         (concurrency, from): (usize, &mut u64),
         out: Output,
-    ) -> Result<Commits, Stop> {
+    ) -> Result<Commits, CommandError> {
         let counters = || filer.group().map(|group| group.status().counters).unwrap_or_default();
         let before = counters();
         let puts = Puts { client, random: self.random };
-        let what = format!("commit, {concurrency} at once");
+        let label = format!("commit, concurrency {concurrency}");
         let alternation = Alternation {
-            what: &what,
-            floors: &["rocksdb"],
+            label: &label,
+            baselines: &["rocksdb"],
             slice: self.args.pairing.slice,
-            shown: ops,
+            format_rate: ops,
             out,
         };
-        let kept = alternation.run(
+        let accepted = alternation.run(
             // No operation quota: slices are limited by time.
-            Course::new(self.args.pairing.pairs, 0),
+            Schedule::new(self.args.pairing.pairs, 0),
             |_, time_max| {
-                let extent = Extent { from: *from, count_max: u64::MAX, time_max, concurrency, threads: 1 };
+                let limits =
+                    SliceLimits { from: *from, count_max: u64::MAX, time_max, concurrency, threads: 1 };
                 let used = || cpu_seconds(std::process::id());
                 let cpu_before = used();
-                let slice = load::run(&puts, extent, self.clock.as_ref(), &AtomicBool::new(false))?;
+                let slice = load::run(&puts, limits, self.clock.as_ref(), &AtomicBool::new(false))?;
                 let cpu_s = used().zip(cpu_before).map(|(after, before)| after - before);
                 *from += slice.ops;
                 let ops = slice.ops as f64;
-                Ok((slice, cpu_s.and_then(|cpu_s| per(cpu_s * 1e6, ops))))
+                Ok((slice, cpu_s.and_then(|cpu_s| divide(cpu_s * 1e6, ops))))
             },
             |time| {
                 let log = since(counters(), before);
@@ -184,15 +189,15 @@ impl PathsBench<'_> {
             },
         )?;
         let log = since(counters(), before);
-        let floor = |pair: &crate::report::Pair| pair.floors.first().copied().unwrap_or_default();
+        let baseline = |pair: &Pair| pair.baselines.first().copied().unwrap_or_default();
         Ok(Commits {
             concurrency,
-            per_s: median(kept.pairs.iter().map(|pair| pair.work)),
-            rocksdb_per_s: median(kept.pairs.iter().map(floor)),
-            ratio: median(kept.pairs.iter().filter_map(|pair| per(pair.work, floor(pair)))),
+            per_s: median(accepted.pairs.iter().map(|pair| pair.work)),
+            rocksdb_per_s: median(accepted.pairs.iter().map(baseline)),
+            ratio: median(accepted.pairs.iter().filter_map(|pair| divide(pair.work, baseline(pair)))),
             commands_per_sync: log.commands_per_sync(),
             log_bytes: log.log_bytes / log.commands.max(1),
-            cpu_us: median(kept.told.into_iter().flatten()),
+            cpu_us: median(accepted.extras.into_iter().flatten()),
         })
     }
 }

@@ -6,21 +6,21 @@
 
 use std::ops::Range;
 
-use hay_command::Stop;
+use hay_command::CommandError;
 use hay_common::ids::{ContentHash, Cookie, CopyId, EntryId, TenantId, VolumeId};
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
-use hay_filer::store::{InOrder, Machine};
+use hay_filer::store::{Machine, SortedRows};
 use hay_namespace::schema::keys;
-use hay_namespace::schema::values::{Content, CopyRow, EntryRow, Mark, OwnRow, Row};
+use hay_namespace::schema::values::{Content, ContentRefRow, CopyRow, EntryRow, Mark, Row};
 
-use super::{LARGE_DIRECTORY, SMALL_DIRECTORY, TENANT, failed, path_of};
+use super::{LARGE_DIRECTORY, SMALL_DIRECTORY, TENANT, file_path, local_error};
 
 const SIZE: u32 = 4_096;
 
 type KeyAndValue = (Vec<u8>, Vec<u8>);
 
 /// A generated file. Hashes and copy ids sort in the order of the file numbers.
-struct Loaded {
+struct GeneratedFile {
     tenant: TenantId,
     number: u64,
     modified_ms: u64,
@@ -31,19 +31,21 @@ struct Loaded {
     copy: Copy,
 }
 
-impl Loaded {
+impl GeneratedFile {
     /// Generates file `number` of `0..end`.
     fn new(number: u64, end: u64, modified_ms: u64) -> Self {
         let first = number * (u64::MAX / end.max(1));
-        let drawn = |nth: u64| scattered(number.wrapping_mul(8).wrapping_add(nth));
-        let id = |high: u64, low: u64| u128::from(high) << 64 | u128::from(drawn(low));
+        let random_value = |nth: u64| scatter(number.wrapping_mul(8).wrapping_add(nth));
+        let id = |high: u64, low: u64| u128::from(high) << 64 | u128::from(random_value(low));
         let mut hash = [0; 32];
-        for (bytes, word) in hash.chunks_mut(8).zip([first, drawn(0), drawn(1), drawn(2)]) {
+        for (bytes, word) in
+            hash.chunks_mut(8).zip([first, random_value(0), random_value(1), random_value(2)])
+        {
             bytes.copy_from_slice(&word.to_be_bytes());
         }
         let copy = Copy {
             id: CopyId::from_random(id(first, 3)),
-            location: Location::Volume { volume: VolumeId(1), cookie: Cookie(drawn(4) as u32) },
+            location: Location::Volume { volume: VolumeId(1), cookie: Cookie(random_value(4) as u32) },
             codec: Codec::PLAIN,
             stored_bytes: SIZE,
             state: CopyState::Live,
@@ -52,8 +54,8 @@ impl Loaded {
             tenant: TenantId::from_random(TENANT),
             number,
             modified_ms,
-            entry: EntryId::from_random(id(drawn(5), 6)),
-            directory_seed: id(drawn(7), 7),
+            entry: EntryId::from_random(id(random_value(5), 6)),
+            directory_seed: id(random_value(7), 7),
             chunk: Chunk { hash: ContentHash(hash), size: SIZE },
             copy,
         }
@@ -67,7 +69,7 @@ impl Loaded {
             number if number > LARGE_DIRECTORY && number.is_multiple_of(SMALL_DIRECTORY) => 1,
             _ => return Vec::new(),
         };
-        let path = path_of(self.number);
+        let path = file_path(self.number);
         let slashes = path.rmatch_indices('/').take(count).enumerate();
         let mut rows: Vec<_> = slashes
             .map(|(nth, (slash, _))| {
@@ -86,12 +88,12 @@ impl Loaded {
             content: Content::Chunk(self.chunk),
             ..EntryRow::directory(self.entry, self.modified_ms)
         };
-        (keys::entry(self.tenant, path_of(self.number).as_bytes()), row.encode())
+        (keys::entry(self.tenant, file_path(self.number).as_bytes()), row.encode())
     }
 
-    fn own(&self) -> KeyAndValue {
-        let row = OwnRow::new(SIZE, self.copy.id, 0);
-        (keys::own(self.tenant, &self.chunk.hash), row.encode())
+    fn content_ref(&self) -> KeyAndValue {
+        let row = ContentRefRow::new(SIZE, self.copy.id, 0);
+        (keys::content_ref(self.tenant, &self.chunk.hash), row.encode())
     }
 
     fn copy(&self) -> KeyAndValue {
@@ -104,23 +106,23 @@ impl Loaded {
 }
 
 /// Returns the rows of a range of files, as one sorted iterator per row family.
-fn rows(numbers: &Range<u64>, modified_ms: u64) -> Vec<InOrder> {
+fn rows(numbers: &Range<u64>, modified_ms: u64) -> Vec<SortedRows> {
     let end = numbers.end;
-    let files = || numbers.clone().map(move |number| Loaded::new(number, end, modified_ms));
+    let files = || numbers.clone().map(move |number| GeneratedFile::new(number, end, modified_ms));
     vec![
         Box::new(files().flat_map(|file| file.directories().into_iter().chain([file.entry()]))),
-        Box::new(files().map(|file| file.own())),
+        Box::new(files().map(|file| file.content_ref())),
         Box::new(files().map(|file| file.copy())),
         Box::new(files().map(|file| file.holder())),
     ]
 }
 
 /// Bulk-loads the files with these numbers.
-pub(super) fn load(machine: &Machine, numbers: &Range<u64>, modified_ms: u64) -> Result<(), Stop> {
-    machine.load(rows(numbers, modified_ms)).map_err(failed)
+pub(super) fn load(machine: &Machine, numbers: &Range<u64>, modified_ms: u64) -> Result<(), CommandError> {
+    machine.load(rows(numbers, modified_ms)).map_err(local_error)
 }
 
-fn scattered(number: u64) -> u64 {
+fn scatter(number: u64) -> u64 {
     let value = number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -138,7 +140,7 @@ mod tests {
     use hay_namespace::rows::{Order, Rows, Walk};
     use hay_namespace::schema::keys::Family;
 
-    use super::super::{TOKEN, apply, begin, open_session};
+    use super::super::{TOKEN, apply, bootstrap_tenant, open_session};
     use super::*;
 
     const WALL_MS: u64 = 1_790_000_000_000;
@@ -146,10 +148,10 @@ mod tests {
     fn stored(reader: &Reader) -> Vec<KeyAndValue> {
         let all = |rows: &dyn Rows| {
             let mut found = Vec::new();
-            for family in [Family::Entry, Family::Own, Family::Copy, Family::Holder] {
+            for family in [Family::Entry, Family::ContentRef, Family::Copy, Family::Holder] {
                 rows.walk(&keys::all(family), Order::Forward, &mut |key, value| {
                     found.push((key.to_vec(), value.to_vec()));
-                    Ok(Walk::On)
+                    Ok(Walk::Continue)
                 })
                 .map_err(Refusal::from)?;
             }
@@ -161,21 +163,21 @@ mod tests {
 
     /// The rows must match exactly, on every engine that can be benchmarked.
     #[test]
-    fn what_is_loaded_is_what_puts_leave() {
+    fn bulk_load_matches_puts() {
         let numbers = LARGE_DIRECTORY - 2..LARGE_DIRECTORY + 2 * SMALL_DIRECTORY + 1;
         let opened = |mode| {
             let dir = tempfile::tempdir().unwrap();
             let (mut machine, reader) = store::open(dir.path(), mode, 1 << 20, RealDisk::shared()).unwrap();
-            begin(&mut machine, &SeededRandom::shared(1), WALL_MS).unwrap();
+            bootstrap_tenant(&mut machine, &SeededRandom::shared(1), WALL_MS).unwrap();
             (dir, machine, reader)
         };
         let (_dir, mut machine, reader) = opened(PathIndexMode::Memory);
         let session = open_session(&mut machine, &SeededRandom::shared(2), WALL_MS).unwrap();
         let root = stored(&reader);
         for number in numbers.clone() {
-            let file = Loaded::new(number, numbers.end, WALL_MS);
+            let file = GeneratedFile::new(number, numbers.end, WALL_MS);
             let put = PutFile {
-                path: path_of(number),
+                path: file_path(number),
                 condition: Condition::default(),
                 content_type: None,
                 user_metadata: Vec::new(),

@@ -10,14 +10,14 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use hay_command::{Exit, Output, Stop};
+use hay_command::{CommandError, Exit, Output};
 use hay_common::clock::SharedClock;
 use hay_common::disk::RealDisk;
 use hay_common::ids::{ContentHash, Cookie, CopyId, EntryId, PrincipalId, SessionId, TenantId, VolumeId};
-use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, MIB, RENAME_AT_ONCE_MAX};
+use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, MIB, RENAME_BATCH_ENTRIES_MAX};
 use hay_common::model::{Chunk, Codec, Copy, CopyState, Location};
 use hay_common::random::SharedRandom;
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 use hay_consensus::StateMachine;
 use hay_filer::store::{self, Machine, Reader};
 use hay_filer::{PathIndexMode, TokenHash};
@@ -27,8 +27,8 @@ use hay_namespace::command::{
 };
 use tokio::runtime::Runtime;
 
-use super::store::ground::{Ground, VOLUMES};
 use super::store::memory;
+use super::store::work_dir::{VOLUMES, WorkDir};
 use crate::flags::{PathsBenchArgs, PathsPart};
 use report::{EngineReport, Lookups, PathsReport, Renamed};
 
@@ -54,7 +54,7 @@ struct PathsBench<'a> {
     clock: &'a SharedClock,
     random: &'a SharedRandom,
     runtime: Runtime,
-    ground: Ground,
+    work_dir: WorkDir,
 }
 
 /// Runs the benchmark and prints the report.
@@ -63,25 +63,26 @@ pub fn run(
     out: Output,
     clock: &SharedClock,
     random: &SharedRandom,
-) -> Result<Exit, Stop> {
-    let mode = args.mode.laid_out(args.layout).map_err(|error| Stop::usage(error.to_string()))?;
+) -> Result<Exit, CommandError> {
+    let mode = args.mode.with_layout(args.layout).map_err(|error| CommandError::usage(error.to_string()))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let runtime = runtime.map_err(|error| Stop::local(format!("threads can't be started: {error}")))?;
-    let ground = Ground::take(&args.dir)?;
+    let runtime =
+        runtime.map_err(|error| CommandError::local(format!("cannot start the async runtime: {error}")))?;
+    let work_dir = WorkDir::claim(&args.dir)?;
     let count = if args.only == Some(PathsPart::Commits) { 0 } else { args.count.get() };
-    let wanted = count.saturating_mul(DISK_BYTES_PER_PATH);
-    let wanted = wanted.saturating_add((count.min(PUT_MAX) + RENAMED_DIRECTORY) * DISK_BYTES_PER_PUT);
-    let free = ground.space()?.free;
-    let bench = PathsBench { mode, args, clock, random, runtime, ground };
-    let outcome = if free < wanted.saturating_add(FREE_SPACE_RESERVE_BYTES) {
-        let (dir, free, wanted) = (args.dir.display(), show_bytes(free), show_bytes(wanted));
-        Err(Stop::local(format!(
-            "{dir} has {free} free, and {wanted} may be needed: take fewer paths (--count)"
+    let needed = count.saturating_mul(DISK_BYTES_PER_PATH);
+    let needed = needed.saturating_add((count.min(PUT_MAX) + RENAMED_DIRECTORY) * DISK_BYTES_PER_PUT);
+    let free = work_dir.space()?.free;
+    let bench = PathsBench { mode, args, clock, random, runtime, work_dir };
+    let outcome = if free < needed.saturating_add(FREE_SPACE_RESERVE_BYTES) {
+        let (dir, free, needed) = (args.dir.display(), format_bytes(free), format_bytes(needed));
+        Err(CommandError::local(format!(
+            "{dir} has {free} free, but the benchmark may need {needed}; use fewer paths (--count)"
         )))
     } else {
         bench.measure(out)
     };
-    bench.ground.leave(args.keep, out);
+    bench.work_dir.clean_up(args.keep, out);
     let report = outcome?;
     if out.json() {
         out.value(&report)?;
@@ -91,19 +92,23 @@ pub fn run(
     Ok(Exit::Ok)
 }
 
-fn path_of(n: u64) -> String {
+fn file_path(n: u64) -> String {
     match n {
         0..LARGE_DIRECTORY => format!("large/{n:012}"),
         _ => format!("small/{:09}/{n:012}", n / SMALL_DIRECTORY),
     }
 }
 
-pub(super) fn failed(error: impl std::error::Error + Send + Sync + 'static) -> Stop {
-    Stop::local(format!("{:#}", anyhow::Error::new(error)))
+pub(super) fn local_error(error: impl std::error::Error + Send + Sync + 'static) -> CommandError {
+    CommandError::local(format!("{:#}", anyhow::Error::new(error)))
 }
 
 /// Creates the benchmark tenant.
-pub(super) fn begin(machine: &mut Machine, random: &SharedRandom, wall_ms: u64) -> Result<(), Stop> {
+pub(super) fn bootstrap_tenant(
+    machine: &mut Machine,
+    random: &SharedRandom,
+    wall_ms: u64,
+) -> Result<(), CommandError> {
     let bootstrap = Op::Bootstrap(Bootstrap {
         tenant_name: "bench".to_owned(),
         tenant: TenantId::from_random(TENANT),
@@ -118,27 +123,27 @@ pub(super) fn open_session(
     machine: &mut Machine,
     random: &SharedRandom,
     wall_ms: u64,
-) -> Result<SessionId, Stop> {
+) -> Result<SessionId, CommandError> {
     let session = SessionId::from_random(random.u128());
     apply(machine, vec![Op::OpenSessions { sessions: vec![session] }], wall_ms)?;
     Ok(session)
 }
 
-pub(super) fn apply(machine: &mut Machine, ops: Vec<Op>, wall_ms: u64) -> Result<Vec<Reply>, Stop> {
+pub(super) fn apply(machine: &mut Machine, ops: Vec<Op>, wall_ms: u64) -> Result<Vec<Reply>, CommandError> {
     let commands = ops.into_iter().map(|op| encode(&Proposal { wall_ms, op })).collect();
-    let replies = machine.apply(commands, Bytes::from_static(b"bench")).map_err(failed)?;
-    let told = replies.iter().map(|reply| match decode(reply).map_err(failed)? {
-        Reply::Client(Err(failure)) => Err(Stop::local(failure.to_string())),
+    let replies = machine.apply(commands, Bytes::from_static(b"bench")).map_err(local_error)?;
+    let decoded = replies.iter().map(|reply| match decode(reply).map_err(local_error)? {
+        Reply::Client(Err(failure)) => Err(CommandError::local(failure.to_string())),
         reply => Ok(reply),
     });
-    told.collect()
+    decoded.collect()
 }
 
 impl PathsBench<'_> {
-    fn measure(&self, out: Output) -> Result<PathsReport, Stop> {
+    fn measure(&self, out: Output) -> Result<PathsReport, CommandError> {
         let is_wanted = |part| self.args.only.is_none_or(|only| only == part);
         let engine = is_wanted(PathsPart::Engine).then(|| self.engine(out)).transpose()?;
-        let dir = self.ground.part(VOLUMES).join("commits");
+        let dir = self.work_dir.join(VOLUMES).join("commits");
         let commits = || self.step("commits", out, || self.commits(&dir, out));
         let commits = is_wanted(PathsPart::Commits).then(commits).transpose()?;
         Ok(PathsReport {
@@ -150,25 +155,27 @@ impl PathsBench<'_> {
     }
 
     /// Measures lookups, listings and a rename on the engine, without a Raft log.
-    fn engine(&self, out: Output) -> Result<EngineReport, Stop> {
+    fn engine(&self, out: Output) -> Result<EngineReport, CommandError> {
         let count = self.args.count.get();
         let before = memory()?;
         let (mut machine, reader) = self.open()?;
         let wall_ms = self.clock.wall_ms();
-        begin(&mut machine, self.random, wall_ms)?;
+        bootstrap_tenant(&mut machine, self.random, wall_ms)?;
         let put = count.min(PUT_MAX);
         let loaded = 0..count - put;
         self.step("paths loaded", out, || load::load(&machine, &loaded, wall_ms))?;
         // Open the session only after loading. Its rows sort after all loaded ones, so LevelDB would
         // otherwise compact every loaded table with them.
         let session = open_session(&mut machine, self.random, wall_ms)?;
-        let (_, put_s) = self
-            .step("the others put", out, || self.fill(&mut machine, session, loaded.end..count, path_of))?;
+        let (_, put_s) = self.step("individual puts", out, || {
+            self.fill(&mut machine, session, loaded.end..count, file_path)
+        })?;
         // Fill the directory that will be renamed.
         self.fill(&mut machine, session, count..count + RENAMED_DIRECTORY, |n| format!("before/{n:012}"))?;
-        let snapshot = self.ground.part(VOLUMES).join("snapshot");
+        let snapshot = self.work_dir.join(VOLUMES).join("snapshot");
         std::fs::create_dir(&snapshot)?;
-        let (_, snapshot_s) = self.step("snapshot", out, || machine.snapshot(&snapshot).map_err(failed))?;
+        let (_, snapshot_s) =
+            self.step("snapshot", out, || machine.snapshot(&snapshot).map_err(local_error))?;
         std::fs::remove_dir_all(&snapshot)?;
 
         let (lookups, _) = self.step("lookups", out, || self.warm_lookups(&reader, count))?;
@@ -176,14 +183,14 @@ impl PathsBench<'_> {
         let memory_bytes = memory()?.saturating_sub(before);
         drop((machine, reader));
 
-        let disk_bytes = bytes_below(&self.ground.part(VOLUMES))?;
-        forget(&self.ground.part(VOLUMES))?;
+        let disk_bytes = bytes_below(&self.work_dir.join(VOLUMES))?;
+        evict_from_page_cache(&self.work_dir.join(VOLUMES))?;
         let ((mut machine, reader), open_s) = self.step("start", out, || self.open())?;
         let (cold, _) = self.step("cold lookups", out, || self.cold_lookups(&reader, count))?;
         let (renamed, _) =
             self.step("rename", out, || self.rename(&mut machine, session, count + RENAMED_DIRECTORY))?;
         drop(machine);
-        let (get, _) = self.step("whole GETs", out, || self.gets(reader, count))?;
+        let (get, _) = self.step("complete GETs", out, || self.gets(reader, count))?;
         let (hot, warm) = lookups;
         Ok(EngineReport {
             paths: count,
@@ -202,21 +209,21 @@ impl PathsBench<'_> {
     /// Runs one step and prints its duration. Returns its result and the seconds taken.
     fn step<T>(
         &self,
-        what: &str,
+        label: &str,
         out: Output,
-        work: impl FnOnce() -> Result<T, Stop>,
-    ) -> Result<(T, f64), Stop> {
+        work: impl FnOnce() -> Result<T, CommandError>,
+    ) -> Result<(T, f64), CommandError> {
         let started = self.clock.monotonic();
         let done = work()?;
         let seconds = (self.clock.monotonic() - started).as_secs_f64();
-        out.note(format_args!("{what}: {seconds:.1} s"));
+        out.note(format_args!("{label}: {seconds:.1} s"));
         Ok((done, seconds))
     }
 
-    fn open(&self) -> Result<(Machine, Reader), Stop> {
-        let dir = self.ground.part(VOLUMES).join("filer");
+    fn open(&self) -> Result<(Machine, Reader), CommandError> {
+        let dir = self.work_dir.join(VOLUMES).join("filer");
         let cache_bytes = self.args.cache_size_mb.get() * MIB;
-        store::open(&dir, self.mode, cache_bytes, RealDisk::shared()).map_err(failed)
+        store::open(&dir, self.mode, cache_bytes, RealDisk::shared()).map_err(local_error)
     }
 
     /// Stores single-chunk files with unique contents.
@@ -225,12 +232,12 @@ impl PathsBench<'_> {
         machine: &mut Machine,
         session: SessionId,
         numbers: Range<u64>,
-        path_of: fn(u64) -> String,
-    ) -> Result<(), Stop> {
+        file_path: fn(u64) -> String,
+    ) -> Result<(), CommandError> {
         let wall_ms = self.clock.wall_ms();
         for first in numbers.clone().step_by(BATCH as usize) {
             let puts = (first..numbers.end.min(first + BATCH)).map(|n| {
-                let action = Action::PutFile(self.put(n, path_of(n)));
+                let action = Action::PutFile(self.put(n, file_path(n)));
                 Op::Client(ClientCommand { token: TOKEN, session, sequence: n + 1, action })
             });
             apply(machine, puts.collect(), wall_ms)?;
@@ -239,7 +246,7 @@ impl PathsBench<'_> {
     }
 
     /// Measures a directory rename. `last` is the session's last used sequence number.
-    fn rename(&self, machine: &mut Machine, session: SessionId, last: u64) -> Result<Renamed, Stop> {
+    fn rename(&self, machine: &mut Machine, session: SessionId, last: u64) -> Result<Renamed, CommandError> {
         let wall_ms = self.clock.wall_ms();
         let action = Action::Rename(Rename {
             from: "before/".to_owned(),
@@ -247,7 +254,7 @@ impl PathsBench<'_> {
             replace: false,
             condition: Condition::default(),
             directory_seed: self.random.u128(),
-            at_once: RENAME_AT_ONCE_MAX as u32,
+            batch_size: RENAME_BATCH_ENTRIES_MAX as u32,
             idempotency: None,
         });
         let rename = Op::Client(ClientCommand { token: TOKEN, session, sequence: last + 1, action });
@@ -255,15 +262,17 @@ impl PathsBench<'_> {
         apply(machine, vec![rename], wall_ms)?;
         let visible_s = (self.clock.monotonic() - started).as_secs_f64();
         loop {
-            let carry =
-                vec![Op::Carry { tenant: TenantId::from_random(TENANT), entries: RENAME_AT_ONCE_MAX as u32 }];
-            let carried = apply(machine, carry, wall_ms)?;
-            if !carried.iter().any(|reply| matches!(reply, Reply::Swept { done: 1.., .. })) {
+            let move_rows = vec![Op::MoveEntries {
+                tenant: TenantId::from_random(TENANT),
+                entries: RENAME_BATCH_ENTRIES_MAX as u32,
+            }];
+            let replies = apply(machine, move_rows, wall_ms)?;
+            if !replies.iter().any(|reply| matches!(reply, Reply::Progress { done: 1.., .. })) {
                 break;
             }
         }
-        let whole_s = (self.clock.monotonic() - started).as_secs_f64();
-        Ok(Renamed { entries: RENAMED_DIRECTORY, visible_s, whole_s })
+        let complete_s = (self.clock.monotonic() - started).as_secs_f64();
+        Ok(Renamed { entries: RENAMED_DIRECTORY, visible_s, complete_s })
     }
 
     fn put(&self, n: u64, path: String) -> PutFile {
@@ -292,14 +301,14 @@ impl PathsBench<'_> {
     }
 }
 
-/// Calls `tell` for each file in a directory tree.
-fn each_file(dir: &Path, tell: &mut dyn FnMut(&Path) -> std::io::Result<()>) -> std::io::Result<()> {
+/// Calls `visit` for each file in a directory tree.
+fn for_each_file(dir: &Path, visit: &mut dyn FnMut(&Path) -> std::io::Result<()>) -> std::io::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
-            each_file(&path, tell)?;
+            for_each_file(&path, visit)?;
         } else {
-            tell(&path)?;
+            visit(&path)?;
         }
     }
     Ok(())
@@ -307,7 +316,7 @@ fn each_file(dir: &Path, tell: &mut dyn FnMut(&Path) -> std::io::Result<()>) -> 
 
 fn bytes_below(dir: &Path) -> std::io::Result<u64> {
     let mut bytes = 0;
-    each_file(dir, &mut |path| {
+    for_each_file(dir, &mut |path| {
         bytes += std::fs::metadata(path)?.len();
         Ok(())
     })?;
@@ -315,8 +324,8 @@ fn bytes_below(dir: &Path) -> std::io::Result<u64> {
 }
 
 /// Evicts all files below `dir` from the page cache.
-fn forget(dir: &Path) -> std::io::Result<()> {
-    each_file(dir, &mut |path| {
+fn evict_from_page_cache(dir: &Path) -> std::io::Result<()> {
+    for_each_file(dir, &mut |path| {
         let file = std::fs::File::open(path)?;
         file.sync_all()?;
         Ok(rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed)?)

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use hay_command::Stop;
+use hay_command::CommandError;
 use hay_common::error::Failure;
 use hay_common::limits::LIST_PAGE_DEFAULT;
 use hay_common::random::{SeededRandom, SharedRandom};
 use hay_filer::store::{Effort, Reader};
-use hay_namespace::query::{self, ListQuery, WantedChunks};
+use hay_namespace::query::{self, ChunkRange, ListQuery};
 
 use super::report::{Latency, Listing};
-use super::{LARGE_DIRECTORY, PathsBench, TOKEN, path_of};
+use super::{LARGE_DIRECTORY, PathsBench, TOKEN, file_path};
+use crate::counters;
 use crate::load::latencies;
-use crate::procfs;
 
 /// Number of lookups of each kind. Together they read many times the size of the engine's cache.
 const LOOKUPS: u64 = 100_000;
@@ -21,53 +21,57 @@ pub(super) const COLD_LOOKUPS: u64 = 2_000;
 const HOT_PATHS: u64 = 200;
 const FIRST_PAGES: u64 = 100;
 
-/// A set of paths to look up: `paths` file numbers, `apart` from each other.
+/// A set of paths to look up: `paths` file numbers, `stride` from each other.
 #[derive(Debug, Clone, Copy)]
-struct Among {
+struct PathSet {
     paths: u64,
-    apart: u64,
+    stride: u64,
 }
 
 impl PathsBench<'_> {
     /// Measures lookups of a small hot set, and of random paths whose rows are in the page cache.
-    pub(super) fn warm_lookups(&self, reader: &Reader, count: u64) -> Result<(Latency, Latency), Stop> {
+    pub(super) fn warm_lookups(
+        &self,
+        reader: &Reader,
+        count: u64,
+    ) -> Result<(Latency, Latency), CommandError> {
         let paths = HOT_PATHS.min(count);
-        let few = Among { paths, apart: count / paths };
-        self.lookups(reader, few, LOOKUPS / 10, self.random)?;
-        let hot = self.lookups(reader, few, LOOKUPS, self.random)?;
+        let hot_set = PathSet { paths, stride: count / paths };
+        self.lookups(reader, hot_set, LOOKUPS / 10, self.random)?;
+        let hot = self.lookups(reader, hot_set, LOOKUPS, self.random)?;
         // Warm up with the same paths. If the database exceeds memory, different ones would hit the disk.
-        let (any, seed) = (Among { paths: count, apart: 1 }, self.random.u64());
+        let (any, seed) = (PathSet { paths: count, stride: 1 }, self.random.u64());
         self.lookups(reader, any, LOOKUPS, &SeededRandom::shared(seed))?;
         let warm = self.lookups(reader, any, LOOKUPS, &SeededRandom::shared(seed))?;
         Ok((hot, warm))
     }
 
     /// Measures lookups of random paths after a restart, with a cold page cache.
-    pub(super) fn cold_lookups(&self, reader: &Reader, count: u64) -> Result<Latency, Stop> {
-        self.lookups(reader, Among { paths: count, apart: 1 }, COLD_LOOKUPS, self.random)
+    pub(super) fn cold_lookups(&self, reader: &Reader, count: u64) -> Result<Latency, CommandError> {
+        self.lookups(reader, PathSet { paths: count, stride: 1 }, COLD_LOOKUPS, self.random)
     }
 
     /// Resolves files one at a time, as a GET does.
     fn lookups(
         &self,
         reader: &Reader,
-        among: Among,
+        set: PathSet,
         count: u64,
         random: &SharedRandom,
-    ) -> Result<Latency, Stop> {
-        let wanted = WantedChunks { count: 1, ..WantedChunks::default() };
+    ) -> Result<Latency, CommandError> {
+        let request = ChunkRange { count: 1, ..ChunkRange::default() };
         self.timed(count, || {
-            let path = path_of(random.u64() % among.paths * among.apart);
+            let path = file_path(random.u64() % set.paths * set.stride);
             self.runtime
                 .block_on(
-                    reader.query(Effort::Small, move |rows| query::resolve(rows, &TOKEN, &path, wanted)),
+                    reader.query(Effort::Small, move |rows| query::resolve(rows, &TOKEN, &path, request)),
                 )
                 .map(drop)
         })
     }
 
     /// Measures listing the large directory: its first page, and all pages.
-    pub(super) fn listing(&self, reader: &Reader, count: u64) -> Result<Listing, Stop> {
+    pub(super) fn listing(&self, reader: &Reader, count: u64) -> Result<Listing, CommandError> {
         let entries = count.min(LARGE_DIRECTORY);
         let first_page = self.timed(FIRST_PAGES, || self.list(reader, String::new()).map(drop))?;
         let mut after = String::new();
@@ -80,28 +84,32 @@ impl PathsBench<'_> {
 
     /// Lists one page and returns the cursor for the next.
     fn list(&self, reader: &Reader, after: String) -> Result<String, Failure> {
-        let wanted = ListQuery {
+        let request = ListQuery {
             directory: "large/".to_owned(),
             limit: LIST_PAGE_DEFAULT,
             after,
             ..ListQuery::default()
         };
-        let page = reader.query(Effort::Large, move |rows| query::list(rows, &TOKEN, &wanted));
+        let page = reader.query(Effort::Large, move |rows| query::list(rows, &TOKEN, &request));
         let (entries, _) = self.runtime.block_on(page)?;
         let last = entries.last().map(|entry| entry.path.trim_start_matches("large/"));
         Ok(last.unwrap_or_default().to_owned())
     }
 
-    fn timed(&self, count: u64, mut work: impl FnMut() -> Result<(), Failure>) -> Result<Latency, Stop> {
+    fn timed(
+        &self,
+        count: u64,
+        mut work: impl FnMut() -> Result<(), Failure>,
+    ) -> Result<Latency, CommandError> {
         let mut times = latencies()?;
-        let reads = procfs::read_calls();
+        let reads = counters::read_calls();
         for _ in 0..count {
             let started = self.clock.monotonic();
-            work().map_err(|failure| Stop::local(failure.to_string()))?;
-            let took: Duration = self.clock.monotonic() - started;
-            times.saturating_record(took.as_nanos() as u64);
+            work().map_err(|failure| CommandError::local(failure.to_string()))?;
+            let elapsed: Duration = self.clock.monotonic() - started;
+            times.saturating_record(elapsed.as_nanos() as u64);
         }
-        let reads = procfs::read_calls().zip(reads).map(|(after, before)| after.saturating_sub(before));
-        Ok(Latency::of(&times, reads))
+        let reads = counters::read_calls().zip(reads).map(|(after, before)| after.saturating_sub(before));
+        Ok(Latency::new(&times, reads))
     }
 }

@@ -1,7 +1,7 @@
 //! The report of `hay bench paths`, as JSON or text.
 
 use hay_command::Output;
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
@@ -22,7 +22,7 @@ pub struct Latency {
 
 impl Latency {
     /// Summarises a histogram of nanoseconds.
-    pub fn of(times: &Histogram<u64>, reads: Option<u64>) -> Self {
+    pub fn new(times: &Histogram<u64>, reads: Option<u64>) -> Self {
         let us = |ns: u64| ns as f64 / 1e3;
         let count = times.len().max(1) as f64;
         Self {
@@ -87,7 +87,8 @@ pub struct Renamed {
     /// Seconds until the new name is visible.
     pub visible_s: f64,
     /// Seconds until all rows have been moved.
-    pub whole_s: f64,
+    #[serde(rename = "whole_s")]
+    pub complete_s: f64,
 }
 
 /// Synced filer commits, including the Raft log. Rates are medians over alternating pairs.
@@ -149,12 +150,13 @@ impl EngineReport {
     fn print(&self, out: Output) -> std::io::Result<()> {
         out.line(format_args!("  stored          {:>10.0} /s", self.inserts_per_s))?;
         out.line(format_args!("  snapshot, start {:>10.2} s, {:.2} s", self.snapshot_s, self.open_s))?;
-        out.line(format_args!("  memory          {:>10}", show_bytes(self.memory_bytes)))?;
-        out.line(format_args!("  disk            {:>10.0} B a path", self.disk_bytes_per_path))?;
+        out.line(format_args!("  memory          {:>10}", format_bytes(self.memory_bytes)))?;
+        out.line(format_args!("  disk            {:>10.0} B per path", self.disk_bytes_per_path))?;
         out.line("                         p50         p99         max   reads")?;
-        let line = |name: &str, of: &Latency| {
-            let reads = of.reads.map_or_else(|| "-".to_owned(), |reads| format!("{reads:.2}"));
-            let times = [of.p50_us, of.p99_us, of.max_us].map(|us| format!("{:>9.0} µs", us)).concat();
+        let line = |name: &str, latency: &Latency| {
+            let reads = latency.reads.map_or_else(|| "-".to_owned(), |reads| format!("{reads:.2}"));
+            let times =
+                [latency.p50_us, latency.p99_us, latency.max_us].map(|us| format!("{:>9.0} µs", us)).concat();
             out.line(format_args!("  {name:<16}{times} {reads:>7}"))
         };
         line("lookup, hot", &self.lookups.hot)?;
@@ -164,18 +166,18 @@ impl EngineReport {
         line("any page", &self.listing.all_pages)?;
         for (name, get) in [("cold", &self.get.cold), ("warm", &self.get.warm)] {
             out.line(format_args!(
-                "  a whole GET, {name}: {:.0} µs, {} reads of the metadata and {:.2} of the volume, {} from the disk",
+                "  complete GET, {name}: {:.0} µs, {} metadata reads, {:.2} volume reads, {} read from disk",
                 get.mean_us,
                 get.metadata_reads.map_or_else(|| "-".to_owned(), |reads| format!("{reads:.2}")),
                 get.needle_reads,
-                get.disk_bytes.map_or_else(|| "-".to_owned(), |bytes| show_bytes(bytes as u64)),
+                get.disk_bytes.map_or_else(|| "-".to_owned(), |bytes| format_bytes(bytes as u64)),
             ))?;
         }
         let (entries, seconds) = (self.listing.entries, self.listing.all_pages.total_s);
         out.line(format_args!("  all {entries} entries of a directory listed in {seconds:.2} s"))?;
-        let Renamed { entries, visible_s, whole_s } = &self.renamed;
+        let Renamed { entries, visible_s, complete_s } = &self.renamed;
         out.line(format_args!(
-            "  a directory of {entries} entries renamed in {visible_s:.3} s, its rows carried over in {whole_s:.2} s"
+            "  a directory of {entries} entries renamed in {visible_s:.3} s, all rows moved in {complete_s:.2} s"
         ))
     }
 }
@@ -194,7 +196,7 @@ impl PathsReport {
         for commits in &self.commits {
             let shown = |rate: Option<f64>| rate.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.0}"));
             out.line(format_args!(
-                "  {} clients: {} commits/s, bare RocksDB {} /s, ratio {} %; {:.1} commands a sync, {} µs of CPU each",
+                "  {} clients: {} commits/s, bare RocksDB {} /s, ratio {} %; {:.1} commands per sync, {} µs of CPU each",
                 commits.concurrency,
                 shown(commits.per_s),
                 shown(commits.rocksdb_per_s),

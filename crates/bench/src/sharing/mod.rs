@@ -9,24 +9,24 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use hay_command::{Context, Exit, Stop};
+use hay_api as api;
+use hay_command::{CommandError, Context, Exit};
 use hay_common::error::ErrorCode;
 use hay_http_client::config::{Target, Token};
 use hay_http_client::remote::RemotePath;
-use hay_http_client::{Client, NewKey, Whom};
+use hay_http_client::{Client, Grantee};
 use http::HeaderValue;
-use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::alternate::{Alternation, ops};
 use super::content::Contents;
-use super::http::{Ask, HttpLoad, Reads};
+use super::http::{HttpLoad, Operation, Reads};
 use super::interrupt::Interrupt;
-use super::load::{self, Extent, Slice};
-use super::pairs::Course;
-use super::run::address_of;
+use super::load::{self, Slice, SliceLimits};
+use super::schedule::Schedule;
+use super::target::server_address;
 use crate::flags::SharingBenchArgs;
-use report::{Compared, Imported, SharingReport};
+use report::{Comparison, ImportReport, SharingReport};
 
 /// Sizes of the files that are read and of those that are imported.
 const READ_BYTES: u64 = 4 << 10;
@@ -38,17 +38,18 @@ const SHARED: &str = "shared";
 const READER: &str = "reader";
 
 /// Runs the benchmark and prints the report.
-pub fn run(args: &SharingBenchArgs, context: &Context) -> Result<Exit, Stop> {
+pub fn run(args: &SharingBenchArgs, context: &Context) -> Result<Exit, CommandError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let runtime = runtime.map_err(|error| Stop::local(format!("threads can't be started: {error}")))?;
+    let runtime =
+        runtime.map_err(|error| CommandError::local(format!("cannot start the async runtime: {error}")))?;
     let name = format!("hay-bench-{:08x}", context.client.random().u32());
     let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get) / 2;
     let bench = Sharing {
         args,
         context,
         interrupt: Interrupt::listen(&runtime),
-        address: address_of(context.client.target())?,
-        guest: format!("{name}-guest"),
+        address: server_address(context.client.target())?,
+        foreign: format!("{name}-guest"),
         owner: name,
         seed: context.client.random().u64(),
         threads: args.client_threads.map_or(threads.max(1), NonZeroUsize::get),
@@ -74,7 +75,7 @@ struct Sharing<'a> {
     address: SocketAddr,
     /// Names of the owning tenant and the other tenant.
     owner: String,
-    guest: String,
+    foreign: String,
     seed: u64,
     threads: usize,
     /// Number of keys created so far, used for unique names.
@@ -87,137 +88,151 @@ enum Reader {
     /// A user of the owning tenant.
     Granted,
     /// The other tenant, whose reads were already audited.
-    Guest,
+    Foreign,
     /// The other tenant with a new key, so that every read writes an audit record.
-    Told,
+    Audited,
 }
 
 impl Sharing<'_> {
-    fn measure(&self) -> Result<SharingReport, Stop> {
+    fn measure(&self) -> Result<SharingReport, CommandError> {
         let client = &self.context.client;
-        let own = self.runtime.block_on(async {
+        let owner_token = self.runtime.block_on(async {
             client.create_tenant(&self.owner).await?;
-            client.create_tenant(&self.guest).await?;
-            client.create_user(&self.owner, READER, "member").await?;
+            client.create_tenant(&self.foreign).await?;
+            client.create_user(&self.owner, READER, api::Role::Member).await?;
             self.new_key(&self.owner, None).await
         })?;
-        self.store(&own, READ, (self.args.count.get(), READ_BYTES))?;
+        self.store(&owner_token, READ, (self.args.count.get(), READ_BYTES))?;
         let path = RemotePath::parse(&format!("/tenant:{}/{READ}", self.owner))?;
         self.runtime.block_on(async {
-            for to in [format!("user:{READER}"), format!("tenant:{}", self.guest)] {
-                client.grant(&path, Whom { to: &to, key: None }, "viewer", None).await?;
+            for to in [format!("user:{READER}"), format!("tenant:{}", self.foreign)] {
+                client.grant(&path, Grantee { to: &to, principal: None }, "viewer", None).await?;
             }
-            Ok::<_, Stop>(())
+            Ok::<_, CommandError>(())
         })?;
         Ok(SharingReport {
             concurrency: self.args.concurrency.get(),
-            granted: self.compare("granted", Reader::Granted, &own)?,
-            guest: self.compare("guest", Reader::Guest, &own)?,
-            told: self.compare("told", Reader::Told, &own)?,
-            import: self.import(&own)?,
+            granted: self.compare("granted", Reader::Granted, &owner_token)?,
+            foreign: self.compare("foreign", Reader::Foreign, &owner_token)?,
+            audited: self.compare("audited", Reader::Audited, &owner_token)?,
+            import: self.import(&owner_token)?,
         })
     }
 
     /// Creates a writable key for a user, or for the tenant itself.
-    async fn new_key(&self, tenant: &str, user: Option<&str>) -> Result<Token, Stop> {
+    async fn new_key(&self, tenant: &str, user: Option<&str>) -> Result<Token, CommandError> {
         let name = format!("bench-{}", self.keys.fetch_add(1, Relaxed));
-        let key = NewKey { tenant, name: &name, user, read_only: false, expires: None };
-        let made = self.context.client.create_key(key).await?;
-        match made.get("token").and_then(Value::as_str) {
-            Some(token) => Ok(Token::new(token)),
-            None => Err(Stop::local("the server made a key and did not show it")),
-        }
+        let request = api::CreateKeyRequest {
+            tenant: Some(tenant.to_owned()),
+            name,
+            access: api::Access::Write,
+            user: user.map(str::to_owned),
+            expires_at: None,
+        };
+        Ok(Token::new(&self.context.client.create_key(&request).await?.token))
     }
 
-    fn load(&self, token: &Token, path: &str, (size, ask): (u64, Ask)) -> Result<HttpLoad, Stop> {
+    fn load(
+        &self,
+        token: &Token,
+        path: &str,
+        (size, operation): (u64, Operation),
+    ) -> Result<HttpLoad, CommandError> {
         let prefix = RemotePath::parse(path)?.as_directory().encoded();
         let header = HeaderValue::try_from(format!("Bearer {}", token.reveal()));
-        let header = header.map_err(|_| Stop::local("the server gave a token that no header takes"))?;
-        Ok(HttpLoad::new(self.address, Some(header), &prefix, Contents::new(self.seed, size), ask))
+        let header =
+            header.map_err(|_| CommandError::local("the server returned a token with invalid characters"))?;
+        Ok(HttpLoad::new(self.address, Some(header), &prefix, Contents::new(self.seed, size), operation))
     }
 
-    fn slice(&self, load: &HttpLoad, count_max: u64, time_max: Duration) -> Result<Slice, Stop> {
+    fn slice(&self, load: &HttpLoad, count_max: u64, time_max: Duration) -> Result<Slice, CommandError> {
         let concurrency = self.args.concurrency.get();
-        let extent = Extent { from: 0, count_max, time_max, concurrency, threads: self.threads };
-        let slice = load::run(load, extent, self.context.clock.as_ref(), self.interrupt.flag())?;
+        let limits = SliceLimits { from: 0, count_max, time_max, concurrency, threads: self.threads };
+        let slice = load::run(load, limits, self.context.clock.as_ref(), self.interrupt.flag())?;
         self.interrupt.check()?;
         Ok(slice)
     }
 
-    fn store(&self, own: &Token, directory: &str, (count, size): (u64, u64)) -> Result<(), Stop> {
+    fn store(
+        &self,
+        owner_token: &Token,
+        directory: &str,
+        (count, size): (u64, u64),
+    ) -> Result<(), CommandError> {
         self.context.out.note(format_args!("storing {count} files of {size} bytes"));
-        let load = self.load(own, directory, (size, Ask::Write))?;
+        let load = self.load(owner_token, directory, (size, Operation::Write))?;
         self.slice(&load, count, Duration::MAX).map(drop)
     }
 
     /// Measures the reads of `reader`, alternating with the owner's.
-    fn compare(&self, what: &str, reader: Reader, own: &Token) -> Result<Compared, Stop> {
+    fn compare(&self, label: &str, reader: Reader, owner_token: &Token) -> Result<Comparison, CommandError> {
         let count = self.args.count.get();
         // Only a key's first read of a file is audited, so read each file once.
-        let (reads, most) = match reader {
-            Reader::Told => (Reads::InTurn, count),
-            Reader::Granted | Reader::Guest => (Reads::Stored { stored: count, seed: self.seed }, u64::MAX),
+        let (reads, count_max) = match reader {
+            Reader::Audited => (Reads::Sequential, count),
+            Reader::Granted | Reader::Foreign => (Reads::Stored { stored: count, seed: self.seed }, u64::MAX),
         };
-        let theirs = format!("tenant:{}/{READ}", self.owner);
+        let foreign_path = format!("tenant:{}/{READ}", self.owner);
         let (tenant, user, path) = match reader {
             Reader::Granted => (&self.owner, Some(READER), READ),
-            Reader::Guest | Reader::Told => (&self.guest, None, theirs.as_str()),
+            Reader::Foreign | Reader::Audited => (&self.foreign, None, foreign_path.as_str()),
         };
         let new_token = || self.runtime.block_on(self.new_key(tenant, user));
-        let by = |token: &Token, reads| self.load(token, path, (READ_BYTES, Ask::Read(reads)));
+        let reads_as = |token: &Token, reads| self.load(token, path, (READ_BYTES, Operation::Read(reads)));
         let token = new_token()?;
-        if reader == Reader::Guest {
+        if reader == Reader::Foreign {
             // Read every file once now, so that none is audited again for an hour.
-            self.slice(&by(&token, Reads::InTurn)?, count, Duration::MAX)?;
+            self.slice(&reads_as(&token, Reads::Sequential)?, count, Duration::MAX)?;
         }
-        let floor = self.load(own, READ, (READ_BYTES, Ask::Read(reads)))?;
+        let baseline = self.load(owner_token, READ, (READ_BYTES, Operation::Read(reads)))?;
         let slice = self.args.pairing.slice;
-        let alternation = Alternation { what, floors: &["own"], slice, shown: ops, out: self.context.out };
-        let kept = alternation.run(
-            Course::new(self.args.pairing.pairs, 0),
+        let alternation =
+            Alternation { label, baselines: &["owner"], slice, format_rate: ops, out: self.context.out };
+        let accepted = alternation.run(
+            Schedule::new(self.args.pairing.pairs, 0),
             |_, time| {
                 let load = match reader {
-                    Reader::Told => by(&new_token()?, reads)?,
-                    Reader::Granted | Reader::Guest => by(&token, reads)?,
+                    Reader::Audited => reads_as(&new_token()?, reads)?,
+                    Reader::Granted | Reader::Foreign => reads_as(&token, reads)?,
                 };
-                Ok((self.slice(&load, most, time)?, ()))
+                Ok((self.slice(&load, count_max, time)?, ()))
             },
-            |time| Ok(vec![self.slice(&floor, most, time)?.rate()]),
+            |time| Ok(vec![self.slice(&baseline, count_max, time)?.rate()]),
         )?;
-        Ok(Compared::of(&kept))
+        Ok(Comparison::new(&accepted))
     }
 
     /// Measures the other tenant's import of a directory.
-    fn import(&self, own: &Token) -> Result<Imported, Stop> {
-        self.store(own, SHARED, (self.args.entries.get(), IMPORTED_BYTES))?;
-        let guest = self.runtime.block_on(self.new_key(&self.guest, None))?;
-        let [own, guest] = [own, &guest].map(|token| {
+    fn import(&self, owner_token: &Token) -> Result<ImportReport, CommandError> {
+        self.store(owner_token, SHARED, (self.args.entries.get(), IMPORTED_BYTES))?;
+        let foreign = self.runtime.block_on(self.new_key(&self.foreign, None))?;
+        let [owner_token, foreign] = [owner_token, &foreign].map(|token| {
             let servers = self.context.client.target().servers.clone();
             let target = Target { servers, token: token.clone(), credentials: None };
             Client::new(target, self.context.client.random().clone())
         });
-        let (own, guest) = (own?, guest?);
+        let (owner_token, foreign) = (owner_token?, foreign?);
         self.runtime.block_on(async {
-            let share = own.create_share(&json!({ "path": format!("/{SHARED}/") })).await?;
-            let reference = share.get("share_ref").and_then(Value::as_str).unwrap_or_default();
-            let wanted = json!({ "share_ref": reference, "target_path": "/imported" });
+            let share = api::CreateShareRequest { path: format!("/{SHARED}/"), ..Default::default() };
+            let share_ref = owner_token.create_share(&share).await?.share_ref;
+            let request =
+                api::ImportRequest { share_ref, target_path: "/imported".to_owned(), password: None };
             let started = self.context.clock.monotonic();
-            let came = guest.import(&wanted).await?;
+            let imported = foreign.import(&request).await?;
             let seconds = (self.context.clock.monotonic() - started).as_secs_f64();
-            let files = came.get("files").and_then(Value::as_u64).unwrap_or_default();
-            Ok(Imported { files, seconds })
+            let files = imported.files;
+            Ok(ImportReport { files, seconds })
         })
     }
 
     /// Deletes both tenants and their data.
     fn clean_up(&self) {
-        for name in [&self.owner, &self.guest] {
-            let gone = self.runtime.block_on(async {
+        for name in [&self.owner, &self.foreign] {
+            let deleted = self.runtime.block_on(async {
                 let tenant = self.context.client.tenant(name).await?;
-                let id = tenant.get("tenant").and_then(Value::as_str).unwrap_or(name);
-                self.context.client.delete_tenant(id).await
+                self.context.client.delete_tenant(tenant.id).await
             });
-            match gone {
+            match deleted {
                 Ok(()) => {}
                 // The tenant was never created.
                 Err(error) if error.code() == Some(ErrorCode::NotFound) => {}

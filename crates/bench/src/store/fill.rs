@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::stream;
 use hay_command::Progress;
 use hay_common::ids::VolumeId;
-use hay_common::limits::{ACTIVE_VOLUMES_PER_CLASS, APPENDS_WAITING_MAX};
+use hay_common::limits::{ACTIVE_VOLUMES_PER_CLASS, APPENDS_QUEUED_MAX};
 use hay_common::process;
 use hay_volume_server::store::{NewNeedle, Store};
 
@@ -17,15 +17,15 @@ use super::needles::{Needles, volume_id};
 use crate::load::LoadError;
 
 /// Number of batches in flight per volume. One is written while the others queue.
-const UNDER_WAY: usize = 4;
+const BATCHES_IN_FLIGHT: usize = 4;
 /// Target size of a batch. It keeps the memory in flight small compared with the index, even for large
 /// needles.
 const BATCH_BYTES: u64 = 256 << 10;
 /// Interval between memory samples.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// Minimum number of needles for a memory sample. With fewer, threads and batches in flight would distort the
 /// per-needle figure.
-const PEAK_FROM: u64 = 2_000_000;
+const PEAK_NEEDLES_MIN: u64 = 2_000_000;
 
 /// Appends one batch. Fails if any needle fails.
 pub async fn append(store: &Store, volume: VolumeId, needles: Vec<NewNeedle>) -> Result<(), LoadError> {
@@ -43,13 +43,13 @@ pub fn fill(
 ) -> Result<Option<f64>, LoadError> {
     let progress = Progress::new("storing needles");
     progress.expect(needles.data_bytes());
-    let stored = Stored { needles: AtomicU64::new(0), progress: progress.clone(), stop };
+    let stored = FillProgress { needles: AtomicU64::new(0), progress: progress.clone(), stop };
     let volumes: Vec<u32> = (0..needles.volumes).collect();
     let mut peak = None;
     // Write to as many volumes at once as a real server does.
     let filled: Result<(), LoadError> = volumes.chunks(ACTIVE_VOLUMES_PER_CLASS).try_for_each(|active| {
         std::thread::scope(|scope| {
-            let (working, over) = mpsc::channel::<()>();
+            let (working, all_done) = mpsc::channel::<()>();
             let feeders: Vec<_> = active
                 .iter()
                 .map(|volume| {
@@ -62,13 +62,13 @@ pub fn fill(
                 })
                 .collect();
             drop(working);
-            while over.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
-                peak = most(peak, before, stored.needles.load(Ordering::Relaxed));
+            while all_done.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                peak = update_peak(peak, before, stored.needles.load(Ordering::Relaxed));
                 // In a server, a background task does this.
                 store.refresh_space();
             }
             let ends = feeders.into_iter().map(|feeder| {
-                feeder.join().unwrap_or_else(|_| Err(LoadError::Start("a thread died".into())))
+                feeder.join().unwrap_or_else(|_| Err(LoadError::Start("a worker thread panicked".into())))
             });
             ends.collect()
         })
@@ -77,41 +77,41 @@ pub fn fill(
     filled.map(|()| peak)
 }
 
-fn most(peak: Option<f64>, before: u64, stored: u64) -> Option<f64> {
-    if stored < PEAK_FROM {
+fn update_peak(peak: Option<f64>, before: u64, stored: u64) -> Option<f64> {
+    if stored < PEAK_NEEDLES_MIN {
         return peak;
     }
     let grown = process::anonymous_bytes()?.saturating_sub(before);
-    let each = grown as f64 / stored as f64;
-    Some(peak.map_or(each, |peak| peak.max(each)))
+    let per_needle = grown as f64 / stored as f64;
+    Some(peak.map_or(per_needle, |peak| peak.max(per_needle)))
 }
 
 /// Progress shared by the writer threads.
-struct Stored<'a> {
+struct FillProgress<'a> {
     needles: AtomicU64,
     progress: Progress,
     stop: &'a AtomicBool,
 }
 
 /// Stores the needles of the `n`th volume.
-fn feed(store: &Store, needles: &Needles, n: u32, stored: &Stored<'_>) -> Result<(), LoadError> {
+fn feed(store: &Store, needles: &Needles, n: u32, stored: &FillProgress<'_>) -> Result<(), LoadError> {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(|error| LoadError::Start(error.to_string()))?;
-    let all = needles.of_volume(n);
+    let all = needles.in_volume(n);
     let length = needles.data_bytes() / needles.count;
-    let batch = (BATCH_BYTES / length.max(1)).clamp(1, (APPENDS_WAITING_MAX / UNDER_WAY) as u64);
+    let batch = (BATCH_BYTES / length.max(1)).clamp(1, (APPENDS_QUEUED_MAX / BATCHES_IN_FLIGHT) as u64);
     let batches = (0..(all.end - all.start).div_ceil(batch)).map(|n| {
         let from = all.start + n * batch;
         from..all.end.min(from + batch)
     });
     let appends = stream::iter(batches).map(|numbers| async move {
-        let made: Result<Vec<_>, _> = numbers.map(|number| needles.needle(number)).collect();
-        let made = made.map_err(LoadError::local)?;
-        let (count, bytes) = (made.len(), made.iter().map(NewNeedle::length).sum::<usize>());
-        append(store, volume_id(n), made).await.map(|()| (count as u64, bytes as u64))
+        let generated: Result<Vec<_>, _> = numbers.map(|number| needles.needle(number)).collect();
+        let generated = generated.map_err(LoadError::local)?;
+        let (count, bytes) = (generated.len(), generated.iter().map(NewNeedle::length).sum::<usize>());
+        append(store, volume_id(n), generated).await.map(|()| (count as u64, bytes as u64))
     });
     runtime.block_on(async {
-        let mut appends = pin!(appends.buffered(UNDER_WAY));
+        let mut appends = pin!(appends.buffered(BATCHES_IN_FLIGHT));
         while let Some(done) = appends.next().await {
             let (count, bytes) = done?;
             stored.needles.fetch_add(count, Ordering::Relaxed);

@@ -11,7 +11,7 @@ use super::reads::Reads;
 use crate::load::LoadError;
 
 /// Number of concurrent gets, so that cache misses overlap.
-const AT_ONCE: usize = 64;
+const CONCURRENCY: usize = 64;
 /// Number of lookups of absent needles.
 const ABSENT: u64 = 1_000_000;
 
@@ -35,7 +35,7 @@ impl Lookups {
 }
 
 /// Reads and verifies the needles in `sample`, then looks up absent ones.
-pub async fn look(
+pub async fn measure_lookups(
     store: &Store,
     needles: &Needles,
     sample: &[u64],
@@ -43,35 +43,40 @@ pub async fn look(
 ) -> Result<Lookups, LoadError> {
     let before = reads.count();
     let gets = stream::iter(sample).map(|number| get(store, needles, *number));
-    let mut gets = pin!(gets.buffer_unordered(AT_ONCE));
+    let mut gets = pin!(gets.buffer_unordered(CONCURRENCY));
     while let Some(got) = gets.next().await {
         got?;
     }
     let reads_per_get = (reads.count() - before) as f64 / sample.len().max(1) as f64;
-    let mut misled = 0;
+    let mut disk_reads = 0;
     for number in 0..ABSENT {
-        misled += u64::from(misleads(store, needles, number, reads).await?);
+        disk_reads += u64::from(absent_lookup_reads_disk(store, needles, number, reads).await?);
     }
-    Ok(Lookups { reads_per_get, absent_read_share: misled as f64 / ABSENT as f64 })
+    Ok(Lookups { reads_per_get, absent_read_share: disk_reads as f64 / ABSENT as f64 })
 }
 
 async fn get(store: &Store, needles: &Needles, number: u64) -> Result<(), LoadError> {
     let (key, cookie) = needles.name(number);
     let found = store.read(needles.volume(number), key, cookie).await.map_err(LoadError::local)?;
     if let Some(mut verifier) = needles.verifier(number) {
-        verifier.take(&found.data)?;
+        verifier.update(&found.data)?;
         verifier.finish()?;
     }
     Ok(())
 }
 
 /// Whether looking up an absent needle read the disk. No other lookup may run concurrently.
-async fn misleads(store: &Store, needles: &Needles, number: u64, reads: &Reads) -> Result<bool, LoadError> {
+async fn absent_lookup_reads_disk(
+    store: &Store,
+    needles: &Needles,
+    number: u64,
+    reads: &Reads,
+) -> Result<bool, LoadError> {
     let (volume, key, cookie) = needles.absent(number);
     let before = reads.count();
     match store.read(volume, key, cookie).await {
         Err(ReadError::Absent(_)) => Ok(reads.count() != before),
         Err(error) => Err(LoadError::local(error)),
-        Ok(_) => Err(LoadError::Local("the store gave a needle that was never stored".to_owned())),
+        Ok(_) => Err(LoadError::Local("the store returned a needle that was never stored".to_owned())),
     }
 }

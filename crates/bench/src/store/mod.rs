@@ -1,17 +1,17 @@
 //! `hay bench store`: benchmarks the volume server's needle store in this process, on temporary files.
 
 mod fill;
-pub(super) mod ground;
 mod lookups;
 mod needles;
 pub(super) mod reads;
 mod report;
-mod speeds;
+mod throughput;
+pub(super) mod work_dir;
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use hay_command::{Exit, Output, Stop};
+use hay_command::{CommandError, Exit, Output};
 use hay_common::clock::SharedClock;
 use hay_common::disk::{RealDisk, SharedDisk};
 use hay_common::ids::ClusterId;
@@ -19,20 +19,20 @@ use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, NEEDLE_BYTES_MAX};
 use hay_common::model::Durability;
 use hay_common::process;
 use hay_common::random::SharedRandom;
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 use hay_server::allocator;
 use hay_volume_server::store::{Store, StoreConfig, StoreError};
 use tokio::runtime::Runtime;
 
+use super::counters;
 use super::interrupt::Interrupt;
-use super::load::{self, Extent, Load, Slice};
-use super::procfs;
-use super::report::Sums;
+use super::load::{self, Load, Slice, SliceLimits};
+use super::report::Totals;
 use crate::flags::StoreBenchArgs;
-use ground::{Ground, VOLUMES};
 use needles::{EPOCH, Needles, volume_id};
 use reads::{CountedDisk, Reads};
 use report::{DiskBytes, IndexBytes, Memory, StoreReport};
+use work_dir::{VOLUMES, WorkDir};
 
 /// Upper bound for `--needles`, more than any disk holds.
 const NEEDLES_MAX: u64 = 1 << 40;
@@ -48,7 +48,7 @@ struct StoreBench<'a> {
     clock: &'a SharedClock,
     random: &'a SharedRandom,
     interrupt: Interrupt,
-    ground: Ground,
+    work_dir: WorkDir,
     needles: Needles,
     /// Number of client threads, matching the workers of `hay server`.
     cpus: usize,
@@ -60,11 +60,13 @@ pub fn run(
     out: Output,
     clock: &SharedClock,
     random: &SharedRandom,
-) -> Result<Exit, Stop> {
+) -> Result<Exit, CommandError> {
     let size = u32::try_from(args.size).ok().filter(|size| (1..=NEEDLE_BYTES_MAX as u32).contains(size));
-    let size = size.ok_or_else(|| Stop::usage(format!("a needle has 1 to {NEEDLE_BYTES_MAX} bytes")))?;
+    let size = size.ok_or_else(|| {
+        CommandError::usage(format!("--size must be between 1 and {NEEDLE_BYTES_MAX} bytes"))
+    })?;
     if args.needles.get() > NEEDLES_MAX {
-        return Err(Stop::usage(format!("--needles can be {NEEDLES_MAX} at most")));
+        return Err(CommandError::usage(format!("--needles must not exceed {NEEDLES_MAX}")));
     }
     let runtime = runtime()?;
     let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
@@ -74,12 +76,12 @@ pub fn run(
         clock,
         random,
         interrupt: Interrupt::listen(&runtime),
-        ground: Ground::take(&args.dir)?,
+        work_dir: WorkDir::claim(&args.dir)?,
         needles: Needles::new(random.u64(), args.needles.get(), size),
         cpus,
     };
     let outcome = bench.measure();
-    bench.ground.leave(args.keep, out);
+    bench.work_dir.clean_up(args.keep, out);
     let report = outcome?;
     if out.json() {
         out.value(&report)?;
@@ -90,18 +92,20 @@ pub fn run(
 }
 
 impl StoreBench<'_> {
-    fn measure(&self) -> Result<StoreReport, Stop> {
-        self.has_room()?;
+    fn measure(&self) -> Result<StoreReport, CommandError> {
+        self.check_space()?;
         let needles = &self.needles;
         let reads = Arc::new(Reads::default());
         let disk: SharedDisk = Arc::new(CountedDisk::new(RealDisk::shared(), reads.clone()));
         let sample = needles.sample(self.sample_len());
         // Use a temporary runtime. Otherwise the threads that waited for cold reads would count towards the
         // needles' memory.
-        let look = |store: &Store| {
-            runtime()?.block_on(lookups::look(store, needles, &sample, &reads)).map_err(Stop::from)
+        let measure_lookups = |store: &Store| {
+            runtime()?
+                .block_on(lookups::measure_lookups(store, needles, &sample, &reads))
+                .map_err(CommandError::from)
         };
-        let each = |bytes: u64| bytes as f64 / needles.count as f64;
+        let per_needle = |bytes: u64| bytes as f64 / needles.count as f64;
         let before = memory()?;
 
         // Disable zeroing ahead, which would write the space twice without affecting these measurements.
@@ -113,25 +117,25 @@ impl StoreBench<'_> {
         let peak = fill::fill(&store, needles, before, self.interrupt.flag())?;
         let filled_s = (self.clock.monotonic() - started).as_secs_f64();
         self.interrupt.check()?;
-        let writable = (memory()?.saturating_sub(before), store.figures().writable.index_bytes);
-        let looked = look(&store)?;
+        let writable = (memory()?.saturating_sub(before), store.stats().writable.index_bytes);
+        let lookup_cost = measure_lookups(&store)?;
         for n in 0..needles.volumes {
             store.seal(volume_id(n), EPOCH).map_err(failed)?;
         }
         store.close();
         drop(store);
-        let (data_files, files) = self.ground.volume_bytes()?;
-        let beyond_data = |bytes: u64| each(bytes.saturating_sub(needles.data_bytes()));
+        let (data_files, files) = self.work_dir.volume_bytes()?;
+        let overhead = |bytes: u64| per_needle(bytes.saturating_sub(needles.data_bytes()));
 
         self.interrupt.check()?;
-        self.ground.forget_volumes()?;
+        self.work_dir.evict_volumes()?;
         let started = self.clock.monotonic();
         let store = self.open(VOLUMES, disk, Durability::Sync, 0)?;
         let open_s = (self.clock.monotonic() - started).as_secs_f64();
         // Measured from before the first store was opened, so any memory that it leaked counts too.
-        let sealed = (memory()?.saturating_sub(before), store.figures().sealed.index_bytes);
-        reads.keep();
-        let looked = looked.worse(look(&store)?);
+        let sealed = (memory()?.saturating_sub(before), store.stats().sealed.index_bytes);
+        reads.start_recording();
+        let lookup_cost = lookup_cost.worse(measure_lookups(&store)?);
         store.close();
         drop(store);
         // Time the gets without counting reads, which would slow a cached get by about 2%.
@@ -145,14 +149,18 @@ impl StoreBench<'_> {
             volumes: needles.volumes,
             size_bytes: self.args.size,
             filled_per_s: needles.count as f64 / filled_s.max(1e-9),
-            memory_bytes_per_needle: Memory { writable: each(writable.0), sealed: each(sealed.0), peak },
-            index_bytes_per_needle: IndexBytes { writable: each(writable.1), sealed: each(sealed.1) },
-            disk_bytes_per_needle: DiskBytes {
-                record: beyond_data(data_files),
-                with_index: beyond_data(files),
+            memory_bytes_per_needle: Memory {
+                writable: per_needle(writable.0),
+                sealed: per_needle(sealed.0),
+                peak,
             },
-            reads_per_get: looked.reads_per_get,
-            absent_read_share: looked.absent_read_share,
+            index_bytes_per_needle: IndexBytes {
+                writable: per_needle(writable.1),
+                sealed: per_needle(sealed.1),
+            },
+            disk_bytes_per_needle: DiskBytes { record: overhead(data_files), with_index: overhead(files) },
+            reads_per_get: lookup_cost.reads_per_get,
+            absent_read_share: lookup_cost.absent_read_share,
             open_s,
             append: self.appends()?,
             get,
@@ -162,71 +170,72 @@ impl StoreBench<'_> {
     }
 
     /// Prints the disk space that the run needs, and fails if less is free.
-    fn has_room(&self) -> Result<(), Stop> {
-        let wanted = self.needles.disk_bytes() + speeds::appends_bytes(&self.args.pairing);
-        let free = self.ground.space()?.free;
-        let dir = self.ground.dir().display();
-        self.out.note(format_args!("up to {} are written to {dir}", show_bytes(wanted)));
-        if free < wanted.saturating_add(FREE_SPACE_RESERVE_BYTES) {
-            return Err(Stop::local(format!(
-                "{dir} has {} free, and {} of them must stay so: take fewer --needles, or a smaller --size",
-                show_bytes(free),
-                show_bytes(FREE_SPACE_RESERVE_BYTES)
+    fn check_space(&self) -> Result<(), CommandError> {
+        let needed = self.needles.disk_bytes() + throughput::appends_bytes(&self.args.pairing);
+        let free = self.work_dir.space()?.free;
+        let dir = self.work_dir.dir().display();
+        self.out.note(format_args!("writing up to {} to {dir}", format_bytes(needed)));
+        if free < needed.saturating_add(FREE_SPACE_RESERVE_BYTES) {
+            return Err(CommandError::local(format!(
+                "{dir} has {} free, of which {} is reserved; use fewer --needles or a smaller --size",
+                format_bytes(free),
+                format_bytes(FREE_SPACE_RESERVE_BYTES)
             )));
         }
         Ok(())
     }
 
     fn sample_len(&self) -> usize {
-        let most = SAMPLE_BYTES / (u64::from(self.needles.size) + PAGE_BYTES);
+        let max = SAMPLE_BYTES / (u64::from(self.needles.size) + PAGE_BYTES);
         // At most SAMPLE_NEEDLES.
-        SAMPLE_NEEDLES.min(most.max(1)) as usize
+        SAMPLE_NEEDLES.min(max.max(1)) as usize
     }
 
-    /// Opens a store in the subdirectory `part`, as a volume server would.
+    /// Opens a store in `subdirectory`, as a volume server would.
     fn open(
         &self,
-        part: &str,
+        subdirectory: &str,
         disk: SharedDisk,
         durability: Durability,
         zero_ahead_bytes: u64,
-    ) -> Result<Store, Stop> {
+    ) -> Result<Store, CommandError> {
         let config = StoreConfig {
             durability,
             zero_ahead_bytes,
             trim: allocator::trim,
             needle_index: self.args.index.into(),
             index_cache_bytes: (self.args.index_cache_mb as usize) << 20,
-            ..StoreConfig::new(self.ground.part(part), ClusterId::from_random(0))
+            ..StoreConfig::new(self.work_dir.join(subdirectory), ClusterId::from_random(0))
         };
         Store::open(config, disk, self.clock.clone(), self.random.clone()).map_err(failed)
     }
 
     /// Runs one slice and measures this process's CPU time.
-    fn slice<L: Load>(&self, load: &L, extent: Extent) -> Result<(Slice, Sums), Stop> {
-        let cpu_s = || procfs::cpu_seconds(std::process::id());
+    fn slice<L: Load>(&self, load: &L, limits: SliceLimits) -> Result<(Slice, Totals), CommandError> {
+        let cpu_s = || counters::cpu_seconds(std::process::id());
         let before = cpu_s();
-        let slice = load::run(load, extent, self.clock.as_ref(), self.interrupt.flag())?;
+        let slice = load::run(load, limits, self.clock.as_ref(), self.interrupt.flag())?;
         self.interrupt.check()?;
         let cpu_s = cpu_s().zip(before).map(|(after, before)| after - before);
-        let sums = Sums { ops: slice.ops, seconds: slice.elapsed.as_secs_f64(), cpu_s, ..Sums::default() };
-        Ok((slice, sums))
+        let totals =
+            Totals { ops: slice.ops, seconds: slice.elapsed.as_secs_f64(), cpu_s, ..Totals::default() };
+        Ok((slice, totals))
     }
 }
 
-fn runtime() -> Result<Runtime, Stop> {
+fn runtime() -> Result<Runtime, CommandError> {
     let built = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    built.map_err(|error| Stop::local(format!("threads can't be started: {error}")))
+    built.map_err(|error| CommandError::local(format!("cannot start the async runtime: {error}")))
 }
 
-fn failed(error: StoreError) -> Stop {
-    Stop::local(error.in_words())
+fn failed(error: StoreError) -> CommandError {
+    CommandError::local(error.full_message())
 }
 
 /// This process's anonymous memory in bytes, after the allocator has released free memory.
-pub(super) fn memory() -> Result<u64, Stop> {
+pub(super) fn memory() -> Result<u64, CommandError> {
     allocator::trim();
-    process::anonymous_bytes_counted().ok_or_else(|| {
-        Stop::local("/proc/self/smaps_rollup can't be read: the kernel must tell how much memory is used")
+    process::anonymous_bytes_exact().ok_or_else(|| {
+        CommandError::local("cannot measure memory use: /proc/self/smaps_rollup is unreadable")
     })
 }

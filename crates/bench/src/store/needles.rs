@@ -62,18 +62,19 @@ impl Needles {
     /// Total size of the needles' data.
     pub fn data_bytes(&self) -> u64 {
         let lengths = u64::from(LENGTHS);
-        let of_length = |n: u32| self.count / lengths + u64::from(u64::from(n) < self.count % lengths);
-        (0..LENGTHS).map(|n| of_length(n) * u64::from(length(self.size, n))).sum()
+        let count_with_length =
+            |n: u32| self.count / lengths + u64::from(u64::from(n) < self.count % lengths);
+        (0..LENGTHS).map(|n| count_with_length(n) * u64::from(length(self.size, n))).sum()
     }
 
     /// Upper bound on disk usage, including a second checkpoint while one is being replaced.
     pub fn disk_bytes(&self) -> u64 {
-        let checkpoints = 2 * Checkpoint::len_of(usize::try_from(self.count).unwrap_or(usize::MAX));
+        let checkpoints = 2 * Checkpoint::encoded_len(usize::try_from(self.count).unwrap_or(usize::MAX));
         self.count * (record_len(self.size) + HEADER_BYTES as u64) + checkpoints
     }
 
     /// The numbers of the needles in the `n`th volume.
-    pub fn of_volume(&self, n: u32) -> Range<u64> {
+    pub fn in_volume(&self, n: u32) -> Range<u64> {
         let start = u64::from(n) * self.per_volume;
         start.min(self.count)..(start + self.per_volume).min(self.count)
     }
@@ -102,12 +103,12 @@ impl Needles {
 
     /// Generates a needle for appending.
     pub fn needle(&self, number: u64) -> Result<NewNeedle, AppendError> {
-        let data = self.contents(number).map(|contents| contents.whole(number));
-        self.needle_of(number, data.unwrap_or_default())
+        let data = self.contents(number).map(|contents| contents.object_bytes(number));
+        self.needle_with_data(number, data.unwrap_or_default())
     }
 
     /// Builds a needle with the given data.
-    pub fn needle_of(&self, number: u64, data: Bytes) -> Result<NewNeedle, AppendError> {
+    pub fn needle_with_data(&self, number: u64, data: Bytes) -> Result<NewNeedle, AppendError> {
         let (key, cookie) = self.name(number);
         NewNeedle::new(EPOCH, key, cookie, 0, vec![data], None)
     }
@@ -120,11 +121,11 @@ impl Needles {
     /// Picks up to `count` needles in random order. No two share a disk page, so reading one never caches
     /// another.
     pub fn sample(&self, count: usize) -> Vec<u64> {
-        let apart = (2 * PAGE_BYTES).div_ceil(record_len(self.size));
-        let places = self.count.div_ceil(apart);
+        let stride = (2 * PAGE_BYTES).div_ceil(record_len(self.size));
+        let slots = self.count.div_ceil(stride);
         let mut seen = HashSet::new();
-        let drawn = (0..count as u64).map(|n| mix(self.seed ^ n) % places);
-        drawn.filter(|place| seen.insert(*place)).map(|place| place * apart).collect()
+        let picks = (0..count as u64).map(|n| mix(self.seed ^ n) % slots);
+        picks.filter(|slot| seen.insert(*slot)).map(|slot| slot * stride).collect()
     }
 }
 
@@ -142,14 +143,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_needle_has_one_volume_and_a_name_of_its_own() {
+    fn needles_have_unique_keys_and_one_volume() {
         for (count, size, volumes) in [(1, 1, 2), (1_001, 100, 2), (700_000, 1 << 20, 23)] {
             let needles = Needles::new(4, count, size);
             assert_eq!(needles.volumes, volumes, "{count} of {size}");
-            let all: Vec<u64> = (0..volumes).flat_map(|n| needles.of_volume(n)).collect();
+            let all: Vec<u64> = (0..volumes).flat_map(|n| needles.in_volume(n)).collect();
             assert!(all.iter().copied().eq(0..count));
             for n in 0..volumes {
-                assert!(needles.of_volume(n).all(|number| needles.volume(number) == volume_id(n)));
+                assert!(needles.in_volume(n).all(|number| needles.volume(number) == volume_id(n)));
             }
             let names: HashSet<_> = (0..count.min(1000)).map(|number| needles.name(number)).collect();
             assert_eq!(names.len() as u64, count.min(1000));
@@ -159,10 +160,10 @@ mod tests {
     }
 
     #[test]
-    fn no_two_of_a_sample_are_in_one_page() {
-        for (count, size, most) in [(1, 1, 1), (1_000, 100, 17), (700_000, 1 << 20, 100)] {
+    fn sampled_needles_share_no_page() {
+        for (count, size, max) in [(1, 1, 1), (1_000, 100, 17), (700_000, 1 << 20, 100)] {
             let mut sample = Needles::new(4, count, size).sample(100);
-            assert!(!sample.is_empty() && sample.len() <= most, "{} of {count}", sample.len());
+            assert!(!sample.is_empty() && sample.len() <= max, "{} of {count}", sample.len());
             sample.sort_unstable();
             assert!(sample.last().unwrap() < &count);
             let between = |two: &[u64]| (two[1] - two[0]) * record_len(size) >= 2 * PAGE_BYTES;
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn all_data_are_counted() {
+    fn data_bytes_matches_generated_needles() {
         for (count, size) in [(1, 5), (15, 3), (1_000, 100)] {
             let needles = Needles::new(4, count, size);
             let bytes: usize = (0..count).map(|number| needles.needle(number).unwrap().length()).sum();
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_padded_as_on_average() {
+    fn lengths_cover_every_padding() {
         let needles = Needles::new(4, 8_000, 100);
         let records: u64 =
             (0..8_000).map(|number| record_len(needles.needle(number).unwrap().length() as u32)).sum();

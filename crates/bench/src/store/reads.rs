@@ -20,8 +20,8 @@ pub struct Read {
 #[derive(Default)]
 pub struct Reads {
     count: AtomicU64,
-    is_kept: AtomicBool,
-    kept: Mutex<Vec<Read>>,
+    is_recording: AtomicBool,
+    recorded: Mutex<Vec<Read>>,
 }
 
 impl Reads {
@@ -31,19 +31,19 @@ impl Reads {
     }
 
     /// Starts recording reads.
-    pub fn keep(&self) {
-        self.is_kept.store(true, Ordering::Relaxed);
+    pub fn start_recording(&self) {
+        self.is_recording.store(true, Ordering::Relaxed);
     }
 
     /// Returns and clears the recorded reads.
     pub fn take(&self) -> Vec<Read> {
-        std::mem::take(&mut self.kept.lock())
+        std::mem::take(&mut self.recorded.lock())
     }
 
-    fn saw(&self, file: &Arc<dyn DiskFile>, offset: u64, len: usize) {
+    fn record(&self, file: &Arc<dyn DiskFile>, offset: u64, len: usize) {
         self.count.fetch_add(1, Ordering::Relaxed);
-        if self.is_kept.load(Ordering::Relaxed) {
-            self.kept.lock().push(Read { file: file.clone(), offset, len });
+        if self.is_recording.load(Ordering::Relaxed) {
+            self.recorded.lock().push(Read { file: file.clone(), offset, len });
         }
     }
 }
@@ -97,8 +97,8 @@ impl Disk for CountedDisk {
         self.disk.lock(path)
     }
 
-    fn takes(&self) -> Option<Duration> {
-        self.disk.takes()
+    fn simulated_latency(&self) -> Option<Duration> {
+        self.disk.simulated_latency()
     }
 }
 
@@ -109,7 +109,7 @@ struct CountedFile {
 
 impl DiskFile for CountedFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.reads.saw(&self.file, offset, buf.len());
+        self.reads.record(&self.file, offset, buf.len());
         self.file.read_at(buf, offset)
     }
 
@@ -117,7 +117,7 @@ impl DiskFile for CountedFile {
         let read = self.file.try_read_cached(buf, offset)?;
         // After a partial cache hit, the store falls back to `read_at`, which counts the read.
         if read == Some(buf.len()) {
-            self.reads.saw(&self.file, offset, buf.len());
+            self.reads.record(&self.file, offset, buf.len());
         }
         Ok(read)
     }
@@ -130,8 +130,8 @@ impl DiskFile for CountedFile {
         self.file.sync_data()
     }
 
-    fn zero_ahead(&self, from: u64, to: u64) -> io::Result<()> {
-        self.file.zero_ahead(from, to)
+    fn preallocate_zeros(&self, from: u64, to: u64) -> io::Result<()> {
+        self.file.preallocate_zeros(from, to)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

@@ -2,7 +2,7 @@
 
 use hay_command::Output;
 use hay_common::model::Durability;
-use hay_common::units::{counted, show_bytes};
+use hay_common::units::{format_bytes, pluralize};
 use serde::Serialize;
 
 use crate::report::ModeReport;
@@ -66,7 +66,7 @@ pub struct GetReport {
     pub concurrency: usize,
     /// CPU time covers the entire process.
     #[serde(flatten)]
-    pub figures: ModeReport,
+    pub results: ModeReport,
 }
 
 /// The results of one append benchmark.
@@ -79,7 +79,7 @@ pub struct AppendReport {
     pub needles_per_append: u64,
     /// Rates and latencies count appends, not needles.
     #[serde(flatten)]
-    pub figures: ModeReport,
+    pub results: ModeReport,
 }
 
 /// The complete report.
@@ -112,7 +112,7 @@ pub struct StoreReport {
 }
 
 /// The value's spelling on the command line.
-pub fn shown(durability: Durability) -> &'static str {
+pub fn durability_name(durability: Durability) -> &'static str {
     match durability {
         Durability::Sync => "sync",
         Durability::Async => "async",
@@ -126,39 +126,39 @@ impl StoreReport {
             (&self.memory_bytes_per_needle, &self.index_bytes_per_needle, &self.disk_bytes_per_needle);
         out.line(format_args!(
             "{} of up to {} in {}, stored at {:.0}/s",
-            counted(self.needles, "needle", "needles"),
-            show_bytes(self.size_bytes),
-            counted(self.volumes.into(), "volume", "volumes"),
+            pluralize(self.needles, "needle", "needles"),
+            format_bytes(self.size_bytes),
+            pluralize(self.volumes.into(), "volume", "volumes"),
             self.filled_per_s
         ))?;
-        let peak = memory.peak.map(|peak| format!(" (at most {peak:.1} at any moment)")).unwrap_or_default();
+        let peak = memory.peak.map(|peak| format!(" (peak {peak:.1})")).unwrap_or_default();
         out.line(format_args!(
-            "\nmemory    {:.1} B a needle in writable volumes{peak}, {:.1} B in sealed ones",
+            "\nmemory    {:.1} B per needle in writable volumes{peak}, {:.1} B in sealed ones",
             memory.writable, memory.sealed
         ))?;
         out.line(format_args!(
-            "          of it indexes by layout: {:.1} B and {:.1} B",
+            "          of which the indexes use {:.1} B and {:.1} B",
             index.writable, index.sealed
         ))?;
         out.line(format_args!(
-            "disk      {:.1} B a needle beyond its data, {:.1} B with the index",
+            "disk      {:.1} B of overhead per needle, {:.1} B with the index",
             disk.record, disk.with_index
         ))?;
         out.line(format_args!(
-            "lookups   {:.4} reads for a get; {:.3} % of those for needles that are not there read anything",
+            "lookups   {:.4} disk reads per get; {:.3} % of lookups of absent needles read the disk",
             self.reads_per_get,
             self.absent_read_share * 100.0
         ))?;
         out.line(format_args!("open      {:.2} s", self.open_s))?;
-        let head = ["", "at once", "needles/s", "p50 µs", "p99 µs", "floor/s", "of it", "steal", "pairs"];
+        let head = ["", "callers", "needles/s", "p50 µs", "p99 µs", "baseline/s", "ratio", "steal", "pairs"];
         out.line(format_args!("\n{}", line(head)))?;
         for get in &self.get {
-            let what = format!("get from the {}", get.source.name());
-            out.line(row(&what, get.concurrency, 1, &get.figures))?;
+            let label = format!("get from the {}", get.source.name());
+            out.line(row(&label, get.concurrency, 1, &get.results))?;
         }
         for append in &self.append {
-            let what = format!("append, {}", shown(append.durability));
-            out.line(row(&what, append.concurrency, append.needles_per_append, &append.figures))?;
+            let label = format!("append, {}", durability_name(append.durability));
+            out.line(row(&label, append.concurrency, append.needles_per_append, &append.results))?;
         }
         Ok(())
     }
@@ -166,47 +166,47 @@ impl StoreReport {
 
 /// Formats one line of the table.
 fn line(cells: [&str; 9]) -> String {
-    let [what, callers, rate, p50, p99, floor, ratio, steal, pairs] = cells;
+    let [label, callers, rate, p50, p99, baseline, ratio, steal, pairs] = cells;
     format!(
-        "{what:<24} {callers:>8} {rate:>10} {p50:>8} {p99:>8} {floor:>10} {ratio:>6} {steal:>6} {pairs:>6}"
+        "{label:<24} {callers:>8} {rate:>10} {p50:>8} {p99:>8} {baseline:>10} {ratio:>6} {steal:>6} {pairs:>6}"
     )
 }
 
 /// Formats one result. `needles` is the number of needles per operation.
-fn row(what: &str, concurrency: usize, needles: u64, figures: &ModeReport) -> String {
-    let each = needles as f64;
+fn row(label: &str, concurrency: usize, needles: u64, results: &ModeReport) -> String {
+    let per_needle = needles as f64;
     let number = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.0}"));
     let percent = |value: Option<f64>| format!("{} %", number(value));
-    let floor = figures.floors.first().and_then(|floor| floor.ops_per_s);
+    let baseline = results.baselines.first().and_then(|baseline| baseline.ops_per_s);
     line([
-        what,
+        label,
         &if needles == 1 { concurrency.to_string() } else { format!("{concurrency} × {needles}") },
-        &number(Some(figures.ops_per_s * each)),
-        &number(Some(figures.p50_us)),
-        &number(Some(figures.p99_us)),
-        &number(floor.map(|rate| rate * each)),
-        &percent(figures.floor_ratio.map(|ratio| ratio * 100.0)),
-        &percent(figures.steal_percent_median),
-        &figures.pairs.to_string(),
+        &number(Some(results.ops_per_s * per_needle)),
+        &number(Some(results.p50_us)),
+        &number(Some(results.p99_us)),
+        &number(baseline.map(|rate| rate * per_needle)),
+        &percent(results.baseline_ratio.map(|ratio| ratio * 100.0)),
+        &percent(results.steal_percent_median),
+        &results.pairs.to_string(),
     ])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alternate::Kept;
+    use crate::alternate::{Accepted, Pair};
     use crate::load::latencies;
-    use crate::report::{FloorSums, Pair, Sums, mode_report};
+    use crate::report::{BaselineTotals, Totals, mode_report};
 
-    fn figures() -> ModeReport {
-        let pairs = vec![Pair { work: 80.0, floors: vec![100.0], steal_percent: 1.0 }];
-        let kept = Kept { pairs, repeated: 0, latency: latencies().unwrap(), told: Vec::new() };
-        let sums = Sums { ops: 160, seconds: 2.0, ..Sums::default() };
-        mode_report(100, &kept, &sums, &[FloorSums::new("write")])
+    fn results() -> ModeReport {
+        let pairs = vec![Pair { work: 80.0, baselines: vec![100.0], steal_percent: 1.0 }];
+        let accepted = Accepted { pairs, repeated: 0, latency: latencies().unwrap(), extras: Vec::new() };
+        let totals = Totals { ops: 160, seconds: 2.0, ..Totals::default() };
+        mode_report(100, &accepted, &totals, &[BaselineTotals::new("write")])
     }
 
     #[test]
-    fn the_json_has_the_agreed_names() {
+    fn json_field_names_are_stable() {
         let report = StoreReport {
             needles: 5,
             volumes: 2,
@@ -222,9 +222,9 @@ mod tests {
                 durability: Durability::Sync,
                 concurrency: 16,
                 needles_per_append: 1,
-                figures: figures(),
+                results: results(),
             }],
-            get: vec![GetReport { source: Source::Disk, concurrency: 1, figures: figures() }],
+            get: vec![GetReport { source: Source::Disk, concurrency: 1, results: results() }],
             client_threads: 1,
             cpus: 2,
         };
@@ -240,8 +240,8 @@ mod tests {
     }
 
     #[test]
-    fn a_row_speaks_of_needles_not_of_appends() {
-        let row = row("append, async", 1, 64, &figures());
+    fn row_counts_needles_not_appends() {
+        let row = row("append, async", 1, 64, &results());
         assert!(["1 × 64", " 5120 ", " 6400 ", " 80 % "].iter().all(|cell| row.contains(cell)), "{row}");
     }
 }

@@ -1,6 +1,6 @@
 //! Administrative requests to the benchmark's server.
 
-use hay_command::Stop;
+use hay_command::CommandError;
 use hay_common::tiers::{Job, JobList, Tier, TierStatus};
 use http::header::{AUTHORIZATION, HOST};
 use http::{Method, Request};
@@ -42,22 +42,22 @@ impl Admin<'_> {
         self.call(Method::GET, "/readyz").is_ok()
     }
 
-    pub fn status(&self) -> Result<TierStatus, Stop> {
+    pub fn status(&self) -> Result<TierStatus, CommandError> {
         self.json(Method::GET, "/api/nfs/tiers")
     }
 
-    pub fn jobs(&self) -> Result<Vec<Job>, Stop> {
+    pub fn jobs(&self) -> Result<Vec<Job>, CommandError> {
         self.json(Method::GET, "/api/nfs/jobs").map(|list: JobList| list.jobs)
     }
 
     /// Number of promotions since the server started.
-    pub fn promotions(&self) -> Result<u64, Stop> {
+    pub fn promotions(&self) -> Result<u64, CommandError> {
         let text = self.call(Method::GET, "/metrics")?;
         // A counter is absent until it is first incremented.
         Ok(Scrape::parse(&String::from_utf8_lossy(&text)).get(PROMOTIONS).unwrap_or_default() as u64)
     }
 
-    pub fn volumes(&self) -> Result<Vec<Volume>, Stop> {
+    pub fn volumes(&self) -> Result<Vec<Volume>, CommandError> {
         let mut volumes: Vec<Volume> = Vec::new();
         loop {
             let after = volumes.last().map_or(0, |volume| volume.id);
@@ -69,16 +69,16 @@ impl Admin<'_> {
         }
     }
 
-    pub fn start_move(&self, volume: u64, to: Tier) -> Result<Job, Stop> {
+    pub fn start_move(&self, volume: u64, to: Tier) -> Result<Job, CommandError> {
         self.json(Method::POST, &format!("/api/nfs/volumes/{volume}/move?to={to}"))
     }
 
-    fn json<T: DeserializeOwned>(&self, method: Method, route: &str) -> Result<T, Stop> {
+    fn json<T: DeserializeOwned>(&self, method: Method, route: &str) -> Result<T, CommandError> {
         serde_json::from_slice(&self.call(method, route)?)
-            .map_err(|error| Stop::local(format!("{route}: unexpected response: {error}")))
+            .map_err(|error| CommandError::local(format!("{route}: unexpected response: {error}")))
     }
 
-    fn call(&self, method: Method, route: &str) -> Result<Vec<u8>, Stop> {
+    fn call(&self, method: Method, route: &str) -> Result<Vec<u8>, CommandError> {
         let Endpoint { address, authorization } = self.endpoint;
         let request = Request::builder().method(method).uri(route).header(HOST, address.to_string());
         let request = request.header(AUTHORIZATION, authorization).body(ObjectBody::empty());
@@ -92,8 +92,10 @@ impl Admin<'_> {
             Ok::<_, LoadError>(body)
         };
         match self.runtime.block_on(async { tokio::time::timeout(ADMIN_TIMEOUT, exchange).await }) {
-            Ok(body) => body.map_err(|error| Stop::from(error).about(route)),
-            Err(_) => Err(Stop::local(format!("{route}: no response within {} s", ADMIN_TIMEOUT.as_secs()))),
+            Ok(body) => body.map_err(|error| CommandError::from(error).about(route)),
+            Err(_) => {
+                Err(CommandError::local(format!("{route}: no response within {} s", ADMIN_TIMEOUT.as_secs())))
+            }
         }
     }
 }

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_optimum_lies_between_lru_and_hindsight() {
+    fn optimum_lies_between_lru_and_hindsight() {
         let mut popularity = Popularity::new(20_000, 0.9, 1);
         let mut lru = Lru::new(4_000);
         lru.hits(&popularity.draw(40_000));

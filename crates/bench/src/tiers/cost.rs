@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_target_needs_replicas_promotion_and_a_bucket() {
+    fn target_needs_replicas_promotion_and_bucket() {
         let costs = costs(1_000_000);
         let computed = costs.iter().filter(|cost| cost.name != "measured layout");
         let found: Vec<_> = computed
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_index_of_tiny_files_costs_the_target() {
+    fn index_of_tiny_files_misses_target() {
         assert!(costs(1_000).iter().all(|cost| !cost.reaches_target));
     }
 

@@ -4,23 +4,23 @@ use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use hay_command::{Output, Stop};
+use hay_command::{CommandError, Output};
 use hay_common::clock::Clock;
-use hay_common::limits::HEARTBEAT_EVERY;
+use hay_common::limits::HEARTBEAT_INTERVAL;
 use hay_common::tiers::{Job, Tier, TierStatus};
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 
-use super::TiersArgs;
 use super::admin::Admin;
+use super::flags::TiersArgs;
 use super::report::TierReads;
 use crate::content::Contents;
-use crate::http::{Ask, HttpLoad, Reads};
+use crate::http::{HttpLoad, Operation, Reads};
 use crate::interrupt::Interrupt;
 use crate::limits::{COUNTERS_TIMEOUT, MOVE_STALL_TIMEOUT};
-use crate::load::{self, Extent, Load, LoadError, Slice};
+use crate::load::{self, Load, LoadError, Slice, SliceLimits};
 
 /// Interval between polls of the server.
-pub const POLL_EVERY: Duration = Duration::from_millis(50);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Concurrent writes. Many writers share each sync.
 const WRITERS: usize = 64;
 /// Operations between two progress lines.
@@ -40,11 +40,11 @@ impl Load for Replay<'_> {
         self.files.open().await
     }
 
-    async fn once(&self, session: &mut Self::Session, number: u64) -> Result<(), LoadError> {
+    async fn execute(&self, session: &mut Self::Session, number: u64) -> Result<(), LoadError> {
         let file =
             number.checked_rem(self.trace.len() as u64).and_then(|index| self.trace.get(index as usize));
         let file = file.ok_or_else(|| LoadError::Start("the trace is empty".into()))?;
-        self.files.once(session, u64::from(*file)).await
+        self.files.execute(session, u64::from(*file)).await
     }
 }
 
@@ -59,13 +59,13 @@ pub struct Driver<'a> {
 
 impl Driver<'_> {
     /// Writes all files. A write has no deadline, because it waits for demotion when the tiers are full.
-    pub fn store(&self) -> Result<(), Stop> {
-        let (writes, files) = (self.http_load(Ask::Write), u64::from(self.args.files));
+    pub fn store(&self) -> Result<(), CommandError> {
+        let (writes, files) = (self.http_load(Operation::Write), u64::from(self.args.files));
         let mut stored = 0;
         while stored < files {
             let count_max = WRITES_PER_NOTE.min(files - stored);
-            let extent = Extent { from: stored, count_max, concurrency: WRITERS, ..self.unlimited() };
-            let slice = load::run(&writes, extent, self.clock, self.interrupt.flag())?;
+            let limits = SliceLimits { from: stored, count_max, concurrency: WRITERS, ..self.unlimited() };
+            let slice = load::run(&writes, limits, self.clock, self.interrupt.flag())?;
             self.interrupt.check()?;
             stored += slice.ops;
             self.out.note(format_args!("stored {stored} of {files} files, {:.0}/s", slice.rate()));
@@ -74,11 +74,11 @@ impl Driver<'_> {
     }
 
     /// Reads every file of `trace` once.
-    pub fn replay(&self, phase: &str, trace: &[u32]) -> Result<Slice, Stop> {
+    pub fn replay(&self, phase: &str, trace: &[u32]) -> Result<Slice, CommandError> {
         let mut total = Slice { ops: 0, elapsed: Duration::ZERO, latency: load::latencies()? };
         for part in trace.chunks(READS_PER_NOTE) {
-            let extent = Extent { count_max: part.len() as u64, ..self.unlimited() };
-            let slice = self.read(part, extent, self.interrupt.flag())?;
+            let limits = SliceLimits { count_max: part.len() as u64, ..self.unlimited() };
+            let slice = self.read(part, limits, self.interrupt.flag())?;
             total.ops += slice.ops;
             total.elapsed += slice.elapsed;
             total.latency.add(&slice.latency).map_err(LoadError::local)?;
@@ -88,18 +88,18 @@ impl Driver<'_> {
         Ok(total)
     }
 
-    /// Reads the files of `trace` in a loop, until `extent` ends or `stop` is set.
-    pub fn read(&self, trace: &[u32], extent: Extent, stop: &AtomicBool) -> Result<Slice, Stop> {
-        let replay = Replay { files: self.http_load(Ask::Read(Reads::InTurn)), trace };
-        let slice = load::run(&replay, extent, self.clock, stop)?;
+    /// Reads the files of `trace` in a loop, until `limits` ends or `stop` is set.
+    pub fn read(&self, trace: &[u32], limits: SliceLimits, stop: &AtomicBool) -> Result<Slice, CommandError> {
+        let replay = Replay { files: self.http_load(Operation::Read(Reads::Sequential)), trace };
+        let slice = load::run(&replay, limits, self.clock, stop)?;
         self.interrupt.check()?;
         Ok(slice)
     }
 
     /// The extent of reads without a limit on their count or time.
-    pub fn unlimited(&self) -> Extent {
+    pub fn unlimited(&self) -> SliceLimits {
         let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        Extent {
+        SliceLimits {
             from: 0,
             count_max: u64::MAX,
             time_max: Duration::MAX,
@@ -108,30 +108,30 @@ impl Driver<'_> {
         }
     }
 
-    fn http_load(&self, ask: Ask) -> HttpLoad {
+    fn http_load(&self, operation: Operation) -> HttpLoad {
         let (endpoint, contents) = (self.admin.endpoint, Contents::new(self.args.seed, self.args.size));
-        HttpLoad::new(endpoint.address, Some(endpoint.authorization.clone()), "bench/", contents, ask)
+        HttpLoad::new(endpoint.address, Some(endpoint.authorization.clone()), "bench/", contents, operation)
     }
 
     /// Sleeps until the next poll.
-    pub fn pause(&self) -> Result<(), Stop> {
-        std::thread::sleep(POLL_EVERY);
+    pub fn pause(&self) -> Result<(), CommandError> {
+        std::thread::sleep(POLL_INTERVAL);
         self.interrupt.check()
     }
 
     /// Waits until no move has been listed for two heartbeats. The list can be empty for a moment while the
     /// planner waits for the reports that follow a move.
-    pub fn wait_for_moves(&self) -> Result<TierStatus, Stop> {
+    pub fn wait_for_moves(&self) -> Result<TierStatus, CommandError> {
         let mut busy_at = self.clock.monotonic();
         let (mut progress_at, mut moved_bytes) = (busy_at, self.admin.status()?.moved_bytes);
         loop {
             let (jobs, status, now) = (self.admin.jobs()?, self.admin.status()?, self.clock.monotonic());
             if status.moved_bytes != moved_bytes {
                 (progress_at, moved_bytes) = (now, status.moved_bytes);
-                self.out.note(format_args!("waiting for moves: {} moved so far", show_bytes(moved_bytes)));
+                self.out.note(format_args!("waiting for moves: {} moved so far", format_bytes(moved_bytes)));
             }
             match jobs.first() {
-                None if now - busy_at >= 2 * HEARTBEAT_EVERY => return Ok(status),
+                None if now - busy_at >= 2 * HEARTBEAT_INTERVAL => return Ok(status),
                 None => {}
                 Some(job) if now - progress_at >= MOVE_STALL_TIMEOUT => return Err(stalled(job)),
                 Some(_) => busy_at = now,
@@ -142,7 +142,7 @@ impl Driver<'_> {
 
     /// Returns the status once its counters include `reads` more than in `before`. After a timeout it returns
     /// the latest status, and the report shows the difference.
-    pub fn wait_for_reads(&self, before: &TierStatus, reads: u64) -> Result<TierStatus, Stop> {
+    pub fn wait_for_reads(&self, before: &TierStatus, reads: u64) -> Result<TierStatus, CommandError> {
         let deadline = self.clock.monotonic() + COUNTERS_TIMEOUT;
         loop {
             let status = self.admin.status()?;
@@ -155,8 +155,8 @@ impl Driver<'_> {
 }
 
 /// The error for a move that makes no progress.
-pub fn stalled(job: &Job) -> Stop {
-    Stop::local(format!(
+pub fn stalled(job: &Job) -> CommandError {
+    CommandError::local(format!(
         "the move of volume {} to the {} tier is stuck ({}); run with --keep to keep the server's log",
         job.volume,
         job.to,

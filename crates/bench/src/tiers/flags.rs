@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, value_parser};
-use hay_common::units::{parse_duration, parse_size, show_bytes};
+use hay_common::units::{format_bytes, parse_duration, parse_size};
 
 use crate::limits::{TIERED_FILE_BYTES_MAX, TIERED_FILE_BYTES_MIN, TRACE_ITEMS_MAX};
 
@@ -115,7 +115,7 @@ fn parse_file_size(text: &str) -> Result<u64, String> {
     let (min, max) = (TIERED_FILE_BYTES_MIN, TIERED_FILE_BYTES_MAX);
     match parse_size(text).map_err(|error| error.to_string())? {
         bytes if (min..=max).contains(&bytes) => Ok(bytes),
-        _ => Err(format!("choose a size from {} to {}", show_bytes(min), show_bytes(max))),
+        _ => Err(format!("choose a size from {} to {}", format_bytes(min), format_bytes(max))),
     }
 }
 
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_hot_tier_is_just_above_the_minimum() {
+    fn default_hot_tier_is_just_above_minimum() {
         let hot_bytes = parse(&[]).unwrap().data_bytes() * u64::from(HOT_PERCENT) / 100;
         assert!((TIER_BYTES_MIN..TIER_BYTES_MIN * 101 / 100).contains(&hot_bytes), "{hot_bytes}");
     }

@@ -3,25 +3,25 @@
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use hay_command::Stop;
+use hay_command::CommandError;
 use hay_common::tiers::{JobState, Tier, TierStatus};
 
 use super::admin::Volume;
 use super::driver::{Driver, reads_between, stalled};
 use super::report::{HotReads, Migration, p99_us};
 use crate::limits::MOVE_STALL_TIMEOUT;
-use crate::load::{Extent, Slice};
-use crate::stats::per;
+use crate::load::{Slice, SliceLimits};
+use crate::stats::divide;
 
 /// Reads `hot_files` at rest, and then while one volume after another moves down. A single small volume
 /// moves too quickly to measure.
-pub fn measure(driver: &Driver<'_>, hot_files: &[u32]) -> Result<Migration, Stop> {
+pub fn measure(driver: &Driver<'_>, hot_files: &[u32]) -> Result<Migration, CommandError> {
     let before = driver.wait_for_moves()?;
     let (to, volumes) = choose(driver.admin.volumes()?);
 
     driver.out.note(format_args!("reading {} hot files at rest", hot_files.len()));
-    let extent = Extent { time_max: driver.args.migration_time, ..driver.unlimited() };
-    let resting = driver.read(hot_files, extent, driver.interrupt.flag())?;
+    let limits = SliceLimits { time_max: driver.args.migration_time, ..driver.unlimited() };
+    let resting = driver.read(hot_files, limits, driver.interrupt.flag())?;
     let rested = driver.wait_for_reads(&before, resting.ops)?;
 
     driver.out.note(format_args!("reading them while volumes move to the {to} tier"));
@@ -30,7 +30,10 @@ pub fn measure(driver: &Driver<'_>, hot_files: &[u32]) -> Result<Migration, Stop
         let reader = scope.spawn(|| driver.read(hot_files, driver.unlimited(), &stop));
         let moved = move_volumes(driver, &volumes, to);
         stop.store(true, Ordering::Relaxed);
-        (moved, reader.join().unwrap_or_else(|_| Err(Stop::local("the load client's thread panicked"))))
+        (
+            moved,
+            reader.join().unwrap_or_else(|_| Err(CommandError::local("the load client's thread panicked"))),
+        )
     });
     let (moving, volumes) = (moving?, moved?);
     let after = driver.wait_for_moves()?;
@@ -41,7 +44,7 @@ pub fn measure(driver: &Driver<'_>, hot_files: &[u32]) -> Result<Migration, Stop
         volumes,
         to,
         moved_bytes: after.moved_bytes.saturating_sub(rested.moved_bytes),
-        p99_ratio: per(while_moving.p99_us, at_rest.p99_us),
+        p99_ratio: divide(while_moving.p99_us, at_rest.p99_us),
         at_rest,
         while_moving,
     })
@@ -60,7 +63,7 @@ fn choose(mut volumes: Vec<Volume>) -> (Tier, Vec<u64>) {
 }
 
 /// Moves volumes one at a time until `--migration-time` has passed, and returns their number.
-fn move_volumes(driver: &Driver<'_>, volumes: &[u64], to: Tier) -> Result<u32, Stop> {
+fn move_volumes(driver: &Driver<'_>, volumes: &[u64], to: Tier) -> Result<u32, CommandError> {
     let started = driver.clock.monotonic();
     let mut moved = 0;
     for volume in volumes {

@@ -12,17 +12,17 @@ mod report;
 mod server;
 mod trace;
 
-use hay_command::{Exit, Output, Stop};
+use hay_command::{CommandError, Exit, Output};
 use hay_common::clock::{Clock, SharedClock};
 use hay_common::limits::FREE_SPACE_RESERVE_BYTES;
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 use tokio::runtime::Runtime;
 
 use crate::interrupt::Interrupt;
 use crate::limits::{SERVER_START_TIMEOUT, TIER_BYTES_MIN};
-use crate::store::ground::{Ground, VOLUMES};
+use crate::store::work_dir::{VOLUMES, WorkDir};
 use admin::Admin;
-use driver::{Driver, POLL_EVERY};
+use driver::{Driver, POLL_INTERVAL};
 pub use flags::TiersArgs;
 use report::TiersReport;
 use server::{Endpoint, Server};
@@ -33,13 +33,14 @@ const HOT_PERCENT: u32 = 20;
 const OVERHEAD_BYTES_PER_FILE: u64 = 2_000;
 
 /// Runs the benchmark on a server of its own, and prints the report.
-pub fn run(args: &TiersArgs, out: Output, clock: &SharedClock) -> Result<Exit, Stop> {
+pub fn run(args: &TiersArgs, out: Output, clock: &SharedClock) -> Result<Exit, CommandError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let runtime = runtime.map_err(|error| Stop::local(format!("cannot start threads: {error}")))?;
+    let runtime =
+        runtime.map_err(|error| CommandError::local(format!("cannot start the async runtime: {error}")))?;
     let interrupt = Interrupt::listen(&runtime).including_sigterm(&runtime);
-    let ground = Ground::take(&args.dir)?;
-    let outcome = Bench { args, out, clock: clock.as_ref(), runtime, interrupt }.measure(&ground);
-    ground.leave(args.keep, out);
+    let work_dir = WorkDir::claim(&args.dir)?;
+    let outcome = Bench { args, out, clock: clock.as_ref(), runtime, interrupt }.measure(&work_dir);
+    work_dir.clean_up(args.keep, out);
     let report = outcome?;
     if out.json() {
         out.value(&report)?;
@@ -59,11 +60,11 @@ struct Bench<'a> {
 
 impl Bench<'_> {
     /// Starts the server, measures it and stops it.
-    fn measure(&self, ground: &Ground) -> Result<TiersReport, Stop> {
+    fn measure(&self, work_dir: &WorkDir) -> Result<TiersReport, CommandError> {
         let Self { args, out, clock, .. } = *self;
         let tier_bytes = (args.data_bytes() * u64::from(HOT_PERCENT) / 100).max(TIER_BYTES_MIN);
-        self.check_space(ground, tier_bytes)?;
-        let mut server = Server::spawn(&ground.part(VOLUMES), tier_bytes, args)?;
+        self.check_space(work_dir, tier_bytes)?;
+        let mut server = Server::spawn(&work_dir.join(VOLUMES), tier_bytes, args)?;
         let outcome = self.wait_until_ready(&mut server).and_then(|endpoint| {
             let admin = Admin { runtime: &self.runtime, endpoint: &endpoint };
             phases::measure(&Driver { args, admin, clock, interrupt: &self.interrupt, out }, tier_bytes)
@@ -76,23 +77,23 @@ impl Bench<'_> {
         outcome
     }
 
-    fn check_space(&self, ground: &Ground, tier_bytes: u64) -> Result<(), Stop> {
+    fn check_space(&self, work_dir: &WorkDir, tier_bytes: u64) -> Result<(), CommandError> {
         let overhead = u64::from(self.args.files) * OVERHEAD_BYTES_PER_FILE;
         // Promoted copies and volumes that are being moved exist twice.
         let needed = self.args.data_bytes() + overhead + tier_bytes + FREE_SPACE_RESERVE_BYTES;
-        let free = ground.space()?.free;
+        let free = work_dir.space()?.free;
         if free >= needed {
             return Ok(());
         }
-        Err(Stop::local(format!(
+        Err(CommandError::local(format!(
             "{} has {} free, but the benchmark needs {}; lower --files or --size",
-            ground.dir().display(),
-            show_bytes(free),
-            show_bytes(needed)
+            work_dir.dir().display(),
+            format_bytes(free),
+            format_bytes(needed)
         )))
     }
 
-    fn wait_until_ready(&self, server: &mut Server) -> Result<Endpoint, Stop> {
+    fn wait_until_ready(&self, server: &mut Server) -> Result<Endpoint, CommandError> {
         let deadline = self.clock.monotonic() + SERVER_START_TIMEOUT;
         while self.clock.monotonic() < deadline {
             if let Some(endpoint) = server.endpoint()?
@@ -100,10 +101,12 @@ impl Bench<'_> {
             {
                 return Ok(endpoint);
             }
-            std::thread::sleep(POLL_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
             self.interrupt.check()?;
         }
         let seconds = SERVER_START_TIMEOUT.as_secs();
-        Err(Stop::local(format!("the benchmark's server was not ready after {seconds} s; see its log above")))
+        Err(CommandError::local(format!(
+            "the benchmark's server was not ready after {seconds} s; see its log above"
+        )))
     }
 }

@@ -1,8 +1,8 @@
-//! The course of a run: loading, the phases of the trace, and the migration.
+//! The stages of a run: loading, the phases of the trace, and the migration.
 
-use hay_command::Stop;
+use hay_command::CommandError;
 use hay_common::tiers::{Tier, TierStatus};
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 
 use super::baselines::{Lru, fixed_hits, hindsight_hits};
 use super::cost::{self, Layout, Measured, Prices};
@@ -10,13 +10,13 @@ use super::driver::{Driver, reads_between};
 use super::report::{Loading, Phase, TiersReport, p99_us};
 use super::trace::Popularity;
 use super::{HOT_PERCENT, TiersArgs, migration};
-use crate::stats::per;
+use crate::stats::divide;
 
 /// The migration is measured on the most popular one of this many files, which are certain to be hot.
 const FILES_PER_HOT_FILE: u32 = 200;
 
 /// Runs the benchmark against an empty server whose hot tier holds `hot_max_bytes`.
-pub fn measure(driver: &Driver<'_>, hot_max_bytes: u64) -> Result<TiersReport, Stop> {
+pub fn measure(driver: &Driver<'_>, hot_max_bytes: u64) -> Result<TiersReport, CommandError> {
     let args = driver.args;
     let (loading, status) = load(driver)?;
     let capacity = args.files as usize * HOT_PERCENT as usize / 100;
@@ -38,7 +38,7 @@ pub fn measure(driver: &Driver<'_>, hot_max_bytes: u64) -> Result<TiersReport, S
         notes.push(format!(
             "the hot tier has its minimum size of {}, which is more than {HOT_PERCENT}% of the data, so \
              its share of reads and its cost are not representative; raise --files or --size",
-            show_bytes(hot_max_bytes)
+            format_bytes(hot_max_bytes)
         ));
     }
     for phase in phases.iter().filter(|phase| phase.served.total() != phase.reads) {
@@ -80,7 +80,7 @@ pub fn measure(driver: &Driver<'_>, hot_max_bytes: u64) -> Result<TiersReport, S
 }
 
 /// Stores the files and waits for demotion.
-fn load(driver: &Driver<'_>) -> Result<(Loading, TierStatus), Stop> {
+fn load(driver: &Driver<'_>) -> Result<(Loading, TierStatus), CommandError> {
     let started = driver.clock.monotonic();
     driver.store()?;
     let written = driver.clock.monotonic();
@@ -105,7 +105,12 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn phase(&mut self, name: String, popularity: &mut Popularity, reads: u32) -> Result<Phase, Stop> {
+    fn phase(
+        &mut self,
+        name: String,
+        popularity: &mut Popularity,
+        reads: u32,
+    ) -> Result<Phase, CommandError> {
         let driver = self.driver;
         let trace = popularity.draw(reads);
         let share = |hits: usize| hits as f64 / f64::from(reads);
@@ -135,7 +140,7 @@ impl Run<'_> {
             lru_share,
             optimum_share,
             hindsight_share,
-            ratio: per(hot_share, optimum_share),
+            ratio: divide(hot_share, optimum_share),
             bucket_requests: self.status.bucket_requests.saturating_sub(before.bucket_requests),
             moved_bytes: self.status.moved_bytes.saturating_sub(before.moved_bytes),
             promoted_bytes: driver.admin.promotions()?.saturating_sub(promotions) * driver.args.size,
@@ -157,7 +162,7 @@ fn measured(args: &TiersArgs, phases: &[Phase], status: &TierStatus) -> Measured
         }
     }
     let sum = |figure: fn(&Phase) -> f64| phases.iter().skip(1).map(figure).sum::<f64>();
-    let per_read = |figure| per(sum(figure), sum(|phase| phase.reads as f64)).unwrap_or_default();
+    let per_read = |figure| divide(sum(figure), sum(|phase| phase.reads as f64)).unwrap_or_default();
     Measured {
         files: args.files,
         file_bytes: args.size,

@@ -4,13 +4,13 @@ use std::io;
 
 use hay_command::Output;
 use hay_common::tiers::{Tier, TierUsage};
-use hay_common::units::{counted, show_bytes};
+use hay_common::units::{format_bytes, pluralize};
 use serde::Serialize;
 
 use super::HOT_PERCENT;
 use super::cost::{Cost, INDEX_BYTES_PER_FILE, Prices, SAVING_TARGET};
 use crate::load::Slice;
-use crate::stats::per;
+use crate::stats::divide;
 
 /// The number of reads that each tier served, by the server's count.
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -27,7 +27,7 @@ impl TierReads {
 
     /// The hot share of `sent` reads. A read that the server did not count is taken as a miss.
     pub fn hot_share(self, sent: u64) -> f64 {
-        per(self.hot as f64, self.total().max(sent) as f64).unwrap_or_default()
+        divide(self.hot as f64, self.total().max(sent) as f64).unwrap_or_default()
     }
 }
 
@@ -131,21 +131,21 @@ impl TiersReport {
             "{} files of {} bytes ({}), Zipf {}, {} clients, seed {}",
             self.files,
             self.file_bytes,
-            show_bytes(self.data_bytes),
+            format_bytes(self.data_bytes),
             self.zipf,
             self.clients,
             self.seed
         ))?;
         out.line(format_args!(
             "hot and warm tiers of {} each; {}% of the hot tier is for promoted copies",
-            show_bytes(self.hot_max_bytes),
+            format_bytes(self.hot_max_bytes),
             self.promoted_percent
         ))?;
         let Loading { write_seconds, settle_seconds, moved_bytes, bucket_requests } = self.loading;
         out.line(format_args!(
             "written in {write_seconds:.0} s, settled {settle_seconds:.0} s later: {} moved, \
              {bucket_requests} bucket requests",
-            show_bytes(moved_bytes)
+            format_bytes(moved_bytes)
         ))?;
         self.print_phases(out)?;
         self.print_tiers(out)?;
@@ -180,8 +180,8 @@ impl TiersReport {
                 percent(phase.optimum_share),
                 phase.ratio.map_or_else(|| "-".to_owned(), percent),
                 phase.bucket_requests,
-                show_bytes(phase.moved_bytes),
-                show_bytes(phase.promoted_bytes),
+                format_bytes(phase.moved_bytes),
+                format_bytes(phase.promoted_bytes),
                 phase.p99_us / 1e3
             ))?;
         }
@@ -196,13 +196,13 @@ impl TiersReport {
         for usage in &self.tiers {
             let promoted = match usage.promoted_bytes {
                 0 => String::new(),
-                bytes => format!("  including {} promoted", show_bytes(bytes)),
+                bytes => format!("  including {} promoted", format_bytes(bytes)),
             };
             out.line(format_args!(
                 "{:<10} {:>8} {:>10} {:>12}{promoted}",
                 usage.tier.name(),
                 usage.volumes,
-                show_bytes(usage.used_bytes),
+                format_bytes(usage.used_bytes),
                 percent(usage.used_bytes as f64 / self.data_bytes as f64)
             ))?;
         }
@@ -248,8 +248,8 @@ impl Migration {
         out.line(format_args!(
             "\nreads of the {} most popular files, at rest and while {} ({}) moved to the {} tier",
             self.files,
-            counted(u64::from(self.volumes), "volume", "volumes"),
-            show_bytes(self.moved_bytes),
+            pluralize(u64::from(self.volumes), "volume", "volumes"),
+            format_bytes(self.moved_bytes),
             self.to
         ))?;
         for (name, reads) in [("at rest", &self.at_rest), ("moving", &self.while_moving)] {

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use hay_command::{Output, Stop};
+use hay_command::{CommandError, Output};
 use hay_http_client::config::{self, Sources};
 use http::HeaderValue;
 
-use super::TiersArgs;
+use super::flags::TiersArgs;
 use crate::limits::LOG_LINES_SHOWN_MAX;
-use crate::run::{address_at, authorization};
+use crate::target::{authorization, resolve_url};
 
 /// Files in the benchmark's directory that receive the server's stdout and stderr.
 const STDOUT: &str = "server.out";
@@ -33,8 +33,9 @@ pub struct Server {
 
 impl Server {
     /// Starts a server in `dir` whose hot and warm tiers each hold `tier_bytes`.
-    pub fn spawn(dir: &Path, tier_bytes: u64, args: &TiersArgs) -> Result<Self, Stop> {
-        let failed = |error| Stop::local(format!("cannot start a server in {}: {error}", dir.display()));
+    pub fn spawn(dir: &Path, tier_bytes: u64, args: &TiersArgs) -> Result<Self, CommandError> {
+        let failed =
+            |error| CommandError::local(format!("cannot start a server in {}: {error}", dir.display()));
         fs::create_dir(dir.join(ARCHIVE)).map_err(failed)?;
         // Not current_exe: the file may have been replaced since this process started.
         let mut command = Command::new("/proc/self/exe");
@@ -64,9 +65,11 @@ impl Server {
     ///
     /// # Errors
     /// Fails if the server has exited.
-    pub fn endpoint(&mut self) -> Result<Option<Endpoint>, Stop> {
+    pub fn endpoint(&mut self) -> Result<Option<Endpoint>, CommandError> {
         if let Some(status) = self.child.try_wait()? {
-            return Err(Stop::local(format!("the benchmark's server stopped ({status}); see its log above")));
+            return Err(CommandError::local(format!(
+                "the benchmark's server stopped ({status}); see its log above"
+            )));
         }
         let printed = fs::read_to_string(self.dir.join(STDOUT))?;
         let mut lines = printed.split_inclusive('\n');
@@ -74,7 +77,7 @@ impl Server {
             return Ok(None);
         };
         let target = config::resolve(&Sources::default(), &self.dir)?;
-        Ok(Some(Endpoint { address: address_at(url)?, authorization: authorization(&target)? }))
+        Ok(Some(Endpoint { address: resolve_url(url)?, authorization: authorization(&target)? }))
     }
 
     /// Prints the end of the log, which is about to be deleted with the directory.

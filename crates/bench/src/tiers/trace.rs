@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_seed_determines_the_trace() {
+    fn seed_determines_trace() {
         let trace = |seed| Popularity::new(1_000, 0.9, seed).draw(500);
         assert_eq!(trace(1).len(), 500);
         assert_eq!(trace(1), trace(1));

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 use parking_lot::{Mutex, RwLock};
 
 use crate::limits::{
@@ -63,7 +63,7 @@ impl Budget {
     /// How far the directory can get beyond its limit, given its current use.
     fn excess_bytes(&self) -> u64 {
         let (hard, usage) = (self.hard_bytes(), self.usage.lock());
-        usage.overdraft.map_or(0, |most| most.saturating_add(usage.untracked).saturating_sub(hard))
+        usage.overdraft.map_or(0, |max| max.saturating_add(usage.untracked).saturating_sub(hard))
     }
 
     /// The bytes that writes of any size may still add.
@@ -81,12 +81,12 @@ impl Budget {
     pub fn measured(&self, untracked_bytes: u64) {
         let (hard, mut usage) = (self.hard_bytes(), self.usage.lock());
         usage.untracked = untracked_bytes;
-        let most = usage.charged.saturating_add(OVERDRAFT_BYTES);
+        let max = usage.charged.saturating_add(OVERDRAFT_BYTES);
         usage.overdraft = match usage.overdraft {
             _ if usage.total() <= hard.saturating_sub(SMALL_WRITES_HEADROOM_BYTES) => None,
-            Some(granted) => Some(granted.min(most)),
+            Some(granted) => Some(granted.min(max)),
             // A directory that yields is disposable, so it needs no writes to be emptied.
-            None => (usage.total() > hard && self.yields_to.is_none()).then_some(most),
+            None => (usage.total() > hard && self.yields_to.is_none()).then_some(max),
         };
     }
 
@@ -121,12 +121,12 @@ impl Charge {
         let growth = wanted.saturating_sub(self.bytes.load(Ordering::Relaxed));
         let (total, charged) = (usage.total().saturating_add(growth), usage.charged.saturating_add(growth));
         let fits = if growth <= SMALL_WRITE_BYTES_MAX {
-            growth == 0 || total <= hard || usage.overdraft.is_some_and(|most| charged <= most)
+            growth == 0 || total <= hard || usage.overdraft.is_some_and(|max| charged <= max)
         } else {
             total <= hard.saturating_sub(SMALL_WRITES_HEADROOM_BYTES)
         };
         if !fits {
-            let (root, limit) = (budget.root.display(), show_bytes(budget.limit_bytes));
+            let (root, limit) = (budget.root.display(), format_bytes(budget.limit_bytes));
             let text = format!("{root} has reached its size limit of {limit}; free space or raise max_size");
             return Err(io::Error::new(io::ErrorKind::StorageFull, text));
         }

@@ -186,7 +186,7 @@ struct LimitedFile {
     charge: Arc<Charge>,
 }
 
-fn end_of(parts: &[IoSlice<'_>], offset: u64) -> u64 {
+fn end_offset(parts: &[IoSlice<'_>], offset: u64) -> u64 {
     parts.iter().fold(offset, |end, part| end.saturating_add(part.len() as u64))
 }
 
@@ -202,13 +202,13 @@ impl DiskFile for LimitedFile {
 
     fn write_all_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
         let _writing = self.charge.resizing.read();
-        self.charge.grow_to(end_of(parts, offset))?;
+        self.charge.grow_to(end_offset(parts, offset))?;
         self.inner.write_all_at(parts, offset)
     }
 
     fn write_synced_at(&self, parts: &[IoSlice<'_>], offset: u64) -> Result<(), SyncedWriteError> {
         let _writing = self.charge.resizing.read();
-        self.charge.grow_to(end_of(parts, offset)).map_err(SyncedWriteError::Write)?;
+        self.charge.grow_to(end_offset(parts, offset)).map_err(SyncedWriteError::Write)?;
         self.inner.write_synced_at(parts, offset)
     }
 
@@ -216,10 +216,10 @@ impl DiskFile for LimitedFile {
         self.inner.sync_data()
     }
 
-    fn zero_ahead(&self, from: u64, to: u64) -> io::Result<()> {
+    fn preallocate_zeros(&self, from: u64, to: u64) -> io::Result<()> {
         let _writing = self.charge.resizing.read();
         self.charge.grow_to(to)?;
-        self.inner.zero_ahead(from, to)
+        self.inner.preallocate_zeros(from, to)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

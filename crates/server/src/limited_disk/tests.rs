@@ -23,7 +23,7 @@ fn create(disk: &LimitedDisk, name: &str) -> Arc<dyn DiskFile> {
 }
 
 /// Creates a sparse file without the limited disk.
-fn plant(path: &Path, len: u64) {
+fn create_untracked(path: &Path, len: u64) {
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::File::create(path).unwrap().set_len(len).unwrap();
 }
@@ -38,9 +38,9 @@ fn fill(disk: &LimitedDisk, name: &str, step: u64) -> u64 {
 }
 
 #[test]
-fn every_way_to_grow_a_file_is_counted_in_blocks() {
+fn file_growth_is_counted_in_blocks() {
     let dir = tempfile::tempdir().unwrap();
-    plant(&dir.path().join("below/old"), 1);
+    create_untracked(&dir.path().join("below/old"), 1);
     let disk = limited(dir.path());
     assert_eq!((used(&disk), disk.space(dir.path()).unwrap().total), (BLOCK, LIMIT));
     let file = create(&disk, "a");
@@ -49,7 +49,7 @@ fn every_way_to_grow_a_file_is_counted_in_blocks() {
     file.write_synced_at(&[IoSlice::new(b"e")], 2 * BLOCK).unwrap();
     file.write_all_at(&[IoSlice::new(b"overwrite")], 0).unwrap();
     assert_eq!(used(&disk), 4 * BLOCK);
-    file.zero_ahead(3 * BLOCK, 5 * BLOCK).unwrap();
+    file.preallocate_zeros(3 * BLOCK, 5 * BLOCK).unwrap();
     assert_eq!(used(&disk), 6 * BLOCK);
     file.set_len(9).unwrap();
     assert_eq!(used(&disk), 2 * BLOCK);
@@ -59,19 +59,19 @@ fn every_way_to_grow_a_file_is_counted_in_blocks() {
 }
 
 #[test]
-fn a_write_beyond_the_limit_fails_and_changes_nothing() {
+fn write_beyond_limit_fails_without_effect() {
     let dir = tempfile::tempdir().unwrap();
     let disk = limited(dir.path());
     let (file, parts) = (create(&disk, "a"), [IoSlice::new(b"x")]);
     assert!(is_full(&file.write_all_at(&parts, LIMIT).unwrap_err()));
-    assert!(is_full(&file.zero_ahead(0, LIMIT).unwrap_err()));
+    assert!(is_full(&file.preallocate_zeros(0, LIMIT).unwrap_err()));
     assert!(is_full(&file.set_len(u64::MAX).unwrap_err()));
     assert!(matches!(file.write_synced_at(&parts, LIMIT), Err(SyncedWriteError::Write(e)) if is_full(&e)));
     assert_eq!((file.len().unwrap(), used(&disk)), (0, 0));
 }
 
 #[test]
-fn a_full_directory_takes_small_writes_but_stays_within_its_limit() {
+fn full_directory_accepts_small_writes_within_limit() {
     let dir = tempfile::tempdir().unwrap();
     let disk = limited(dir.path());
     let large = fill(&disk, "large", MIB);
@@ -82,7 +82,7 @@ fn a_full_directory_takes_small_writes_but_stays_within_its_limit() {
 }
 
 #[test]
-fn a_removed_or_replaced_file_counts_until_its_last_handle_closes() {
+fn unlinked_file_counts_until_closed() {
     let dir = tempfile::tempdir().unwrap();
     let (a, b) = (dir.path().join("a"), dir.path().join("b"));
     let disk = limited(dir.path());
@@ -113,11 +113,11 @@ fn concurrent_writers_share_the_limit() {
 }
 
 #[test]
-fn an_on_disk_index_counts_although_it_bypasses_the_disk() {
+fn on_disk_index_counts_towards_limit() {
     let dir = tempfile::tempdir().unwrap();
-    plant(&dir.path().join("index.leveldb/1.ldb"), MIB);
+    create_untracked(&dir.path().join("index.leveldb/1.ldb"), MIB);
     let disk = limited(dir.path());
-    plant(&dir.path().join("index.rocksdb/1.sst"), 2 * MIB);
+    create_untracked(&dir.path().join("index.rocksdb/1.sst"), 2 * MIB);
     assert_eq!(used(&disk), 3 * MIB);
     assert_eq!(fill(&disk, "a", MIB), 2 * MIB);
     std::fs::remove_dir_all(dir.path().join("index.leveldb")).unwrap();
@@ -125,9 +125,9 @@ fn an_on_disk_index_counts_although_it_bypasses_the_disk() {
 }
 
 #[test]
-fn a_directory_over_its_limit_can_be_emptied() {
+fn directory_over_limit_can_be_emptied() {
     let dir = tempfile::tempdir().unwrap();
-    plant(&dir.path().join("old"), 100 * MIB);
+    create_untracked(&dir.path().join("old"), 100 * MIB);
     let disk = limited(dir.path());
     assert_eq!((disk.is_exceeded(), free(&disk), fill(&disk, "large", MIB)), (true, 0, 0));
     assert_eq!(fill(&disk, "small", 16 * BLOCK), OVERDRAFT_BYTES);
@@ -140,10 +140,10 @@ fn a_directory_over_its_limit_can_be_emptied() {
 }
 
 #[test]
-fn a_cache_yields_the_space_by_which_the_volumes_exceed_their_share() {
+fn cache_shrinks_by_excess_of_volumes() {
     let dir = tempfile::tempdir().unwrap();
     let (old, root) = (dir.path().join("volume/old"), dir.path().join("promoted"));
-    plant(&old, 30 * MIB);
+    create_untracked(&old, 30 * MIB);
     std::fs::create_dir(&root).unwrap();
     let volumes = limited(&dir.path().join("volume"));
     let cache = LimitedDisk::open(RealDisk::shared(), &root, 64 * MIB, Some(&volumes)).unwrap();
@@ -156,7 +156,7 @@ fn a_cache_yields_the_space_by_which_the_volumes_exceed_their_share() {
 }
 
 #[test]
-fn a_limit_above_the_file_system_does_not_count_as_use() {
+fn limit_above_file_system_size_is_not_usage() {
     let dir = tempfile::tempdir().unwrap();
     let space =
         LimitedDisk::open(RealDisk::shared(), dir.path(), 1 << 60, None).unwrap().space(dir.path()).unwrap();

@@ -15,13 +15,12 @@ use hay_proto::rpc::transport::Channels;
 use hay_proto::rpc::{Credentials as Signer, remote_filer};
 
 use super::start::Environment;
-use crate::directory::{Credentials, DataDirectory, DirectoryError};
-use crate::standalone::FIRST_TENANT;
+use crate::directory::{Credentials, DataDirectory, DirectoryError, FIRST_TENANT};
 
-/// Key derivation label for the first token.
+/// Key derivation label for the first token. Changing it would change that token.
 const PURPOSE: &str = "the first administrator's token";
 /// Retry interval while the filers have no leader.
-const AGAIN_AFTER: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An administrator's token and the file that holds it.
 pub struct Administrator {
@@ -36,7 +35,7 @@ pub struct Administrator {
 impl Administrator {
     /// Uses the token in the credentials file. Without that file, generates a random token if `renew` is set,
     /// or else derives one from the cluster key.
-    pub fn of_directory(
+    pub fn for_directory(
         env: &Environment,
         directory: &DataDirectory,
         gateway: &str,
@@ -49,7 +48,7 @@ impl Administrator {
         let credentials = match found {
             Some(found) => Credentials { server: gateway.to_owned(), ..found },
             None if renew => Credentials::generate(gateway, env.random.as_ref()),
-            None => Credentials::of_secret(gateway, env.key.derive(PURPOSE)),
+            None => Credentials::from_secret(gateway, env.key.derive(PURPOSE)),
         };
         if written {
             // Store a new token before registering it. After a crash in between, the next startup checks the
@@ -60,13 +59,13 @@ impl Administrator {
     }
 
     /// Registers the token as soon as the filers have a leader, then writes the file.
-    pub async fn introduce(self, filer: Arc<Filer>, env: Introduction) {
+    pub async fn register(self, filer: Arc<Filer>, env: RegistrationDeps) {
         let known = loop {
-            match self.ask(&filer, &env).await {
+            match self.try_register(&filer, &env).await {
                 Ok(known) => break known,
                 Err(failure) => {
-                    tracing::debug!(%failure, "the administrator's token is not known to the filers yet");
-                    tokio::time::sleep(AGAIN_AFTER).await;
+                    tracing::debug!(%failure, "administrator token not registered yet");
+                    tokio::time::sleep(RETRY_INTERVAL).await;
                 }
             }
         };
@@ -74,21 +73,23 @@ impl Administrator {
         match (known, self.written) {
             (true, true) => {}
             (true, false) => match self.credentials.store(env.disk.as_ref(), &self.path) {
-                Ok(()) => tracing::info!(%path, "the administrator's token is written"),
-                Err(error) => tracing::error!(%error, "the administrator's token can't be written"),
+                Ok(()) => tracing::info!(%path, "administrator credentials written"),
+                Err(error) => tracing::error!(%path, %error, "cannot write administrator credentials"),
             },
             (false, true) => tracing::warn!(
-                "the token in {path} is not known to the filers: it was revoked, or the file is another cluster's. For a new one \
-                 move the file away, and start once with --new-token"
+                %path,
+                "administrator token is revoked or belongs to another cluster; move the file away and start \
+                 once with --new-token"
             ),
             (false, false) => tracing::warn!(
-                "there is no {path}, and the administrators have other tokens than the first one: copy the file of another \
-                 filer, or start once with --new-token"
+                %path,
+                "credentials file is missing and the initial token is no longer valid; copy the file from \
+                 another filer, or start once with --new-token"
             ),
         }
     }
 
-    async fn ask(&self, filer: &Filer, env: &Introduction) -> Result<bool, Failure> {
+    async fn try_register(&self, filer: &Filer, env: &RegistrationDeps) -> Result<bool, Failure> {
         let token = self.credentials.token_hash();
         match filer.bootstrap_once(FIRST_TENANT, TokenHash(token), self.renew).await {
             Err(failure) if failure.code == ErrorCode::NotLeader => {
@@ -105,7 +106,7 @@ impl Administrator {
 }
 
 /// Dependencies for registering the token with the leader.
-pub struct Introduction {
+pub struct RegistrationDeps {
     pub disk: hay_common::disk::SharedDisk,
     pub clock: hay_common::clock::SharedClock,
     pub random: hay_common::random::SharedRandom,

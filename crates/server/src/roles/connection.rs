@@ -25,41 +25,44 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// An accepted connection that holds a permit of the connection limit.
 pub struct Connection {
     stream: TcpStream,
-    cut: Pin<Box<WaitForCancellationFutureOwned>>,
+    abort_token: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Timeout for the first bytes; `None` once they have arrived.
-    silent: Option<Pin<Box<Sleep>>>,
-    _place: OwnedSemaphorePermit,
+    first_bytes_timeout: Option<Pin<Box<Sleep>>>,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Connection {
     /// Returns the stream of connections accepted on `listener`. Connections beyond [`RPC_CONNECTIONS_MAX`]
-    /// wait in the kernel's queue. Cancelling `cut` aborts all accepted connections.
+    /// wait in the kernel's queue. Cancelling `abort_token` aborts all accepted connections.
     pub fn accepted(
         listener: TcpListener,
-        cut: CancellationToken,
+        abort_token: CancellationToken,
     ) -> impl Stream<Item = io::Result<Self>> + Send + 'static {
-        let places = Arc::new(Semaphore::new(RPC_CONNECTIONS_MAX));
-        futures::stream::unfold((listener, places, cut), |(listener, places, cut)| async move {
-            // The semaphore is never closed, so this cannot fail.
-            let place = places.clone().acquire_owned().await.ok()?;
-            let stream = loop {
-                match listener.accept().await {
-                    Ok((stream, _)) => break stream,
-                    Err(error) => {
-                        tracing::warn!(%error, "a connection could not be accepted");
-                        tokio::time::sleep(ACCEPT_PAUSE).await;
+        let permits = Arc::new(Semaphore::new(RPC_CONNECTIONS_MAX));
+        futures::stream::unfold(
+            (listener, permits, abort_token),
+            |(listener, permits, abort_token)| async move {
+                // The semaphore is never closed, so this cannot fail.
+                let permit = permits.clone().acquire_owned().await.ok()?;
+                let stream = loop {
+                    match listener.accept().await {
+                        Ok((stream, _)) => break stream,
+                        Err(error) => {
+                            tracing::warn!(%error, "cannot accept gRPC connection");
+                            tokio::time::sleep(ACCEPT_PAUSE).await;
+                        }
                     }
-                }
-            };
-            let nodelay = stream.set_nodelay(true);
-            let connection = Self {
-                stream,
-                cut: Box::pin(cut.clone().cancelled_owned()),
-                silent: Some(Box::pin(tokio::time::sleep(RPC_FIRST_BYTES_TIMEOUT))),
-                _place: place,
-            };
-            Some((nodelay.map(|()| connection), (listener, places, cut)))
-        })
+                };
+                let nodelay = stream.set_nodelay(true);
+                let connection = Self {
+                    stream,
+                    abort_token: Box::pin(abort_token.clone().cancelled_owned()),
+                    first_bytes_timeout: Some(Box::pin(tokio::time::sleep(RPC_FIRST_BYTES_TIMEOUT))),
+                    _permit: permit,
+                };
+                Some((nodelay.map(|()| connection), (listener, permits, abort_token)))
+            },
+        )
     }
 }
 
@@ -77,7 +80,7 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.cut.as_mut().poll(cx).is_ready() {
+        if self.abort_token.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::Error::new(
                 io::ErrorKind::ConnectionAborted,
                 "the server is stopping",
@@ -86,11 +89,14 @@ impl AsyncRead for Connection {
         let before = into.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, into);
         if into.filled().len() > before {
-            self.silent = None;
-        } else if let (Poll::Pending, Some(silent)) = (&read, self.silent.as_mut())
-            && silent.as_mut().poll(cx).is_ready()
+            self.first_bytes_timeout = None;
+        } else if let (Poll::Pending, Some(first_bytes_timeout)) = (&read, self.first_bytes_timeout.as_mut())
+            && first_bytes_timeout.as_mut().poll(cx).is_ready()
         {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the connection says nothing")));
+            return Poll::Ready(Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the peer sent no data after connecting",
+            )));
         }
         read
     }

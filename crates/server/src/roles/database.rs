@@ -33,14 +33,14 @@ impl PostgresFlags {
         let text = match &self.postgres_url_file {
             Some(path) => read(path)?,
             None => std::env::var(VARIABLE).with_context(|| {
-                format!("say where the database is: in a file (--postgres-url-file), or in {VARIABLE}")
+                format!("no PostgreSQL URL is configured; set --postgres-url-file or {VARIABLE}")
             })?,
         };
         let address = PostgresAddress::parse(&text, self.postgres_ca.as_deref())?;
         anyhow::ensure!(
-            plain_allowed || !address.is_readable(),
-            "the database is on another machine and is spoken to without TLS: add sslmode=require to its address. A filer of its own \
-             (`hay filer`) may do without, by --insecure-no-tls, on a network that nobody else is on"
+            plain_allowed || !address.is_unencrypted_remote(),
+            "the connection to the remote database would not use TLS; add sslmode=require to its URL. On a \
+             trusted network, `hay filer` can allow this with --insecure-no-tls"
         );
         Ok(address)
     }
@@ -48,15 +48,15 @@ impl PostgresFlags {
 
 fn read(path: &Path) -> anyhow::Result<String> {
     let shown = path.display();
-    let file = std::fs::File::open(path).with_context(|| format!("{shown} can't be read"))?;
-    let mode = file.metadata().with_context(|| format!("{shown} can't be read"))?.mode() & 0o777;
+    let file = std::fs::File::open(path).with_context(|| format!("cannot read {shown}"))?;
+    let mode = file.metadata().with_context(|| format!("cannot read {shown}"))?.mode() & 0o777;
     anyhow::ensure!(
         mode & 0o077 == 0,
-        "{shown} can be read by others (mode {mode:04o}), and holds a password: run `chmod 600 {shown}`"
+        "{shown} contains a password, but other users can access it (mode {mode:04o}); run `chmod 600 {shown}`"
     );
     let mut text = String::new();
     let mut file = std::io::Read::take(file, FILE_BYTES_MAX);
-    std::io::Read::read_to_string(&mut file, &mut text).with_context(|| format!("{shown} can't be read"))?;
+    std::io::Read::read_to_string(&mut file, &mut text).with_context(|| format!("cannot read {shown}"))?;
     Ok(text)
 }
 
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_comes_from_a_file_of_ones_own_and_is_never_shown() {
+    fn url_file_must_be_private_and_url_is_never_shown() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("url");
         let flags = PostgresFlags { postgres_url_file: Some(path.clone()), postgres_ca: None };
@@ -75,17 +75,17 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
         };
-        let refused = |plain_allowed| format!("{:#}", flags.address(plain_allowed).unwrap_err());
+        let error_of = |plain_allowed| format!("{:#}", flags.address(plain_allowed).unwrap_err());
         written("postgres://me:secret@localhost/x\n", 0o644);
-        assert!(refused(true).contains("chmod 600"));
+        assert!(error_of(true).contains("chmod 600"));
         written("postgres://me:secret@localhost/x\n", 0o600);
         assert!(!format!("{:?}", flags.address(false).unwrap()).contains("secret"));
         written("postgres://me:secret@db.example/x", 0o600);
-        assert!(refused(false).contains("sslmode=require") && flags.address(true).is_ok());
-        for wrong in ["postgres://me:secret@db.example:port/x", "secret", "", "dbname=secret"] {
-            written(wrong, 0o600);
-            let said = refused(true);
-            assert!(said.contains("not understood") && !said.contains("secret"), "{said}");
+        assert!(error_of(false).contains("sslmode=require") && flags.address(true).is_ok());
+        for invalid in ["postgres://me:secret@db.example:port/x", "secret", "", "dbname=secret"] {
+            written(invalid, 0o600);
+            let message = error_of(true);
+            assert!(message.contains("not understood") && !message.contains("secret"), "{message}");
         }
     }
 }

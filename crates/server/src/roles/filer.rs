@@ -13,15 +13,15 @@ use hay_consensus::{GrpcTransport, RaftEndpoint};
 use hay_filer::{CollectorConfig, Filer, FilerConfig, FilerDeps, FilerNetwork, PackerConfig};
 use hay_proto::rpc::{Role, serve_filer, serve_raft, transport};
 
-use super::administrator::{Administrator, Introduction};
+use super::administrator::{Administrator, RegistrationDeps};
 use super::database::PostgresFlags;
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
 use super::listen::Port;
 use super::operations;
-use super::start::{Environment, run as run_role, until_stopped};
+use super::start::{Environment, run as run_role, run_until_shutdown};
 use crate::directory::{DataDirectory, reserve};
 use crate::empty_start::{EmptyStart, Metadata};
-use crate::standalone::{EngineFlag, parse_stage_max};
+use crate::flags::{EngineFlag, LayoutFlag, parse_stage_max};
 
 /// Flags of `hay filer`.
 #[derive(Debug, Clone, clap::Args)]
@@ -66,14 +66,23 @@ pub struct FilerArgs {
     #[arg(long, env = "HAY_DEDUP_ACROSS_TENANTS")]
     pub dedup_across_tenants: bool,
     /// How long to keep the change feed (`hay watch`). Use the same value on all filers
-    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_duration, env = "HAY_CHANGES_KEPT")]
-    pub changes_kept: Duration,
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_duration, env = "HAY_CHANGES_RETENTION")]
+    pub changes_retention: Duration,
+    /// Deprecated name of --changes-retention; `with_settings` forwards its value
+    #[arg(id = "changes_kept", long = "changes-kept", hide = true, value_parser = parse_duration, env = "HAY_CHANGES_KEPT")]
+    pub deprecated_changes_retention: Option<Duration>,
     /// How long to keep the audit log (`hay audit`). Use the same value on all filers
-    #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_duration, env = "HAY_AUDIT_KEPT")]
-    pub audit_kept: Duration,
+    #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_duration, env = "HAY_AUDIT_RETENTION")]
+    pub audit_retention: Duration,
+    /// Deprecated name of --audit-retention; `with_settings` forwards its value
+    #[arg(id = "audit_kept", long = "audit-kept", hide = true, value_parser = parse_duration, env = "HAY_AUDIT_KEPT")]
+    pub deprecated_audit_retention: Option<Duration>,
     /// How long to keep daily usage records (`hay usage report`). Use the same value on all filers
-    #[arg(long, value_name = "TIME", default_value = "400d", value_parser = parse_duration, env = "HAY_USAGE_KEPT")]
-    pub usage_kept: Duration,
+    #[arg(long, value_name = "TIME", default_value = "400d", value_parser = parse_duration, env = "HAY_USAGE_RETENTION")]
+    pub usage_retention: Duration,
+    /// Deprecated name of --usage-retention; `with_settings` forwards its value
+    #[arg(id = "usage_kept", long = "usage-kept", hide = true, value_parser = parse_duration, env = "HAY_USAGE_KEPT")]
+    pub deprecated_usage_retention: Option<Duration>,
     /// Stage contents up to this size in the metadata until they are packed into volumes, so a small write
     /// takes one call and one sync; 0 disables. Applies only if the filers tolerate as many failures as a
     /// volume does, and not on PostgreSQL
@@ -91,7 +100,7 @@ pub struct FilerArgs {
     pub path_index_mode: EngineFlag,
     /// Whether tenants share metadata files or each have their own
     #[arg(long, value_enum, default_value = "shared", env = "HAY_PATH_INDEX_LAYOUT")]
-    pub path_index_layout: crate::standalone::LayoutFlag,
+    pub path_index_layout: LayoutFlag,
     /// Size of the metadata block cache, in MiB
     #[arg(long, value_name = "MIB", default_value_t = 64, env = "HAY_CACHE_SIZE_MB")]
     pub cache_size_mb: usize,
@@ -136,19 +145,19 @@ fn readiness(started: &Arc<OnceLock<Arc<Filer>>>, empty_start: &EmptyStart) -> o
 }
 
 async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
-    let masters_at = Members::at(&args.masters).context("--masters")?;
-    let port = Port::take(args.listen, args.service.advertise.as_deref(), &args.process).await?;
+    let master_members = Members::at(&args.masters).context("--masters")?;
+    let port = Port::bind(args.listen, args.service.advertise.as_deref(), &args.process).await?;
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
-    let administrator = Administrator::of_directory(&env, &directory, &args.gateway, args.new_token)?;
-    let engine = args.path_index_mode.in_files();
+    let administrator = Administrator::for_directory(&env, &directory, &args.gateway, args.new_token)?;
+    let engine = args.path_index_mode.embedded();
     let signer = env.credentials(Role::Filer, env.new_node());
-    let masters = masters(masters_at, &signer, env.clock.clone(), env.random.clone());
+    let masters = masters(master_members, &signer, env.clock.clone(), env.random.clone());
     anyhow::ensure!(
         args.peers.is_empty() || args.peers.contains(&port.address),
-        "--peers must name this filer too, as {}: the address that it advertises",
+        "--peers must name this filer too, as {}, its advertised address",
         port.address
     );
-    let mode = engine.map(|engine| engine.laid_out(args.path_index_layout)).transpose()?;
+    let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
     let empty_start = EmptyStart {
         masters: masters.clone(),
         clock: env.clock.clone(),
@@ -173,23 +182,26 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
         cache_size_mb: args.cache_size_mb,
         free_space_reserve_bytes: reserve(env.disk.as_ref(), &dir, args.storage.free_space_reserve)?,
         snapshot_every_entries: args.snapshot_every,
-        changes_kept: args.changes_kept,
-        audit_kept: args.audit_kept,
-        usage_kept: args.usage_kept,
+        changes_kept: args.changes_retention,
+        audit_kept: args.audit_retention,
+        usage_kept: args.usage_retention,
         dedup_across_tenants: args.dedup_across_tenants,
         ..FilerConfig::new(dir, env.key.cluster())
     };
     let deps = FilerDeps { disk: env.disk.clone(), clock: env.clock.clone(), random: env.random.clone() };
     let filer = if engine.is_none() {
-        anyhow::ensure!(args.peers.is_empty(), "filers on PostgreSQL form no group: leave --peers out");
+        anyhow::ensure!(
+            args.peers.is_empty(),
+            "filers on PostgreSQL do not form a Raft group; remove --peers"
+        );
         let database = args.postgres.address(args.process.insecure_no_tls)?;
-        empty_start.database(&database).await.context("the filer did not start")?;
+        empty_start.database(&database).await.context("cannot start the filer")?;
         Filer::on_postgres(config, deps, database)
     } else {
         let network = FilerNetwork { peers: args.peers, transport: GrpcTransport::shared(signer.clone()) };
         Filer::join(config, deps, network)
     };
-    let filer = filer.await.context("the filer did not start")?;
+    let filer = filer.await.context("cannot start the filer")?;
     let endpoint = RaftEndpoint::new();
     if let Some(group) = filer.group() {
         endpoint.add(Role::Filer, group.clone());
@@ -199,8 +211,8 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     filer.merge(Arc::new(ReplicaReader::new(masters.clone(), peers.clone())), args.merge_every);
     let needles = Arc::new(Remover::new(masters.clone(), peers.clone()));
     filer.collect(CollectorConfig { gc_grace: args.gc_grace, ..CollectorConfig::new(needles) });
-    let packs_to = MasterClient::start(masters, env.clock.clone(), env.random.clone());
-    let needles = Writer::new(packs_to, VolumeClient::new(peers), env.random.clone());
+    let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
+    let needles = Writer::new(lease_client, VolumeClient::new(peers), env.random.clone());
     filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
     started.get_or_init(|| filer.clone());
     let address = port.address.clone();
@@ -208,21 +220,21 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
         .add_service(serve_filer(filer.clone(), env.guard.clone()))
         .add_service(serve_raft(endpoint, env.guard));
     let serving = port.serve(services);
-    tracing::info!(address, "the filer serves");
-    let introduction = Introduction { disk: env.disk, clock: env.clock, random: env.random, signer };
-    let introducing = tokio::spawn(administrator.introduce(filer.clone(), introduction));
-    let port_gone = serving.gone();
-    let gone = async {
+    tracing::info!(address, "filer started");
+    let registration_deps = RegistrationDeps { disk: env.disk, clock: env.clock, random: env.random, signer };
+    let registration = tokio::spawn(administrator.register(filer.clone(), registration_deps));
+    let port_exited = serving.exited();
+    let failure = async {
         tokio::select! {
-            what = port_gone => what,
-            () = filer.gone() => "the filer's log has stopped",
+            cause = port_exited => cause,
+            () = filer.stopped() => "the filer's Raft log has stopped",
         }
     };
-    until_stopped(env.stop, gone, async {
-        introducing.abort();
+    run_until_shutdown(env.stop, failure, async {
+        registration.abort();
         serving.stop().await;
         if let Err(error) = filer.shutdown().await {
-            tracing::error!(%error, "the filer did not end in order; the next start recovers");
+            tracing::error!(%error, "filer shutdown failed; the next start will recover");
         }
     })
     .await

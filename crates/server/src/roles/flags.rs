@@ -7,7 +7,7 @@ use anyhow::Context;
 use hay_common::units::parse_size;
 use hay_gateway::{Algorithm, CaBundle, OidcConfig};
 
-use crate::standalone::{DurabilityFlag, LogFormatFlag};
+use crate::flags::{DurabilityFlag, LogFormatFlag};
 
 /// Flags shared by all roles.
 #[derive(Debug, Clone, clap::Args)]
@@ -67,7 +67,7 @@ impl OidcFlags {
     /// Validates the flags and builds the gateway's OpenID Connect configuration.
     pub fn config(&self) -> anyhow::Result<OidcConfig> {
         let config = OidcConfig::new(&self.oidc_issuer, &self.oidc_audience, self.oidc_algorithms.clone());
-        let mut config = config.context("--oidc-issuer and --oidc-audience can't be used")?;
+        let mut config = config.context("invalid --oidc-issuer or --oidc-audience")?;
         for setting in &self.oidc_jwks_file {
             config = config.with_key_file(setting).context("--oidc-jwks-file")?;
         }

@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 use super::flags::{OidcFlags, ProcessFlags};
 use super::master_key::MasterKeyFlags;
 use super::operations;
-use super::start::{Environment, run as run_role, until_stopped};
+use super::start::{Environment, run as run_role, run_until_shutdown};
+use crate::flags::CompressFlag;
 use crate::open_files;
-use crate::standalone::CompressFlag;
 use crate::tiers::WeightFlags;
 
 /// Flags of `hay gateway`.
@@ -47,8 +47,11 @@ pub struct GatewayArgs {
     pub compress: CompressFlag,
     /// Directory where stalled uploads spill under memory pressure; without it, they are evicted instead. It
     /// holds only temporary data
-    #[arg(long, value_name = "DIR", env = "HAY_ASIDE_DIR")]
-    pub aside_dir: Option<PathBuf>,
+    #[arg(long, value_name = "DIR", env = "HAY_SPILL_DIR")]
+    pub spill_dir: Option<PathBuf>,
+    /// Deprecated name of --spill-dir; `with_settings` forwards its value
+    #[arg(id = "aside_dir", long = "aside-dir", hide = true, env = "HAY_ASIDE_DIR")]
+    pub deprecated_spill_dir: Option<PathBuf>,
     /// Stop spilling uploads when the spill directory's disk has less free space than this
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = parse_size, env = "HAY_FREE_SPACE_RESERVE")]
     pub free_space_reserve: u64,
@@ -79,27 +82,28 @@ pub fn run(args: GatewayArgs) -> anyhow::Result<()> {
 async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     let (oidc, master_keys) = (args.oidc.config()?, args.master_key.keys()?);
     let tenant_weights = args.weights.by_tenant()?;
-    let masters_at = Members::at(&args.masters).context("--masters")?;
-    let filers_at = Members::at(&args.filers).context("--filers")?;
+    let master_members = Members::at(&args.masters).context("--masters")?;
+    let filer_members = Members::at(&args.filers).context("--filers")?;
     let listener = TcpListener::bind(args.http)
         .await
-        .with_context(|| format!("can't listen on {}: choose another address with --http", args.http))?;
+        .with_context(|| format!("cannot listen on {}; choose another address with --http", args.http))?;
     // The spill directory is emptied at startup, so no other gateway may use it.
-    let _aside = args.aside_dir.as_deref().map(|dir| hold(env.disk.as_ref(), dir)).transpose()?;
+    let _spill_lock =
+        args.spill_dir.as_deref().map(|dir| lock_spill_dir(env.disk.as_ref(), dir)).transpose()?;
     let credentials = env.credentials(Role::Gateway, env.new_node());
     let (clock, random) = (env.clock.clone(), env.random.clone());
     let leases = MasterClient::start(
-        masters(masters_at, &credentials, clock.clone(), random.clone()),
+        masters(master_members, &credentials, clock.clone(), random.clone()),
         clock.clone(),
         random.clone(),
     );
-    let paths = FilerClient::patient(
-        filers(filers_at, &credentials, clock.clone(), random.clone()),
+    let filer_client = FilerClient::remote(
+        filers(filer_members, &credentials, clock.clone(), random.clone()),
         clock.clone(),
         random.clone(),
     );
     let deps = GatewayDeps {
-        filer: paths,
+        filer: filer_client,
         master: leases.clone(),
         volumes: VolumeClient::new(Peers::new(Some(credentials))),
         disk: env.disk.clone(),
@@ -118,7 +122,7 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
         compress: args.compress == CompressFlag::Auto,
         masters: master_keys,
         lost_master_keys: args.lost_master_keys.clone(),
-        aside_dir: args.aside_dir.as_ref().map(|dir| dir.join("aside")),
+        spill_dir: args.spill_dir.as_ref().map(|dir| dir.join("aside")),
         free_space_reserve_bytes: args.free_space_reserve,
         tenant_weights,
         default_weight: args.weights.default_weight,
@@ -126,22 +130,23 @@ async fn serve(args: GatewayArgs, env: Environment) -> anyhow::Result<()> {
     };
     let gateway = Gateway::start(config, deps, listener, CancellationToken::new())
         .await
-        .context("the gateway did not start")?;
+        .context("cannot start the gateway")?;
     let ready = leases.clone();
     operations::serve(&args.process, "gateway", metrics, Arc::new(move || ready.ready())).await?;
     let mut out = std::io::stdout();
     // Keep running even if the parent process has closed stdout.
     let _ = writeln!(out, "listening on http://{}", gateway.address()).and_then(|()| out.flush());
-    until_stopped(env.stop, std::future::pending(), async {
+    run_until_shutdown(env.stop, std::future::pending(), async {
         gateway.shutdown().await;
         leases.shutdown().await;
     })
     .await
 }
 
-fn hold(disk: &dyn Disk, dir: &Path) -> anyhow::Result<Box<dyn DirLock>> {
-    disk.create_dir_all(dir).with_context(|| format!("{} can't be made", dir.display()))?;
+fn lock_spill_dir(disk: &dyn Disk, dir: &Path) -> anyhow::Result<Box<dyn DirLock>> {
+    disk.create_dir_all(dir)
+        .with_context(|| format!("cannot create the spill directory {}", dir.display()))?;
     disk.lock(&dir.join("lock")).with_context(|| {
-        format!("{} is in use by another gateway: name another directory with --aside-dir", dir.display())
+        format!("{} is in use by another gateway; choose another directory with --spill-dir", dir.display())
     })
 }

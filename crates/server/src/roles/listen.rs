@@ -22,26 +22,26 @@ pub struct Port {
 
 impl Port {
     /// Binds `listen`. `advertise` is the address that other processes use, if it differs.
-    pub async fn take(
+    pub async fn bind(
         listen: SocketAddr,
         advertise: Option<&str>,
         flags: &ProcessFlags,
     ) -> anyhow::Result<Self> {
-        Self::bind((listen, "--listen"), |_| advertise.map(str::to_owned), flags).await
+        Self::bind_with((listen, "--listen"), |_| advertise.map(str::to_owned), flags).await
     }
 
-    /// Binds a further port of the process, which `flag` sets. It is advertised with the host of `advertise`.
-    pub async fn take_further(
+    /// Binds an additional port of the process, which `flag` sets. It is advertised with the host of `advertise`.
+    pub async fn bind_additional(
         (listen, flag): (SocketAddr, &str),
         advertise: Option<&str>,
         flags: &ProcessFlags,
     ) -> anyhow::Result<Self> {
         let host = advertise.and_then(|address| address.rsplit_once(':')).map(|(host, _)| host);
-        Self::bind((listen, flag), |port| host.map(|host| format!("{host}:{port}")), flags).await
+        Self::bind_with((listen, flag), |port| host.map(|host| format!("{host}:{port}")), flags).await
     }
 
     /// `advertise` gets the number of the bound port.
-    async fn bind(
+    async fn bind_with(
         (listen, flag): (SocketAddr, &str),
         advertise: impl FnOnce(u16) -> Option<String>,
         flags: &ProcessFlags,
@@ -49,14 +49,14 @@ impl Port {
         if !listen.ip().is_loopback() {
             anyhow::ensure!(
                 flags.insecure_no_tls,
-                "{listen} is reachable from other machines and there is no TLS yet: listen on 127.0.0.1, or allow it \
-                 with --insecure-no-tls on a network that nobody else is on"
+                "{listen} is reachable from other machines, and TLS is not supported yet; listen on 127.0.0.1, or \
+                 add --insecure-no-tls if the network is trusted"
             );
-            tracing::warn!(address = %listen, "GRPC WITHOUT TLS BEYOND LOOPBACK: who is on the way reads and forges everything");
+            tracing::warn!(address = %listen, "gRPC is exposed without TLS; traffic can be read and forged");
         }
         let listener = TcpListener::bind(listen)
             .await
-            .with_context(|| format!("can't listen on {listen}: choose another address with {flag}"))?;
+            .with_context(|| format!("cannot listen on {listen}; choose another address with {flag}"))?;
         let bound = listener.local_addr().context("the listener has no address")?;
         let address = match advertise(bound.port()) {
             Some(address) => {
@@ -66,7 +66,7 @@ impl Port {
             None => {
                 anyhow::ensure!(
                     !bound.ip().is_unspecified(),
-                    "others can't call {bound}: say with --advertise HOST:PORT how they reach it"
+                    "other processes cannot connect to {bound}; set --advertise HOST:PORT to a reachable address"
                 );
                 bound.to_string()
             }
@@ -76,18 +76,18 @@ impl Port {
 
     /// Starts serving `services` in a background task.
     pub fn serve(self, services: Router) -> Serving {
-        let (stop, cut) = (CancellationToken::new(), CancellationToken::new());
-        let incoming = Connection::accepted(self.listener, cut.clone());
+        let (stop, abort_token) = (CancellationToken::new(), CancellationToken::new());
+        let incoming = Connection::accepted(self.listener, abort_token.clone());
         let stopped = stop.clone().cancelled_owned();
-        let gone = CancellationToken::new();
-        let ending = gone.clone().drop_guard();
+        let exited = CancellationToken::new();
+        let exit_guard = exited.clone().drop_guard();
         let task = tokio::spawn(async move {
-            let _ending = ending;
+            let _exit_guard = exit_guard;
             if let Err(error) = services.serve_with_incoming_shutdown(incoming, stopped).await {
-                tracing::error!(%error, "the gRPC port failed");
+                tracing::error!(%error, "gRPC server failed");
             }
         });
-        Serving { stop, cut, gone, task }
+        Serving { stop, abort_token, exited, task }
     }
 }
 
@@ -95,20 +95,20 @@ impl Port {
 pub struct Serving {
     stop: CancellationToken,
     /// Aborts all connections, including calls in flight.
-    cut: CancellationToken,
+    abort_token: CancellationToken,
     /// Cancelled when the server task ends for any reason.
-    gone: CancellationToken,
+    exited: CancellationToken,
     task: JoinHandle<()>,
 }
 
 impl Serving {
     /// Resolves when the server task ends, so that the process can exit instead of appearing healthy without
     /// its port.
-    pub fn gone(&self) -> impl Future<Output = &'static str> + use<> {
-        let gone = self.gone.clone();
+    pub fn exited(&self) -> impl Future<Output = &'static str> + use<> {
+        let exited = self.exited.clone();
         async move {
-            gone.cancelled().await;
-            "the gRPC port is no longer served"
+            exited.cancelled().await;
+            "the gRPC server has stopped"
         }
     }
 
@@ -117,7 +117,7 @@ impl Serving {
     pub async fn stop(mut self) {
         self.stop.cancel();
         if tokio::time::timeout(ROLE_STOP_GRACE, &mut self.task).await.is_err() {
-            self.cut.cancel();
+            self.abort_token.cancel();
         }
     }
 }

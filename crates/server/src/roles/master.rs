@@ -11,7 +11,7 @@ use hay_proto::rpc::{Role, serve_master, serve_raft, transport};
 use super::flags::{ProcessFlags, ServiceFlags};
 use super::listen::Port;
 use super::operations;
-use super::start::{Environment, run as run_role, until_stopped};
+use super::start::{Environment, run as run_role, run_until_shutdown};
 use crate::directory::DataDirectory;
 use crate::tiers::TieringFlags;
 
@@ -60,14 +60,14 @@ pub fn run(args: MasterArgs) -> anyhow::Result<()> {
 
 async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
     let tiering = args.tiering.policy()?;
-    let port = Port::take(args.listen, args.service.advertise.as_deref(), &args.process).await?;
+    let port = Port::bind(args.listen, args.service.advertise.as_deref(), &args.process).await?;
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     let config = MasterConfig {
         address: port.address.clone(),
         durability: args.service.durability.into(),
         replicas: args.replicas,
         tiering,
-        ..MasterConfig::sole(directory.role(env.disk.as_ref(), "master")?)
+        ..MasterConfig::standalone(directory.role(env.disk.as_ref(), "master")?)
     };
     let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };
     let endpoint = RaftEndpoint::new();
@@ -76,7 +76,7 @@ async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
     } else {
         anyhow::ensure!(
             args.peers.contains(&port.address),
-            "--peers must name this master too, as {}: the address that it advertises",
+            "--peers must name this master too, as {}, its advertised address",
             port.address
         );
         let credentials = env.credentials(Role::Master, env.new_node());
@@ -84,26 +84,26 @@ async fn serve(args: MasterArgs, env: Environment) -> anyhow::Result<()> {
         Master::join(config, deps, MasterNetwork { peers: args.peers, random: env.random.clone(), transport })
             .await
     };
-    let master = master.context("the master did not start")?;
+    let master = master.context("cannot start the master")?;
     endpoint.add(Role::Master, master.group().clone());
     directory.complete(env.disk.as_ref())?;
     let ready = master.clone();
-    operations::serve(&args.process, "master", env.metrics, Arc::new(move || ready.serves())).await?;
+    operations::serve(&args.process, "master", env.metrics, Arc::new(move || ready.check_health())).await?;
     let address = port.address.clone();
     let services = transport::server()
         .add_service(serve_master(master.clone(), env.guard.clone()))
         .add_service(serve_raft(endpoint, env.guard));
     let serving = port.serve(services);
-    tracing::info!(address, "the master serves");
+    tracing::info!(address, "master started");
     let group = master.group().clone();
-    let port_gone = serving.gone();
-    let gone = async {
+    let port_exited = serving.exited();
+    let failure = async {
         tokio::select! {
-            what = port_gone => what,
-            () = group.gone() => "the masters' group has stopped",
+            cause = port_exited => cause,
+            () = group.wait_stopped() => "the master's Raft log has stopped",
         }
     };
-    until_stopped(env.stop, gone, async {
+    run_until_shutdown(env.stop, failure, async {
         master.shutdown().await;
         serving.stop().await;
     })

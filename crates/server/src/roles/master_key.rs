@@ -65,26 +65,23 @@ impl MasterKeyFlags {
             (Some(file), _) => {
                 check_private(file, 0o077, "600")?;
                 let text = std::fs::read_to_string(file);
-                (
-                    text.with_context(|| format!("{} can't be read", file.display()))?,
-                    file.display().to_string(),
-                )
+                (text.with_context(|| format!("cannot read {}", file.display()))?, file.display().to_string())
             }
             (None, Ok(text)) => (text, VARIABLE.to_owned()),
             (None, Err(_)) => return Ok(None),
         };
-        let keys = LocalKeys::parse(&text).with_context(|| format!("{from} can't be used"))?;
+        let keys = LocalKeys::parse(&text).with_context(|| format!("invalid master key in {from}"))?;
         Ok(Some(Arc::new(keys)))
     }
 }
 
 /// Fails if the file's mode has any of the `forbidden` bits.
 fn check_private(file: &Path, forbidden: u32, advised_mode: &str) -> anyhow::Result<()> {
-    let metadata = std::fs::metadata(file).with_context(|| format!("{} can't be read", file.display()))?;
+    let metadata = std::fs::metadata(file).with_context(|| format!("cannot read {}", file.display()))?;
     let mode = metadata.mode() & 0o777;
     anyhow::ensure!(
         mode & forbidden == 0,
-        "{0} gives access to encrypted data, but other users can access it (mode {mode:04o}): run `chmod {advised_mode} {0}`",
+        "{0} gives access to encrypted data, but other users can access it (mode {mode:04o}); run `chmod {advised_mode} {0}`",
         file.display()
     );
     Ok(())
@@ -97,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_others_can_read_is_refused() {
+    fn key_file_readable_by_others_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("master.key");
         std::fs::write(&file, "ab".repeat(32)).unwrap();
@@ -115,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vault_token_file_may_be_readable_by_its_group() {
+    fn vault_token_file_may_be_group_readable() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let flags = MasterKeyFlags {
             vault_address: Some("http://127.0.0.1:1".to_owned()),

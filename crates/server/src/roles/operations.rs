@@ -44,52 +44,52 @@ pub async fn serve(
     });
     let Some(address) = flags.operations else { return Ok(()) };
     let listener = bind(address).await?;
-    let answers = Answers { role, metrics, ready };
-    tokio::spawn(accept(listener, answers));
+    let handler = Handler { role, metrics, ready };
+    tokio::spawn(accept(listener, handler));
     Ok(())
 }
 
 async fn bind(address: SocketAddr) -> anyhow::Result<TcpListener> {
     if !address.ip().is_loopback() {
-        tracing::warn!(%address, "health and metrics are answered beyond loopback, without token and TLS");
+        tracing::warn!(%address, "operations port is exposed without authentication or TLS");
     }
     TcpListener::bind(address)
         .await
-        .with_context(|| format!("can't listen on {address}: choose another address with --operations"))
+        .with_context(|| format!("cannot listen on {address}; choose another address with --operations"))
 }
 
 #[derive(Clone)]
-struct Answers {
+struct Handler {
     role: &'static str,
     metrics: PrometheusHandle,
     ready: Ready,
 }
 
-async fn accept(listener: TcpListener, answers: Answers) {
-    let places = Arc::new(Semaphore::new(OPERATIONS_CONNECTIONS_MAX));
+async fn accept(listener: TcpListener, handler: Handler) {
+    let permits = Arc::new(Semaphore::new(OPERATIONS_CONNECTIONS_MAX));
     loop {
         // The semaphore is never closed, so this cannot fail.
-        let Ok(place) = places.clone().acquire_owned().await else { return };
+        let Ok(permit) = permits.clone().acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, _)) => {
-                let answers = answers.clone();
+                let handler = handler.clone();
                 tokio::spawn(async move {
-                    converse(stream, answers).await;
-                    drop(place);
+                    handle_connection(stream, handler).await;
+                    drop(permit);
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "a connection for health and metrics could not be accepted");
+                tracing::warn!(%error, "cannot accept connection on the operations port");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
     }
 }
 
-async fn converse(stream: TcpStream, answers: Answers) {
+async fn handle_connection(stream: TcpStream, handler: Handler) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let answers = answers.clone();
-        async move { Ok::<_, Infallible>(answers.answer(request.method(), request.uri().path()).await) }
+        let handler = handler.clone();
+        async move { Ok::<_, Infallible>(handler.handle(request.method(), request.uri().path()).await) }
     });
     // One request per connection, so that idle clients cannot hold permits.
     let connection = hyper::server::conn::http1::Builder::new()
@@ -98,17 +98,20 @@ async fn converse(stream: TcpStream, answers: Answers) {
         .keep_alive(false)
         .serve_connection(TokioIo::new(stream), service);
     if let Ok(Err(error)) = tokio::time::timeout(HTTP_HEADER_TIMEOUT * 2, connection).await {
-        tracing::debug!(%error, "a connection for health and metrics broke off");
+        tracing::debug!(%error, "connection on the operations port failed");
     }
 }
 
-impl Answers {
-    async fn answer(&self, method: &Method, path: &str) -> Response<Full<Bytes>> {
+impl Handler {
+    async fn handle(&self, method: &Method, path: &str) -> Response<Full<Bytes>> {
         match (method, path) {
             (&Method::GET | &Method::HEAD, "/healthz") => text(StatusCode::OK, "ok\n".into()),
             (&Method::GET | &Method::HEAD, "/readyz") => self.readiness(),
             (&Method::GET | &Method::HEAD, "/metrics") => self.rendered().await,
-            _ => text(StatusCode::NOT_FOUND, "only /healthz, /readyz and /metrics are here\n".into()),
+            _ => text(
+                StatusCode::NOT_FOUND,
+                "not found; this port serves /healthz, /readyz and /metrics\n".into(),
+            ),
         }
     }
 
@@ -124,7 +127,7 @@ impl Answers {
         let metrics = self.metrics.clone();
         let rendering = tokio::task::spawn_blocking(move || {
             hay_common::process::observe();
-            metrics.render()
+            hay_common::metric_catalog::annotate(&metrics.render())
         });
         match rendering.await {
             Ok(body) => reply(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", body),

@@ -16,7 +16,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 use super::flags::ProcessFlags;
 use crate::process;
-use crate::signals::Stop;
+use crate::signals::ShutdownSignals;
 
 /// The process-wide dependencies of a role.
 pub struct Environment {
@@ -28,7 +28,7 @@ pub struct Environment {
     /// Authenticates and authorises incoming calls.
     pub guard: Arc<Guard>,
     pub metrics: PrometheusHandle,
-    pub stop: Stop,
+    pub stop: ShutdownSignals,
 }
 
 impl Environment {
@@ -53,14 +53,15 @@ where
     let workers = if flags.workers == 0 { (cores / 2).max(1) } else { flags.workers };
     process::run(flags.log_format, workers, async {
         let clock = SystemClock::shared();
-        let stop = Stop::listen(clock.clone()).context("signals can't be received")?;
+        let stop = ShutdownSignals::listen(clock.clone()).context("cannot install signal handlers")?;
         let disk: SharedDisk = RealDisk::shared();
-        let random = SystemRandom::shared().context("the kernel gives no randomness")?;
+        let random = SystemRandom::shared().context("cannot read random bytes from the system")?;
         let key = Arc::new(load_key(&disk, &flags.cluster_key).await?);
         let guard = Arc::new(Guard::new(&key, clock.clone()));
-        let metrics = PrometheusBuilder::new().install_recorder().context("metrics can't be recorded")?;
-        let early = stop.early()?;
-        early.or(role(Environment { disk, clock, random, key, guard, metrics, stop })).await
+        let metrics =
+            PrometheusBuilder::new().install_recorder().context("cannot install the metrics recorder")?;
+        let during_startup = stop.during_startup()?;
+        during_startup.run(role(Environment { disk, clock, random, key, guard, metrics, stop })).await
     })
 }
 
@@ -71,14 +72,15 @@ async fn load_key(disk: &SharedDisk, path: &Path) -> anyhow::Result<ClusterKey> 
             let mode = metadata.mode() & 0o777;
             anyhow::ensure!(
                 mode & 0o077 == 0,
-                "the cluster key {0} can be read by others (mode {mode:04o}), and whoever has it can act as any part of the \
-                 cluster: run `chmod 600 {0}`",
+                "the cluster key {0} gives full access to the cluster, but other users can access it (mode \
+                 {mode:04o}); run `chmod 600 {0}`",
                 path.display()
             );
         }
         ClusterKey::load(disk.as_ref(), &path)?.with_context(|| {
             format!(
-                "there is no cluster key {}: `hay cluster new-key {0}` makes one, for all processes of a new cluster",
+                "cluster key file {0} not found; copy the cluster's key there, or for a new cluster run `hay \
+                 cluster new-key {0}`",
                 path.display()
             )
         })
@@ -86,20 +88,20 @@ async fn load_key(disk: &SharedDisk, path: &Path) -> anyhow::Result<ClusterKey> 
     .await?
 }
 
-/// Waits for a stop signal, then runs the graceful shutdown `end`. A second signal aborts it. Fails if `gone`
+/// Waits for a stop signal, then runs the graceful shutdown `shutdown`. A second signal aborts it. Fails if `failure`
 /// resolves first, with the description of an essential component that has stopped.
-pub async fn until_stopped(
-    mut stop: Stop,
-    gone: impl Future<Output = &'static str>,
-    end: impl Future<Output = ()>,
+pub async fn run_until_shutdown(
+    mut stop: ShutdownSignals,
+    failure: impl Future<Output = &'static str>,
+    shutdown: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     let signal = tokio::select! {
         signal = stop.wait() => signal,
-        what = gone => anyhow::bail!("{what}: see the log; the next start recovers"),
+        cause = failure => anyhow::bail!("{cause}; check the log, then restart the process to recover"),
     };
-    tracing::info!(signal, "stopping: finishing what is in flight");
+    tracing::info!(signal, "shutting down");
     tokio::select! {
-        () = end => Ok(()),
-        signal = stop.wait() => anyhow::bail!("{signal} came again: stopped at once; the next start recovers"),
+        () = shutdown => Ok(()),
+        signal = stop.wait() => anyhow::bail!("received {signal} again and aborted the shutdown; the next start will recover"),
     }
 }

@@ -18,9 +18,9 @@ use hay_volume_server::store::StoreConfig;
 use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
 use super::listen::{Port, Serving};
 use super::operations;
-use super::start::{Environment, run as run_role, until_stopped};
+use super::start::{Environment, run as run_role, run_until_shutdown};
 use crate::directory::DataDirectory;
-use crate::standalone::IndexFlag;
+use crate::flags::IndexFlag;
 use crate::tiers::{Layout, Link, Purpose, Shared, TIERS, TierFlags, Tiers, VolumeServers};
 
 /// Flags of `hay volume-server`.
@@ -94,7 +94,7 @@ impl VolumeServerArgs {
     /// Fails if settings are incomplete or contradict each other.
     pub fn resolved_tiers(&self) -> anyhow::Result<Tiers> {
         let label =
-            Tier::of_label(&self.tier).with_context(|| format!("--tier {} is not a tier", self.tier))?;
+            Tier::from_label(&self.tier).with_context(|| format!("--tier {} is not a tier", self.tier))?;
         let tiers = self.tiers.resolve(&self.service.dir, label)?;
         ensure!(
             self.warm_listen.is_none() || self.tiers.warm_dir.is_some(),
@@ -116,14 +116,14 @@ impl VolumeServerArgs {
         Ok(tiers)
     }
 
-    /// Binds the port of a further directory: `listen`, or else a free one.
-    async fn further_port(&self, listen: Option<SocketAddr>, flag: &str) -> anyhow::Result<Port> {
+    /// Binds the port of an additional directory: `listen`, or else a free one.
+    async fn additional_port(&self, listen: Option<SocketAddr>, flag: &str) -> anyhow::Result<Port> {
         let listen = listen.unwrap_or_else(|| {
-            let mut any = self.listen;
-            any.set_port(0);
-            any
+            let mut ephemeral = self.listen;
+            ephemeral.set_port(0);
+            ephemeral
         });
-        Port::take_further((listen, flag), self.service.advertise.as_deref(), &self.process).await
+        Port::bind_additional((listen, flag), self.service.advertise.as_deref(), &self.process).await
     }
 }
 
@@ -137,18 +137,18 @@ async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow
     Members::at(&args.masters).context("--masters")?;
     // Bind first, so that a server that cannot listen leaves its data untouched. The ports are in the order
     // of the layout's directories: hot, warm, cold and then the draining ones.
-    let mut ports = vec![Port::take(args.listen, args.service.advertise.as_deref(), &args.process).await?];
+    let mut ports = vec![Port::bind(args.listen, args.service.advertise.as_deref(), &args.process).await?];
     if args.tiers.warm_dir.is_some() {
-        ports.push(args.further_port(args.warm_listen, "--warm-listen").await?);
+        ports.push(args.additional_port(args.warm_listen, "--warm-listen").await?);
     }
     if args.tiers.cold_url.is_some() {
-        ports.push(args.further_port(args.cold_listen, "--cold-listen").await?);
+        ports.push(args.additional_port(args.cold_listen, "--cold-listen").await?);
     }
     let mut directory = DataDirectory::open(env.disk.as_ref(), &args.service.dir)?;
     let shared = shared(&args, &env);
     let layout = Layout::prepare(&tiers, &directory, &shared).await?;
     for _ in layout.directories().iter().filter(|dir| dir.purpose == Purpose::Draining) {
-        ports.push(args.further_port(None, "--listen").await?);
+        ports.push(args.additional_port(None, "--listen").await?);
     }
     let links = ports.iter().map(|port| link(port, &args, &env)).collect::<anyhow::Result<_>>()?;
     let volumes = VolumeServers::start(layout, &shared, links).await?;
@@ -159,16 +159,16 @@ async fn serve(args: VolumeServerArgs, tiers: Tiers, env: Environment) -> anyhow
     for (port, running) in ports.into_iter().zip(volumes.iter()) {
         let service = serve_volume(running.server.clone(), env.guard.clone());
         serving.push(port.serve(transport::server().add_service(service)));
-        tracing::info!(address = running.address, node = %running.server.node(), "the volume server serves");
+        tracing::info!(address = running.address, node = %running.server.node(), "volume server started");
     }
-    let ports = select_all(serving.iter().map(|port| port.gone().boxed()));
-    let gone = async {
+    let ports = select_all(serving.iter().map(|port| port.exited().boxed()));
+    let failure = async {
         tokio::select! {
-            (what, ..) = ports => what,
-            () = volumes.gone() => "a task of the volume server has ended",
+            (cause, ..) = ports => cause,
+            () = volumes.exited() => "a volume server task has stopped unexpectedly",
         }
     };
-    until_stopped(env.stop, gone, async {
+    run_until_shutdown(env.stop, failure, async {
         join_all(serving.into_iter().map(Serving::stop)).await;
         volumes.shutdown().await;
     })
@@ -183,7 +183,7 @@ fn shared(args: &VolumeServerArgs, env: &Environment) -> Shared {
         needle_index: args.needle_index.into(),
         index_cache_bytes: (args.index_cache_mb as usize) << 20,
         compact_garbage_percent: args.compact_garbage,
-        chore_bytes_per_s: args.background_rate,
+        maintenance_bytes_per_s: args.background_rate,
         ..StoreConfig::new(&args.service.dir, env.key.cluster())
     };
     Shared {

@@ -18,9 +18,11 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::{Args, CompressFlag, FIRST_TENANT, volumes};
-use crate::directory::{DataDirectory, reserve};
+use super::args::Args;
+use super::volumes;
+use crate::directory::{DataDirectory, FIRST_TENANT, reserve};
 use crate::empty_start::{EmptyStart, Metadata};
+use crate::flags::CompressFlag;
 use crate::open_files;
 use crate::tiers::{Layout, VolumeServers};
 
@@ -59,25 +61,25 @@ impl Roles {
     ) -> anyhow::Result<Self> {
         let cluster = env.key.cluster();
         let disk = env.disk.as_ref();
-        let me = NodeId::from_random(env.random.u128());
+        let node_id = NodeId::from_random(env.random.u128());
         let guard = Arc::new(Guard::new(&env.key, env.clock.clone()));
 
-        let engine = args.path_index_mode.in_files();
-        let mode = engine.map(|engine| engine.laid_out(args.path_index_layout)).transpose()?;
+        let engine = args.path_index_mode.embedded();
+        let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
         // Adding tiers cannot be undone, so a start that is bound to fail must end before it.
         if let Some(mode) = mode {
             hay_filer::store::check_mode(&directory.path().join("filer"), mode, disk)
-                .context("the filer did not start")?;
+                .context("cannot start the filer")?;
         }
         let shared = volumes::shared(args, &env);
         let layout =
             Layout::prepare(&args.tiers.resolve(directory.path(), Tier::Hot)?, directory, &shared).await?;
         let master = start_master(args, args.tiering.policy()?, directory, &env).await?;
         let volumes = volumes::start(layout, &shared, &guard, &master).await?;
-        let as_gateway = Peer { role: Role::Gateway, node: me };
+        let as_gateway = Peer { role: Role::Gateway, node: node_id };
         let peers = volumes::peers(&volumes, &guard, as_gateway);
 
-        let as_filer = Peer { role: Role::Filer, node: me };
+        let as_filer = Peer { role: Role::Filer, node: node_id };
         let masters = direct_master(master.clone(), guard.clone(), as_filer);
         let empty_start = EmptyStart {
             masters: masters.clone(),
@@ -98,9 +100,9 @@ impl Roles {
             cache_size_mb: args.cache_size_mb,
             free_space_reserve_bytes: reserve_bytes,
             snapshot_every_entries: args.snapshot_every,
-            changes_kept: args.changes_kept,
-            audit_kept: args.audit_kept,
-            usage_kept: args.usage_kept,
+            changes_kept: args.changes_retention,
+            audit_kept: args.audit_retention,
+            usage_kept: args.usage_retention,
             dedup_across_tenants: args.dedup_across_tenants,
             ..FilerConfig::new(dir, cluster)
         };
@@ -108,25 +110,25 @@ impl Roles {
         let filer = match engine {
             None => {
                 let database = args.postgres.address(false)?;
-                empty_start.database(&database).await.context("the filer did not start")?;
+                empty_start.database(&database).await.context("cannot start the filer")?;
                 Filer::on_postgres(filer_config, deps, database)
             }
             Some(_) => Filer::start(filer_config, deps),
         };
-        let filer = filer.await.context("the filer did not start")?;
+        let filer = filer.await.context("cannot start the filer")?;
         let known = filer.bootstrap_once(FIRST_TENANT, token, is_new).await;
-        if !known.context("the first tenant can't be made")? {
+        if !known.context("cannot create the first tenant")? {
             tracing::warn!(
-                "the token in credentials.toml is not known: it was revoked, or the start that made it was cut off. For a new one \
-                 move the file away, and start once with --new-token"
+                "the token in credentials.toml is revoked or was never registered; move the file away and start \
+                 once with --new-token"
             );
         }
         let filers_peers = volumes::peers(&volumes, &guard, as_filer);
         filer.merge(Arc::new(ReplicaReader::new(masters.clone(), filers_peers.clone())), args.merge_every);
         let needles = Arc::new(Remover::new(masters.clone(), filers_peers.clone()));
         filer.collect(CollectorConfig { gc_grace: args.gc_grace, ..CollectorConfig::new(needles) });
-        let packs_to = MasterClient::start(masters, env.clock.clone(), env.random.clone());
-        let needles = Writer::new(packs_to, VolumeClient::new(filers_peers), env.random.clone());
+        let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
+        let needles = Writer::new(lease_client, VolumeClient::new(filers_peers), env.random.clone());
         filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
 
         let leases = MasterClient::start(
@@ -134,13 +136,13 @@ impl Roles {
             env.clock.clone(),
             env.random.clone(),
         );
-        let paths = FilerClient::new(
+        let filer_client = FilerClient::new(
             direct_filer(filer.clone(), guard, as_gateway),
             env.clock.clone(),
             env.random.clone(),
         );
         let deps = GatewayDeps {
-            filer: paths,
+            filer: filer_client,
             master: leases.clone(),
             volumes: VolumeClient::new(peers),
             disk: env.disk,
@@ -159,7 +161,7 @@ impl Roles {
             masters: args.master_key.keys()?,
             lost_master_keys: args.lost_master_keys.clone(),
             // The spill directory holds only temporary data, so it skips the check for lost role directories.
-            aside_dir: Some(directory.join("gateway").join("aside")),
+            spill_dir: Some(directory.join("gateway").join("aside")),
             free_space_reserve_bytes: reserve_bytes,
             tenant_weights: args.weights.by_tenant()?,
             default_weight: args.weights.default_weight,
@@ -167,23 +169,23 @@ impl Roles {
         };
         let gateway = Gateway::start(config, deps, listener, CancellationToken::new())
             .await
-            .context("the gateway did not start")?;
+            .context("cannot start the gateway")?;
         Ok(Self { gateway, leases, filer, volumes, master })
     }
 
     /// Resolves with a description of the failure when any role stops working.
-    pub async fn gone(&self) -> &'static str {
+    pub async fn exited(&self) -> &'static str {
         tokio::select! {
-            () = self.master.group().gone() => "the master's log has stopped",
-            () = self.filer.gone() => "the filer's log has stopped",
-            () = self.volumes.gone() => "a task of the volume server has ended",
+            () = self.master.group().wait_stopped() => "the master's Raft log has stopped",
+            () = self.filer.stopped() => "the filer's Raft log has stopped",
+            () = self.volumes.exited() => "a volume server task has stopped unexpectedly",
         }
     }
 
     /// Makes the master and the filer snapshot their current state.
     pub async fn snapshots(&self) -> anyhow::Result<()> {
         for group in [Some(self.master.group()), self.filer.group()].into_iter().flatten() {
-            group.snapshot_of_now().await?;
+            group.fresh_snapshot().await?;
         }
         Ok(())
     }
@@ -194,7 +196,7 @@ impl Roles {
         self.gateway.shutdown().await;
         self.leases.shutdown().await;
         if let Err(error) = self.filer.shutdown().await {
-            tracing::error!(%error, "the filer did not end in order; the next start recovers");
+            tracing::error!(%error, "filer shutdown failed; the next start will recover");
         }
         self.volumes.shutdown().await;
         self.master.shutdown().await;
@@ -211,10 +213,10 @@ pub(super) async fn start_master(
         durability: args.durability.into(),
         replicas: Some(1),
         tiering,
-        ..MasterConfig::sole(directory.role(env.disk.as_ref(), "master")?)
+        ..MasterConfig::standalone(directory.role(env.disk.as_ref(), "master")?)
     };
     let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };
-    Master::start(config, deps).await.context("the master did not start")
+    Master::start(config, deps).await.context("cannot start the master")
 }
 
 fn ready_checks(

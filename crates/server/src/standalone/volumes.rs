@@ -9,7 +9,7 @@ use hay_proto::rpc::{Guard, Peer, Role, direct_master, direct_volume};
 use hay_volume_server::store::StoreConfig;
 use sha2::{Digest, Sha256};
 
-use super::Args;
+use super::args::Args;
 use super::roles::{Environment, IN_PROCESS};
 use super::weak_volume::WeakVolume;
 use crate::tiers::{Layout, Link, Planned, Purpose, Shared, VolumeServers};
@@ -19,7 +19,7 @@ pub(super) fn shared(args: &Args, env: &Environment) -> Shared {
         durability: args.durability.into(),
         trim: crate::allocator::trim,
         scrub_every: args.scrub_every,
-        chore_bytes_per_s: args.background_rate,
+        maintenance_bytes_per_s: args.background_rate,
         needle_index: args.needle_index.into(),
         index_cache_bytes: (args.index_cache_mb as usize) << 20,
         ..StoreConfig::new(&args.dir, env.key.cluster())
@@ -74,7 +74,7 @@ pub(super) fn peers(servers: &VolumeServers, guard: &Arc<Guard>, caller: Peer) -
     peers
 }
 
-/// The placeholder address of a further directory. It stays the same across restarts, because the master
+/// The placeholder address of an additional directory. It stays the same across restarts, because the master
 /// answers with the addresses of the last run until the servers have reported.
 fn address(directory: &Planned) -> String {
     match directory.purpose {

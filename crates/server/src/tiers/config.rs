@@ -4,25 +4,26 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use hay_bucket::BucketConfig;
-use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, VOLUME_ROOM_BYTES};
+use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, VOLUME_HEADROOM_BYTES};
 use hay_common::tiers::Tier;
-use hay_common::units::show_bytes;
+use hay_common::units::format_bytes;
 
 use super::flags::TierFlags;
 use super::{COLD, PROMOTED, VOLUME};
 use crate::limits::{
-    LIMITED_RESERVE_BYTES_MIN, LIMITED_RESERVE_PART, LIMITED_RESERVE_PART_MAX, LIMITED_ROOM_BYTES_MIN,
-    LIMITED_ROOM_PART, PROMOTED_BYTES_MIN, PROMOTED_PERCENT, TIER_VOLUMES_BYTES_MIN,
+    LIMITED_RESERVE_BYTES_MIN, LIMITED_RESERVE_CAP_DIVISOR, LIMITED_RESERVE_DIVISOR,
+    NEW_VOLUME_SPACE_BYTES_MIN, NEW_VOLUME_SPACE_DIVISOR, PROMOTED_BYTES_MIN, PROMOTED_PERCENT,
+    TIER_VOLUMES_BYTES_MIN,
 };
 
 /// The validated tiers of one process. All paths are absolute and free of symbolic links.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tiers {
     /// The process's `--dir`.
-    pub(super) own: PathBuf,
+    pub(super) data_dir: PathBuf,
     /// Whether any `storage.tiers` setting was given.
     pub(super) configured: bool,
-    /// The hot directory, or `own` with its `--tier` label; then the warm one.
+    /// The hot directory, or `data_dir` with its `--tier` label; then the warm one.
     pub(super) directories: Vec<TierDirectory>,
     /// The cache of promoted copies, which is in the first directory.
     pub(super) cache: Option<CacheSize>,
@@ -41,7 +42,7 @@ pub(super) struct TierDirectory {
 pub(super) enum CacheSize {
     Bytes(u64),
     /// A fixed fraction of the file system.
-    OfDisk,
+    DiskFraction,
 }
 
 impl TierFlags {
@@ -61,7 +62,7 @@ impl TierFlags {
             label == Tier::Hot || !(has_hot || self.warm_dir.is_some()),
             "--tier {label} cannot be combined with storage.tiers.hot or storage.tiers.warm; remove one of them"
         );
-        let (own, bucket) = (resolved(dir)?, self.bucket()?);
+        let (data_dir, bucket) = (resolved(dir)?, self.bucket()?);
         let percent = self.promoted_percent.unwrap_or(PROMOTED_PERCENT);
         let promotes = label == Tier::Hot && percent > 0 && (self.warm_dir.is_some() || bucket.is_some());
         let (capacity_bytes, cache) = match self.hot_max_size {
@@ -69,7 +70,7 @@ impl TierFlags {
                 let (volumes, cache) = split(max_size, percent)?;
                 (Some(volumes), Some(CacheSize::Bytes(cache)))
             }
-            max_size => (max_size, promotes.then_some(CacheSize::OfDisk)),
+            max_size => (max_size, promotes.then_some(CacheSize::DiskFraction)),
         };
         let root = resolved(self.hot_dir.as_deref().unwrap_or(dir))?;
         let mut directories = vec![TierDirectory { tier: label, root, capacity_bytes }];
@@ -77,7 +78,7 @@ impl TierFlags {
             let (root, capacity_bytes) = (resolved(dir)?, self.warm_max_size);
             directories.push(TierDirectory { tier: Tier::Warm, root, capacity_bytes });
         }
-        let tiers = Tiers { own, configured: *self != Self::default(), directories, cache, bucket };
+        let tiers = Tiers { data_dir, configured: *self != Self::default(), directories, cache, bucket };
         tiers.check_overlaps()?;
         Ok(tiers)
     }
@@ -118,23 +119,23 @@ impl Tiers {
     fn check_overlaps(&self) -> anyhow::Result<()> {
         let mut roots: Vec<_> = self.directories.iter().map(|dir| (dir.tier, dir.root.clone())).collect();
         roots.extend(self.bucket_directory().map(|root| (Tier::Cold, root)));
-        let own = &self.own;
+        let data_dir = &self.data_dir;
         for (at, (tier, root)) in roots.iter().enumerate() {
             // The data directory and a tier may contain each other, except in the subdirectories they use.
             let used = [VOLUME, PROMOTED, COLD, "master", "filer", "gateway"];
-            if used.iter().any(|name| root.starts_with(own.join(name)))
-                || [VOLUME, PROMOTED].iter().any(|name| own.starts_with(root.join(name)))
+            if used.iter().any(|name| root.starts_with(data_dir.join(name)))
+                || [VOLUME, PROMOTED].iter().any(|name| data_dir.starts_with(root.join(name)))
             {
                 bail!(
                     "the {tier} tier's directory {} overlaps the server's files in {}; choose another directory",
                     root.display(),
-                    own.display()
+                    data_dir.display()
                 );
             }
             for (other, other_root) in roots.iter().take(at) {
                 let is_nested = root.starts_with(other_root) || other_root.starts_with(root);
                 ensure!(
-                    root != other_root && !(is_nested && root != own && other_root != own),
+                    root != other_root && !(is_nested && root != data_dir && other_root != data_dir),
                     "the directories of the {other} tier ({}) and the {tier} tier ({}) are the same or nested; \
                      give each tier its own directory",
                     other_root.display(),
@@ -154,8 +155,8 @@ fn split(max_size: u64, percent: u64) -> anyhow::Result<(u64, u64)> {
         volumes >= TIER_VOLUMES_BYTES_MIN,
         "storage.tiers.hot.promoted_percent ({percent}) leaves only {} for volumes, which need {}; lower it or \
          raise storage.tiers.hot.max_size",
-        show_bytes(volumes),
-        show_bytes(TIER_VOLUMES_BYTES_MIN)
+        format_bytes(volumes),
+        format_bytes(TIER_VOLUMES_BYTES_MIN)
     );
     Ok((volumes, cache))
 }
@@ -176,14 +177,16 @@ pub(super) fn resolved(path: &Path) -> anyhow::Result<PathBuf> {
 }
 
 /// The free space that a directory of this capacity needs to create a volume.
-pub(super) fn room_bytes(capacity_bytes: u64) -> u64 {
-    (capacity_bytes / LIMITED_ROOM_PART).clamp(LIMITED_ROOM_BYTES_MIN, VOLUME_ROOM_BYTES)
+pub(super) fn new_volume_space_bytes(capacity_bytes: u64) -> u64 {
+    (capacity_bytes / NEW_VOLUME_SPACE_DIVISOR).clamp(NEW_VOLUME_SPACE_BYTES_MIN, VOLUME_HEADROOM_BYTES)
 }
 
 /// The free-space reserve of a directory of this capacity. `--free-space-reserve` is meant for whole disks,
 /// so it is ignored if it would take too much.
-pub(super) fn reserve_bytes(capacity_bytes: u64, given: Option<u64>) -> u64 {
-    let usual =
-        (capacity_bytes / LIMITED_RESERVE_PART).clamp(LIMITED_RESERVE_BYTES_MIN, FREE_SPACE_RESERVE_BYTES);
-    given.filter(|given| *given <= capacity_bytes / LIMITED_RESERVE_PART_MAX).unwrap_or(usual)
+pub(super) fn reserve_bytes(capacity_bytes: u64, configured: Option<u64>) -> u64 {
+    let default =
+        (capacity_bytes / LIMITED_RESERVE_DIVISOR).clamp(LIMITED_RESERVE_BYTES_MIN, FREE_SPACE_RESERVE_BYTES);
+    configured
+        .filter(|configured| *configured <= capacity_bytes / LIMITED_RESERVE_CAP_DIVISOR)
+        .unwrap_or(default)
 }

@@ -31,7 +31,7 @@ impl Layout {
     /// Fails without changing the record if the configuration would leave data unreachable, or names another
     /// server's directory.
     pub async fn prepare(tiers: &Tiers, directory: &DataDirectory, shared: &Shared) -> anyhow::Result<Self> {
-        let (disk, own) = (shared.disk.as_ref(), tiers.own.as_path());
+        let (disk, data_dir) = (shared.disk.as_ref(), tiers.data_dir.as_path());
         let before = load(disk, directory.path())?;
         if before.is_none() {
             if !tiers.configured {
@@ -47,7 +47,8 @@ impl Layout {
             }
         }
         let record = before.clone().unwrap_or_default();
-        let plan = plan::plan(tiers, &record, &survey(disk, plan::surveyed(own, Some(tiers), &record))?)?;
+        let plan =
+            plan::plan(tiers, &record, &survey(disk, plan::surveyed(data_dir, Some(tiers), &record))?)?;
         let bucket = connect(&plan.record, shared)?;
         for path in &plan.verify {
             verify(path, shared).await?;
@@ -61,7 +62,7 @@ impl Layout {
         }
         // The record comes first, so that the new format without a record always means that it was lost.
         if before.as_ref() != Some(&plan.record) {
-            plan.record.store(disk, own)?;
+            plan.record.store(disk, data_dir)?;
         }
         directory.mark_tiered(disk)?;
         Ok(Self { plan, is_automatic: tiers.configured, bucket })
@@ -76,11 +77,11 @@ impl Layout {
         let Some(mut record) = load(disk, directory.path())? else {
             return Self::untiered(disk, directory, Tier::Hot);
         };
-        let own = resolved(directory.path())?;
-        let survey = survey(disk, plan::surveyed(&own, None, &record))?;
-        plan::check_present(&own, &record, &survey)?;
-        record.bucket.take_if(|_| survey.of(&own.join(super::COLD)) != Contents::Volumes);
-        let plan = Plan { directories: plan::as_recorded(&own, &record, &survey), ..Plan::default() };
+        let data_dir = resolved(directory.path())?;
+        let survey = survey(disk, plan::surveyed(&data_dir, None, &record))?;
+        plan::check_present(&data_dir, &record, &survey)?;
+        record.bucket.take_if(|_| survey.get(&data_dir.join(super::COLD)) != Contents::Volumes);
+        let plan = Plan { directories: plan::as_recorded(&data_dir, &record, &survey), ..Plan::default() };
         Ok(Self { plan, is_automatic: false, bucket: connect(&record, shared)? })
     }
 

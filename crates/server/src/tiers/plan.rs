@@ -24,16 +24,16 @@ pub(super) enum Contents {
 pub(super) struct Survey(pub BTreeMap<PathBuf, Contents>);
 
 impl Survey {
-    pub fn of(&self, path: &Path) -> Contents {
+    pub fn get(&self, path: &Path) -> Contents {
         self.0.get(path).copied().unwrap_or(Contents::Missing)
     }
 }
 
 /// The directories on whose contents a plan depends.
-pub(super) fn surveyed(own: &Path, tiers: Option<&Tiers>, record: &Record) -> Vec<PathBuf> {
+pub(super) fn surveyed(data_dir: &Path, tiers: Option<&Tiers>, record: &Record) -> Vec<PathBuf> {
     let configured = tiers.into_iter().flat_map(|tiers| &tiers.directories).map(|dir| dir.root.as_path());
-    let roots = configured.chain(record.directories.iter().map(|dir| dir.root(own))).chain([own]);
-    roots.flat_map(|root| [root.join(VOLUME), root.join(PROMOTED)]).chain([own.join(COLD)]).collect()
+    let roots = configured.chain(record.directories.iter().map(|dir| dir.root(data_dir))).chain([data_dir]);
+    roots.flat_map(|root| [root.join(VOLUME), root.join(PROMOTED)]).chain([data_dir.join(COLD)]).collect()
 }
 
 /// The use of a directory.
@@ -66,8 +66,8 @@ impl Planned {
         Self { purpose: Purpose::Draining, ..Self::volumes(root, tier, None) }
     }
 
-    fn stubs(own: &Path) -> Self {
-        Self { path: own.join(COLD), tier: Tier::Cold, purpose: Purpose::Stubs, capacity_bytes: None }
+    fn stubs(data_dir: &Path) -> Self {
+        Self { path: data_dir.join(COLD), tier: Tier::Cold, purpose: Purpose::Stubs, capacity_bytes: None }
     }
 
     /// The tier label of its volume server.
@@ -123,43 +123,43 @@ pub(super) enum Refusal {
 
 /// Plans the start of a server. `record` is empty if the store never had tiers.
 pub(super) fn plan(tiers: &Tiers, record: &Record, survey: &Survey) -> Result<Plan, Refusal> {
-    let own = tiers.own.as_path();
-    check_present(own, record, survey)?;
-    let has_volumes = |root: &Path| survey.of(&root.join(VOLUME)) == Contents::Volumes;
+    let data_dir = tiers.data_dir.as_path();
+    check_present(data_dir, record, survey)?;
+    let has_volumes = |root: &Path| survey.get(&root.join(VOLUME)) == Contents::Volumes;
     let is_configured = |root: &Path| tiers.directories.iter().any(|dir| dir.root == root);
-    let recorded = |root: &Path| record.directories.iter().find(|dir| dir.root(own) == root);
+    let recorded = |root: &Path| record.directories.iter().find(|dir| dir.root(data_dir) == root);
     let retired: Vec<_> = record
         .directories
         .iter()
-        .filter(|dir| !is_configured(dir.root(own)) && has_volumes(dir.root(own)))
+        .filter(|dir| !is_configured(dir.root(data_dir)) && has_volumes(dir.root(data_dir)))
         .collect();
     if let Some(dir) = retired.first().filter(|_| !tiers.configured) {
-        return Err(Refusal::NoTiers(dir.root(own).join(VOLUME)));
+        return Err(Refusal::NoTiers(dir.root(data_dir).join(VOLUME)));
     }
-    if tiers.bucket.is_none() && survey.of(&own.join(COLD)) == Contents::Volumes {
-        return Err(Refusal::NoBucket(own.join(COLD)));
+    if tiers.bucket.is_none() && survey.get(&data_dir.join(COLD)) == Contents::Volumes {
+        return Err(Refusal::NoBucket(data_dir.join(COLD)));
     }
 
     let mut plan = Plan::default();
     for (at, dir) in tiers.directories.iter().enumerate() {
         let planned = Planned::volumes(&dir.root, dir.tier, dir.capacity_bytes);
-        let (found, before) = (survey.of(&planned.path), recorded(&dir.root));
+        let (found, before) = (survey.get(&planned.path), recorded(&dir.root));
         if found == Contents::Missing {
             plan.create.push(planned.path.clone());
-        } else if found > Contents::Empty && before.is_none() && dir.root != own {
+        } else if found > Contents::Empty && before.is_none() && dir.root != data_dir {
             plan.verify.push(planned.path.clone());
         }
         let cache = tiers.cache.filter(|_| at == 0).map(|size| (dir.root.join(PROMOTED), size));
         if let Some((path, _)) = &cache {
             // The cache is deleted whenever it is unusable, so it must not be a user's directory.
             let is_ours = before.is_some_and(|before| before.promoted) || found > Contents::Empty;
-            if !is_ours && survey.of(path) > Contents::Empty {
+            if !is_ours && survey.get(path) > Contents::Empty {
                 return Err(Refusal::ForeignCache(path.clone()));
             }
         }
         plan.record.directories.push(Recorded {
             tier: dir.tier,
-            dir: (dir.root != own).then(|| dir.root.clone()),
+            dir: (dir.root != data_dir).then(|| dir.root.clone()),
             capacity_bytes: dir.capacity_bytes,
             promoted: cache.is_some(),
             draining: false,
@@ -169,8 +169,8 @@ pub(super) fn plan(tiers: &Tiers, record: &Record, survey: &Survey) -> Result<Pl
     }
 
     if let Some(bucket) = &tiers.bucket {
-        let stubs = Planned::stubs(own);
-        let found = survey.of(&stubs.path);
+        let stubs = Planned::stubs(data_dir);
+        let found = survey.get(&stubs.path);
         plan.create.extend((found == Contents::Missing).then(|| stubs.path.clone()));
         // Later, a missing directory means an unmounted disk or a wrong URL, and creating it would hide that.
         let is_new = record.bucket.as_ref().is_none_or(|before| before.url != bucket.url);
@@ -180,37 +180,40 @@ pub(super) fn plan(tiers: &Tiers, record: &Record, survey: &Survey) -> Result<Pl
     }
 
     let draining = |dir, tier| Recorded { tier, dir, capacity_bytes: None, promoted: false, draining: true };
-    for dir in retired.into_iter().filter(|dir| dir.root(own) != own) {
-        plan.directories.push(Planned::draining(dir.root(own), dir.tier));
+    for dir in retired.into_iter().filter(|dir| dir.root(data_dir) != data_dir) {
+        plan.directories.push(Planned::draining(dir.root(data_dir), dir.tier));
         plan.record.directories.push(draining(dir.dir.clone(), dir.tier));
     }
-    if !is_configured(own) && survey.of(&own.join(VOLUME)) != Contents::Missing {
-        let tier = recorded(own).map_or(Tier::Hot, |before| before.tier);
-        plan.directories.push(Planned::draining(own, tier));
-        plan.record.directories.extend(has_volumes(own).then(|| draining(None, tier)));
+    if !is_configured(data_dir) && survey.get(&data_dir.join(VOLUME)) != Contents::Missing {
+        let tier = recorded(data_dir).map_or(Tier::Hot, |before| before.tier);
+        plan.directories.push(Planned::draining(data_dir, tier));
+        plan.record.directories.extend(has_volumes(data_dir).then(|| draining(None, tier)));
     }
 
-    let caches = record.directories.iter().filter(|dir| dir.promoted).map(|dir| dir.root(own).join(PROMOTED));
+    let caches =
+        record.directories.iter().filter(|dir| dir.promoted).map(|dir| dir.root(data_dir).join(PROMOTED));
     plan.delete = caches.filter(|path| plan.cache.as_ref().is_none_or(|(used, _)| used != path)).collect();
     Ok(plan)
 }
 
 /// The directories that the last start opened and recorded. `DIR/volume` is included whenever it exists.
-pub(super) fn as_recorded(own: &Path, record: &Record, survey: &Survey) -> Vec<Planned> {
+pub(super) fn as_recorded(data_dir: &Path, record: &Record, survey: &Survey) -> Vec<Planned> {
     let (draining, active): (Vec<_>, Vec<_>) = record.directories.iter().partition(|dir| dir.draining);
-    let active = active.into_iter().map(|dir| Planned::volumes(dir.root(own), dir.tier, dir.capacity_bytes));
-    let mut all: Vec<_> = active.chain(record.bucket.is_some().then(|| Planned::stubs(own))).collect();
-    all.extend(draining.into_iter().map(|dir| Planned::draining(dir.root(own), dir.tier)));
-    let unrecorded = Planned::draining(own, Tier::Hot);
-    if survey.of(&unrecorded.path) != Contents::Missing && all.iter().all(|dir| dir.path != unrecorded.path) {
+    let active =
+        active.into_iter().map(|dir| Planned::volumes(dir.root(data_dir), dir.tier, dir.capacity_bytes));
+    let mut all: Vec<_> = active.chain(record.bucket.is_some().then(|| Planned::stubs(data_dir))).collect();
+    all.extend(draining.into_iter().map(|dir| Planned::draining(dir.root(data_dir), dir.tier)));
+    let unrecorded = Planned::draining(data_dir, Tier::Hot);
+    if survey.get(&unrecorded.path) != Contents::Missing && all.iter().all(|dir| dir.path != unrecorded.path)
+    {
         all.push(unrecorded);
     }
     all
 }
 
 /// Fails if a recorded directory is missing.
-pub(super) fn check_present(own: &Path, record: &Record, survey: &Survey) -> Result<(), Refusal> {
-    let mut all = as_recorded(own, record, survey).into_iter();
-    all.find(|dir| survey.of(&dir.path) == Contents::Missing)
+pub(super) fn check_present(data_dir: &Path, record: &Record, survey: &Survey) -> Result<(), Refusal> {
+    let mut all = as_recorded(data_dir, record, survey).into_iter();
+    all.find(|dir| survey.get(&dir.path) == Contents::Missing)
         .map_or(Ok(()), |dir| Err(Refusal::Missing(dir.path)))
 }

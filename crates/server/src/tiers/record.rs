@@ -42,24 +42,24 @@ pub(super) struct Recorded {
 
 impl Recorded {
     /// The tier directory, given the data directory.
-    pub fn root<'a>(&'a self, own: &'a Path) -> &'a Path {
-        self.dir.as_deref().unwrap_or(own)
+    pub fn root<'a>(&'a self, data_dir: &'a Path) -> &'a Path {
+        self.dir.as_deref().unwrap_or(data_dir)
     }
 }
 
 impl Record {
-    /// Reads the record of the data directory `own`. Returns `None` if it never had tiers.
-    pub fn load(disk: &dyn Disk, own: &Path) -> Result<Option<Self>, DirectoryError> {
-        let path = own.join(FILE);
+    /// Reads the record of the data directory `data_dir`. Returns `None` if it never had tiers.
+    pub fn load(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Self>, DirectoryError> {
+        let path = data_dir.join(FILE);
         let Some(text) = read_small(disk, &path)? else { return Ok(None) };
         toml::from_str(&text).map(Some).map_err(|error| DirectoryError::Damaged {
             path,
-            what: format!("{}; {RESTORE}", error.message()),
+            cause: format!("{}; {RESTORE}", error.message()),
         })
     }
 
-    pub fn store(&self, disk: &dyn Disk, own: &Path) -> Result<(), DirectoryError> {
-        let path = own.join(FILE);
+    pub fn store(&self, disk: &dyn Disk, data_dir: &Path) -> Result<(), DirectoryError> {
+        let path = data_dir.join(FILE);
         let text = toml::to_string(self).map_err(std::io::Error::other);
         text.and_then(|text| atomic_publish(disk, &path, format!("{HEAD}{text}").as_bytes()))
             .map_err(|source| DirectoryError::Io { path, source })

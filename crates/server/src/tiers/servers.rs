@@ -13,13 +13,15 @@ use hay_proto::rpc::DynMaster;
 use hay_volume_server::store::StoreConfig;
 use hay_volume_server::{Deps, Promoted, TierRole, VolumeServer, VolumeServerConfig};
 
-use super::config::{CacheSize, reserve_bytes, room_bytes};
+use super::config::{CacheSize, new_volume_space_bytes, reserve_bytes};
 use super::layout::{Layout, delete_cache};
 use super::plan::{Planned, Purpose};
 use super::{Shared, blocking};
 use crate::directory::reserve;
 use crate::limited_disk::LimitedDisk;
-use crate::limits::{LIMITED_ROOM_BYTES_MIN, PROMOTED_BYTES_MIN, PROMOTED_DISK_PART, ZERO_AHEAD_ROOM_PART};
+use crate::limits::{
+    NEW_VOLUME_SPACE_BYTES_MIN, PROMOTED_BYTES_MIN, PROMOTED_DISK_DIVISOR, ZERO_AHEAD_DIVISOR,
+};
 
 /// How one volume server is reached, and how it reaches the others.
 pub struct Link {
@@ -90,7 +92,7 @@ impl VolumeServers {
             };
             let (dir, draining) = (directory.path.display(), role.draining);
             let server = VolumeServer::start_in_tier(config, deps, role).await;
-            let server = server.with_context(|| format!("the volume server did not start in {dir}"))?;
+            let server = server.with_context(|| format!("cannot start the volume server in {dir}"))?;
             if is_automatic {
                 tracing::info!(tier = %directory.tier, %dir, address = link.address, draining, "tier opened");
             }
@@ -123,7 +125,7 @@ impl VolumeServers {
     }
 
     /// Resolves when a task of any server has ended.
-    pub async fn gone(&self) {
+    pub async fn exited(&self) {
         select_all(self.0.iter().map(|running| running.server.gone().boxed())).await;
     }
 
@@ -161,13 +163,13 @@ fn store_config(directory: &Planned, shared: &Shared) -> anyhow::Result<StoreCon
         Some(capacity_bytes) => reserve_bytes(capacity_bytes, shared.free_space_reserve),
         None => reserve(shared.disk.as_ref(), &directory.path, shared.free_space_reserve)?,
     };
-    let room = match directory.purpose {
-        Purpose::Stubs => Some(LIMITED_ROOM_BYTES_MIN),
-        Purpose::Volumes | Purpose::Draining => directory.capacity_bytes.map(room_bytes),
+    let min_free = match directory.purpose {
+        Purpose::Stubs => Some(NEW_VOLUME_SPACE_BYTES_MIN),
+        Purpose::Volumes | Purpose::Draining => directory.capacity_bytes.map(new_volume_space_bytes),
     };
-    if let Some(room) = room {
-        config.room_bytes = room;
-        config.zero_ahead_bytes = config.zero_ahead_bytes.min(room / ZERO_AHEAD_ROOM_PART);
+    if let Some(min_free) = min_free {
+        config.headroom_bytes = min_free;
+        config.zero_ahead_bytes = config.zero_ahead_bytes.min(min_free / ZERO_AHEAD_DIVISOR);
     }
     Ok(config)
 }
@@ -183,8 +185,8 @@ fn open_cache(
         shared.disk.create_dir_all(path)?;
         let limit_bytes = match size {
             CacheSize::Bytes(bytes) => bytes,
-            CacheSize::OfDisk => {
-                (shared.disk.space(path)?.total / PROMOTED_DISK_PART).max(PROMOTED_BYTES_MIN)
+            CacheSize::DiskFraction => {
+                (shared.disk.space(path)?.total / PROMOTED_DISK_DIVISOR).max(PROMOTED_BYTES_MIN)
             }
         };
         let disk = measured(shared.disk.clone(), path, limit_bytes, volumes)?;

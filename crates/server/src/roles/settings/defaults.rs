@@ -4,6 +4,7 @@ use std::error::Error;
 
 use clap::{Arg, ArgAction, Command};
 
+use super::deprecated::current_id;
 use super::tree::{Entry, Problem, Value};
 use crate::tiers::check_bucket_setting;
 
@@ -86,7 +87,8 @@ impl Resolver<'_> {
     fn setting(&mut self, name: &str, line: usize, value: Value) -> Result<(), String> {
         let plain = name.replace('-', "_");
         let id = IN_SECTIONS.iter().find(|(long, _)| *long == plain).map_or(plain.as_str(), |(_, id)| id);
-        let flag = flag_of(self.role, id).ok_or_else(|| self.unknown(name, id))?;
+        let id = current_id(id);
+        let flag = find_flag(self.role, id).ok_or_else(|| self.unknown(name, id))?;
         if let Some(first) = self.defaults.iter().find(|default| default.id == id) {
             return Err(format!("`{name}` is set twice, first on line {}; remove one", first.line));
         }
@@ -113,8 +115,8 @@ impl Resolver<'_> {
 
     fn unknown(&self, name: &str, id: &str) -> String {
         let role = self.role.get_name();
-        let takes_it = |other: &&Command| has_config(other) && flag_of(other, id).is_some();
-        let others = self.program.get_subcommands().filter(takes_it);
+        let has_flag = |other: &&Command| has_config(other) && find_flag(other, id).is_some();
+        let others = self.program.get_subcommands().filter(has_flag);
         let others: Vec<_> = others.map(|other| format!("`hay {}`", other.get_name())).collect();
         if !others.is_empty() {
             let others = others.join(" and ");
@@ -139,11 +141,12 @@ fn keys_in(prefix: &str) -> Vec<&'static str> {
     keys
 }
 
-fn has_config(command: &Command) -> bool {
+/// Whether `command` takes `--config`.
+pub fn has_config(command: &Command) -> bool {
     command.get_arguments().any(|flag| flag.get_id() == "config")
 }
 
-fn flag_of<'a>(role: &'a Command, id: &str) -> Option<&'a Arg> {
+fn find_flag<'a>(role: &'a Command, id: &str) -> Option<&'a Arg> {
     role.get_arguments().find(|flag| flag.get_id() == id && id != "config")
 }
 
@@ -163,12 +166,12 @@ fn checked(flag: &Arg, name: &str, value: String) -> Result<String, String> {
         let switch = value.to_ascii_lowercase();
         return switch.parse::<bool>().map(|_| switch).map_err(|_| invalid("write true or false"));
     }
-    let alone = Arg::new("value")
+    let standalone = Arg::new("value")
         .long("value")
         .action(ArgAction::Append)
         .value_parser(flag.get_value_parser().clone())
         .value_delimiter(flag.get_value_delimiter());
-    let command = Command::new("hay").no_binary_name(true).arg(alone);
+    let command = Command::new("hay").no_binary_name(true).arg(standalone);
     let Err(error) = command.try_get_matches_from([format!("--value={value}")]) else { return Ok(value) };
     let possible = flag.get_possible_values();
     let possible: Vec<_> = possible.iter().map(|possible| possible.get_name()).collect();

@@ -2,15 +2,17 @@
 //! environment variables therefore override it, and values from all three sources use the same parser.
 
 mod defaults;
+mod deprecated;
 mod tree;
 
 use std::ffi::OsString;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use clap::{ArgMatches, Command};
+use clap::Command;
 
 use crate::limits::SETTINGS_BYTES_MAX;
+use defaults::FlagDefault;
 use tree::Problem;
 
 /// Why a configuration file cannot be used.
@@ -24,38 +26,43 @@ pub enum SettingsError {
     Invalid { path: PathBuf, line: usize, problem: String },
 }
 
-/// Returns `command` with the values from the `--config` file as defaults of the selected subcommand.
-/// `arguments` is the process's command line.
+/// Returns `command` with the values from the `--config` file, and from deprecated flags and variables, as
+/// defaults of the selected subcommand. `arguments` is the process's command line.
 ///
 /// # Errors
 /// See [`SettingsError`]. Other errors in the arguments are left for the caller's parsing to report.
 pub fn with_settings(command: Command, arguments: &[OsString]) -> Result<Command, SettingsError> {
-    let lenient = command.clone().ignore_errors(true).try_get_matches_from(arguments);
-    let Some((role, path)) = lenient.ok().as_ref().and_then(named_file) else { return Ok(command) };
-    let Some(subcommand) = command.find_subcommand(&role) else { return Ok(command) };
-    let text = read(&path).map_err(|source| SettingsError::Io { path: path.clone(), source })?;
-    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-    let entries = if is_yaml(&path) { tree::from_yaml(text) } else { tree::from_toml(text) };
-    let defaults = entries
-        .and_then(|entries| defaults::resolve(&command, subcommand, entries))
-        .map_err(|Problem { line, text }| SettingsError::Invalid { path, line, problem: text })?;
+    let lenient = command.clone().ignore_errors(true).try_get_matches_from(arguments).ok();
+    let Some((role, matches)) = lenient.as_ref().and_then(|matches| matches.subcommand()) else {
+        return Ok(command);
+    };
+    let Some(subcommand) = command.find_subcommand(role).filter(|role| defaults::has_config(role)) else {
+        return Ok(command);
+    };
+    let defaults = match matches.try_get_one::<PathBuf>("config") {
+        Ok(Some(path)) => load(&command, subcommand, path)?,
+        _ => Vec::new(),
+    };
     Ok(command.mut_subcommand(role, |sub| {
-        defaults.into_iter().fold(sub, |sub, default| {
+        let sub = defaults.into_iter().fold(sub, |sub, default| {
             sub.mut_arg(default.id, |argument| argument.required(false).default_values(default.values))
-        })
+        });
+        deprecated::forward(sub, matches)
     }))
 }
 
-/// Returns the subcommand's name and its configuration file, set by flag or environment variable.
-fn named_file(matches: &ArgMatches) -> Option<(String, PathBuf)> {
-    let (role, flags) = matches.subcommand()?;
-    let path = flags.try_get_one::<PathBuf>("config").ok().flatten()?;
-    Some((role.to_owned(), path.clone()))
+fn load(program: &Command, role: &Command, path: &Path) -> Result<Vec<FlagDefault>, SettingsError> {
+    let text = read(path).map_err(|source| SettingsError::Io { path: path.to_owned(), source })?;
+    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
+    let entries = if is_yaml(path) { tree::from_yaml(text) } else { tree::from_toml(text) };
+    entries.and_then(|entries| defaults::resolve(program, role, entries)).map_err(|Problem { line, text }| {
+        SettingsError::Invalid { path: path.to_owned(), line, problem: text }
+    })
 }
 
 fn is_yaml(path: &Path) -> bool {
     path.extension()
-        .is_some_and(|ending| ["yaml", "yml"].iter().any(|yaml| ending.eq_ignore_ascii_case(yaml)))
+        .is_some_and(|extension| ["yaml", "yml"].iter().any(|yaml| extension.eq_ignore_ascii_case(yaml)))
 }
 
 fn read(path: &Path) -> io::Result<String> {

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_settings_is_empty() {
+    fn file_without_settings_is_empty() {
         for text in ["", "\n", "# nothing\n"] {
             assert_eq!((from_yaml(text), from_toml(text)), (Ok(Vec::new()), Ok(Vec::new())));
         }

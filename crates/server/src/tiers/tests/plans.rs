@@ -35,7 +35,7 @@ fn opened(plan: &Plan) -> Vec<(&str, &str, bool)> {
 }
 
 #[test]
-fn a_new_store_creates_only_the_configured_directories() {
+fn new_store_creates_only_configured_directories() {
     let plan = planned(ALL, &Record::default(), &[]).unwrap();
     assert_eq!(opened(&plan), [(HOT, "hot", false), (WARM, "warm", false), (COLD, BUCKET_LABEL, false)]);
     assert_eq!(plan.create, [HOT, WARM, COLD, "/t/archive"].map(PathBuf::from));
@@ -46,7 +46,7 @@ fn a_new_store_creates_only_the_configured_directories() {
 }
 
 #[test]
-fn an_existing_store_drains_its_own_directory_into_a_new_hot_one() {
+fn existing_store_drains_into_new_hot_directory() {
     let plan = planned("--hot-dir /t/ssd", &Record::default(), &[(OWN, Volumes)]).unwrap();
     assert_eq!(opened(&plan), [(HOT, "hot", false), (OWN, "hot", true)]);
     let emptied = planned("--hot-dir /t/ssd", &plan.record, &[(OWN, Files), (HOT, Volumes)]).unwrap();
@@ -56,7 +56,7 @@ fn an_existing_store_drains_its_own_directory_into_a_new_hot_one() {
 }
 
 #[test]
-fn an_existing_store_can_keep_its_own_directory_as_either_tier() {
+fn data_directory_can_serve_as_either_tier() {
     let plan = planned("--warm-dir /t/hdd", &Record::default(), &[(OWN, Volumes)]).unwrap();
     assert_eq!(opened(&plan), [(OWN, "hot", false), (WARM, "warm", false)]);
     assert_eq!(plan.record.directories[0].dir, None, "a copy of the store must not name the original");
@@ -65,7 +65,7 @@ fn an_existing_store_can_keep_its_own_directory_as_either_tier() {
 }
 
 #[test]
-fn a_retired_directory_drains_under_its_tier_and_leaves_the_record_when_empty() {
+fn retired_directory_drains_and_leaves_record() {
     let record = first_record("--hot-dir /t/ssd --warm-dir /t/hdd");
     let plan = planned("--hot-dir /t/ssd", &record, &[(HOT, Volumes), (WARM, Volumes)]).unwrap();
     assert_eq!(opened(&plan), [(HOT, "hot", false), (WARM, "warm", true)]);
@@ -75,7 +75,7 @@ fn a_retired_directory_drains_under_its_tier_and_leaves_the_record_when_empty() 
 }
 
 #[test]
-fn a_start_that_would_leave_volumes_unreachable_is_refused() {
+fn start_with_unreachable_volumes_is_refused() {
     let record = first_record(ALL);
     let refusal = |flags, [hot, warm, cold]: [Contents; 3]| {
         planned(flags, &record, &[(HOT, hot), (WARM, warm), (COLD, cold)]).err()
@@ -91,7 +91,7 @@ fn a_start_that_would_leave_volumes_unreachable_is_refused() {
 }
 
 #[test]
-fn a_changed_bucket_directory_is_created_only_while_no_volume_is_cold() {
+fn changed_bucket_directory_is_created_only_if_unused() {
     let record = first_record("--cold-url file:///t/archive");
     let created =
         |cold| planned("--cold-url file:///t/other", &record, &[(OWN, Files), (COLD, cold)]).unwrap().create;
@@ -100,7 +100,7 @@ fn a_changed_bucket_directory_is_created_only_while_no_volume_is_cold() {
 }
 
 #[test]
-fn directories_that_already_have_files_are_not_taken_blindly() {
+fn non_empty_directories_are_verified_or_refused() {
     assert_eq!(planned(ALL, &Record::default(), &[(WARM, Files)]).unwrap().verify, [Path::new(WARM)]);
     let refused = planned(ALL, &Record::default(), &[("/t/ssd/promoted", Files)]);
     assert_eq!(refused, Err(Refusal::ForeignCache("/t/ssd/promoted".into())));

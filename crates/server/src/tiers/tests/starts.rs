@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 
 use super::parsed;
 use crate::directory::DataDirectory;
-use crate::standalone::{Args, Environment, Roles, Stored};
+use crate::standalone::{Args, Environment, OfflineStore, Roles};
 use crate::tiers::recorded_directories;
 
 const ALL: &str = "--hot-dir @/ssd --hot-max-size 600MB --warm-dir @/hdd --cold-url file://@/archive";
@@ -40,9 +40,9 @@ fn format_of(dir: &Path) -> String {
 }
 
 #[tokio::test]
-async fn a_tiered_store_is_recorded_and_opens_without_its_configuration() {
-    let holder = tempfile::tempdir().unwrap();
-    let base = holder.path().canonicalize().unwrap();
+async fn tiered_store_opens_from_its_record() {
+    let temp = tempfile::tempdir().unwrap();
+    let base = temp.path().canonicalize().unwrap();
     let data = base.join("data");
     run(&base, "data", ALL).await.unwrap();
     assert_eq!(format_of(&data), "2\n");
@@ -53,16 +53,16 @@ async fn a_tiered_store_is_recorded_and_opens_without_its_configuration() {
     let recorded: Vec<_> = recorded.into_iter().map(|dir| dir.path).collect();
     assert_eq!(recorded, ["ssd/volume", "hdd/volume", "data/cold"].map(|dir| base.join(dir)));
     // This also shows that the stopped servers have released their directories.
-    Box::pin(Stored::open(&data, SystemRandom::shared().unwrap())).await.unwrap().close().await;
+    Box::pin(OfflineStore::open(&data, SystemRandom::shared().unwrap())).await.unwrap().close().await;
 
     std::fs::remove_file(data.join("tiers.toml")).unwrap();
     assert!(run(&base, "data", ALL).await.unwrap_err().contains("tiers.toml"));
 }
 
 #[tokio::test]
-async fn another_clusters_directory_is_refused_before_anything_is_recorded() {
-    let holder = tempfile::tempdir().unwrap();
-    let (base, data) = (holder.path(), holder.path().join("data"));
+async fn foreign_directory_is_refused_before_recording() {
+    let temp = tempfile::tempdir().unwrap();
+    let (base, data) = (temp.path(), temp.path().join("data"));
     run(base, "other", "").await.unwrap();
     run(base, "data", "").await.unwrap();
     let error = run(base, "data", "--warm-dir @/other").await.unwrap_err();

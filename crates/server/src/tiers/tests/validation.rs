@@ -7,7 +7,7 @@ use hay_common::tiers::TieringPolicy;
 
 use super::{parsed, tiers};
 use crate::roles::VolumeServerArgs;
-use crate::tiers::config::{CacheSize, reserve_bytes, resolved, room_bytes};
+use crate::tiers::config::{CacheSize, new_volume_space_bytes, reserve_bytes, resolved};
 use crate::tiers::{TieringFlags, WeightFlags};
 
 const MIB: u64 = 1 << 20;
@@ -36,7 +36,7 @@ fn contradictory_tiers_are_refused() {
 }
 
 #[test]
-fn any_subset_of_tiers_is_valid_and_may_share_a_disk_with_the_data_directory() {
+fn any_subset_of_tiers_is_valid() {
     assert!(!tiers("").unwrap().configured);
     for flags in [
         "--hot-max-size 512MiB",
@@ -68,21 +68,24 @@ fn promoted_copies_get_a_share_only_if_there_is_a_colder_tier() {
     assert_eq!(sizes("--hot-max-size 1GB --warm-dir /t/w --promoted-percent 0"), (Some(1_000_000_000), None));
     let halves = (Some(300_000_000), Some(CacheSize::Bytes(300_000_000)));
     assert_eq!(sizes("--hot-max-size 600MB --cold-url s3://archive/hay"), halves);
-    assert_eq!(sizes("--warm-dir /t/w"), (None, Some(CacheSize::OfDisk)));
+    assert_eq!(sizes("--warm-dir /t/w"), (None, Some(CacheSize::DiskFraction)));
 }
 
 #[test]
-fn room_and_reserve_shrink_with_the_capacity() {
-    assert_eq!([96 * MIB, 4 * GIB, 100 * GIB].map(room_bytes), [32 * MIB, 64 * MIB, 256 * MIB]);
+fn free_space_thresholds_shrink_with_capacity() {
+    assert_eq!([96 * MIB, 4 * GIB, 100 * GIB].map(new_volume_space_bytes), [32 * MIB, 64 * MIB, 256 * MIB]);
     assert_eq!(
         [96 * MIB, 4 * GIB, 100 * GIB].map(|bytes| reserve_bytes(bytes, None)),
         [32 * MIB, 256 * MIB, GIB]
     );
-    assert_eq!([0, GIB, GIB + 1].map(|given| reserve_bytes(4 * GIB, Some(given))), [0, GIB, 256 * MIB]);
+    assert_eq!(
+        [0, GIB, GIB + 1].map(|configured| reserve_bytes(4 * GIB, Some(configured))),
+        [0, GIB, 256 * MIB]
+    );
 }
 
 #[test]
-fn a_volume_server_has_further_rules() {
+fn volume_server_validates_its_tier_flags() {
     let resolve = |flags: &str| {
         let args: VolumeServerArgs =
             parsed(&format!("--dir /t/data --cluster-key k --masters a:1 {flags}")).unwrap();
@@ -101,7 +104,7 @@ fn a_volume_server_has_further_rules() {
 }
 
 #[test]
-fn a_policy_exists_only_if_a_flag_is_given_and_its_thresholds_are_ordered() {
+fn policy_needs_a_flag_and_ordered_thresholds() {
     let policy = |flags| parsed::<TieringFlags>(flags)?.policy().map_err(|error| error.to_string());
     assert_eq!(policy(""), Ok(None));
     let soon = TieringPolicy { cold_after: Duration::from_secs(1), ..TieringPolicy::default() };

@@ -23,24 +23,24 @@ use tokio::net::TcpListener;
 
 use super::pattern::{Pattern, PatternBody};
 use crate::http::serve_with;
-use crate::sync::nameless;
+use crate::sync::unlinked_file;
 
 /// The baseline server's paths for discarding and for storing an upload.
 const SINK: &str = "/sink";
-const KEEP: &str = "/keep";
+const STORE: &str = "/keep";
 /// Size of the source file, which is read repeatedly to copy larger amounts.
 const SOURCE_BYTES: u64 = 64 << 20;
 /// Size of the copy buffer.
-const COPIED_BYTES: usize = 1 << 20;
+const COPY_BUFFER_BYTES: usize = 1 << 20;
 
 /// The path that discards an upload.
-pub fn sink() -> String {
+pub fn sink_path() -> String {
     SINK.to_owned()
 }
 
 /// The path that hashes, writes and syncs an upload. An empty POST to it deletes all stored uploads.
-pub fn keep() -> String {
-    KEEP.to_owned()
+pub fn store_path() -> String {
+    STORE.to_owned()
 }
 
 /// The path that serves the first `bytes` bytes of generated file number `file`.
@@ -48,67 +48,71 @@ pub fn source(file: u64, bytes: u64) -> String {
     format!("/{file}/{bytes}")
 }
 
-/// A set of unlinked temporary files. `forget` closes them and frees their space.
-struct Room {
+/// A set of unlinked temporary files. `clear` closes them and frees their space.
+struct ScratchFiles {
     dir: PathBuf,
     random: SharedRandom,
     files: Mutex<Vec<Arc<dyn DiskFile>>>,
 }
 
-impl Room {
+impl ScratchFiles {
     fn new(dir: PathBuf, random: SharedRandom) -> Self {
         Self { dir, random, files: Mutex::default() }
     }
 
     fn file(&self) -> io::Result<Arc<dyn DiskFile>> {
-        let file = nameless(&self.dir, self.random.as_ref())?;
+        let file = unlinked_file(&self.dir, self.random.as_ref())?;
         self.files.lock().push(file.clone());
         Ok(file)
     }
 
-    fn forget(&self) {
+    fn clear(&self) {
         self.files.lock().clear();
     }
 }
 
 /// Serves the three paths. File writes deliberately block the serving thread, as in a naive loop.
 pub async fn serve(listener: TcpListener, seed: u64, dir: PathBuf, random: SharedRandom) -> io::Result<()> {
-    let (pattern, room) = (Pattern::new(seed), Arc::new(Room::new(dir, random)));
+    let (pattern, scratch) = (Pattern::new(seed), Arc::new(ScratchFiles::new(dir, random)));
     serve_with(listener, move |request| {
-        let (pattern, room) = (pattern.clone(), room.clone());
-        async move { Ok::<_, Infallible>(answer(request, &pattern, &room).await) }
+        let (pattern, scratch) = (pattern.clone(), scratch.clone());
+        async move { Ok::<_, Infallible>(respond(request, &pattern, &scratch).await) }
     })
     .await
 }
 
-async fn answer(request: Request<Incoming>, pattern: &Pattern, room: &Room) -> Response<PatternBody> {
+async fn respond(
+    request: Request<Incoming>,
+    pattern: &Pattern,
+    scratch: &ScratchFiles,
+) -> Response<PatternBody> {
     let (file, bytes) = match request.method() {
-        &Method::GET => named(request.uri().path()).unwrap_or_default(),
+        &Method::GET => parse_download_path(request.uri().path()).unwrap_or_default(),
         _ => (0, 0),
     };
     let mut response = Response::new(pattern.body(file, 0..bytes));
-    let taken = match request.uri().path() {
-        SINK => drop_all(request.into_body()).await,
-        KEEP if request.method() == Method::POST => {
-            room.forget();
+    let result = match request.uri().path() {
+        SINK => discard_body(request.into_body()).await,
+        STORE if request.method() == Method::POST => {
+            scratch.clear();
             Ok(())
         }
-        KEEP => keep_all(request.into_body(), room).await.map(drop),
+        STORE => store_body(request.into_body(), scratch).await.map(drop),
         _ => Ok(()),
     };
-    if taken.is_err() {
+    if result.is_err() {
         *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
     }
     response
 }
 
 /// Parses the file number and length from a download path.
-fn named(path: &str) -> Option<(u64, u64)> {
+fn parse_download_path(path: &str) -> Option<(u64, u64)> {
     let (file, bytes) = path.strip_prefix('/')?.split_once('/')?;
     Some((file.parse().ok()?, bytes.parse().ok()?))
 }
 
-async fn drop_all(mut body: Incoming) -> io::Result<()> {
+async fn discard_body(mut body: Incoming) -> io::Result<()> {
     while let Some(frame) = body.frame().await {
         frame.map_err(io::Error::other)?;
     }
@@ -116,8 +120,8 @@ async fn drop_all(mut body: Incoming) -> io::Result<()> {
 }
 
 /// Hashes and writes each piece as it arrives, then syncs the file.
-async fn keep_all(mut body: Incoming, room: &Room) -> io::Result<[u8; 32]> {
-    let (file, mut hasher, mut end) = (room.file()?, Sha256::new(), 0);
+async fn store_body(mut body: Incoming, scratch: &ScratchFiles) -> io::Result<[u8; 32]> {
+    let (file, mut hasher, mut end) = (scratch.file()?, Sha256::new(), 0);
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame.map_err(io::Error::other)?.into_data() else { continue };
         hasher.update(&data);
@@ -129,11 +133,11 @@ async fn keep_all(mut body: Incoming, room: &Room) -> io::Result<[u8; 32]> {
 }
 
 /// Runs SHA-256 on one core for `time`. Returns the bytes hashed and the bytes per second.
-pub fn hash(run: &Bytes, time: Duration, clock: &dyn Clock) -> (u64, f64) {
+pub fn hash(block: &Bytes, time: Duration, clock: &dyn Clock) -> (u64, f64) {
     let (started, mut bytes) = (clock.monotonic(), 0);
     loop {
-        std::hint::black_box(Sha256::digest(run));
-        bytes += run.len() as u64;
+        std::hint::black_box(Sha256::digest(block));
+        bytes += block.len() as u64;
         let elapsed = clock.monotonic() - started;
         if elapsed >= time {
             return (bytes, bytes as f64 / elapsed.as_secs_f64().max(1e-9));
@@ -143,28 +147,28 @@ pub fn hash(run: &Bytes, time: Duration, clock: &dyn Clock) -> (u64, f64) {
 
 /// The file copy baseline. Its source file stays in the page cache.
 pub struct Copies {
-    room: Room,
+    scratch: ScratchFiles,
     source: Arc<dyn DiskFile>,
     source_bytes: u64,
 }
 
 impl Copies {
     /// Writes the source file. Blocks.
-    pub fn prepare(dir: &Path, run: &Bytes, random: &SharedRandom) -> io::Result<Self> {
-        let room = Room::new(dir.to_owned(), random.clone());
-        let (source, mut source_bytes) = (nameless(dir, random.as_ref())?, 0);
+    pub fn prepare(dir: &Path, block: &Bytes, random: &SharedRandom) -> io::Result<Self> {
+        let scratch = ScratchFiles::new(dir.to_owned(), random.clone());
+        let (source, mut source_bytes) = (unlinked_file(dir, random.as_ref())?, 0);
         while source_bytes < SOURCE_BYTES {
-            source.write_all_at(&[IoSlice::new(run)], source_bytes)?;
-            source_bytes += run.len() as u64;
+            source.write_all_at(&[IoSlice::new(block)], source_bytes)?;
+            source_bytes += block.len() as u64;
         }
         source.sync_data()?;
-        Ok(Self { room, source, source_bytes })
+        Ok(Self { scratch, source, source_bytes })
     }
 
     /// Copies `bytes` bytes to a new file and syncs it. Returns bytes per second. Blocks.
     pub fn copy(&self, bytes: u64, clock: &dyn Clock) -> io::Result<f64> {
-        let file = self.room.file()?;
-        let mut piece = vec![0; COPIED_BYTES];
+        let file = self.scratch.file()?;
+        let mut piece = vec![0; COPY_BUFFER_BYTES];
         let (started, mut done) = (clock.monotonic(), 0);
         while done < bytes {
             let len = (bytes - done).min(piece.len() as u64) as usize;
@@ -178,8 +182,8 @@ impl Copies {
     }
 
     /// Removes the copies.
-    pub fn forget(&self) {
-        self.room.forget();
+    pub fn clear(&self) {
+        self.scratch.clear();
     }
 }
 
@@ -191,11 +195,11 @@ mod tests {
     use hay_common::random::SeededRandom;
 
     use super::*;
-    use crate::large::transfer::{Part, Transfers, Way};
-    use crate::load::{self, Extent};
+    use crate::large::transfer::{Direction, Part, Transfers};
+    use crate::load::{self, SliceLimits};
 
     #[test]
-    fn what_is_sent_is_taken_and_what_is_asked_for_comes() {
+    fn server_accepts_uploads_and_serves_downloads() {
         let dir = tempfile::tempdir().unwrap();
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
@@ -204,25 +208,32 @@ mod tests {
         runtime.spawn(serve(listener, 5, dir.path().to_owned(), SeededRandom::shared(6)));
         let (pattern, authorization) = (Pattern::new(5), http::HeaderValue::from_static("x"));
         let bytes = 9_000_001;
-        for (way, target) in [(Way::Up, sink()), (Way::Up, keep()), (Way::Down, source(1, bytes))] {
+        for (direction, target) in
+            [(Direction::Up, sink_path()), (Direction::Up, store_path()), (Direction::Down, source(1, bytes))]
+        {
             let parts = vec![Part::whole(target, 1, bytes)];
-            let load =
-                Transfers { address, authorization: authorization.clone(), pattern: &pattern, way, parts };
+            let load = Transfers {
+                address,
+                authorization: authorization.clone(),
+                pattern: &pattern,
+                direction,
+                parts,
+            };
             let time_max = Duration::from_secs(60);
-            let extent = Extent { from: 0, count_max: 1, time_max, concurrency: 1, threads: 1 };
-            let slice = load::run(&load, extent, SystemClock::shared().as_ref(), &AtomicBool::new(false));
+            let limits = SliceLimits { from: 0, count_max: 1, time_max, concurrency: 1, threads: 1 };
+            let slice = load::run(&load, limits, SystemClock::shared().as_ref(), &AtomicBool::new(false));
             assert_eq!(slice.unwrap().ops, 1);
         }
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "no file keeps a name");
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "all files are unlinked");
     }
 
     #[test]
     fn copies_and_hashes_have_a_rate() {
         let dir = tempfile::tempdir().unwrap();
         let (pattern, random, clock) = (Pattern::new(1), SeededRandom::shared(2), SystemClock::shared());
-        let copies = Copies::prepare(dir.path(), pattern.run(), &random).unwrap();
+        let copies = Copies::prepare(dir.path(), pattern.block(), &random).unwrap();
         assert!(copies.copy(SOURCE_BYTES + 5, clock.as_ref()).unwrap() > 0.0);
-        let (bytes, rate) = hash(pattern.run(), Duration::ZERO, clock.as_ref());
-        assert!(bytes == pattern.run().len() as u64 && rate > 0.0);
+        let (bytes, rate) = hash(pattern.block(), Duration::ZERO, clock.as_ref());
+        assert!(bytes == pattern.block().len() as u64 && rate > 0.0);
     }
 }

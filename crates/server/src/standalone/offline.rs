@@ -16,13 +16,14 @@ use hay_proto::rpc::credential::ClusterKey;
 use hay_proto::rpc::{Guard, Peer, Role, direct_master};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
+use super::args::Args;
 use super::roles::{Environment, start_master};
-use super::{Args, volumes};
+use super::volumes;
 use crate::directory::DataDirectory;
 use crate::tiers::{Layout, VolumeServers};
 
 /// A data directory's master and volume servers, running in this process without a port.
-pub struct Stored {
+pub struct OfflineStore {
     /// Reads needles from the volumes.
     pub reader: ReplicaReader,
     volumes: VolumeServers,
@@ -31,7 +32,7 @@ pub struct Stored {
     _directory: DataDirectory,
 }
 
-impl Stored {
+impl OfflineStore {
     /// Opens the directory of a stopped `hay server`, and the tiers that it has recorded.
     ///
     /// # Errors
@@ -40,17 +41,20 @@ impl Stored {
         anyhow::ensure!(
             dir.join("master").is_dir()
                 && ["volume", "tiers.toml"].iter().any(|name| dir.join(name).exists()),
-            "{} is not the directory of a whole server (`hay server --dir`); in a cluster name the masters with --masters",
+            "{} is not the directory of a standalone server (`hay server --dir`); for a cluster, use --masters",
             dir.display()
         );
         let disk: SharedDisk = RealDisk::shared();
         let directory = DataDirectory::open(disk.as_ref(), dir)?;
         let key = ClusterKey::load(disk.as_ref(), &directory.join("cluster.key"))?;
-        let key = Arc::new(key.with_context(|| format!("{} lacks its cluster.key", dir.display()))?);
+        let key =
+            Arc::new(key.with_context(|| {
+                format!("{} has no cluster.key; restore it from a backup", dir.display())
+            })?);
         let metrics = PrometheusBuilder::new().build_recorder().handle();
         let env = Environment { disk, clock: SystemClock::shared(), random, key, metrics };
         let guard = Arc::new(Guard::new(&env.key, env.clock.clone()));
-        let args = usual()?;
+        let args = default_args()?;
         let shared = volumes::shared(&args, &env);
         let layout = Layout::stopped(&directory, &shared)?;
         let master = start_master(&args, None, &directory, &env).await?;
@@ -75,7 +79,7 @@ impl Stored {
 }
 
 /// The default server flags, with periodic scrubbing disabled.
-fn usual() -> anyhow::Result<Args> {
+fn default_args() -> anyhow::Result<Args> {
     let command = <Args as clap::Args>::augment_args(clap::Command::new("server"));
     let args = Args::from_arg_matches(&command.try_get_matches_from(["server"])?)?;
     Ok(Args { scrub_every: Duration::ZERO, ..args })

@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use hay_command::{Output, Stop};
+use hay_command::{CommandError, Output};
 use hay_common::disk::{Disk, RealDisk, Space};
-use hay_common::limits::OPEN_FILES_WANTED;
+use hay_common::limits::OPEN_FILES_TARGET;
 use hay_server::open_files;
 use rustix::fs::{Advice, fadvise, syncfs};
 
@@ -15,22 +15,22 @@ pub const VOLUMES: &str = "volumes";
 /// Subdirectory for the append benchmarks, removed after each one.
 pub const APPENDS: &str = "appends";
 
-/// A directory that this run owns until `leave` is called.
-pub struct Ground {
+/// A directory that this run owns until `clean_up` is called.
+pub struct WorkDir {
     dir: PathBuf,
     is_new: bool,
 }
 
-impl Ground {
+impl WorkDir {
     /// Claims an empty directory, creating it if necessary. Also raises the open-file limit to a server's.
-    pub fn take(dir: &Path) -> Result<Self, Stop> {
-        let about = |error: io::Error| Stop::usage(format!("--dir {}: {error}", dir.display()));
-        open_files::raise(OPEN_FILES_WANTED);
+    pub fn claim(dir: &Path) -> Result<Self, CommandError> {
+        let about = |error: io::Error| CommandError::usage(format!("--dir {}: {error}", dir.display()));
+        open_files::raise(OPEN_FILES_TARGET);
         let is_new = match fs::read_dir(dir).map(|mut names| names.next().is_none()) {
             Ok(true) => false,
             Ok(false) => {
-                return Err(Stop::usage(format!(
-                    "{0} is not empty, and what is there is left alone: name a new directory, as in --dir {0}/bench",
+                return Err(CommandError::usage(format!(
+                    "{0} is not empty; choose a new directory, such as --dir {0}/bench",
                     dir.display()
                 )));
             }
@@ -50,7 +50,7 @@ impl Ground {
     }
 
     /// The path of a subdirectory.
-    pub fn part(&self, name: &str) -> PathBuf {
+    pub fn join(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
 
@@ -62,11 +62,11 @@ impl Ground {
     /// Returns the total size of the volumes' data files, and of all their files.
     pub fn volume_bytes(&self) -> io::Result<(u64, u64)> {
         let (mut data, mut all) = (0, 0);
-        for entry in fs::read_dir(self.part(VOLUMES))? {
+        for entry in fs::read_dir(self.join(VOLUMES))? {
             let entry = entry?;
             let bytes = entry.metadata()?.len();
             all += bytes;
-            if entry.path().extension().is_some_and(|ending| ending == "vol") {
+            if entry.path().extension().is_some_and(|extension| extension == "vol") {
                 data += bytes;
             }
         }
@@ -75,31 +75,31 @@ impl Ground {
 
     /// Evicts the volumes from the page cache. Dirty pages would stay, but nothing writes to the volumes any
     /// more.
-    pub fn forget_volumes(&self) -> io::Result<()> {
-        for entry in fs::read_dir(self.part(VOLUMES))? {
+    pub fn evict_volumes(&self) -> io::Result<()> {
+        for entry in fs::read_dir(self.join(VOLUMES))? {
             fadvise(File::open(entry?.path())?, 0, None, Advice::DontNeed)?;
         }
         Ok(())
     }
 
     /// Syncs the file system, so that the next measurement does not pay for earlier writes.
-    pub fn settle(&self) -> io::Result<()> {
+    pub fn sync_file_system(&self) -> io::Result<()> {
         Ok(syncfs(File::open(&self.dir)?)?)
     }
 
     /// Removes a subdirectory if it exists.
     pub fn remove(&self, name: &str) -> io::Result<()> {
-        match fs::remove_dir_all(self.part(name)) {
+        match fs::remove_dir_all(self.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
     }
 
     /// Removes everything that this run created, except the volumes if `keep` is set.
-    pub fn leave(self, keep: bool, out: Output) {
+    pub fn clean_up(self, keep: bool, out: Output) {
         let removed = self.remove(APPENDS).and_then(|()| match keep {
             true => {
-                out.note(format_args!("kept in {}", self.part(VOLUMES).display()));
+                out.note(format_args!("files kept in {}", self.join(VOLUMES).display()));
                 Ok(())
             }
             false => self.remove(VOLUMES).and_then(|()| match self.is_new {
@@ -108,7 +108,7 @@ impl Ground {
             }),
         });
         if let Err(error) = removed {
-            out.note(format_args!("hay: {} could not be emptied: {error}", self.dir.display()));
+            out.note(format_args!("hay: {} could not be cleaned up: {error}", self.dir.display()));
         }
     }
 }
@@ -118,25 +118,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_run_has_made_is_removed() {
+    fn cleanup_removes_only_own_files() {
         let dir = tempfile::tempdir().unwrap();
         let new = dir.path().join("new");
-        let ground = Ground::take(&new).unwrap();
-        fs::write(ground.part(VOLUMES).join("1.vol"), b"12345").unwrap();
-        fs::write(ground.part(VOLUMES).join("1.checkpoint"), b"123").unwrap();
-        assert_eq!(ground.volume_bytes().unwrap(), (5, 8));
-        ground.forget_volumes().unwrap();
-        ground.settle().unwrap();
-        assert!(Ground::take(&new).err().unwrap().message.contains("not empty"));
-        ground.leave(true, Output::new(true));
+        let work_dir = WorkDir::claim(&new).unwrap();
+        fs::write(work_dir.join(VOLUMES).join("1.vol"), b"12345").unwrap();
+        fs::write(work_dir.join(VOLUMES).join("1.checkpoint"), b"123").unwrap();
+        assert_eq!(work_dir.volume_bytes().unwrap(), (5, 8));
+        work_dir.evict_volumes().unwrap();
+        work_dir.sync_file_system().unwrap();
+        assert!(WorkDir::claim(&new).err().unwrap().message.contains("not empty"));
+        work_dir.clean_up(true, Output::new(true));
         assert!(new.join(VOLUMES).join("1.vol").is_file());
 
         // An existing directory is kept, along with unrelated files added to it.
         fs::remove_dir_all(new.join(VOLUMES)).unwrap();
-        let ground = Ground::take(&new).unwrap();
-        fs::create_dir(ground.part(APPENDS)).unwrap();
+        let work_dir = WorkDir::claim(&new).unwrap();
+        fs::create_dir(work_dir.join(APPENDS)).unwrap();
         fs::write(new.join("thesis.tex"), b"years of work").unwrap();
-        ground.leave(false, Output::new(true));
+        work_dir.clean_up(false, Output::new(true));
         assert_eq!(fs::read_dir(&new).unwrap().count(), 1);
     }
 }

@@ -26,7 +26,7 @@ pub enum Exit {
 
 /// An error that ends a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stop {
+pub struct CommandError {
     pub exit: Exit,
     /// A stable, machine-readable error code.
     pub code: String,
@@ -34,7 +34,7 @@ pub struct Stop {
     pub message: String,
 }
 
-impl Stop {
+impl CommandError {
     /// An error in the command line.
     pub fn usage(message: impl Into<String>) -> Self {
         Self { exit: Exit::Usage, code: "usage".into(), message: message.into() }
@@ -46,15 +46,15 @@ impl Stop {
     }
 
     /// Whether a batch should be abandoned, because its remaining items would fail in the same way.
-    pub fn ends_everything(&self) -> bool {
+    pub fn is_fatal(&self) -> bool {
         self.exit == Exit::Unreachable || self.code == ErrorCode::Unauthenticated.as_str()
     }
 
     /// Prefixes the message with the object that it concerns.
-    pub fn about(mut self, what: &str) -> Self {
+    pub fn about(mut self, object: &str) -> Self {
         // An error without a message stays silent.
         if !self.message.is_empty() {
-            self.message = format!("{what}: {}", self.message);
+            self.message = format!("{object}: {}", self.message);
         }
         self
     }
@@ -69,12 +69,12 @@ fn exit_for(code: ErrorCode) -> Exit {
     }
 }
 
-impl From<ApiError> for Stop {
+impl From<ApiError> for CommandError {
     fn from(error: ApiError) -> Self {
         let (exit, code) = match &error {
             ApiError::Connection { .. } => (Exit::Unreachable, "unreachable".to_owned()),
-            ApiError::Refused { code: Some(code), .. } => (exit_for(*code), code.to_string()),
-            ApiError::Refused { status, code: None, .. } => {
+            ApiError::Server { code: Some(code), .. } => (exit_for(*code), code.to_string()),
+            ApiError::Server { status, code: None, .. } => {
                 let exit = match status {
                     404 => Exit::NotFound,
                     401 | 403 => Exit::Denied,
@@ -82,33 +82,33 @@ impl From<ApiError> for Stop {
                 };
                 (exit, format!("http_{status}"))
             }
-            ApiError::Answer { .. } => (Exit::Failed, "unexpected_answer".to_owned()),
+            ApiError::InvalidResponse { .. } => (Exit::Failed, "unexpected_answer".to_owned()),
             ApiError::Changed { .. } => (Exit::Failed, "changed".to_owned()),
-            ApiError::Unsure { .. } => (Exit::Failed, "unsure".to_owned()),
+            ApiError::OutcomeUnknown { .. } => (Exit::Failed, "unsure".to_owned()),
             ApiError::Cancelled => (Exit::Failed, "cancelled".to_owned()),
         };
         let mut message = error.to_string();
         if error.code() == Some(ErrorCode::Unavailable) && message.contains("no connection") {
             // This error means that one service cannot reach another, but does not say which.
-            message.push_str(" (`hay wait --timeout 5s` says what is not ready)");
+            message.push_str(" (run `hay wait --timeout 5s` to see which service is not ready)");
         }
         Self { exit, code, message }
     }
 }
 
-impl From<ConfigError> for Stop {
+impl From<ConfigError> for CommandError {
     fn from(error: ConfigError) -> Self {
         Self { exit: Exit::Usage, code: "credentials".into(), message: error.to_string() }
     }
 }
 
-impl From<RemotePathError> for Stop {
+impl From<RemotePathError> for CommandError {
     fn from(error: RemotePathError) -> Self {
         Self::usage(error.to_string())
     }
 }
 
-impl From<std::io::Error> for Stop {
+impl From<std::io::Error> for CommandError {
     fn from(error: std::io::Error) -> Self {
         // As in `hay ls | head`: a reader that stops early is not a failure.
         if error.kind() == std::io::ErrorKind::BrokenPipe {
@@ -123,27 +123,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_of_the_server_have_the_documented_exit_codes() {
-        let refused = |code: ErrorCode| {
-            Stop::from(ApiError::Refused {
+    fn server_errors_map_to_documented_exit_codes() {
+        let exit_of = |code: ErrorCode| {
+            CommandError::from(ApiError::Server {
                 status: code.http_status(),
                 code: Some(code),
                 message: "x".into(),
             })
             .exit
         };
-        assert_eq!(refused(ErrorCode::NotFound), Exit::NotFound);
-        assert_eq!(refused(ErrorCode::Unauthenticated), Exit::Denied);
-        assert_eq!(refused(ErrorCode::Forbidden), Exit::Denied);
-        assert_eq!(refused(ErrorCode::StorageFull), Exit::Failed);
-        let gone =
+        assert_eq!(exit_of(ErrorCode::NotFound), Exit::NotFound);
+        assert_eq!(exit_of(ErrorCode::Unauthenticated), Exit::Denied);
+        assert_eq!(exit_of(ErrorCode::Forbidden), Exit::Denied);
+        assert_eq!(exit_of(ErrorCode::StorageFull), Exit::Failed);
+        let unreachable =
             ApiError::Connection { server: "http://x".into(), cause: "refused".into(), reached: false };
-        assert_eq!(Stop::from(gone).exit, Exit::Unreachable);
+        assert_eq!(CommandError::from(unreachable).exit, Exit::Unreachable);
     }
 
     #[test]
-    fn a_closed_pipe_is_no_failure() {
-        let stop = Stop::from(std::io::Error::from(std::io::ErrorKind::BrokenPipe));
-        assert_eq!((stop.exit, stop.message.as_str()), (Exit::Ok, ""));
+    fn broken_pipe_is_not_a_failure() {
+        let error = CommandError::from(std::io::Error::from(std::io::ErrorKind::BrokenPipe));
+        assert_eq!((error.exit, error.message.as_str()), (Exit::Ok, ""));
     }
 }

@@ -3,28 +3,28 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hay_command::Stop;
+use hay_command::CommandError;
 use hay_common::disk::RealDisk;
 use hay_common::ids::{Cookie, NeedleKey, VolumeId};
-use hay_common::limits::ZERO_AHEAD_BYTES;
+use hay_common::limits::PREALLOCATE_BYTES;
 use hay_common::model::Durability;
 use hay_needle::record_len;
 use hay_volume_server::store::Store;
 
 use super::fill::append;
-use super::ground::APPENDS;
 use super::needles::{EPOCH, Needles, volume_id};
 use super::reads::Read;
-use super::report::{AppendReport, GetReport, Source, shown};
+use super::report::{AppendReport, GetReport, Source, durability_name};
+use super::work_dir::APPENDS;
 use super::{StoreBench, failed};
 use crate::alternate::{Alternation, ops};
 use crate::content::Contents;
 use crate::flags::PairArgs;
-use crate::load::{Extent, Load, LoadError, Slice};
-use crate::pairs::Course;
-use crate::report::{FloorSums, ModeReport, Sums, mode_report};
+use crate::load::{Load, LoadError, Slice, SliceLimits};
+use crate::report::{BaselineTotals, ModeReport, Totals, mode_report};
+use crate::schedule::Schedule;
 use crate::stats::add;
-use crate::sync::{self, SyncFloor};
+use crate::sync::{self, SyncBaseline};
 
 /// Numbers of concurrent callers to measure.
 const CONCURRENCIES: [usize; 3] = [1, 16, 64];
@@ -47,11 +47,11 @@ fn slices(pairing: &PairArgs) -> (u64, u64) {
 /// Upper bound on the disk space of an append benchmark, including the baseline's file.
 pub fn appends_bytes(pairing: &PairArgs) -> u64 {
     let (slices, bytes) = slices(pairing);
-    slices * bytes + 2 * ZERO_AHEAD_BYTES + sync::FILE_BYTES_MAX
+    slices * bytes + 2 * PREALLOCATE_BYTES + sync::FILE_BYTES_MAX
 }
 
 /// Picks an item from `list` in round-robin order.
-fn turn<T>(list: &[T], number: u64) -> Option<&T> {
+fn round_robin<T>(list: &[T], number: u64) -> Option<&T> {
     list.get((number % (list.len() as u64).max(1)) as usize)
 }
 
@@ -69,8 +69,8 @@ impl Load for Gets<'_> {
         Ok(())
     }
 
-    async fn once(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
-        let Some((volume, key, cookie)) = turn(&self.names, number) else { return Ok(()) };
+    async fn execute(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
+        let Some((volume, key, cookie)) = round_robin(&self.names, number) else { return Ok(()) };
         self.store.read(*volume, *key, *cookie).await.map(drop).map_err(LoadError::local)
     }
 }
@@ -85,8 +85,8 @@ impl Load for Preads<'_> {
         Ok(vec![0; self.0.iter().map(|read| read.len).max().unwrap_or(0)])
     }
 
-    async fn once(&self, buffer: &mut Vec<u8>, number: u64) -> Result<(), LoadError> {
-        let Some(read) = turn(self.0, number) else { return Ok(()) };
+    async fn execute(&self, buffer: &mut Vec<u8>, number: u64) -> Result<(), LoadError> {
+        let Some(read) = round_robin(self.0, number) else { return Ok(()) };
         let buffer = buffer.get_mut(..read.len).unwrap_or_default();
         read.file.read_at(buffer, read.offset).map(drop).map_err(LoadError::local)
     }
@@ -107,17 +107,22 @@ impl Load for Appends<'_> {
         Ok(())
     }
 
-    async fn once(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
+    async fn execute(&self, (): &mut (), number: u64) -> Result<(), LoadError> {
         let numbers = number * self.batch..(number + 1) * self.batch;
-        let made = numbers.map(|number| self.needles.needle_of(number, self.data.clone()));
-        let made = made.collect::<Result<_, _>>().map_err(LoadError::local)?;
-        append(self.store, volume_id(0), made).await
+        let generated = numbers.map(|number| self.needles.needle_with_data(number, self.data.clone()));
+        let generated = generated.collect::<Result<_, _>>().map_err(LoadError::local)?;
+        append(self.store, volume_id(0), generated).await
     }
 }
 
 impl StoreBench<'_> {
     /// Measures gets of the sampled needles. `reads` are the disk reads that they cause.
-    pub fn gets(&self, store: &Store, sample: &[u64], reads: &[Read]) -> Result<Vec<GetReport>, Stop> {
+    pub fn gets(
+        &self,
+        store: &Store,
+        sample: &[u64],
+        reads: &[Read],
+    ) -> Result<Vec<GetReport>, CommandError> {
         let name = |number: &u64| {
             let (key, cookie) = self.needles.name(*number);
             (self.needles.volume(*number), key, cookie)
@@ -126,8 +131,8 @@ impl StoreBench<'_> {
         let mut reports = Vec::new();
         for source in [Source::Cache, Source::Disk] {
             for concurrency in CONCURRENCIES {
-                let figures = self.get(&gets, &Preads(reads), source, concurrency)?;
-                reports.push(GetReport { source, concurrency, figures });
+                let results = self.get(&gets, &Preads(reads), source, concurrency)?;
+                reports.push(GetReport { source, concurrency, results });
             }
         }
         Ok(reports)
@@ -139,35 +144,35 @@ impl StoreBench<'_> {
         preads: &Preads<'_>,
         source: Source,
         concurrency: usize,
-    ) -> Result<ModeReport, Stop> {
+    ) -> Result<ModeReport, CommandError> {
         // A cold slice may read each needle only once, because it is cached afterwards.
-        let (count_max, preading) = match source {
+        let (count_max, pread_threads) = match source {
             Source::Cache => (u64::MAX, self.cpus),
             Source::Disk => (gets.names.len() as u64, concurrency),
         };
-        let extent = |threads, time_max| Extent { from: 0, count_max, time_max, concurrency, threads };
+        let limits = |threads, time_max| SliceLimits { from: 0, count_max, time_max, concurrency, threads };
         let ready = || match source {
             Source::Cache => Ok(()),
-            Source::Disk => self.ground.forget_volumes(),
+            Source::Disk => self.work_dir.evict_volumes(),
         };
         self.pairs(
-            &format!("get, {concurrency} at once, from the {}", source.name()),
+            &format!("get, concurrency {concurrency}, from the {}", source.name()),
             self.needles.data_bytes() / self.needles.count,
-            FloorSums::new("pread"),
+            BaselineTotals::new("pread"),
             |time| {
                 ready()?;
-                self.slice(gets, extent(self.cpus, time))
+                self.slice(gets, limits(self.cpus, time))
             },
             |time| {
                 ready()?;
-                let (slice, sums) = self.slice(preads, extent(preading, time))?;
-                Ok((slice.ops, slice.rate(), sums.cpu_s))
+                let (slice, totals) = self.slice(preads, limits(pread_threads, time))?;
+                Ok((slice.ops, slice.rate(), totals.cpu_s))
             },
         )
     }
 
     /// Measures appends, with and without sync.
-    pub fn appends(&self) -> Result<Vec<AppendReport>, Stop> {
+    pub fn appends(&self) -> Result<Vec<AppendReport>, CommandError> {
         let mut reports = Vec::new();
         for durability in [Durability::Sync, Durability::Async] {
             for concurrency in CONCURRENCIES {
@@ -178,67 +183,71 @@ impl StoreBench<'_> {
     }
 
     /// Measures one configuration on a temporary store.
-    fn append(&self, durability: Durability, concurrency: usize) -> Result<AppendReport, Stop> {
+    fn append(&self, durability: Durability, concurrency: usize) -> Result<AppendReport, CommandError> {
         let record_bytes = record_len(self.needles.size);
         let batch = match concurrency {
             1 => (BATCH_BYTES / record_bytes).clamp(1, BATCH_NEEDLES),
             _ => 1,
         };
-        let store = self.open(APPENDS, RealDisk::shared(), durability, ZERO_AHEAD_BYTES)?;
+        let store = self.open(APPENDS, RealDisk::shared(), durability, PREALLOCATE_BYTES)?;
         store.create(volume_id(0), EPOCH, self.needles.class()).map_err(failed)?;
-        let data = Contents::new(0, self.needles.size.into()).whole(0);
+        let data = Contents::new(0, self.needles.size.into()).object_bytes(0);
         let load = Appends { store: &store, needles: &self.needles, data, batch };
-        let same = Contents::new(0, batch * record_bytes).whole(0);
-        let floor = SyncFloor::prepare(self.ground.dir(), same, concurrency, self.random.as_ref())?;
-        let floor = if durability == Durability::Async { floor.unsynced() } else { floor };
+        let same = Contents::new(0, batch * record_bytes).object_bytes(0);
+        let baseline = SyncBaseline::prepare(self.work_dir.dir(), same, concurrency, self.random.as_ref())?;
+        let baseline = if durability == Durability::Async { baseline.unsynced() } else { baseline };
         let count_max = (slices(&self.args.pairing).1 / (batch * record_bytes)).max(1);
         let mut from = 0;
-        let figures = self.pairs(
-            &format!("append, {concurrency} at once, {batch} needles each, durability {}", shown(durability)),
+        let results = self.pairs(
+            &format!(
+                "append, concurrency {concurrency}, {batch} needles each, durability {}",
+                durability_name(durability)
+            ),
             batch * u64::from(self.needles.size),
-            FloorSums::new("write"),
+            BaselineTotals::new("write"),
             |time_max| {
-                self.ground.settle()?;
-                let extent = Extent { from, count_max, time_max, concurrency, threads: self.cpus };
-                let (slice, sums) = self.slice(&load, extent)?;
+                self.work_dir.sync_file_system()?;
+                let limits = SliceLimits { from, count_max, time_max, concurrency, threads: self.cpus };
+                let (slice, totals) = self.slice(&load, limits)?;
                 from += slice.ops;
-                Ok((slice, sums))
+                Ok((slice, totals))
             },
             |time| {
-                self.ground.settle()?;
-                let slice = floor.run(time, self.clock.as_ref())?;
+                self.work_dir.sync_file_system()?;
+                let slice = baseline.run(time, self.clock.as_ref())?;
                 Ok((slice.ops, slice.ops as f64 * 1e9 / (slice.elapsed_ns as f64).max(1.0), None))
             },
         )?;
         store.close();
         drop(store);
-        self.ground.remove(APPENDS)?;
-        Ok(AppendReport { durability, concurrency, needles_per_append: batch, figures })
+        self.work_dir.remove(APPENDS)?;
+        Ok(AppendReport { durability, concurrency, needles_per_append: batch, results })
     }
 
-    /// Runs pairs of `work` and `floor`. `floor` returns its operation count, rate and CPU seconds.
+    /// Runs pairs of `work` and `baseline`. `baseline` returns its operation count, rate and CPU seconds.
     fn pairs(
         &self,
-        what: &str,
+        label: &str,
         bytes: u64,
-        mut sums: FloorSums,
-        mut work: impl FnMut(Duration) -> Result<(Slice, Sums), Stop>,
-        mut floor: impl FnMut(Duration) -> Result<(u64, f64, Option<f64>), Stop>,
-    ) -> Result<ModeReport, Stop> {
+        mut totals: BaselineTotals,
+        mut work: impl FnMut(Duration) -> Result<(Slice, Totals), CommandError>,
+        mut baseline: impl FnMut(Duration) -> Result<(u64, f64, Option<f64>), CommandError>,
+    ) -> Result<ModeReport, CommandError> {
         let PairArgs { pairs, slice } = self.args.pairing;
-        let alternation = Alternation { what, floors: &[sums.name], slice, shown: ops, out: self.out };
-        let kept = alternation.run(
+        let alternation =
+            Alternation { label, baselines: &[totals.name], slice, format_rate: ops, out: self.out };
+        let accepted = alternation.run(
             // No operation quota: slices are limited by time.
-            Course::new(pairs, 0),
+            Schedule::new(pairs, 0),
             |_, time| work(time),
             |time| {
-                let (ops, rate, cpu_s) = floor(time)?;
-                sums.ops += ops;
-                sums.cpu_s = add(sums.cpu_s, cpu_s);
+                let (ops, rate, cpu_s) = baseline(time)?;
+                totals.ops += ops;
+                totals.cpu_s = add(totals.cpu_s, cpu_s);
                 Ok(vec![rate])
             },
         )?;
-        let all = kept.told.iter().fold(Sums::default(), Sums::with);
-        Ok(mode_report(bytes, &kept, &all, &[sums]))
+        let all = accepted.extras.iter().fold(Totals::default(), Totals::plus);
+        Ok(mode_report(bytes, &accepted, &all, &[totals]))
     }
 }

@@ -1,11 +1,11 @@
 //! Counts and reports the results of a recursive command.
 
-use hay_command::{Exit, Output, Progress, Stop};
-use hay_common::units::{counted, show_bytes};
+use hay_command::{CommandError, Exit, Output, Progress};
+use hay_common::units::{format_bytes, pluralize};
 use serde::Serialize;
 
 /// Maximum number of failures listed in the summary. All are counted and printed to stderr as they occur.
-const FAILURES_KEPT: usize = 1_000;
+const FAILURES_LISTED_MAX: usize = 1_000;
 
 /// A file or directory that failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -30,7 +30,7 @@ pub struct Skipped {
 
 /// The totals of a recursive command.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Tally {
+pub struct Totals {
     /// Number of files processed successfully.
     pub files: u64,
     /// Total size of those files.
@@ -40,66 +40,66 @@ pub struct Tally {
     pub skipped: Skipped,
     /// Number of failures.
     pub failed: u64,
-    /// The first `FAILURES_KEPT` failures.
+    /// The first `FAILURES_LISTED_MAX` failures.
     pub failures: Vec<Failed>,
 }
 
 /// Details for the summary of a recursive command.
-pub struct End<'a> {
+pub struct Summary<'a> {
     /// Source and destination, each with its JSON field name.
-    pub places: &'a [(&'static str, String)],
+    pub paths: &'a [(&'static str, String)],
     /// The destination, as shown in text output.
     pub to: String,
     /// The action as a past participle, such as "copied".
-    pub done: &'static str,
+    pub verb: &'static str,
     pub seconds: f64,
     /// The error that stopped the command early, if any.
-    pub gone: Option<Stop>,
+    pub fatal_error: Option<CommandError>,
 }
 
-impl Tally {
+impl Totals {
     /// Prints the summary and returns the exit code.
-    pub fn tell(&self, out: Output, end: End<'_>) -> Result<Exit, Stop> {
-        let End { places, to, done, seconds, gone } = end;
+    pub fn print_summary(&self, out: Output, summary: Summary<'_>) -> Result<Exit, CommandError> {
+        let Summary { paths, to, verb, seconds, fatal_error } = summary;
         if out.json() {
             let mut value = serde_json::to_value(self).unwrap_or_default();
             if let Some(map) = value.as_object_mut() {
-                map.extend(places.iter().map(|(name, place)| ((*name).to_owned(), place.as_str().into())));
+                map.extend(paths.iter().map(|(name, path)| ((*name).to_owned(), path.as_str().into())));
                 map.insert("seconds".into(), seconds.into());
-                map.insert("complete".into(), gone.is_none().into());
+                map.insert("complete".into(), fatal_error.is_none().into());
             }
             out.value(&value)?;
         } else {
-            let files = counted(self.files, "file", "files");
-            let (bytes, remarks) = (show_bytes(self.bytes), self.remarks());
-            out.line(format_args!("{files}, {bytes} in {seconds:.1} s to {to}{remarks}"))?;
+            let files = pluralize(self.files, "file", "files");
+            let (bytes, summary_suffix) = (format_bytes(self.bytes), self.summary_suffix());
+            out.line(format_args!("{files}, {bytes} in {seconds:.1} s to {to}{summary_suffix}"))?;
         }
-        match gone {
+        match fatal_error {
             None => Ok(self.exit()),
-            Some(stop) => {
-                out.note(format_args!("hay: stopped, not all was {done}: {}", stop.message));
-                Ok(stop.exit)
+            Some(error) => {
+                out.note(format_args!("hay: stopped before all files were {verb}: {}", error.message));
+                Ok(error.exit)
             }
         }
     }
 
     /// Counts a successful file.
-    pub fn file(&mut self, bytes: u64) {
+    pub fn add_file(&mut self, bytes: u64) {
         self.files += 1;
         self.bytes += bytes;
     }
 
     /// Prints a failure immediately and counts it.
-    pub fn fail(&mut self, path: &str, stop: &Stop, out: Output, progress: &Progress) {
-        let path = hay_common::text::shown(path);
-        progress.say(|| out.note(format_args!("hay: {path}: {}", stop.message)));
-        self.count(path, stop);
+    pub fn fail(&mut self, path: &str, error: &CommandError, out: Output, progress: &Progress) {
+        let path = hay_common::text::escape_controls(path);
+        progress.suspend(|| out.note(format_args!("hay: {path}: {}", error.message)));
+        self.add_failure(path, error);
     }
 
-    fn count(&mut self, path: String, stop: &Stop) {
+    fn add_failure(&mut self, path: String, error: &CommandError) {
         self.failed += 1;
-        if self.failures.len() < FAILURES_KEPT {
-            self.failures.push(Failed { path, code: stop.code.clone(), message: stop.message.clone() });
+        if self.failures.len() < FAILURES_LISTED_MAX {
+            self.failures.push(Failed { path, code: error.code.clone(), message: error.message.clone() });
         }
     }
 
@@ -113,22 +113,18 @@ impl Tally {
     }
 
     /// The suffix of a summary line, listing skipped and failed entries.
-    pub fn remarks(&self) -> String {
+    pub fn summary_suffix(&self) -> String {
         let mut text = String::new();
         for (count, one, many) in [
             (self.skipped.symlinks, "symlink skipped", "symlinks skipped"),
             (self.skipped.special, "special file skipped", "special files skipped"),
-            (
-                self.skipped.parts,
-                "part of an unfinished download skipped",
-                "parts of unfinished downloads skipped",
-            ),
+            (self.skipped.parts, "partial download skipped", "partial downloads skipped"),
             (self.skipped.namespaces, "shared namespace skipped", "shared namespaces skipped"),
             (self.failed, "failed", "failed"),
         ] {
             if count > 0 {
                 text.push_str(", ");
-                text.push_str(&counted(count, one, many));
+                text.push_str(&pluralize(count, one, many));
             }
         }
         text
@@ -140,22 +136,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_exit_code_tells_all_from_some_from_none() {
-        let mut tally = Tally::default();
-        assert_eq!(tally.exit(), Exit::Ok);
-        tally.count("a".into(), &Stop::local("x"));
-        assert_eq!(tally.exit(), Exit::Failed);
-        tally.file(3);
-        assert_eq!(tally.exit(), Exit::Partial);
-        assert_eq!(tally.remarks(), ", 1 failed");
+    fn exit_code_distinguishes_partial_failure() {
+        let mut totals = Totals::default();
+        assert_eq!(totals.exit(), Exit::Ok);
+        totals.add_failure("a".into(), &CommandError::local("x"));
+        assert_eq!(totals.exit(), Exit::Failed);
+        totals.add_file(3);
+        assert_eq!(totals.exit(), Exit::Partial);
+        assert_eq!(totals.summary_suffix(), ", 1 failed");
     }
 
     #[test]
-    fn failures_are_all_counted_but_not_all_kept() {
-        let mut tally = Tally::default();
-        for _ in 0..FAILURES_KEPT + 5 {
-            tally.count("a".into(), &Stop::local("x"));
+    fn failure_list_is_bounded_but_count_is_not() {
+        let mut totals = Totals::default();
+        for _ in 0..FAILURES_LISTED_MAX + 5 {
+            totals.add_failure("a".into(), &CommandError::local("x"));
         }
-        assert_eq!((tally.failed, tally.failures.len()), (FAILURES_KEPT as u64 + 5, FAILURES_KEPT));
+        assert_eq!(
+            (totals.failed, totals.failures.len()),
+            (FAILURES_LISTED_MAX as u64 + 5, FAILURES_LISTED_MAX)
+        );
     }
 }

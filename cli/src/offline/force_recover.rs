@@ -1,0 +1,241 @@
+//! `hay cluster force-recover`: forced single-member recovery after a permanent loss of quorum.
+
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use hay_command::{CommandError, Exit, Output};
+use hay_common::clock::SharedClock;
+use hay_common::disk::RealDisk;
+use hay_common::ids::MemberId;
+use hay_common::random::SharedRandom;
+use hay_common::units::{format_time, pluralize};
+use hay_consensus::Survivor;
+use hay_server::directory::DataDirectory;
+use serde_json::json;
+use tokio::net::TcpStream;
+
+use super::errors::local_error;
+use crate::flags::ForceRecoverArgs;
+use crate::limits::LOST_MEMBER_PROBE_TIMEOUT;
+use crate::prompt::confirm;
+
+/// The role that a data directory belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Master,
+    Filer,
+}
+
+impl Role {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Master => "master",
+            Self::Filer => "filer",
+        }
+    }
+
+    fn detect(dir: &Path) -> Result<Self, CommandError> {
+        let has = |role: Self| dir.join(role.name()).is_dir();
+        let text = match (has(Self::Master), has(Self::Filer)) {
+            (true, false) => return Ok(Self::Master),
+            (false, true) => return Ok(Self::Filer),
+            (true, true) => "belongs to a standalone server, which has no quorum to recover",
+            (false, false) => "contains no master or filer; pass the server's own --dir",
+        };
+        Err(CommandError::usage(format!("{} {text}", dir.display())))
+    }
+
+    /// The directory of the role's Raft log.
+    fn log_dir(self, dir: &Path) -> std::path::PathBuf {
+        match self {
+            Self::Master => dir.join("master/log"),
+            Self::Filer => dir.join("filer/raft/log"),
+        }
+    }
+}
+
+/// Makes a surviving master or filer the only member of its group.
+pub async fn force_recover(
+    args: ForceRecoverArgs,
+    out: Output,
+    (random, clock): (SharedRandom, SharedClock),
+) -> Result<Exit, CommandError> {
+    let role = Role::detect(&args.dir)?;
+    // Hold the lock throughout, so that the server cannot be started meanwhile.
+    let directory = DataDirectory::open(&RealDisk, &args.dir).map_err(local_error)?;
+    let (dir, disk) = (directory.join(role.name()), RealDisk::shared());
+    // Read the time first, because opening the log may write to it.
+    let written_ms = last_written_ms(&role.log_dir(&args.dir));
+    let recover = async |apply: bool| match role {
+        Role::Master => {
+            let random = apply.then_some(random.as_ref());
+            hay_master::force_single_node(&dir, &disk, random).await.map_err(local_error)
+        }
+        Role::Filer => {
+            let sources = apply.then_some((random.as_ref(), clock.as_ref()));
+            hay_filer::force_single_node(&dir, &disk, sources).await.map_err(local_error)
+        }
+    };
+    let survivor = recover(false).await?;
+    let is_only_member = survivor.others.is_empty();
+    let reachable = reachable_members(&survivor.others).await;
+    if !args.dry_run && !is_only_member {
+        for line in describe_plan(role, &survivor, written_ms) {
+            out.note(format_args!("{line}"));
+        }
+        if !reachable.is_empty() && !args.ignore_reachable_members {
+            return Err(CommandError {
+                code: "others_answer".into(),
+                ..CommandError::local(reachable_warning(role, &reachable))
+            });
+        }
+        let question =
+            format!("Permanently remove the other {}s and make this one the only member?", role.name());
+        let no_terminal =
+            "forced recovery can lose writes and needs confirmation, but stdin is not a terminal; add --yes";
+        confirm(args.yes, &question, no_terminal, "nothing was changed")?;
+        recover(true).await?;
+    }
+    if out.json() {
+        let others = survivor.others.iter();
+        out.value(&json!({
+            "dry_run": args.dry_run,
+            "role": role.name(),
+            "member": survivor.member.to_string(),
+            "last_entry": survivor.last.index,
+            "term": survivor.last.term,
+            "last_written": written_ms.map(format_time),
+            "had_vote": survivor.is_voter,
+            "answering": reachable,
+            "removed": others.map(|(id, address)| json!({ "id": id.to_string(), "address": address })).collect::<Vec<_>>(),
+        }))?;
+        return Ok(Exit::Ok);
+    }
+    if is_only_member {
+        out.line(format_args!(
+            "this {} is already the only member of its group; start it as usual",
+            role.name()
+        ))?;
+    } else if args.dry_run {
+        let warning = (!reachable.is_empty()).then(|| reachable_warning(role, &reachable));
+        let mut lines = describe_plan(role, &survivor, written_ms).into_iter().chain(warning);
+        lines.try_for_each(|line| out.line(format_args!("{line}")))?;
+    } else {
+        next_steps(role).iter().try_for_each(|line| out.line(format_args!("{line}")))?;
+    }
+    Ok(Exit::Ok)
+}
+
+/// Returns the addresses of supposedly lost members that accept connections. Silence does not prove a loss,
+/// but a response disproves it.
+async fn reachable_members(others: &[(MemberId, String)]) -> Vec<String> {
+    let probe = async |address: &String| {
+        let connected = tokio::time::timeout(LOST_MEMBER_PROBE_TIMEOUT, TcpStream::connect(address)).await;
+        matches!(connected, Ok(Ok(_))).then(|| address.clone())
+    };
+    let probes = futures::future::join_all(others.iter().map(|(_, address)| probe(address)));
+    probes.await.into_iter().flatten().collect()
+}
+
+fn reachable_warning(role: Role, reachable: &[String]) -> String {
+    let name = role.name();
+    format!(
+        "{} accepted a connection. If that is one of these {name}s, it is not lost: restart the other members \
+         instead, because two groups would both accept writes. If it is a new {name}, stop it until this one \
+         runs. If it is an unrelated process, add --ignore-reachable-members",
+        reachable.join(", ")
+    )
+}
+
+/// The latest modification time of the log's files, in milliseconds since the Unix epoch.
+fn last_written_ms(log: &Path) -> Option<u64> {
+    let files = std::fs::read_dir(log).ok()?.filter_map(Result::ok);
+    let times =
+        files.filter_map(|file| file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok());
+    times.max().and_then(|time| u64::try_from(time.as_millis()).ok())
+}
+
+fn describe_plan(role: Role, survivor: &Survivor, written_ms: Option<u64>) -> Vec<String> {
+    let name = role.name();
+    let when = written_ms.map(|ms| format!(", last written at {}", format_time(ms))).unwrap_or_default();
+    let mut lines =
+        vec![format!("{name} {}: log ends at entry {}{when}", survivor.member, survivor.last.index)];
+    if !survivor.is_voter {
+        lines.push(format!(
+            "this {name} is a non-voter; prefer a surviving voter, which may have a longer log"
+        ));
+    }
+    let others = survivor.others.iter().map(|(id, address)| format!("{address} ({id})"));
+    lines.push(format!(
+        "{} would be permanently removed from the group: {}",
+        pluralize(survivor.others.len() as u64, name, &format!("{name}s")),
+        others.collect::<Vec<_>>().join(", ")
+    ));
+    lines.push("writes that only the other members acknowledged after that entry will be lost".to_owned());
+    lines
+}
+
+fn next_steps(role: Role) -> Vec<String> {
+    let name = role.name();
+    let mut lines = vec![format!(
+        "this {name} is now the only member of its group; start it as usual. Never restart another member with \
+         its old directory. With an empty directory, it joins as a non-voter; promote it with `hay cluster \
+         add-{name}`"
+    )];
+    lines.push(match role {
+        Role::Master => {
+            "once the volume servers are running, check with `hay cluster adopt-volumes --dry-run` \
+                         for volumes that only the lost masters knew"
+                .to_owned()
+        }
+        Role::Filer => "run `hay fsck --cluster` to find missing contents before users delete their local \
+                        copies of new uploads. Contents that only the lost filers referenced stay in the \
+                        volumes until `hay filer backup --release`"
+            .to_owned(),
+    });
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use hay_consensus::Position;
+
+    use super::*;
+
+    #[test]
+    fn directory_must_hold_one_master_or_filer() {
+        let dir = tempfile::tempdir().unwrap();
+        let error = |dir: &Path| Role::detect(dir).unwrap_err().message;
+        assert!(error(dir.path()).contains("no master"));
+        std::fs::create_dir(dir.path().join("master")).unwrap();
+        assert_eq!(Role::detect(dir.path()), Ok(Role::Master));
+        std::fs::create_dir(dir.path().join("filer")).unwrap();
+        assert!(error(dir.path()).contains("standalone server"));
+    }
+
+    #[tokio::test]
+    async fn reachable_member_is_detected() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let others = [(MemberId(8), address.clone()), (MemberId(9), "nonsense".to_owned())];
+        assert_eq!(reachable_members(&others).await, std::slice::from_ref(&address));
+        assert!(reachable_warning(Role::Master, &[address]).contains("--ignore-reachable-members"));
+        drop(listener);
+        assert_eq!(reachable_members(&others).await, Vec::<String>::new());
+    }
+
+    #[test]
+    fn plan_lists_removed_members_and_lost_writes() {
+        let survivor = Survivor {
+            member: MemberId(7),
+            last: Position { index: 90, term: 3 },
+            is_voter: false,
+            others: vec![(MemberId(8), "b:1".to_owned()), (MemberId(9), "c:1".to_owned())],
+        };
+        let lines = describe_plan(Role::Filer, &survivor, Some(0));
+        assert_eq!(lines[0], format!("filer 7: log ends at entry 90, last written at {}", format_time(0)));
+        assert!(lines[1].contains("non-voter"), "{lines:?}");
+        assert_eq!(lines[2], "2 filers would be permanently removed from the group: b:1 (8), c:1 (9)");
+        assert!(lines[3].contains("will be lost"));
+    }
+}

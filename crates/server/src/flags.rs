@@ -1,0 +1,135 @@
+//! Flag values that `hay server`, the separate roles and the offline commands share.
+
+use hay_common::limits::STAGE_BYTES_MAX;
+use hay_common::model::Durability;
+use hay_common::units::parse_size;
+use hay_filer::PathIndexMode;
+use hay_volume_server::store::IndexMode;
+
+/// `--stage-max`.
+pub(crate) fn parse_stage_max(text: &str) -> Result<u32, String> {
+    let max = STAGE_BYTES_MAX;
+    match parse_size(text).map_err(|error| error.to_string())?.try_into() {
+        Ok(bytes) if bytes <= max => Ok(bytes),
+        _ => Err(format!("the maximum is {} KiB", max >> 10)),
+    }
+}
+
+/// `--durability`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum DurabilityFlag {
+    /// Call `fdatasync` before acknowledging a write.
+    Sync,
+    /// Acknowledge a write before it is synced.
+    Async,
+}
+
+impl From<DurabilityFlag> for Durability {
+    fn from(flag: DurabilityFlag) -> Self {
+        match flag {
+            DurabilityFlag::Sync => Self::Sync,
+            DurabilityFlag::Async => Self::Async,
+        }
+    }
+}
+
+/// `--needle-index`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum IndexFlag {
+    /// In memory, at up to 10 bytes per chunk.
+    Memory,
+    /// On disk in LevelDB, at one extra read per lookup
+    Leveldb,
+    /// On disk in RocksDB; like leveldb, but faster with many chunks
+    Rocksdb,
+}
+
+impl From<IndexFlag> for IndexMode {
+    fn from(flag: IndexFlag) -> Self {
+        match flag {
+            IndexFlag::Memory => Self::Memory,
+            IndexFlag::Leveldb => Self::LevelDb,
+            IndexFlag::Rocksdb => Self::RocksDb,
+        }
+    }
+}
+
+/// `--path-index-mode`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum EngineFlag {
+    /// In memory, written out in full for each snapshot; for up to a few million paths
+    Memory,
+    /// LevelDB: uses the least memory
+    Leveldb,
+    /// RocksDB: fastest with many paths
+    Rocksdb,
+    /// PostgreSQL: one database shared by several filers
+    Postgres,
+}
+
+/// `--path-index-layout`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum LayoutFlag {
+    /// All tenants share the same files
+    Shared,
+    /// Separate files per tenant, so deleting a tenant frees its space immediately; rocksdb only
+    #[value(alias = "per_tenant")]
+    PerTenant,
+}
+
+impl EngineFlag {
+    /// Returns the embedded engine, or `None` for PostgreSQL.
+    pub fn embedded(self) -> Option<FileEngineFlag> {
+        match self {
+            Self::Memory => Some(FileEngineFlag::Memory),
+            Self::Leveldb => Some(FileEngineFlag::Leveldb),
+            Self::Rocksdb => Some(FileEngineFlag::Rocksdb),
+            Self::Postgres => None,
+        }
+    }
+}
+
+/// `--path-index-mode` for commands that support only embedded engines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum FileEngineFlag {
+    /// In memory, written out in full for each snapshot; for up to a few million paths
+    Memory,
+    /// LevelDB: uses the least memory
+    Leveldb,
+    /// RocksDB: fastest with many paths
+    Rocksdb,
+}
+
+impl FileEngineFlag {
+    /// Combines the engine with a layout.
+    ///
+    /// # Errors
+    /// Only RocksDB supports the per-tenant layout.
+    pub fn with_layout(self, layout: LayoutFlag) -> anyhow::Result<PathIndexMode> {
+        Ok(match (self, layout) {
+            (Self::Memory, LayoutFlag::Shared) => PathIndexMode::Memory,
+            (Self::Leveldb, LayoutFlag::Shared) => PathIndexMode::LevelDb,
+            (Self::Rocksdb, LayoutFlag::Shared) => PathIndexMode::RocksDb,
+            (Self::Rocksdb, LayoutFlag::PerTenant) => PathIndexMode::RocksDbPerTenant,
+            (_, LayoutFlag::PerTenant) => anyhow::bail!("the per-tenant layout requires the rocksdb engine"),
+        })
+    }
+}
+
+/// `--compress`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum CompressFlag {
+    /// Compress if that saves at least 10%.
+    Auto,
+    /// Never compress.
+    Off,
+}
+
+/// `--log-format`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum LogFormatFlag {
+    /// Human-readable text.
+    Text,
+    /// One JSON object per line.
+    Json,
+}

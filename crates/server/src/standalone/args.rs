@@ -1,0 +1,134 @@
+//! Flags of `hay server`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use hay_common::limits::SNAPSHOT_EVERY_ENTRIES;
+use hay_common::units::{parse_duration, parse_size};
+
+use crate::flags::{
+    CompressFlag, DurabilityFlag, EngineFlag, IndexFlag, LayoutFlag, LogFormatFlag, parse_stage_max,
+};
+use crate::roles::{MasterKeyFlags, OidcFlags, PostgresFlags};
+use crate::tiers::{TierFlags, TieringFlags, WeightFlags};
+
+/// Flags of `hay server`.
+#[derive(Debug, Clone, clap::Args)]
+#[command(after_help = "\
+Examples:
+  hay server --dir ./data
+  hay server --dir /srv/haystore --http 127.0.0.1:9000
+  hay server --config tiers.yaml
+  hay server --hot-dir /ssd/hay --hot-max-size 100GB --warm-dir /hdd/hay
+
+The first start creates the tenant `default` and writes the server URL and an administrator's token to
+DIR/credentials.toml. Other commands find this file automatically if DIR is ./data; otherwise, set
+--credentials or HAY_CREDENTIALS.")]
+pub struct Args {
+    /// YAML (.yaml, .yml) or TOML file with these settings. Flags override it
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// Data directory; created if it does not exist
+    #[arg(long, value_name = "DIR", default_value = "./data")]
+    pub dir: PathBuf,
+    /// Address to listen on for the HTTP API; port 0 picks a free port. TLS is not supported yet, so keep it
+    /// on loopback
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080")]
+    pub http: SocketAddr,
+    /// When to acknowledge writes: `sync` waits for the disk, `async` may lose the last few seconds on power
+    /// loss
+    #[arg(long, value_enum, default_value = "sync")]
+    pub durability: DurabilityFlag,
+    /// Reject writes with 507 below this much free space; reads and deletes still work. Defaults to 1GiB or
+    /// 1/1400 of the disk, whichever is larger
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    pub free_space_reserve: Option<u64>,
+    /// How often to scrub (read and verify) every volume; 0 scrubs only on request
+    #[arg(long, value_name = "TIME", default_value = "14d", value_parser = parse_duration)]
+    pub scrub_every: Duration,
+    /// Disk bandwidth limit for background jobs, in bytes per second; 0 uses whatever clients leave free
+    #[arg(long, value_name = "SIZE", default_value = "32MiB", value_parser = parse_size)]
+    pub background_rate: u64,
+    /// How long to keep unreferenced contents before garbage collection
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
+    pub gc_grace: Duration,
+    /// How often to merge identical contents stored by different tenants
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_duration)]
+    pub merge_every: Duration,
+    /// Number of log entries between metadata snapshots. Startup replays the entries after the last snapshot
+    #[arg(long, value_name = "N", default_value_t = SNAPSHOT_EVERY_ENTRIES, value_parser = clap::value_parser!(u64).range(100..))]
+    pub snapshot_every: u64,
+    /// Deduplicate across tenants during upload instead of merging later. WARNING: upload latency then
+    /// reveals whether another tenant has a file. Use only if tenants trust each other
+    #[arg(long)]
+    pub dedup_across_tenants: bool,
+    /// How long to keep the change feed (`hay watch`)
+    #[arg(long, alias = "changes-kept", value_name = "TIME", default_value = "7d", value_parser = parse_duration)]
+    pub changes_retention: Duration,
+    /// How long to keep the audit log (`hay audit`)
+    #[arg(long, alias = "audit-kept", value_name = "TIME", default_value = "365d", value_parser = parse_duration)]
+    pub audit_retention: Duration,
+    /// How long to keep daily usage records (`hay usage report`)
+    #[arg(long, alias = "usage-kept", value_name = "TIME", default_value = "400d", value_parser = parse_duration)]
+    pub usage_retention: Duration,
+    /// Stage contents up to this size in the metadata until they are packed into volumes, so a small write
+    /// takes one call and one sync; 0 disables
+    #[arg(long, value_name = "SIZE", default_value = "8KiB", value_parser = parse_stage_max)]
+    pub stage_max: u32,
+    /// Where to keep the needle index, which locates stored chunks; an on-disk index saves memory
+    #[arg(long, value_enum, default_value = "memory")]
+    pub needle_index: IndexFlag,
+    /// Block cache size of an on-disk needle index, in MiB
+    #[arg(long, value_name = "MIB", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
+    pub index_cache_mb: u32,
+    /// Whether to compress new contents. Compressed data stays readable with either setting
+    #[arg(long, value_enum, default_value = "auto")]
+    pub compress: CompressFlag,
+    /// Storage engine for the metadata; change it with `hay filer convert`
+    #[arg(long, value_enum, default_value = "rocksdb")]
+    pub path_index_mode: EngineFlag,
+    /// Whether tenants share metadata files or each have their own
+    #[arg(long, value_enum, default_value = "shared")]
+    pub path_index_layout: LayoutFlag,
+    /// Size of the metadata block cache, in MiB
+    #[arg(long, value_name = "MIB", default_value_t = 64)]
+    pub cache_size_mb: usize,
+    /// PostgreSQL connection settings.
+    #[command(flatten)]
+    pub postgres: PostgresFlags,
+    /// OpenID Connect settings.
+    #[command(flatten)]
+    pub oidc: OidcFlags,
+    /// Source of the master key for encryption at rest.
+    #[command(flatten)]
+    pub master_key: MasterKeyFlags,
+    /// Master keys that are permanently lost, as `hay encryption status` names them. They no longer count as
+    /// a failure
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', env = "HAY_LOST_MASTER_KEYS")]
+    pub lost_master_keys: Vec<String>,
+    /// Number of worker threads; 0 uses one per core
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub workers: usize,
+    /// Create a new administrator token if DIR/credentials.toml is missing. Existing tokens stay valid
+    #[arg(long)]
+    pub new_token: bool,
+    /// Start with empty metadata even if the volumes hold data. This abandons all stored files
+    #[arg(long)]
+    pub begin_empty: bool,
+    /// Format of the log on stderr. HAY_LOG sets the filter, e.g. HAY_LOG=hay_filer=debug,info
+    #[arg(long, value_enum, default_value = "text")]
+    pub log_format: LogFormatFlag,
+    /// Command that started the server, for error messages that explain how to change a flag
+    #[arg(long, hide = true, value_name = "COMMAND")]
+    pub started_by: Option<String>,
+    /// Where the tiers are.
+    #[command(flatten)]
+    pub tiers: Box<TierFlags>,
+    /// When content moves between tiers.
+    #[command(flatten)]
+    pub tiering: Box<TieringFlags>,
+    /// How much each tenant's reads count.
+    #[command(flatten)]
+    pub weights: WeightFlags,
+}
