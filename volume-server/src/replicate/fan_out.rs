@@ -35,7 +35,7 @@ impl Replication {
             return results;
         }
         let others = self.send_to_others(id, &state, &admitted);
-        let own = async {
+        let local = async {
             let replies = self.store.append(id, admitted).await;
             if replies.contains(&Err(AppendError::StorageFull)) {
                 // Writers must move to a volume whose replicas all have free space.
@@ -44,12 +44,12 @@ impl Replication {
             replies
         };
         // Run the local and remote appends concurrently, so that their sync latencies overlap.
-        let (own, others) = tokio::join!(own, join_all(others));
+        let (local, others) = tokio::join!(local, join_all(others));
         let mut pending = results.iter_mut().filter(|result| result.is_ok());
-        for (at, own) in own.into_iter().enumerate() {
+        for (at, local) in local.into_iter().enumerate() {
             let remote =
                 others.iter().map(|replies| replies.get(at).cloned().unwrap_or(Err(AppendError::Closing)));
-            let all = [own.map_err(|error| as_replica_failure(id, error))].into_iter().chain(remote);
+            let all = [local.map_err(|error| as_replica_failure(id, error))].into_iter().chain(remote);
             if let Some(result_slot) = pending.next() {
                 *result_slot = all.fold(Ok(()), Result::and);
             }
@@ -129,9 +129,9 @@ impl Replication {
         needles: &[NewNeedle],
     ) -> Result<oneshot::Receiver<AppendResults>, AppendError> {
         let (reply, replies) = oneshot::channel();
-        let (own, needles) = (self.clone(), needles.to_vec());
+        let (this, needles) = (self.clone(), needles.to_vec());
         tokio::spawn(async move {
-            let sent = needles.into_iter().map(|needle| own.send_stream(id, node, needle));
+            let sent = needles.into_iter().map(|needle| this.send_stream(id, node, needle));
             // The caller may have cancelled.
             let _ = reply.send(join_all(sent).await);
         });
@@ -143,7 +143,7 @@ impl Replication {
         let deadline = stream_deadline(needle.length());
         let call = async { forward::send_stream(&self.peer(node)?, id, needle, deadline).await };
         match tokio::time::timeout(deadline, call).await {
-            Ok(Ok(reply_result)) => reply_result.map_err(|failure| self.refused(id, epoch, node, failure)),
+            Ok(Ok(result)) => result.map_err(|failure| self.refused(id, epoch, node, failure)),
             Ok(Err(failure)) => Err(self.failed(id, epoch, node, failure)),
             Err(_) => Err(self.failed(id, epoch, node, timed_out())),
         }

@@ -67,7 +67,7 @@ impl Replication {
     pub fn fill(self: &Arc<Self>, fill: Fill, mut stopped: watch::Receiver<bool>) {
         let Ok(permit) = self.fills.clone().try_acquire_owned() else { return };
         *self.filling.lock() = Some(fill.volume);
-        let own = self.clone();
+        let this = self.clone();
         let attempts = {
             let entry = self.entry(fill.volume);
             let filled = &mut entry.lock().filled;
@@ -80,15 +80,15 @@ impl Replication {
             let _permit = permit;
             let filled = tokio::select! {
                 () = stopping(&mut stopped) => return,
-                filled = own.run_fill(&fill, attempts) => filled,
+                filled = this.run_fill(&fill, attempts) => filled,
             };
             if let Err(error) = &filled {
                 tracing::warn!(volume = %fill.volume, %error, "volume copy failed; will retry");
-                own.clean_up_fill(fill.volume, error).await;
+                this.clean_up_fill(fill.volume, error).await;
             }
-            own.entry(fill.volume).lock().filled.finish(fill.epoch, filled, own.clock.monotonic());
-            *own.filling.lock() = None;
-            own.report_now.notify_one();
+            this.entry(fill.volume).lock().filled.finish(fill.epoch, filled, this.clock.monotonic());
+            *this.filling.lock() = None;
+            this.report_now.notify_one();
         });
     }
 
@@ -96,9 +96,9 @@ impl Replication {
     /// masters cancelled.
     async fn clean_up_fill(self: &Arc<Self>, volume: VolumeId, error: &FillError) {
         let cleared = match error {
-            FillError::Cancelled => self.blocking(move |own| own.store.abort_fill(volume)).await,
+            FillError::Cancelled => self.blocking(move |this| this.store.abort_fill(volume)).await,
             error if error.is_out_of_space() => {
-                self.blocking(move |own| own.store.abort_rebuild(volume)).await
+                self.blocking(move |this| this.store.abort_rebuild(volume)).await
             }
             _ => return,
         };
@@ -122,7 +122,7 @@ impl Replication {
         let nodes: Vec<NodeId> = fill.members.iter().map(|member| member.node).collect();
         let Fill { volume, epoch, class, size_bytes, .. } = *fill;
         self.check_not_cancelled(volume, epoch)?;
-        let begin = move |own: &Self| own.store.begin_fill(volume, epoch, class, &nodes, size_bytes);
+        let begin = move |this: &Self| this.store.begin_fill(volume, epoch, class, &nodes, size_bytes);
         let start = self.blocking(begin).await?;
         if start == FillStart::Done {
             let known = self.entry(volume).lock().filled.problem.take();
@@ -169,7 +169,7 @@ impl Replication {
             // They may be left from an earlier stay in the bucket, whose objects are gone.
             cold.audit(volume, false).await?;
         }
-        self.blocking(move |own| own.store.finish_fill(volume, epoch, incomplete)).await?;
+        self.blocking(move |this| this.store.finish_fill(volume, epoch, incomplete)).await?;
         for (key, cookie, _) in progress.unreadable.keys() {
             tracing::error!(%volume, %key, cookie = cookie.0, "needle unreadable on all replicas");
         }
@@ -210,9 +210,9 @@ impl Replication {
         }
         self.verify_copy(volume, epoch).await?;
         self.check_not_cancelled(volume, epoch)?;
-        self.blocking(move |own| {
-            own.tiers.inherit_heat(volume, options.heat);
-            own.store.finish_fill(volume, epoch, best == Listing::Incomplete)
+        self.blocking(move |this| {
+            this.tiers.inherit_heat(volume, options.heat);
+            this.store.finish_fill(volume, epoch, best == Listing::Incomplete)
         })
         .await
     }
@@ -224,23 +224,23 @@ impl Replication {
         start: FillStart,
         progress: &mut FillProgress,
     ) -> Result<(Option<Listing>, Vec<String>), FillError> {
-        let own = match start {
+        let local = match start {
             FillStart::Rebuilding => {
                 // These may be the only copies of the local needles, so a full volume is an error here, not a
                 // reason to skip them.
                 progress.is_mixed = false;
-                let own = self.fill_from_local(progress).await?;
+                let local = self.fill_from_local(progress).await?;
                 progress.is_mixed = fill.mixed;
-                own
+                local
             }
             FillStart::Filling | FillStart::Done => None,
         };
         // In a mixed volume, another replica being complete does not mean that it has this copy's needles.
         let needs_local_listing = fill.mixed && start == FillStart::Rebuilding;
-        if needs_local_listing && own.is_none() {
+        if needs_local_listing && local.is_none() {
             return Err(FillError::LocalFileUnreadable);
         }
-        let (mut best, mut failed_sources) = (own, Vec::new());
+        let (mut best, mut failed_sources) = (local, Vec::new());
         for source in fill.sources.iter().filter(|source| source.node != self.node) {
             let listed = self.fill_from(source, progress).await?;
             self.store_needles(progress, Vec::new(), true).await?;
@@ -256,10 +256,10 @@ impl Replication {
 
     pub(super) async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,
-        progress: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
+        work: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, FillError> {
-        let own = self.clone();
-        let done = self.store.blocking(move || progress(&own)).await;
+        let this = self.clone();
+        let done = self.store.blocking(move || work(&this)).await;
         Ok(done.map_err(|_| FillError::Thread)??)
     }
 
@@ -274,8 +274,8 @@ impl Replication {
         let mut from = 0;
         let mut incomplete = false;
         loop {
-            let own = self.clone();
-            let page = self.store.blocking(move || own.store.names(volume, from, LIST_NEEDLES_PAGE_MAX));
+            let this = self.clone();
+            let page = self.store.blocking(move || this.store.names(volume, from, LIST_NEEDLES_PAGE_MAX));
             let Ok(page) = page.await.map_err(|_| FillError::Thread)? else { return Ok(None) };
             incomplete |= page.incomplete;
             for batch in batches(self.missing_locally(volume, page.names).await?) {
@@ -306,9 +306,9 @@ impl Replication {
         volume: VolumeId,
         mut names: Vec<Name>,
     ) -> Result<Vec<Name>, FillError> {
-        let own = self.clone();
+        let this = self.clone();
         let filtered = self.store.blocking(move || {
-            names.retain(|(key, cookie, _)| !own.store.has(volume, *key, *cookie));
+            names.retain(|(key, cookie, _)| !this.store.has(volume, *key, *cookie));
             names
         });
         filtered.await.map_err(|_| FillError::Thread)

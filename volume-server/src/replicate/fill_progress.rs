@@ -177,11 +177,11 @@ impl FillProgress {
         }
         let more = if self.has_overflowed { "more than " } else { "" };
         let name = |(key, cookie, _): &Name| format!("{key}/{:08x}", cookie.0);
-        let describe_node: Vec<String> = self.unreadable.keys().take(NAMED_MAX).map(name).collect();
+        let first_names: Vec<String> = self.unreadable.keys().take(NAMED_MAX).map(name).collect();
         let count = self.unreadable.len();
         format!(
             "{more}{count} needles are unreadable on every source replica, including {}",
-            describe_node.join(", ")
+            first_names.join(", ")
         )
     }
 }

@@ -140,8 +140,8 @@ impl Replication {
     }
 
     fn entry(&self, id: VolumeId) -> Arc<Mutex<Entry>> {
-        if let Some(existing_entry) = self.existing_entry(id) {
-            return existing_entry;
+        if let Some(entry) = self.existing_entry(id) {
+            return entry;
         }
         self.entries.write().entry(id).or_default().clone()
     }

@@ -51,7 +51,7 @@ fn spawn_inline(appender: Appender) {
     housekeeping::zero_ahead_if_due(&volume);
     let appender = Arc::new(Mutex::new(appender));
     // An opened volume only ever has one appender, so this cannot fail.
-    let _ = volume.run_queued.set(Arc::downgrade(&appender));
+    let _ = volume.inline_appender.set(Arc::downgrade(&appender));
     volume.queue.notifier();
     tokio::spawn(async move {
         loop {
@@ -380,14 +380,14 @@ impl Appender {
 
     /// Adds the batch to the index, which makes its needles readable.
     fn add_to_index(&self, builder: &BatchBuilder) {
-        let lock_index_changes = self.volume.lock_index_changes();
+        let index_guard = self.volume.lock_index_changes();
         let mut content = self.volume.content.write();
         for entry in &builder.entries {
             content.index.insert_stored(entry.name, entry.offset, entry.length);
         }
         content.end = builder.end();
         drop(content);
-        drop(lock_index_changes);
+        drop(index_guard);
         let meters = &self.volume.shared.meters;
         meters.appends.increment(builder.entries.len() as u64);
         meters.append_bytes.increment(builder.data_bytes);

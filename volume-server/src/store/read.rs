@@ -116,12 +116,12 @@ impl Volume {
         cookie: Cookie,
     ) -> Result<Located, ReadError> {
         let (shared_volume, volume) = (self.clone(), self.id);
-        let try_cached = move || {
+        let lookup = move || {
             let failed = |source| ReadError::Io { volume, offset: 0, source };
             let slots = shared_volume.slots(key, cookie).map_err(failed)?;
             Ok((slots, shared_volume.content.read().end))
         };
-        let slots = self.blocking(try_cached).await?;
+        let slots = self.blocking(lookup).await?;
         Located::new(self, (key, cookie), slots)
     }
 

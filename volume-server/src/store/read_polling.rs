@@ -86,30 +86,30 @@ mod tests {
     #[test]
     fn fast_disk_is_polled_despite_occasional_delays() {
         let polls = ReadPolling::default();
-        let mut record_poll = 0;
+        let mut polled = 0;
         for n in 0..1000 {
             let wait = polls.wait();
             if wait.polls() {
-                record_poll += 1;
+                polled += 1;
                 wait.record_poll(n % 50 != 0);
             }
         }
-        assert_eq!(record_poll, 980);
+        assert_eq!(polled, 980);
     }
 
     #[test]
     fn slow_disk_is_polled_rarely_until_it_recovers() {
         let polls = ReadPolling::default();
         let wait = polls.wait();
-        let mut record_poll = 0;
+        let mut polled = 0;
         for _ in 0..20 * BACKOFF_MAX {
             if wait.polls() {
-                record_poll += 1;
+                polled += 1;
                 wait.record_poll(false);
             }
         }
         // The backoff starts short, so the first polls are closer together.
-        assert_eq!(record_poll, 27);
+        assert_eq!(polled, 27);
         while !wait.polls() {}
         wait.record_poll(true);
         assert!((0..1000).all(|_| wait.polls()));

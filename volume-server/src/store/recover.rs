@@ -405,7 +405,7 @@ pub(super) fn assemble(
         state: ArcSwap::from_pointee(state),
         state_change: Mutex::new(()),
         queue: Queue::new(block.volume),
-        run_queued: OnceLock::new(),
+        inline_appender: OnceLock::new(),
         journal: Mutex::new(journal),
         sealing: Mutex::new(()),
         checkpoint_at: AtomicU64::new(SUPERBLOCK_BYTES as u64),

@@ -96,7 +96,7 @@ pub(crate) struct Volume {
     pub state_change: Mutex<()>,
     pub queue: Queue,
     /// The appender, when it runs as a task in a simulation.
-    pub run_queued: OnceLock<Weak<Mutex<Appender>>>,
+    pub inline_appender: OnceLock<Weak<Mutex<Appender>>>,
     /// The deletion journal, used once the volume is sealed.
     pub journal: Mutex<Journal>,
     /// Held by the appender from the seal until it has truncated the file. The file must not be written to
@@ -181,7 +181,7 @@ impl Volume {
     /// In a simulation, runs the appender's queued work before returning. Otherwise does nothing, because the
     /// appender has its own thread.
     pub fn run_inline_appender(&self) {
-        if let Some(appender) = self.run_queued.get().and_then(Weak::upgrade) {
+        if let Some(appender) = self.inline_appender.get().and_then(Weak::upgrade) {
             // The appender's task decides whether to exit on its next turn.
             let _ = appender.lock().run_queued();
         }

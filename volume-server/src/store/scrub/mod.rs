@@ -105,9 +105,9 @@ impl ScrubPass {
             self.other_files = volume.check_state().into_iter().chain(volume.check_journal()).collect();
         }
         if from < end {
-            let verify_window = self.reader.verify_window(from, end)?;
-            self.harmless += self.reader.record_findings(from, &verify_window);
-            self.at = verify_window.next;
+            let verified = self.reader.verify_window(from, end)?;
+            self.harmless += self.reader.record_findings(from, &verified);
+            self.at = verified.next;
             volume.shared.meters.scrubbed_bytes.increment(self.at - from);
         }
         if self.at >= end {
@@ -161,15 +161,15 @@ impl ScrubPass {
 impl Reader {
     /// Records the findings for the window at `from`. Returns the number of corrupt ranges that hold no live
     /// needle.
-    fn record_findings(&self, from: u64, verify_window: &VerifiedWindow) -> u64 {
+    fn record_findings(&self, from: u64, verified: &VerifiedWindow) -> u64 {
         let volume = &self.volume;
-        let range = from..verify_window.next;
+        let range = from..verified.next;
         let is_known = volume.scrub.load().damaged.range(range.clone()).next().is_some();
-        if verify_window.corrupt_ranges.is_empty() && !is_known {
+        if verified.corrupt_ranges.is_empty() && !is_known {
             return 0;
         }
-        let damaged = volume.live(&verify_window.corrupt_ranges);
-        let (needles, found_slots) = (damaged.len() as u64, verify_window.corrupt_ranges.len() as u64);
+        let damaged = volume.live(&verified.corrupt_ranges);
+        let (needles, found_slots) = (damaged.len() as u64, verified.corrupt_ranges.len() as u64);
         if is_disabled(Rule::DamageRemembered) {
             return 0;
         }
@@ -179,7 +179,7 @@ impl Reader {
         // file.
         if is_new && needles > 0 {
             volume.shared.meters.corrupt.increment(needles);
-            tracing::error!(volume = %volume.id, needles, from, to = verify_window.next, "corrupt live needles found");
+            tracing::error!(volume = %volume.id, needles, from, to = verified.next, "corrupt live needles found");
         }
         let harmless =
             if volume.retired.load(Ordering::Acquire) { 0 } else { found_slots.saturating_sub(needles) };
@@ -286,14 +286,14 @@ impl Volume {
         }
         // Run one check at a time, because many readers may hit the same needle.
         let Some(verifying) = VerifyGuard::begin(self) else { return };
-        let verify_window = move || {
+        let verified = move || {
             if let Err(error) = verify_at(&verifying.0, offset) {
                 tracing::warn!(volume = %verifying.0.id, offset, %error, "cannot verify record after failed read");
             }
             Ok(())
         };
         // Only completion matters, not the result.
-        let _ = self.blocking(verify_window).await;
+        let _ = self.blocking(verified).await;
     }
 }
 
@@ -302,8 +302,8 @@ fn verify_at(volume: &Arc<Volume>, offset: u64) -> io::Result<()> {
     let end = volume.content.read().end;
     if offset < end {
         let mut reader = Reader::open(volume.clone())?;
-        let verify_window = reader.verify_window(offset, end)?;
-        reader.record_findings(offset, &verify_window);
+        let verified = reader.verify_window(offset, end)?;
+        reader.record_findings(offset, &verified);
     }
     Ok(())
 }

@@ -43,14 +43,14 @@ impl Reader {
     /// # Errors
     /// Fails if the disk cannot be read at another offset either.
     pub fn verify_window(&mut self, at: u64, end: u64) -> io::Result<VerifiedWindow> {
-        let mut verify_window = self.verify_once(at, end)?;
+        let mut verified = self.verify_once(at, end)?;
         for _ in 1..VERIFY_ATTEMPTS {
-            if verify_window.corrupt_ranges.is_empty() {
+            if verified.corrupt_ranges.is_empty() {
                 break;
             }
-            verify_window = self.verify_once(at, end)?;
+            verified = self.verify_once(at, end)?;
         }
-        Ok(verify_window)
+        Ok(verified)
     }
 
     fn verify_once(&mut self, at: u64, end: u64) -> io::Result<VerifiedWindow> {
