@@ -9,14 +9,14 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::harness::{
-    Answer, Api, Pattern, Ran, Raw, Server, compare_trees, eventually, hay, hay_with_input, seed,
-    shared_server,
+    Api, CommandOutput, Pattern, RawConnection, Response, Server, compare_trees, eventually, hay,
+    hay_with_input, seed, shared_server,
 };
 
 /// Generous, because 64 archives start in sequence while other tests run.
-const BEGUN_WITHIN: Duration = Duration::from_secs(180);
+const START_TIMEOUT: Duration = Duration::from_secs(180);
 
-fn run(server: &Server, args: &[&str]) -> Ran {
+fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
@@ -24,15 +24,15 @@ fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-async fn archive(api: &Api, path: &str, format: &str) -> Answer {
-    let wanted = json!({ "path": path, "format": format }).to_string();
-    api.send(Method::POST, "/api/nfs/archive", &[], wanted).await
+async fn archive(api: &Api, path: &str, format: &str) -> Response {
+    let request = json!({ "path": path, "format": format }).to_string();
+    api.send(Method::POST, "/api/nfs/archive", &[], request).await
 }
 
 /// Unpacks an archive into a directory, and fails the test if the tool reports a problem.
 fn unpack(archive: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
-    let mut program = match archive.extension().is_some_and(|ending| ending == "zip") {
+    let mut program = match archive.extension().is_some_and(|extension| extension == "zip") {
         true => {
             let script = "import zipfile, sys; z = zipfile.ZipFile(sys.argv[1]); assert z.testzip() is None; z.extractall(sys.argv[2])";
             let mut python = Command::new("python3");
@@ -45,12 +45,16 @@ fn unpack(archive: &Path, to: &Path) {
             tar
         }
     };
-    let ran = program.output().unwrap();
-    assert!(ran.status.success() && ran.stderr.is_empty(), "{}", String::from_utf8_lossy(&ran.stderr));
+    let output = program.output().unwrap();
+    assert!(
+        output.status.success() && output.stderr.is_empty(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 #[test]
-fn archives_hold_all_that_is_in_a_folder() {
+fn archives_contain_whole_directory() {
     let server = shared_server();
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("source");
@@ -80,12 +84,12 @@ fn archives_hold_all_that_is_in_a_folder() {
     unpack(&dir.path().join("piped.tar"), &dir.path().join("piped"));
     assert_eq!(compare_trees(&source.join("größe"), &dir.path().join("piped")), [""; 0]);
     assert_eq!(run(&server, &["archive", "/archives/nothing"]).code, Some(3));
-    run(&server, &["archive", "/archives/all/middle"]).fails_naming(&["/archives/all/middle"]);
-    run(&server, &["--json", "archive", "/archives/all"]).fails_naming(&["-o"]);
+    run(&server, &["archive", "/archives/all/middle"]).assert_fails_with(&["/archives/all/middle"]);
+    run(&server, &["--json", "archive", "/archives/all"]).assert_fails_with(&["-o"]);
 }
 
 #[tokio::test]
-async fn archives_name_what_they_lack() {
+async fn archives_list_unreadable_files() {
     let server = shared_server();
     let admin = server.api();
     let tenant = |name: &str| {
@@ -93,70 +97,70 @@ async fn archives_name_what_they_lack() {
         let token = run(&server, &["key", "create", name, "first"]).ok().text().trim().to_owned();
         admin.with_token(Some(&token))
     };
-    let (owner, friend) = (tenant("archives-a"), tenant("archives-b"));
-    owner.put("data", "given and taken").await.ok();
+    let (owner, partner) = (tenant("archives-a"), tenant("archives-b"));
+    owner.put("data", "shared content").await.ok();
     let post = async |api: &Api, path: &str, body: serde_json::Value| {
         api.send(Method::POST, &format!("/api/nfs/{path}"), &[], body.to_string()).await.ok().json()
     };
     let share = post(&owner, "shares", json!({ "path": "/data" })).await;
-    post(&friend, "imports", json!({ "share_ref": share["share_ref"], "target_path": "/all/taken" })).await;
-    friend.put("all/own", "kept").await.ok();
+    post(&partner, "imports", json!({ "share_ref": share["share_ref"], "target_path": "/all/taken" })).await;
+    partner.put("all/own", "kept").await.ok();
     // A grantee gets everything except the imported file, which the friend may not share further.
-    let guest = tenant("archives-c");
+    let grantee = tenant("archives-c");
     let grant = json!({ "path": "/all", "permission": "viewer", "to": "tenant:archives-c" });
-    post(&friend, "permissions", grant).await;
-    let whole = archive(&guest, "/tenant:archives-b/all", "tar").await.ok().text();
-    assert!(whole.contains("\ntaken: forbidden: ") && whole.contains("kept"), "{whole}");
+    post(&partner, "permissions", grant).await;
+    let complete = archive(&grantee, "/tenant:archives-b/all", "tar").await.ok().text();
+    assert!(complete.contains("\ntaken: forbidden: ") && complete.contains("kept"), "{complete}");
     let id = share["id"].as_str().unwrap();
     owner.send(Method::DELETE, &format!("/api/nfs/shares/{id}"), &[], "").await.ok();
 
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("all.tar");
-    let (url, token) = (server.url(), friend.token().unwrap().to_owned());
+    let (url, token) = (server.url(), partner.token().unwrap().to_owned());
     let env = [("HAY_SERVER", url.as_str()), ("HAY_TOKEN", token.as_str())];
-    let ran = hay_with_input(&["archive", "/all", "-o", text(&file)], &env, b"");
-    assert_eq!((ran.code, ran.stderr.contains("1 file")), (Some(6), true), "{}", ran.stderr);
+    let output = hay_with_input(&["archive", "/all", "-o", text(&file)], &env, b"");
+    assert_eq!((output.code, output.stderr.contains("1 file")), (Some(6), true), "{}", output.stderr);
     unpack(&file, &dir.path().join("to"));
     let names = crate::harness::regular_files(&dir.path().join("to"));
     assert_eq!(names.len(), 2, "{names:?}");
-    let (lacks, own) = (&names[0].relative, &names[1].relative);
-    assert!(text(lacks).starts_with("haystore-left-out-"), "{names:?}");
+    let (omitted, own) = (&names[0].relative, &names[1].relative);
+    assert!(text(omitted).starts_with("haystore-left-out-"), "{names:?}");
     assert_eq!(fs::read_to_string(dir.path().join("to").join(own)).unwrap(), "kept");
-    let lacks = fs::read_to_string(dir.path().join("to").join(lacks)).unwrap();
-    assert!(lacks.contains("\ntaken: share_withdrawn: "), "{lacks}");
+    let omitted = fs::read_to_string(dir.path().join("to").join(omitted)).unwrap();
+    assert!(omitted.contains("\ntaken: share_withdrawn: "), "{omitted}");
 
     // An archive gives no access beyond what reading the individual files would.
     for format in ["tar", "zip"] {
         archive(&owner, "/tenant:archives-b/all", format).await.refused(404, "not_found");
         archive(&admin.with_token(None), "/all", format).await.refused(401, "unauthenticated");
     }
-    archive(&friend, "/all", "rar").await.refused(400, "invalid_argument");
+    archive(&partner, "/all", "rar").await.refused(400, "invalid_argument");
 }
 
 #[test]
-fn archives_end_when_nobody_takes_them() {
+fn archives_release_permits_on_disconnect() {
     let server = Server::start();
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("large"), Pattern::new(seed(), 64 << 20).bytes()).unwrap();
     run(&server, &["put", text(&dir.path().join("large")), "/folder/large"]).ok();
     let body = br#"{"path":"/folder"}"#;
     let head = format!("POST /api/nfs/archive HTTP/1.1\r\nContent-Length: {}", body.len());
-    let ask = || {
-        let mut raw = Raw::connect(server.address()).unwrap();
+    let request_archive = || {
+        let mut raw = RawConnection::connect(server.address()).unwrap();
         raw.send(&server.request(&head, body)).unwrap();
-        eventually("the archive begins", BEGUN_WITHIN, || {
-            if raw.has_answer() { Ok(()) } else { Err("nothing came".to_owned()) }
+        eventually("the archive starts", START_TIMEOUT, || {
+            if raw.has_response() { Ok(()) } else { Err("no response".to_owned()) }
         });
         raw
     };
     // Reach the gateway's limit of concurrent archives with clients that never read.
-    let all: Vec<Raw> = (0..64).map(|_| ask()).collect();
+    let all: Vec<RawConnection> = (0..64).map(|_| request_archive()).collect();
     let refused = server.raw(&head, body).unwrap();
     assert_eq!((refused.status, refused.error_code().as_str()), (503, "overloaded"));
     drop(all);
-    let whole = eventually("there is room for others", BEGUN_WITHIN, || {
-        let answer = server.raw(&head, body).map_err(|error| error.to_string())?;
-        if answer.status == 200 { Ok(answer) } else { Err(answer.text()) }
+    let complete = eventually("another archive is accepted", START_TIMEOUT, || {
+        let response = server.raw(&head, body).map_err(|error| error.to_string())?;
+        if response.status == 200 { Ok(response) } else { Err(response.text()) }
     });
-    assert!(whole.body.len() > 64 << 20, "{} bytes", whole.body.len());
+    assert!(complete.body.len() > 64 << 20, "{} bytes", complete.body.len());
 }

@@ -4,34 +4,34 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::{Ran, Server, eventually, hay};
+use crate::harness::{CommandOutput, Server, eventually, hay};
 
 /// Denials are written to the log within a minute.
-const TOLD_WITHIN: Duration = Duration::from_secs(150);
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(150);
 
-fn run(server: &Server, args: &[&str]) -> Ran {
+fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
 /// Formats the listed records as `ACTION OBJECT OUTCOME`.
-fn told(ran: Ran) -> Vec<String> {
-    let text = ran.ok().text();
+fn records(output: CommandOutput) -> Vec<String> {
+    let text = output.ok().text();
     let records = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let field = |record: &Value, name: &str| record[name].as_str().unwrap().to_owned();
     records.map(|r| ["action", "object", "outcome"].map(|name| field(&r, name)).join(" ")).collect()
 }
 
 #[tokio::test]
-async fn audit_tells_what_was_done_and_refused_and_is_verified() {
+async fn audit_records_actions_and_denials_and_verifies() {
     let mut server = Server::start();
     run(&server, &["tenant", "create", "acme"]).ok();
     let token =
         run(&server, &["key", "create", "acme", "laptop", "--read-only"]).ok().text().trim().to_owned();
     run(&server, &["key", "create", "acme", "phone"]).ok();
-    let theirs = server.api().with_token(Some(&token));
-    theirs.put("file", "x").await.refused(403, "forbidden");
+    let tenant_view = server.api().with_token(Some(&token));
+    tenant_view.put("file", "x").await.refused(403, "forbidden");
     run(&server, &["key", "revoke", "acme", "phone", "--yes"]).ok();
-    let list = |server: &Server| told(run(server, &["audit", "list", "--tenant", "acme", "--json"]));
+    let list = |server: &Server| records(run(server, &["audit", "list", "--tenant", "acme", "--json"]));
     let all = [
         "create_tenant acme done",
         "create_key laptop done",
@@ -39,16 +39,16 @@ async fn audit_tells_what_was_done_and_refused_and_is_verified() {
         "revoke_key phone done",
         "write file forbidden",
     ];
-    eventually("what was refused is told, too", TOLD_WITHIN, || {
-        let told = list(&server);
-        if told == all { Ok(()) } else { Err(format!("{told:?}")) }
+    eventually("the denial is recorded", AUDIT_TIMEOUT, || {
+        let listed = list(&server);
+        if listed == all { Ok(()) } else { Err(format!("{listed:?}")) }
     });
-    let keys = told(run(&server, &["audit", "list", "--tenant", "acme", "--path", "lap", "--json"]));
+    let keys = records(run(&server, &["audit", "list", "--tenant", "acme", "--path", "lap", "--json"]));
     assert_eq!(keys, [all[1]]);
 
     // A tenant sees only its own records.
     let own = |args: &[&str]| hay(args, &[("HAY_SERVER", &server.url()), ("HAY_TOKEN", &token)]);
-    assert_eq!(told(own(&["audit", "list", "--json"])), all);
+    assert_eq!(records(own(&["audit", "list", "--json"])), all);
     for other in ["cluster", "default", "nobody"] {
         assert_eq!(own(&["audit", "list", "--tenant", other]).code, Some(3), "{other}");
     }
@@ -58,9 +58,9 @@ async fn audit_tells_what_was_done_and_refused_and_is_verified() {
     let verified = run(&server, &["audit", "verify", "--json"]).ok().json();
     let chains = verified["chains"].as_array().unwrap();
     assert!(chains.len() >= 2 && chains.iter().all(|chain| chain["problem"].is_null()), "{verified}");
-    let theirs = run(&server, &["audit", "verify", "--tenant", "acme", "--json"]).ok().json();
-    assert_eq!(theirs["chains"][0]["stream"], "deeds");
-    let head = theirs["chains"][0]["head"].as_str().unwrap().to_owned();
+    let tenant_view = run(&server, &["audit", "verify", "--tenant", "acme", "--json"]).ok().json();
+    assert_eq!(tenant_view["chains"][0]["stream"], "deeds");
+    let head = tenant_view["chains"][0]["head"].as_str().unwrap().to_owned();
     run(&server, &["key", "create", "acme", "desk"]).ok();
     server.kill();
     server.restart();
@@ -68,5 +68,5 @@ async fn audit_tells_what_was_done_and_refused_and_is_verified() {
     run(&server, &["audit", "verify", "--tenant", "acme", "--head", &head]).ok();
     let other = format!("{}0", &head[..head.len() - 1]);
     let other = if other == head { format!("{}1", &head[..head.len() - 1]) } else { other };
-    run(&server, &["audit", "verify", "--tenant", "acme", "--head", &other]).fails_naming(&[&other]);
+    run(&server, &["audit", "verify", "--tenant", "acme", "--head", &other]).assert_fails_with(&[&other]);
 }

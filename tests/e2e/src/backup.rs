@@ -6,56 +6,56 @@ use std::time::Duration;
 
 use reqwest::Method;
 
-use crate::harness::{Pattern, Ran, Server, Start, eventually_async, hay, seed};
+use crate::harness::{CommandOutput, Pattern, Server, StartOptions, eventually_async, hay, seed};
 
-const COLLECTED_WITHIN: Duration = Duration::from_secs(180);
+const GC_TIMEOUT: Duration = Duration::from_secs(180);
 
-fn run(server: &Server, args: &[&str]) -> Ran {
+fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
 #[tokio::test]
-async fn backup_of_a_filer_brings_back_files_that_were_removed_since() {
+async fn backup_restores_deleted_files() {
     let args = vec!["--gc-grace".into(), "0s".into()];
-    let mut server = Server::start_with(Start { args, ..Start::default() });
+    let mut server = Server::start_with(StartOptions { args, ..StartOptions::default() });
     let api = server.api();
     let files: Vec<(String, Pattern)> =
         (0..20u64).map(|n| (format!("d/{n}"), Pattern::new(seed() + n, 1_000 + n * n * 30_000))).collect();
     for (path, content) in &files {
         api.put(path, content.bytes()).await.ok();
     }
-    let place = tempfile::tempdir().unwrap();
-    let backup = place.path().join("backup");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let backup = temp_dir.path().join("backup");
     let to = backup.to_str().unwrap();
-    let made = run(&server, &["filer", "backup", "--to", to, "--json"]).ok().json();
-    let id = made["id"].as_str().unwrap().to_owned();
+    let created = run(&server, &["filer", "backup", "--to", to, "--json"]).ok().json();
+    let id = created["id"].as_str().unwrap().to_owned();
     let mode = |path: &Path| std::fs::metadata(path).unwrap().mode() & 0o777;
-    assert_eq!((mode(&backup), mode(&backup.join("rows"))), (0o700, 0o600), "it is for nobody else");
-    run(&server, &["filer", "backup", "--to", to]).fails_naming(&[to]);
+    assert_eq!((mode(&backup), mode(&backup.join("rows"))), (0o700, 0o600), "the backup must be private");
+    run(&server, &["filer", "backup", "--to", to]).assert_fails_with(&[to]);
     assert!(run(&server, &["filer", "backup", "--list"]).ok().text().contains(&id));
 
     api.send(Method::DELETE, "/api/nfs/files/d/?recursive=true", &[], "").await.ok();
     api.put("after", "the backup").await.ok();
     // The first content may have been staged and deleted with its file. The backup then holds its bytes
     // itself.
-    eventually_async("all contents are condemned", COLLECTED_WITHIN, async || {
+    eventually_async("all contents are marked for deletion", GC_TIMEOUT, async || {
         let garbage = api.status().await["filer"]["garbage"].clone();
         if garbage["condemned"].as_u64() >= Some(19) { Ok(()) } else { Err(garbage.to_string()) }
     })
     .await;
     assert!(server.stop().success());
     let dir = server.dir().to_owned();
-    std::fs::rename(dir.join("filer"), place.path().join("lost")).unwrap();
+    std::fs::rename(dir.join("filer"), temp_dir.path().join("lost")).unwrap();
     let restore = ["filer", "restore", "--from", to, "--dir", dir.to_str().unwrap()];
     // Pretend that the backup's retention has expired.
     let manifest = backup.join("backup.json");
     let (written, until) =
-        (std::fs::read_to_string(&manifest).unwrap(), made["kept_until"].as_str().unwrap());
+        (std::fs::read_to_string(&manifest).unwrap(), created["kept_until"].as_str().unwrap());
     std::fs::write(&manifest, written.replace(until, "2020-01-01T00:00:00Z")).unwrap();
-    hay(&restore, &[]).fails_naming(&["--even-if-contents-may-be-gone"]);
+    hay(&restore, &[]).assert_fails_with(&["--allow-expired"]);
     std::fs::write(&manifest, written).unwrap();
     hay(&restore, &[]).ok();
-    hay(&restore, &[]).fails_naming(&["is there already"]);
+    hay(&restore, &[]).assert_fails_with(&["already exists"]);
 
     server.restart();
     let api = server.api();
@@ -63,19 +63,23 @@ async fn backup_of_a_filer_brings_back_files_that_were_removed_since() {
         assert!(content.is(&api.get(path).await.ok().body), "{path}");
     }
     api.get("after").await.refused(404, "not_found");
-    api.put("d/new", "goes on").await.ok();
+    api.put("d/new", "written after the restore").await.ok();
     let listed = run(&server, &["filer", "backup", "--list"]).ok().text();
-    assert!(listed.contains("until it is released"), "{listed}");
-    run(&server, &["filer", "backup", "--release", &id]).fails_naming(&["--yes"]);
+    assert!(listed.contains("kept until released"), "{listed}");
+    run(&server, &["filer", "backup", "--release", &id]).assert_fails_with(&["--yes"]);
     let dry = run(&server, &["filer", "backup", "--release", &id, "--dry-run"]).ok().text();
-    assert!(dry.contains("what was stored after it"), "{dry}");
-    assert_eq!(run(&server, &["filer", "backup", "--list"]).ok().text(), listed, "it is still kept");
+    assert!(dry.contains("data that was stored after it"), "{dry}");
+    assert_eq!(
+        run(&server, &["filer", "backup", "--list"]).ok().text(),
+        listed,
+        "a dry run releases nothing"
+    );
     run(&server, &["filer", "backup", "--release", &id, "--yes"]).ok();
     assert_eq!(run(&server, &["filer", "backup", "--list"]).ok().text(), "");
 }
 
 #[tokio::test]
-async fn backup_in_the_volumes_is_found_when_all_metadata_are_lost() {
+async fn backup_in_volumes_survives_metadata_loss() {
     let mut server = Server::start();
     let api = server.api();
     let into_volumes = ["filer", "backup", "--into-volumes", "--json"];
@@ -95,23 +99,23 @@ async fn backup_in_the_volumes_is_found_when_all_metadata_are_lost() {
         };
         futures::future::join_all((0..32).map(put)).await;
     }
-    let made = run(&server, &into_volumes).ok().json();
-    assert!(made["bytes"].as_u64() > Some(1 << 20), "{made}");
-    let id = made["id"].as_str().unwrap().to_owned();
+    let created = run(&server, &into_volumes).ok().json();
+    assert!(created["bytes"].as_u64() > Some(1 << 20), "{created}");
+    let id = created["id"].as_str().unwrap().to_owned();
     let listed = run(&server, &["filer", "backup", "--list"]).ok().text();
-    assert_eq!(listed.matches("it is in the volumes").count(), 2, "{listed}");
+    assert_eq!(listed.matches("stored in volumes").count(), 2, "{listed}");
     api.put("after", "the backup").await.ok();
 
     assert!(server.stop().success());
-    let (dir, place) = (server.dir().to_owned(), tempfile::tempdir().unwrap());
+    let (dir, temp_dir) = (server.dir().to_owned(), tempfile::tempdir().unwrap());
     std::fs::remove_dir_all(dir.join("filer")).unwrap();
-    let (dir, found) = (dir.to_str().unwrap().to_owned(), place.path().join("found"));
+    let (dir, found) = (dir.to_str().unwrap().to_owned(), temp_dir.path().join("found"));
     let found = found.to_str().unwrap();
     let all = hay(&["filer", "find-backup", "--dir", &dir, "--list", "--json"], &[]).ok().json();
     let ids: Vec<_> = all["backups"].as_array().unwrap().iter().map(|b| b["backup"]["id"].clone()).collect();
-    assert_eq!(ids, [made["id"].clone(), old["id"].clone()], "the newest first: {all}");
+    assert_eq!(ids, [created["id"].clone(), old["id"].clone()], "the newest first: {all}");
     hay(&["filer", "find-backup", "--dir", &dir, "--to", found], &[]).ok();
-    hay(&["filer", "find-backup", "--dir", &dir, "--to", found], &[]).fails_naming(&[found]);
+    hay(&["filer", "find-backup", "--dir", &dir, "--to", found], &[]).assert_fails_with(&[found]);
     hay(&["filer", "restore", "--from", found, "--dir", &dir], &[]).ok();
 
     server.restart();

@@ -4,32 +4,32 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::harness::{amount, hay, hay_within, shared_server};
+use crate::harness::{hay, hay_with_timeout, shared_server, test_size};
 
 /// Memory held by appends in flight while a volume is filled.
 const BATCH_BYTES: f64 = 8e6;
 /// Allowance for other allocations and frees, independent of the number of needles.
-const BESIDES_BYTES: f64 = 2e6;
+const SLACK_BYTES: f64 = 2e6;
 
 #[test]
-fn bench_store_stays_within_what_is_promised() {
-    let holder = tempfile::tempdir().unwrap();
-    let dir = holder.path().join("bench");
+fn bench_store_meets_documented_bounds() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("bench");
     // The benchmark reports the peak only from two million needles on.
-    let needles = amount("HAY_NEEDLES", 2_400_000, 20_000_000).to_string();
+    let needles = test_size("HAY_NEEDLES", 2_400_000, 20_000_000).to_string();
     let args = ["--needles", &needles, "--size", "40", "--slice", "20ms", "--json"];
     let args = [&["bench", "store", "--dir", dir.to_str().unwrap()], &args[..]].concat();
-    let report = hay_within(Duration::from_secs(900), &args).ok().json();
-    assert!(!dir.exists(), "it leaves nothing behind");
+    let report = hay_with_timeout(Duration::from_secs(900), &args).ok().json();
+    assert!(!dir.exists(), "the benchmark must clean up");
     println!("{report:#}");
 
     let figure = |path: &str| report.pointer(path).and_then(serde_json::Value::as_f64).expect(path);
     // The memory of an unwritten batch of appends does not grow with the number of needles.
     let count = needles.parse::<f64>().unwrap();
-    let (of_a_batch, besides) = (BATCH_BYTES / count, BESIDES_BYTES / count);
-    for (path, least, most) in [
+    let (batch_share, slack) = (BATCH_BYTES / count, SLACK_BYTES / count);
+    for (path, min, max) in [
         ("/memory_bytes_per_needle/writable", 9.0, 12.0),
-        ("/memory_bytes_per_needle/sealed", 6.5 - besides, 7.0 + besides),
+        ("/memory_bytes_per_needle/sealed", 6.5 - slack, 7.0 + slack),
         ("/index_bytes_per_needle/writable", 9.0, 12.0),
         ("/index_bytes_per_needle/sealed", 6.5, 7.0),
         ("/disk_bytes_per_needle/record", 36.0, 40.0),
@@ -38,51 +38,51 @@ fn bench_store_stays_within_what_is_promised() {
         ("/reads_per_get", 1.0, 1.001),
         ("/absent_read_share", 0.0, 0.001),
         // The peak must stay under this bound, which is less than 1.3 times the final size.
-        ("/memory_bytes_per_needle/peak", 9.0, of_a_batch + 12.0),
+        ("/memory_bytes_per_needle/peak", 9.0, batch_share + 12.0),
     ] {
         let found = figure(path);
-        assert!((least..=most).contains(&found), "{path}: {found} is not in {least} to {most}");
+        assert!((min..=max).contains(&found), "{path}: {found} is not in {min} to {max}");
     }
     // The reported index size must match the measured one. A writable volume's appender also holds a batch.
-    for (state, besides) in [("writable", of_a_batch), ("sealed", besides)] {
+    for (state, slack) in [("writable", batch_share), ("sealed", slack)] {
         let measured = figure(&format!("/memory_bytes_per_needle/{state}"));
-        let told = figure(&format!("/index_bytes_per_needle/{state}"));
+        let reported = figure(&format!("/index_bytes_per_needle/{state}"));
         assert!(
-            (measured - told).abs() < 0.1 * told + besides,
-            "{state}: {told} by layout, {measured} measured"
+            (measured - reported).abs() < 0.1 * reported + slack,
+            "{state}: {reported} reported, {measured} measured"
         );
     }
     for (kind, field) in [("append", "durability"), ("get", "source")] {
         let rows = report[kind].as_array().unwrap();
-        let at_once: Vec<_> = rows.iter().filter_map(|row| row["concurrency"].as_u64()).collect();
-        assert_eq!(at_once, [1, 16, 64, 1, 16, 64]);
+        let concurrency: Vec<_> = rows.iter().filter_map(|row| row["concurrency"].as_u64()).collect();
+        assert_eq!(concurrency, [1, 16, 64, 1, 16, 64]);
         assert!(rows.iter().all(|row| row[field].is_string() && row["floor_ratio"].as_f64() > Some(0.0)));
     }
 }
 
 #[test]
-fn bench_store_takes_no_directory_of_others_and_no_more_than_there_is() {
+fn bench_store_rejects_nonempty_directory_and_oversized_run() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
     let bench = |args: &[&str]| hay(&[&["bench", "store", "--dir", path], args].concat(), &[]);
     assert_eq!(
-        bench(&["--needles", "1000000000000", "--size", "1MiB"]).fails_naming(&["free"]).code,
+        bench(&["--needles", "1000000000000", "--size", "1MiB"]).assert_fails_with(&["free"]).code,
         Some(1)
     );
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     fs::write(dir.path().join("thesis.tex"), "years of work").unwrap();
-    assert_eq!(bench(&["--needles", "1"]).fails_naming(&["not empty"]).code, Some(2));
+    assert_eq!(bench(&["--needles", "1"]).assert_fails_with(&["not empty"]).code, Some(2));
     assert_eq!(fs::read_to_string(dir.path().join("thesis.tex")).unwrap(), "years of work");
 }
 
 #[test]
-fn bench_paths_tells_what_the_metadata_take() {
-    let holder = tempfile::tempdir().unwrap();
-    let dir = holder.path().join("bench");
+fn bench_paths_reports_metadata_costs() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("bench");
     let args =
         ["bench", "paths", "--dir", dir.to_str().unwrap(), "--count", "20000", "--slice", "50ms", "--json"];
-    let report = hay_within(Duration::from_secs(300), &args).ok().json();
-    assert!(!dir.exists(), "it leaves nothing behind");
+    let report = hay_with_timeout(Duration::from_secs(300), &args).ok().json();
+    assert!(!dir.exists(), "the benchmark must clean up");
     println!("{report:#}");
     let figure = |path: &str| report.pointer(path).and_then(serde_json::Value::as_f64).expect(path);
     for path in
@@ -93,26 +93,26 @@ fn bench_paths_tells_what_the_metadata_take() {
     assert_eq!((figure("/paths"), figure("/renamed/entries")), (20_000.0, 100_000.0));
     assert!(figure("/renamed/visible_s") <= figure("/renamed/whole_s"));
     let commits = report["commits"].as_array().unwrap();
-    let at_once: Vec<_> = commits.iter().filter_map(|row| row["concurrency"].as_u64()).collect();
-    assert_eq!(at_once, [16, 64]);
+    let concurrency: Vec<_> = commits.iter().filter_map(|row| row["concurrency"].as_u64()).collect();
+    assert_eq!(concurrency, [16, 64]);
     // Group commit shares syncs between commands.
     assert!(commits.iter().all(|row| row["commands_per_sync"].as_f64() > Some(1.0)), "{commits:?}");
     assert!(commits.iter().all(|row| row["ratio"].as_f64() > Some(0.0)), "{commits:?}");
 }
 
 #[test]
-fn bench_auth_tells_how_long_checks_take() {
-    let holder = tempfile::tempdir().unwrap();
-    let dir = holder.path().join("bench");
+fn bench_auth_reports_check_latency() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("bench");
     let args = ["--tuples", "40000", "--count", "2000", "--json"];
     let args = [&["bench", "auth", "--dir", dir.to_str().unwrap()], &args[..]].concat();
-    let report = hay_within(Duration::from_secs(300), &args).ok().json();
-    assert!(!dir.exists(), "it leaves nothing behind");
+    let report = hay_with_timeout(Duration::from_secs(300), &args).ok().json();
+    assert!(!dir.exists(), "the benchmark must clean up");
     println!("{report:#}");
     assert!(report["tuples"].as_u64() >= Some(40_000));
     let checks = report["checks"].as_array().unwrap();
-    let ways: Vec<_> = checks.iter().filter_map(|check| check["way"].as_str()).collect();
-    assert_eq!(ways, ["direct", "five_folders", "groups_three_deep", "large_group"]);
+    let kinds: Vec<_> = checks.iter().filter_map(|check| check["way"].as_str()).collect();
+    assert_eq!(kinds, ["direct", "five_folders", "groups_three_deep", "large_group"]);
     for check in checks {
         for figure in ["/per_s", "/regular/p99_us", "/any/p99_us", "/floor/p99_us", "/ratio"] {
             assert!(
@@ -124,7 +124,7 @@ fn bench_auth_tells_how_long_checks_take() {
 }
 
 #[test]
-fn bench_sharing_tells_what_permissions_add() {
+fn bench_sharing_reports_permission_overhead() {
     let server = shared_server();
     let credentials = server.credentials();
     let args = [
@@ -142,18 +142,18 @@ fn bench_sharing_tells_what_permissions_add() {
         "20ms",
         "--json",
     ];
-    let report = hay_within(Duration::from_secs(300), &args).ok().json();
+    let report = hay_with_timeout(Duration::from_secs(300), &args).ok().json();
     println!("{report:#}");
     for reader in ["granted", "guest", "told"] {
         assert!(report[reader]["per_s"].as_f64() > Some(0.0) && report[reader]["adds_percent"].is_number());
     }
     assert_eq!(report["import"]["files"], 2_500);
     let listed = hay(&["tenant", "list"], &[("HAY_CREDENTIALS", credentials.to_str().unwrap())]).ok().text();
-    assert!(!listed.contains("hay-bench"), "it leaves nothing behind: {listed}");
+    assert!(!listed.contains("hay-bench"), "the benchmark must clean up: {listed}");
 }
 
 #[test]
-fn bench_large_moves_files_up_and_down_beside_its_floors() {
+fn bench_large_reports_transfers_and_baselines() {
     let server = shared_server();
     let credentials = server.credentials();
     let env = [("HAY_CREDENTIALS", credentials.to_str().unwrap())];
@@ -163,11 +163,11 @@ fn bench_large_moves_files_up_and_down_beside_its_floors() {
     let transfers = report["transfers"].as_array().unwrap();
     let kinds: Vec<_> = transfers
         .iter()
-        .map(|of| {
+        .map(|row| {
             (
-                of["direction"].as_str().unwrap(),
-                of["streams"].as_u64().unwrap(),
-                of["layout"].as_str().unwrap(),
+                row["direction"].as_str().unwrap(),
+                row["streams"].as_u64().unwrap(),
+                row["layout"].as_str().unwrap(),
             )
         })
         .collect();
@@ -201,27 +201,29 @@ fn bench_large_moves_files_up_and_down_beside_its_floors() {
     }
     assert!(report["server"]["peak_rss_bytes"].as_u64() > Some(0));
     let listed = hay(&["ls", "/"], &env).ok().text();
-    assert!(!listed.contains("hay-bench"), "it leaves nothing behind: {listed}");
+    assert!(!listed.contains("hay-bench"), "the benchmark must clean up: {listed}");
 }
 
 #[test]
 fn bench_tiers_reports_consistent_figures() {
-    let holder = tempfile::tempdir().unwrap();
-    let dir = holder.path().join("bench");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("bench");
     let flags = "--files 300 --warm-up-reads 900 --static-reads 400 --phases 1 --phase-reads 500 --clients 4 \
                  --migration-time 100ms --json";
     let mut args = vec!["bench", "tiers", "--dir", dir.to_str().unwrap()];
     args.extend(flags.split_whitespace());
-    let report = hay_within(Duration::from_secs(300), &args).ok().json();
-    assert!(!dir.exists(), "it leaves nothing behind");
+    let report = hay_with_timeout(Duration::from_secs(300), &args).ok().json();
+    assert!(!dir.exists(), "the benchmark must clean up");
     println!("{report:#}");
-    let figure = |of: &serde_json::Value, path: &str| of.pointer(path).and_then(|v| v.as_f64()).expect(path);
+    let figure =
+        |row: &serde_json::Value, path: &str| row.pointer(path).and_then(|v| v.as_f64()).expect(path);
 
     // So few files all fit into the smallest hot tier, and the report must say so.
     assert_eq!(report["comparable"], false);
     assert!(report["notes"][0].as_str().unwrap().contains("minimum size"));
     let phases = report["phases"].as_array().unwrap();
-    let plan: Vec<_> = phases.iter().map(|of| (of["name"].as_str().unwrap(), figure(of, "/reads"))).collect();
+    let plan: Vec<_> =
+        phases.iter().map(|row| (row["name"].as_str().unwrap(), figure(row, "/reads"))).collect();
     assert_eq!(plan, [("warm-up", 900.0), ("static", 400.0), ("change 1", 500.0)]);
     for phase in phases {
         let figure = |path| figure(phase, path);

@@ -5,12 +5,12 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Api, Pattern, Ran, Server, eventually_async, hay, seed, shared_server};
+use crate::harness::{Api, CommandOutput, Pattern, Server, eventually_async, hay, seed, shared_server};
 
 /// The charging policy is polled every 5 seconds, and log time advances every 10.
-const RECKONED_WITHIN: Duration = Duration::from_secs(180);
+const CHARGING_TIMEOUT: Duration = Duration::from_secs(180);
 
-fn run(server: &Server, args: &[&str]) -> Ran {
+fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
@@ -26,10 +26,10 @@ async fn get(api: &Api, path: &str) -> Value {
 
 /// Sets the charging policy and waits until it is in force.
 async fn charge(server: &Server, mode: &str) {
-    let said = run(server, &["usage", "charging", mode, "--json"]).ok().json();
-    assert_eq!(said["charging"], mode);
+    let policy = run(server, &["usage", "charging", mode, "--json"]).ok().json();
+    assert_eq!(policy["charging"], mode);
     let api = server.api();
-    eventually_async("what that comes to is reckoned", RECKONED_WITHIN, async || {
+    eventually_async("the charges are recalculated", CHARGING_TIMEOUT, async || {
         let state = get(&api, "/api/nfs/usage/charging").await;
         if state["in_force"] == mode && state["reckoning"] == false { Ok(()) } else { Err(state.to_string()) }
     })
@@ -37,7 +37,7 @@ async fn charge(server: &Server, mode: &str) {
 }
 
 #[tokio::test]
-async fn charging_of_contents_that_several_tenants_have() {
+async fn charging_policies_apportion_shared_content() {
     // Use a private server, because the charging policy applies to all tenants.
     let server = Server::start();
     let (one, two) = (tenant(&server, "one"), tenant(&server, "two"));
@@ -57,26 +57,26 @@ async fn charging_of_contents_that_several_tenants_have() {
     assert_eq!(shown.lines().count(), 3, "{shown}");
     assert_eq!(run(&server, &["usage", "content", &"0".repeat(64)]).code, Some(3));
     for directory in ["/tenant:two/a", "/tenant:two/a/", "/tenant:two/"] {
-        run(&server, &["usage", "content", directory]).fails_naming(&["directory"]);
+        run(&server, &["usage", "content", directory]).assert_fails_with(&["directory"]);
     }
     for path in [&format!("contents/{hash}"), "usage/charging", "usage/contents?path=a/same"] {
         let refused = two.send(Method::GET, &format!("/api/nfs/{path}"), &[], "").await;
         refused.refused(403, "forbidden");
     }
 
-    let paid = async || {
+    let charges = async || {
         let content = get(&server.api(), &format!("/api/nfs/contents/{hash}")).await;
         ["tenant:one", "tenant:two"].map(|name| content["charged_bytes"][name].as_u64().unwrap_or_default())
     };
     charge(&server, "split").await;
-    assert_eq!(paid().await, [50_001, 50_000]);
+    assert_eq!(charges().await, [50_001, 50_000]);
     charge(&server, "first_owner").await;
-    assert_eq!(paid().await, [100_001, 0]);
+    assert_eq!(charges().await, [100_001, 0]);
     one.delete("same").await.ok();
-    assert_eq!(paid().await, [0, 100_001], "when the first lets it go the next one pays");
+    assert_eq!(charges().await, [0, 100_001], "the next owner pays once the first deletes its file");
 
     // Usage accrues by log time, which advances every ten seconds.
-    let report = eventually_async("something was used", RECKONED_WITHIN, async || {
+    let report = eventually_async("usage accrues", CHARGING_TIMEOUT, async || {
         let report = get(&two, "/api/nfs/usage/report").await;
         let used = report["total"]["stored_byte_hours"].as_u64().unwrap();
         if used > 0 { Ok(report) } else { Err(report.to_string()) }
@@ -98,40 +98,40 @@ async fn charging_of_contents_that_several_tenants_have() {
 }
 
 #[tokio::test]
-async fn charging_tells_each_side_what_came_by_a_share() {
+async fn charging_reports_imports_to_both_tenants() {
     let server = shared_server();
-    let (owner, friend) = (tenant(&server, "gives-B"), tenant(&server, "gives-A"));
+    let (owner, partner) = (tenant(&server, "gives-B"), tenant(&server, "gives-A"));
     owner.put("data", "to be shared").await.ok();
-    let made = json!({ "path": "data", "allowed_tenants": ["tenant:gives-A"] }).to_string();
-    let made = owner.send(Method::POST, "/api/nfs/shares", &[], made).await.ok().json();
-    let import = json!({ "share_ref": made["share_ref"], "target_path": "theirs" }).to_string();
-    friend.send(Method::POST, "/api/nfs/imports", &[], import).await.ok();
+    let created = json!({ "path": "data", "allowed_tenants": ["tenant:gives-A"] }).to_string();
+    let created = owner.send(Method::POST, "/api/nfs/shares", &[], created).await.ok().json();
+    let import = json!({ "share_ref": created["share_ref"], "target_path": "theirs" }).to_string();
+    partner.send(Method::POST, "/api/nfs/imports", &[], import).await.ok();
 
-    let hash = friend.head("theirs").await.ok().etag().trim_matches('"').to_owned();
-    let theirs = get(&friend, "/api/nfs/shares/contents").await;
-    let owners = get(&owner, "/api/nfs/whoami").await["tenant"].clone();
-    assert_eq!(theirs["contents"][0]["content_hash"], hash);
+    let hash = partner.head("theirs").await.ok().etag().trim_matches('"').to_owned();
+    let imported = get(&partner, "/api/nfs/shares/contents").await;
+    let owner_id = get(&owner, "/api/nfs/whoami").await["tenant"].clone();
+    assert_eq!(imported["contents"][0]["content_hash"], hash);
     assert_eq!(
-        (&theirs["contents"][0]["tenant"], theirs["contents"].as_array().unwrap().len()),
-        (&owners, 1)
+        (&imported["contents"][0]["tenant"], imported["contents"].as_array().unwrap().len()),
+        (&owner_id, 1)
     );
-    assert_eq!(theirs["contents"][0]["share_type"], "explicit");
-    let given = get(&owner, &format!("/api/nfs/shares/contents?to_others=true&hash={hash}")).await;
-    assert_eq!(given["contents"].as_array().unwrap().len(), 1);
+    assert_eq!(imported["contents"][0]["share_type"], "explicit");
+    let exported = get(&owner, &format!("/api/nfs/shares/contents?to_others=true&hash={hash}")).await;
+    assert_eq!(exported["contents"].as_array().unwrap().len(), 1);
     assert_eq!(get(&owner, "/api/nfs/shares/contents").await["contents"], json!([]));
     let listed = run(&server, &["share", "contents", "--tenant", "gives-A"]).ok().text();
     assert!(listed.contains(&hash), "{listed}");
-    for (api, name) in [(&friend, "shared_in_bytes"), (&owner, "shared_out_bytes")] {
+    for (api, name) in [(&partner, "shared_in_bytes"), (&owner, "shared_out_bytes")] {
         assert_eq!(get(api, "/api/nfs/usage/report").await["total"][name], 12, "{name}");
     }
-    friend.delete("theirs").await.ok();
-    assert_eq!(get(&friend, "/api/nfs/shares/contents").await["contents"], json!([]));
+    partner.delete("theirs").await.ok();
+    assert_eq!(get(&partner, "/api/nfs/shares/contents").await["contents"], json!([]));
 
-    let import = json!({ "share_ref": made["share_ref"], "target_path": "again" }).to_string();
-    friend.send(Method::POST, "/api/nfs/imports", &[], import).await.ok();
-    assert_eq!(get(&friend, "/api/nfs/shares/contents").await["contents"][0]["content_hash"], hash);
-    let share = format!("/api/nfs/shares/{}", made["id"].as_str().unwrap());
+    let import = json!({ "share_ref": created["share_ref"], "target_path": "again" }).to_string();
+    partner.send(Method::POST, "/api/nfs/imports", &[], import).await.ok();
+    assert_eq!(get(&partner, "/api/nfs/shares/contents").await["contents"][0]["content_hash"], hash);
+    let share = format!("/api/nfs/shares/{}", created["id"].as_str().unwrap());
     owner.send(Method::DELETE, &share, &[], "").await.ok();
-    assert_eq!(get(&friend, "/api/nfs/shares/contents").await["contents"], json!([]));
+    assert_eq!(get(&partner, "/api/nfs/shares/contents").await["contents"], json!([]));
     assert_eq!(get(&owner, "/api/nfs/shares/contents?to_others=true").await["contents"], json!([]));
 }

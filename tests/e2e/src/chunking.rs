@@ -12,20 +12,20 @@ use reqwest::{Body, Method};
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Answer, Api, Pattern, Ran, Server, Start, Stopwatch, amount, etag_of, eventually_async, hay,
-    hay_with_input, heavy, pattern_stream, seed, sha256_hex,
+    Api, CommandOutput, Pattern, Response, Server, StartOptions, Stopwatch, etag_of, eventually_async,
+    exclusive_permit, hay, hay_with_input, pattern_stream, seed, sha256_hex, test_size,
 };
 
 const MIB: u64 = 1 << 20;
 const CHUNK: u64 = 8 * MIB;
-const BEGUN_WITHIN: Duration = Duration::from_secs(180);
+const START_TIMEOUT: Duration = Duration::from_secs(180);
 
-fn run(server: &Server, args: &[&str]) -> Ran {
+fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
 /// Starts a server with one directory that uses content-defined chunks and one that uses fixed chunks.
-async fn started(start: Start) -> Server {
+async fn start_server(start: StartOptions) -> Server {
     let server = Server::start_with(start);
     for directory in ["content/", "fixed/"] {
         server.api().put(directory, "").await.ok();
@@ -42,11 +42,11 @@ async fn copy_bytes(api: &Api) -> u64 {
 
 /// Returns the hash and size of each chunk of a file.
 async fn chunks(api: &Api, path: &str) -> Vec<(String, u64)> {
-    let told =
+    let reply =
         api.send(Method::GET, &format!("/api/nfs/chunks/{path}?limit=10000"), &[], "").await.ok().json();
-    assert_eq!(told["next"], Value::Null);
+    assert_eq!(reply["next"], Value::Null);
     let one = |chunk: &Value| (chunk["hash"].as_str().unwrap().to_owned(), chunk["size"].as_u64().unwrap());
-    told["chunks"].as_array().unwrap().iter().map(one).collect()
+    reply["chunks"].as_array().unwrap().iter().map(one).collect()
 }
 
 /// The total size of the chunks in `new` that are not in `before`.
@@ -55,32 +55,35 @@ fn new_bytes(new: &[(String, u64)], before: &[(String, u64)]) -> u64 {
 }
 
 /// The required bound: less than 0.5% of the file plus one chunk.
-fn is_little(bytes: u64, of: u64) -> bool {
+fn is_within_bound(bytes: u64, of: u64) -> bool {
     bytes < of / 200 + CHUNK
 }
 
-/// A request body of `front` followed by the pattern.
-fn behind(front: &'static [u8], pattern: Pattern) -> Body {
-    Body::wrap_stream(stream::iter([Ok(Bytes::from_static(front))]).chain(pattern_stream(pattern)))
+/// A request body of `prefix` followed by the pattern.
+fn prefixed_body(prefix: &'static [u8], pattern: Pattern) -> Body {
+    Body::wrap_stream(stream::iter([Ok(Bytes::from_static(prefix))]).chain(pattern_stream(pattern)))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chunking_by_content_has_a_byte_at_the_start_cost_one_chunk() {
-    let _turn = heavy().await;
-    let server = started(Start::default()).await;
-    let (api, size) = (server.api(), amount("HAY_CHUNKING_MIB", 64, 1024) * MIB);
+async fn chunking_by_content_stores_one_chunk_for_prepended_byte() {
+    let _permit = exclusive_permit().await;
+    let server = start_server(StartOptions::default()).await;
+    let (api, size) = (server.api(), test_size("HAY_CHUNKING_MIB", 64, 1024) * MIB);
     let pattern = Pattern::new(seed(), size);
     let mut added = Vec::new();
     for directory in ["content", "fixed"] {
-        api.put(&format!("{directory}/before"), behind(b"", pattern)).await.ok();
+        api.put(&format!("{directory}/before"), prefixed_body(b"", pattern)).await.ok();
         let (before, watch) = (copy_bytes(&api).await, Stopwatch::start());
-        api.put(&format!("{directory}/after"), behind(b"x", pattern)).await.ok();
+        api.put(&format!("{directory}/after"), prefixed_body(b"x", pattern)).await.ok();
         let more = copy_bytes(&api).await - before;
-        println!("{directory}: a byte in front of {size} adds {more}, in {:.1} s", watch.seconds());
+        println!(
+            "{directory}: prepending a byte to {size} bytes stores {more} more, in {:.1} s",
+            watch.seconds()
+        );
         added.push(more);
     }
-    assert!(is_little(added[0], size), "{added:?} of {size} bytes were added");
-    assert!(added[1] >= size, "this test shows nothing: {added:?}");
+    assert!(is_within_bound(added[0], size), "{added:?} of {size} bytes were added");
+    assert!(added[1] >= size, "fixed chunks must all change: {added:?}");
 
     // A download verifies the file, and range reads work at any offset.
     let back = tempfile::tempdir().unwrap();
@@ -106,9 +109,9 @@ fn put(server: &Server, file: &Path, target: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chunking_by_content_is_the_same_by_every_way() {
-    let _turn = heavy().await;
-    let server = started(Start::default()).await;
+async fn chunking_by_content_is_independent_of_upload_method() {
+    let _permit = exclusive_permit().await;
+    let server = start_server(StartOptions::default()).await;
     let (api, dir) = (server.api(), tempfile::tempdir().unwrap());
     let pattern = Pattern::new(seed(), 72 * MIB + 5);
     let (file, longer) = (dir.path().join("file"), dir.path().join("longer"));
@@ -117,15 +120,19 @@ async fn chunking_by_content_is_the_same_by_every_way() {
     put(&server, &file, "/content/by-hay");
     put(&server, &longer, "/content/longer");
     let listed = api.send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json();
-    assert_eq!(listed["uploads"], json!([]), "nothing of them is left");
+    assert_eq!(listed["uploads"], json!([]), "no upload remains");
     let by_hay = chunks(&api, "content/by-hay").await;
     let new = new_bytes(&chunks(&api, "content/longer").await, &by_hay);
-    assert!(is_little(new, pattern.len), "{new} bytes are new");
+    assert!(is_within_bound(new, pattern.len), "{new} bytes are new");
     run(&server, &["diff", longer.to_str().unwrap(), "/content/longer"]).ok();
 
     let by_put = api.put("content/by-put", pattern.bytes()).await.ok().etag();
-    assert_eq!(by_put, api.head("content/by-hay").await.etag(), "one content, whatever way it came");
-    assert_ne!(by_put, etag_of(&pattern.bytes()), "it has other chunks than 8 MiB");
+    assert_eq!(
+        by_put,
+        api.head("content/by-hay").await.etag(),
+        "the ETag must not depend on the upload method"
+    );
+    assert_ne!(by_put, etag_of(&pattern.bytes()), "the chunks must not be fixed-size");
 
     // Single-request uploads are verified too, even if their length is unknown.
     let short = Pattern::new(seed(), 20 * MIB + 3);
@@ -139,50 +146,50 @@ async fn chunking_by_content_is_the_same_by_every_way() {
     );
     piped.ok();
     assert_eq!(api.head("content/piped").await.etag(), api.head("content/streamed").await.etag());
-    let wants = [("x-haystore-want-sent-etag", "?1")];
-    let answer = api.put_with("content/told", &wants, short.bytes()).await.ok();
-    assert_eq!(answer.header("x-haystore-sent-etag"), Some(etag_of(&short.bytes()).as_str()));
+    let headers = [("x-haystore-want-sent-etag", "?1")];
+    let response = api.put_with("content/with-sent-etag", &headers, short.bytes()).await.ok();
+    assert_eq!(response.header("x-haystore-sent-etag"), Some(etag_of(&short.bytes()).as_str()));
 }
 
 /// Starts an upload, sends all of `bytes` in 8 MiB chunks, and returns the upload's URL path.
-async fn sent(api: &Api, bytes: &[u8], more: Value) -> String {
+async fn upload_all(api: &Api, bytes: &[u8], more: Value) -> String {
     let mut begin = json!({ "path": "content/sent", "total_size": bytes.len(), "chunk_size": CHUNK });
     begin.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    let begun = api.send(Method::POST, "/api/nfs/upload/init", &[], begin.to_string()).await.ok().json();
-    let upload = format!("/api/nfs/upload/{}", begun["upload_id"].as_str().unwrap());
+    let started = api.send(Method::POST, "/api/nfs/upload/init", &[], begin.to_string()).await.ok().json();
+    let upload = format!("/api/nfs/upload/{}", started["upload_id"].as_str().unwrap());
     for (number, chunk) in bytes.chunks(CHUNK as usize).enumerate() {
         api.send(Method::PUT, &format!("{upload}/chunk/{number}"), &[], chunk.to_vec()).await.ok();
     }
     upload
 }
 
-async fn complete(api: &Api, upload: &str) -> Answer {
+async fn complete(api: &Api, upload: &str) -> Response {
     api.send(Method::POST, &format!("{upload}/complete"), &[], "").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chunking_by_content_holds_for_what_comes_by_several_requests() {
-    let server = started(Start::default()).await;
+async fn chunking_by_content_applies_to_resumable_uploads() {
+    let server = start_server(StartOptions::default()).await;
     let (api, bytes) = (server.api(), Pattern::new(seed(), 18 * MIB + 1).bytes());
     let by_put = api.put("content/by-put", bytes.clone()).await.ok().etag();
 
     // The declared whole-file digest is verified during rechunking.
-    let upload = sent(&api, &bytes, json!({ "sha256": "0".repeat(64) })).await;
+    let upload = upload_all(&api, &bytes, json!({ "sha256": "0".repeat(64) })).await;
     complete(&api, &upload).await.refused(400, "digest_mismatch");
     api.get("content/sent").await.refused(404, "not_found");
-    let upload = sent(&api, &bytes, json!({ "sha256": sha256_hex(&bytes) })).await;
+    let upload = upload_all(&api, &bytes, json!({ "sha256": sha256_hex(&bytes) })).await;
     assert_eq!(complete(&api, &upload).await.ok().etag(), by_put);
 
     let tus = ("tus-resumable", "1.0.0");
     let (length, path) = (bytes.len().to_string(), format!("path {}", STANDARD.encode("content/by-tus")));
     let begin = [tus, ("upload-length", length.as_str()), ("upload-metadata", path.as_str())];
-    let begun = api.send(Method::POST, "/api/tus", &begin, "").await.ok();
-    let url = begun.header("location").unwrap().to_owned();
+    let started = api.send(Method::POST, "/api/tus", &begin, "").await.ok();
+    let url = started.header("location").unwrap().to_owned();
     let mut offset = 0;
     // These parts end in the middle of chunks.
     for part in bytes.chunks(5_000_000) {
-        let (at, kind) = (offset.to_string(), ("content-type", "application/offset+octet-stream"));
-        api.send(Method::PATCH, &url, &[tus, kind, ("upload-offset", &at)], part.to_vec()).await.ok();
+        let (policy_at, kind) = (offset.to_string(), ("content-type", "application/offset+octet-stream"));
+        api.send(Method::PATCH, &url, &[tus, kind, ("upload-offset", &policy_at)], part.to_vec()).await.ok();
         offset += part.len();
     }
     assert_eq!(api.head("content/by-tus").await.etag(), by_put);
@@ -193,30 +200,30 @@ async fn chunking_by_content_holds_for_what_comes_by_several_requests() {
     run(&server, &["tenant", "quota", "full", "--bytes", &(bytes.len() * 3 / 2).to_string()]).ok();
     let token = run(&server, &["key", "create", "full", "first"]).ok().text();
     let full = api.with_token(Some(token.trim()));
-    let upload = sent(&full, &bytes, json!({})).await;
+    let upload = upload_all(&full, &bytes, json!({})).await;
     assert_eq!(complete(&full, &upload).await.ok().etag(), etag_of(&bytes));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chunking_by_content_of_an_upload_goes_on_after_a_kill_and_for_two_who_complete_it() {
-    let _turn = heavy().await;
-    let mut server = started(Start::default()).await;
+async fn chunking_by_content_survives_kill_and_concurrent_completion() {
+    let _permit = exclusive_permit().await;
+    let mut server = start_server(StartOptions::default()).await;
     let pattern = Pattern::new(seed(), 5 * CHUNK + 11);
     let bytes = pattern.bytes();
-    let upload = sent(&server.api(), &bytes, json!({})).await;
+    let upload = upload_all(&server.api(), &bytes, json!({})).await;
     let complete = format!("{upload}/complete?etag={}", etag_of(&bytes).trim_matches('"'));
     let killed = {
         let (api, complete, before) = (server.api(), complete.clone(), copy_bytes(&server.api()).await);
-        let asked = tokio::spawn({
+        let completion = tokio::spawn({
             let api = api.clone();
             async move { api.try_send(Method::POST, &complete, &[], "").await.is_ok_and(|a| a.is_success()) }
         });
-        eventually_async("some of it is stored anew", BEGUN_WITHIN, || async {
+        eventually_async("rechunking has started", START_TIMEOUT, || async {
             let more = copy_bytes(&api).await - before;
             if more > 0 { Ok(()) } else { Err(format!("{more} bytes")) }
         })
         .await;
-        asked
+        completion
     };
     server.kill();
     // If the kill came too late, the file already exists, and the response is the same.
@@ -224,8 +231,8 @@ async fn chunking_by_content_of_an_upload_goes_on_after_a_kill_and_for_two_who_c
     server.restart();
 
     let api = server.api();
-    let ask = || api.send(Method::POST, &complete, &[], "");
-    let (one, other) = tokio::join!(ask(), ask());
+    let send_completion = || api.send(Method::POST, &complete, &[], "");
+    let (one, other) = tokio::join!(send_completion(), send_completion());
     let (one, other) = (one.ok(), other.ok());
     assert_eq!(one.etag(), other.etag());
     assert_eq!(one.header("x-haystore-sent-etag"), Some(etag_of(&bytes).as_str()));
@@ -236,12 +243,12 @@ async fn chunking_by_content_of_an_upload_goes_on_after_a_kill_and_for_two_who_c
 }
 
 #[tokio::test]
-async fn chunking_is_said_of_directories_and_hides_what_is_a_tenants_alone() {
+async fn chunking_policy_is_per_directory_and_keyed_by_tenant_encryption() {
     let dir = tempfile::tempdir().unwrap();
     let key = dir.path().join("master.key");
     hay(&["encryption", "new-master-key", key.to_str().unwrap()], &[]).ok();
     let args = vec![format!("--master-key-file={}", key.display())];
-    let server = Server::start_with(Start { args, ..Start::default() });
+    let server = Server::start_with(StartOptions { args, ..StartOptions::default() });
     let mut tenants = Vec::new();
     for name in ["one", "two"] {
         run(&server, &["tenant", "create", name]).ok();
@@ -252,23 +259,23 @@ async fn chunking_is_said_of_directories_and_hides_what_is_a_tenants_alone() {
     let (own, bytes) = (&tenants[0], Pattern::new(seed(), 12 * MIB).bytes());
     own.put("videos/e", "").await.ok();
     run(&server, &["chunking", "set", "/tenant:one/videos", "fixed"]).ok();
-    let at = |path: &str| {
-        let told = run(&server, &["chunking", "show", &format!("/tenant:one/{path}"), "--json"]).ok().json();
-        (told["chunking"].as_str().unwrap().to_owned(), told["said_of"].as_str().unwrap().to_owned())
+    let policy_at = |path: &str| {
+        let reply = run(&server, &["chunking", "show", &format!("/tenant:one/{path}"), "--json"]).ok().json();
+        (reply["chunking"].as_str().unwrap().to_owned(), reply["said_of"].as_str().unwrap().to_owned())
     };
-    assert_eq!(at("x"), ("content".into(), "/tenant:one/".into()));
-    assert_eq!(at("videos/x"), ("fixed".into(), "/tenant:one/videos/".into()));
+    assert_eq!(policy_at("x"), ("content".into(), "/tenant:one/".into()));
+    assert_eq!(policy_at("videos/x"), ("fixed".into(), "/tenant:one/videos/".into()));
     assert_eq!(own.put("videos/x", bytes.clone()).await.ok().etag(), etag_of(&bytes));
     let shown = run(&server, &["chunking", "show", "/tenant:one/"]).ok().text();
     assert!(shown.contains("CHUNKING") && shown.contains("videos"), "{shown}");
     run(&server, &["chunking", "set", "/tenant:one/videos", "inherit"]).ok();
-    assert_eq!(at("videos/x").0, "content");
+    assert_eq!(policy_at("videos/x").0, "content");
 
     // Only administrators may set the policy, and the change is audited.
-    let wanted = json!({ "path": "/", "chunking": "fixed" }).to_string();
-    own.send(Method::PUT, "/api/nfs/chunking", &[], wanted).await.refused(403, "forbidden");
-    let told = own.send(Method::GET, "/api/nfs/chunking?path=/x", &[], "").await.ok().json();
-    assert_eq!((&told["chunking"], &told["said_of"]), (&json!("content"), &json!("/")));
+    let request = json!({ "path": "/", "chunking": "fixed" }).to_string();
+    own.send(Method::PUT, "/api/nfs/chunking", &[], request).await.refused(403, "forbidden");
+    let reply = own.send(Method::GET, "/api/nfs/chunking?path=/x", &[], "").await.ok().json();
+    assert_eq!((&reply["chunking"], &reply["said_of"]), (&json!("content"), &json!("/")));
     let audited = run(&server, &["audit", "list", "--tenant", "one", "--json"]).ok().text();
     assert!(audited.contains("set_chunking"), "{audited}");
 

@@ -17,9 +17,9 @@ fn tenant(name: &str) -> Api {
 }
 
 #[tokio::test]
-async fn claims_by_hash_give_nothing() {
+async fn claims_by_hash_grant_no_access() {
     let _server = shared_server();
-    let (owner, thief) = (tenant("claims-owner"), tenant("claims-thief"));
+    let (owner, attacker) = (tenant("claims-owner"), tenant("claims-thief"));
     // A staged content, a content in a volume, and a file of two chunks.
     for (n, len) in [100, 50_000, (8 << 20) + 5].into_iter().enumerate() {
         let file = Pattern::new(seed() + n as u64, len).bytes();
@@ -34,26 +34,26 @@ async fn claims_by_hash_give_nothing() {
             for (header, value) in
                 [("x-haystore-sha256", &hash), ("content-digest", &field), ("repr-digest", &field)]
             {
-                let refused = thief.put_with("mine", &[(header, value)], body).await;
+                let refused = attacker.put_with("mine", &[(header, value)], body).await;
                 refused.refused(400, "digest_mismatch");
             }
         }
         // As an ETag in preconditions, on absent and existing files.
-        thief.put_with("mine", &[("if-match", &tag)], "x").await.refused(412, "precondition_failed");
-        thief.get_with("mine", &[("if-match", &tag)]).await.refused(404, "not_found");
-        thief.put("own", "own").await.ok();
+        attacker.put_with("mine", &[("if-match", &tag)], "x").await.refused(412, "precondition_failed");
+        attacker.get_with("mine", &[("if-match", &tag)]).await.refused(404, "not_found");
+        attacker.put("own", "own").await.ok();
         for header in ["if-match", "if-none-match", "if-range"] {
             let headers = [(header, tag.as_str()), ("range", "bytes=0-")];
-            let answer = thief.get_with("own", &headers).await;
-            assert!(answer.status == 412 || answer.body == "own", "{header}: {}", answer.status);
+            let response = attacker.get_with("own", &headers).await;
+            assert!(response.status == 412 || response.body == "own", "{header}: {}", response.status);
         }
         // As a path, a share reference, an id and a cursor.
         for path in [name, &hash, &format!("secret/{hash}")] {
-            thief.get(path).await.refused(404, "not_found");
+            attacker.get(path).await.refused(404, "not_found");
         }
         for reference in [name.to_owned(), hash.clone(), format!("hays_{hash}"), format!("hays_{name}")] {
-            let wanted = json!({ "share_ref": reference, "target_path": "mine" }).to_string();
-            thief.send(Method::POST, "/api/nfs/imports", &[], wanted).await.refused(404, "not_found");
+            let request = json!({ "share_ref": reference, "target_path": "mine" }).to_string();
+            attacker.send(Method::POST, "/api/nfs/imports", &[], request).await.refused(404, "not_found");
         }
         for (path, status) in [
             (format!("contents?after={hash}"), 403),
@@ -61,14 +61,14 @@ async fn claims_by_hash_give_nothing() {
             (format!("shares?after={hash}"), 400),
             (format!("list/?after={hash}"), 200),
         ] {
-            let answer = thief.send(Method::GET, &format!("/api/nfs/{path}"), &[], "").await;
-            assert_eq!(answer.status, status, "{path}: {}", answer.text());
-            assert!(!answer.text().contains("secret"), "{path}: {}", answer.text());
+            let response = attacker.send(Method::GET, &format!("/api/nfs/{path}"), &[], "").await;
+            assert_eq!(response.status, status, "{path}: {}", response.text());
+            assert!(!response.text().contains("secret"), "{path}: {}", response.text());
         }
         let revoke = format!("/api/nfs/shares/{hash}");
-        thief.send(Method::DELETE, &revoke, &[], "").await.refused(404, "not_found");
-        thief.get("mine").await.refused(404, "not_found");
-        let usage = thief.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json();
-        assert_eq!(usage["logical_bytes"], 3, "what it has stored itself");
+        attacker.send(Method::DELETE, &revoke, &[], "").await.refused(404, "not_found");
+        attacker.get("mine").await.refused(404, "not_found");
+        let usage = attacker.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json();
+        assert_eq!(usage["logical_bytes"], 3, "only its own file counts");
     }
 }

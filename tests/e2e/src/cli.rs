@@ -5,11 +5,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use crate::harness::{
-    CUT_OFF, Ran, Server, etag_of, free_address, hay, hay_binary, hay_with_input, shared_server,
+    CommandOutput, OFFLINE_ENV, Server, etag_of, free_address, hay, hay_binary, hay_with_input, shared_server,
 };
 
 /// Runs a command against `server`, using its credentials file.
-fn run(server: &Server, args: &[&str]) -> Ran {
+fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
@@ -42,27 +42,32 @@ fn commands() -> Vec<Vec<String>> {
 }
 
 #[test]
-fn cli_help_of_every_command_teaches() {
+fn cli_every_command_has_help() {
     let commands = commands();
-    for wanted in ["server", "put", "get", "ls", "cat", "rm", "stat", "bench"] {
-        assert!(commands.iter().any(|c| c == &[wanted]), "no command {wanted}");
+    for expected in ["server", "put", "get", "ls", "cat", "rm", "stat", "bench"] {
+        assert!(commands.iter().any(|c| c == &[expected]), "no command {expected}");
     }
-    for wanted in [["cluster", "status"], ["volume", "list"], ["volume", "show"]] {
-        assert!(commands.iter().any(|c| c == &wanted), "no command {wanted:?}");
+    for expected in [["cluster", "status"], ["volume", "list"], ["volume", "show"]] {
+        assert!(commands.iter().any(|c| c == &expected), "no command {expected:?}");
     }
     for command in commands {
         let mut args: Vec<&str> = command.iter().map(String::as_str).collect();
         args.push("--help");
-        let ran = hay(&args, &[]).ok();
-        assert!(ran.text().contains("Usage:") && ran.text().len() > 100, "{}: {}", ran.shown, ran.text());
-        assert!(ran.stderr.is_empty(), "{}: {}", ran.shown, ran.stderr);
+        let output = hay(&args, &[]).ok();
+        assert!(
+            output.text().contains("Usage:") && output.text().len() > 100,
+            "{}: {}",
+            output.command,
+            output.text()
+        );
+        assert!(output.stderr.is_empty(), "{}: {}", output.command, output.stderr);
     }
     let version = hay(&["--version"], &[]).ok().text();
     assert!(version.starts_with("hay ") && version.contains('.'), "{version}");
 }
 
 #[test]
-fn cli_mistakes_end_with_2_and_a_way_out() {
+fn cli_usage_errors_exit_with_2() {
     for args in [
         &["frobnicate"][..],
         &["put"],
@@ -77,18 +82,18 @@ fn cli_mistakes_end_with_2_and_a_way_out() {
         &["server", "--http", "nowhere"],
         &["completions", "no-such-shell"],
     ] {
-        let ran = hay(args, &[]).fails_naming(&[]);
-        assert_eq!(ran.code, Some(2), "{}: {}", ran.shown, ran.stderr);
-        assert!(!ran.stderr.trim().is_empty() && ran.stdout.is_empty(), "{}", ran.shown);
+        let output = hay(args, &[]).assert_fails_with(&[]);
+        assert_eq!(output.code, Some(2), "{}: {}", output.command, output.stderr);
+        assert!(!output.stderr.trim().is_empty() && output.stdout.is_empty(), "{}", output.command);
     }
 }
 
 #[test]
-fn cli_reaches_this_machine_by_no_proxy_and_without_certificates() {
+fn cli_loopback_needs_no_proxy_or_certificates() {
     let server = shared_server();
     let credentials = server.credentials();
     let own = [("HAY_CREDENTIALS", text(&credentials))];
-    hay(&["ls", "/"], &[&CUT_OFF[..], &own].concat()).ok();
+    hay(&["ls", "/"], &[&OFFLINE_ENV[..], &own].concat()).ok();
 }
 
 #[test]
@@ -126,8 +131,8 @@ fn cli_put_get_cat_ls_stat_rm_of_one_file() {
     assert!(stat.contains("text/plain") && stat.contains(etag_of(b"some notes").trim_matches('"')), "{stat}");
 
     run(&server, &["rm", "/cli/one/notes.txt"]).ok();
-    let gone = run(&server, &["cat", "/cli/one/notes.txt"]).fails_naming(&["notes.txt"]);
-    assert_eq!(gone.code, Some(3));
+    let failed = run(&server, &["cat", "/cli/one/notes.txt"]).assert_fails_with(&["notes.txt"]);
+    assert_eq!(failed.code, Some(3));
     assert_eq!(run(&server, &["rm", "/cli/one/notes.txt"]).code, Some(3));
     assert_eq!(run(&server, &["stat", "/cli/one/notes.txt"]).code, Some(3));
     assert_eq!(run(&server, &["ls", "/cli/one/nothing"]).code, Some(3));
@@ -143,14 +148,14 @@ fn cli_pipes_bytes_through_stdin_and_stdout() {
     let bytes = crate::harness::Pattern::new(crate::harness::seed(), 9_000_001).bytes();
     hay_with_input(&["put", "-", "/cli/pipe"], &env, &bytes).ok();
     let back = hay(&["cat", "/cli/pipe"], &env).ok();
-    assert!(back.stdout == bytes, "{} bytes came back", back.stdout.len());
+    assert!(back.stdout == bytes, "{} bytes received", back.stdout.len());
     assert!(back.stderr.is_empty(), "{}", back.stderr);
     hay_with_input(&["put", "-", "/cli/pipe-empty"], &env, b"").ok();
     assert!(hay(&["cat", "/cli/pipe-empty"], &env).ok().stdout.is_empty());
 }
 
 #[test]
-fn cli_json_stands_alone_on_stdout() {
+fn cli_json_is_the_only_stdout_output() {
     let server = shared_server();
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir_all(dir.path().join("folder/sub")).unwrap();
@@ -193,7 +198,7 @@ fn cli_json_stands_alone_on_stdout() {
 }
 
 #[test]
-fn cli_rm_asks_and_shows_before_it_destroys() {
+fn cli_recursive_rm_requires_confirmation() {
     let server = shared_server();
     let credentials = server.credentials();
     let env = [("HAY_CREDENTIALS", text(&credentials))];
@@ -205,15 +210,15 @@ fn cli_rm_asks_and_shows_before_it_destroys() {
         assert!(dry.text().contains(name), "{}", dry.text());
     }
     // Without a terminal to prompt on, deletion requires --yes.
-    run(&server, &["rm", "-r", "/cli/rm"]).fails_naming(&["--yes"]);
-    run(&server, &["rm", "/cli/rm"]).fails_naming(&[]);
-    assert_eq!(run(&server, &["cat", "/cli/rm/sub/c"]).ok().text(), "x", "all is still there");
+    run(&server, &["rm", "-r", "/cli/rm"]).assert_fails_with(&["--yes"]);
+    run(&server, &["rm", "/cli/rm"]).assert_fails_with(&[]);
+    assert_eq!(run(&server, &["cat", "/cli/rm/sub/c"]).ok().text(), "x", "nothing was deleted");
     run(&server, &["rm", "-r", "--yes", "/cli/rm"]).ok();
     assert_eq!(run(&server, &["ls", "/cli/rm"]).code, Some(3));
 }
 
 #[test]
-fn cli_folders_with_links_and_mistakes_are_counted() {
+fn cli_recursive_transfers_handle_symlinks_and_errors() {
     let server = shared_server();
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().join("folder");
@@ -233,13 +238,13 @@ fn cli_folders_with_links_and_mistakes_are_counted() {
     assert!(!back.join("link").exists());
 
     // Errors: a directory without -r in either direction, and a missing source.
-    run(&server, &["put", text(&folder), "/cli/folder"]).fails_naming(&["-r"]);
-    run(&server, &["put", text(&dir.path().join("missing")), "/cli/x"]).fails_naming(&["missing"]);
-    run(&server, &["get", "/cli/links", text(&dir.path().join("x"))]).fails_naming(&["-r"]);
+    run(&server, &["put", text(&folder), "/cli/folder"]).assert_fails_with(&["-r"]);
+    run(&server, &["put", text(&dir.path().join("missing")), "/cli/x"]).assert_fails_with(&["missing"]);
+    run(&server, &["get", "/cli/links", text(&dir.path().join("x"))]).assert_fails_with(&["-r"]);
 }
 
 #[test]
-fn cli_diff_finds_what_differs() {
+fn cli_diff_reports_differences() {
     let server = shared_server();
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().join("folder");
@@ -250,29 +255,32 @@ fn cli_diff_finds_what_differs() {
     run(&server, &["diff", "-r", text(&folder), "/cli/diff"]).ok();
     fs::write(folder.join("other"), "two").unwrap();
     fs::write(folder.join("only-here"), "x").unwrap();
-    let ran = run(&server, &["diff", "-r", text(&folder), "/cli/diff"]);
-    assert_eq!(ran.code, Some(1), "{}", ran.stderr);
+    let output = run(&server, &["diff", "-r", text(&folder), "/cli/diff"]);
+    assert_eq!(output.code, Some(1), "{}", output.stderr);
     assert!(
-        ran.text().contains("other") && ran.text().contains("only-here") && !ran.text().contains("same\n")
+        output.text().contains("other")
+            && output.text().contains("only-here")
+            && !output.text().contains("same\n")
     );
 }
 
 #[test]
-fn cli_says_who_is_not_there_and_who_is_not_let_in() {
+fn cli_reports_connection_and_credential_errors() {
     let server = shared_server();
     let credentials = server.credentials();
     // An address that is unused and that no other test will use.
     let free = free_address();
     let url = format!("http://{free}");
-    let gone =
-        hay(&["ls", "/"], &[("HAY_SERVER", &url), ("HAY_TOKEN", "hay_x")]).fails_naming(&[&free.to_string()]);
-    assert_eq!(gone.code, Some(5));
-    let denied =
-        hay(&["ls", "/"], &[("HAY_SERVER", &server.url()), ("HAY_TOKEN", "hay_wrong")]).fails_naming(&[]);
+    let failed = hay(&["ls", "/"], &[("HAY_SERVER", &url), ("HAY_TOKEN", "hay_x")])
+        .assert_fails_with(&[&free.to_string()]);
+    assert_eq!(failed.code, Some(5));
+    let denied = hay(&["ls", "/"], &[("HAY_SERVER", &server.url()), ("HAY_TOKEN", "hay_wrong")])
+        .assert_fails_with(&[]);
     assert_eq!(denied.code, Some(4));
     assert!(!denied.stderr.contains("hay_wrong"), "the token is shown: {}", denied.stderr);
-    let told = hay(&["ls", "/"], &[("HAY_SERVER", "not a url"), ("HAY_TOKEN", "hay_x")]).fails_naming(&[]);
-    assert_eq!(told.code, Some(2));
+    let invalid =
+        hay(&["ls", "/"], &[("HAY_SERVER", "not a url"), ("HAY_TOKEN", "hay_x")]).assert_fails_with(&[]);
+    assert_eq!(invalid.code, Some(2));
 
     // A credentials file that other users can read is rejected.
     let dir = tempfile::tempdir().unwrap();
@@ -280,10 +288,10 @@ fn cli_says_who_is_not_there_and_who_is_not_let_in() {
     fs::copy(&credentials, &open).unwrap();
     for mode in [0o644, 0o640, 0o604, 0o666] {
         fs::set_permissions(&open, fs::Permissions::from_mode(mode)).unwrap();
-        let ran =
-            hay(&["ls", "/", "--credentials", text(&open)], &[]).fails_naming(&["chmod 600", text(&open)]);
-        assert_eq!(ran.code, Some(2), "{mode:o}");
-        assert!(!ran.stderr.contains(server.token()));
+        let output = hay(&["ls", "/", "--credentials", text(&open)], &[])
+            .assert_fails_with(&["chmod 600", text(&open)]);
+        assert_eq!(output.code, Some(2), "{mode:o}");
+        assert!(!output.stderr.contains(server.token()));
     }
     fs::set_permissions(&open, fs::Permissions::from_mode(0o600)).unwrap();
     hay(&["ls", "/", "--credentials", text(&open)], &[]).ok();
@@ -291,14 +299,14 @@ fn cli_says_who_is_not_there_and_who_is_not_let_in() {
     hay(&["ls", "/", "--credentials", text(&open)], &[("HAY_TOKEN", "hay_wrong")]).ok();
 
     fs::write(&open, format!("token = \"{}\"\nserver = 7\n", server.token())).unwrap();
-    let ran = hay(&["ls", "/", "--credentials", text(&open)], &[]).fails_naming(&[text(&open)]);
-    assert!(!ran.stderr.contains(server.token()), "the file's token is shown: {}", ran.stderr);
+    let output = hay(&["ls", "/", "--credentials", text(&open)], &[]).assert_fails_with(&[text(&open)]);
+    assert!(!output.stderr.contains(server.token()), "the file's token is shown: {}", output.stderr);
     let missing = dir.path().join("missing.toml");
-    hay(&["ls", "/", "--credentials", text(&missing)], &[]).fails_naming(&[text(&missing)]);
+    hay(&["ls", "/", "--credentials", text(&missing)], &[]).assert_fails_with(&[text(&missing)]);
 }
 
 #[test]
-fn cli_get_never_leaves_its_target() {
+fn cli_get_does_not_follow_symlinks_out_of_target() {
     let server = shared_server();
     let dir = tempfile::tempdir().unwrap();
     let credentials = server.credentials();
@@ -310,22 +318,22 @@ fn cli_get_never_leaves_its_target() {
     fs::create_dir_all(&target).unwrap();
     fs::create_dir_all(&elsewhere).unwrap();
     std::os::unix::fs::symlink(&elsewhere, target.join("d")).unwrap();
-    let ran = run(&server, &["get", "-r", "/cli/escape", text(&target)]);
+    let output = run(&server, &["get", "-r", "/cli/escape", text(&target)]);
     let followed = elsewhere.join("inner").exists();
-    assert!(!followed, "get -r wrote through a link out of its target (exit code {:?})", ran.code);
+    assert!(!followed, "get -r wrote through a link out of its target (exit code {:?})", output.code);
 }
 
 #[test]
-fn cli_waits_for_a_server_and_gives_up() {
+fn cli_wait_succeeds_or_times_out() {
     let server = shared_server();
     run(&server, &["wait", "--timeout", "180s"]).ok();
     let dir = tempfile::tempdir().unwrap();
-    let nowhere = dir.path().join("credentials.toml");
-    hay(&["wait", "--timeout", "1s", "--credentials", text(&nowhere)], &[]).fails_naming(&[]);
+    let missing_file = dir.path().join("credentials.toml");
+    hay(&["wait", "--timeout", "1s", "--credentials", text(&missing_file)], &[]).assert_fails_with(&[]);
 }
 
 #[test]
-fn cli_completions_of_every_shell() {
+fn cli_generates_completions_for_every_shell() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let script = hay(&["completions", shell], &[]).ok().text();
         assert!(script.contains("hay") && script.len() > 1_000, "{shell}");
@@ -333,7 +341,7 @@ fn cli_completions_of_every_shell() {
 }
 
 #[test]
-fn cli_a_closed_pipe_is_no_panic() {
+fn cli_closed_pipe_does_not_panic() {
     let server = shared_server();
     let credentials = server.credentials();
     for n in 0..50 {
@@ -370,7 +378,7 @@ fn cli_a_closed_pipe_is_no_panic() {
 }
 
 #[test]
-fn cli_a_cluster_key_is_made_by_a_bare_name_and_refused_where_others_can_read_it() {
+fn cli_cluster_key_is_created_private_and_rejected_if_exposed() {
     let dir = tempfile::tempdir().unwrap();
     let in_dir = |args: &[&str]| {
         let output =
@@ -386,5 +394,5 @@ fn cli_a_cluster_key_is_made_by_a_bare_name_and_refused_where_others_can_read_it
     let (code, stderr) =
         in_dir(&["master", "--dir", "m", "--cluster-key", "cluster.key", "--listen", "127.0.0.1:0"]);
     assert!(code == Some(1) && stderr.contains("chmod 600 cluster.key"), "{code:?} {stderr}");
-    assert!(!dir.path().join("m").exists(), "nothing was begun");
+    assert!(!dir.path().join("m").exists(), "no data directory was created");
 }

@@ -5,12 +5,13 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Answer, Api, Pattern, Ran, Server, encode_path, etag_of, hay, hay_with_input, seed, shared_server,
+    Api, CommandOutput, Pattern, Response, Server, encode_path, etag_of, hay, hay_with_input, seed,
+    shared_server,
 };
 
 const MIB: usize = 1 << 20;
 
-fn run(api: &Api, args: &[&str]) -> Ran {
+fn run(api: &Api, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_SERVER", &shared_server().url()), ("HAY_TOKEN", api.token().unwrap())])
 }
 
@@ -24,35 +25,35 @@ fn tenant(name: &str) -> Api {
     server.api().with_token(Some(token.trim()))
 }
 
-async fn copy(api: &Api, from: &str, to: &str, more: &[(&str, &str)]) -> Answer {
+async fn copy(api: &Api, from: &str, to: &str, more: &[(&str, &str)]) -> Response {
     let source = format!("/{}", encode_path(from));
     let headers: Vec<_> = [("x-haystore-copy-source", source.as_str())].iter().chain(more).copied().collect();
     api.put_with(to, &headers, "").await
 }
 
-async fn concat(api: &Api, to: &str, parts: Value) -> Answer {
-    let wanted = json!({ "path": to, "parts": parts });
-    api.send(Method::POST, "/api/nfs/concat", &[], wanted.to_string()).await
+async fn concat(api: &Api, to: &str, parts: Value) -> Response {
+    let request = json!({ "path": to, "parts": parts });
+    api.send(Method::POST, "/api/nfs/concat", &[], request.to_string()).await
 }
 
-async fn append(api: &Api, path: &str, headers: &[(&str, &str)], body: impl Into<reqwest::Body>) -> Answer {
+async fn append(api: &Api, path: &str, headers: &[(&str, &str)], body: impl Into<reqwest::Body>) -> Response {
     let path = format!("/api/nfs/files/{}?append=true", encode_path(path));
     api.send(Method::PATCH, &path, headers, body).await
 }
 
-async fn replace(api: &Api, path: &str, first: usize, body: &[u8]) -> Answer {
+async fn replace(api: &Api, path: &str, first: usize, body: &[u8]) -> Response {
     let range = format!("bytes {first}-{}/*", first + body.len() - 1);
     let path = format!("/api/nfs/files/{}", encode_path(path));
     api.send(Method::PATCH, &path, &[("content-range", &range)], body.to_vec()).await
 }
 
 #[tokio::test]
-async fn composed_a_copy_of_a_large_file_moves_no_byte() {
+async fn composed_copy_appends_no_data() {
     let server = Server::start();
     let api = server.api();
     let large = Pattern::new(seed(), 40 << 20);
-    let said = [("content-type", "video/x-test"), ("x-haystore-meta-from", "camera")];
-    let stored = api.put_with("a/large file", &said, large.bytes()).await.ok();
+    let attributes = [("content-type", "video/x-test"), ("x-haystore-meta-from", "camera")];
+    let stored = api.put_with("a/large file", &attributes, large.bytes()).await.ok();
     let appended = || server.metrics().by_label("hay_gateway_appended_bytes_total", "kind")["content"];
     let before = appended();
     assert!(before >= (40 << 20) as f64, "{before}");
@@ -60,8 +61,8 @@ async fn composed_a_copy_of_a_large_file_moves_no_byte() {
     assert_eq!((copied.status, copied.etag()), (201, stored.etag()), "{}", copied.text());
     let renamed = copy(&api, "a/large file", "b/text", &[("content-type", "text/plain")]).await.ok();
     assert_eq!(renamed.json()["content_type"], "text/plain");
-    assert_eq!(copy(&api, "b/copy", "b/copy", &[]).await.status, 200, "onto itself");
-    assert_eq!(appended(), before, "no byte moved");
+    assert_eq!(copy(&api, "b/copy", "b/copy", &[]).await.status, 200, "copy onto itself");
+    assert_eq!(appended(), before, "a copy must append no data");
 
     api.delete("a/large file").await.ok();
     let read = api.get("b/copy").await.ok();
@@ -73,7 +74,7 @@ async fn composed_a_copy_of_a_large_file_moves_no_byte() {
 }
 
 #[tokio::test]
-async fn composed_parts_of_any_size_are_joined() {
+async fn composed_concat_joins_parts_of_any_size() {
     let _server = shared_server();
     let api = tenant("composed-parts");
     let seed = seed();
@@ -117,19 +118,19 @@ async fn composed_parts_of_any_size_are_joined() {
 }
 
 #[tokio::test]
-async fn composed_appenders_lose_nothing_to_each_other() {
+async fn composed_concurrent_appends_lose_nothing() {
     let _server = shared_server();
     let api = tenant("composed-log");
     let line = |n: usize| format!("{n:03}{}\n", "x".repeat(n * 37));
     let appended = (0..50).map(async |n| append(&api, "log", &[], line(n)).await);
-    for answer in join_all(appended).await {
-        answer.ok();
+    for response in join_all(appended).await {
+        response.ok();
     }
     let log = api.get("log").await.ok();
     let mut lines: Vec<String> = log.text().split_inclusive('\n').map(str::to_owned).collect();
     lines.sort();
     assert_eq!(lines, (0..50).map(line).collect::<Vec<_>>());
-    assert_eq!(log.etag(), etag_of(&log.body), "a small file is one chunk, however it came");
+    assert_eq!(log.etag(), etag_of(&log.body), "a small appended file is one chunk");
 
     // Bodies too large for memory are stored first, then appended to the file's current content.
     let large = Pattern::new(seed(), 19 << 20).bytes();
@@ -138,8 +139,8 @@ async fn composed_appenders_lose_nothing_to_each_other() {
         tokio::join!(append(&api, "large", &[], one.to_vec()), append(&api, "large", &[], two.to_vec()),);
     both.0.ok();
     both.1.ok();
-    let came = api.get("large").await.ok().body;
-    assert!(came == large || came == [two, one].concat(), "{} bytes", came.len());
+    let received = api.get("large").await.ok().body;
+    assert!(received == large || received == [two, one].concat(), "{} bytes", received.len());
     assert!(
         api.send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json()["uploads"]
             .as_array()
@@ -148,7 +149,7 @@ async fn composed_appenders_lose_nothing_to_each_other() {
 }
 
 #[tokio::test]
-async fn composed_ranges_are_replaced_across_the_borders_of_chunks() {
+async fn composed_range_replacement_crosses_chunk_boundaries() {
     let _server = shared_server();
     let api = tenant("composed-ranges");
     let seed = seed();
@@ -169,7 +170,7 @@ async fn composed_ranges_are_replaced_across_the_borders_of_chunks() {
         replace(&api, "f", first, body).await.ok();
         expected.resize(expected.len().max(first + len), 0);
         expected[first..first + len].copy_from_slice(body);
-        assert!(api.get("f").await.ok().body == expected, "{len} bytes from {first} on");
+        assert!(api.get("f").await.ok().body == expected, "{len} bytes at offset {first}");
     }
     assert_eq!(api.head("f").await.header("content-type"), Some("text/x-test"));
     replace(&api, "f", expected.len() + 1, b"x").await.refused(416, "range_not_satisfiable");
@@ -183,7 +184,7 @@ async fn composed_ranges_are_replaced_across_the_borders_of_chunks() {
 }
 
 #[tokio::test]
-async fn composed_conditions_hold_and_a_repeated_request_acts_once() {
+async fn composed_writes_honor_preconditions_and_idempotency() {
     let _server = shared_server();
     let api = tenant("composed-once");
     let first = api.put("f", "one").await.ok().etag();
@@ -210,12 +211,12 @@ async fn composed_conditions_hold_and_a_repeated_request_acts_once() {
     api.delete("g").await.ok();
     // A move retries like this when its response was lost.
     assert_eq!(copy(&api, "f", "g", &once).await.ok().json(), copied.json());
-    assert_eq!(api.head("g").await.status, 404, "it acts once");
+    assert_eq!(api.head("g").await.status, 404, "the retry must have no effect");
     copy(&api, "f", "g", &[]).await.refused(404, "not_found");
 }
 
 #[tokio::test]
-async fn composed_files_come_only_from_where_one_may_read() {
+async fn composed_sources_require_read_access() {
     let _server = shared_server();
     let (owner, other) = (tenant("composed-A"), tenant("composed-B"));
     let large = Pattern::new(seed(), 9 << 20).bytes();
@@ -235,40 +236,40 @@ async fn composed_files_come_only_from_where_one_may_read() {
     // Read access does not allow changes.
     append(&other, "tenant:composed-A/open/f", &[], "x").await.refused(403, "forbidden");
     copy(&other, "mine", "tenant:composed-A/open/g", &[]).await.refused(403, "forbidden");
-    let told = run(&owner, &["audit", "list", "--json", "--path", "open/f"]).ok().text();
-    assert!(told.contains("\"read\""), "whoever copies has read: {told}");
+    let audit_log = run(&owner, &["audit", "list", "--json", "--path", "open/f"]).ok().text();
+    assert!(audit_log.contains("\"read\""), "a copy must be audited as a read: {audit_log}");
 }
 
 #[tokio::test]
-async fn composed_files_go_with_the_share_of_what_they_are_made_of() {
+async fn composed_files_are_withdrawn_with_source_share() {
     let _server = shared_server();
-    let (owner, friend) = (tenant("composed-owner"), tenant("composed-friend"));
+    let (owner, partner) = (tenant("composed-owner"), tenant("composed-friend"));
     let large = Pattern::new(seed(), 20 << 20).bytes();
     owner.put("f", large.clone()).await.ok();
     let shared = json!({ "path": "f" }).to_string();
     let shared = owner.send(Method::POST, "/api/nfs/shares", &[], shared).await.ok().json();
     let import = json!({ "share_ref": shared["share_ref"], "target_path": "theirs" }).to_string();
-    friend.send(Method::POST, "/api/nfs/imports", &[], import).await.ok();
-    friend.put("own", "own").await.ok();
+    partner.send(Method::POST, "/api/nfs/imports", &[], import).await.ok();
+    partner.put("own", "own").await.ok();
 
-    copy(&friend, "theirs", "copy", &[]).await.ok();
-    concat(&friend, "joined", json!([{ "path": "own" }, { "path": "theirs" }])).await.ok();
-    copy(&friend, "theirs", "start", &[("x-haystore-copy-source-range", "bytes=0-99")]).await.ok();
-    append(&friend, "copy", &[], "more").await.ok();
-    assert!(friend.get("copy").await.ok().body == [&large[..], b"more"].concat());
-    assert!(friend.get("joined").await.ok().body == [b"own", &large[..]].concat());
+    copy(&partner, "theirs", "copy", &[]).await.ok();
+    concat(&partner, "joined", json!([{ "path": "own" }, { "path": "theirs" }])).await.ok();
+    copy(&partner, "theirs", "start", &[("x-haystore-copy-source-range", "bytes=0-99")]).await.ok();
+    append(&partner, "copy", &[], "more").await.ok();
+    assert!(partner.get("copy").await.ok().body == [&large[..], b"more"].concat());
+    assert!(partner.get("joined").await.ok().body == [b"own", &large[..]].concat());
 
     let share = format!("/api/nfs/shares/{}", shared["id"].as_str().unwrap());
     owner.send(Method::DELETE, &share, &[], "").await.ok();
     for path in ["theirs", "copy", "joined", "start"] {
-        friend.get(path).await.refused(410, "share_withdrawn");
-        copy(&friend, path, "again", &[]).await.refused(410, "share_withdrawn");
+        partner.get(path).await.refused(410, "share_withdrawn");
+        copy(&partner, path, "again", &[]).await.refused(410, "share_withdrawn");
     }
-    assert_eq!(friend.get("own").await.ok().body, "own");
+    assert_eq!(partner.get("own").await.ok().body, "own");
 }
 
 #[tokio::test]
-async fn composed_by_commands() {
+async fn composed_cli_copies_concatenates_and_appends() {
     let _server = shared_server();
     let api = tenant("composed-cli");
     api.put("d/a", "a").await.ok();
@@ -276,7 +277,7 @@ async fn composed_by_commands() {
     api.put("d/empty/", "").await.ok();
     let copied = run(&api, &["cp", "--json", "/d/a", "/e/"]).ok().json();
     assert_eq!((&copied["to"], &copied["bytes"]), (&json!("/e/a"), &json!(1)));
-    run(&api, &["cp", "/d", "/e"]).fails_naming(&["use -r"]);
+    run(&api, &["cp", "/d", "/e"]).assert_fails_with(&["use -r"]);
     let copied = run(&api, &["cp", "-r", "--json", "/d", "/copy"]).ok().json();
     assert_eq!((&copied["files"], &copied["bytes"], &copied["failed"]), (&json!(2), &json!(3), &json!(0)));
     assert_eq!(api.get("copy/sub/b").await.ok().body, "bb");

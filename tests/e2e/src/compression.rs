@@ -5,11 +5,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use hay_common::limits::{CHUNK_BUDGET_BYTES, DOWNLOAD_BUDGET_BYTES};
 
-use crate::harness::{Pattern, Server, Start, etag_of, eventually, heavy, pattern_bytes, seed};
+use crate::harness::{
+    Pattern, Server, StartOptions, etag_of, eventually, exclusive_permit, pattern_bytes, seed,
+};
 
 const CHUNK: usize = 8 << 20;
 /// Timeout that detects deadlocked uploads. It is long because 200 MB take a while on a slow disk.
-const FOR_EVER: Duration = Duration::from_secs(500);
+const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(500);
 /// Bytes of content in one frame of a compressed chunk.
 const FRAME: usize = 64 << 10;
 
@@ -27,8 +29,8 @@ fn appended(server: &Server) -> (f64, f64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn compression_is_seen_by_nobody() {
-    let _turn = heavy().await;
+async fn compression_is_transparent() {
+    let _permit = exclusive_permit().await;
     let seed = seed();
     let mut server = Server::start();
     let sizes = [511, 512, 4096, 60_000, FRAME, FRAME + 1, 1_000_000, CHUNK, 2 * CHUNK + 12_345];
@@ -56,7 +58,7 @@ async fn compression_is_seen_by_nobody() {
 
     // A server with compression disabled can still read everything.
     server.stop();
-    let start = Start {
+    let start = StartOptions {
         dir: Some(server.dir().to_owned()),
         args: vec!["--compress=off".into(), "--stage-max=0".into()],
         port_only: false,
@@ -64,7 +66,7 @@ async fn compression_is_seen_by_nobody() {
     let plain = Server::start_with(start);
     for (len, content) in sizes.iter().zip(&contents) {
         let got = plain.api().get(&format!("text/{len}")).await.ok();
-        assert!(got.body == content[..], "{len} bytes came back otherwise");
+        assert!(got.body == content[..], "wrong data in the file of {len} bytes");
         assert_eq!(got.etag(), etag_of(content));
     }
     assert!(noise.is(&plain.api().get("noise").await.ok().body));
@@ -73,8 +75,8 @@ async fn compression_is_seen_by_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn compression_of_many_uploads_at_once_keeps_to_its_memory() {
-    let _turn = heavy().await;
+async fn compression_stays_within_memory_budget() {
+    let _permit = exclusive_permit().await;
     let server = Server::start();
     let seed = seed();
     let uploads = (0..24).map(|n| {
@@ -85,35 +87,35 @@ async fn compression_of_many_uploads_at_once_keeps_to_its_memory() {
             assert!(api.get(&format!("many/{n}")).await.ok().body == content, "{n}");
         }
     });
-    let ended = tokio::time::timeout(FOR_EVER, join_all(uploads)).await;
-    assert!(ended.is_ok(), "they wait for each other");
+    let ended = tokio::time::timeout(DEADLOCK_TIMEOUT, join_all(uploads)).await;
+    assert!(ended.is_ok(), "the uploads are deadlocked");
     // Poll, because a client may receive the end of a response before the server frees its buffer.
-    eventually("all is given back", FOR_EVER, || {
+    eventually("all buffers are freed", DEADLOCK_TIMEOUT, || {
         let held = server.metrics().sum("hay_gateway_buffer_bytes");
-        if held == 0.0 { Ok(()) } else { Err(format!("{held} bytes are held for nobody")) }
+        if held == 0.0 { Ok(()) } else { Err(format!("{held} bytes are still held")) }
     });
     let (metrics, bound) = (server.metrics(), CHUNK_BUDGET_BYTES + DOWNLOAD_BUDGET_BYTES);
     let peak = metrics.sum("hay_gateway_buffer_peak_bytes");
-    assert!(peak < bound as f64, "{peak} bytes in buffers, {bound} may be");
+    assert!(peak < bound as f64, "buffers peaked at {peak} bytes, over the limit of {bound}");
 }
 
 #[tokio::test]
-async fn compression_leaves_ranges_what_they_are() {
-    let _turn = heavy().await;
+async fn compression_preserves_range_reads() {
+    let _permit = exclusive_permit().await;
     let server = Server::start();
     let content = text(seed(), 2 * CHUNK + 3 * FRAME + 77);
     let api = server.api();
     api.put("ranges", content.clone()).await.ok();
     let end = content.len();
     let mut ranges = vec![(0, 1), (0, end), (end - 1, end), (CHUNK - 1, CHUNK + 1), (5, CHUNK + FRAME + 5)];
-    for border in [FRAME, 7 * FRAME, CHUNK, CHUNK + FRAME, 2 * CHUNK, 2 * CHUNK + 3 * FRAME] {
-        ranges.extend([(border - 1, border), (border, border + 1), (border - 10, border + 10)]);
-        ranges.extend([(border - 1, border + FRAME - 1), ((border - FRAME).saturating_sub(1), end)]);
+    for boundary in [FRAME, 7 * FRAME, CHUNK, CHUNK + FRAME, 2 * CHUNK, 2 * CHUNK + 3 * FRAME] {
+        ranges.extend([(boundary - 1, boundary), (boundary, boundary + 1), (boundary - 10, boundary + 10)]);
+        ranges.extend([(boundary - 1, boundary + FRAME - 1), ((boundary - FRAME).saturating_sub(1), end)]);
     }
     for (from, to) in ranges.into_iter().map(|(from, to)| (from, to.min(end))) {
         let range = format!("bytes={from}-{}", to - 1);
         let got = api.get_with("ranges", &[("range", &range)]).await;
         assert_eq!((got.status, got.body.len()), (206, to - from), "{range}");
-        assert!(got.body == content[from..to], "{range}: other bytes");
+        assert!(got.body == content[from..to], "{range}: wrong data");
     }
 }

@@ -15,8 +15,8 @@ use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 use crate::harness::{
-    Pattern, Running, START_WITHIN, Server, Start, amount, eventually_async, grows, hay, hay_binary, heavy,
-    seed,
+    ChildGuard, Pattern, START_TIMEOUT, Server, StartOptions, eventually_async, exclusive_permit, hay,
+    hay_binary, seed, test_size, wait_for_progress,
 };
 
 fn text(path: &Path) -> &str {
@@ -24,8 +24,8 @@ fn text(path: &Path) -> &str {
 }
 
 /// Creates a database and returns a file that contains its URL.
-fn database(beside: &Path, name: &str) -> PathBuf {
-    let url = beside.join(name);
+fn database(dir: &Path, name: &str) -> PathBuf {
+    let url = dir.join(name);
     fs::write(&url, Postgres::shared().database()).unwrap();
     fs::set_permissions(&url, fs::Permissions::from_mode(0o600)).unwrap();
     url
@@ -38,13 +38,13 @@ fn killed_until_done(args: &[&str], random: &mut StdRng) -> u32 {
     loop {
         let mut command = Command::new(hay_binary());
         command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-        let mut running = Running(command.spawn().unwrap());
+        let mut running = ChildGuard(command.spawn().unwrap());
         std::thread::sleep(after);
         running.0.kill().unwrap();
-        let said = std::io::read_to_string(running.0.stderr.take().unwrap()).unwrap();
+        let stderr = std::io::read_to_string(running.0.stderr.take().unwrap()).unwrap();
         match running.0.wait().unwrap().code() {
             Some(0) => return kills,
-            Some(code) => panic!("hay {args:?} ended with {code} after {kills} kills: {said}"),
+            Some(code) => panic!("hay {args:?} exited with {code} after {kills} kills: {stderr}"),
             None => kills += 1,
         }
         after = after.mul_f64(random.random_range(1.05..1.4));
@@ -52,14 +52,14 @@ fn killed_until_done(args: &[&str], random: &mut StdRng) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn convert_goes_through_every_engine_and_postgresql_however_often_it_is_killed() {
-    let _turn = heavy().await;
-    let (holder, seed) = (tempfile::tempdir().unwrap(), seed());
-    let dir = holder.path().join("data");
-    let start = Start { dir: Some(dir.clone()), ..Start::default() };
+async fn convert_between_all_engines_survives_kills() {
+    let _permit = exclusive_permit().await;
+    let (temp_dir, seed) = (tempfile::tempdir().unwrap(), seed());
+    let dir = temp_dir.path().join("data");
+    let start = StartOptions { dir: Some(dir.clone()), ..StartOptions::default() };
     let files = || {
         let file = move |n| (format!("d{}/{n}", n % 7), Pattern::new(seed.wrapping_add(n), n % 200));
-        stream::iter((0..amount("HAY_FILES", 3_000, 30_000)).map(file))
+        stream::iter((0..test_size("HAY_FILES", 3_000, 30_000)).map(file))
     };
     let mut server = Server::start_with(start.clone());
     let api = &server.api();
@@ -85,30 +85,31 @@ async fn convert_goes_through_every_engine_and_postgresql_however_often_it_is_ki
 
     // These digests omit rows that only a Raft log needs, so compare the first of these conversions with the
     // last.
-    let urls = ["first.url", "second.url"].map(|name| database(holder.path(), name));
-    let (there, back) = (["--to", "postgres"], ["--from", "postgres", "--to", "rocksdb"]);
+    let urls = ["first.url", "second.url"].map(|name| database(temp_dir.path(), name));
+    let (to_postgres, from_postgres) = (["--to", "postgres"], ["--from", "postgres", "--to", "rocksdb"]);
     let with = |args: &[&'static str], n: usize| {
         [convert(args), vec!["--postgres-url-file", text(&urls[n])]].concat()
     };
-    let before = digest(&with(&there, 0));
-    killed(&with(&back, 0));
-    killed(&with(&there, 1));
-    assert_eq!(digest(&with(&back, 1)), before);
+    let before = digest(&with(&to_postgres, 0));
+    killed(&with(&from_postgres, 0));
+    killed(&with(&to_postgres, 1));
+    assert_eq!(digest(&with(&from_postgres, 1)), before);
 
     let server = Server::start_with(start);
     let api = &server.api();
-    let is_whole =
+    let assert_intact =
         async |(path, file): (String, Pattern)| assert!(file.is(&api.get(&path).await.ok().body), "{path}");
-    files().for_each_concurrent(16, is_whole).await;
+    files().for_each_concurrent(16, assert_intact).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn convert_brings_in_the_index_of_shared_contents_while_tenants_write() {
-    let _turn = heavy().await;
-    let (holder, seed) = (tempfile::tempdir().unwrap(), seed());
-    let url = database(holder.path(), "postgres.url");
+async fn convert_builds_shared_content_index_under_writes() {
+    let _permit = exclusive_permit().await;
+    let (temp_dir, seed) = (tempfile::tempdir().unwrap(), seed());
+    let url = database(temp_dir.path(), "postgres.url");
     let args = ["--path-index-mode", "postgres", "--postgres-url-file", text(&url), "--merge-every", "100ms"];
-    let server = Server::start_with(Start { args: args.map(str::to_owned).into(), ..Start::default() });
+    let server =
+        Server::start_with(StartOptions { args: args.map(str::to_owned).into(), ..StartOptions::default() });
     let (credentials, key) = (server.credentials(), server.dir().join("cluster.key"));
     let run = |args: &[&str]| hay(args, &[("HAY_CREDENTIALS", text(&credentials))]).ok();
     let tenant = run(&["--json", "tenant", "create", "other"]).json();
@@ -124,9 +125,9 @@ async fn convert_brings_in_the_index_of_shared_contents_while_tenants_write() {
     run(&["permission", "grant", "/reports", "--to", "tenant:other"]);
     let (stored, stop) =
         (std::sync::Arc::new(AtomicU64::new(0)), std::sync::Arc::new(AtomicBool::new(false)));
-    let (count, is_over) = (stored.clone(), stop.clone());
+    let (count, stop_flag) = (stored.clone(), stop.clone());
     let load = tokio::spawn(async move {
-        while !is_over.load(Ordering::Relaxed) {
+        while !stop_flag.load(Ordering::Relaxed) {
             let n = count.load(Ordering::Relaxed);
             for api in &tenants {
                 api.put(&format!("reports/{n}"), Pattern::new(seed.wrapping_add(n), 100).bytes()).await.ok();
@@ -137,23 +138,23 @@ async fn convert_brings_in_the_index_of_shared_contents_while_tenants_write() {
         }
     });
     for (step, done) in [("deploy", "deployed"), ("fill", "filled"), ("write", "written"), ("read", "read")] {
-        let joined = || server.metrics().sum("hay_filer_copies_merged_total") as u64;
-        grows("more contents are in common", START_WITHIN, 3, joined).await;
+        let merged = || server.metrics().sum("hay_filer_copies_merged_total") as u64;
+        wait_for_progress("more copies are merged", START_TIMEOUT, 3, merged).await;
         assert_eq!(index(&[step])[done], true, "{step}");
     }
     stop.store(true, Ordering::Relaxed);
     load.await.unwrap();
     let stored = stored.load(Ordering::Relaxed);
-    let lists = async |expected: u64| {
-        eventually_async(&format!("the index has {expected} contents"), START_WITHIN, || async {
+    let wait_for_index_size = async |expected: u64| {
+        eventually_async(&format!("the index has {expected} contents"), START_TIMEOUT, || async {
             let listed = index(&["list", "--tenant", tenant["tenant"].as_str().unwrap(), "--limit", "10000"]);
             let listed = listed.as_array().unwrap().len() as u64;
             if listed == expected { Ok(()) } else { Err(listed.to_string()) }
         })
         .await;
     };
-    lists(stored).await;
+    wait_for_index_size(stored).await;
     // The filer's job removes the directory's rows. Equal bytes alone are not listed.
     run(&["permission", "revoke", "/reports", "--to", "tenant:other"]);
-    lists(0).await;
+    wait_for_index_size(0).await;
 }

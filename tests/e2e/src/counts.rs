@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::harness::{Api, Pattern, Server, hay, heavy, seed};
-use crate::staging::staged;
+use crate::harness::{Api, Pattern, Server, exclusive_permit, hay, seed};
+use crate::staging::wait_for_staging;
 
 /// Background calls that do not depend on the number of requests. They are counted and bounded separately.
-const BESIDE: &[&str] = &[
+const BACKGROUND_METHODS: &[&str] = &[
     "heartbeat",
     "watch_volume_map",
     "volume_map",
@@ -21,22 +21,22 @@ const BESIDE: &[&str] = &[
 ];
 const REPEATS: u64 = 100;
 /// Allowance for retried calls on a slow machine. One extra call per request still exceeds it.
-const REPEATED_MAX: u64 = REPEATS / 2;
+const RETRIES_MAX: u64 = REPEATS / 2;
 
 /// Whether these calls were background work. The packer appends the contents of many requests in one call.
-fn is_beside(method: &str, calls: f64) -> bool {
-    BESIDE.contains(&method) || (method == "append_batch" && calls < REPEATS as f64 / 8.0)
+fn is_background(method: &str, calls: f64) -> bool {
+    BACKGROUND_METHODS.contains(&method) || (method == "append_batch" && calls < REPEATS as f64 / 8.0)
 }
 
-struct Counted {
+struct CallCounts {
     by_method: BTreeMap<String, f64>,
 }
 
-impl Counted {
+impl CallCounts {
     fn now(server: &Server) -> Self {
         let metrics = server.metrics();
         let name = "hay_rpc_client_calls_total";
-        assert!(metrics.has(name), "the server counts inner calls as {name}");
+        assert!(metrics.has(name), "metric {name} is missing");
         Self { by_method: metrics.by_label(name, "method") }
     }
 
@@ -49,33 +49,36 @@ impl Counted {
     }
 }
 
-/// Makes `REPEATS` sequential requests, and fails if they need more than `most` internal calls each.
-pub(crate) async fn at_most<F: Future<Output = ()>>(
+/// Makes `REPEATS` sequential requests, and fails if they need more than `max_calls` internal calls each.
+pub(crate) async fn assert_call_count<F: Future<Output = ()>>(
     server: &Server,
     name: &str,
-    most: u64,
+    max_calls: u64,
     request: impl Fn(u64) -> F,
 ) {
     // Warm up the caches (sessions, leases, the volume map), whose calls do not count.
     request(REPEATS).await;
-    let before = Counted::now(server);
+    let before = CallCounts::now(server);
     for n in 0..REPEATS {
         request(n).await;
     }
-    let calls = Counted::now(server).since(&before);
-    let (beside, within): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        calls.into_iter().partition(|(method, calls)| is_beside(method, *calls));
-    println!("{name}: {REPEATS} requests made {within:?}, beside them {beside:?}");
-    let total: f64 = within.values().sum();
-    let most_of_all = most * REPEATS + REPEATED_MAX;
-    assert!(total <= most_of_all as f64, "{name}: more than {most} calls each: {within:?}");
+    let calls = CallCounts::now(server).since(&before);
+    let (background, foreground): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        calls.into_iter().partition(|(method, calls)| is_background(method, *calls));
+    println!("{name}: {REPEATS} requests made {foreground:?}, background work made {background:?}");
+    let total: f64 = foreground.values().sum();
+    let max_total = max_calls * REPEATS + RETRIES_MAX;
+    assert!(total <= max_total as f64, "{name}: more than {max_calls} calls each: {foreground:?}");
     assert!(total > 0.0, "{name}: nothing was counted");
-    let beside: f64 = beside.values().sum();
-    assert!(beside <= REPEATS as f64 / 4.0, "{name}: what should be kept is fetched anew: {beside}");
+    let background: f64 = background.values().sum();
+    assert!(
+        background <= REPEATS as f64 / 4.0,
+        "{name}: cached state is fetched too often: {background} calls"
+    );
 }
 
 /// Creates a tenant with a grant on `folder` of the default tenant.
-fn guest(server: &Server, folder: &str) -> Api {
+fn grantee(server: &Server, folder: &str) -> Api {
     let run =
         |args: &[&str]| hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())]).ok().text();
     run(&["tenant", "create", "guest"]);
@@ -84,57 +87,62 @@ fn guest(server: &Server, folder: &str) -> Api {
 }
 
 #[tokio::test]
-async fn counts_of_inner_calls_for_small_requests() {
-    let _turn = heavy().await;
+async fn counts_of_internal_calls_are_bounded() {
+    let _permit = exclusive_permit().await;
     let server = Server::start();
     let api = &server.api();
     let seed = seed();
-    staged(&server, "small contents may come with their puts", |staging| staging["bytes_max"] == 8192).await;
+    wait_for_staging(&server, "staging is enabled", |staging| staging["bytes_max"] == 8192).await;
 
     for (size, base, calls) in [(1u64, 1000, 1), (4096, 2000, 1), (65_536, 3000, 3)] {
         // Wait for the packer, so that its appends are not attributed to these requests.
-        staged(&server, "all are packed", |staging| staging["contents"] == 0).await;
+        wait_for_staging(&server, "all staged contents are packed", |staging| staging["contents"] == 0).await;
         // One-byte contents would repeat and be deduplicated.
         let content = move |n: u64| Pattern::new(seed.wrapping_add(base + n), size.max(16)).bytes();
-        at_most(&server, &format!("PUT of {size} new bytes"), calls, |n| async move {
+        assert_call_count(&server, &format!("PUT of {size} new bytes"), calls, |n| async move {
             api.put(&format!("counts/{size}-{n}"), content(n)).await.ok();
         })
         .await;
-        at_most(&server, &format!("PUT of {size} bytes that are owned, elsewhere"), 1, |n| async move {
-            api.put(&format!("counts/again-{size}-{n}"), content(n)).await.ok();
-        })
+        assert_call_count(
+            &server,
+            &format!("PUT of {size} duplicate bytes to a new path"),
+            1,
+            |n| async move {
+                api.put(&format!("counts/again-{size}-{n}"), content(n)).await.ok();
+            },
+        )
         .await;
-        at_most(&server, &format!("PUT of {size} bytes onto themselves"), 1, |n| async move {
+        assert_call_count(&server, &format!("PUT of {size} unchanged bytes"), 1, |n| async move {
             api.put(&format!("counts/{size}-{n}"), content(n)).await.ok();
         })
         .await;
-        at_most(&server, &format!("GET of {size} bytes"), 2, |n| async move {
+        assert_call_count(&server, &format!("GET of {size} bytes"), 2, |n| async move {
             assert!(api.get(&format!("counts/{size}-{n}")).await.ok().body == content(n));
         })
         .await;
     }
-    let guest = &guest(&server, "counts");
-    at_most(&server, "GET of 4096 bytes by another tenant", 2, |n| async move {
-        guest.get(&format!("tenant:default/counts/4096-{n}")).await.ok();
+    let grantee = &grantee(&server, "counts");
+    assert_call_count(&server, "GET of 4096 bytes by another tenant", 2, |n| async move {
+        grantee.get(&format!("tenant:default/counts/4096-{n}")).await.ok();
     })
     .await;
-    at_most(&server, "PUT of nothing", 1, |n| async move {
+    assert_call_count(&server, "PUT of an empty file", 1, |n| async move {
         api.put(&format!("counts/empty-{n}"), "").await.ok();
     })
     .await;
-    at_most(&server, "GET of nothing", 1, |n| async move {
+    assert_call_count(&server, "GET of an empty file", 1, |n| async move {
         api.get(&format!("counts/empty-{n}")).await.ok();
     })
     .await;
-    at_most(&server, "HEAD", 1, |n| async move {
+    assert_call_count(&server, "HEAD", 1, |n| async move {
         api.head(&format!("counts/4096-{n}")).await.ok();
     })
     .await;
-    at_most(&server, "GET of what is missing", 1, |n| async move {
+    assert_call_count(&server, "GET of a missing file", 1, |n| async move {
         assert_eq!(api.get(&format!("counts/missing-{n}")).await.status, 404);
     })
     .await;
-    at_most(&server, "DELETE", 1, |n| async move {
+    assert_call_count(&server, "DELETE", 1, |n| async move {
         let path = format!("counts/4096-{n}");
         assert!(matches!(api.delete(&path).await.status, 200 | 204 | 404));
     })

@@ -6,10 +6,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde_json::Value;
 
-use crate::harness::{Api, Pattern, Server, Start, compare_trees, eventually_async, hay, heavy, seed};
+use crate::harness::{
+    Api, Pattern, Server, StartOptions, compare_trees, eventually_async, exclusive_permit, hay, seed,
+};
 
 /// The references of deleted large files are released in batches.
-const DRAINED_WITHIN: Duration = Duration::from_secs(180);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Finds a number by name at any depth of the cluster status.
 fn number(value: &Value, name: &str) -> Option<u64> {
@@ -27,11 +29,11 @@ async fn status(api: &Api, name: &str) -> u64 {
     number(&status, name).unwrap_or_else(|| panic!("the status has no {name}: {status}"))
 }
 
-/// Waits until the named number in the status equals `wanted`.
-async fn comes_to(api: &Api, name: &str, wanted: u64) {
-    eventually_async(&format!("{name} comes to {wanted}"), DRAINED_WITHIN, || async move {
+/// Waits until the named number in the status equals `expected`.
+async fn wait_for_count(api: &Api, name: &str, expected: u64) {
+    eventually_async(&format!("{name} reaches {expected}"), RELEASE_TIMEOUT, || async move {
         match status(api, name).await {
-            found if found == wanted => Ok(()),
+            found if found == expected => Ok(()),
             found => Err(found.to_string()),
         }
     })
@@ -40,7 +42,7 @@ async fn comes_to(api: &Api, name: &str, wanted: u64) {
 
 /// Returns the used size of all volumes. Restarts the server first, so that every volume's report is current.
 async fn volume_bytes(server: &mut Server) -> u64 {
-    assert!(server.stop().success(), "an orderly end");
+    assert!(server.stop().success(), "the server must stop cleanly");
     server.restart();
     let listed =
         hay(&["volume", "list", "--json"], &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
@@ -76,56 +78,56 @@ fn make_folder(root: &Path, seed: u64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dedup_the_same_folder_twice_is_stored_once() {
-    let _turn = heavy().await;
-    let mut server = Server::start_with(Start::unstaged());
+async fn dedup_stores_repeated_folder_once() {
+    let _permit = exclusive_permit().await;
+    let mut server = Server::start_with(StartOptions::unstaged());
     let folder = tempfile::tempdir().unwrap();
     let source = folder.path().join("source");
     let distinct = make_folder(&source, seed());
     let source_text = source.to_str().unwrap().to_owned();
-    let hay_here = |server: &Server, args: &[&str]| {
+    let run = |server: &Server, args: &[&str]| {
         hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())]).ok()
     };
 
-    hay_here(&server, &["put", "-r", &source_text, "/one"]);
+    run(&server, &["put", "-r", &source_text, "/one"]);
     let after_one = volume_bytes(&mut server).await;
     let (contents, references) =
         (status(&server.api(), "contents_owned").await, status(&server.api(), "references").await);
 
-    hay_here(&server, &["put", "-r", &source_text, "/two"]);
+    run(&server, &["put", "-r", &source_text, "/two"]);
     let after_two = volume_bytes(&mut server).await;
     println!("volumes hold {after_one} bytes after the first folder, {after_two} after the second");
     assert!(after_one > distinct, "the folder is stored: {after_one} bytes of {distinct}");
     assert!(
         after_two.saturating_sub(after_one) * 50 < after_one,
-        "it grew by 2 % or more: {after_one} → {after_two}"
+        "the volumes grew by 2% or more: {after_one} → {after_two}"
     );
-    assert_eq!(status(&server.api(), "contents_owned").await, contents, "no content is there twice");
+    assert_eq!(status(&server.api(), "contents_owned").await, contents, "no content is stored twice");
     assert_eq!(status(&server.api(), "references").await, 2 * references, "every reference is counted");
 
-    hay_here(&server, &["rm", "-r", "--yes", "/one"]);
+    run(&server, &["rm", "-r", "--yes", "/one"]);
     let api = &server.api();
-    comes_to(api, "references", references).await;
+    wait_for_count(api, "references", references).await;
     let back = folder.path().join("back");
-    hay_here(&server, &["get", "-r", "/two", back.to_str().unwrap()]);
+    run(&server, &["get", "-r", "/two", back.to_str().unwrap()]);
     let differences = compare_trees(&source, &back);
-    assert!(differences.is_empty(), "the other folder is not whole: {differences:?}");
+    assert!(differences.is_empty(), "the remaining folder differs: {differences:?}");
 
-    hay_here(&server, &["rm", "-r", "--yes", "/two"]);
+    run(&server, &["rm", "-r", "--yes", "/two"]);
     for name in ["references", "contents_owned", "manifests_draining", "manifests_unpublished"] {
-        comes_to(api, name, 0).await;
+        wait_for_count(api, name, 0).await;
     }
     assert!(status(api, "delete_queue").await > 0, "the copies wait for the collector");
     // New writes must get live copies.
-    hay_here(&server, &["put", "-r", &source_text, "/three"]);
+    run(&server, &["put", "-r", &source_text, "/three"]);
     let again = folder.path().join("again");
-    hay_here(&server, &["get", "-r", "/three", again.to_str().unwrap()]);
+    run(&server, &["get", "-r", "/three", again.to_str().unwrap()]);
     assert!(compare_trees(&source, &again).is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dedup_counts_references_exactly_while_many_write_the_same() {
-    let _turn = heavy().await;
+async fn dedup_reference_counts_are_exact_under_concurrency() {
+    let _permit = exclusive_permit().await;
     let mut server = Server::start();
     let seed = seed();
     let api = server.api();
@@ -139,8 +141,8 @@ async fn dedup_counts_references_exactly_while_many_write_the_same() {
         });
         join_all(writes).await;
         // On a slow machine, the references of restarted uploads are released in the background.
-        comes_to(&api, "references", WRITERS as u64 * chunks).await;
-        comes_to(&api, "contents_owned", chunks).await;
+        wait_for_count(&api, "references", WRITERS as u64 * chunks).await;
+        wait_for_count(&api, "contents_owned", chunks).await;
 
         // Overwriting the files with the same content changes nothing.
         join_all((0..WRITERS).map(|writer| {
@@ -149,15 +151,15 @@ async fn dedup_counts_references_exactly_while_many_write_the_same() {
         }))
         .await;
         let api = &api;
-        comes_to(api, "references", WRITERS as u64 * chunks).await;
+        wait_for_count(api, "references", WRITERS as u64 * chunks).await;
         join_all((1..WRITERS).map(|writer| async move {
             api.delete(&format!("same/{n}/{writer}")).await.ok();
         }))
         .await;
-        assert!(pattern.is(&api.get(&format!("same/{n}/0")).await.ok().body), "the last one is whole");
+        assert!(pattern.is(&api.get(&format!("same/{n}/0")).await.ok().body), "the last file is intact");
         api.delete(&format!("same/{n}/0")).await.ok();
-        comes_to(api, "references", 0).await;
-        comes_to(api, "contents_owned", 0).await;
+        wait_for_count(api, "references", 0).await;
+        wait_for_count(api, "contents_owned", 0).await;
     }
     server.restart();
     assert_eq!(status(&server.api(), "references").await, 0, "after a restart");

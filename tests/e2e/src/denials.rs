@@ -35,7 +35,7 @@ fn denials(server: &Server, token: &str, log: &str, other: &Value) -> Vec<String
 }
 
 #[tokio::test]
-async fn denials_are_kept_apart_by_action_and_tenant_and_shown_to_the_owner() {
+async fn denials_are_logged_for_caller_and_owner() {
     let mut server = Server::start();
     let [(_, a_key), (b, b_key), (c, c_key), (d, d_key)] = ["A", "B", "C", "D"].map(|n| tenant(&server, n));
     let d_id = d.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json()["tenant"].clone();

@@ -10,17 +10,20 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::counts::at_most;
-use crate::harness::{Api, Pattern, Ran, Server, Start, eventually_async, hay, heavy, regular_files, seed};
-use crate::staging::staged;
+use crate::counts::assert_call_count;
+use crate::harness::{
+    Api, CommandOutput, Pattern, Server, StartOptions, eventually_async, exclusive_permit, hay,
+    regular_files, seed,
+};
+use crate::staging::wait_for_staging;
 
 /// Gateways check every ten seconds for secrets of deleted tenants that need rewrapping.
-const REOPENED_WITHIN: Duration = Duration::from_secs(180);
+const REWRAP_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A byte string to search for: a unique text, or a hash prefix.
 type Mark = [u8; 8];
 
-fn run(server: &Server, args: &[&str]) -> Ran {
+fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
@@ -32,12 +35,12 @@ fn tenant(server: &Server, name: &str) -> Api {
 
 /// Adds a master key to a key file and returns the names of all its keys.
 fn new_master_key(file: &Path) -> Vec<String> {
-    let made = hay(&["encryption", "new-master-key", file.to_str().unwrap(), "--json"], &[]).ok().json();
-    made["master_keys"].as_array().unwrap().iter().map(|name| name.as_str().unwrap().to_owned()).collect()
+    let created = hay(&["encryption", "new-master-key", file.to_str().unwrap(), "--json"], &[]).ok().json();
+    created["master_keys"].as_array().unwrap().iter().map(|name| name.as_str().unwrap().to_owned()).collect()
 }
 
-fn with_keys(file: &Path) -> Start {
-    Start { args: vec![format!("--master-key-file={}", file.display())], ..Start::default() }
+fn with_keys(file: &Path) -> StartOptions {
+    StartOptions { args: vec![format!("--master-key-file={}", file.display())], ..StartOptions::default() }
 }
 
 /// Creates a key file with one master key. Also returns its temporary directory.
@@ -55,14 +58,14 @@ fn status(server: &Server) -> Value {
 /// Returns `len` incompressible bytes with `mark` every 1,000 bytes.
 fn marked(mark: &Mark, seed: u64, len: u64) -> Vec<u8> {
     let mut bytes = Pattern::new(seed, len).bytes();
-    for front in bytes.chunks_mut(1000).filter_map(|part| part.first_chunk_mut()) {
-        *front = *mark;
+    for prefix in bytes.chunks_mut(1000).filter_map(|part| part.first_chunk_mut()) {
+        *prefix = *mark;
     }
     bytes
 }
 
 /// The prefix of the first chunk's hash, which is the needle key of an unencrypted chunk.
-fn front_of_hash(bytes: &[u8]) -> Mark {
+fn hash_prefix(bytes: &[u8]) -> Mark {
     let first = bytes.chunks(8 << 20).next().unwrap();
     *Sha256::digest(first).first_chunk().unwrap()
 }
@@ -85,18 +88,18 @@ fn found(dir: &Path, marks: &BTreeSet<Mark>) -> BTreeSet<(String, Mark)> {
 }
 
 #[tokio::test]
-async fn encryption_leaves_nothing_on_the_disks_that_could_be_read() {
-    let _turn = heavy().await;
-    let ((_kept, keys), seed) = (key_file(), seed());
+async fn encryption_writes_no_plaintext_to_disk() {
+    let _permit = exclusive_permit().await;
+    let ((_key_dir, keys), seed) = (key_file(), seed());
     let mut server = Server::start_with(with_keys(&keys));
     let api = server.api();
-    run(&server, &["encryption", "set", "/by-content", "content"]).fails_naming(&["by-content"]);
+    run(&server, &["encryption", "set", "/by-content", "content"]).assert_fails_with(&["by-content"]);
     for directory in ["open", "by-content", "by-tenant"] {
         api.put(&format!("{directory}/"), "").await.ok();
     }
     run(&server, &["encryption", "set", "/by-content", "content"]).ok();
     run(&server, &["encryption", "set", "/by-tenant", "tenant"]).ok();
-    staged(&server, "small contents may come with their puts", |staging| staging["bytes_max"] == 8192).await;
+    wait_for_staging(&server, "staging is enabled", |staging| staging["bytes_max"] == 8192).await;
 
     let files: [(&str, &Mark, u64); 9] = [
         ("open/small", b"o%small%", 3_000),
@@ -113,32 +116,33 @@ async fn encryption_leaves_nothing_on_the_disks_that_could_be_read() {
     for (n, (path, ..)) in files.iter().enumerate() {
         api.put(path, bytes(n)).await.ok();
     }
-    let are_there = async |api: &Api| {
+    let assert_readable = async |api: &Api| {
         for (n, (path, ..)) in files.iter().enumerate() {
             assert!(api.get(path).await.ok().body == bytes(n), "{path}");
             let part = api.get_with(path, &[("range", "bytes=1990-2010")]).await;
             assert!(part.status == 206 && part.body == bytes(n)[1990..=2010], "{path}");
         }
     };
-    are_there(&api).await;
-    staged(&server, "all are packed", |staging| staging["contents"] == 0).await;
+    assert_readable(&api).await;
+    wait_for_staging(&server, "all staged contents are packed", |staging| staging["contents"] == 0).await;
     assert!(server.stop().success());
 
     let texts: BTreeSet<Mark> = files.iter().map(|(_, mark, _)| **mark).collect();
-    let hashes: BTreeSet<Mark> = (0..files.len()).map(|n| front_of_hash(&bytes(n))).collect();
+    let hashes: BTreeSet<Mark> = (0..files.len()).map(|n| hash_prefix(&bytes(n))).collect();
     let seen = found(server.dir(), &texts);
     let plain: BTreeSet<Mark> = seen.iter().map(|(_, mark)| *mark).collect();
     assert_eq!(plain, texts.iter().copied().filter(|mark| mark[0] == b'o').collect(), "{seen:?}");
     assert!(
         seen.iter().any(|(part, mark)| part != "volume" && mark == b"o%small%"),
-        "it was staged: {seen:?}"
+        "the small plaintext file must have been staged: {seen:?}"
     );
     let named: BTreeSet<Mark> =
         found(&server.dir().join("volume"), &hashes).into_iter().map(|(_, mark)| mark).collect();
-    assert_eq!(named, (0..3).map(|n| front_of_hash(&bytes(n))).collect());
+    assert_eq!(named, (0..3).map(|n| hash_prefix(&bytes(n))).collect());
 
     // Without the key, reads fail and writes do not fall back to plaintext.
-    let without = Server::start_with(Start { dir: Some(server.dir().to_owned()), ..Start::default() });
+    let without =
+        Server::start_with(StartOptions { dir: Some(server.dir().to_owned()), ..StartOptions::default() });
     for (path, ..) in &files[3..] {
         without.api().get(path).await.refused(503, "key_unavailable");
         without
@@ -149,60 +153,60 @@ async fn encryption_leaves_nothing_on_the_disks_that_could_be_read() {
         without.api().get(&format!("{path}-new")).await.refused(404, "not_found");
     }
     assert!(without.api().get("open/large").await.ok().body == bytes(2));
-    run(&without, &["encryption", "set", "/open", "content"]).fails_naming(&["master key"]);
+    run(&without, &["encryption", "set", "/open", "content"]).assert_fails_with(&["master key"]);
     drop(without);
     assert_eq!(found(server.dir(), &BTreeSet::from([*b"new%new%"])), BTreeSet::new());
     server.restart();
-    are_there(&server.api()).await;
+    assert_readable(&server.api()).await;
 }
 
 #[tokio::test]
-async fn encryption_is_said_of_directories_and_goes_with_them() {
-    let (_kept, keys) = key_file();
+async fn encryption_policy_is_inherited_and_follows_renames() {
+    let (_key_dir, keys) = key_file();
     let server = Server::start_with(with_keys(&keys));
-    let own = tenant(&server, "says");
+    let own = tenant(&server, "policies");
     own.put("dir/sub/file", "x").await.ok();
-    let at = |path: &str| {
-        let told =
-            run(&server, &["encryption", "show", &format!("/tenant:says/{path}"), "--json"]).ok().json();
-        (told["encryption"].as_str().unwrap().to_owned(), told["said_of"].as_str().map(str::to_owned))
+    let policy_at = |path: &str| {
+        let reply =
+            run(&server, &["encryption", "show", &format!("/tenant:policies/{path}"), "--json"]).ok().json();
+        (reply["encryption"].as_str().unwrap().to_owned(), reply["said_of"].as_str().map(str::to_owned))
     };
-    let said_of = |path: &str| Some(format!("/tenant:says/{path}"));
-    assert_eq!(at("dir/sub/file"), ("none".into(), None));
-    run(&server, &["encryption", "set", "/tenant:says/", "content"]).ok();
-    run(&server, &["encryption", "set", "/tenant:says/dir", "tenant"]).ok();
-    run(&server, &["encryption", "set", "/tenant:says/dir/sub", "none"]).ok();
-    assert_eq!(at(""), ("content".into(), said_of("")));
-    assert_eq!(at("dir/file"), ("tenant".into(), said_of("dir/")));
-    assert_eq!(at("dir/sub/file"), ("none".into(), said_of("dir/sub/")));
-    run(&server, &["mv", "/tenant:says/dir", "/tenant:says/moved"]).ok();
-    assert_eq!(at("dir/x"), ("content".into(), said_of("")));
-    assert_eq!(at("moved/sub/x"), ("none".into(), said_of("moved/sub/")));
-    run(&server, &["encryption", "set", "/tenant:says/moved/sub", "inherit"]).ok();
-    assert_eq!(at("moved/sub/x"), ("tenant".into(), said_of("moved/")));
+    let policy_path = |path: &str| Some(format!("/tenant:policies/{path}"));
+    assert_eq!(policy_at("dir/sub/file"), ("none".into(), None));
+    run(&server, &["encryption", "set", "/tenant:policies/", "content"]).ok();
+    run(&server, &["encryption", "set", "/tenant:policies/dir", "tenant"]).ok();
+    run(&server, &["encryption", "set", "/tenant:policies/dir/sub", "none"]).ok();
+    assert_eq!(policy_at(""), ("content".into(), policy_path("")));
+    assert_eq!(policy_at("dir/file"), ("tenant".into(), policy_path("dir/")));
+    assert_eq!(policy_at("dir/sub/file"), ("none".into(), policy_path("dir/sub/")));
+    run(&server, &["mv", "/tenant:policies/dir", "/tenant:policies/moved"]).ok();
+    assert_eq!(policy_at("dir/x"), ("content".into(), policy_path("")));
+    assert_eq!(policy_at("moved/sub/x"), ("none".into(), policy_path("moved/sub/")));
+    run(&server, &["encryption", "set", "/tenant:policies/moved/sub", "inherit"]).ok();
+    assert_eq!(policy_at("moved/sub/x"), ("tenant".into(), policy_path("moved/")));
 
     // Only administrators can set policies, but a tenant can read its own.
-    let wanted = json!({ "path": "/", "encryption": "none" }).to_string();
-    own.send(Method::PUT, "/api/nfs/encryption", &[], wanted).await.refused(403, "forbidden");
+    let request = json!({ "path": "/", "encryption": "none" }).to_string();
+    own.send(Method::PUT, "/api/nfs/encryption", &[], request).await.refused(403, "forbidden");
     own.send(Method::GET, "/api/nfs/encryption/status", &[], "").await.refused(403, "forbidden");
     own.send(Method::POST, "/api/nfs/encryption/rotate", &[], "").await.refused(403, "forbidden");
-    let told = own.send(Method::GET, "/api/nfs/encryption?path=/moved/x", &[], "").await.ok().json();
-    assert_eq!((&told["encryption"], &told["said_of"]), (&json!("tenant"), &json!("/moved/")));
+    let reply = own.send(Method::GET, "/api/nfs/encryption?path=/moved/x", &[], "").await.ok().json();
+    assert_eq!((&reply["encryption"], &reply["said_of"]), (&json!("tenant"), &json!("/moved/")));
     for bad in [json!({ "encryption": "none" }), json!({ "path": "/", "encryption": "all" })] {
-        let answer = server.api().send(Method::PUT, "/api/nfs/encryption", &[], bad.to_string()).await;
-        assert_eq!(answer.status, 400, "{bad}");
+        let response = server.api().send(Method::PUT, "/api/nfs/encryption", &[], bad.to_string()).await;
+        assert_eq!(response.status, 400, "{bad}");
     }
-    let audited = run(&server, &["audit", "list", "--tenant", "says", "--json"]).ok().text();
+    let audited = run(&server, &["audit", "list", "--tenant", "policies", "--json"]).ok().text();
     let mut records = audited.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let set = records.find(|record| record["action"] == "set_encryption").unwrap();
-    assert!(set["other_tenant"].is_string(), "it was somebody of another tenant: {audited}");
+    assert!(set["other_tenant"].is_string(), "the record must name the administrator's tenant: {audited}");
 }
 
 #[tokio::test]
-async fn encryption_by_tenant_ends_with_the_tenant_but_for_those_who_imported() {
-    let ((_kept, keys), seed) = (key_file(), seed());
+async fn encryption_secret_is_destroyed_with_tenant_but_imports_survive() {
+    let ((_key_dir, keys), seed) = (key_file(), seed());
     let mut server = Server::start_with(with_keys(&keys));
-    let (owner, friend) = (tenant(&server, "ends"), tenant(&server, "stays"));
+    let (owner, partner) = (tenant(&server, "ends"), tenant(&server, "stays"));
     run(&server, &["encryption", "set", "/tenant:ends/", "tenant"]).ok();
     let files = [("shared/small", 3_000), ("shared/large", 9 << 20), ("sole", 50_000)];
     let file = |n: usize| Pattern::new(seed + n as u64, files[n].1);
@@ -210,40 +214,40 @@ async fn encryption_by_tenant_ends_with_the_tenant_but_for_those_who_imported() 
         owner.put(path, file(n).bytes()).await.ok();
     }
     let share = json!({ "path": "shared/" }).to_string();
-    let made = owner.send(Method::POST, "/api/nfs/shares", &[], share).await.ok().json();
-    let import = json!({ "share_ref": made["share_ref"], "target_path": "theirs" }).to_string();
-    friend.send(Method::POST, "/api/nfs/imports", &[], import).await.ok();
+    let created = owner.send(Method::POST, "/api/nfs/shares", &[], share).await.ok().json();
+    let import = json!({ "share_ref": created["share_ref"], "target_path": "theirs" }).to_string();
+    partner.send(Method::POST, "/api/nfs/imports", &[], import).await.ok();
     let reads = async |api: &Api| {
         assert!(file(0).is(&api.get("theirs/small").await.ok().body));
         assert!(file(1).is(&api.get("theirs/large").await.ok().body));
     };
-    reads(&friend).await;
+    reads(&partner).await;
     let secrets = |status: &Value| {
         let masters = status["master_keys"].as_array().unwrap();
         masters.iter().map(|key| key["secrets"].as_u64().unwrap()).sum::<u64>()
     };
-    assert_eq!(secrets(&status(&server)), 1, "the owner's");
+    assert_eq!(secrets(&status(&server)), 1, "only the owner has a secret");
 
     run(&server, &["tenant", "delete", "ends", "--yes"]).ok();
-    reads(&friend).await;
-    let left = eventually_async("the secret of the deleted tenant is gone", REOPENED_WITHIN, async || {
+    reads(&partner).await;
+    let left = eventually_async("the secret of the deleted tenant is gone", REWRAP_TIMEOUT, async || {
         let status = status(&server);
         if status["retired_secrets"] == 0 { Ok(status) } else { Err(status.to_string()) }
     })
     .await;
-    assert_eq!(secrets(&left), 1, "that of who imported");
+    assert_eq!(secrets(&left), 1, "only the importer has a secret");
     server.restart();
-    let friend = server.api().with_token(friend.token());
-    reads(&friend).await;
+    let partner = server.api().with_token(partner.token());
+    reads(&partner).await;
     // Deleting the importer destroys its secret in the same way.
     run(&server, &["tenant", "delete", "stays", "--yes"]).ok();
-    assert_eq!(secrets(&status(&server)), 0, "nothing opens what he had");
+    assert_eq!(secrets(&status(&server)), 0, "no secret remains");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn encryption_gets_another_master_key_while_all_go_on() {
-    let _turn = heavy().await;
-    let ((_kept, keys), seed) = (key_file(), seed());
+async fn encryption_master_key_rotates_under_load() {
+    let _permit = exclusive_permit().await;
+    let ((_key_dir, keys), seed) = (key_file(), seed());
     let old = std::fs::read_to_string(&keys).unwrap();
     let mut server = Server::start_with(with_keys(&keys));
     run(&server, &["encryption", "set", "/", "content"]).ok();
@@ -252,7 +256,7 @@ async fn encryption_gets_another_master_key_while_all_go_on() {
         run(&server, &["tenant", "create", &name]).ok();
         run(&server, &["encryption", "set", &format!("/tenant:{name}/"), "tenant"]).ok();
     }
-    let (is_over, count) = (AtomicBool::new(false), AtomicU64::new(1));
+    let (stop_flag, count) = (AtomicBool::new(false), AtomicU64::new(1));
     let path = |n: u64| match n % 3 {
         0 => format!("rotates/{n}"),
         _ => format!("tenant:rotates-{}/{n}", n % 20),
@@ -264,7 +268,7 @@ async fn encryption_gets_another_master_key_while_all_go_on() {
 
     let api = server.api();
     let work = async || {
-        while !is_over.load(Ordering::Relaxed) {
+        while !stop_flag.load(Ordering::Relaxed) {
             let n = count.fetch_add(1, Ordering::Relaxed);
             api.put(&path(n), file(n).bytes()).await.ok();
             assert!(file(n).is(&api.get(&path(n)).await.ok().body), "{n}");
@@ -272,18 +276,18 @@ async fn encryption_gets_another_master_key_while_all_go_on() {
         }
     };
     let rotate = async {
-        let (begun, address) = (count.load(Ordering::Relaxed), server.credentials());
+        let (started, address) = (count.load(Ordering::Relaxed), server.credentials());
         let rotated = tokio::task::spawn_blocking(move || {
             let credentials = [("HAY_CREDENTIALS", address.to_str().unwrap())];
             hay(&["encryption", "rotate", "--json"], &credentials).ok().json()
         });
         let rotated = rotated.await.unwrap();
-        eventually_async("others go on", REOPENED_WITHIN, async || {
-            let done = count.load(Ordering::Relaxed) - begun;
+        eventually_async("reads and writes continue", REWRAP_TIMEOUT, async || {
+            let done = count.load(Ordering::Relaxed) - started;
             if done > 100 { Ok(()) } else { Err(format!("{done} files")) }
         })
         .await;
-        is_over.store(true, Ordering::Relaxed);
+        stop_flag.store(true, Ordering::Relaxed);
         rotated
     };
     let (rotated, ..) = futures::join!(rotate, work(), work(), work(), work());
@@ -304,8 +308,8 @@ async fn encryption_gets_another_master_key_while_all_go_on() {
 }
 
 #[tokio::test]
-async fn encryption_takes_nothing_for_stored_whose_master_key_is_lost() {
-    let ((_kept, keys), seed) = (key_file(), seed());
+async fn encryption_does_not_dedup_against_lost_master_key() {
+    let ((_key_dir, keys), seed) = (key_file(), seed());
     let mut server = Server::start_with(with_keys(&keys));
     run(&server, &["encryption", "set", "/", "content"]).ok();
     let files = [("small", 3_000), ("middle", 100_000)];
@@ -331,16 +335,16 @@ async fn encryption_takes_nothing_for_stored_whose_master_key_is_lost() {
 }
 
 #[tokio::test]
-async fn encryption_covers_backups_in_the_volumes_and_the_master_key_opens_them() {
-    let ((kept, keys), file) = (key_file(), Pattern::new(seed(), 50_000));
+async fn encryption_covers_backups_in_volumes() {
+    let ((key_dir, keys), file) = (key_file(), Pattern::new(seed(), 50_000));
     let mark: Mark = *b"a-secret";
     let backed_up = async |server: &Server| {
         server.api().put("a-secret-plan/file", file.bytes()).await.ok();
-        let made = run(server, &["filer", "backup", "--into-volumes", "--json"]).ok().json();
-        made["master_key"].as_str().map(str::to_owned)
+        let created = run(server, &["filer", "backup", "--into-volumes", "--json"]).ok().json();
+        created["master_key"].as_str().map(str::to_owned)
     };
     let open = Server::start_with(with_keys(&keys));
-    assert_eq!(backed_up(&open).await, None, "nobody has asked for it");
+    assert_eq!(backed_up(&open).await, None, "backups are not encrypted without a policy");
     assert!(!found(&open.dir().join("volume"), &BTreeSet::from([mark])).is_empty());
     drop(open);
     let mut server = Server::start_with(with_keys(&keys));
@@ -355,7 +359,7 @@ async fn encryption_covers_backups_in_the_volumes_and_the_master_key_opens_them(
     assert!(server.stop().success());
     assert_eq!(found(&server.dir().join("volume"), &BTreeSet::from([mark])), BTreeSet::new());
     std::fs::remove_dir_all(server.dir().join("filer")).unwrap();
-    let (dir, to) = (server.dir().to_str().unwrap().to_owned(), kept.path().join("found"));
+    let (dir, to) = (server.dir().to_str().unwrap().to_owned(), key_dir.path().join("found"));
     let listed = hay(&["filer", "find-backup", "--dir", &dir, "--list"], &[]).ok().text();
     assert!(listed.contains(&names[0]), "{listed}");
     let find = |key: Option<&Path>| {
@@ -364,12 +368,12 @@ async fn encryption_covers_backups_in_the_volumes_and_the_master_key_opens_them(
         args.extend(key.as_deref());
         hay(&args, &[])
     };
-    find(None).fails_naming(&[&names[0], "--master-key-file"]);
-    let newest = kept.path().join("newest.key");
+    find(None).assert_fails_with(&[&names[0], "--master-key-file"]);
+    let newest = key_dir.path().join("newest.key");
     let both = std::fs::read_to_string(&keys).unwrap();
     std::fs::write(&newest, both.lines().last().unwrap()).unwrap();
     std::fs::set_permissions(&newest, std::fs::Permissions::from_mode(0o600)).unwrap();
-    find(Some(&newest)).fails_naming(&[&names[0]]);
+    find(Some(&newest)).assert_fails_with(&[&names[0]]);
     assert!(!to.exists());
     find(Some(&keys)).ok();
     hay(&["filer", "restore", "--from", to.to_str().unwrap(), "--dir", &dir], &[]).ok();
@@ -378,25 +382,25 @@ async fn encryption_covers_backups_in_the_volumes_and_the_master_key_opens_them(
 }
 
 #[tokio::test]
-async fn encryption_costs_small_requests_no_more_calls_than_they_may_make() {
-    let _turn = heavy().await;
-    let ((_kept, keys), seed) = (key_file(), seed());
+async fn encryption_keeps_internal_calls_bounded() {
+    let _permit = exclusive_permit().await;
+    let ((_key_dir, keys), seed) = (key_file(), seed());
     let server = Server::start_with(with_keys(&keys));
     let api = &server.api();
     run(&server, &["encryption", "set", "/", "tenant"]).ok();
-    staged(&server, "small contents may come with their puts", |staging| staging["bytes_max"] == 8192).await;
+    wait_for_staging(&server, "staging is enabled", |staging| staging["bytes_max"] == 8192).await;
     for (size, base, calls) in [(4096u64, 1000, 2), (65_536, 2000, 3)] {
-        staged(&server, "all are packed", |staging| staging["contents"] == 0).await;
+        wait_for_staging(&server, "all staged contents are packed", |staging| staging["contents"] == 0).await;
         let content = move |n: u64| Pattern::new(seed.wrapping_add(base + n), size).bytes();
-        at_most(&server, &format!("PUT of {size} new bytes, encrypted"), calls, |n| async move {
+        assert_call_count(&server, &format!("PUT of {size} new bytes, encrypted"), calls, |n| async move {
             api.put(&format!("counts/{size}-{n}"), content(n)).await.ok();
         })
         .await;
-        at_most(&server, &format!("PUT of {size} bytes that are owned, encrypted"), 2, |n| async move {
+        assert_call_count(&server, &format!("PUT of {size} duplicate bytes, encrypted"), 2, |n| async move {
             api.put(&format!("counts/again-{size}-{n}"), content(n)).await.ok();
         })
         .await;
-        at_most(&server, &format!("GET of {size} encrypted bytes"), 2, |n| async move {
+        assert_call_count(&server, &format!("GET of {size} encrypted bytes"), 2, |n| async move {
             assert!(api.get(&format!("counts/{size}-{n}")).await.ok().body == content(n));
         })
         .await;

@@ -15,10 +15,11 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::harness::{
-    Api, Cluster, Shape, amount, etag_of, eventually, hay, hay_binary, heavy, seed, shared_server,
+    Api, Cluster, Topology, etag_of, eventually, exclusive_permit, hay, hay_binary, seed, shared_server,
+    test_size,
 };
 
-const SEEN_WITHIN: Duration = Duration::from_secs(180);
+const FEED_TIMEOUT: Duration = Duration::from_secs(180);
 
 async fn page(api: &Api, query: &str) -> Value {
     api.send(Method::GET, &format!("/api/nfs/changes?{query}"), &[], "").await.ok().json()
@@ -59,8 +60,8 @@ impl Follower {
     /// Parses the complete lines, ignoring a truncated last one.
     fn seen(&self) -> Vec<Value> {
         let text = std::fs::read_to_string(&self.lines).unwrap();
-        let whole = text.rfind('\n').map_or(0, |end| end + 1);
-        text[..whole].lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+        let complete_len = text.rfind('\n').map_or(0, |end| end + 1);
+        text[..complete_len].lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
     fn kill(&mut self) {
@@ -68,12 +69,12 @@ impl Follower {
         self.child.wait().unwrap();
     }
 
-    fn kill_and_go_on(&mut self) {
+    fn kill_and_resume(&mut self) {
         self.kill();
         let seen = self.seen();
         let text = std::fs::read(&self.lines).unwrap();
-        let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        OpenOptions::new().write(true).open(&self.lines).unwrap().set_len(whole as u64).unwrap();
+        let complete_len = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        OpenOptions::new().write(true).open(&self.lines).unwrap().set_len(complete_len as u64).unwrap();
         let after = seen.last().map_or(self.start.as_str(), |last| self::text(last, "cursor"));
         self.child = spawn(&self.lines, after, &self.environment);
     }
@@ -121,7 +122,7 @@ async fn write(api: Api, number: u64, seed: u64, stop: Arc<AtomicBool>) -> (Vec<
                 let tag = etag_of(content.as_bytes());
                 sent.insert(tag.clone());
                 match api.try_put(&path, content).await {
-                    Ok(answer) if answer.is_success() => done.push(tag),
+                    Ok(response) if response.is_success() => done.push(tag),
                     // Back off, because a dead gateway refuses connections immediately.
                     _ => tokio::time::sleep(Duration::from_millis(20)).await,
                 }
@@ -136,15 +137,16 @@ fn replay(changes: &[Value]) -> BTreeMap<String, Value> {
     let mut tree: BTreeMap<String, Value> = BTreeMap::new();
     for change in changes {
         let path = text(change, "path").to_owned();
-        let is_below =
-            |there: &str, gone: &str| there == gone || (gone.ends_with('/') && there.starts_with(gone));
+        let is_below = |entry: &str, prefix: &str| {
+            entry == prefix || (prefix.ends_with('/') && entry.starts_with(prefix))
+        };
         match text(change, "change") {
             "created" | "replaced" => drop(tree.insert(path, change["etag"].clone())),
-            "removed" => tree.retain(|there, _| !is_below(there, &path)),
+            "removed" => tree.retain(|entry, _| !is_below(entry, &path)),
             "renamed" => {
                 let from = text(change, "from");
                 tree.remove(&path);
-                let moved: Vec<String> = tree.keys().filter(|there| is_below(there, from)).cloned().collect();
+                let moved: Vec<String> = tree.keys().filter(|entry| is_below(entry, from)).cloned().collect();
                 for old in moved {
                     let known = tree.remove(&old).unwrap();
                     tree.insert(path.clone() + &old[from.len()..], known);
@@ -171,14 +173,14 @@ async fn listed(api: &Api) -> BTreeMap<String, Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn feed_readers_that_are_killed_at_random_miss_and_repeat_nothing() {
-    let _turn = heavy().await;
-    let (rounds, seed) = (amount("HAY_ROUNDS", 8, 100), seed());
+async fn feed_killed_readers_miss_and_repeat_nothing() {
+    let _permit = exclusive_permit().await;
+    let (rounds, seed) = (test_size("HAY_ROUNDS", 8, 100), seed());
     let mut random = StdRng::seed_from_u64(seed);
-    let mut cluster = Cluster::start(Shape::FILERS).await;
+    let mut cluster = Cluster::start(Topology::FILERS).await;
     let api = cluster.api(0);
     let start = text(&page(&api, "").await, "next").to_owned();
-    assert!(listed(&api).await.is_empty(), "all that is there will have been told");
+    assert!(listed(&api).await.is_empty(), "the tree must start empty");
     let dir = tempfile::tempdir().unwrap();
     let mut follower = Follower::begin(dir.path(), &start, cluster.environment());
     let stop = Arc::new(AtomicBool::new(false));
@@ -187,26 +189,26 @@ async fn feed_readers_that_are_killed_at_random_miss_and_repeat_nothing() {
         .collect();
     for round in 0..rounds {
         tokio::time::sleep(Duration::from_millis(random.random_range(50..1_500))).await;
-        follower.kill_and_go_on();
+        follower.kill_and_resume();
         // In every other round, also kill a filer or the reader's gateway.
         if round % 2 == 0 {
             let killed = ["filer-1", "filer-2", "filer-3", "gateway-1"][random.random_range(0..4)];
             cluster.process(killed).kill();
             tokio::time::sleep(Duration::from_millis(random.random_range(0..500))).await;
             cluster.start_one(killed);
-            cluster.wait_up(killed).await;
+            cluster.wait_process_ready(killed).await;
         }
     }
     stop.store(true, Ordering::Relaxed);
     let (mut done, mut sent) = (Vec::new(), BTreeSet::new());
     for writer in writers {
-        let (theirs, tried) = writer.await.unwrap();
-        done.extend(theirs);
+        let (result, tried) = writer.await.unwrap();
+        done.extend(result);
         sent.extend(tried);
     }
     cluster.wait_ready().await;
     api.put("the-end", "").await.ok();
-    eventually("the last change is seen", SEEN_WITHIN, || match follower.seen().last() {
+    eventually("the last change is seen", FEED_TIMEOUT, || match follower.seen().last() {
         Some(last) if last["path"] == "the-end" => Ok(()),
         last => Err(format!("{last:?}")),
     });
@@ -214,23 +216,23 @@ async fn feed_readers_that_are_killed_at_random_miss_and_repeat_nothing() {
     let seen = follower.seen();
 
     let context = format!("seed {seed}");
-    assert_eq!(seen, all_after(&api, &start).await, "each change once, and in its order; {context}");
+    assert_eq!(seen, all_after(&api, &start).await, "each change must appear once, in order; {context}");
     assert_eq!(replay(&seen), listed(&api).await, "{context}");
-    let mut told: BTreeMap<&str, u32> = BTreeMap::new();
+    let mut reported: BTreeMap<&str, u32> = BTreeMap::new();
     for change in seen.iter().filter(|change| ["created", "replaced"].contains(&text(change, "change"))) {
         if let Some(tag) = change["etag"].as_str().filter(|tag| sent.contains(*tag)) {
-            *told.entry(tag).or_default() += 1;
+            *reported.entry(tag).or_default() += 1;
         }
     }
-    assert!(told.values().all(|times| *times == 1), "a put was told twice; {context}");
-    let missed = done.iter().find(|tag| !told.contains_key(tag.as_str()));
-    assert_eq!(missed, None, "a put that was acknowledged was not told; {context}");
+    assert!(reported.values().all(|times| *times == 1), "a put appears twice in the feed; {context}");
+    let missed = done.iter().find(|tag| !reported.contains_key(tag.as_str()));
+    assert_eq!(missed, None, "an acknowledged put is missing from the feed; {context}");
     println!("{} changes, {} acknowledged puts, {rounds} readers killed; {context}", seen.len(), done.len());
     assert!(done.len() > 50);
 }
 
 #[tokio::test]
-async fn feed_pages_prefixes_and_cursors_over_http_and_by_hay_watch() {
+async fn feed_supports_prefixes_cursors_and_long_polls() {
     let server = shared_server();
     let run = |args: &[&str]| hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())]);
     run(&["tenant", "create", "watched"]).ok();
@@ -241,13 +243,13 @@ async fn feed_pages_prefixes_and_cursors_over_http_and_by_hay_watch() {
     api.put("a/b c", "two").await.ok();
     api.put("d", "three").await.ok();
     let changes = page(&api, &format!("after={start}&prefix=a/")).await;
-    let told: Vec<(&str, &str)> = changes["changes"]
+    let reported: Vec<(&str, &str)> = changes["changes"]
         .as_array()
         .unwrap()
         .iter()
         .map(|change| (text(change, "change"), text(change, "path")))
         .collect();
-    assert_eq!(told, [("created", "a/"), ("created", "a/b c"), ("replaced", "a/b c")]);
+    assert_eq!(reported, [("created", "a/"), ("created", "a/b c"), ("replaced", "a/b c")]);
     assert_eq!(changes["changes"][2]["etag"], api.head("a/b c").await.etag());
     // A long poll returns when a change arrives.
     let next = text(&changes, "next").to_owned();
@@ -258,8 +260,8 @@ async fn feed_pages_prefixes_and_cursors_over_http_and_by_hay_watch() {
 
     // Administrators can watch any tree, and other callers only their own.
     let admin = server.api();
-    let theirs = page(&admin, "after=oldest&limit=1&prefix=tenant:watched/d").await;
-    assert_eq!((&theirs["changes"][0]["path"], &theirs["more"]), (&json!("tenant:watched/d"), &json!(true)));
+    let result = page(&admin, "after=oldest&limit=1&prefix=tenant:watched/d").await;
+    assert_eq!((&result["changes"][0]["path"], &result["more"]), (&json!("tenant:watched/d"), &json!(true)));
     let path = "/api/nfs/changes?prefix=tenant:default/";
     api.send(Method::GET, path, &[], "").await.refused(404, "not_found");
     let path = format!("/api/nfs/changes?after={start}");
@@ -268,5 +270,5 @@ async fn feed_pages_prefixes_and_cursors_over_http_and_by_hay_watch() {
         let path = format!("/api/nfs/changes?{wrong}");
         api.send(Method::GET, &path, &[], "").await.refused(400, "invalid_argument");
     }
-    run(&["watch", "--after", &start]).fails_naming(&["list the tree anew"]);
+    run(&["watch", "--after", &start]).assert_fails_with(&["list the tree again"]);
 }

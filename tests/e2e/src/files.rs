@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::harness::{
-    Pattern, Server, Stopwatch, amount, compare_trees, hay, heavy, regular_files, same_bytes, seed, soaking,
+    Pattern, Server, Stopwatch, compare_trees, exclusive_permit, hay, is_soak_run, regular_files, same_bytes,
+    seed, test_size,
 };
 
 /// Directories with files of all sizes on a machine with Debian and Rust.
@@ -31,13 +32,13 @@ fn sources() -> Vec<(&'static str, PathBuf)> {
 /// cover all kinds, starting with the largest that fit.
 pub(crate) fn sample(to: &Path, count: usize, bytes: u64) {
     let sources = sources();
-    let (share, room) = (count / sources.len(), bytes / sources.len() as u64);
+    let (share, budget) = (count / sources.len(), bytes / sources.len() as u64);
     for (name, source) in sources {
         let mut files = regular_files(&source);
         files.sort_by_key(|f| std::cmp::Reverse(f.bytes));
-        let large = files.iter().position(|f| f.bytes <= room / 2).unwrap_or(files.len());
+        let large = files.iter().position(|f| f.bytes <= budget / 2).unwrap_or(files.len());
         let step = (files.len().saturating_sub(large) / share.max(1)).max(1);
-        let mut left = room;
+        let mut left = budget;
         for file in files[large..].iter().step_by(step) {
             if file.bytes > left {
                 continue;
@@ -64,7 +65,7 @@ fn round_trip(server: &Server, source: &Path, name: &str, back: &Path) -> (usize
     let watch = Stopwatch::start();
     hay(&["get", "-r", &remote, target.to_str().unwrap()], &env).ok();
     let get = watch.seconds();
-    println!("{name}: {} files, {bytes} bytes: put in {put:.1} s, got back in {get:.1} s", files.len());
+    println!("{name}: {} files, {bytes} bytes: put in {put:.1} s, get in {get:.1} s", files.len());
     let differences = compare_trees(source, &target);
     assert!(
         differences.is_empty(),
@@ -77,26 +78,26 @@ fn round_trip(server: &Server, source: &Path, name: &str, back: &Path) -> (usize
 }
 
 #[tokio::test]
-async fn files_of_a_real_system_come_back_byte_for_byte() {
-    let _turn = heavy().await;
-    let holder = tempfile::Builder::new().prefix("hay-test-files-").tempdir().unwrap();
+async fn files_from_real_system_round_trip() {
+    let _permit = exclusive_permit().await;
+    let temp_dir = tempfile::Builder::new().prefix("hay-test-files-").tempdir().unwrap();
     let mut server = Server::start();
-    let wanted = amount("HAY_FILES", 1_000, 20_000) as usize;
+    let min_files = test_size("HAY_FILES", 1_000, 20_000) as usize;
     let mut files = 0;
-    if soaking() {
+    if is_soak_run() {
         for (name, source) in sources() {
-            files += round_trip(&server, &source, name, holder.path()).0;
+            files += round_trip(&server, &source, name, temp_dir.path()).0;
         }
     } else {
-        let corpus = holder.path().join("corpus");
-        sample(&corpus, wanted + wanted / 3, 100 << 20);
-        make_odd_ones(&corpus);
-        files += round_trip(&server, &corpus, "corpus", &holder.path().join("back")).0;
+        let corpus = temp_dir.path().join("corpus");
+        sample(&corpus, min_files + min_files / 3, 100 << 20);
+        create_edge_cases(&corpus);
+        files += round_trip(&server, &corpus, "corpus", &temp_dir.path().join("back")).0;
         // Repeat after a restart, to show that nothing was only in memory.
         server.restart();
         let credentials = server.credentials();
         let env = [("HAY_CREDENTIALS", credentials.to_str().unwrap())];
-        let again = holder.path().join("again");
+        let again = temp_dir.path().join("again");
         hay(&["get", "-r", "/corpus", again.to_str().unwrap()], &env).ok();
         assert!(compare_trees(&corpus, &again).is_empty(), "after a restart");
         assert!(again.join("odd/empty-directory").is_dir(), "empty directories are kept");
@@ -105,10 +106,13 @@ async fn files_of_a_real_system_come_back_byte_for_byte() {
         hay(&["diff", "-r", corpus.to_str().unwrap(), "/corpus"], &env).ok();
     }
     println!("{files} files in all");
-    assert!(files >= if soaking() { wanted } else { wanted / 2 }, "too few files on this machine: {files}");
+    assert!(
+        files >= if is_soak_run() { min_files } else { min_files / 2 },
+        "too few files on this machine: {files}"
+    );
 }
 
-pub(crate) fn make_odd_ones(corpus: &Path) {
+pub(crate) fn create_edge_cases(corpus: &Path) {
     let odd = corpus.join("odd");
     std::fs::create_dir_all(odd.join("empty-directory/deeper")).unwrap();
     for name in ["ünï", "with space", "new\nline", "100%25", "a?b#c&d", "-dash", "...", "e\u{301}"] {
@@ -137,23 +141,23 @@ pub(crate) fn make_large(path: &Path, bytes: u64, seed: u64) {
 }
 
 #[tokio::test]
-async fn files_one_large_file_comes_back_byte_for_byte() {
-    let _turn = heavy().await;
-    let holder = tempfile::Builder::new().prefix("hay-test-files-").tempdir().unwrap();
+async fn files_large_file_round_trips() {
+    let _permit = exclusive_permit().await;
+    let temp_dir = tempfile::Builder::new().prefix("hay-test-files-").tempdir().unwrap();
     let server = Server::start();
     let credentials = server.credentials();
     let env = [("HAY_CREDENTIALS", credentials.to_str().unwrap())];
     // A soak run uses over 2 GiB. The `make test` size still has more chunks than one manifest page.
-    let bytes = amount("HAY_LARGE_BYTES", (700 << 20) + 12_345, (2 << 30) + (100 << 20) + 12_345);
-    let (source, back) = (holder.path().join("large"), holder.path().join("back"));
+    let bytes = test_size("HAY_LARGE_BYTES", (700 << 20) + 12_345, (2 << 30) + (100 << 20) + 12_345);
+    let (source, back) = (temp_dir.path().join("large"), temp_dir.path().join("back"));
     make_large(&source, bytes, seed());
     let watch = Stopwatch::start();
     hay(&["put", source.to_str().unwrap(), "/large"], &env).ok();
     let put = watch.seconds();
     let watch = Stopwatch::start();
     hay(&["get", "/large", back.to_str().unwrap()], &env).ok();
-    println!("{bytes} bytes: put in {put:.1} s, got back in {:.1} s", watch.seconds());
-    assert!(same_bytes(&source, &back), "the large file came back with other bytes");
+    println!("{bytes} bytes: put in {put:.1} s, get in {:.1} s", watch.seconds());
+    assert!(same_bytes(&source, &back), "the downloaded file differs");
     let range = server.api().get_with("large", &[("range", "bytes=-14")]).await;
     assert_eq!((range.status, range.body.as_ref()), (206, b"the last bytes".as_slice()));
 }

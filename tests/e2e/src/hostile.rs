@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Api, Server, amount, hay, heavy, seed, shared_server};
+use crate::harness::{Api, Response, Server, exclusive_permit, hay, seed, shared_server, test_size};
 
 fn admin(server: &Server, args: &[&str]) -> String {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())]).ok().text()
@@ -18,20 +18,20 @@ fn tenant(server: &Server, name: &str) -> Api {
     server.api().with_token(Some(token.trim()))
 }
 
-async fn post(api: &Api, route: &str, body: &Value) -> Answer {
+async fn post(api: &Api, route: &str, body: &Value) -> Response {
     api.send(Method::POST, &format!("/api/nfs/{route}"), &[], body.to_string()).await
 }
 
-async fn import(api: &Api, reference: &str, target: &str) -> Answer {
+async fn import(api: &Api, reference: &str, target: &str) -> Response {
     post(api, "imports", &json!({ "share_ref": reference, "target_path": target })).await
 }
 
 /// Returns variants of a secret, each with one character replaced, removed or appended.
 fn altered(secret: &str) -> Vec<String> {
     let mut all = vec![format!("{secret}0"), format!(" {secret}0"), String::new()];
-    for place in 0..secret.len() {
-        let other = if secret.as_bytes()[place] == b'0' { '1' } else { '0' };
-        let (before, after) = (&secret[..place], &secret[place + 1..]);
+    for index in 0..secret.len() {
+        let other = if secret.as_bytes()[index] == b'0' { '1' } else { '0' };
+        let (before, after) = (&secret[..index], &secret[index + 1..]);
         all.extend([format!("{before}{other}{after}"), format!("{before}{after}")]);
     }
     all.retain(|one| one != secret);
@@ -39,14 +39,14 @@ fn altered(secret: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn hostile_references_and_tokens_open_nothing_whatever_is_changed_in_them() {
+async fn hostile_altered_references_and_tokens_are_rejected() {
     let server = shared_server();
-    let (owner, thief) = (tenant(&server, "altered-owner"), tenant(&server, "altered-thief"));
+    let (owner, attacker) = (tenant(&server, "altered-owner"), tenant(&server, "altered-thief"));
     owner.put("f", "x").await.ok();
-    let made = post(&owner, "shares", &json!({ "path": "f" })).await.ok().json();
-    let reference = made["share_ref"].as_str().unwrap();
+    let created = post(&owner, "shares", &json!({ "path": "f" })).await.ok().json();
+    let reference = created["share_ref"].as_str().unwrap();
     for forged in altered(reference) {
-        import(&thief, &forged, "in").await.refused(404, "not_found");
+        import(&attacker, &forged, "in").await.refused(404, "not_found");
     }
     let issued = post(&owner, "tokens", &json!({})).await.ok().json();
     for secret in [owner.token().unwrap(), issued["token"].as_str().unwrap()] {
@@ -56,12 +56,12 @@ async fn hostile_references_and_tokens_open_nothing_whatever_is_changed_in_them(
         }
     }
     // The unaltered reference still works.
-    assert_eq!(import(&thief, reference, "in").await.status, 201);
+    assert_eq!(import(&attacker, reference, "in").await.status, 201);
 }
 
 /// Tests path traversal segments, and tenant names that look like paths in another tree.
 #[tokio::test]
-async fn hostile_names_of_tenants_lead_into_no_other_tree() {
+async fn hostile_tenant_names_reach_no_other_tree() {
     let server = shared_server();
     let owner = tenant(&server, "named");
     owner.put("reports/2026", "secret").await.ok();
@@ -74,8 +74,8 @@ async fn hostile_names_of_tenants_lead_into_no_other_tree() {
         assert_eq!(other.get(&format!("tenant:{name}/reports/2026")).await.ok().body, format!("of {n}"));
         other.get("tenant:named/reports/2026").await.refused(404, "not_found");
     }
-    let guest = tenant(&server, "named-guest");
-    guest.put("own", "own").await.ok();
+    let grantee = tenant(&server, "named-guest");
+    grantee.put("own", "own").await.ok();
     for out in [
         "tenant:named-guest/../tenant:named/reports/2026",
         "tenant:named-guest/%2e%2e/tenant:named/reports/2026",
@@ -88,54 +88,55 @@ async fn hostile_names_of_tenants_lead_into_no_other_tree() {
     ] {
         for method in ["GET", "HEAD", "PUT", "DELETE"] {
             let body = if method == "PUT" { "\r\nContent-Length: 1" } else { "" };
-            let token = guest.token().unwrap();
+            let token = grantee.token().unwrap();
             let request = format!(
                 "{method} /api/nfs/files/{out} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\
                  Authorization: Bearer {token}{body}\r\n\r\n{}",
                 if method == "PUT" { "x" } else { "" }
             );
-            let answer = crate::harness::Raw::exchange(server.address(), request.as_bytes()).unwrap();
-            assert_eq!(answer.status, 400, "{method} {out}: {}", answer.text());
+            let response =
+                crate::harness::RawConnection::exchange(server.address(), request.as_bytes()).unwrap();
+            assert_eq!(response.status, 400, "{method} {out}: {}", response.text());
         }
     }
     // A different spelling is a different name, which no tenant has.
     for other in
         ["tenant:NAMED/reports/2026", "tenant:named /reports/2026", "tenant:tenant:named/reports/2026"]
     {
-        guest.get(other).await.refused(404, "not_found");
+        grantee.get(other).await.refused(404, "not_found");
     }
 }
 
 #[tokio::test]
-async fn hostile_heirs_of_a_tenants_name_inherit_nothing() {
+async fn hostile_reused_tenant_name_inherits_no_access() {
     let server = shared_server();
     let (owner, first) = (tenant(&server, "heir-owner"), tenant(&server, "heir"));
     owner.put("dir/file", "x").await.ok();
     post(&owner, "permissions", &json!({ "path": "/dir", "permission": "owner", "to": "tenant:heir" }))
         .await
         .ok();
-    let wanted = json!({ "path": "dir/", "allowed_tenants": ["tenant:heir"] });
-    let share = post(&owner, "shares", &wanted).await.ok().json();
+    let request = json!({ "path": "dir/", "allowed_tenants": ["tenant:heir"] });
+    let share = post(&owner, "shares", &request).await.ok().json();
     assert_eq!(first.get("tenant:heir-owner/dir/file").await.ok().body, "x");
     // Owner rights on one directory do not let a tenant grant itself access to the root.
     let grant = json!({ "path": "/tenant:heir-owner/", "permission": "owner", "to": "tenant:heir" });
     post(&first, "permissions", &grant).await.refused(404, "not_found");
     admin(&server, &["tenant", "delete", "heir", "--yes"]);
-    let heir = tenant(&server, "heir");
-    heir.get("tenant:heir-owner/dir/file").await.refused(404, "not_found");
-    import(&heir, share["share_ref"].as_str().unwrap(), "in").await.refused(403, "forbidden");
+    let successor = tenant(&server, "heir");
+    successor.get("tenant:heir-owner/dir/file").await.refused(404, "not_found");
+    import(&successor, share["share_ref"].as_str().unwrap(), "in").await.refused(403, "forbidden");
 }
 
 /// Either the import wins the race and is then revoked, or it fails.
 #[tokio::test]
-async fn hostile_imports_that_race_the_revocation_gain_nothing() {
+async fn hostile_import_racing_revocation_gains_no_access() {
     let server = shared_server();
-    let (owner, friend) = (tenant(&server, "races-owner"), tenant(&server, "races-friend"));
+    let (owner, partner) = (tenant(&server, "races-owner"), tenant(&server, "races-friend"));
     for n in 0..30 {
         owner.put(&format!("dir/{n}"), format!("{n}")).await.ok();
     }
-    let (mut random, mut came) = (StdRng::seed_from_u64(seed()), 0);
-    let rounds = amount("HAY_ROUNDS", 30, 1_000);
+    let (mut random, mut imports_won) = (StdRng::seed_from_u64(seed()), 0);
+    let rounds = test_size("HAY_ROUNDS", 30, 1_000);
     for round in 0..rounds {
         let share = post(&owner, "shares", &json!({ "path": "dir/" })).await.ok().json();
         let (id, reference) = (share["id"].as_str().unwrap(), share["share_ref"].as_str().unwrap());
@@ -145,29 +146,29 @@ async fn hostile_imports_that_race_the_revocation_gain_nothing() {
             tokio::time::sleep(pause).await;
             owner.send(Method::DELETE, &format!("/api/nfs/shares/{id}"), &[], "").await
         };
-        let (imported, revoked) = join(import(&friend, reference, &target), revoke).await;
+        let (imported, revoked) = join(import(&partner, reference, &target), revoke).await;
         assert_eq!(revoked.status, 204);
         match imported.status {
             201 => {
-                came += 1;
-                friend.get(&format!("{target}/7")).await.refused(410, "share_withdrawn");
+                imports_won += 1;
+                partner.get(&format!("{target}/7")).await.refused(410, "share_withdrawn");
             }
             _ => {
                 imported.refused(404, "not_found");
-                friend.get(&format!("{target}/7")).await.refused(404, "not_found");
+                partner.get(&format!("{target}/7")).await.refused(404, "not_found");
             }
         }
     }
-    println!("{came} of {rounds} imports came before the revocation");
+    println!("{imports_won} of {rounds} imports came before the revocation");
 }
 
 /// The concurrency limit applies per tenant, so that several tokens cannot take all permits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hostile_tenants_with_many_tokens_leave_places_to_others() {
+async fn hostile_tenant_with_many_tokens_cannot_take_all_permits() {
     /// CHANGES_WAITING_MAX and HTTP2_STREAMS_MAX.
-    const PLACES: usize = 1_024;
+    const PERMITS: usize = 1_024;
     const STREAMS: usize = 64;
-    let _turn = heavy().await;
+    let _permit = exclusive_permit().await;
     let server = Server::start();
     let (first, other) = (tenant(&server, "many-tokens"), tenant(&server, "one-token"));
     let mut tokens = vec![first.token().unwrap().to_owned()];
@@ -179,22 +180,22 @@ async fn hostile_tenants_with_many_tokens_leave_places_to_others() {
         async move { api.send(Method::GET, &path, &[], "").await.status }
     };
     let connect = |n: usize| first.with_token(Some(&tokens[n % tokens.len()])).over_http2();
-    let connections: Vec<Api> = (0..(PLACES + PLACES / 4) / STREAMS).map(connect).collect();
-    let ask = |n: usize| {
-        let asked = wait(&connections[n % connections.len()], 60);
-        async move { (n, asked.await) }
+    let connections: Vec<Api> = (0..(PERMITS + PERMITS / 4) / STREAMS).map(connect).collect();
+    let poll = |n: usize| {
+        let request = wait(&connections[n % connections.len()], 60);
+        async move { (n, request.await) }
     };
     let mut waiting = tokio::task::JoinSet::new();
-    (0..PLACES + PLACES / 4).for_each(|n| drop(waiting.spawn(ask(n))));
+    (0..PERMITS + PERMITS / 4).for_each(|n| drop(waiting.spawn(poll(n))));
     // Requests that get no permit are refused immediately.
     let mut refused = 0;
-    while refused < PLACES / 4 {
+    while refused < PERMITS / 4 {
         match waiting.join_next().await.unwrap().unwrap() {
             (_, 503) => refused += 1,
             // On a busy machine a long poll may time out before all others have arrived.
-            (n, _) => drop(waiting.spawn(ask(n))),
+            (n, _) => drop(waiting.spawn(poll(n))),
         }
     }
     assert_eq!(wait(&other, 1).await, 200);
-    println!("{refused} and more of {} were refused", PLACES + PLACES / 4);
+    println!("at least {refused} of {} requests were refused", PERMITS + PERMITS / 4);
 }

@@ -10,7 +10,8 @@ use reqwest::Method;
 use serde_json::{Map, Value};
 
 use crate::harness::{
-    Answer, Api, Pattern, Server, Start, Stopwatch, amount, etag_of, hay, heavy, seed, soaking,
+    Api, Pattern, Response, Server, StartOptions, Stopwatch, etag_of, exclusive_permit, hay, is_soak_run,
+    seed, test_size,
 };
 
 /// Number of uploads of each kind whose responses and work are compared.
@@ -28,8 +29,8 @@ fn tenant(server: &Server, name: &str) -> Api {
 
 /// Renders a response without the fields that always differ: timestamps, the request id, and the content
 /// hash, which the uploader already knows.
-fn told(answer: &Answer, bytes: &[u8]) -> String {
-    let mut headers: Vec<String> = answer
+fn normalized(response: &Response, bytes: &[u8]) -> String {
+    let mut headers: Vec<String> = response
         .headers
         .iter()
         .filter(|(name, _)| !["date", "last-modified", "x-request-id"].contains(&name.as_str()))
@@ -37,9 +38,9 @@ fn told(answer: &Answer, bytes: &[u8]) -> String {
         .collect();
     headers.sort();
     // A body of file data is not JSON and is ignored.
-    let mut body: Map<String, Value> = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let mut body: Map<String, Value> = serde_json::from_slice(&response.body).unwrap_or_default();
     body.remove("modified");
-    let text = format!("{} {headers:?} {body:?}", answer.status);
+    let text = format!("{} {headers:?} {body:?}", response.status);
     // The ETag appears in a header and again in the JSON body.
     text.replace(etag_of(bytes).trim_matches('"'), "ETAG")
 }
@@ -49,11 +50,11 @@ type Work = BTreeMap<String, u64>;
 
 fn work(server: &Server) -> Work {
     let metrics = server.metrics();
-    let of_requests = ["begin", "append_batch", "append", "commit_batch", "find_own"];
+    let request_methods = ["begin", "append_batch", "append", "commit_batch", "find_own"];
     let mut all: Work = metrics
         .by_label("hay_rpc_client_calls_total", "method")
         .into_iter()
-        .filter(|(method, _)| of_requests.contains(&method.as_str()))
+        .filter(|(method, _)| request_methods.contains(&method.as_str()))
         .map(|(method, calls)| (method, calls as u64))
         .collect();
     for name in ["hay_volume_appends_total", "hay_volume_append_bytes_total", "hay_volume_syncs_total"] {
@@ -63,10 +64,10 @@ fn work(server: &Server) -> Work {
 }
 
 /// Keeps the minimum increase of each counter, which filters out intermittent background work.
-fn least(seen: &mut Work, after: &Work, before: &Work) {
+fn keep_minimum(seen: &mut Work, after: &Work, before: &Work) {
     for (name, count) in after {
         let count = count - before.get(name).unwrap_or(&0);
-        seen.entry(name.clone()).and_modify(|least| *least = count.min(*least)).or_insert(count);
+        seen.entry(name.clone()).and_modify(|min| *min = count.min(*min)).or_insert(count);
     }
 }
 
@@ -75,14 +76,14 @@ async fn usage(api: &Api) -> String {
 }
 
 #[tokio::test]
-async fn indistinguishable_by_answers_work_usage_and_quota() {
-    let _turn = heavy().await;
-    let (server, seed) = (Server::start_with(Start::unstaged()), seed());
+async fn indistinguishable_by_responses_work_usage_and_quota() {
+    let _permit = exclusive_permit().await;
+    let (server, seed) = (Server::start_with(StartOptions::unstaged()), seed());
     let (other, own) = (tenant(&server, "other"), tenant(&server, "own"));
     // A small chunk, a large chunk and two chunks.
     for (nth, len) in [4_096, 300_000, (8 << 20) + 70_000].into_iter().enumerate() {
         let content = |n: u64| Pattern::new(seed + nth as u64 * 1_000 + n, len).bytes();
-        let (mut seen, mut worked) = ([BTreeSet::new(), BTreeSet::new()], [Work::new(), Work::new()]);
+        let (mut seen, mut work_done) = ([BTreeSet::new(), BTreeSet::new()], [Work::new(), Work::new()]);
         for n in 0..2 * REPEATS {
             let (is_known, bytes) = (n % 2 == 0, content(n));
             if is_known {
@@ -92,38 +93,43 @@ async fn indistinguishable_by_answers_work_usage_and_quota() {
             own.put("before", content(100 + n)).await.ok();
             let before = work(&server);
             let stored = own.put("file", bytes.clone()).await.ok();
-            least(&mut worked[usize::from(is_known)], &work(&server), &before);
+            keep_minimum(&mut work_done[usize::from(is_known)], &work(&server), &before);
             let read = own.get_with("file", &[("range", "bytes=0-0")]).await.ok();
             let head = own.head("file").await.ok();
-            let told = [told(&stored, &bytes), told(&read, &bytes), told(&head, &bytes), usage(&own).await];
-            seen[usize::from(is_known)].insert(told);
+            let normalized = [
+                normalized(&stored, &bytes),
+                normalized(&read, &bytes),
+                normalized(&head, &bytes),
+                usage(&own).await,
+            ];
+            seen[usize::from(is_known)].insert(normalized);
             own.delete("file").await.ok();
         }
         assert_eq!(seen[0], seen[1], "{len} bytes");
-        assert_eq!(seen[0].len(), 1, "it is the same each time: {:?}", seen[0]);
-        assert_eq!(worked[0], worked[1], "{len} bytes");
-        let appends = worked[0]["hay_volume_appends_total"];
-        assert_eq!(appends, len.div_ceil(8 << 20), "all of it is stored anew");
+        assert_eq!(seen[0].len(), 1, "responses must not vary: {:?}", seen[0]);
+        assert_eq!(work_done[0], work_done[1], "{len} bytes");
+        let appends = work_done[0]["hay_volume_appends_total"];
+        assert_eq!(appends, len.div_ceil(8 << 20), "every chunk must be appended");
     }
     // The quota treats both contents the same, to the byte.
     let [known, unknown] = [50_000, 50_001].map(|n| Pattern::new(seed + n, 5_000).bytes());
     other.put("theirs", known.clone()).await.ok();
     own.delete("before").await.ok();
-    for (room, expected) in [("4999", 413), ("5000", 201)] {
-        run(&server, &["tenant", "quota", "own", "--bytes", room]);
-        let mut answers = Vec::new();
+    for (quota, expected) in [("4999", 413), ("5000", 201)] {
+        run(&server, &["tenant", "quota", "own", "--bytes", quota]);
+        let mut responses = Vec::new();
         for bytes in [&known, &unknown] {
-            let answer = own.put("file", bytes.clone()).await;
-            assert_eq!(answer.status, expected, "{}", answer.text());
-            answers.push(told(&answer, bytes));
+            let response = own.put("file", bytes.clone()).await;
+            assert_eq!(response.status, expected, "{}", response.text());
+            responses.push(normalized(&response, bytes));
             own.delete("file").await;
         }
-        assert_eq!(answers[0], answers[1]);
+        assert_eq!(responses[0], responses[1]);
     }
 }
 
 /// The z-score of the Mann-Whitney rank test (1947) for two samples.
-fn apart(one: &[f64], two: &[f64]) -> f64 {
+fn z_score(one: &[f64], two: &[f64]) -> f64 {
     let mut all: Vec<(f64, bool)> =
         one.iter().map(|time| (*time, true)).chain(two.iter().map(|time| (*time, false))).collect();
     all.sort_by(|a, b| a.0.total_cmp(&b.0));
@@ -137,65 +143,67 @@ fn apart(one: &[f64], two: &[f64]) -> f64 {
 
 /// Which tenant already stores the uploaded content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum HadBy {
-    Nobody,
-    Another,
-    Oneself,
+enum StoredBy {
+    NoTenant,
+    OtherTenant,
+    SameTenant,
 }
 
-/// Times PUTs of each kind in random order. Returns the z-scores of `Another` and `Oneself` against `Nobody`.
-async fn compared(server: &Server, samples: u64, seed: u64) -> [f64; 2] {
+/// Times PUTs of each kind in random order. Returns the z-scores of `OtherTenant` and `SameTenant` against `NoTenant`.
+async fn compare_latencies(server: &Server, samples: u64, seed: u64) -> [f64; 2] {
     let (other, own) = (tenant(server, "timed-other"), tenant(server, "timed-own"));
     // Too large to be staged, so that a new content needs an append to a volume.
-    let content = |kind: HadBy, n: u64| Pattern::new(seed + 3 * n + kind as u64, 16_384).bytes();
+    let content = |kind: StoredBy, n: u64| Pattern::new(seed + 3 * n + kind as u64, 16_384).bytes();
     for n in 0..samples {
-        other.put(&format!("{n}"), content(HadBy::Another, n)).await.ok();
-        own.put(&format!("before/{n}"), content(HadBy::Oneself, n)).await.ok();
+        other.put(&format!("{n}"), content(StoredBy::OtherTenant, n)).await.ok();
+        own.put(&format!("before/{n}"), content(StoredBy::SameTenant, n)).await.ok();
     }
     let (mut random, mut times) = (StdRng::seed_from_u64(seed), [Vec::new(), Vec::new(), Vec::new()]);
-    let mut kinds = [HadBy::Nobody, HadBy::Another, HadBy::Oneself];
+    let mut kinds = [StoredBy::NoTenant, StoredBy::OtherTenant, StoredBy::SameTenant];
     for n in 0..samples {
         kinds.shuffle(&mut random);
-        for (place, kind) in kinds.into_iter().enumerate() {
-            let (path, bytes) = (format!("timed/{n:06}-{place}"), content(kind, n));
+        for (position, kind) in kinds.into_iter().enumerate() {
+            let (path, bytes) = (format!("timed/{n:06}-{position}"), content(kind, n));
             let watch = Stopwatch::start();
             let stored = own.put(&path, bytes).await;
             times[kind as usize].push(watch.seconds());
             assert_eq!(stored.status, 201);
         }
     }
-    let [nobody, another, oneself] = &times;
-    [apart(nobody, another), apart(nobody, oneself)]
+    let [new_content, other_tenant, same_tenant] = &times;
+    [z_score(new_content, other_tenant), z_score(new_content, same_tenant)]
 }
 
 /// Timings are meaningful only on an idle machine, so this runs only under `make soak`.
 #[tokio::test]
-async fn indistinguishable_by_the_time_that_a_put_takes() {
-    if !soaking() {
+async fn indistinguishable_by_put_latency() {
+    if !is_soak_run() {
         return;
     }
-    let _turn = heavy().await;
+    let _permit = exclusive_permit().await;
     let seed = seed();
-    let [another, oneself] = compared(&Server::start(), amount("HAY_SAMPLES", 0, 10_000), seed).await;
-    println!("what another has lies {another:.1} deviations from what nobody has, one's own {oneself:.1}");
+    let [other_tenant, same_tenant] =
+        compare_latencies(&Server::start(), test_size("HAY_SAMPLES", 0, 10_000), seed).await;
+    println!("z-scores against new content: another tenant's {other_tenant:.1}, own {same_tenant:.1}");
     // This fails by chance once in a thousand runs.
-    assert!(another.abs() < 3.3, "who uploads can tell what others have: {another} deviations");
-    assert!(oneself > 10.0, "the same samples do not show what is there to be seen: {oneself} deviations");
+    assert!(other_tenant.abs() < 3.3, "latency reveals other tenants' contents: z-score {other_tenant}");
+    assert!(
+        same_tenant > 10.0,
+        "the samples do not detect deduplication within a tenant: z-score {same_tenant}"
+    );
 
     // The flag creates the timing leak that its warning describes.
     let args = vec!["--dedup-across-tenants".to_owned()];
-    let trusting = Server::start_with(Start { args, ..Start::default() });
-    let [another, _] = compared(&trusting, 2_000, seed + 1_000_000).await;
-    println!(
-        "with --dedup-across-tenants what another has lies {another:.1} deviations from what nobody has"
-    );
-    assert!(another > 5.0, "{another} deviations");
+    let trusting = Server::start_with(StartOptions { args, ..StartOptions::default() });
+    let [other_tenant, _] = compare_latencies(&trusting, 2_000, seed + 1_000_000).await;
+    println!("z-score of another tenant's content with --dedup-across-tenants: {other_tenant:.1}");
+    assert!(other_tenant > 5.0, "z-score {other_tenant}");
 }
 
 #[tokio::test]
-async fn indistinguishable_no_more_where_tenants_are_said_to_trust_each_other() {
+async fn indistinguishable_unless_dedup_across_tenants() {
     let args = vec!["--dedup-across-tenants".to_owned(), "--stage-max=0".to_owned()];
-    let server = Server::start_with(Start { args, ..Start::default() });
+    let server = Server::start_with(StartOptions { args, ..StartOptions::default() });
     let (other, own) = (tenant(&server, "trusts-a"), tenant(&server, "trusts-b"));
     let warnings = server.api().status().await["warnings"].to_string();
     assert!(warnings.contains("--dedup-across-tenants"), "{warnings}");
@@ -206,7 +214,7 @@ async fn indistinguishable_no_more_where_tenants_are_said_to_trust_each_other() 
         let appended = || server.metrics().sum("hay_volume_appends_total");
         let before = appended();
         own.put("file", file.bytes()).await.ok();
-        assert_eq!(appended(), before, "the bytes are there");
+        assert_eq!(appended(), before, "known content must not be appended again");
         other.delete("file").await.ok();
         assert!(file.is(&own.get("file").await.ok().body));
     }
@@ -216,12 +224,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn indistinguishable_samples_are_told_from_others() {
+    fn indistinguishable_rank_test_detects_shift() {
         let mut random = StdRng::seed_from_u64(1);
-        let mut drawn =
+        let mut sample =
             |shift: f64| -> Vec<f64> { (0..10_000).map(|_| shift + random.random_range(0.0..1.0)).collect() };
-        let (one, two, later) = (drawn(0.0), drawn(0.0), drawn(0.05));
-        assert!(apart(&one, &two).abs() < 3.3);
-        assert!(apart(&later, &one) > 10.0 && apart(&one, &later) < -10.0);
+        let (one, two, later) = (sample(0.0), sample(0.0), sample(0.05));
+        assert!(z_score(&one, &two).abs() < 3.3);
+        assert!(z_score(&later, &one) > 10.0 && z_score(&one, &later) < -10.0);
     }
 }

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Api, Ran, hay, hay_with_input, shared_server};
+use crate::harness::{Api, CommandOutput, Response, hay, hay_with_input, shared_server};
 
 fn tenant(name: &str) -> Api {
     let server = shared_server();
@@ -15,11 +15,11 @@ fn tenant(name: &str) -> Api {
     server.api().with_token(Some(run(&["key", "create", name, "first"]).trim()))
 }
 
-fn run(api: &Api, args: &[&str]) -> Ran {
+fn run(api: &Api, args: &[&str]) -> CommandOutput {
     hay_with_input(args, &[("HAY_SERVER", &shared_server().url()), ("HAY_TOKEN", api.token().unwrap())], b"x")
 }
 
-async fn post(api: &Api, route: &str, body: Value) -> Answer {
+async fn post(api: &Api, route: &str, body: Value) -> Response {
     api.send(Method::POST, &format!("/api/nfs/{route}"), &[], body.to_string()).await
 }
 
@@ -41,7 +41,7 @@ async fn invitations_refuse_every_kind_of_write_until_the_tenant_joins() {
     let tus = [("tus-resumable", "1.0.0"), ("upload-length", "1"), ("upload-metadata", metadata.as_str())];
     let import = json!({ "share_ref": share["share_ref"], "target_path": path });
     let link = json!({ "source": "tenant:invites-B/theirs", "target": path });
-    for (kind, answer) in [
+    for (kind, response) in [
         ("empty", invited.put(path, "").await),
         ("staged", invited.put(path, "x").await),
         ("one chunk", invited.put(path, vec![1; 20_000]).await),
@@ -60,11 +60,11 @@ async fn invitations_refuse_every_kind_of_write_until_the_tenant_joins() {
         ("import", post(&invited, "imports", import).await),
         ("link", post(&invited, "symlinks", link).await),
     ] {
-        let text = answer.text();
-        assert!(answer.status == 403 && text.contains("hay namespace join invites"), "{kind}: {text}");
+        let text = response.text();
+        assert!(response.status == 403 && text.contains("hay namespace join invites"), "{kind}: {text}");
     }
     let join = ["hay namespace join invites"];
-    run(&invited, &["put", "-", "/shared/invites/plan.txt"]).fails_naming(&join);
+    run(&invited, &["put", "-", "/shared/invites/plan.txt"]).assert_fails_with(&join);
     let policy = invited.send(Method::GET, "/api/nfs/chunking?path=/shared/invites/", &[], "").await;
     assert!(policy.text().contains(join[0]), "{}", policy.text());
 
@@ -75,11 +75,11 @@ async fn invitations_refuse_every_kind_of_write_until_the_tenant_joins() {
     // A former member still has its closed mount when it is invited again.
     run(&owner, &["namespace", "remove-member", "invites", "invites-D"]).ok();
     run(&owner, &["namespace", "add-member", "invites", "invites-D"]).ok();
-    run(&invited, &["put", "-", "/shared/invites/plan.txt"]).fails_naming(&join);
+    run(&invited, &["put", "-", "/shared/invites/plan.txt"]).assert_fails_with(&join);
 }
 
 #[tokio::test]
-async fn invitations_leave_an_existing_folder_alone_and_joining_names_the_way_out() {
+async fn invitations_keep_existing_folder_and_join_suggests_move() {
     let _server = shared_server();
     let (owner, invited) = (tenant("taken-B"), tenant("taken-D"));
     invited.put("shared/taken/old", "old").await.ok();
@@ -88,7 +88,7 @@ async fn invitations_leave_an_existing_folder_alone_and_joining_names_the_way_ou
     owner.get("shared/taken/new").await.refused(404, "not_found");
 
     run(&invited, &["namespace", "join", "taken"])
-        .fails_naming(&["`hay mv /shared/taken /shared/taken.own`"]);
+        .assert_fails_with(&["`hay mv /shared/taken /shared/taken.own`"]);
     run(&invited, &["mv", "/shared/taken", "/shared/taken.own"]).ok();
     run(&invited, &["namespace", "join", "taken"]).ok();
     assert_eq!(invited.get("shared/taken.own/old").await.ok().body, "old");

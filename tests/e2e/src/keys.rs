@@ -5,44 +5,44 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Api, Ran, Server, eventually_async, hay, shared_server};
+use crate::harness::{Api, CommandOutput, Response, Server, eventually_async, hay, shared_server};
 
 /// Timeout for a one-second credential to expire, even on a busy machine.
-const OVER_WITHIN: Duration = Duration::from_secs(120);
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(120);
 
-fn admin(server: &Server, args: &[&str]) -> Ran {
+fn admin(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
-fn with(server: &Server, token: &str) -> Api {
+fn client(server: &Server, token: &str) -> Api {
     server.api().with_token(Some(token.trim()))
 }
 
 /// Creates a tenant and returns an API client with its first key.
 fn tenant(server: &Server, name: &str) -> Api {
     admin(server, &["tenant", "create", name]).ok();
-    with(server, &admin(server, &["key", "create", name, "first"]).ok().text())
+    client(server, &admin(server, &["key", "create", name, "first"]).ok().text())
 }
 
-async fn post(api: &Api, path: &str, body: &Value) -> Answer {
+async fn post(api: &Api, path: &str, body: &Value) -> Response {
     api.send(Method::POST, &format!("/api/nfs/{path}"), &[], body.to_string()).await
 }
 
-async fn is_over(what: &str, api: &Api) {
-    eventually_async(what, OVER_WITHIN, async || match api.get("file").await.status {
+async fn wait_for_expiry(description: &str, api: &Api) {
+    eventually_async(description, EXPIRY_TIMEOUT, async || match api.get("file").await.status {
         401 => Ok(()),
-        status => Err(format!("answered {status}")),
+        status => Err(format!("status {status}")),
     })
     .await;
 }
 
 #[tokio::test]
-async fn keys_get_another_secret_while_the_old_one_is_good() {
+async fn keys_rotate_with_overlap() {
     let server = shared_server();
     let first = tenant(&server, "keys-a");
     first.put("file", "x").await.ok();
     let rotate = |more: &[&str]| {
-        with(&server, &admin(&server, &[&["key", "rotate", "keys-a", "first"], more].concat()).ok().text())
+        client(&server, &admin(&server, &[&["key", "rotate", "keys-a", "first"], more].concat()).ok().text())
     };
     let second = rotate(&[]);
     assert_ne!(first.token(), second.token());
@@ -59,8 +59,8 @@ async fn keys_get_another_secret_while_the_old_one_is_good() {
 
     // A new rotation shortens the first secret's one-day overlap to a second.
     let third = rotate(&["--overlap", "1s"]);
-    is_over("the first secret", &first).await;
-    is_over("the second secret", &second).await;
+    wait_for_expiry("the first secret expires", &first).await;
+    wait_for_expiry("the second secret expires", &second).await;
     let fourth = rotate(&["--overlap", "0s"]);
     third.get("file").await.refused(401, "unauthenticated");
     assert_eq!(fourth.get("file").await.ok().body, "x");
@@ -69,19 +69,20 @@ async fn keys_get_another_secret_while_the_old_one_is_good() {
 }
 
 #[tokio::test]
-async fn keys_say_when_they_end() {
+async fn keys_have_expiry() {
     let server = shared_server();
     admin(&server, &["tenant", "create", "keys-b"]).ok();
-    let make = |name: &str, when: &str| admin(&server, &["key", "create", "keys-b", name, "--expires", when]);
-    make("late", "2020-01-01").fails_naming(&["end"]);
-    make("good", "2999-12-31").ok();
+    let create =
+        |name: &str, when: &str| admin(&server, &["key", "create", "keys-b", name, "--expires", when]);
+    create("late", "2020-01-01").assert_fails_with(&["expiry must be in the future"]);
+    create("good", "2999-12-31").ok();
     let keys = admin(&server, &["key", "list", "keys-b", "--json"]).ok().json();
     let end = keys["keys"][0]["expires_at"].as_str().unwrap();
     assert!(end.starts_with("3000-01-01T00:00:00"), "{end}");
 }
 
 #[tokio::test]
-async fn keys_have_tokens_issued_that_end_with_them() {
+async fn keys_issue_tokens_that_are_revoked_with_them() {
     let server = shared_server();
     let own = tenant(&server, "keys-c");
     own.put("file", "x").await.ok();
@@ -92,27 +93,27 @@ async fn keys_have_tokens_issued_that_end_with_them() {
     };
     let issued = token();
     assert!(issued.starts_with("hayt_") && !server.log().contains(&issued));
-    let by_token = with(&server, &issued);
+    let by_token = client(&server, &issued);
     by_token.put("dir/more", "y").await.ok();
     assert_eq!(own.get("dir/more").await.ok().body, "y");
     post(&by_token, "tokens", &json!({})).await.refused(403, "forbidden");
     let last = if issued.ends_with('0') { "1" } else { "0" };
     let changed = format!("{}{last}", &issued[..issued.len() - 1]);
-    with(&server, &changed).get("file").await.refused(401, "unauthenticated");
+    client(&server, &changed).get("file").await.refused(401, "unauthenticated");
 
     let short = post(&own, "tokens?ttl=1", &json!({})).await.json();
-    is_over("a token of a second", &with(&server, short["token"].as_str().unwrap())).await;
+    wait_for_expiry("the one-second token expires", &client(&server, short["token"].as_str().unwrap())).await;
     for ttl in ["0", "9999999", "soon"] {
         post(&own, &format!("tokens?ttl={ttl}"), &json!({})).await.refused(400, "invalid_argument");
     }
 
     // An administrator's issued token cannot create keys, or a leaked one would give permanent access.
-    let of_admin = post(&server.api(), "tokens", &json!({})).await.json();
-    let of_admin = with(&server, of_admin["token"].as_str().unwrap());
-    of_admin.send(Method::GET, "/api/nfs/tenants", &[], "").await.ok();
+    let admin_client = post(&server.api(), "tokens", &json!({})).await.json();
+    let admin_client = client(&server, admin_client["token"].as_str().unwrap());
+    admin_client.send(Method::GET, "/api/nfs/tenants", &[], "").await.ok();
     let key = json!({ "tenant": "keys-c", "name": "more", "access": "read" });
-    post(&of_admin, "keys", &key).await.refused(403, "forbidden");
-    post(&of_admin, "keys/first/rotate?tenant=keys-c", &json!({})).await.refused(403, "forbidden");
+    post(&admin_client, "keys", &key).await.refused(403, "forbidden");
+    post(&admin_client, "keys/first/rotate?tenant=keys-c", &json!({})).await.refused(403, "forbidden");
 
     admin(&server, &["key", "revoke", "keys-c", "first", "--yes"]).ok();
     by_token.get("file").await.refused(401, "unauthenticated");

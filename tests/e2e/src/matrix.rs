@@ -8,29 +8,29 @@ use std::collections::BTreeMap;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Api, shared_server};
+use crate::harness::{Api, Response, shared_server};
 
 /// The expected class of response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum Outcome {
     /// The token is missing or unknown: 401.
-    Unknown,
+    Unauthenticated,
     /// The caller lacks permission: 403.
     Forbidden,
     /// The object is hidden, as if it did not exist: 404.
-    Nothing,
+    Hidden,
     /// The caller is authorized, though the operation may fail for other reasons.
-    Done,
+    Allowed,
 }
-use Told::{Done, Forbidden as No, Nothing as Hid, Unknown as Who};
+use Outcome::{Allowed as Yes, Forbidden as E403, Hidden as E404, Unauthenticated as E401};
 
 /// The kinds of caller. Those from `user` to `manager` belong to one tenant, which grants `viewer`, `editor`
 /// and `owner` those permissions on its `/common`.
 const CALLERS: [&str; 14] = [
-    "nobody",
+    "anonymous",
     "unknown",
     "suspended",
-    "stranger",
+    "outsider",
     "importer",
     "member",
     "user",
@@ -45,20 +45,20 @@ const CALLERS: [&str; 14] = [
 
 /// The expected response for each access level and caller.
 #[rustfmt::skip]
-const RULES: [(&str, [Told; 14]); 9] = [
-    // Columns: nobody, unknown, suspended, stranger, importer, member, user, viewer, editor, owner, reader,
-    // tenant, manager, admin.
-    ("open",          [Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done]),
-    ("anybody",       [Who,  Who,  No,   Done, Done, Done, Done, Done, Done, Done, Done, Done, Done, Done]),
+const RULES: [(&str, [Outcome; 14]); 9] = [
+    // Columns: anonymous, unknown, suspended, outsider, importer, member, user, viewer, editor, owner,
+    // reader, tenant, manager, admin.
+    ("open",          [Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes]),
+    ("anybody",       [E401, E401, E403, Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes]),
     // Access to an entry in a tree.
-    ("viewer",        [Who,  Who,  No,   Hid,  Hid,  Hid,  Hid,  Done, Done, Done, Done, Done, Done, Done]),
-    ("editor",        [Who,  Who,  No,   Hid,  Hid,  Hid,  Hid,  No,   Done, Done, No,   Done, Done, Done]),
-    ("owner",         [Who,  Who,  No,   Hid,  Hid,  Hid,  Hid,  No,   No,   Done, No,   Done, Done, Done]),
+    ("viewer",        [E401, E401, E403, E404, E404, E404, E404, Yes,  Yes,  Yes,  Yes,  Yes,  Yes,  Yes]),
+    ("editor",        [E401, E401, E403, E404, E404, E404, E404, E403, Yes,  Yes,  E403, Yes,  Yes,  Yes]),
+    ("owner",         [E401, E401, E403, E404, E404, E404, E404, E403, E403, Yes,  E403, Yes,  Yes,  Yes]),
     // Access to the caller's own tenant.
-    ("tenant",        [Who,  Who,  No,   Done, Done, Done, No,   No,   No,   No,   Done, Done, Done, Done]),
-    ("tenant-writer", [Who,  Who,  No,   Done, Done, Done, No,   No,   No,   No,   No,   Done, Done, Done]),
-    ("manager",       [Who,  Who,  No,   No,   No,   No,   No,   No,   No,   No,   No,   No,   Done, Done]),
-    ("administrator", [Who,  Who,  No,   No,   No,   No,   No,   No,   No,   No,   No,   No,   No,   Done]),
+    ("tenant",        [E401, E401, E403, Yes,  Yes,  Yes,  E403, E403, E403, E403, Yes,  Yes,  Yes,  Yes]),
+    ("tenant-writer", [E401, E401, E403, Yes,  Yes,  Yes,  E403, E403, E403, E403, E403, Yes,  Yes,  Yes]),
+    ("manager",       [E401, E401, E403, E403, E403, E403, E403, E403, E403, E403, E403, E403, Yes,  Yes]),
+    ("administrator", [E401, E401, E403, E403, E403, E403, E403, E403, E403, E403, E403, E403, E403, Yes]),
 ];
 
 /// Sample values for parameters and fields, keyed by `operation.name` or else by name. `CALLER` is replaced
@@ -107,23 +107,23 @@ const SAMPLES: &[(&str, &str)] = &[
     ("Tus-Resumable", "1.0.0"),
     ("X-HTTP-Method-Override", "HEAD"),
     ("issuer", "https://issuer.example"),
-    ("subject", "nobody"),
+    ("subject", "anonymous"),
 ];
 
 /// Operations that are expected to fail for authorized callers, with their status. Creating volumes would be
 /// expensive, and this server has no master key.
-const HARMLESS: &[(&str, u16)] = &[("createVolumes", 400), ("rotateMasterKey", 503)];
+const EXPECTED_FAILURES: &[(&str, u16)] = &[("createVolumes", 400), ("rotateMasterKey", 503)];
 
 /// Whether `SAMPLES` has an operation-specific value for an optional parameter.
-fn is_said(operation: &str, name: &str) -> bool {
-    SAMPLES.iter().any(|(of, _)| of.split_once('.') == Some((operation, name)))
+fn has_sample(operation: &str, name: &str) -> bool {
+    SAMPLES.iter().any(|(key, _)| key.split_once('.') == Some((operation, name)))
 }
 
 fn sample(operation: &str, name: &str, caller: &str) -> String {
     let own = format!("{operation}.{name}");
     let found =
-        SAMPLES.iter().find(|(of, _)| *of == own).or_else(|| SAMPLES.iter().find(|(of, _)| *of == name));
-    let (_, value) = found.unwrap_or_else(|| panic!("say in SAMPLES what stands in {own}"));
+        SAMPLES.iter().find(|(key, _)| *key == own).or_else(|| SAMPLES.iter().find(|(key, _)| *key == name));
+    let (_, value) = found.unwrap_or_else(|| panic!("add a value for {own} to SAMPLES"));
     value.replace("CALLER", caller)
 }
 
@@ -133,18 +133,18 @@ struct Document(Value);
 impl Document {
     fn resolved<'d>(&'d self, schema: &'d Value) -> &'d Value {
         match schema["$ref"].as_str() {
-            Some(target) => self.resolved(self.0.pointer(&target[1..]).expect("a reference leads somewhere")),
+            Some(target) => self.resolved(self.0.pointer(&target[1..]).expect("a resolvable reference")),
             None => schema,
         }
     }
 
     /// Builds a minimal value that satisfies a schema.
-    fn smallest(&self, schema: &Value, name: &str, (operation, caller): (&str, &str)) -> Value {
+    fn minimal_value(&self, schema: &Value, name: &str, (operation, caller): (&str, &str)) -> Value {
         let schema = self.resolved(schema);
         // Use the last alternative, which is the most detailed.
         let is_some = |one: &&Value| one["type"] != "null";
         if let Some(one) = schema["anyOf"].as_array().and_then(|all| all.iter().rfind(is_some)) {
-            return self.smallest(one, name, (operation, caller));
+            return self.minimal_value(one, name, (operation, caller));
         }
         if let Some(first) = schema["enum"].get(0) {
             return first.clone();
@@ -155,18 +155,21 @@ impl Document {
             Some("boolean") => false.into(),
             Some("integer") => 1.into(),
             Some("array") => {
-                let least = schema["minItems"].as_u64().unwrap_or_default();
-                (0..least).map(|_| self.smallest(&schema["items"], name, (operation, caller))).collect()
+                let min_items = schema["minItems"].as_u64().unwrap_or_default();
+                (0..min_items)
+                    .map(|_| self.minimal_value(&schema["items"], name, (operation, caller)))
+                    .collect()
             }
             _ => {
                 let known = schema["properties"].as_object().into_iter().flat_map(|fields| fields.keys());
                 let is_needed = |name: &&str| {
                     let required = schema["required"].as_array();
-                    required.is_some_and(|all| all.iter().any(|one| one == name)) || is_said(operation, name)
+                    required.is_some_and(|all| all.iter().any(|one| one == name))
+                        || has_sample(operation, name)
                 };
                 let needed = known.map(String::as_str).filter(is_needed);
                 let field = |name: &str| {
-                    let value = self.smallest(&schema["properties"][name], name, (operation, caller));
+                    let value = self.minimal_value(&schema["properties"][name], name, (operation, caller));
                     (name.to_owned(), value)
                 };
                 Value::Object(needed.map(field).collect())
@@ -175,33 +178,37 @@ impl Document {
     }
 
     /// Lists the fields of `value` that its schema does not declare, and the required ones that are missing.
-    fn misfits(&self, schema: &Value, value: &Value, at: &str) -> Vec<String> {
+    fn schema_violations(&self, schema: &Value, value: &Value, at: &str) -> Vec<String> {
         let schema = self.resolved(schema);
         if let Some(one) = schema["anyOf"].as_array().filter(|_| !value.is_null()) {
             return one
                 .iter()
-                .map(|one| self.misfits(one, value, at))
+                .map(|one| self.schema_violations(one, value, at))
                 .min_by_key(Vec::len)
                 .unwrap_or_default();
         }
         match (value, schema["properties"].as_object()) {
             (Value::Array(items), _) => {
-                items.iter().flat_map(|item| self.misfits(&schema["items"], item, at)).collect()
+                items.iter().flat_map(|item| self.schema_violations(&schema["items"], item, at)).collect()
             }
             (Value::Object(fields), Some(known)) => {
-                let strange = fields.keys().filter(|name| !known.contains_key(*name));
+                let undeclared = fields.keys().filter(|name| !known.contains_key(*name));
                 let needed = schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str);
                 let missing = needed.filter(|name| !fields.contains_key(*name));
-                let mut found: Vec<String> = strange.map(|name| format!("{at}.{name} is not told")).collect();
+                let mut found: Vec<String> =
+                    undeclared.map(|name| format!("{at}.{name} is not in the schema")).collect();
                 found.extend(missing.map(|name| format!("{at}.{name} is missing")));
                 for (name, schema) in known {
-                    let of =
-                        fields.get(name).map(|value| self.misfits(schema, value, &format!("{at}.{name}")));
-                    found.extend(of.into_iter().flatten());
+                    let key = fields
+                        .get(name)
+                        .map(|value| self.schema_violations(schema, value, &format!("{at}.{name}")));
+                    found.extend(key.into_iter().flatten());
                 }
                 found
             }
-            (Value::Object(_), None) if schema["type"] != "object" => vec![format!("{at} is no object")],
+            (Value::Object(_), None) if schema["type"] != "object" => {
+                vec![format!("{at} is not declared as an object")]
+            }
             _ => Vec::new(),
         }
     }
@@ -218,13 +225,13 @@ struct Call<'d> {
 
 fn calls(document: &Value) -> Vec<Call<'_>> {
     let mut calls = Vec::new();
-    for (path, place) in document["paths"].as_object().expect("paths") {
-        for (method, operation) in place.as_object().expect("operations") {
+    for (path, path_item) in document["paths"].as_object().expect("paths") {
+        for (method, operation) in path_item.as_object().expect("operations") {
             calls.push(Call {
                 method: method.to_uppercase().parse().unwrap(),
                 path,
                 id: operation["operationId"].as_str().expect("a name"),
-                access: operation["x-haystore-access"].as_str().expect("who may"),
+                access: operation["x-haystore-access"].as_str().expect("an access level"),
                 operation,
             });
         }
@@ -234,7 +241,7 @@ fn calls(document: &Value) -> Vec<Call<'_>> {
     calls
 }
 
-async fn send(document: &Document, call: &Call<'_>, (caller, api): (&str, &Api)) -> Answer {
+async fn send(document: &Document, call: &Call<'_>, (caller, api): (&str, &Api)) -> Response {
     let (mut path, mut query, mut headers) = (call.path.to_owned(), Vec::new(), Vec::new());
     for parameter in call.operation["parameters"].as_array().into_iter().flatten() {
         let name = parameter["name"].as_str().expect("a name");
@@ -242,7 +249,7 @@ async fn send(document: &Document, call: &Call<'_>, (caller, api): (&str, &Api))
             Some("path") => path = path.replace(&format!("{{{name}}}"), &sample(call.id, name, caller)),
             // Use a dry run where the operation supports it.
             Some("query") if name == "dry_run" => query.push("dry_run=true".to_owned()),
-            Some("query") if parameter["required"] == true || is_said(call.id, name) => {
+            Some("query") if parameter["required"] == true || has_sample(call.id, name) => {
                 query.push(format!("{name}={}", sample(call.id, name, caller)));
             }
             Some("header") if parameter["required"] == true || name == "Upload-Length" => {
@@ -253,7 +260,7 @@ async fn send(document: &Document, call: &Call<'_>, (caller, api): (&str, &Api))
     }
     let content = &call.operation["requestBody"]["content"];
     let body = match content.get("application/json") {
-        Some(json) => document.smallest(&json["schema"], "", (call.id, caller)).to_string(),
+        Some(json) => document.minimal_value(&json["schema"], "", (call.id, caller)).to_string(),
         None if content.is_object() => "bytes".to_owned(),
         None => String::new(),
     };
@@ -263,28 +270,30 @@ async fn send(document: &Document, call: &Call<'_>, (caller, api): (&str, &Api))
 }
 
 /// The response that the rules require for this caller.
-fn told(call: &Call<'_>, caller: usize) -> Told {
+fn expected_outcome(call: &Call<'_>, caller: usize) -> Outcome {
     let rule = RULES.iter().find(|(access, _)| *access == call.access);
-    let (_, row) = rule.unwrap_or_else(|| panic!("{}: no rule says who {:?} is", call.id, call.access));
+    let (_, row) = rule.unwrap_or_else(|| panic!("{}: no rule for access level {:?}", call.id, call.access));
     // A tenant's read-only key can list permissions but not grant them.
-    let only_looks = call.access == "owner" && call.method == Method::GET && CALLERS[caller] == "reader";
-    if only_looks { Done } else { row[caller] }
+    let is_listing = call.access == "owner" && call.method == Method::GET && CALLERS[caller] == "reader";
+    if is_listing { Yes } else { row[caller] }
 }
 
 /// Whether the response matches the expected class.
-fn is(answer: &Answer, told: Told, call: &Call<'_>) -> bool {
+fn matches_outcome(response: &Response, expected_outcome: Outcome, call: &Call<'_>) -> bool {
     // Targets in the tree exist, so authorized calls on them must succeed.
     let is_in_tree = ["viewer", "editor", "owner"].contains(&call.access);
     // Only the caller that started an upload can access it.
     let is_upload = is_in_tree && call.path.contains("{id}");
-    match told {
-        Who => answer.status == 401,
-        _ if is_upload => [403, 404].contains(&answer.status),
-        No => answer.status == 403,
-        Hid => answer.status == 404,
-        Done if is_in_tree => answer.is_success(),
-        Done if HARMLESS.iter().any(|(id, status)| (*id, *status) == (call.id, answer.status)) => true,
-        Done => answer.is_success() || [404, 409, 410, 412].contains(&answer.status),
+    match expected_outcome {
+        E401 => response.status == 401,
+        _ if is_upload => [403, 404].contains(&response.status),
+        E403 => response.status == 403,
+        E404 => response.status == 404,
+        Yes if is_in_tree => response.is_success(),
+        Yes if EXPECTED_FAILURES.iter().any(|(id, status)| (*id, *status) == (call.id, response.status)) => {
+            true
+        }
+        Yes => response.is_success() || [404, 409, 410, 412].contains(&response.status),
     }
 }
 
@@ -293,20 +302,20 @@ async fn post(api: &Api, path: &str, body: Value) -> Value {
 }
 
 /// Creates a client for each of [`CALLERS`], with the tenants, grants and files that it needs.
-async fn everybody(admin: &Api) -> BTreeMap<&'static str, Api> {
+async fn clients(admin: &Api) -> BTreeMap<&'static str, Api> {
     let key = async |tenant: &str, name: &str, more: Value| {
-        let mut wanted = json!({ "tenant": tenant, "name": name, "access": "write" });
-        wanted.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        let made = post(admin, "keys", wanted).await;
-        admin.with_token(Some(made["token"].as_str().expect("a token")))
+        let mut request = json!({ "tenant": tenant, "name": name, "access": "write" });
+        request.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        let created = post(admin, "keys", request).await;
+        admin.with_token(Some(created["token"].as_str().expect("a token")))
     };
     let mut all = BTreeMap::from([
-        ("nobody", admin.with_token(None)),
+        ("anonymous", admin.with_token(None)),
         ("unknown", admin.with_token(Some("hay_unknown"))),
         ("admin", admin.clone()),
     ]);
     for (caller, tenant) in
-        [("tenant", "a"), ("stranger", "b"), ("suspended", "c"), ("importer", "d"), ("member", "e")]
+        [("tenant", "a"), ("outsider", "b"), ("suspended", "c"), ("importer", "d"), ("member", "e")]
     {
         let tenant = format!("matrix-{tenant}");
         post(admin, "tenants", json!({ "name": tenant })).await;
@@ -318,14 +327,14 @@ async fn everybody(admin: &Api) -> BTreeMap<&'static str, Api> {
         post(admin, "users", json!({ "tenant": "matrix-a", "name": user, "role": role })).await;
         all.insert(user, key("matrix-a", user, json!({ "user": user })).await);
     }
-    let (own, stranger) = (&all["tenant"], &all["stranger"]);
+    let (own, outsider) = (&all["tenant"], &all["outsider"]);
     own.put("common/file", "x").await.ok();
-    stranger.put("open", "x").await.ok();
-    post(stranger, "permissions", json!({ "path": "/open", "permission": "viewer", "to": "everybody" }))
+    outsider.put("open", "x").await.ok();
+    post(outsider, "permissions", json!({ "path": "/open", "permission": "viewer", "to": "everybody" }))
         .await;
     for user in ["viewer", "editor", "owner"] {
-        let wanted = json!({ "path": "/common", "permission": user, "to": format!("user:{user}") });
-        post(own, "permissions", wanted).await;
+        let request = json!({ "path": "/common", "permission": user, "to": format!("user:{user}") });
+        post(own, "permissions", request).await;
     }
     for caller in CALLERS {
         own.put(&format!("common/gone-{caller}"), "x").await.ok();
@@ -341,33 +350,36 @@ async fn everybody(admin: &Api) -> BTreeMap<&'static str, Api> {
 }
 
 #[tokio::test]
-async fn matrix_every_call_answers_everybody_as_its_row_says() {
+async fn matrix_every_operation_follows_its_access_rule() {
     let server = shared_server();
     let admin = server.api();
     let document = Document(admin.send(Method::GET, "/api/nfs/openapi.json", &[], "").await.ok().json());
-    let (everybody, calls) = (everybody(&admin).await, calls(&document.0));
-    let (mut wrong, mut answered) = (BTreeMap::<_, Vec<String>>::new(), 0);
+    let (clients, calls) = (clients(&admin).await, calls(&document.0));
+    let (mut violations, mut checked) = (BTreeMap::<_, Vec<String>>::new(), 0);
     for (at, caller) in CALLERS.iter().enumerate() {
         for call in &calls {
-            let told = told(call, at);
-            let answer = send(&document, call, (caller, &everybody[caller])).await;
-            answered += 1;
-            let wrong = wrong.entry(call.id).or_default();
-            if !is(&answer, told, call) {
-                let said: String = answer.text().chars().take(100).collect();
-                wrong.push(format!("{caller} is {told:?}, not {} {said}", answer.status));
+            let expected_outcome = expected_outcome(call, at);
+            let response = send(&document, call, (caller, &clients[caller])).await;
+            checked += 1;
+            let violations = violations.entry(call.id).or_default();
+            if !matches_outcome(&response, expected_outcome, call) {
+                let excerpt: String = response.text().chars().take(100).collect();
+                violations.push(format!(
+                    "{caller}: expected {expected_outcome:?}, got {} {excerpt}",
+                    response.status
+                ));
             }
-            let answers = &call.operation["responses"][answer.status.to_string()]["content"];
-            let schema = &answers["application/json"]["schema"];
-            if answer.is_success() && call.method != Method::HEAD && schema.is_object() {
-                wrong.extend(document.misfits(schema, &answer.json(), ""));
+            let responses = &call.operation["responses"][response.status.to_string()]["content"];
+            let schema = &responses["application/json"]["schema"];
+            if response.is_success() && call.method != Method::HEAD && schema.is_object() {
+                violations.extend(document.schema_violations(schema, &response.json(), ""));
             }
         }
     }
-    for (id, found) in grpc::wrong(&server, &document, &calls, &everybody).await {
-        wrong.entry(id).or_default().extend(found);
+    for (id, found) in grpc::violations(&server, &document, &calls, &clients).await {
+        violations.entry(id).or_default().extend(found);
     }
-    wrong.retain(|_, found| !found.is_empty());
-    assert!(wrong.is_empty(), "of {answered} answers these are wrong: {wrong:#?}");
-    assert!(answered > 1_000, "{answered}");
+    violations.retain(|_, found| !found.is_empty());
+    assert!(violations.is_empty(), "violations among {checked} responses: {violations:#?}");
+    assert!(checked > 1_000, "{checked}");
 }

@@ -3,9 +3,9 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Api, Pattern, Ran, hay, seed, shared_server};
+use crate::harness::{Api, CommandOutput, Pattern, Response, hay, seed, shared_server};
 
-fn admin(args: &[&str]) -> Ran {
+fn admin(args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", shared_server().credentials().to_str().unwrap())])
 }
 
@@ -16,35 +16,35 @@ fn tenant(name: &str) -> Api {
     shared_server().api().with_token(Some(token.trim()))
 }
 
-fn run(api: &Api, args: &[&str]) -> Ran {
+fn run(api: &Api, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_SERVER", &shared_server().url()), ("HAY_TOKEN", api.token().unwrap())])
 }
 
-async fn create(api: &Api, wanted: &Value) -> Answer {
-    api.send(Method::POST, "/api/nfs/namespaces", &[], wanted.to_string()).await
+async fn create(api: &Api, request: &Value) -> Response {
+    api.send(Method::POST, "/api/nfs/namespaces", &[], request.to_string()).await
 }
 
-async fn rename(api: &Api, from: &str, to: &str) -> Answer {
+async fn rename(api: &Api, from: &str, to: &str) -> Response {
     api.send(Method::POST, "/api/nfs/rename", &[], json!({ "from": from, "to": to }).to_string()).await
 }
 
 #[tokio::test]
-async fn namespaces_show_all_members_the_same_files_until_they_leave() {
+async fn namespaces_share_files_among_current_members() {
     // Keep the shared server alive for this test.
     let _server = shared_server();
-    let (one, two, stranger) = (tenant("ns-A"), tenant("ns-B"), tenant("ns-C"));
+    let (one, two, outsider) = (tenant("ns-A"), tenant("ns-B"), tenant("ns-C"));
     // The request from the requirements. Members added by an administrator join immediately.
-    let wanted = json!({ "path": "/shared/consortium", "members": ["tenant:ns-A", "tenant:ns-B"], "default_permission": "editor" });
-    let made = create(&shared_server().api(), &wanted).await;
-    assert_eq!(made.status, 201, "{}", made.text());
-    let told = made.json();
+    let request = json!({ "path": "/shared/consortium", "members": ["tenant:ns-A", "tenant:ns-B"], "default_permission": "editor" });
+    let created = create(&shared_server().api(), &request).await;
+    assert_eq!(created.status, 201, "{}", created.text());
+    let namespace = created.json();
     assert_eq!(
-        (&told["path"], &told["default_permission"]),
-        (&wanted["path"], &wanted["default_permission"])
+        (&namespace["path"], &namespace["default_permission"]),
+        (&request["path"], &request["default_permission"])
     );
     let joined = |member: &Value| member["joined"] == true && member["permission"] == "editor";
-    assert_eq!(told["members"].as_array().unwrap().iter().filter(|member| joined(member)).count(), 2);
-    create(&stranger, &json!({ "path": "/shared/consortium" })).await.refused(409, "already_exists");
+    assert_eq!(namespace["members"].as_array().unwrap().iter().filter(|member| joined(member)).count(), 2);
+    create(&outsider, &json!({ "path": "/shared/consortium" })).await.refused(409, "already_exists");
 
     // Small and large files are immediately visible in the other members' trees.
     let large = Pattern::new(seed(), 20 << 20);
@@ -56,10 +56,10 @@ async fn namespaces_show_all_members_the_same_files_until_they_leave() {
     let read = one.get("shared/consortium/plans/small").await.ok();
     assert_eq!((read.text().as_str(), read.header("x-haystore-link")), ("by two", None));
     for path in ["shared/consortium/plans/small", "tenant:ns-A/shared/consortium/plans/small"] {
-        stranger.get(path).await.refused(404, "not_found");
+        outsider.get(path).await.refused(404, "not_found");
     }
     let usage = one.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json();
-    assert_eq!(usage["logical_bytes"], 0, "what is in it counts for none of them");
+    assert_eq!(usage["logical_bytes"], 0, "members are not charged for the namespace");
 
     // Operations inside the namespace work as in any tree, but its mount point cannot be changed this way.
     let listed = one.list_page("shared", "").await.ok().json();
@@ -89,7 +89,7 @@ async fn namespaces_show_all_members_the_same_files_until_they_leave() {
     two.get("shared/consortium/notes").await.refused(410, "link_revoked");
     // A write must not create a file in the former member's own tree either. With a larger body, the client
     // might not receive the error.
-    for bytes in [b"by nobody".to_vec(), vec![7; 1 << 20]] {
+    for bytes in [b"by a former member".to_vec(), vec![7; 1 << 20]] {
         two.put("shared/consortium/notes", bytes).await.refused(410, "link_revoked");
     }
     assert_eq!(one.get("shared/consortium/notes").await.ok().body, "by two");
@@ -107,14 +107,14 @@ async fn namespaces_show_all_members_the_same_files_until_they_leave() {
 }
 
 #[tokio::test]
-async fn namespaces_of_a_tenant_are_joined_by_who_is_asked() {
+async fn namespaces_are_joined_by_invitation() {
     let _server = shared_server();
-    let (owner, friend) = (tenant("ns-owner"), tenant("ns-friend"));
+    let (owner, partner) = (tenant("ns-owner"), tenant("ns-friend"));
     run(&owner, &["namespace", "create", "lab", "--member", "ns-friend"]).ok();
-    friend.get("shared/lab/x").await.refused(404, "not_found");
-    let listed = run(&friend, &["namespace", "list"]).ok().text();
-    assert!(listed.contains("/shared/lab") && listed.contains("asked to be viewer"), "{listed}");
-    run(&friend, &["namespace", "join", "lab"]).ok();
+    partner.get("shared/lab/x").await.refused(404, "not_found");
+    let listed = run(&partner, &["namespace", "list"]).ok().text();
+    assert!(listed.contains("/shared/lab") && listed.contains("invited as viewer"), "{listed}");
+    run(&partner, &["namespace", "join", "lab"]).ok();
 
     let local = tempfile::tempdir().unwrap();
     let (source, copy) = (local.path().join("source"), local.path().join("copy"));
@@ -123,55 +123,55 @@ async fn namespaces_of_a_tenant_are_joined_by_who_is_asked() {
     std::fs::write(source.join("b"), "b").unwrap();
     let (source, copy) = (source.to_str().unwrap(), copy.to_str().unwrap());
     run(&owner, &["put", "-r", source, "/shared/lab/in"]).ok();
-    run(&friend, &["get", "-r", "/shared/lab/in", copy]).ok();
-    run(&friend, &["diff", "-r", copy, "/shared/lab/in"]).ok();
+    run(&partner, &["get", "-r", "/shared/lab/in", copy]).ok();
+    run(&partner, &["diff", "-r", copy, "/shared/lab/in"]).ok();
     assert_eq!(std::fs::read(format!("{copy}/deep/a")).unwrap(), b"a");
-    let all = run(&friend, &["get", "-r", "/", &format!("{copy}-all")]).ok().text();
+    let all = run(&partner, &["get", "-r", "/", &format!("{copy}-all")]).ok().text();
     assert!(all.contains("1 shared namespace skipped"), "{all}");
 
     // An administrator whose tenant is not a member gets a hint with a member's path, instead of the policy
     // of the administrator's own tree.
-    admin(&["usage", "content", "/tenant:ns-owner/shared/lab"]).fails_naming(&["directory"]);
-    for what in ["encryption", "chunking"] {
+    admin(&["usage", "content", "/tenant:ns-owner/shared/lab"]).assert_fails_with(&["directory"]);
+    for policy in ["encryption", "chunking"] {
         // The hint may name either member.
-        let way = ["as /tenant:ns-", "/shared/lab/in"];
-        admin(&[what, "show", "/shared/lab/in"]).fails_naming(&way);
-        admin(&[what, "set", "/shared/lab/in", "inherit"]).fails_naming(&way);
-        admin(&[what, "set", "/tenant:ns-owner/shared/lab/in", "inherit"]).ok();
+        let hint = ["as /tenant:ns-", "/shared/lab/in"];
+        admin(&[policy, "show", "/shared/lab/in"]).assert_fails_with(&hint);
+        admin(&[policy, "set", "/shared/lab/in", "inherit"]).assert_fails_with(&hint);
+        admin(&[policy, "set", "/tenant:ns-owner/shared/lab/in", "inherit"]).ok();
     }
     // The path is accepted if it exists in the administrator's own tree.
     shared_server().api().put("shared/lab/in/own", "own").await.ok();
-    for what in ["encryption", "chunking"] {
-        admin(&[what, "set", "/shared/lab/in", "inherit"]).ok();
+    for policy in ["encryption", "chunking"] {
+        admin(&[policy, "set", "/shared/lab/in", "inherit"]).ok();
     }
 
-    friend.delete("shared/lab/in/b").await.refused(403, "forbidden");
+    partner.delete("shared/lab/in/b").await.refused(403, "forbidden");
     run(&owner, &["namespace", "add-member", "lab", "ns-friend", "--permission", "editor"]).ok();
-    run(&friend, &["mv", "/shared/lab/in/b", "/shared/lab/c"]).ok();
-    run(&friend, &["rm", "-r", "--yes", "/shared/lab/in"]).ok();
+    run(&partner, &["mv", "/shared/lab/in/b", "/shared/lab/c"]).ok();
+    run(&partner, &["rm", "-r", "--yes", "/shared/lab/in"]).ok();
     assert_eq!(run(&owner, &["ls", "/shared/lab"]).ok().text().trim(), "c");
 
     // The change feed reports paths under the member's mount point, and the owner can read the namespace's
     // audit log.
     let changes = "/api/nfs/changes?prefix=/shared/lab/&after=oldest";
-    let changes = friend.send(Method::GET, changes, &[], "").await.ok().json();
-    let of_c = |change: &&Value| change["path"] == "shared/lab/c" && change["from"] == "shared/lab/in/b";
-    assert!(changes["changes"].as_array().unwrap().iter().any(|change| of_c(&change)), "{changes}");
+    let changes = partner.send(Method::GET, changes, &[], "").await.ok().json();
+    let is_rename = |change: &&Value| change["path"] == "shared/lab/c" && change["from"] == "shared/lab/in/b";
+    assert!(changes["changes"].as_array().unwrap().iter().any(|change| is_rename(&change)), "{changes}");
     let log = run(&owner, &["audit", "list", "--tenant", "/shared/lab", "--json"]).ok().text();
     assert!(log.contains("create_namespace") && log.contains("renamed to c"), "{log}");
-    assert_ne!(run(&friend, &["audit", "list", "--tenant", "/shared/lab"]).code, Some(0));
+    assert_ne!(run(&partner, &["audit", "list", "--tenant", "/shared/lab"]).code, Some(0));
 
     // A user needs a grant, as for any other directory of the tenant.
     admin(&["user", "create", "ns-friend", "ann"]).ok();
     let token = admin(&["key", "create", "ns-friend", "ann-key", "--user", "ann"]).ok().text();
     let ann = shared_server().api().with_token(Some(token.trim()));
     ann.get("shared/lab/c").await.refused(404, "not_found");
-    run(&friend, &["permission", "grant", "/shared/lab", "--to", "user:ann"]).ok();
+    run(&partner, &["permission", "grant", "/shared/lab", "--to", "user:ann"]).ok();
     assert_eq!(ann.get("shared/lab/c").await.ok().body, "b");
     ann.put("shared/lab/c", "x").await.refused(403, "forbidden");
 
-    run(&friend, &["namespace", "leave", "lab"]).ok();
-    for api in [&friend, &ann] {
+    run(&partner, &["namespace", "leave", "lab"]).ok();
+    for api in [&partner, &ann] {
         api.get("shared/lab/c").await.refused(404, "not_found");
     }
     run(&owner, &["namespace", "delete", "lab", "--yes"]).ok();

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 use hay_real_postgres::Postgres;
 
-use crate::harness::{Ran, Server, Start, hay};
+use crate::harness::{CommandOutput, Server, StartOptions, hay};
 
 /// Copies the fixture volumes of the newest format. `volume-server/src/store/tests/fixtures.rs` describes
 /// their contents.
 fn volumes() -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
-    let kept = crate::harness::root().join("tests/fixtures/volumes-2");
-    for entry in fs::read_dir(kept).unwrap() {
+    let fixtures = crate::harness::root().join("tests/fixtures/volumes-2");
+    for entry in fs::read_dir(fixtures).unwrap() {
         let entry = entry.unwrap();
         fs::copy(entry.path(), copy.path().join(entry.file_name())).unwrap();
     }
@@ -24,7 +24,7 @@ fn text(path: &Path) -> &str {
     path.to_str().unwrap()
 }
 
-fn inspect(file: &Path, args: &[&str]) -> Ran {
+fn inspect(file: &Path, args: &[&str]) -> CommandOutput {
     hay(&[&["inspect", text(file)], args].concat(), &[])
 }
 
@@ -35,7 +35,7 @@ fn flip(path: &Path, at: usize) {
 }
 
 #[test]
-fn offline_inspect_shows_what_the_files_hold() {
+fn offline_inspect_describes_volume_files() {
     let dir = volumes();
     let file = |name: &str| dir.path().join(name);
     let volume = inspect(&file("00000007.vol"), &["--json"]).ok().json();
@@ -64,12 +64,12 @@ fn offline_inspect_shows_what_the_files_hold() {
         );
         from = page["next"].as_u64();
     }
-    assert_eq!(offsets.len(), 8, "four needles, each in a batch of its own: {offsets:?}");
+    assert_eq!(offsets.len(), 8, "expected four needles and four batch headers: {offsets:?}");
     assert!(offsets.is_sorted_by(|a, b| a < b));
 }
 
 #[test]
-fn offline_inspect_finds_needles_and_writes_them_if_they_are_whole() {
+fn offline_inspect_extracts_only_intact_needles() {
     let dir = volumes();
     let (file, target) = (dir.path().join("00000008.vol"), dir.path().join("out"));
     let key = format!("{:032x}", 4);
@@ -78,7 +78,7 @@ fn offline_inspect_finds_needles_and_writes_them_if_they_are_whole() {
     assert!(found.contains("65537 bytes") && found.contains("/00000001"), "{found}");
     assert_eq!(fs::read(&target).unwrap().len(), 65_537);
     // Extraction never overwrites a file.
-    extract(&key).fails_naming(&["out"]);
+    extract(&key).assert_fails_with(&["out"]);
     fs::remove_file(&target).unwrap();
     assert_eq!(inspect(&file, &["--needle", &format!("{key}/00000002")]).code, Some(3));
 
@@ -86,10 +86,10 @@ fn offline_inspect_finds_needles_and_writes_them_if_they_are_whole() {
     let offset =
         inspect(&file, &["--needle", &key, "--json"]).ok().json()["records"][0]["offset"].as_u64().unwrap();
     flip(&file, offset as usize + 40 + 65_536);
-    let damaged = extract(&key).fails_naming(&["checksum", "nothing was written"]);
+    let damaged = extract(&key).assert_fails_with(&["checksum", "nothing was written"]);
     assert_eq!((damaged.code, target.exists()), (Some(1), false));
-    let told = inspect(&file, &[]);
-    assert!(told.code == Some(1) && told.text().contains(&format!("at {offset}, ")), "{}", told.text());
+    let report = inspect(&file, &[]);
+    assert!(report.code == Some(1) && report.text().contains(&format!("at {offset}, ")), "{}", report.text());
 
     // With a corrupt superblock, needles can still be extracted using the state file.
     flip(&file, 20);
@@ -97,30 +97,33 @@ fn offline_inspect_finds_needles_and_writes_them_if_they_are_whole() {
     assert_eq!(extract(&other).ok().code, Some(0));
     assert_eq!(fs::read(&target).unwrap().len(), 7);
     fs::remove_file(dir.path().join("00000008.state")).unwrap();
-    assert_eq!(inspect(&file, &[]).fails_naming(&["superblock is damaged"]).code, Some(2));
-    let foreign = inspect(&dir.path().join("node"), &[]).fails_naming(&["none of a volume's files"]);
+    assert_eq!(inspect(&file, &[]).assert_fails_with(&["superblock is corrupt"]).code, Some(2));
+    let foreign = inspect(&dir.path().join("node"), &[]).assert_fails_with(&["not a volume file"]);
     assert_eq!(foreign.code, Some(2));
 }
 
 #[tokio::test]
-async fn offline_fsck_checks_and_repairs_what_a_killed_server_left() {
-    let mut server = Server::start_with(Start::unstaged());
+async fn offline_fsck_checks_and_repairs_after_kill() {
+    let mut server = Server::start_with(StartOptions::unstaged());
     for n in 0..20 {
         server.api().put(&format!("f/{n}"), format!("content {n}")).await.ok();
     }
     let dir = server.dir().to_owned();
     let fsck = |args: &[&str]| hay(&[&["fsck", text(&dir)], args].concat(), &[]);
-    assert_eq!(fsck(&[]).fails_naming(&["in use"]).code, Some(2));
+    assert_eq!(fsck(&[]).assert_fails_with(&["in use"]).code, Some(2));
     server.kill();
-    assert!(fsck(&[]).ok().text().contains("nothing is wrong"));
+    assert!(fsck(&[]).ok().text().contains("no problems"));
     let inner = dir.join("volume");
     hay(&["fsck", text(&inner)], &[]).ok();
-    assert_eq!(hay(&["fsck", text(&dir.join("filer"))], &[]).fails_naming(&["volume server"]).code, Some(2));
+    assert_eq!(
+        hay(&["fsck", text(&dir.join("filer"))], &[]).assert_fails_with(&["volume server"]).code,
+        Some(2)
+    );
 
     fs::remove_file(inner.join("inventory")).unwrap();
-    let told = fsck(&["--json"]);
-    assert_eq!((told.code, told.json()["findings"][0]["cure"].as_str()), (Some(1), Some("inventory")));
-    for refused in [fsck(&["--repair"]).fails_naming(&["--yes"]), fsck(&["--repair", "--dry-run"])] {
+    let report = fsck(&["--json"]);
+    assert_eq!((report.code, report.json()["findings"][0]["cure"].as_str()), (Some(1), Some("inventory")));
+    for refused in [fsck(&["--repair"]).assert_fails_with(&["--yes"]), fsck(&["--repair", "--dry-run"])] {
         assert!(refused.code != Some(0) && !inner.join("inventory").exists(), "{}", refused.text());
     }
     assert!(fsck(&["--repair", "--yes"]).ok().text().contains("repaired"));
@@ -141,19 +144,19 @@ async fn offline_fsck_checks_and_repairs_what_a_killed_server_left() {
         .expect("a volume with needles");
     flip(written, 4128 + 40);
     let damaged = fs::read(written).unwrap();
-    let told = fsck(&["--repair"]);
-    assert!(told.code == Some(1) && told.text().contains("needle "), "{}", told.text());
+    let report = fsck(&["--repair"]);
+    assert!(report.code == Some(1) && report.text().contains("needle "), "{}", report.text());
     assert!(fs::read(written).unwrap() == damaged);
 }
 
 /// Starts a server on `dir`. `args` selects its metadata engine.
-fn served(dir: &Path, args: &[&str]) -> Server {
+fn start_server(dir: &Path, args: &[&str]) -> Server {
     let args = args.iter().map(|arg| (*arg).to_owned()).collect();
-    Server::start_with(Start { dir: Some(dir.to_owned()), args, ..Start::default() })
+    Server::start_with(StartOptions { dir: Some(dir.to_owned()), args, ..StartOptions::default() })
 }
 
 #[tokio::test]
-async fn offline_convert_brings_the_metadata_of_a_server_into_postgresql_and_back() {
+async fn offline_convert_round_trips_through_postgresql() {
     let temporary = tempfile::tempdir().unwrap();
     let (dir, url) = (temporary.path().join("data"), temporary.path().join("postgres.url"));
     fs::write(&url, Postgres::shared().database()).unwrap();
@@ -163,37 +166,40 @@ async fn offline_convert_brings_the_metadata_of_a_server_into_postgresql_and_bac
     let convert = |args: &[&str]| {
         hay(&[&["filer", "convert", "--dir", text(&dir)], args, &with_database].concat(), &[])
     };
-    let mut server = served(&dir, &[]);
+    let mut server = start_server(&dir, &[]);
     server.api().put("before", "in files").await.ok();
     assert!(server.stop().success());
-    convert(&["--to", "postgres"]).fails_naming(&["chmod 600"]);
+    convert(&["--to", "postgres"]).assert_fails_with(&["chmod 600"]);
     fs::set_permissions(&url, fs::Permissions::from_mode(0o600)).unwrap();
-    let told = convert(&["--to", "postgres"]).ok().text();
-    assert!(told.contains("the same in rocksdb and postgres"), "{told}");
+    let report = convert(&["--to", "postgres"]).ok().text();
+    assert!(
+        report.contains("converted and verified") && report.contains("from rocksdb to postgres"),
+        "{report}"
+    );
 
     let on_postgres = [&["--path-index-mode", "postgres"][..], &with_database].concat();
-    let mut server = served(&dir, &on_postgres);
+    let mut server = start_server(&dir, &on_postgres);
     assert_eq!(server.api().get("before").await.ok().body, "in files");
     server.api().put("after", "in a database").await.ok();
-    convert(&["--from", "postgres", "--to", "leveldb"]).fails_naming(&["stop all of them"]);
+    convert(&["--from", "postgres", "--to", "leveldb"]).assert_fails_with(&["stop all filers first"]);
     assert!(server.stop().success());
     let key = dir.join("cluster.key");
     let shared = |step: &str| {
         let args = ["filer", "shared-content", step, "--cluster-key", text(&key)];
         hay(&[&args[..], &with_database].concat(), &[])
     };
-    shared("read").fails_naming(&["have the index written first"]);
+    shared("read").assert_fails_with(&["complete the `write` step"]);
     for (step, next) in [("status", "deploy"), ("deploy", "fill"), ("fill", "write"), ("write", "read")] {
-        let told = shared(step).ok().text();
-        assert!(told.contains(&format!("Next: {next}")), "{step}: {told}");
+        let report = shared(step).ok().text();
+        assert!(report.contains(&format!("Next step: {next}")), "{step}: {report}");
     }
-    assert!(shared("read").ok().text().contains("written and read"));
+    assert!(shared("read").ok().text().contains("maintained and used for queries"));
     let restored = ["filer", "restored", "--cluster-key", text(&key)];
-    let told = hay(&[&restored[..], &with_database].concat(), &[]).ok().text();
-    assert!(told.contains("hay filer backup --release"), "{told}");
+    let report = hay(&[&restored[..], &with_database].concat(), &[]).ok().text();
+    assert!(report.contains("hay filer backup --release"), "{report}");
 
     convert(&["--from", "postgres", "--to", "leveldb"]).ok();
-    let mut server = served(&dir, &["--path-index-mode", "leveldb"]);
+    let mut server = start_server(&dir, &["--path-index-mode", "leveldb"]);
     for (path, content) in [("before", "in files"), ("after", "in a database")] {
         assert_eq!(server.api().get(path).await.ok().body, content);
     }

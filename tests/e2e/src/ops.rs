@@ -9,68 +9,76 @@ use std::time::Duration;
 use reqwest::Method;
 
 use crate::harness::{
-    Process, Ran, Running, Server, Start, eventually, free_address, hay, hay_binary, hay_within,
-    shared_server,
+    ChildGuard, CommandOutput, Process, Server, StartOptions, eventually, free_address, hay, hay_binary,
+    hay_with_timeout, shared_server,
 };
 
 /// Runs a server that is expected to refuse to start and exit with an error.
 #[track_caller]
-fn refused(dir: &Path, http: &str) -> Ran {
-    hay_within(REFUSED_WITHIN, &["server", "--dir", dir.to_str().unwrap(), "--http", http])
+fn refused(dir: &Path, http: &str) -> CommandOutput {
+    hay_with_timeout(STARTUP_TIMEOUT, &["server", "--dir", dir.to_str().unwrap(), "--http", http])
 }
 
 /// Timeout for a refused start, which only reads a few files but may run on a busy machine.
-const REFUSED_WITHIN: Duration = Duration::from_secs(120);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[test]
-fn ops_a_busy_port_is_named_with_its_flag() {
+fn ops_busy_port_error_names_flag() {
     let server = shared_server();
     let other = tempfile::tempdir().unwrap();
     let address = server.address().to_string();
-    refused(&other.path().join("data"), &address).fails_naming(&[&address, "--http"]);
+    refused(&other.path().join("data"), &address).assert_fails_with(&[&address, "--http"]);
     // The failed start leaves nothing that blocks the next one.
-    let start = Start { dir: Some(other.path().join("data")), ..Start::default() };
+    let start = StartOptions { dir: Some(other.path().join("data")), ..StartOptions::default() };
     drop(Server::start_with(start));
 }
 
 #[test]
-fn ops_a_second_server_on_the_same_directory_is_refused() {
+fn ops_second_server_on_directory_is_refused() {
     let server = shared_server();
     let named = server.dir().to_str().unwrap().to_owned();
-    let ran = refused(server.dir(), "127.0.0.1:0").fails_naming(&[&named]);
-    assert!(ran.stderr.contains("in use"), "{}", ran.stderr);
-    assert_eq!(server.raw("GET /readyz HTTP/1.1", b"").unwrap().status, 200, "the first one goes on");
+    let output = refused(server.dir(), "127.0.0.1:0").assert_fails_with(&[&named]);
+    assert!(output.stderr.contains("in use"), "{}", output.stderr);
+    assert_eq!(
+        server.raw("GET /readyz HTTP/1.1", b"").unwrap().status,
+        200,
+        "the first server keeps running"
+    );
 }
 
 #[test]
-fn ops_a_volume_server_takes_no_directory_that_another_has_or_that_has_lost_its_files() {
-    let holder = tempfile::tempdir().unwrap();
-    let named = |name: &str| holder.path().join(name).to_str().unwrap().to_owned();
+fn ops_volume_server_refuses_locked_or_emptied_directory() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let named = |name: &str| temp_dir.path().join(name).to_str().unwrap().to_owned();
     let (dir, key) = (named("data"), named("cluster.key"));
     hay(&["cluster", "new-key", &key], &[]).ok();
     // No master is running; these checks do not need one.
     let role = ["volume-server", "--dir", &dir, "--cluster-key", &key];
     let args = [&role[..], &["--listen", "127.0.0.1:0", "--masters", "127.0.0.1:1"]].concat();
     let owned = args.iter().map(|arg| (*arg).to_owned()).collect();
-    let mut first = Process::new("the first", owned, free_address(), holder.path().join("log"));
+    let mut first = Process::new("the first", owned, free_address(), temp_dir.path().join("log"));
     first.start();
-    eventually("it is through its first start", REFUSED_WITHIN, || {
-        let format = fs::read_to_string(holder.path().join("data/format")).map_err(|e| e.to_string())?;
+    eventually("the first start completes", STARTUP_TIMEOUT, || {
+        let format = fs::read_to_string(temp_dir.path().join("data/format")).map_err(|e| e.to_string())?;
         if format.trim() == "1" { Ok(()) } else { Err(format) }
     });
-    hay_within(REFUSED_WITHIN, &args).fails_naming(&[&dir, "in use"]);
+    hay_with_timeout(STARTUP_TIMEOUT, &args).assert_fails_with(&[&dir, "in use"]);
     first.check();
     first.kill();
 
-    let volumes = holder.path().join("data/volume");
-    fs::rename(&volumes, holder.path().join("aside")).unwrap();
-    hay_within(REFUSED_WITHIN, &args).fails_naming(&["data/volume", "missing"]);
+    let volumes = temp_dir.path().join("data/volume");
+    fs::rename(&volumes, temp_dir.path().join("moved")).unwrap();
+    hay_with_timeout(STARTUP_TIMEOUT, &args).assert_fails_with(&["data/volume", "missing"]);
     fs::create_dir(&volumes).unwrap();
-    hay_within(REFUSED_WITHIN, &args).fails_naming(&["data/volume", "not mounted"]);
+    hay_with_timeout(STARTUP_TIMEOUT, &args).assert_fails_with(&[
+        "data/volume",
+        "is empty",
+        "mount its disk",
+    ]);
 }
 
 #[test]
-fn ops_the_lock_ends_with_the_process() {
+fn ops_lock_is_released_on_exit() {
     let mut server = Server::start();
     server.kill();
     server.restart();
@@ -79,60 +87,60 @@ fn ops_the_lock_ends_with_the_process() {
 }
 
 #[test]
-fn ops_a_directory_that_is_not_ours_is_refused_and_left_alone() {
+fn ops_foreign_directory_is_refused_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("thesis.tex"), "years of work").unwrap();
-    refused(dir.path(), "127.0.0.1:0").fails_naming(&[dir.path().to_str().unwrap()]);
+    refused(dir.path(), "127.0.0.1:0").assert_fails_with(&[dir.path().to_str().unwrap()]);
     assert_eq!(fs::read_to_string(dir.path().join("thesis.tex")).unwrap(), "years of work");
 
     let file = dir.path().join("thesis.tex");
-    refused(&file, "127.0.0.1:0").fails_naming(&["thesis.tex"]);
+    refused(&file, "127.0.0.1:0").assert_fails_with(&["thesis.tex"]);
 }
 
 #[test]
-fn ops_directories_of_other_formats_are_refused_and_left_alone() {
-    let holder = tempfile::tempdir().unwrap();
-    let dir = holder.path().join("data");
-    let mut server = Server::start_with(Start { dir: Some(dir.clone()), ..Start::default() });
+fn ops_unsupported_format_is_refused_unchanged() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("data");
+    let mut server = Server::start_with(StartOptions { dir: Some(dir.clone()), ..StartOptions::default() });
     assert!(server.stop().success());
     let format = dir.join("format");
-    let ours = fs::read(&format).unwrap();
-    for (text, word) in [("999\n", "newer"), ("0\n", "early"), ("one\n", "damaged"), ("", "damaged")] {
+    let original = fs::read(&format).unwrap();
+    for (text, word) in
+        [("999\n", "newer"), ("0\n", "upload them again"), ("one\n", "damaged"), ("", "damaged")]
+    {
         fs::write(&format, text).unwrap();
-        refused(&dir, "127.0.0.1:0").fails_naming(&[word, dir.to_str().unwrap()]);
-        assert_eq!(fs::read_to_string(&format).unwrap(), text, "it was changed");
+        refused(&dir, "127.0.0.1:0").assert_fails_with(&[word, dir.to_str().unwrap()]);
+        assert_eq!(fs::read_to_string(&format).unwrap(), text, "the format file was modified");
     }
-    fs::write(&format, ours).unwrap();
+    fs::write(&format, original).unwrap();
     server.restart();
 }
 
 #[tokio::test]
-async fn ops_lost_and_damaged_parts_are_named_not_made_anew() {
-    for (part, whole) in [("volume", true), ("filer", true), ("master", true), ("cluster.key", false)] {
-        let holder = tempfile::tempdir().unwrap();
-        let dir = holder.path().join("data");
-        let mut server = Server::start_with(Start { dir: Some(dir.clone()), ..Start::default() });
+async fn ops_missing_or_damaged_state_prevents_startup() {
+    for (part, is_directory) in [("volume", true), ("filer", true), ("master", true), ("cluster.key", false)]
+    {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let dir = temp_dir.path().join("data");
+        let mut server =
+            Server::start_with(StartOptions { dir: Some(dir.clone()), ..StartOptions::default() });
         server.api().put("kept", "kept").await.ok();
         assert!(server.stop().success());
-        let (path, aside) = (dir.join(part), holder.path().join("aside"));
-        fs::rename(&path, &aside).unwrap();
-        refused(&dir, "127.0.0.1:0").fails_naming(&[part]);
-        if whole {
+        let (path, moved) = (dir.join(part), temp_dir.path().join("moved"));
+        fs::rename(&path, &moved).unwrap();
+        refused(&dir, "127.0.0.1:0").assert_fails_with(&[part]);
+        if is_directory {
             fs::create_dir_all(&path).unwrap();
-            refused(&dir, "127.0.0.1:0").fails_naming(&[]);
+            refused(&dir, "127.0.0.1:0").assert_fails_with(&[]);
             fs::remove_dir_all(&path).unwrap();
         } else {
             fs::write(&path, b"not a key").unwrap();
-            refused(&dir, "127.0.0.1:0").fails_naming(&[part]);
+            refused(&dir, "127.0.0.1:0").assert_fails_with(&[part]);
             let _ = fs::remove_file(&path);
         }
-        fs::rename(&aside, &path).unwrap();
+        fs::rename(&moved, &path).unwrap();
         server.restart();
-        assert_eq!(
-            server.api().get("kept").await.ok().body,
-            "kept",
-            "{part} is back, and everything with it"
-        );
+        assert_eq!(server.api().get("kept").await.ok().body, "kept", "restoring {part} recovers the files");
     }
 }
 
@@ -171,7 +179,7 @@ async fn ops_credentials_are_private_and_follow_the_port() {
     assert!(token.len() >= 32, "a token of {} characters", token.len());
     server.restart();
     assert_eq!(mode(&server), 0o600);
-    assert_eq!(server.token(), token, "the token stays");
+    assert_eq!(server.token(), token, "the token is unchanged");
     let text = fs::read_to_string(server.credentials()).unwrap();
     assert!(text.contains(&server.url()), "the file names the new address: {}", server.url());
 
@@ -182,9 +190,11 @@ async fn ops_credentials_are_private_and_follow_the_port() {
 }
 
 #[tokio::test]
-async fn ops_the_token_and_the_key_never_stand_in_the_log() {
-    let mut server =
-        Server::start_with(Start { args: vec!["--log-format".into(), "json".into()], ..Start::default() });
+async fn ops_secrets_are_never_logged() {
+    let mut server = Server::start_with(StartOptions {
+        args: vec!["--log-format".into(), "json".into()],
+        ..StartOptions::default()
+    });
     let api = server.api();
     api.put("ops/log", "x").await.ok();
     api.with_token(Some("hay_wrong_token_0123456789")).get("ops/log").await.refused(401, "unauthenticated");
@@ -194,12 +204,12 @@ async fn ops_the_token_and_the_key_never_stand_in_the_log() {
     assert!(server.stop().success());
     server.restart();
     let log = server.log();
-    assert!(!log.contains(&token), "the administrator's token stands in the log");
-    assert!(!log.contains("hay_wrong_token_0123456789"), "a token that was tried stands in the log");
+    assert!(!log.contains(&token), "the administrator's token was logged");
+    assert!(!log.contains("hay_wrong_token_0123456789"), "a rejected token was logged");
     let key = fs::read(server.dir().join("cluster.key")).unwrap();
     let hex = hex::encode(&key);
-    assert!(!log.contains(&hex[hex.len().saturating_sub(32)..]), "the cluster key stands in the log");
-    assert!(!log.is_empty(), "there is a log");
+    assert!(!log.contains(&hex[hex.len().saturating_sub(32)..]), "the cluster key was logged");
+    assert!(!log.is_empty(), "the log is empty");
     for line in log.lines() {
         let parsed: Result<serde_json::Value, _> = serde_json::from_str(line);
         assert!(parsed.is_ok(), "with --log-format json every line is JSON: {line:?}");
@@ -207,11 +217,11 @@ async fn ops_the_token_and_the_key_never_stand_in_the_log() {
 }
 
 #[test]
-fn ops_addresses_beyond_loopback_are_told_loudly() {
-    let mut server = Server::start_with(Start {
+fn ops_non_loopback_address_logs_warning() {
+    let mut server = Server::start_with(StartOptions {
         args: vec!["--http".into(), "0.0.0.0:0".into()],
         port_only: true,
-        ..Start::default()
+        ..StartOptions::default()
     });
     let log = server.log().to_lowercase();
     assert!(log.contains("tls") && log.contains("warn"), "no warning: {log}");
@@ -219,7 +229,7 @@ fn ops_addresses_beyond_loopback_are_told_loudly() {
 }
 
 #[test]
-fn ops_more_files_than_the_soft_limit_allows() {
+fn ops_server_raises_open_file_limit() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     // Start it from a shell with `ulimit -Sn 256`.
@@ -230,8 +240,8 @@ fn ops_more_files_than_the_soft_limit_allows() {
     );
     let mut shell = Command::new("sh");
     shell.args(["-c", &script]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let server = Running(shell.spawn().unwrap());
-    let limits = eventually("it raises its limit of open files", REFUSED_WITHIN, || {
+    let server = ChildGuard(shell.spawn().unwrap());
+    let limits = eventually("the server raises its open-file limit", STARTUP_TIMEOUT, || {
         let limits =
             fs::read_to_string(format!("/proc/{}/limits", server.0.id())).map_err(|e| e.to_string())?;
         let line = limits.lines().find(|l| l.starts_with("Max open files")).unwrap_or("").to_owned();

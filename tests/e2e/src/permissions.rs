@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use crate::harness::{Api, Pattern, Ran, Server, hay, seed, shared_server};
+use crate::harness::{Api, CommandOutput, Pattern, Server, hay, seed, shared_server};
 
 /// A tenant with a writable key.
 struct Tenant {
@@ -22,41 +22,41 @@ impl Tenant {
         Self { server, api }
     }
 
-    fn run(&self, args: &[&str]) -> Ran {
+    fn run(&self, args: &[&str]) -> CommandOutput {
         let url = self.server.url();
         hay(args, &[("HAY_SERVER", &url), ("HAY_TOKEN", self.api.token().unwrap())])
     }
 }
 
 #[tokio::test]
-async fn permissions_open_a_folder_to_another_tenant_until_they_are_revoked() {
-    let (owner, guest) = (Tenant::new("perm-owner"), Tenant::new("perm-guest"));
+async fn permissions_give_access_until_revoked() {
+    let (owner, grantee) = (Tenant::new("perm-owner"), Tenant::new("perm-guest"));
     let large = Pattern::new(seed(), 9 << 20);
     owner.api.put("dir/sub/small", "shared").await.ok();
     owner.api.put("dir/large", large.bytes()).await.ok();
     owner.api.put("own", "private").await.ok();
     let closed = async |path: &str| {
-        let refused = guest.api.get(&format!("tenant:perm-owner/{path}")).await;
+        let refused = grantee.api.get(&format!("tenant:perm-owner/{path}")).await;
         refused.refused(404, "not_found");
-        assert_eq!(refused.text(), guest.api.get("tenant:perm-nobody/any").await.text());
+        assert_eq!(refused.text(), grantee.api.get("tenant:perm-nobody/any").await.text());
     };
     for path in ["dir/sub/small", "dir/nothing", "own", ""] {
         closed(path).await;
     }
 
     owner.run(&["permission", "grant", "/dir", "--to", "tenant:perm-guest"]).ok();
-    assert_eq!(guest.api.get("tenant:perm-owner/dir/sub/small").await.ok().body, "shared");
-    assert!(large.is(&guest.api.get("tenant:perm-owner/dir/large").await.ok().body));
-    let listed = guest.run(&["ls", "/tenant:perm-owner/dir"]).ok().text();
+    assert_eq!(grantee.api.get("tenant:perm-owner/dir/sub/small").await.ok().body, "shared");
+    assert!(large.is(&grantee.api.get("tenant:perm-owner/dir/large").await.ok().body));
+    let listed = grantee.run(&["ls", "/tenant:perm-owner/dir"]).ok().text();
     assert!(listed.contains("sub/") && listed.contains("large"), "{listed}");
     closed("own").await;
     closed("").await;
-    guest.api.get("tenant:perm-owner/dir/nothing").await.refused(404, "not_found");
-    guest.api.put("tenant:perm-owner/dir/new", "x").await.refused(403, "forbidden");
-    guest.api.delete("tenant:perm-owner/dir/large").await.refused(403, "forbidden");
-    guest.api.put("tenant:perm-owner/new", "x").await.refused(404, "not_found");
+    grantee.api.get("tenant:perm-owner/dir/nothing").await.refused(404, "not_found");
+    grantee.api.put("tenant:perm-owner/dir/new", "x").await.refused(403, "forbidden");
+    grantee.api.delete("tenant:perm-owner/dir/large").await.refused(403, "forbidden");
+    grantee.api.put("tenant:perm-owner/new", "x").await.refused(404, "not_found");
     let checked =
-        guest.run(&["permission", "check", "/tenant:perm-owner/dir/large", "--permission", "editor"]);
+        grantee.run(&["permission", "check", "/tenant:perm-owner/dir/large", "--permission", "editor"]);
     assert_eq!((checked.code, checked.text().trim()), (Some(1), "no"));
     let shown = owner.run(&["permission", "list", "/dir/large", "--json"]).ok().json();
     let shown = &shown["permissions"][0];
@@ -70,42 +70,42 @@ async fn permissions_open_a_folder_to_another_tenant_until_they_are_revoked() {
 }
 
 #[tokio::test]
-async fn permissions_belong_to_the_file_and_not_to_its_name() {
-    let (owner, guest) = (Tenant::new("perm-named"), Tenant::new("perm-reader"));
+async fn permissions_follow_renamed_file() {
+    let (owner, grantee) = (Tenant::new("perm-named"), Tenant::new("perm-reader"));
     owner.api.put("a", "first").await.ok();
     owner.run(&["permission", "grant", "/a", "--to", "perm-reader"]).ok();
     owner.api.put("a", "replaced").await.ok();
-    assert_eq!(guest.api.get("tenant:perm-named/a").await.ok().body, "replaced");
+    assert_eq!(grantee.api.get("tenant:perm-named/a").await.ok().body, "replaced");
     owner.run(&["mv", "/a", "/b"]).ok();
     owner.api.put("a", "another").await.ok();
-    assert_eq!(guest.api.get("tenant:perm-named/b").await.ok().body, "replaced");
-    guest.api.get("tenant:perm-named/a").await.refused(404, "not_found");
+    assert_eq!(grantee.api.get("tenant:perm-named/b").await.ok().body, "replaced");
+    grantee.api.get("tenant:perm-named/a").await.refused(404, "not_found");
     owner.api.delete("b").await.ok();
     owner.api.put("b", "new").await.ok();
-    guest.api.get("tenant:perm-named/b").await.refused(404, "not_found");
+    grantee.api.get("tenant:perm-named/b").await.refused(404, "not_found");
 }
 
 #[tokio::test]
-async fn permissions_to_change_a_folder_are_on_its_tenants_account() {
-    let (owner, guest) = (Tenant::new("perm-inbox"), Tenant::new("perm-sender"));
+async fn permissions_editor_writes_are_charged_to_owner() {
+    let (owner, grantee) = (Tenant::new("perm-inbox"), Tenant::new("perm-sender"));
     owner.run(&["mkdir", "/inbox"]).ok();
     let grant = json!({ "path": "/inbox", "permission": "editor", "to": "tenant:perm-sender", "expires_at": "2999-12-31" });
     let once = [("idempotency-key", "permissions-1")];
     for _ in 0..2 {
-        let answer = owner.api.send(Method::POST, "/api/nfs/permissions", &once, grant.to_string()).await;
-        assert_eq!(answer.status, 201, "{}", answer.text());
-        assert_eq!(answer.json()["expires_at"], "3000-01-01T00:00:00.000Z");
+        let response = owner.api.send(Method::POST, "/api/nfs/permissions", &once, grant.to_string()).await;
+        assert_eq!(response.status, 201, "{}", response.text());
+        assert_eq!(response.json()["expires_at"], "3000-01-01T00:00:00.000Z");
     }
     let large = Pattern::new(seed(), 20 << 20);
-    guest.api.put("tenant:perm-inbox/inbox/sent/large", large.bytes()).await.ok();
-    guest.api.put("tenant:perm-inbox/inbox/small", "small").await.ok();
+    grantee.api.put("tenant:perm-inbox/inbox/sent/large", large.bytes()).await.ok();
+    grantee.api.put("tenant:perm-inbox/inbox/small", "small").await.ok();
     assert!(large.is(&owner.api.get("inbox/sent/large").await.ok().body));
     let files = async |tenant: &Tenant| {
         tenant.api.send(Method::GET, "/api/nfs/usage", &[], "").await.json()["files"].as_u64()
     };
-    assert_eq!((files(&owner).await, files(&guest).await), (Some(2), Some(0)));
-    guest.api.delete("tenant:perm-inbox/inbox/small").await.ok();
-    guest.run(&["mv", "/tenant:perm-inbox/inbox/sent/large", "/tenant:perm-inbox/inbox/large"]).ok();
+    assert_eq!((files(&owner).await, files(&grantee).await), (Some(2), Some(0)));
+    grantee.api.delete("tenant:perm-inbox/inbox/small").await.ok();
+    grantee.run(&["mv", "/tenant:perm-inbox/inbox/sent/large", "/tenant:perm-inbox/inbox/large"]).ok();
     assert!(large.is(&owner.api.get("inbox/large").await.ok().body));
     for bad in [
         "{}",

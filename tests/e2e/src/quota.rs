@@ -11,13 +11,13 @@ use reqwest::{Body, Method};
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Api, Pattern, Ran, Server, Start, cluster_turn, eventually_async, hay, heavy, pattern_stream, seed,
-    shared_server,
+    Api, CommandOutput, Pattern, Server, StartOptions, cluster_permit, eventually_async, exclusive_permit,
+    hay, pattern_stream, seed, shared_server,
 };
 
-const GIVEN_BACK_WITHIN: Duration = Duration::from_secs(180);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(180);
 
-fn run(server: &Server, args: &[&str]) -> Ran {
+fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
@@ -42,9 +42,9 @@ fn counted(usage: &Value) -> u64 {
 }
 
 #[tokio::test]
-async fn quota_of_64_clients_is_never_exceeded_by_a_byte() {
+async fn quota_is_exact_under_concurrent_writes() {
     const QUOTA: u64 = 40_000_003;
-    let _turn = heavy().await;
+    let _permit = exclusive_permit().await;
     let seed = seed();
     let server = Server::start();
     let api = tenant(&server, "full", &["--bytes", &QUOTA.to_string()]);
@@ -66,32 +66,32 @@ async fn quota_of_64_clients_is_never_exceeded_by_a_byte() {
                     true => Body::from(file.bytes()),
                     false => Body::wrap_stream(pattern_stream(file)),
                 };
-                let answer = api.try_send(Method::PUT, &format!("/api/nfs/files/{path}"), &[], body).await;
-                let answer = match answer {
-                    Ok(answer) => answer,
+                let response = api.try_send(Method::PUT, &format!("/api/nfs/files/{path}"), &[], body).await;
+                let response = match response {
+                    Ok(response) => response,
                     // The client was still sending and missed the response.
                     Err(_) if size > 8 << 20 => continue,
-                    Err(error) => panic!("{path}: no answer: {error:?}"),
+                    Err(error) => panic!("{path}: no response: {error:?}"),
                 };
-                match answer.status {
+                match response.status {
                     200 | 201 => stored.fetch_add(1, Ordering::Relaxed),
                     _ => {
-                        answer.refused(413, "quota_exceeded");
+                        response.refused(413, "quota_exceeded");
                         refused.fetch_add(1, Ordering::Relaxed)
                     }
                 };
                 let now = usage(&api).await;
-                assert!(counted(&now) <= QUOTA, "beyond the quota (seed {seed}): {now}");
+                assert!(counted(&now) <= QUOTA, "quota exceeded (seed {seed}): {now}");
             }
         }
     };
     join_all((0..64).map(client)).await;
     let (stored, refused) = (stored.load(Ordering::Relaxed), refused.load(Ordering::Relaxed));
     println!("seed {seed}: {stored} stored, {refused} refused, at the end {}", usage(&api).await);
-    assert!(stored > 10 && refused > 20, "the limit was reached, and not at once");
+    assert!(stored > 10 && refused > 20, "some writes must succeed and some must be refused");
 
     // Uploads refused midway release their share of the quota, and the quota can be used to the last byte.
-    let left = eventually_async("no upload is under way", GIVEN_BACK_WITHIN, async || {
+    let left = eventually_async("no upload is in progress", RELEASE_TIMEOUT, async || {
         let now = usage(&api).await;
         if number(&now, "uploading_bytes") == 0 { Ok(QUOTA - counted(&now)) } else { Err(now.to_string()) }
     })
@@ -100,17 +100,17 @@ async fn quota_of_64_clients_is_never_exceeded_by_a_byte() {
     for (path, _) in api.list_all("", true, 1_000).await.iter().filter(|(_, kind)| kind == "file") {
         listed += api.head(path).await.header("content-length").unwrap().parse::<u64>().unwrap();
     }
-    assert_eq!(listed, QUOTA - left, "what is counted is what is there");
-    let room = left.min(8 << 20);
+    assert_eq!(listed, QUOTA - left, "usage must match the listed files");
+    let fitting = left.min(8 << 20);
     api.put("too-much", Pattern::new(1, left + 1).bytes()).await.refused(413, "quota_exceeded");
-    api.put("last", Pattern::new(2, room).bytes()).await.ok();
-    if room == left {
+    api.put("last", Pattern::new(2, fitting).bytes()).await.ok();
+    if fitting == left {
         api.put("one-byte", "x").await.refused(413, "quota_exceeded");
     }
 }
 
 #[tokio::test]
-async fn quota_is_said_before_a_body_is_read_and_soft_limits_are_told() {
+async fn quota_is_checked_before_body_and_soft_limit_warns() {
     let server = shared_server();
     let api = tenant(&server, "quota", &["--bytes", "1MB", "--soft-bytes", "10kB", "--objects", "2"]);
     // The body is never sent, so a server that waited for it would hang.
@@ -119,8 +119,8 @@ async fn quota_is_said_before_a_body_is_read_and_soft_limits_are_told() {
          Expect: 100-continue\r\n\r\n",
         api.token().unwrap()
     );
-    let answer = crate::harness::Raw::exchange(server.address(), head.as_bytes()).unwrap();
-    assert_eq!((answer.status, answer.error_code().as_str()), (413, "quota_exceeded"));
+    let response = crate::harness::RawConnection::exchange(server.address(), head.as_bytes()).unwrap();
+    assert_eq!((response.status, response.error_code().as_str()), (413, "quota_exceeded"));
 
     api.put("a", vec![1; 9_000]).await.ok();
     assert_eq!(usage(&api).await["warnings"], json!([]));
@@ -144,9 +144,9 @@ async fn quota_is_said_before_a_body_is_read_and_soft_limits_are_told() {
 /// Otherwise each refused upload would leave at least a chunk in the volumes for a day, however full the
 /// tenant is.
 #[tokio::test]
-async fn quota_that_is_reached_lets_nothing_be_stored_for_what_is_refused() {
-    let _turn = cluster_turn().await;
-    let server = Server::start_with(Start::unstaged());
+async fn quota_refusals_store_no_data() {
+    let _permit = cluster_permit().await;
+    let server = Server::start_with(StartOptions::unstaged());
     let api = tenant(&server, "full", &["--bytes", "10MB"]);
     api.put("most", Pattern::new(1, 9_900_000).bytes()).await.ok();
     let copies = || async { number(&server.api().status().await["filer"], "copies") };
@@ -165,38 +165,42 @@ async fn quota_that_is_reached_lets_nothing_be_stored_for_what_is_refused() {
 
 /// Otherwise a client could fill the shared disks, regardless of its quota, by repeating uploads that fail.
 #[tokio::test]
-async fn quota_counts_what_came_with_refused_uploads_for_a_while() {
-    let _turn = heavy().await;
+async fn quota_limits_garbage_from_refused_uploads() {
+    let _permit = exclusive_permit().await;
     let server = Server::start();
     let api = tenant(&server, "careless", &["--bytes", "20MB"]);
     let wrong = [("x-haystore-sha256", "00".repeat(32))];
     let wrong = wrong.each_ref().map(|(name, value)| (*name, value.as_str()));
     let mut sent = 0;
     let refused = loop {
-        let answer = api.put_with("never", &wrong, Pattern::new(sent, 16 << 20).bytes()).await;
-        if answer.error_code() != "digest_mismatch" {
-            break answer;
+        let response = api.put_with("never", &wrong, Pattern::new(sent, 16 << 20).bytes()).await;
+        if response.error_code() != "digest_mismatch" {
+            break response;
         }
         sent += 1;
-        assert!(sent < 40, "{} MiB came", sent * 16);
+        assert!(sent < 40, "{} MiB were accepted", sent * 16);
     };
     refused.refused(413, "quota_exceeded");
-    assert!(refused.text().contains("refused or broke off") && sent > 8, "after {sent}: {}", refused.text());
+    assert!(
+        refused.text().contains("refused or interrupted uploads") && sent > 8,
+        "after {sent}: {}",
+        refused.text()
+    );
     // The refusal comes before the body is sent, and operations that need no space still work.
     let head = format!(
         "PUT /api/nfs/files/large HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {}\r\nContent-Length: 16000000\r\n\
          Expect: 100-continue\r\n\r\n",
         api.token().unwrap()
     );
-    let answer = crate::harness::Raw::exchange(server.address(), head.as_bytes()).unwrap();
-    assert_eq!((answer.status, answer.error_code().as_str()), (413, "quota_exceeded"));
+    let response = crate::harness::RawConnection::exchange(server.address(), head.as_bytes()).unwrap();
+    assert_eq!((response.status, response.error_code().as_str()), (413, "quota_exceeded"));
     api.put("directory/", "").await.ok();
     tenant(&server, "careful", &["--bytes", "20MB"]).put("a", Pattern::new(0, 1 << 20).bytes()).await.ok();
 }
 
 /// An idempotent retry must not be refused for the quota that its first attempt used.
 #[tokio::test]
-async fn quota_has_room_for_the_same_request_again() {
+async fn quota_allows_idempotent_retries() {
     let server = shared_server();
     let api = tenant(&server, "again", &["--bytes", "20MB"]);
     let append = |key: &'static str, seed: u64, bytes: u64| {

@@ -7,15 +7,15 @@ use futures::{StreamExt, stream};
 use reqwest::Method;
 use serde_json::json;
 
-use crate::harness::{Answer, Api, Pattern, Server, hay, seed, shared_server};
+use crate::harness::{Api, Pattern, Response, Server, hay, seed, shared_server};
 
-async fn rename(api: &Api, from: &str, to: &str, headers: &[(&str, &str)], replace: bool) -> Answer {
+async fn rename(api: &Api, from: &str, to: &str, headers: &[(&str, &str)], replace: bool) -> Response {
     let body = json!({ "from": from, "to": to, "replace": replace }).to_string();
     api.send(Method::POST, "/api/nfs/rename", headers, body).await
 }
 
 #[tokio::test]
-async fn rename_files_and_directories_with_their_conditions() {
+async fn rename_honors_preconditions_and_rejects_conflicts() {
     let server = shared_server();
     let api = server.api();
     let large = Pattern::new(seed(), 9 << 20);
@@ -52,7 +52,7 @@ async fn rename_files_and_directories_with_their_conditions() {
 }
 
 #[test]
-fn rename_by_command_goes_into_a_directory_that_is_there() {
+fn rename_cli_moves_into_existing_directory() {
     let server = shared_server();
     let run = |args: &[&str]| hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())]);
     run(&["mkdir", "/cli-mv/in", "/cli-mv/dir/deep"]).ok();
@@ -68,14 +68,14 @@ fn rename_by_command_goes_into_a_directory_that_is_there() {
     }
     assert!(!listed.contains("in/"), "{listed}");
     assert_eq!(run(&["mv", "/cli-mv/none", "/cli-mv/x"]).code, Some(3));
-    run(&["mv", "/cli-mv/out", "/cli-mv/out/dir"]).fails_naming(&["into itself"]);
+    run(&["mv", "/cli-mv/out", "/cli-mv/out/dir"]).assert_fails_with(&["into itself"]);
 }
 
 /// Enough files that the background job needs several commands to move them.
 const FILES: usize = 4_500;
 
 #[tokio::test]
-async fn rename_of_a_large_directory_is_never_half_visible_and_survives_a_kill() {
+async fn rename_of_large_directory_is_atomic_across_kill() {
     let mut server = Server::start();
     let api = server.api();
     let put = |n: usize| {
@@ -83,8 +83,8 @@ async fn rename_of_a_large_directory_is_never_half_visible_and_survives_a_kill()
         async move { api.put(&format!("old/d{}/f{n}", n % 10), format!("file {n}")).await.ok() }
     };
     stream::iter(0..FILES).map(put).buffer_unordered(64).for_each(|_| async {}).await;
-    let whole = api.list_all("old", true, 10_000).await.len();
-    assert_eq!(whole, FILES + 10);
+    let total = api.list_all("old", true, 10_000).await.len();
+    assert_eq!(total, FILES + 10);
 
     // Concurrent listings of either name must see all entries or none.
     let done = Arc::new(AtomicBool::new(false));
@@ -115,7 +115,10 @@ async fn rename_of_a_large_directory_is_never_half_visible_and_survives_a_kill()
     };
     let (old, new, ()) = tokio::join!(watch("old"), watch("new/name"), renaming);
     for seen in [old, new] {
-        assert!(seen.iter().all(|count| *count == 0 || *count == whole), "half of it was seen: {seen:?}");
+        assert!(
+            seen.iter().all(|count| *count == 0 || *count == total),
+            "a partial rename was visible: {seen:?}"
+        );
     }
 
     // Kill the server while rows may still be moving.
@@ -124,7 +127,7 @@ async fn rename_of_a_large_directory_is_never_half_visible_and_survives_a_kill()
     server.restart();
     let api = server.api();
     let names = api.list_all("", false, 10).await;
-    assert_eq!(names.len(), 1, "under one name: {names:?}");
+    assert_eq!(names.len(), 1, "expected exactly one name: {names:?}");
     let name = names[0].0.trim_end_matches('/');
-    assert_eq!(api.list_all(&format!("{name}/name"), true, 10_000).await.len(), whole);
+    assert_eq!(api.list_all(&format!("{name}/name"), true, 10_000).await.len(), total);
 }

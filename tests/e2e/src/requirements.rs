@@ -15,9 +15,9 @@ fn tenant(server: &Server, name: &str) -> Api {
 }
 
 async fn post(api: &Api, route: &str, body: &str) -> Value {
-    let answer = api.send(Method::POST, &format!("/api/nfs/{route}"), &[], body.to_owned()).await;
-    assert_eq!(answer.status, 201, "{route}: {}", answer.text());
-    answer.json()
+    let response = api.send(Method::POST, &format!("/api/nfs/{route}"), &[], body.to_owned()).await;
+    assert_eq!(response.status, 201, "{route}: {}", response.text());
+    response.json()
 }
 
 /// Removes and returns a field that differs in each run.
@@ -26,7 +26,7 @@ fn take(value: &mut Value, field: &str) -> String {
 }
 
 #[tokio::test]
-async fn requirements_of_sharing_are_met_to_the_letter() {
+async fn requirements_sharing_examples_work_verbatim() {
     // Use a private server, because the tenant names also come from the requirements.
     let server = Server::start();
     let [a, b, _] = ["A", "B", "C"].map(|name| tenant(&server, name));
@@ -43,13 +43,13 @@ async fn requirements_of_sharing_are_met_to_the_letter() {
         "target": "/tenant:A/external/partner-report.pdf",
         "permissions": ["viewer"]
     }"#;
-    let made = json!({
+    let created = json!({
         "source": "tenant:B/shared/report.pdf",
         "target": "tenant:A/external/partner-report.pdf",
         "permissions": ["viewer"],
         "type": "symlink",
     });
-    assert_eq!(post(&b, "symlinks", link).await, made);
+    assert_eq!(post(&b, "symlinks", link).await, created);
     assert_eq!(a.get("external/partner-report.pdf").await.ok().body, "a report");
     assert_eq!(a.get("tenant:A/external/partner-report.pdf").await.ok().body, "a report");
 
@@ -60,10 +60,10 @@ async fn requirements_of_sharing_are_met_to_the_letter() {
         "expires_at": "2025-12-31",
         "allowed_tenants": ["tenant:A", "tenant:C"]
     }"#;
-    let mut made = post(&b, "shares", share).await;
-    let over = take(&mut made, "share_ref");
-    for drawn in ["id", "created"] {
-        take(&mut made, drawn);
+    let mut created = post(&b, "shares", share).await;
+    let expired_ref = take(&mut created, "share_ref");
+    for field in ["id", "created"] {
+        take(&mut created, field);
     }
     let expected = json!({
         "path": "tenant:B/files/data.csv",
@@ -77,17 +77,17 @@ async fn requirements_of_sharing_are_met_to_the_letter() {
         "locked": false,
         "on_revoke": "withdraw",
     });
-    assert_eq!(made, expected);
-    let mut made = post(&b, "shares", &share.replace("2025", "2125")).await;
-    let share_ref = take(&mut made, "share_ref");
+    assert_eq!(created, expected);
+    let mut created = post(&b, "shares", &share.replace("2025", "2125")).await;
+    let share_ref = take(&mut created, "share_ref");
 
     // import_shared(share_ref=share_ref, target_path="/tenant:A/imports/data.csv")
     let import = |share_ref: &str| {
         format!(r#"{{"share_ref":"{share_ref}","target_path":"/tenant:A/imports/data.csv"}}"#)
     };
-    let refused = a.send(Method::POST, "/api/nfs/imports", &[], import(&over)).await;
+    let refused = a.send(Method::POST, "/api/nfs/imports", &[], import(&expired_ref)).await;
     refused.refused(410, "share_ended");
-    let came = json!({
+    let imported = json!({
         "path": "tenant:A/imports/data.csv",
         "type": "file",
         "files": 1,
@@ -95,6 +95,6 @@ async fn requirements_of_sharing_are_met_to_the_letter() {
         "bytes": 3,
         "left_out": 0,
     });
-    assert_eq!(post(&a, "imports", &import(&share_ref)).await, came);
+    assert_eq!(post(&a, "imports", &import(&share_ref)).await, imported);
     assert_eq!(a.get("imports/data.csv").await.ok().body, "1,2");
 }

@@ -10,18 +10,18 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Answer, Api, Cluster, Pattern, Shape, Stopwatch, amount, cluster_turn, eventually_async, hay, heavy,
-    seed, shared_server,
+    Api, Cluster, Pattern, Response, Stopwatch, Topology, cluster_permit, eventually_async, exclusive_permit,
+    hay, seed, shared_server, test_size,
 };
 
 const GATEWAYS: usize = 3;
 /// Concurrent readers per access method and gateway.
 const READERS: usize = 2;
 /// Minimum number of successful reads before a revocation, and of checked reads after it.
-const READ_AT_LEAST: u64 = 20;
-const READ_WITHIN: Duration = Duration::from_secs(180);
+const READS_MIN: u64 = 20;
+const READ_TIMEOUT: Duration = Duration::from_secs(180);
 
-async fn post(api: &Api, route: &str, body: Value) -> Answer {
+async fn post(api: &Api, route: &str, body: Value) -> Response {
     api.send(Method::POST, &format!("/api/nfs/{route}"), &[], body.to_string()).await
 }
 
@@ -36,145 +36,147 @@ fn tenant(cluster: &Cluster, name: &str) -> Vec<Api> {
 }
 
 /// One method by which the owner gives another tenant access to a file.
-struct Way {
+struct Access {
     /// The path at which the grantee reads the file.
     path: String,
     /// The request that revokes the access.
-    back: (Method, String),
+    revocation: (Method, String),
     /// The error code after the revocation, or `None` if reads still succeed.
     refusal: Option<&'static str>,
 }
 
 /// Gives access by each method: a grant, a link, and shares whose imports are withdrawn or kept.
-async fn open(owner: &Api, guest: &Api, round: u64) -> Vec<Way> {
+async fn grant_all(owner: &Api, grantee: &Api, round: u64) -> Vec<Access> {
     let dir = |name: &str| format!("{round}/{name}");
-    let mut ways = Vec::new();
+    let mut accesses = Vec::new();
     for name in ["granted", "linked", "shared", "kept"] {
-        owner.put(&format!("{}/file", dir(name)), "let in").await.ok();
+        owner.put(&format!("{}/file", dir(name)), "readable").await.ok();
     }
     for name in ["granted", "linked"] {
         let grant = json!({ "path": dir(name), "permission": "viewer", "to": "tenant:guest" });
         post(owner, "permissions", grant).await.ok();
-        let back = (Method::DELETE, format!("permissions?path={}&to=tenant:guest", dir(name)));
-        let there = format!("tenant:owner/{}", dir(name));
+        let revocation = (Method::DELETE, format!("permissions?path={}&to=tenant:guest", dir(name)));
+        let source = format!("tenant:owner/{}", dir(name));
         let (path, refusal) = match name {
-            "granted" => (format!("{there}/file"), "not_found"),
+            "granted" => (format!("{source}/file"), "not_found"),
             _ => {
-                let link = json!({ "source": format!("{there}/"), "target": format!("links/{round}") });
-                post(guest, "symlinks", link).await.ok();
+                let link = json!({ "source": format!("{source}/"), "target": format!("links/{round}") });
+                post(grantee, "symlinks", link).await.ok();
                 (format!("links/{round}/file"), "link_revoked")
             }
         };
-        ways.push(Way { path, back, refusal: Some(refusal) });
+        accesses.push(Access { path, revocation, refusal: Some(refusal) });
     }
     for (name, on_revoke, refusal) in
         [("shared", "withdraw", Some("share_withdrawn")), ("kept", "keep", None)]
     {
-        let wanted = json!({ "path": format!("{}/", dir(name)), "on_revoke": on_revoke });
-        let share = post(owner, "shares", wanted).await.ok().json();
+        let request = json!({ "path": format!("{}/", dir(name)), "on_revoke": on_revoke });
+        let share = post(owner, "shares", request).await.ok().json();
         let target = format!("{name}/{round}");
-        post(guest, "imports", json!({ "share_ref": share["share_ref"], "target_path": target })).await.ok();
-        let back = (Method::DELETE, format!("shares/{}", share["id"].as_str().unwrap()));
-        ways.push(Way { path: format!("{target}/file"), back, refusal });
+        post(grantee, "imports", json!({ "share_ref": share["share_ref"], "target_path": target }))
+            .await
+            .ok();
+        let revocation = (Method::DELETE, format!("shares/{}", share["id"].as_str().unwrap()));
+        accesses.push(Access { path: format!("{target}/file"), revocation, refusal });
     }
-    ways
+    accesses
 }
 
 /// State shared by the readers of one access method.
 #[derive(Default)]
-struct Seen {
+struct ReadStats {
     /// Whether the revocation has been acknowledged.
-    is_back: AtomicBool,
+    is_revoked: AtomicBool,
     before: AtomicU64,
     after: AtomicU64,
-    over: AtomicBool,
+    stop: AtomicBool,
 }
 
-async fn read_on(api: Api, path: String, refusal: Option<&'static str>, seen: Arc<Seen>) {
-    while !seen.over.load(Ordering::SeqCst) {
+async fn read_loop(api: Api, path: String, refusal: Option<&'static str>, stats: Arc<ReadStats>) {
+    while !stats.stop.load(Ordering::SeqCst) {
         // Check before sending, because a request already in flight may still succeed.
-        let is_back = seen.is_back.load(Ordering::SeqCst);
-        let answer = api.get(&path).await;
-        match (is_back, refusal) {
+        let is_revoked = stats.is_revoked.load(Ordering::SeqCst);
+        let response = api.get(&path).await;
+        match (is_revoked, refusal) {
             (true, Some(refusal)) => {
-                let told = (answer.status != 200).then(|| answer.error_code());
+                let code = (response.status != 200).then(|| response.error_code());
                 assert_eq!(
-                    told.as_deref(),
+                    code.as_deref(),
                     Some(refusal),
-                    "{path} after it was taken back: {}",
-                    answer.status
+                    "{path} after the revocation: {}",
+                    response.status
                 );
             }
-            (false, Some(refusal)) if answer.status != 200 => {
-                assert_eq!(answer.error_code(), refusal, "{path}");
+            (false, Some(refusal)) if response.status != 200 => {
+                assert_eq!(response.error_code(), refusal, "{path}");
                 continue;
             }
-            _ => assert_eq!(answer.body, "let in", "{path}: {}", answer.status),
+            _ => assert_eq!(response.body, "readable", "{path}: {}", response.status),
         }
-        if is_back { &seen.after } else { &seen.before }.fetch_add(1, Ordering::SeqCst);
+        if is_revoked { &stats.after } else { &stats.before }.fetch_add(1, Ordering::SeqCst);
     }
 }
 
-async fn many(what: &str, count: &AtomicU64) {
-    eventually_async(what, READ_WITHIN, || async {
+async fn wait_for_reads(description: &str, count: &AtomicU64) {
+    eventually_async(description, READ_TIMEOUT, || async {
         match count.load(Ordering::SeqCst) {
-            read if read >= READ_AT_LEAST => Ok(()),
-            read => Err(format!("{read} readings")),
+            read if read >= READS_MIN => Ok(()),
+            read => Err(format!("{read} reads")),
         }
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn revocation_holds_at_every_gateway_from_the_answer_on() {
-    let _turn = cluster_turn().await;
-    let cluster = Cluster::start(Shape { filers: 1, gateways: GATEWAYS, ..Shape::FILERS }).await;
-    let (owner, guest) = (tenant(&cluster, "owner"), tenant(&cluster, "guest"));
+async fn revocation_holds_at_every_gateway_once_acknowledged() {
+    let _permit = cluster_permit().await;
+    let cluster = Cluster::start(Topology { filers: 1, gateways: GATEWAYS, ..Topology::FILERS }).await;
+    let (owner, grantee) = (tenant(&cluster, "owner"), tenant(&cluster, "guest"));
     let (mut served, mut refused, mut slowest) = (0, 0, 0.0f64);
-    for round in 0..amount("HAY_ROUNDS", 3, 200) {
-        let ways = open(&owner[0], &guest[0], round).await;
-        let seen: Vec<Arc<Seen>> = ways.iter().map(|_| Arc::default()).collect();
-        let readers: Vec<_> = ways
+    for round in 0..test_size("HAY_ROUNDS", 3, 200) {
+        let accesses = grant_all(&owner[0], &grantee[0], round).await;
+        let stats: Vec<Arc<ReadStats>> = accesses.iter().map(|_| Arc::default()).collect();
+        let readers: Vec<_> = accesses
             .iter()
-            .zip(&seen)
-            .flat_map(|(way, seen)| {
-                guest.iter().cycle().take(GATEWAYS * READERS).map(move |api| {
-                    tokio::spawn(read_on(api.clone(), way.path.clone(), way.refusal, seen.clone()))
+            .zip(&stats)
+            .flat_map(|(access, stats)| {
+                grantee.iter().cycle().take(GATEWAYS * READERS).map(move |api| {
+                    tokio::spawn(read_loop(api.clone(), access.path.clone(), access.refusal, stats.clone()))
                 })
             })
             .collect();
-        for (nth, (way, seen)) in ways.iter().zip(&seen).enumerate() {
-            many("it is read while it is open", &seen.before).await;
-            let (method, route) = way.back.clone();
+        for (nth, (access, stats)) in accesses.iter().zip(&stats).enumerate() {
+            wait_for_reads("reads succeed before the revocation", &stats.before).await;
+            let (method, route) = access.revocation.clone();
             let watch = Stopwatch::start();
             // Revoke through a different gateway each time.
             let api = &owner[(round as usize + nth) % GATEWAYS];
-            let answer = api.send(method, &format!("/api/nfs/{route}"), &[], "").await;
-            seen.is_back.store(true, Ordering::SeqCst);
-            assert_eq!(answer.status, 204, "{}", answer.text());
+            let response = api.send(method, &format!("/api/nfs/{route}"), &[], "").await;
+            stats.is_revoked.store(true, Ordering::SeqCst);
+            assert_eq!(response.status, 204, "{}", response.text());
             slowest = slowest.max(watch.seconds());
         }
-        for seen in &seen {
-            many("it is asked for afterwards", &seen.after).await;
-            seen.over.store(true, Ordering::SeqCst);
+        for stats in &stats {
+            wait_for_reads("reads are checked after the revocation", &stats.after).await;
+            stats.stop.store(true, Ordering::SeqCst);
         }
-        join_all(readers).await.into_iter().for_each(|reader| reader.expect("no reader saw anything else"));
-        served += seen.iter().map(|seen| seen.before.load(Ordering::SeqCst)).sum::<u64>();
-        refused += seen.iter().map(|seen| seen.after.load(Ordering::SeqCst)).sum::<u64>();
+        join_all(readers).await.into_iter().for_each(|reader| reader.expect("a reader failed"));
+        served += stats.iter().map(|stats| stats.before.load(Ordering::SeqCst)).sum::<u64>();
+        refused += stats.iter().map(|stats| stats.after.load(Ordering::SeqCst)).sum::<u64>();
     }
-    println!("{served} readings before and {refused} after; the slowest revocation took {slowest:.3} s");
+    println!("{served} reads before and {refused} after; the slowest revocation took {slowest:.3} s");
 }
 
 /// Number of chunks that a gateway looks up at once. After a revocation, a download continues for at most
 /// this many.
-const TOGETHER: u64 = 64;
+const LOOKUP_BATCH: u64 = 64;
 const CHUNK: u64 = 8 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn revocation_ends_a_download_that_is_under_way() {
-    let _turn = heavy().await;
+async fn revocation_ends_running_download() {
+    let _permit = exclusive_permit().await;
     let server = shared_server();
-    let [owner, friend] = ["longs-owner", "longs-friend"].map(|name| {
+    let [owner, partner] = ["long-owner", "long-friend"].map(|name| {
         let admin = server.credentials();
         let run = |args: &[&str]| hay(args, &[("HAY_CREDENTIALS", admin.to_str().unwrap())]).ok().text();
         run(&["tenant", "create", name]);
@@ -183,33 +185,36 @@ async fn revocation_ends_a_download_that_is_under_way() {
     });
     // Repeat one chunk, so that the file is slow to send but quick to store.
     let chunk = Bytes::from(Pattern::new(seed(), CHUNK).bytes());
-    let chunks = 2 * TOGETHER + 20;
+    let chunks = 2 * LOOKUP_BATCH + 20;
     let body = futures::stream::iter((0..chunks).map(move |_| Ok::<_, std::io::Error>(chunk.clone())));
     owner.put("long", reqwest::Body::wrap_stream(body)).await.ok();
     let share = post(&owner, "shares", json!({ "path": "long" })).await.ok().json();
-    let wanted = json!({ "share_ref": share["share_ref"], "target_path": "long" });
-    post(&friend, "imports", wanted).await.ok();
-    let grant = json!({ "path": "long", "permission": "viewer", "to": "tenant:longs-friend" });
+    let request = json!({ "share_ref": share["share_ref"], "target_path": "long" });
+    post(&partner, "imports", request).await.ok();
+    let grant = json!({ "path": "long", "permission": "viewer", "to": "tenant:long-friend" });
     post(&owner, "permissions", grant).await.ok();
 
-    for (path, back) in [
+    for (path, revocation) in [
         ("long", format!("shares/{}", share["id"].as_str().unwrap())),
-        ("tenant:longs-owner/long", "permissions?path=long&to=tenant:longs-friend".to_owned()),
+        ("tenant:long-owner/long", "permissions?path=long&to=tenant:long-friend".to_owned()),
     ] {
-        let mut answer = friend.get_streaming(path).await.unwrap();
-        let mut received = answer.chunk().await.unwrap().map_or(0, |piece| piece.len() as u64);
-        let revoked = owner.send(Method::DELETE, &format!("/api/nfs/{back}"), &[], "").await;
+        let mut response = partner.get_streaming(path).await.unwrap();
+        let mut received = response.chunk().await.unwrap().map_or(0, |piece| piece.len() as u64);
+        let revoked = owner.send(Method::DELETE, &format!("/api/nfs/{revocation}"), &[], "").await;
         assert_eq!(revoked.status, 204);
         let before = received;
         let end = loop {
-            match answer.chunk().await {
+            match response.chunk().await {
                 Ok(Some(piece)) => received += piece.len() as u64,
                 other => break other,
             }
         };
-        println!("{path}: {received} of {} bytes came", chunks * CHUNK);
-        assert!(end.is_err(), "a body that is cut short never looks whole");
-        let on_the_way = 4 * CHUNK;
-        assert!(received <= before + TOGETHER * CHUNK + on_the_way, "{before} and then up to {received}");
+        println!("{path}: received {received} of {} bytes", chunks * CHUNK);
+        assert!(end.is_err(), "a truncated body must end with an error");
+        let in_flight = 4 * CHUNK;
+        assert!(
+            received <= before + LOOKUP_BATCH * CHUNK + in_flight,
+            "{before} bytes before the revocation, {received} in total"
+        );
     }
 }

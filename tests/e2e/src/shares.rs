@@ -3,9 +3,11 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Api, Pattern, Ran, Server, hay, hay_with_input, seed, shared_server};
+use crate::harness::{
+    Api, CommandOutput, Pattern, Response, Server, hay, hay_with_input, seed, shared_server,
+};
 
-fn run(server: &Server, args: &[&str]) -> Ran {
+fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
@@ -16,31 +18,31 @@ fn tenant(server: &Server, name: &str) -> Api {
     server.api().with_token(Some(&token))
 }
 
-async fn post(api: &Api, path: &str, body: &Value) -> Answer {
+async fn post(api: &Api, path: &str, body: &Value) -> Response {
     api.send(Method::POST, path, &[], body.to_string()).await
 }
 
 /// Creates a share and returns its id and reference.
-async fn share(api: &Api, wanted: Value) -> (String, String) {
-    let made = post(api, "/api/nfs/shares", &wanted).await.ok().json();
-    let text = |name: &str| made[name].as_str().unwrap().to_owned();
+async fn share(api: &Api, request: Value) -> (String, String) {
+    let created = post(api, "/api/nfs/shares", &request).await.ok().json();
+    let text = |name: &str| created[name].as_str().unwrap().to_owned();
     assert_eq!(text("share_ref").len(), 5 + 64, "256 bits");
     (text("id"), text("share_ref"))
 }
 
-async fn import(api: &Api, reference: &str, target: &str) -> Answer {
+async fn import(api: &Api, reference: &str, target: &str) -> Response {
     post(api, "/api/nfs/imports", &json!({ "share_ref": reference, "target_path": target })).await
 }
 
-async fn revoke(api: &Api, id: &str) -> Answer {
+async fn revoke(api: &Api, id: &str) -> Response {
     api.send(Method::DELETE, &format!("/api/nfs/shares/{id}"), &[], "").await
 }
 
 #[tokio::test]
-async fn shares_are_imported_as_files_of_ones_own_until_they_are_withdrawn() {
+async fn shares_imports_are_readable_until_withdrawn() {
     let server = shared_server();
-    let (owner, friend) = (tenant(&server, "shares-B"), tenant(&server, "shares-A"));
-    let stranger = tenant(&server, "shares-D");
+    let (owner, partner) = (tenant(&server, "shares-B"), tenant(&server, "shares-A"));
+    let outsider = tenant(&server, "shares-D");
     // The small files are staged for a while, and this one has three chunks.
     let large = Pattern::new(seed(), 20 << 20);
     owner.put("files/large", large.bytes()).await.ok();
@@ -48,93 +50,97 @@ async fn shares_are_imported_as_files_of_ones_own_until_they_are_withdrawn() {
     owner.put("files/deep/er/x", "x").await.ok();
 
     // The request from the requirements.
-    let wanted = json!({
+    let request = json!({
         "path": "/tenant:shares-B/files/data.csv", "expires_at": "2125-12-31",
         "allowed_tenants": ["tenant:shares-A", "tenant:shares-C"],
     });
-    let made = post(&owner, "/api/nfs/shares", &wanted).await;
-    assert_eq!(made.status, 201, "{}", made.text());
-    let made = made.json();
-    assert_eq!(made["allowed_tenants"], wanted["allowed_tenants"]);
-    assert_eq!(made["expires_at"], "2126-01-01T00:00:00.000Z");
-    let one = made["share_ref"].as_str().unwrap();
-    import(&stranger, one, "/x").await.refused(403, "forbidden");
-    let came = import(&friend, one, "/tenant:shares-A/imports/data.csv").await;
-    assert_eq!(came.status, 201, "{}", came.text());
-    let read = friend.get("imports/data.csv").await.ok();
+    let created = post(&owner, "/api/nfs/shares", &request).await;
+    assert_eq!(created.status, 201, "{}", created.text());
+    let created = created.json();
+    assert_eq!(created["allowed_tenants"], request["allowed_tenants"]);
+    assert_eq!(created["expires_at"], "2126-01-01T00:00:00.000Z");
+    let one = created["share_ref"].as_str().unwrap();
+    import(&outsider, one, "/x").await.refused(403, "forbidden");
+    let imported = import(&partner, one, "/tenant:shares-A/imports/data.csv").await;
+    assert_eq!(imported.status, 201, "{}", imported.text());
+    let read = partner.get("imports/data.csv").await.ok();
     assert_eq!((read.text().as_str(), read.header("content-type")), ("a,b\n1,2\n", Some("text/csv")));
 
     let (id, folder) = share(&owner, json!({ "path": "files/" })).await;
-    let came = import(&friend, &folder, "theirs").await.ok().json();
+    let imported = import(&partner, &folder, "theirs").await.ok().json();
     let expected = json!({
         "path": "theirs/", "type": "directory", "files": 3, "directories": 3, "bytes": (20 << 20) + 8 + 1, "left_out": 0,
     });
-    assert_eq!(came, expected);
-    import(&friend, &folder, "theirs").await.refused(409, "already_exists");
+    assert_eq!(imported, expected);
+    import(&partner, &folder, "theirs").await.refused(409, "already_exists");
     import(&owner, &folder, "own").await.refused(400, "invalid_argument");
-    let usage = friend.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json();
+    let usage = partner.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json();
     assert_eq!(usage["logical_bytes"], (20 << 20) + 8 + 1 + 8);
     let changes =
-        friend.send(Method::GET, "/api/nfs/changes?after=oldest&prefix=theirs/large", &[], "").await;
+        partner.send(Method::GET, "/api/nfs/changes?after=oldest&prefix=theirs/large", &[], "").await;
     assert_eq!(changes.ok().json()["changes"][0]["change"], "created");
 
     // Deleting the owner's files does not affect the imports.
     let gone = owner.send(Method::DELETE, "/api/nfs/files/files/?recursive=true", &[], "").await;
     assert_eq!(gone.status, 200, "{}", gone.text());
     owner.get("files/large").await.refused(404, "not_found");
-    assert!(large.is(&friend.get("theirs/large").await.ok().body));
-    assert_eq!(friend.get("theirs/deep/er/x").await.ok().body, "x");
+    assert!(large.is(&partner.get("theirs/large").await.ok().body));
+    assert_eq!(partner.get("theirs/deep/er/x").await.ok().body, "x");
 
     // Once the revocation is acknowledged, the imports are unreadable, even if renamed.
     let moved = json!({ "from": "theirs/large", "to": "mine" });
-    post(&friend, "/api/nfs/rename", &moved).await.ok();
-    revoke(&stranger, &id).await.refused(404, "not_found");
+    post(&partner, "/api/nfs/rename", &moved).await.ok();
+    revoke(&outsider, &id).await.refused(404, "not_found");
     assert_eq!(revoke(&owner, &id).await.status, 204);
     for path in ["mine", "theirs/deep/er/x"] {
-        friend.get(path).await.refused(410, "share_withdrawn");
-        assert_eq!(friend.head(path).await.status, 410);
-        friend.get_with(path, &[("range", "bytes=0-0")]).await.refused(410, "share_withdrawn");
+        partner.get(path).await.refused(410, "share_withdrawn");
+        assert_eq!(partner.head(path).await.status, 410);
+        partner.get_with(path, &[("range", "bytes=0-0")]).await.refused(410, "share_withdrawn");
     }
-    import(&stranger, &folder, "late").await.refused(404, "not_found");
-    assert_eq!(friend.get("imports/data.csv").await.ok().body, "a,b\n1,2\n", "it came by another share");
-    let listed = friend.list_page("", "").await.ok().json();
+    import(&outsider, &folder, "late").await.refused(404, "not_found");
+    assert_eq!(
+        partner.get("imports/data.csv").await.ok().body,
+        "a,b\n1,2\n",
+        "another share's import is unaffected"
+    );
+    let listed = partner.list_page("", "").await.ok().json();
     let mine = listed["entries"].as_array().unwrap().iter().find(|entry| entry["path"] == "mine").unwrap();
     assert!(mine["etag"].is_null(), "{mine}");
     // A withdrawn file can still be replaced or deleted.
-    friend.put("theirs/deep/er/x", "my own").await.ok();
-    assert_eq!(friend.get("theirs/deep/er/x").await.ok().body, "my own");
-    let token = friend.token().unwrap();
+    partner.put("theirs/deep/er/x", "my own").await.ok();
+    assert_eq!(partner.get("theirs/deep/er/x").await.ok().body, "my own");
+    let token = partner.token().unwrap();
     hay(&["rm", "/mine"], &[("HAY_SERVER", &server.url()), ("HAY_TOKEN", token)]).ok();
-    friend.get("mine").await.refused(404, "not_found");
+    partner.get("mine").await.refused(404, "not_found");
 }
 
 #[tokio::test]
-async fn shares_end_when_they_say() {
+async fn shares_enforce_expiry_and_import_limit() {
     let server = shared_server();
-    let (owner, friend) = (tenant(&server, "ends-B"), tenant(&server, "ends-A"));
+    let (owner, partner) = (tenant(&server, "ends-B"), tenant(&server, "ends-A"));
     owner.put("f", "shared").await.ok();
     let (_, expired) = share(&owner, json!({ "path": "f", "expires_at": "2025-12-31" })).await;
-    import(&friend, &expired, "a").await.refused(410, "share_ended");
-    import(&friend, "hays_00", "a").await.refused(404, "not_found");
+    import(&partner, &expired, "a").await.refused(410, "share_ended");
+    import(&partner, "hays_00", "a").await.refused(404, "not_found");
 
     // The import limit holds under concurrency.
     let (id, thrice) = share(&owner, json!({ "path": "f", "max_imports": 3 })).await;
     let names: Vec<String> = (0..12).map(|n| format!("many/{n}")).collect();
-    let answers = futures::future::join_all(names.iter().map(|name| import(&friend, &thrice, name))).await;
-    let came = answers.iter().filter(|answer| answer.status == 201).count();
-    assert!(answers.iter().all(|answer| [201, 410].contains(&answer.status)));
-    assert_eq!((came, friend.list_all("many", true, 100).await.len()), (3, 3));
+    let responses = futures::future::join_all(names.iter().map(|name| import(&partner, &thrice, name))).await;
+    let imported = responses.iter().filter(|response| response.status == 201).count();
+    assert!(responses.iter().all(|response| [201, 410].contains(&response.status)));
+    assert_eq!((imported, partner.list_all("many", true, 100).await.len()), (3, 3));
     let listed = owner.send(Method::GET, "/api/nfs/shares", &[], "").await.ok().json();
     let listed = listed["shares"].as_array().unwrap().clone();
     let thrice = listed.iter().find(|share| share["id"] == id.as_str()).unwrap();
     assert_eq!((&thrice["imports"], listed.len()), (&json!(3), 2));
-    assert!(thrice.get("share_ref").is_none(), "it is shown once");
+    assert!(thrice.get("share_ref").is_none(), "the reference is shown only at creation");
 
     // An idempotent retry counts as one import.
     let (_, once) = share(&owner, json!({ "path": "f", "max_imports": 1, "on_revoke": "keep" })).await;
     let body = json!({ "share_ref": once, "target_path": "once" }).to_string();
     let key = [("idempotency-key", "shares-once")];
-    let again = async || friend.send(Method::POST, "/api/nfs/imports", &key, body.clone()).await;
+    let again = async || partner.send(Method::POST, "/api/nfs/imports", &key, body.clone()).await;
     let (first, second) = (again().await, again().await);
     assert_eq!((first.status, first.text()), (201, second.text()));
 
@@ -147,44 +153,44 @@ async fn shares_end_when_they_say() {
 }
 
 #[tokio::test]
-async fn shares_by_command_with_a_password() {
+async fn shares_cli_supports_passwords_and_revocation() {
     let server = shared_server();
-    let (owner, friend) = (tenant(&server, "command-B"), tenant(&server, "command-A"));
+    let (owner, partner) = (tenant(&server, "command-B"), tenant(&server, "command-A"));
     owner.put("docs/a", "a").await.ok();
     let url = server.url();
-    let (theirs, mine) = (owner.token().unwrap().to_owned(), friend.token().unwrap().to_owned());
-    let by = |token: &str, args: &[&str], input: &str| {
+    let (owner_token, mine) = (owner.token().unwrap().to_owned(), partner.token().unwrap().to_owned());
+    let run_as = |token: &str, args: &[&str], input: &str| {
         hay_with_input(args, &[("HAY_SERVER", &url), ("HAY_TOKEN", token)], input.as_bytes())
     };
     let create = ["share", "create", "/docs", "--to", "command-A", "--password-file", "-"];
-    let reference = by(&theirs, &create, "open sesame\n").ok().text().trim().to_owned();
-    let denied = by(&mine, &["import", &reference, "/in"], "").fails_naming(&["password"]);
+    let reference = run_as(&owner_token, &create, "open sesame\n").ok().text().trim().to_owned();
+    let denied = run_as(&mine, &["import", &reference, "/in"], "").assert_fails_with(&["password"]);
     assert_eq!(denied.code, Some(4));
     let import = ["import", &reference, "/in", "--password-file", "-"];
-    by(&mine, &import, "open barley\n").fails_naming(&["9 more"]);
-    by(&mine, &import, "open sesame\n").ok();
-    assert_eq!(by(&mine, &["cat", "/in/a"], "").ok().text(), "a");
-    let listed = by(&theirs, &["share", "list", "--json"], "").ok().json();
+    run_as(&mine, &import, "open barley\n").assert_fails_with(&["attempts left: 9"]);
+    run_as(&mine, &import, "open sesame\n").ok();
+    assert_eq!(run_as(&mine, &["cat", "/in/a"], "").ok().text(), "a");
+    let listed = run_as(&owner_token, &["share", "list", "--json"], "").ok().json();
     let id = listed["shares"][0]["id"].as_str().unwrap().to_owned();
-    assert!(by(&theirs, &["share", "list"], "").ok().text().contains(&id));
-    let dry = by(&theirs, &["share", "revoke", &id, "--dry-run"], "").ok().text();
-    assert!(dry.contains("would be revoked") && dry.contains("can't be read"), "{dry}");
-    by(&theirs, &["share", "revoke", &id], "").fails_naming(&["--yes"]);
-    assert_eq!(by(&mine, &["cat", "/in/a"], "").ok().text(), "a");
-    by(&theirs, &["share", "revoke", &id, "--yes"], "").ok();
-    by(&mine, &["cat", "/in/a"], "").fails_naming(&["taken it back"]);
+    assert!(run_as(&owner_token, &["share", "list"], "").ok().text().contains(&id));
+    let dry = run_as(&owner_token, &["share", "revoke", &id, "--dry-run"], "").ok().text();
+    assert!(dry.contains("would revoke") && dry.contains("become unreadable"), "{dry}");
+    run_as(&owner_token, &["share", "revoke", &id], "").assert_fails_with(&["--yes"]);
+    assert_eq!(run_as(&mine, &["cat", "/in/a"], "").ok().text(), "a");
+    run_as(&owner_token, &["share", "revoke", &id, "--yes"], "").ok();
+    run_as(&mine, &["cat", "/in/a"], "").assert_fails_with(&["has been revoked"]);
 
     // The import appears in both tenants' audit logs.
-    for (token, object) in [(&theirs, "docs/"), (&mine, "in/")] {
-        let told = by(token, &["audit", "list", "--json", "--path", object], "").ok().text();
-        assert!(told.contains("\"import_share\""), "{told}");
+    for (token, object) in [(&owner_token, "docs/"), (&mine, "in/")] {
+        let words = run_as(token, &["audit", "list", "--json", "--path", object], "").ok().text();
+        assert!(words.contains("\"import_share\""), "{words}");
     }
 
     // An administrator can share from any tree, and is shown a command that revokes exactly that share.
-    let made = run(&server, &["share", "create", "/tenant:command-B/docs"]).ok();
-    let told: Vec<_> = made.stderr.split('`').nth(1).unwrap().split(' ').collect();
+    let created = run(&server, &["share", "create", "/tenant:command-B/docs"]).ok();
+    let words: Vec<_> = created.stderr.split('`').nth(1).unwrap().split(' ').collect();
     let listed = || run(&server, &["share", "list", "--tenant", "command-B"]).ok().text();
-    assert!(listed().contains(told[3]), "{}", made.stderr);
-    run(&server, &[&told[1..], &["--yes"]].concat()).ok();
-    assert!(!listed().contains(told[3]));
+    assert!(listed().contains(words[3]), "{}", created.stderr);
+    run(&server, &[&words[1..], &["--yes"]].concat()).ok();
+    assert!(!listed().contains(words[3]));
 }

@@ -4,16 +4,20 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::{Pattern, Server, Start, eventually_async, heavy, seed};
+use crate::harness::{Pattern, Server, StartOptions, eventually_async, exclusive_permit, seed};
 
-const PACKED_WITHIN: Duration = Duration::from_secs(180);
+const PACK_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Waits until the filer's staging status satisfies `is`.
-pub(crate) async fn staged(server: &Server, what: &str, is: impl Fn(&Value) -> bool) -> Value {
+/// Waits until the filer's staging status satisfies `condition`.
+pub(crate) async fn wait_for_staging(
+    server: &Server,
+    description: &str,
+    condition: impl Fn(&Value) -> bool,
+) -> Value {
     let api = server.api();
-    eventually_async(what, PACKED_WITHIN, || async {
+    eventually_async(description, PACK_TIMEOUT, || async {
         let staging = api.status().await["filer"]["staging"].clone();
-        if is(&staging) { Ok(staging) } else { Err(staging.to_string()) }
+        if condition(&staging) { Ok(staging) } else { Err(staging.to_string()) }
     })
     .await
 }
@@ -22,7 +26,7 @@ fn file(seed: u64, n: u64) -> (String, Pattern) {
     (format!("staged/{n}"), Pattern::new(seed + n, 1 + n * 61))
 }
 
-async fn are_whole(server: &Server, seed: u64, files: std::ops::Range<u64>) {
+async fn assert_intact(server: &Server, seed: u64, files: std::ops::Range<u64>) {
     for (path, pattern) in files.map(|n| file(seed, n)) {
         assert!(pattern.is(&server.api().get(&path).await.ok().body), "{path}");
         if pattern.len > 9 {
@@ -33,28 +37,30 @@ async fn are_whole(server: &Server, seed: u64, files: std::ops::Range<u64>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn staging_loses_nothing_when_the_server_is_killed_and_is_packed_by_the_next_one() {
-    let _turn = heavy().await;
+async fn staging_survives_kills_and_is_packed_after_restart() {
+    let _permit = exclusive_permit().await;
     let (mut server, seed) = (Server::start(), seed());
     let is_open = |staging: &Value| staging["bytes_max"] == 8192;
     for round in 0..5 {
-        staged(&server, "small contents may come with their puts", is_open).await;
+        wait_for_staging(&server, "staging is enabled", is_open).await;
         for (path, pattern) in (round * 100..(round + 1) * 100).map(|n| file(seed, n)) {
             server.api().put(&path, pattern.bytes()).await.ok();
         }
         // At this point some contents are packed, some are being packed, and some are still staged.
         server.restart();
-        are_whole(&server, seed, 0..(round + 1) * 100).await;
+        assert_intact(&server, seed, 0..(round + 1) * 100).await;
     }
-    staged(&server, "all are packed", |staging| staging["contents"] == 0).await;
-    are_whole(&server, seed, 0..500).await;
+    wait_for_staging(&server, "all staged contents are packed", |staging| staging["contents"] == 0).await;
+    assert_intact(&server, seed, 0..500).await;
     // With staging disabled, contents that are already staged are still packed.
     for (path, pattern) in (500..600).map(|n| file(seed, n)) {
         server.api().put(&path, pattern.bytes()).await.ok();
     }
     server.kill();
-    let closed = Server::start_with(Start { dir: Some(server.dir().to_owned()), ..Start::unstaged() });
-    let left = staged(&closed, "all are packed", |staging| staging["contents"] == 0).await;
+    let closed =
+        Server::start_with(StartOptions { dir: Some(server.dir().to_owned()), ..StartOptions::unstaged() });
+    let left =
+        wait_for_staging(&closed, "all staged contents are packed", |staging| staging["contents"] == 0).await;
     assert_eq!((&left["bytes_max"], &left["bytes"]), (&0.into(), &0.into()));
-    are_whole(&closed, seed, 0..600).await;
+    assert_intact(&closed, seed, 0..600).await;
 }

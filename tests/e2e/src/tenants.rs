@@ -5,12 +5,12 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::json;
 
-use crate::harness::{Api, Pattern, Ran, Server, eventually_async, hay, seed, shared_server};
+use crate::harness::{Api, CommandOutput, Pattern, Server, eventually_async, hay, seed, shared_server};
 
 /// A deleted tenant's data is removed in the background.
-const REMOVED_WITHIN: Duration = Duration::from_secs(180);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(180);
 
-fn run(server: &Server, args: &[&str]) -> Ran {
+fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
@@ -23,17 +23,17 @@ fn tenant(server: &Server, name: &str) -> Api {
 fn key(server: &Server, tenant: &str, name: &str, more: &[&str]) -> Api {
     let args = [&["key", "create", tenant, name], more].concat();
     let token = run(server, &args).ok().text().trim().to_owned();
-    assert!(token.starts_with("hay_") && token.len() == 68, "a token alone on stdout");
+    assert!(token.starts_with("hay_") && token.len() == 68, "stdout must hold only the token");
     server.api().with_token(Some(&token))
 }
 
 async fn get(api: &Api, path: &str) -> (u16, String) {
-    let answer = api.send(Method::GET, path, &[], "").await;
-    (answer.status, answer.text())
+    let response = api.send(Method::GET, path, &[], "").await;
+    (response.status, response.text())
 }
 
 #[tokio::test]
-async fn tenants_never_see_each_others_files() {
+async fn tenants_are_isolated() {
     let server = shared_server();
     let (one, two) = (tenant(&server, "sees-one"), tenant(&server, "sees-two"));
     one.put("dir/same", "of one").await.ok();
@@ -71,14 +71,14 @@ async fn tenants_never_see_each_others_files() {
 }
 
 #[tokio::test]
-async fn tenants_trees_are_open_to_an_administrator_by_their_names() {
+async fn tenants_trees_are_accessible_to_administrator() {
     let server = shared_server();
     let api = server.api();
     let own = tenant(&server, "Größe & Co.");
     let file = Pattern::new(seed(), 9 << 20);
     let put = api.put("tenant:Größe & Co./a/large", file.bytes()).await.ok().json();
     assert_eq!(put["path"], "tenant:Größe & Co./a/large");
-    assert!(file.is(&own.get("a/large").await.ok().body), "one tree, by either way");
+    assert!(file.is(&own.get("a/large").await.ok().body), "both paths name the same file");
     own.put("a/small", "small").await.ok();
     assert_eq!(api.get("tenant:Größe & Co./a/small").await.ok().body, "small");
     api.get("a/small").await.refused(404, "not_found");
@@ -94,7 +94,7 @@ async fn tenants_trees_are_open_to_an_administrator_by_their_names() {
 }
 
 #[tokio::test]
-async fn tenants_keys_open_what_they_say_until_they_are_revoked() {
+async fn tenants_keys_give_their_access_until_revoked() {
     let server = shared_server();
     let writer = tenant(&server, "keys");
     writer.put("file", "kept").await.ok();
@@ -104,13 +104,13 @@ async fn tenants_keys_open_what_they_say_until_they_are_revoked() {
     reader.put("large", Pattern::new(seed(), 9 << 20).bytes()).await.refused(403, "forbidden");
     reader.delete("file").await.refused(403, "forbidden");
 
-    run(&server, &["key", "create", "keys", "reader"]).fails_naming(&["reader", "already"]);
+    run(&server, &["key", "create", "keys", "reader"]).assert_fails_with(&["reader", "already"]);
     let listed = run(&server, &["key", "list", "keys"]).ok().text();
     assert!(listed.contains("first") && listed.contains("reader") && !listed.contains("hay_"), "{listed}");
 
     let dry = run(&server, &["key", "revoke", "keys", "first", "--dry-run"]).ok().text();
-    assert!(dry.contains("key first of tenant keys (may write") && dry.contains("would be"), "{dry}");
-    run(&server, &["key", "revoke", "keys", "first"]).fails_naming(&["--yes"]);
+    assert!(dry.contains("would revoke key first of tenant keys (write access"), "{dry}");
+    run(&server, &["key", "revoke", "keys", "first"]).assert_fails_with(&["--yes"]);
     assert_eq!(writer.get("file").await.ok().body, "kept");
     run(&server, &["key", "revoke", "keys", "first", "--yes"]).ok();
     writer.get("file").await.refused(401, "unauthenticated");
@@ -124,22 +124,22 @@ async fn tenants_keys_open_what_they_say_until_they_are_revoked() {
     let saved = saved.to_str().unwrap();
     run(&server, &["key", "create", "keys", "saved", "--save", saved]).ok();
     assert_eq!(hay(&["--credentials", saved, "cat", "/file"], &[]).ok().text(), "kept");
-    let denied = hay(&["--credentials", saved, "tenant", "list"], &[]).fails_naming(&["administrator"]);
+    let denied = hay(&["--credentials", saved, "tenant", "list"], &[]).assert_fails_with(&["administrator"]);
     assert_eq!(denied.code, Some(4));
 }
 
 #[tokio::test]
-async fn tenants_made_or_ended_by_a_repeated_request_are_so_once() {
+async fn tenants_create_and_delete_are_idempotent() {
     let server = shared_server();
     let api = server.api();
     let once = |key: &'static str| [("idempotency-key", key)];
-    let wanted = json!({ "name": "once" }).to_string();
+    let request = json!({ "name": "once" }).to_string();
     let create =
-        async || api.send(Method::POST, "/api/nfs/tenants", &once("tenants-1"), wanted.clone()).await;
+        async || api.send(Method::POST, "/api/nfs/tenants", &once("tenants-1"), request.clone()).await;
     let (first, second) = (create().await, create().await);
     assert_eq!((first.status, second.status), (201, 201));
     assert_eq!(first.json()["tenant"], second.json()["tenant"]);
-    api.send(Method::POST, "/api/nfs/tenants", &[], wanted.clone()).await.refused(409, "already_exists");
+    api.send(Method::POST, "/api/nfs/tenants", &[], request.clone()).await.refused(409, "already_exists");
 
     // A token is returned only once, so the retry cannot repeat the response.
     let key = json!({ "tenant": "once", "name": "k", "access": "read" }).to_string();
@@ -151,15 +151,19 @@ async fn tenants_made_or_ended_by_a_repeated_request_are_so_once() {
     for _ in 0..2 {
         let gone = api.send(Method::DELETE, &path, &once("tenants-3"), "").await;
         assert_eq!(gone.status, 202, "{}", gone.text());
-        api.send(Method::POST, "/api/nfs/tenants", &once("tenants-4"), wanted.clone()).await.ok();
+        api.send(Method::POST, "/api/nfs/tenants", &once("tenants-4"), request.clone()).await.ok();
     }
-    assert_eq!(get(&api, "/api/nfs/tenants/once").await.0, 200, "the second deletion met the new one");
+    assert_eq!(
+        get(&api, "/api/nfs/tenants/once").await.0,
+        200,
+        "the retried deletion removed the new tenant"
+    );
     // Retry a deletion by name, which no longer resolves after the first attempt.
-    let end = async |key| api.send(Method::DELETE, "/api/nfs/tenants/once", &once(key), "").await;
-    let (first, second) = (end("tenants-5").await, end("tenants-5").await);
+    let delete = async |key| api.send(Method::DELETE, "/api/nfs/tenants/once", &once(key), "").await;
+    let (first, second) = (delete("tenants-5").await, delete("tenants-5").await);
     assert_eq!((first.status, second.status), (202, 202), "{}", second.text());
     assert_eq!(first.json()["id"], second.json()["id"]);
-    end("tenants-6").await.refused(404, "not_found");
+    delete("tenants-6").await.refused(404, "not_found");
     for bad in ["", "{", "{}", r#"{"name":7}"#, r#"{"name":"a/b"}"#, r#"{"name":"x","more":1}"#] {
         api.send(Method::POST, "/api/nfs/tenants", &[], bad).await.refused(400, "invalid_argument");
     }
@@ -168,7 +172,7 @@ async fn tenants_made_or_ended_by_a_repeated_request_are_so_once() {
 }
 
 #[tokio::test]
-async fn tenants_that_are_deleted_are_gone_at_once_and_their_files_soon_after_a_crash_too() {
+async fn tenants_deletion_is_immediate_and_cleanup_survives_crash() {
     let mut server = Server::start();
     let (gone, left) = (tenant(&server, "gone"), tenant(&server, "left"));
     let large = Pattern::new(seed(), 20 << 20);
@@ -178,10 +182,10 @@ async fn tenants_that_are_deleted_are_gone_at_once_and_their_files_soon_after_a_
         gone.put(&format!("d{}/f{n}", n % 5), format!("file {}", n % 50)).await.ok();
     }
     let plan = run(&server, &["tenant", "delete", "gone", "--dry-run"]).ok().text();
-    assert!(plan.contains("701 files") && plan.contains("would be"), "{plan}");
-    assert_eq!(run(&server, &["tenant", "delete", "gone"]).code, Some(2), "nobody was asked");
+    assert!(plan.contains("701 files") && plan.contains("would delete"), "{plan}");
+    assert_eq!(run(&server, &["tenant", "delete", "gone"]).code, Some(2), "deletion requires confirmation");
     assert!(large.is(&gone.get("large").await.ok().body));
-    run(&server, &["tenant", "delete", "default", "--yes"]).fails_naming(&["administrator"]);
+    run(&server, &["tenant", "delete", "default", "--yes"]).assert_fails_with(&["administrator"]);
 
     run(&server, &["tenant", "delete", "gone", "--yes", "--no-wait"]).ok();
     gone.get("large").await.refused(401, "unauthenticated");
@@ -190,7 +194,7 @@ async fn tenants_that_are_deleted_are_gone_at_once_and_their_files_soon_after_a_
     server.restart();
 
     let api = server.api();
-    eventually_async("nothing is left of it", REMOVED_WITHIN, async || {
+    eventually_async("the tenant's data is removed", REMOVAL_TIMEOUT, async || {
         match get(&api, "/api/nfs/tenants?deleted=true").await {
             (200, text) if text.contains("\"tenants\":[]") => Ok(()),
             other => Err(format!("{other:?}")),
@@ -198,8 +202,8 @@ async fn tenants_that_are_deleted_are_gone_at_once_and_their_files_soon_after_a_
     })
     .await;
     let left = server.api().with_token(left.token());
-    assert!(large.is(&left.get("large").await.ok().body), "what another has, too, stays");
-    eventually_async("only what is left is counted on", REMOVED_WITHIN, async || {
+    assert!(large.is(&left.get("large").await.ok().body), "content shared with another tenant survives");
+    eventually_async("only the other tenant's references remain", REMOVAL_TIMEOUT, async || {
         let filer = api.status().await["filer"].clone();
         // Three chunks.
         if filer["references"] == 3 { Ok(()) } else { Err(filer.to_string()) }
@@ -210,7 +214,7 @@ async fn tenants_that_are_deleted_are_gone_at_once_and_their_files_soon_after_a_
     let new = tenant(&server, "gone");
     assert_eq!(new.list_all("", true, 10).await, []);
     new.put("file", "x").await.ok();
-    assert!(run(&server, &["tenant", "delete", "gone", "--yes"]).ok().text().contains("is deleted"));
+    assert!(run(&server, &["tenant", "delete", "gone", "--yes"]).ok().text().contains("deleted tenant gone"));
     assert_eq!(
         run(&server, &["tenant", "list", "--deleted", "--json"]).ok().json(),
         json!({ "tenants": [] })
@@ -220,37 +224,37 @@ async fn tenants_that_are_deleted_are_gone_at_once_and_their_files_soon_after_a_
 #[tokio::test]
 async fn tenants_are_suspended_resumed_and_renamed() {
     let server = shared_server();
-    let (own, friend) = (tenant(&server, "stands-a"), tenant(&server, "stands-b"));
+    let (own, partner) = (tenant(&server, "status-a"), tenant(&server, "status-b"));
     own.put("dir/file", "x").await.ok();
-    run(&server, &["permission", "grant", "/tenant:stands-a/dir", "--to", "tenant:stands-b"]).ok();
-    let seen_by_friend = async |name: &str| friend.get(&format!("tenant:{name}/dir/file")).await.status;
-    assert_eq!(seen_by_friend("stands-a").await, 200);
+    run(&server, &["permission", "grant", "/tenant:status-a/dir", "--to", "tenant:status-b"]).ok();
+    let partner_status = async |name: &str| partner.get(&format!("tenant:{name}/dir/file")).await.status;
+    assert_eq!(partner_status("status-a").await, 200);
 
-    let suspended = run(&server, &["tenant", "suspend", "stands-a", "--json"]).ok().json();
+    let suspended = run(&server, &["tenant", "suspend", "status-a", "--json"]).ok().json();
     assert!(suspended["suspended"].is_string(), "{suspended}");
     own.get("dir/file").await.refused(403, "forbidden");
     own.put("dir/more", "y").await.refused(403, "forbidden");
-    assert_eq!(seen_by_friend("stands-a").await, 404);
-    assert_eq!(server.api().get("tenant:stands-a/dir/file").await.ok().body, "x");
+    assert_eq!(partner_status("status-a").await, 404);
+    assert_eq!(server.api().get("tenant:status-a/dir/file").await.ok().body, "x");
     // A key created during the suspension is refused too.
-    key(&server, "stands-a", "second", &[]).get("dir/file").await.refused(403, "forbidden");
-    run(&server, &["tenant", "resume", "stands-a"]).ok();
+    key(&server, "status-a", "second", &[]).get("dir/file").await.refused(403, "forbidden");
+    run(&server, &["tenant", "resume", "status-a"]).ok();
     assert_eq!(own.get("dir/file").await.ok().body, "x");
-    assert_eq!(seen_by_friend("stands-a").await, 200);
+    assert_eq!(partner_status("status-a").await, 200);
 
     // A retried rename returns the original response.
-    let wanted = json!({ "name": "stands-c" }).to_string();
-    let once = [("idempotency-key", "stands-1")];
+    let request = json!({ "name": "status-c" }).to_string();
+    let once = [("idempotency-key", "status-1")];
     let rename = async || {
-        let path = "/api/nfs/tenants/stands-a/rename";
-        server.api().send(Method::POST, path, &once, wanted.clone()).await.ok().json()
+        let path = "/api/nfs/tenants/status-a/rename";
+        server.api().send(Method::POST, path, &once, request.clone()).await.ok().json()
     };
     let renamed = rename().await;
-    let heir = tenant(&server, "stands-a");
-    assert_eq!((&rename().await["tenant"], &renamed["name"]), (&renamed["tenant"], &json!("stands-c")));
-    heir.get("dir/file").await.refused(404, "not_found");
-    assert_eq!((seen_by_friend("stands-a").await, seen_by_friend("stands-c").await), (404, 200));
+    let successor = tenant(&server, "status-a");
+    assert_eq!((&rename().await["tenant"], &renamed["name"]), (&renamed["tenant"], &json!("status-c")));
+    successor.get("dir/file").await.refused(404, "not_found");
+    assert_eq!((partner_status("status-a").await, partner_status("status-c").await), (404, 200));
     assert_eq!(own.get("dir/file").await.ok().body, "x");
-    run(&server, &["tenant", "rename", "stands-a", "stands-b"]).fails_naming(&["stands-b"]);
-    run(&server, &["tenant", "suspend", "default"]).fails_naming(&["administrator"]);
+    run(&server, &["tenant", "rename", "status-a", "status-b"]).assert_fails_with(&["status-b"]);
+    run(&server, &["tenant", "suspend", "default"]).assert_fails_with(&["administrator"]);
 }

@@ -5,21 +5,21 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::harness::{Server, Start, hay_binary, root};
+use crate::harness::{Server, StartOptions, hay_binary, root};
 
 /// Marks the end of each line's output.
 const MARK: &str = "-- line";
 
 /// An executed line, with its exit code and output.
-struct Typed {
+struct ExecutedLine {
     line: String,
     code: i32,
     output: String,
 }
 
-impl Typed {
+impl ExecutedLine {
     /// A line with a `# refused` comment must fail, and all others must succeed.
-    fn is_as_promised(&self) -> bool {
+    fn is_as_documented(&self) -> bool {
         match self.line.contains("# refused") {
             true => (1..100).contains(&self.code),
             false => self.code == 0,
@@ -30,40 +30,40 @@ impl Typed {
 /// Returns the shell blocks under these headings of a page, in order.
 fn blocks(page: &str, headings: &[&str]) -> Vec<String> {
     let text = std::fs::read_to_string(root().join("docs").join(page)).unwrap();
-    let (mut wanted, mut block, mut found) = (false, None, Vec::new());
+    let (mut in_section, mut block, mut found) = (false, None, Vec::new());
     for line in text.lines() {
         match (&mut block, line) {
-            (None, "```sh") if wanted => block = Some(String::new()),
+            (None, "```sh") if in_section => block = Some(String::new()),
             (Some(_), "```") => found.extend(block.take()),
             (Some(lines), line) => writeln!(lines, "{line}").unwrap(),
             (None, line) => {
                 if let Some(heading) = line.strip_prefix("## ") {
-                    wanted = headings.contains(&heading);
+                    in_section = headings.contains(&heading);
                 }
             }
         }
     }
-    assert!(found.len() >= headings.len(), "{page} has no blocks below {headings:?}");
+    assert!(found.len() >= headings.len(), "{page} has no blocks under {headings:?}");
     found
 }
 
 /// Returns the indented blocks under these headings of the README, in order.
 fn blocks_of_readme(headings: &[&str]) -> Vec<String> {
     let text = std::fs::read_to_string(root().join("README.md")).unwrap();
-    let (mut wanted, mut found, mut is_block) = (false, Vec::<String>::new(), false);
+    let (mut in_section, mut found, mut is_block) = (false, Vec::<String>::new(), false);
     for line in text.lines() {
         if let Some(heading) = line.strip_prefix("## ") {
-            wanted = headings.contains(&heading);
+            in_section = headings.contains(&heading);
         }
-        let typed = line.strip_prefix("    ").filter(|_| wanted);
-        match (typed, found.last_mut()) {
-            (Some(typed), Some(block)) if is_block => writeln!(block, "{typed}").unwrap(),
-            (Some(typed), _) => found.push(format!("{typed}\n")),
+        let executed = line.strip_prefix("    ").filter(|_| in_section);
+        match (executed, found.last_mut()) {
+            (Some(executed), Some(block)) if is_block => writeln!(block, "{executed}").unwrap(),
+            (Some(executed), _) => found.push(format!("{executed}\n")),
             (None, _) => (),
         }
-        is_block = typed.is_some();
+        is_block = executed.is_some();
     }
-    assert!(found.len() >= headings.len(), "README.md has no blocks below {headings:?}");
+    assert!(found.len() >= headings.len(), "README.md has no blocks under {headings:?}");
     found
 }
 
@@ -81,7 +81,10 @@ impl Reader {
         let release = home.path().join("target/release");
         std::fs::create_dir_all(&release).unwrap();
         std::os::unix::fs::symlink(hay_binary(), release.join("hay")).unwrap();
-        let server = Server::start_with(Start { dir: Some(home.path().join("data")), ..Start::default() });
+        let server = Server::start_with(StartOptions {
+            dir: Some(home.path().join("data")),
+            ..StartOptions::default()
+        });
         Self { home, server, before: String::new() }
     }
 
@@ -98,16 +101,16 @@ impl Reader {
     }
 
     /// Runs a command and returns the field `name` of the first element of `list` in its JSON output.
-    fn told(&self, command: &str, list: &str, name: &str) -> String {
+    fn json(&self, command: &str, list: &str, name: &str) -> String {
         let text = self.shell(command);
-        let told: Value = serde_json::from_str(&text).unwrap_or_else(|e| panic!("{command}: {e}: {text}"));
-        told[list][0][name].as_str().unwrap_or_else(|| panic!("{command}: {told}")).to_owned()
+        let json: Value = serde_json::from_str(&text).unwrap_or_else(|e| panic!("{command}: {e}: {text}"));
+        json[list][0][name].as_str().unwrap_or_else(|| panic!("{command}: {json}")).to_owned()
     }
 
     /// Runs a block line by line, and checks each exit code.
-    fn types(&mut self, block: &str) -> Vec<Typed> {
+    fn run_block(&mut self, block: &str) -> Vec<ExecutedLine> {
         // Replay only the aliases and exports of earlier blocks, not their other commands.
-        let is_name = |line: &&&str| line.starts_with("alias ") || line.starts_with("export ");
+        let is_definition = |line: &&&str| line.starts_with("alias ") || line.starts_with("export ");
         let mut script = String::from("shopt -s expand_aliases\nexec 2>&1\n");
         script += &self.before;
         let lines: Vec<&str> = block.lines().filter(|line| !line.trim().is_empty()).collect();
@@ -115,34 +118,36 @@ impl Reader {
             // Keep each command on its own line, because an alias takes effect only from the next line.
             writeln!(script, "{line}\nprintf '\\n{MARK} %d\\n' $?").unwrap();
         }
-        let names = lines.iter().filter(is_name).map(|line| format!("{line}\n"));
-        self.before.extend(names);
+        let definitions = lines.iter().filter(is_definition).map(|line| format!("{line}\n"));
+        self.before.extend(definitions);
         let text = self.shell(&script);
-        let mut typed = Vec::new();
+        let mut executed = Vec::new();
         let mut output = String::new();
-        for told in text.lines() {
-            match told.strip_prefix(MARK) {
-                None => writeln!(output, "{told}").unwrap(),
+        for json in text.lines() {
+            match json.strip_prefix(MARK) {
+                None => writeln!(output, "{json}").unwrap(),
                 Some(code) => {
-                    let line = lines[typed.len()].to_owned();
+                    let line = lines[executed.len()].to_owned();
                     let code = code.trim().parse().unwrap();
-                    typed.push(Typed { line, code, output: std::mem::take(&mut output) });
+                    executed.push(ExecutedLine { line, code, output: std::mem::take(&mut output) });
                 }
             }
         }
-        assert_eq!(typed.len(), lines.len(), "the shell ended early: {text}");
-        let wrong: Vec<String> = typed
+        assert_eq!(executed.len(), lines.len(), "the shell ended early: {text}");
+        let wrong: Vec<String> = executed
             .iter()
-            .filter(|typed| !typed.is_as_promised())
-            .map(|typed| format!("{}\n    ended with {}: {}", typed.line, typed.code, typed.output))
+            .filter(|executed| !executed.is_as_documented())
+            .map(|executed| {
+                format!("{}\n    exited with {}: {}", executed.line, executed.code, executed.output)
+            })
             .collect();
-        assert!(wrong.is_empty(), "the page promises something else:\n  {}", wrong.join("\n  "));
-        typed
+        assert!(wrong.is_empty(), "these lines do not work as documented:\n  {}", wrong.join("\n  "));
+        executed
     }
 }
 
 #[test]
-fn tutorials_of_the_readme_do_what_they_say() {
+fn tutorials_readme_examples_work() {
     let mut reader = Reader::new();
     let home = reader.home.path().to_owned();
     let page = std::fs::read(root().join("README.md")).unwrap();
@@ -154,14 +159,14 @@ fn tutorials_of_the_readme_do_what_they_say() {
     }
     for block in blocks_of_readme(&["Storing files", "Tenants and sharing"]) {
         let block = block.replace("http://127.0.0.1:8080", &reader.server.url());
-        reader.types(&block.replace("/tmp/", "elsewhere/"));
+        reader.run_block(&block.replace("/tmp/", "elsewhere/"));
     }
     assert_eq!(std::fs::read(home.join("elsewhere/docs/readme.md")).unwrap(), page);
     assert!(home.join("elsewhere/docs.zip").is_file());
 }
 
 #[test]
-fn tutorials_of_sharing_do_what_they_say() {
+fn tutorials_sharing_examples_work() {
     let mut reader = Reader::new();
     let mut refused = 0;
     for block in blocks("sharing.md", &["A first try"]) {
@@ -170,35 +175,36 @@ fn tutorials_of_sharing_do_what_they_say() {
                 "revoke ID",
                 &format!(
                     "revoke {}",
-                    reader.told("hay --credentials initech.toml share list --json", "shares", "id")
+                    reader.json("hay --credentials initech.toml share list --json", "shares", "id")
                 ),
             ),
             false => block,
         };
-        for typed in reader.types(&block) {
-            let is_shown = typed.output.contains("It was a good year.");
-            let is_refused = typed.line.contains("# refused");
+        for executed in reader.run_block(&block) {
+            let is_shown = executed.output.contains("It was a good year.");
+            let is_refused = executed.line.contains("# refused");
             refused += u32::from(is_refused);
-            assert_eq!(is_shown, typed.line.contains(" cat ") && !is_refused, "{}", typed.line);
+            assert_eq!(is_shown, executed.line.contains(" cat ") && !is_refused, "{}", executed.line);
         }
     }
-    assert_eq!(refused, 4, "the page tells when something is refused");
+    assert_eq!(refused, 4, "number of lines marked as refused");
 }
 
 #[test]
-fn tutorials_of_users_do_what_they_say() {
+fn tutorials_users_examples_work() {
     let mut reader = Reader::new();
     let headings = ["Users", "Groups", "A tenant as a whole", "Keys and their secrets"];
     let mut refused = 0;
     for block in blocks("users.md", &headings) {
         let block = match block.contains("--key ID") {
             true => {
-                let id = reader.told("hay group list acme --json", "groups", "id");
+                let id = reader.json("hay group list acme --json", "groups", "id");
                 block.replace("--key ID", &format!("--key {id}"))
             }
             false => block,
         };
-        refused += reader.types(&block).iter().filter(|typed| typed.line.contains("# refused")).count();
+        refused +=
+            reader.run_block(&block).iter().filter(|executed| executed.line.contains("# refused")).count();
     }
-    assert_eq!(refused, 3, "the page tells when something is refused");
+    assert_eq!(refused, 3, "number of lines marked as refused");
 }

@@ -3,9 +3,9 @@
 use reqwest::Method;
 use serde_json::json;
 
-use crate::harness::{Api, Pattern, Ran, Server, hay, seed, shared_server};
+use crate::harness::{Api, CommandOutput, Pattern, Server, hay, seed, shared_server};
 
-fn admin(server: &Server, args: &[&str]) -> Ran {
+fn admin(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
@@ -17,7 +17,7 @@ fn user(server: &Server, tenant: &str, name: &str, role: &str) -> Api {
 }
 
 #[tokio::test]
-async fn users_may_do_nothing_but_what_they_are_granted() {
+async fn users_have_only_granted_access() {
     let server = shared_server();
     admin(&server, &["tenant", "create", "users-a"]).ok();
     let (eve, ann) = (user(&server, "users-a", "eve", "manager"), user(&server, "users-a", "ann", "member"));
@@ -32,8 +32,8 @@ async fn users_may_do_nothing_but_what_they_are_granted() {
     ann.list_page("", "").await.refused(404, "not_found");
     ann.put("plans/more", Pattern::new(seed(), 9 << 20).bytes()).await.refused(404, "not_found");
     for path in ["usage", "audit", "changes", "shares", "users", "keys", "tenants"] {
-        let answer = ann.send(Method::GET, &format!("/api/nfs/{path}"), &[], "").await;
-        answer.refused(403, "forbidden");
+        let response = ann.send(Method::GET, &format!("/api/nfs/{path}"), &[], "").await;
+        response.refused(403, "forbidden");
     }
 
     let run = |api: &Api, args: &[&str]| {
@@ -67,7 +67,7 @@ async fn users_may_do_nothing_but_what_they_are_granted() {
 
     for (kind, name) in [("group", "staff"), ("user", "ann")] {
         run(&eve, &[kind, "delete", "users-a", name, "--dry-run"]).ok();
-        run(&eve, &[kind, "delete", "users-a", name]).fails_naming(&["--yes"]);
+        run(&eve, &[kind, "delete", "users-a", name]).assert_fails_with(&["--yes"]);
     }
     assert!(large.is(&ann.get("plans/large").await.ok().body));
     run(&eve, &["user", "delete", "users-a", "ann", "--yes"]).ok();
@@ -77,30 +77,30 @@ async fn users_may_do_nothing_but_what_they_are_granted() {
 }
 
 #[tokio::test]
-async fn users_are_managed_over_http_once_for_each_request() {
+async fn users_are_managed_idempotently_over_http() {
     let server = shared_server();
     admin(&server, &["tenant", "create", "users-b"]).ok();
     let eve = user(&server, "users-b", "eve", "manager");
     let once = [("idempotency-key", "users-1")];
-    let wanted = json!({ "name": "ann" }).to_string();
-    let make = async |headers: &[(&str, &str)]| {
-        eve.send(Method::POST, "/api/nfs/users", headers, wanted.clone()).await
+    let request = json!({ "name": "ann" }).to_string();
+    let create = async |headers: &[(&str, &str)]| {
+        eve.send(Method::POST, "/api/nfs/users", headers, request.clone()).await
     };
-    let (first, second) = (make(&once).await, make(&once).await);
+    let (first, second) = (create(&once).await, create(&once).await);
     assert_eq!((first.status, second.status), (201, 201), "{}", second.text());
     assert_eq!(first.json()["id"], second.json()["id"]);
-    make(&[]).await.refused(409, "already_exists");
+    create(&[]).await.refused(409, "already_exists");
 
     // A token is returned only once, so the retry cannot repeat the response.
     let key = json!({ "name": "k", "user": "ann", "access": "read" }).to_string();
     let once = [("idempotency-key", "users-2")];
-    let give = async || eve.send(Method::POST, "/api/nfs/keys", &once, key.clone()).await;
-    let given = give().await;
+    let create_key = async || eve.send(Method::POST, "/api/nfs/keys", &once, key.clone()).await;
+    let given = create_key().await;
     assert_eq!(given.status, 201, "{}", given.text());
-    give().await.refused(409, "already_exists");
+    create_key().await.refused(409, "already_exists");
     let ann = server.api().with_token(given.json()["token"].as_str());
-    let who = ann.send(Method::GET, "/api/nfs/whoami", &[], "").await.json();
-    assert_eq!((&who["user"], &who["manager"]), (&json!("ann"), &json!(false)));
+    let identity = ann.send(Method::GET, "/api/nfs/whoami", &[], "").await.json();
+    assert_eq!((&identity["user"], &identity["manager"]), (&json!("ann"), &json!(false)));
 
     let role = |role: &str| json!({ "role": role }).to_string();
     let path = "/api/nfs/users/ann";

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::harness::{Pattern, Ran, Server, Start, eventually, hay, seed};
+use crate::harness::{CommandOutput, Pattern, Server, StartOptions, eventually, hay, seed};
 
-fn run(server: &Server, args: &[&str]) -> Ran {
+fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
@@ -26,16 +26,16 @@ fn in_state(server: &Server, state: &str) -> Vec<String> {
 }
 
 /// Timeout for a change to take effect. The commands themselves wait only briefly.
-const CHANGED_WITHIN: Duration = Duration::from_secs(180);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Waits until at least `at_least` volumes are writable and none is being created, and returns them.
 fn open(server: &Server, at_least: usize) -> Vec<String> {
-    eventually("there are volumes that take writes", CHANGED_WITHIN, || {
-        let (open, coming) = (in_state(server, "writable"), in_state(server, "creating"));
-        if open.len() >= at_least && coming.is_empty() {
+    eventually("enough volumes are writable", CHANGE_TIMEOUT, || {
+        let (open, creating) = (in_state(server, "writable"), in_state(server, "creating"));
+        if open.len() >= at_least && creating.is_empty() {
             Ok(open)
         } else {
-            Err(format!("{open:?}, {coming:?}"))
+            Err(format!("{open:?}, {creating:?}"))
         }
     })
 }
@@ -45,33 +45,37 @@ fn seal(server: &Server, ids: &[String]) {
     let args: Vec<&str> =
         ["volume", "seal", "--yes"].into_iter().chain(ids.iter().map(String::as_str)).collect();
     run(server, &args).ok();
-    eventually("they are sealed", CHANGED_WITHIN, || {
+    eventually("the volumes are sealed", CHANGE_TIMEOUT, || {
         let open = in_state(server, "writable");
         if ids.iter().any(|id| open.contains(id)) { Err(format!("{open:?}")) } else { Ok(()) }
     });
 }
 
 #[test]
-fn volumes_are_made_when_somebody_asks_as_many_as_there_may_be() {
+fn volumes_are_created_on_request_up_to_limit() {
     let server = Server::start();
     let before = open(&server, 4).len();
-    let made = run(&server, &["volume", "create", "--json"]).ok().json();
-    let classes: Vec<&str> =
-        made["volumes"].as_array().unwrap().iter().map(|volume| volume["class"].as_str().unwrap()).collect();
+    let created = run(&server, &["volume", "create", "--json"]).ok().json();
+    let classes: Vec<&str> = created["volumes"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|volume| volume["class"].as_str().unwrap())
+        .collect();
     assert_eq!(classes, ["small", "large"]);
-    let told = run(&server, &["volume", "create", "--class", "small", "--count", "2"]).ok().text();
+    let stdout = run(&server, &["volume", "create", "--class", "small", "--count", "2"]).ok().text();
     // If creation is slow, the output reports it as still in progress.
-    let is_told = |line: &&str| line.contains("for small contents is ") && line.contains("made on");
-    assert_eq!(told.lines().filter(is_told).count(), 2, "{told}");
+    let is_creation = |line: &&str| line.starts_with("creat") && line.contains("for small contents on ");
+    assert_eq!(stdout.lines().filter(is_creation).count(), 2, "{stdout}");
     assert_eq!(open(&server, before + 4).len(), before + 4);
     run(&server, &["volume", "create", "--class", "small", "--count", "40"])
-        .fails_naming(&["so none was", "hay cluster status"]);
+        .assert_fails_with(&["so none was", "hay cluster status"]);
     assert_eq!(run(&server, &["volume", "create", "--count", "0"]).code, Some(2));
     assert_eq!(in_state(&server, "writable").len(), before + 4);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn volumes_that_are_sealed_while_files_are_stored_cost_no_write() {
+async fn volumes_sealed_under_load_lose_no_write() {
     let (server, seed) = (Server::start(), seed());
     let file = move |writer: u64, n: u64| {
         let len = if n.is_multiple_of(40) { 700_000 } else { 500 + n };
@@ -90,9 +94,9 @@ async fn volumes_that_are_sealed_while_files_are_stored_cost_no_write() {
     let one = open(&server, 4).remove(0);
     let dry = run(&server, &["volume", "seal", &one, "--dry-run"]).ok().text();
     assert!(dry.contains("would be sealed") && in_state(&server, "writable").contains(&one), "{dry}");
-    run(&server, &["volume", "seal", &one]).fails_naming(&["--yes"]);
+    run(&server, &["volume", "seal", &one]).assert_fails_with(&["--yes"]);
     assert_eq!(run(&server, &["volume", "seal", &one, "4000000000", "--yes"]).code, Some(3));
-    assert!(in_state(&server, "writable").contains(&one), "a wrong number seals nothing");
+    assert!(in_state(&server, "writable").contains(&one), "an unknown id must prevent all sealing");
     let mut sealed = Vec::new();
     for _ in 0..3 {
         let all = open(&server, 1);
@@ -111,9 +115,9 @@ async fn volumes_that_are_sealed_while_files_are_stored_cost_no_write() {
 }
 
 /// Corrupts the first needle of the fullest volume, so that other needles follow it. Returns the volume's id.
-fn rot(server: &Server) -> String {
+fn corrupt_first_needle(server: &Server) -> String {
     let files = fs::read_dir(server.dir().join("volume")).unwrap().map(|entry| entry.unwrap().path());
-    let volumes = files.filter(|path| path.extension().is_some_and(|ending| ending == "vol"));
+    let volumes = files.filter(|path| path.extension().is_some_and(|extension| extension == "vol"));
     let read = volumes.map(|path| (fs::read(&path).unwrap(), path));
     let (mut bytes, path) = read.max_by_key(|(bytes, _)| bytes.iter().rposition(|byte| *byte != 0)).unwrap();
     let first_data = 4128 + 40;
@@ -123,38 +127,38 @@ fn rot(server: &Server) -> String {
 }
 
 #[tokio::test]
-async fn volumes_that_can_not_be_trusted_are_read_only_and_say_why() {
-    let mut server = Server::start_with(Start::unstaged());
+async fn volumes_with_corruption_are_read_only_with_reason() {
+    let mut server = Server::start_with(StartOptions::unstaged());
     for n in 0..20 {
         server.api().put(&format!("trusted/{n}"), format!("content {n}")).await.ok();
     }
     // A kill writes no checkpoint, so the next start reads the entire volume.
     server.kill();
-    let damaged = rot(&server);
+    let damaged = corrupt_first_needle(&server);
     server.restart();
-    eventually("the reason is shown", CHANGED_WITHIN, || {
+    eventually("the read-only reason is shown", CHANGE_TIMEOUT, || {
         let shown = run(&server, &["volume", "show", &damaged]).ok().text();
         let is_reason = |line: &str| line.contains("read-only") && line.contains("below its synced length");
         if shown.lines().any(is_reason) { Ok(()) } else { Err(shown) }
     });
-    server.api().put("trusted/elsewhere", "other volumes take it").await.ok();
+    server.api().put("trusted/elsewhere", "stored in another volume").await.ok();
 }
 
 #[tokio::test]
-async fn volumes_are_verified_and_the_exit_code_says_what_was_found() {
-    let mut server = Server::start_with(Start::unstaged());
+async fn volumes_verify_exit_code_reports_corruption() {
+    let mut server = Server::start_with(StartOptions::unstaged());
     for n in 0..20 {
         server.api().put(&format!("verified/{n}"), format!("content {n}")).await.ok();
     }
-    let whole = run(&server, &["volume", "verify", "--all", "--wait"]).ok().text();
-    assert!(whole.lines().all(|line| line.contains("is verified: ")), "{whole}");
+    let clean = run(&server, &["volume", "verify", "--all", "--wait"]).ok().text();
+    assert!(clean.lines().all(|line| line.contains("verification finished: ")), "{clean}");
     assert!(server.stop().success());
-    let damaged = rot(&server);
+    let damaged = corrupt_first_needle(&server);
     server.restart();
     let found = run(&server, &["volume", "verify", &damaged, "--wait", "--json"]);
-    let said = found.json();
-    assert_eq!(found.code, Some(1), "{said}");
-    assert_eq!(said["volumes"][0]["servers"][0]["damaged"], 1, "{said}");
+    let report = found.json();
+    assert_eq!(found.code, Some(1), "{report}");
+    assert_eq!(report["volumes"][0]["servers"][0]["damaged"], 1, "{report}");
     let others = run(&server, &["volume", "verify", "--all", "--wait"]);
     assert_eq!(others.code, Some(1));
     assert!(others.text().contains("1 corrupt record found"), "{}", others.text());
@@ -165,20 +169,20 @@ async fn volumes_are_verified_and_the_exit_code_says_what_was_found() {
 }
 
 #[tokio::test]
-async fn volumes_are_compacted_once_they_are_sealed() {
-    let server = Server::start_with(Start::unstaged());
+async fn volumes_are_compacted_after_sealing() {
+    let server = Server::start_with(StartOptions::unstaged());
     for n in 0..20 {
         server.api().put(&format!("compacted/{n}"), format!("content {n}")).await.ok();
     }
     let is_used = |volume: &&Value| volume["needles"].as_u64().is_some_and(|needles| needles > 0);
-    let used = eventually("its needles are reported", CHANGED_WITHIN, || {
+    let used = eventually("a volume reports needles", CHANGE_TIMEOUT, || {
         let all = volumes(&server);
         all.iter().find(is_used).map(|volume| volume["id"].to_string()).ok_or_else(|| format!("{all:?}"))
     });
-    run(&server, &["volume", "compact", &used]).fails_naming(&["still takes writes", "hay volume seal"]);
+    run(&server, &["volume", "compact", &used]).assert_fails_with(&["still takes writes", "hay volume seal"]);
     seal(&server, std::slice::from_ref(&used));
-    let told = run(&server, &["volume", "compact", &used, "--wait"]).ok().text();
-    assert!(told.contains("is compacted: "), "{told}");
+    let stdout = run(&server, &["volume", "compact", &used, "--wait"]).ok().text();
+    assert!(stdout.contains("compaction finished: "), "{stdout}");
     run(&server, &["volume", "compact", "--all", "--wait"]).ok();
     for n in 0..20 {
         assert_eq!(server.api().get(&format!("compacted/{n}")).await.ok().body, format!("content {n}"));

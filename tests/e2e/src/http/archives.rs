@@ -23,16 +23,16 @@ const READERS: [(&str, &str); 6] = [
 /// Downloads the tenant's tree and returns the files that `reader` extracts.
 async fn extracted(api: &Api, (format, reader): (&str, &str)) -> BTreeMap<String, Vec<u8>> {
     let dir = tempfile::tempdir().unwrap();
-    let (to, wanted) = (dir.path().join("to"), json!({ "path": "/", "format": format }).to_string());
-    let archive = api.send(Method::POST, "/api/nfs/archive", &[], wanted).await.ok();
+    let (to, request) = (dir.path().join("to"), json!({ "path": "/", "format": format }).to_string());
+    let archive = api.send(Method::POST, "/api/nfs/archive", &[], request).await.ok();
     fs::write(dir.path().join("archive"), archive.body).unwrap();
     fs::create_dir(&to).unwrap();
-    let ran =
+    let output =
         Command::new("sh").args(["-c", reader]).env("LC_ALL", "C.UTF-8").current_dir(&to).output().unwrap();
     assert!(
-        ran.status.success() && ran.stderr.is_empty(),
+        output.status.success() && output.stderr.is_empty(),
         "{reader}: {}",
-        String::from_utf8_lossy(&ran.stderr)
+        String::from_utf8_lossy(&output.stderr)
     );
     let read = |name: &std::path::Path| (name.to_str().unwrap().to_owned(), fs::read(to.join(name)).unwrap());
     regular_files(&to).iter().map(|file| read(&file.relative)).collect()
@@ -54,7 +54,7 @@ async fn http_archives_open_in_common_readers() {
 }
 
 #[tokio::test]
-async fn http_archives_rename_and_list_entries_that_could_leave_the_folder() {
+async fn http_archives_escape_and_list_unsafe_names() {
     let (_server, api) = (shared_server(), tenant("archive-names"));
     let names = [
         (r"..\..\x", "..%5C..%5Cx"),

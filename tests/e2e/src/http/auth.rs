@@ -2,8 +2,8 @@
 
 use reqwest::Method;
 
-use super::is_json_error;
-use crate::harness::{Raw, shared_server};
+use super::assert_json_error;
+use crate::harness::{RawConnection, shared_server};
 
 /// The methods and routes that must require a token.
 const GUARDED: &[(&str, &str)] = &[
@@ -51,7 +51,7 @@ const GUARDED: &[(&str, &str)] = &[
 ];
 
 #[tokio::test]
-async fn http_auth_refuses_every_guarded_route_without_the_right_token() {
+async fn http_auth_requires_valid_token_on_guarded_routes() {
     let server = shared_server();
     let api = server.api();
     api.put("auth/file", "kept").await.ok();
@@ -77,22 +77,22 @@ async fn http_auth_refuses_every_guarded_route_without_the_right_token() {
             let request = format!(
                 "{method} {route} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{header}{body}"
             );
-            let of = format!("{method} {route} with {name}");
-            let answer =
-                Raw::exchange(server.address(), request.as_bytes()).unwrap_or_else(|e| panic!("{of}: {e}"));
+            let context = format!("{method} {route} with {name}");
+            let response = RawConnection::exchange(server.address(), request.as_bytes())
+                .unwrap_or_else(|e| panic!("{context}: {e}"));
             if *method == "HEAD" {
-                assert_eq!(answer.status, 401, "{of}");
+                assert_eq!(response.status, 401, "{context}");
             } else {
-                is_json_error(&answer, 401, "unauthenticated", &of);
+                assert_json_error(&response, 401, "unauthenticated", &context);
             }
-            let challenge = answer.header("www-authenticate").unwrap_or("");
-            assert!(challenge.starts_with("Bearer"), "{of}: 401 without a challenge: {challenge:?}");
-            assert!(!answer.text().contains(&good), "{of}: the answer holds the token");
+            let challenge = response.header("www-authenticate").unwrap_or("");
+            assert!(challenge.starts_with("Bearer"), "{context}: 401 without a challenge: {challenge:?}");
+            assert!(!response.text().contains(&good), "{context}: the response contains the token");
         }
     }
     let in_query = format!("/api/nfs/files/auth/file?token={good}&access_token={good}");
-    let answer = api.with_token(None).send(Method::GET, &in_query, &[], "").await;
-    answer.refused(401, "unauthenticated");
+    let response = api.with_token(None).send(Method::GET, &in_query, &[], "").await;
+    response.refused(401, "unauthenticated");
 
     assert_eq!(api.get("auth/file").await.ok().body, "kept");
     assert_eq!(api.head("auth/new/").await.status, 404);
@@ -101,11 +101,11 @@ async fn http_auth_refuses_every_guarded_route_without_the_right_token() {
 #[tokio::test]
 async fn http_auth_leaves_health_open() {
     let server = shared_server();
-    let nobody = server.api().with_token(None);
+    let anonymous = server.api().with_token(None);
     for path in ["/healthz", "/readyz"] {
-        let answer = nobody.send(Method::GET, path, &[], "").await;
-        assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-        assert!(!answer.text().contains(server.token()));
+        let response = anonymous.send(Method::GET, path, &[], "").await;
+        assert_eq!(response.status, 200, "{path}: {}", response.text());
+        assert!(!response.text().contains(server.token()));
     }
 }
 
@@ -115,11 +115,11 @@ async fn http_auth_accepts_the_scheme_in_any_case() {
     server.api().put("auth-case/file", "x").await.ok();
     for scheme in ["Bearer", "bearer", "BEARER"] {
         let value = format!("{scheme} {}", server.token());
-        let answer = server
+        let response = server
             .api()
             .with_token(None)
             .send(Method::GET, "/api/nfs/files/auth-case/file", &[("authorization", &value)], "")
             .await;
-        assert_eq!(answer.status, 200, "{scheme}");
+        assert_eq!(response.status, 200, "{scheme}");
     }
 }

@@ -36,7 +36,7 @@ const SIZES: &[u64] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn http_bodies_of_every_size_come_back_whole() {
+async fn http_bodies_of_every_size_round_trip() {
     let server = shared_server();
     let api = server.api();
     let seed = seed();
@@ -57,7 +57,7 @@ async fn http_bodies_of_every_size_come_back_whole() {
             assert_eq!(head.etag(), expected, "{path}");
             for route in ["files", "stream"] {
                 let got = api.send(Method::GET, &format!("/api/nfs/{route}/{path}"), &[], "").await.ok();
-                assert!(pattern.is(&got.body), "{route} {path}: {} bytes came back", got.body.len());
+                assert!(pattern.is(&got.body), "{route} {path}: {} bytes received", got.body.len());
                 assert_eq!(got.etag(), expected, "{path}");
                 assert_eq!(got.header("content-length"), Some(len.to_string().as_str()), "{path}");
             }
@@ -84,17 +84,17 @@ async fn http_bodies_keep_content_type_and_user_metadata() {
         ("X-Haystore-Meta-Mixed-Case", "Kept As It Is"),
     ];
     api.put_with("bodies/meta", headers, "x").await.ok();
-    for answer in [api.get("bodies/meta").await, api.head("bodies/meta").await] {
-        assert_eq!(answer.header("content-type"), Some("text/markdown; charset=utf-8"));
-        assert_eq!(answer.header("x-haystore-meta-author"), Some("Ada Lovelace"));
-        assert_eq!(answer.header("x-haystore-meta-empty"), Some(""));
-        assert_eq!(answer.header("x-haystore-meta-mixed-case"), Some("Kept As It Is"));
+    for response in [api.get("bodies/meta").await, api.head("bodies/meta").await] {
+        assert_eq!(response.header("content-type"), Some("text/markdown; charset=utf-8"));
+        assert_eq!(response.header("x-haystore-meta-author"), Some("Ada Lovelace"));
+        assert_eq!(response.header("x-haystore-meta-empty"), Some(""));
+        assert_eq!(response.header("x-haystore-meta-mixed-case"), Some("Kept As It Is"));
     }
     // A replacement inherits no attributes from the old file.
     api.put_with("bodies/meta", &[("content-type", "image/png")], "y").await.ok();
-    let answer = api.get("bodies/meta").await;
-    assert_eq!(answer.header("content-type"), Some("image/png"));
-    assert_eq!(answer.header("x-haystore-meta-author"), None);
+    let response = api.get("bodies/meta").await;
+    assert_eq!(response.header("content-type"), Some("image/png"));
+    assert_eq!(response.header("x-haystore-meta-author"), None);
 
     // Files with the same bytes keep separate attributes.
     api.put_with("bodies/meta-2", &[("content-type", "text/plain")], "y").await.ok();
@@ -110,16 +110,16 @@ async fn http_bodies_keep_content_type_and_user_metadata() {
 }
 
 #[tokio::test]
-async fn http_bodies_served_back_can_not_turn_into_a_page_of_ours() {
+async fn http_bodies_are_served_with_nosniff() {
     let server = shared_server();
     let api = server.api();
     api.put_with("bodies/page", &[("content-type", "text/html")], "<script>alert(1)</script>").await.ok();
-    let answer = api.get("bodies/page").await.ok();
-    assert_eq!(answer.header("x-content-type-options"), Some("nosniff"));
+    let response = api.get("bodies/page").await.ok();
+    assert_eq!(response.header("x-content-type-options"), Some("nosniff"));
 }
 
 #[tokio::test]
-async fn http_bodies_have_a_time() {
+async fn http_bodies_have_modification_time() {
     let server = shared_server();
     let api = server.api();
     let before = SystemClock::shared().wall_ms() / 1000;
@@ -140,7 +140,7 @@ async fn http_bodies_have_a_time() {
 }
 
 #[tokio::test]
-async fn http_bodies_replace_each_other() {
+async fn http_bodies_can_be_replaced() {
     let server = shared_server();
     let api = server.api();
     let seed = seed();
@@ -153,7 +153,7 @@ async fn http_bodies_replace_each_other() {
             .enumerate()
     {
         let put = api.put("bodies/replaced", bytes.clone()).await.ok();
-        assert!(matches!(put.status, 200 | 204), "replacing answers {}", put.status);
+        assert!(matches!(put.status, 200 | 204), "replacement returned {}", put.status);
         let got = api.get("bodies/replaced").await.ok();
         assert!(got.body == bytes, "after replacement {n}: {} bytes", got.body.len());
         assert_eq!(got.etag(), etag_of(&bytes), "after replacement {n}");
@@ -161,7 +161,7 @@ async fn http_bodies_replace_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn http_bodies_a_reader_of_a_replaced_file_sees_one_of_them_whole() {
+async fn http_bodies_are_replaced_atomically() {
     let server = shared_server();
     let api = server.api();
     let seed = seed();
@@ -177,14 +177,14 @@ async fn http_bodies_a_reader_of_a_replaced_file_sees_one_of_them_whole() {
     };
     let mut reads = 0;
     while !writer.is_finished() || reads < 3 {
-        let answer = api.get_streaming("bodies/swapped").await.unwrap();
-        assert_eq!(answer.status(), 200);
+        let response = api.get_streaming("bodies/swapped").await.unwrap();
+        assert_eq!(response.status(), 200);
         let mut body = Vec::new();
-        let mut parts = answer.bytes_stream();
+        let mut parts = response.bytes_stream();
         while let Some(part) = parts.next().await {
             body.extend_from_slice(&part.unwrap());
         }
-        assert!(versions.iter().any(|v| v.is(&body)), "{} bytes that are no version", body.len());
+        assert!(versions.iter().any(|v| v.is(&body)), "{} bytes match no version", body.len());
         reads += 1;
     }
     writer.await.unwrap();

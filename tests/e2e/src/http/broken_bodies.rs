@@ -1,19 +1,25 @@
 //! Bodies that are truncated, too long or fail their digest never become visible.
 
-use crate::harness::{Pattern, Raw, RawAnswer, Server, seed, sha256_hex, shared_server};
+use crate::harness::{Pattern, RawConnection, RawResponse, Server, seed, sha256_hex, shared_server};
 
 const MIB: usize = 1 << 20;
 
-/// Sends the head and `sent`, then closes the connection. If `half` is true, half-closes it and reads the
+/// Sends the head and `sent`, then closes the connection. If `half_close` is true, half-closes it and reads the
 /// response.
-fn cut(server: &Server, path: &str, framing: &str, sent: &[u8], half: bool) -> Option<RawAnswer> {
-    let mut raw = Raw::connect(server.address()).unwrap();
+fn send_and_close(
+    server: &Server,
+    path: &str,
+    framing: &str,
+    sent: &[u8],
+    half_close: bool,
+) -> Option<RawResponse> {
+    let mut raw = RawConnection::connect(server.address()).unwrap();
     raw.send(&server.request(&format!("PUT /api/nfs/files/{path} HTTP/1.1\r\n{framing}"), sent)).unwrap();
-    if !half {
+    if !half_close {
         return None;
     }
-    raw.end_of_sending().unwrap();
-    raw.answer().ok()
+    raw.shutdown_write().unwrap();
+    raw.response().ok()
 }
 
 fn chunk_of(bytes: &[u8]) -> Vec<u8> {
@@ -24,39 +30,40 @@ fn chunk_of(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn http_broken_bodies_cut_short_never_appear() {
+async fn http_broken_bodies_truncated_are_not_stored() {
     let server = shared_server();
     let api = server.api();
     api.put("broken/old", "the old content").await.ok();
     let seed = seed();
     for (name, announced, sent) in [
-        ("nothing of a byte", 1, 0),
-        ("half of a small one", 100, 50),
+        ("none of one byte", 1, 0),
+        ("half of a small body", 100, 50),
         ("all but the last byte", 70_000, 69_999),
         ("one whole chunk of two", 12 * MIB, 8 * MIB),
         ("two and a half chunks of three", 24 * MIB, 20 * MIB),
     ] {
         let body = Pattern::new(seed, sent as u64).bytes();
         for path in ["broken/new", "broken/old"] {
-            for half in [true, false] {
-                let of = format!("{name}, {path}, half close: {half}");
-                let answer = cut(&server, path, &format!("Content-Length: {announced}"), &body, half);
-                if let Some(answer) = answer {
+            for half_close in [true, false] {
+                let context = format!("{name}, {path}, half close: {half_close}");
+                let response =
+                    send_and_close(&server, path, &format!("Content-Length: {announced}"), &body, half_close);
+                if let Some(response) = response {
                     assert_eq!(
-                        (answer.status, answer.error_code().as_str()),
+                        (response.status, response.error_code().as_str()),
                         (400, "incomplete_body"),
-                        "{of}"
+                        "{context}"
                     );
                 }
-                assert_eq!(api.get("broken/new").await.status, 404, "{of}");
-                assert_eq!(api.get("broken/old").await.body, "the old content", "{of}");
+                assert_eq!(api.get("broken/new").await.status, 404, "{context}");
+                assert_eq!(api.get("broken/old").await.body, "the old content", "{context}");
             }
         }
     }
 }
 
 #[tokio::test]
-async fn http_broken_bodies_chunked_without_their_end_never_appear() {
+async fn http_broken_bodies_with_bad_chunking_are_not_stored() {
     let server = shared_server();
     let api = server.api();
     let seed = seed();
@@ -71,25 +78,31 @@ async fn http_broken_bodies_chunked_without_their_end_never_appear() {
     for (name, body) in [
         ("no last chunk", whole.clone()),
         ("a chunk cut in the middle", whole[..whole.len() - 30].to_vec()),
-        ("no last chunk after two of ours", large.clone()),
+        ("no last chunk after 9 MiB", large.clone()),
         ("a last chunk without its line end", [whole.as_slice(), b"0\r"].concat()),
-        ("a size that is no number", bad_size),
+        ("a non-numeric size", bad_size),
         ("a chunk longer than its size", over_long),
         ("a size beyond 64 bits", huge_size),
         ("no chunk at all", Vec::new()),
     ] {
-        for half in [true, false] {
-            let answer = cut(&server, "broken-chunked/new", "Transfer-Encoding: chunked", &body, half);
-            if let Some(answer) = answer {
-                assert_eq!(answer.status, 400, "{name}: {}", answer.text());
+        for half_close in [true, false] {
+            let response = send_and_close(
+                &server,
+                "broken-chunked/new",
+                "Transfer-Encoding: chunked",
+                &body,
+                half_close,
+            );
+            if let Some(response) = response {
+                assert_eq!(response.status, 400, "{name}: {}", response.text());
             }
-            assert_eq!(api.get("broken-chunked/new").await.status, 404, "{name}, half close: {half}");
+            assert_eq!(api.get("broken-chunked/new").await.status, 404, "{name}, half close: {half_close}");
         }
     }
 }
 
 #[tokio::test]
-async fn http_broken_bodies_longer_than_announced_add_nothing() {
+async fn http_broken_bodies_cannot_smuggle_requests() {
     let server = shared_server();
     let api = server.api();
     api.put("broken-long/victim", "kept").await.ok();
@@ -107,7 +120,7 @@ async fn http_broken_bodies_longer_than_announced_add_nothing() {
         ("a list of lengths", "Content-Length: 10, 15", format!("0123456789{smuggled}")),
         ("a signed length", "Content-Length: +10", format!("0123456789{smuggled}")),
         ("a negative length", "Content-Length: -10", format!("0123456789{smuggled}")),
-        ("a length of words", "Content-Length: ten", format!("0123456789{smuggled}")),
+        ("a non-numeric length", "Content-Length: ten", format!("0123456789{smuggled}")),
         (
             "an unknown coding",
             "Transfer-Encoding: xchunked",
@@ -121,11 +134,11 @@ async fn http_broken_bodies_longer_than_announced_add_nothing() {
     ] {
         let head = format!("PUT /api/nfs/files/broken-long/new HTTP/1.1\r\n{framing}");
         // The head has `Connection: close`, so nothing after the body may be treated as a request.
-        let answer = server.raw(&head, body.as_bytes());
+        let response = server.raw(&head, body.as_bytes());
         let stored = api.get("broken-long/new").await;
         assert!(
             stored.status == 404 || stored.body == "0123456789",
-            "{name}: answered {answer:?}, stored {:?}",
+            "{name}: answered {response:?}, stored {:?}",
             stored.text()
         );
         assert_eq!(
@@ -138,7 +151,7 @@ async fn http_broken_bodies_longer_than_announced_add_nothing() {
 }
 
 #[tokio::test]
-async fn http_broken_bodies_of_another_digest_never_appear() {
+async fn http_broken_bodies_with_wrong_digest_are_not_stored() {
     let server = shared_server();
     let api = server.api();
     api.put("digest/old", "old").await.ok();
@@ -147,9 +160,9 @@ async fn http_broken_bodies_of_another_digest_never_appear() {
     for (name, body) in [("small", b"small".to_vec()), ("empty", Vec::new()), ("three chunks", large)] {
         let right = sha256_hex(&body);
         for path in ["digest/new", "digest/old"] {
-            let answer = api.put_with(path, &[(super::DIGEST_HEADER, &wrong)], body.clone()).await;
+            let response = api.put_with(path, &[(super::DIGEST_HEADER, &wrong)], body.clone()).await;
             assert_eq!(
-                (answer.status, answer.error_code().as_str()),
+                (response.status, response.error_code().as_str()),
                 (400, "digest_mismatch"),
                 "{name}, {path}"
             );
@@ -161,8 +174,8 @@ async fn http_broken_bodies_of_another_digest_never_appear() {
         api.delete("digest/new").await.ok();
     }
     for garbage in ["", "not a digest", "abcd", &"g".repeat(64)] {
-        let answer = api.put_with("digest/new", &[(super::DIGEST_HEADER, garbage)], "small").await;
-        answer.refused(400, "invalid_argument");
+        let response = api.put_with("digest/new", &[(super::DIGEST_HEADER, garbage)], "small").await;
+        response.refused(400, "invalid_argument");
     }
     // The standard header (RFC 9530), with a matching and a mismatching body.
     let field = "sha-256=:LPJNul+wow4m6DsqxbninhsWHlwfp0JecwQzYpOLmCQ=:";
@@ -174,26 +187,26 @@ async fn http_broken_bodies_of_another_digest_never_appear() {
 }
 
 #[tokio::test]
-async fn http_broken_bodies_that_wait_for_a_hundred() {
+async fn http_expect_continue_is_supported() {
     let server = shared_server();
-    let mut raw = Raw::connect(server.address()).unwrap();
+    let mut raw = RawConnection::connect(server.address()).unwrap();
     let head = "PUT /api/nfs/files/broken/expect HTTP/1.1\r\nContent-Length: 5\r\nExpect: 100-continue";
     raw.send(&server.request(head, b"")).unwrap();
     raw.send(b"hello").unwrap();
-    let answer = raw.answer().unwrap();
-    assert!((200..300).contains(&answer.status), "{}", answer.status);
+    let response = raw.response().unwrap();
+    assert!((200..300).contains(&response.status), "{}", response.status);
     assert_eq!(server.api().get("broken/expect").await.body, "hello");
 }
 
 #[tokio::test]
-async fn http_broken_bodies_that_are_not_announced_at_all_are_refused() {
+async fn http_broken_bodies_without_length_are_refused() {
     let server = shared_server();
     let api = server.api();
     api.put("broken-length/old", "old").await.ok();
     for path in ["broken-length/old", "broken-length/new"] {
-        let answer = server.raw(&format!("PUT /api/nfs/files/{path} HTTP/1.1"), b"some bytes").unwrap();
-        assert_eq!((answer.status, answer.error_code().as_str()), (411, "invalid_argument"), "{path}");
+        let response = server.raw(&format!("PUT /api/nfs/files/{path} HTTP/1.1"), b"some bytes").unwrap();
+        assert_eq!((response.status, response.error_code().as_str()), (411, "invalid_argument"), "{path}");
     }
-    assert_eq!(api.get("broken-length/old").await.body, "old", "nothing took its place");
+    assert_eq!(api.get("broken-length/old").await.body, "old", "the old file is unchanged");
     assert_eq!(api.get("broken-length/new").await.status, 404);
 }

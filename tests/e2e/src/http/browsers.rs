@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::json;
 
-use crate::harness::{Api, Browser, cluster_turn, shared_server};
+use crate::harness::{Api, Browser, cluster_permit, shared_server};
 use crate::uploads::tenant;
 
 /// Fetches a file from the current page with the given cache mode. Returns the text, or an error's status.
@@ -18,8 +18,8 @@ async fn fetch(browser: &Browser, api: &Api, path: &str, cache: &str) -> String 
 }
 
 #[tokio::test]
-async fn http_browsers_show_cached_files_to_nobody_else_and_run_no_stored_page() {
-    let _turn = cluster_turn().await;
+async fn http_browsers_keep_cache_private_and_sandbox_stored_pages() {
+    let _permit = cluster_permit().await;
     let (server, owner, other) = (shared_server(), tenant("browsers-a"), tenant("browsers-b"));
     let page = "<body>inert<script>document.body.textContent = sessionStorage.getItem('secret')</script>";
     owner.put("report.txt", "first").await.ok();
@@ -63,16 +63,16 @@ async fn http_browsers_get_cache_and_sandbox_headers_on_every_kind_of_response()
             (Method::GET, Some(("range", "bytes=0-0,900-901")), 206),
             (Method::GET, Some(("if-none-match", etag.as_str())), 304),
         ] {
-            let answer = api.send(method, route, header.as_slice(), "").await;
+            let response = api.send(method, route, header.as_slice(), "").await;
             let headers =
-                ["cache-control", "vary", "content-security-policy"].map(|name| answer.header(name));
+                ["cache-control", "vary", "content-security-policy"].map(|name| response.header(name));
             let expected = ["private, no-cache", "Authorization", "sandbox"].map(Some);
-            assert_eq!((answer.status, headers), (status, expected), "{route} {header:?}");
+            assert_eq!((response.status, headers), (status, expected), "{route} {header:?}");
         }
     }
     let archive = api.send(Method::POST, "/api/nfs/archive", &[], r#"{"path":"folder"}"#).await.ok();
     assert_eq!(archive.header("content-security-policy"), Some("sandbox"));
-    for answer in [
+    for response in [
         archive,
         api.head("folder/").await.ok(),
         api.get("missing").await,
@@ -80,6 +80,6 @@ async fn http_browsers_get_cache_and_sandbox_headers_on_every_kind_of_response()
         api.send(Method::GET, "/api/nfs/usage/report?format=csv", &[], "").await.ok(),
         server.api().send(Method::GET, "/metrics", &[], "").await.ok(),
     ] {
-        assert_eq!(answer.header("cache-control"), Some("no-store"), "{:?}", answer.headers);
+        assert_eq!(response.header("cache-control"), Some("no-store"), "{:?}", response.headers);
     }
 }

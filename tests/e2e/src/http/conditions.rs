@@ -37,7 +37,7 @@ async fn http_conditions_on_reads() {
         ("If-Modified-Since, long ago", &[("if-modified-since", LONG_AGO)], 200),
         ("If-Modified-Since, no date", &[("if-modified-since", "yesterday")], 200),
         (
-            "If-None-Match stands above If-Modified-Since",
+            "If-None-Match overrides If-Modified-Since",
             &[("if-none-match", OTHER), ("if-modified-since", FAR_AHEAD)],
             200,
         ),
@@ -75,12 +75,12 @@ async fn http_conditions_on_ranges() {
         // A date matches only if it is a strong validator (at least a second old), so either result is valid.
         ("its own date", modified.as_str(), None),
     ] {
-        let answer = api.get_with("conditions/range", &[("range", "bytes=2-4"), ("if-range", value)]).await;
-        let expected: (u16, &str) = match part.unwrap_or(answer.status == 206) {
+        let response = api.get_with("conditions/range", &[("range", "bytes=2-4"), ("if-range", value)]).await;
+        let expected: (u16, &str) = match part.unwrap_or(response.status == 206) {
             true => (206, "234"),
             false => (200, "0123456789"),
         };
-        assert_eq!((answer.status, answer.text().as_str()), expected, "If-Range: {name}");
+        assert_eq!((response.status, response.text().as_str()), expected, "If-Range: {name}");
     }
     let changed = api.get_with("conditions/range", &[("range", "bytes=2-4"), ("if-match", OTHER)]).await;
     changed.refused(412, "precondition_failed");
@@ -124,15 +124,15 @@ async fn http_conditions_on_writes() {
 }
 
 #[tokio::test]
-async fn http_conditions_that_cannot_be_read_never_let_a_write_through() {
+async fn http_conditions_malformed_block_writes() {
     let server = shared_server();
     let api = server.api();
     api.put("conditions/garbage", "kept").await.ok();
     for value in ["garbage", "\"unclosed", "W/", ",", "\"a\" \"b\"", "'single'"] {
-        let answer = api.put_with("conditions/garbage", &[("if-match", value)], "lost").await;
-        assert!(matches!(answer.status, 400 | 412), "If-Match: {value}: {}", answer.status);
-        let answer = api.delete_with("conditions/garbage", &[("if-match", value)]).await;
-        assert!(matches!(answer.status, 400 | 412), "If-Match: {value}: {}", answer.status);
+        let response = api.put_with("conditions/garbage", &[("if-match", value)], "lost").await;
+        assert!(matches!(response.status, 400 | 412), "If-Match: {value}: {}", response.status);
+        let response = api.delete_with("conditions/garbage", &[("if-match", value)]).await;
+        assert!(matches!(response.status, 400 | 412), "If-Match: {value}: {}", response.status);
     }
     assert_eq!(api.get("conditions/garbage").await.body, "kept");
 }
@@ -153,7 +153,7 @@ async fn http_conditions_let_one_of_many_writers_win() {
         assert_eq!(winners.len(), 1, "one writer wins: {results:?}");
         assert!(results.iter().all(|(_, s)| *s < 300 || *s == 412), "{results:?}");
         let stored = api.get(&path).await.text();
-        assert_eq!(stored, format!("writer {}", winners[0]), "the winner's bytes are there");
+        assert_eq!(stored, format!("writer {}", winners[0]), "the winner's data is stored");
 
         // Compare-and-swap: all writers replace the same version, and exactly one succeeds.
         let etag = etag_of(stored.as_bytes());

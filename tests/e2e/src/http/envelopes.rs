@@ -19,8 +19,8 @@ async fn http_envelopes_are_refused_on_every_route_that_stores_a_body() {
         let mut curl = Command::new("curl");
         curl.args(["-sS", "--noproxy", "*", "-w", " %{http_code}", "-X", method]).args(more);
         curl.args(["-H", &format!("Authorization: Bearer {}", api.token().unwrap())]);
-        let ran = curl.arg(format!("{}{route}", server.url())).current_dir(dir.path()).output().unwrap();
-        String::from_utf8(ran.stdout).unwrap()
+        let output = curl.arg(format!("{}{route}", server.url())).current_dir(dir.path()).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
     };
     let file = "/api/nfs/files/h.txt";
     let id = begin(&api, "h.txt", (6, 1 << 20)).await;
@@ -34,10 +34,13 @@ async fn http_envelopes_are_refused_on_every_route_that_stores_a_body() {
         ("PUT", &format!("/api/nfs/upload/{id}/chunk/0"), "Accept: */*"),
         ("POST", "/api/tus", "Tus-Resumable: 1.0.0"),
     ] {
-        let said = curl(method, route, &["-H", header, "-F", "file=@h.txt"]);
-        assert!(said.ends_with(" 415") && said.contains("curl -T"), "{method} {route} {header}: {said}");
-        let said = curl(method, route, &["-H", header, "-H", "Content-Encoding: gzip", "-T", "h.txt"]);
-        assert!(said.ends_with(" 415"), "{method} {route} {header}: {said}");
+        let stdout = curl(method, route, &["-H", header, "-F", "file=@h.txt"]);
+        assert!(
+            stdout.ends_with(" 415") && stdout.contains("curl -T"),
+            "{method} {route} {header}: {stdout}"
+        );
+        let stdout = curl(method, route, &["-H", header, "-H", "Content-Encoding: gzip", "-T", "h.txt"]);
+        assert!(stdout.ends_with(" 415"), "{method} {route} {header}: {stdout}");
     }
     complete(&api, &id).await.refused(409, "upload_incomplete");
     api.get("h.txt").await.refused(404, "not_found");

@@ -2,12 +2,12 @@
 
 use futures::future::join_all;
 
-use crate::harness::{Server, etag_of, heavy, shared_server};
+use crate::harness::{Server, etag_of, exclusive_permit, shared_server};
 
 const KEY: &str = "idempotency-key";
 
 #[tokio::test]
-async fn http_idempotency_a_repeated_put_acts_once() {
+async fn http_idempotency_retried_put_applies_once() {
     let server = shared_server();
     let api = server.api();
     for (n, content) in [b"small".to_vec(), vec![9u8; 17 << 20]].into_iter().enumerate() {
@@ -15,26 +15,35 @@ async fn http_idempotency_a_repeated_put_acts_once() {
         let first = api.put_with(&path, &[(KEY, &key)], content.clone()).await.ok();
         api.put(&path, "written in between").await.ok();
         let again = api.put_with(&path, &[(KEY, &key)], content.clone()).await.ok();
-        assert_eq!((again.status, again.etag()), (first.status, etag_of(&content)), "the first answer again");
+        assert_eq!(
+            (again.status, again.etag()),
+            (first.status, etag_of(&content)),
+            "a retry repeats the first response"
+        );
         assert_eq!(api.get(&path).await.body, "written in between", "the retry did nothing");
     }
 }
 
 #[tokio::test]
-async fn http_idempotency_a_repeated_put_with_a_condition_succeeds_again() {
+async fn http_idempotency_retried_conditional_put_succeeds() {
     let server = shared_server();
     let api = server.api();
     let headers: &[(&str, &str)] = &[(KEY, "create-once"), ("if-none-match", "*")];
     let first = api.put_with("idempotency/create", headers, "x").await.ok();
     let again = api.put_with("idempotency/create", headers, "x").await;
-    assert_eq!(again.status, first.status, "its own success is no conflict: {}", again.text());
+    assert_eq!(
+        again.status,
+        first.status,
+        "a retry must not conflict with its first attempt: {}",
+        again.text()
+    );
     api.put_with("idempotency/create", &[("if-none-match", "*")], "x")
         .await
         .refused(412, "precondition_failed");
 }
 
 #[tokio::test]
-async fn http_idempotency_a_repeated_delete_acts_once() {
+async fn http_idempotency_retried_delete_applies_once() {
     let server = shared_server();
     let api = server.api();
     api.put("idempotency/delete", "old").await.ok();
@@ -47,7 +56,7 @@ async fn http_idempotency_a_repeated_delete_acts_once() {
 }
 
 #[tokio::test]
-async fn http_idempotency_the_same_key_for_another_request_is_refused() {
+async fn http_idempotency_key_reuse_is_refused() {
     let server = shared_server();
     let api = server.api();
     let key: &[(&str, &str)] = &[(KEY, "conflict-key")];
@@ -62,7 +71,7 @@ async fn http_idempotency_the_same_key_for_another_request_is_refused() {
 }
 
 #[tokio::test]
-async fn http_idempotency_keys_have_a_limit() {
+async fn http_idempotency_key_length_is_limited() {
     let server = shared_server();
     let api = server.api();
     api.put_with("idempotency/limit", &[(KEY, &"k".repeat(128))], "x").await.ok();
@@ -72,7 +81,7 @@ async fn http_idempotency_keys_have_a_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn http_idempotency_at_the_same_time_acts_once() {
+async fn http_idempotency_concurrent_retries_apply_once() {
     let server = shared_server();
     let api = server.api();
     for round in 0..5 {
@@ -86,18 +95,23 @@ async fn http_idempotency_at_the_same_time_acts_once() {
             }
         }))
         .await;
-        for answer in all {
+        for response in all {
             // One request takes effect and the others get its result. A request that arrives meanwhile may be
             // asked to retry.
-            assert!(answer.is_success() || answer.status == 503, "{}: {}", answer.status, answer.text());
+            assert!(
+                response.is_success() || response.status == 503,
+                "{}: {}",
+                response.status,
+                response.text()
+            );
         }
         assert_eq!(api.get(&path).await.body, "same");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn http_idempotency_outlives_a_crash() {
-    let _turn = heavy().await;
+async fn http_idempotency_survives_crash() {
+    let _permit = exclusive_permit().await;
     let mut server = Server::start();
     let api = server.api();
     api.put_with("file", &[(KEY, "before the crash")], "first").await.ok();

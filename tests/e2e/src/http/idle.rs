@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::harness::{Pattern, Server, Stopwatch, heavy, seed};
+use crate::harness::{Pattern, Server, Stopwatch, exclusive_permit, seed};
 
 /// A gateway's connection limit, so that each further connection must evict one.
 const CONNECTIONS: u64 = 10_000;
@@ -15,7 +15,7 @@ const MEMORY_MAX: u64 = 256 << 20;
 /// Few enough to finish before the idle connections time out (HTTP_HEADER_TIMEOUT).
 const EXCHANGES: u64 = 50;
 /// Latency limit. If no idle connection were evicted, a new one would have to wait for that timeout.
-const PACE_MAX: Duration = Duration::from_secs(15);
+const LATENCY_MAX: Duration = Duration::from_secs(15);
 
 /// Raises the open-file limit and returns how many connections the test can open.
 fn connections() -> u64 {
@@ -42,8 +42,8 @@ fn is_open(mut stream: &TcpStream) -> bool {
 }
 
 /// The median time to write and read a file, with a new connection for each request.
-fn pace(server: &Server, seed: u64) -> Duration {
-    let mut took: Vec<Duration> = (0..EXCHANGES)
+fn median_latency(server: &Server, seed: u64) -> Duration {
+    let mut latencies: Vec<Duration> = (0..EXCHANGES)
         .map(|n| {
             let file = Pattern::new(seed + n, 30_000).bytes();
             let watch = Stopwatch::start();
@@ -55,29 +55,29 @@ fn pace(server: &Server, seed: u64) -> Duration {
             watch.elapsed()
         })
         .collect();
-    took.sort();
-    took[took.len() / 2]
+    latencies.sort();
+    latencies[latencies.len() / 2]
 }
 
 #[tokio::test]
-async fn http_idle_connections_by_the_thousand_take_little_and_keep_nobody_out() {
-    let _turn = heavy().await;
+async fn http_idle_connections_use_little_memory_and_block_no_client() {
+    let _permit = exclusive_permit().await;
     let (server, seed, count) = (Server::start(), seed(), connections());
-    let (alone, before) = (pace(&server, seed), server.memory_bytes("VmRSS"));
+    let (baseline, before) = (median_latency(&server, seed), server.memory_bytes("VmRSS"));
     let since = Stopwatch::start();
     let all: Vec<TcpStream> = (0..count).map(|number| idle(&server, number)).collect();
-    let crowded = pace(&server, seed + EXCHANGES);
+    let loaded = median_latency(&server, seed + EXCHANGES);
     let after = server.memory_bytes("VmRSS");
     let open = all.iter().filter(|stream| is_open(stream)).count() as u64;
     let lasted = since.seconds();
     println!(
-        "{open} of {count} idle connections are open: a file up and down takes {crowded:?} beside them and {alone:?} without; \
+        "{open} of {count} idle connections are open: a PUT and GET take {loaded:?} with them and {baseline:?} without; \
          memory {} MiB, {} before",
         after >> 20,
         before >> 20
     );
     // Connections that sent nothing are closed after 30 s regardless of demand.
-    assert!(lasted > 25.0 || open > count / 10 * 9, "only a few give their places to others");
+    assert!(lasted > 25.0 || open > count / 10 * 9, "too many idle connections were evicted");
     assert!(after.saturating_sub(before) < MEMORY_MAX, "{after} bytes, {before} before");
-    assert!(crowded < PACE_MAX, "{crowded:?} beside them, {alone:?} without");
+    assert!(loaded < LATENCY_MAX, "{loaded:?} with idle connections, {baseline:?} without");
 }

@@ -1,6 +1,6 @@
 //! Requests that exceed size limits.
 
-use crate::harness::{Raw, shared_server};
+use crate::harness::{RawConnection, shared_server};
 
 #[test]
 fn http_limits_of_headers() {
@@ -13,11 +13,11 @@ fn http_limits_of_headers() {
         ("5,000 headers", many(5000, 1)),
         ("a name of 100 KiB", format!("X-{}: x", "n".repeat(100 << 10))),
     ] {
-        let answer = server.raw(&format!("{get}{headers}"), b"").unwrap_or_else(|e| panic!("{name}: {e}"));
-        assert_eq!(answer.status, 431, "{name}: {}", answer.text());
+        let response = server.raw(&format!("{get}{headers}"), b"").unwrap_or_else(|e| panic!("{name}: {e}"));
+        assert_eq!(response.status, 431, "{name}: {}", response.text());
     }
-    let answer = server.raw(&format!("{get}{}", many(60, 64)), b"").unwrap();
-    assert_eq!(answer.status, 200, "60 headers: {}", answer.text());
+    let response = server.raw(&format!("{get}{}", many(60, 64)), b"").unwrap();
+    assert_eq!(response.status, 200, "60 headers: {}", response.text());
 }
 
 fn many(count: usize, bytes: usize) -> String {
@@ -29,8 +29,8 @@ fn http_limits_of_the_request_line() {
     let server = shared_server();
     for bytes in [70_000, 200_000] {
         let head = format!("GET /api/nfs/files/{} HTTP/1.1", "x".repeat(bytes));
-        let answer = server.raw(&head, b"").unwrap();
-        assert!(matches!(answer.status, 400 | 414 | 431), "a path of {bytes} bytes: {}", answer.status);
+        let response = server.raw(&head, b"").unwrap();
+        assert!(matches!(response.status, 400 | 414 | 431), "a path of {bytes} bytes: {}", response.status);
     }
 }
 
@@ -53,27 +53,37 @@ fn http_limits_of_attributes() {
         ("a content type of 256 bytes", format!("Content-Type: text/{}", "x".repeat(251))),
         ("metadata without a name", "X-Haystore-Meta-: x".to_owned()),
     ] {
-        let answer = put(&headers);
-        assert!(matches!(answer.status, 400 | 413 | 431), "{name}: {} {}", answer.status, answer.text());
-        assert_ne!(answer.error_code(), "internal", "{name}");
+        let response = put(&headers);
+        assert!(
+            matches!(response.status, 400 | 413 | 431),
+            "{name}: {} {}",
+            response.status,
+            response.text()
+        );
+        assert_ne!(response.error_code(), "internal", "{name}");
     }
-    let answer = put(&meta(64, 8));
-    assert!((200..300).contains(&answer.status), "64 pairs: {}", answer.text());
+    let response = put(&meta(64, 8));
+    assert!((200..300).contains(&response.status), "64 pairs: {}", response.text());
 }
 
 #[test]
-fn http_limits_a_length_beyond_the_largest_file_is_refused_at_once() {
+fn http_limits_oversized_length_is_refused_early() {
     let server = shared_server();
     for length in ["8796093022209", "9223372036854775807", "18446744073709551615"] {
         let head = format!("PUT /api/nfs/files/limits/huge HTTP/1.1\r\nContent-Length: {length}");
-        let answer = server.raw(&head, b"some bytes").unwrap();
+        let response = server.raw(&head, b"some bytes").unwrap();
         // The HTTP parser itself rejects lengths that it cannot represent.
-        assert!(matches!(answer.status, 400 | 413 | 431), "{length}: {} {}", answer.status, answer.text());
+        assert!(
+            matches!(response.status, 400 | 413 | 431),
+            "{length}: {} {}",
+            response.status,
+            response.text()
+        );
     }
 }
 
 #[test]
-fn http_limits_what_is_no_http_is_refused() {
+fn http_limits_malformed_requests_are_refused() {
     let server = shared_server();
     for request in [
         "\r\n\r\n\r\n",
@@ -86,23 +96,23 @@ fn http_limits_what_is_no_http_is_refused() {
         "GET /health\0z HTTP/1.1\r\nHost: a\r\n\r\n",
         "\x16\x03\x01\x02\x00\x01\x00\x01",
     ] {
-        let mut raw = Raw::connect(server.address()).unwrap();
+        let mut raw = RawConnection::connect(server.address()).unwrap();
         raw.send(request.as_bytes()).unwrap();
         // The server may already have closed the connection.
-        let _ = raw.end_of_sending();
+        let _ = raw.shutdown_write();
         // The server may close silently or return an error, but must neither report success nor crash.
-        if let Ok(answer) = raw.answer() {
-            assert!((400..600).contains(&answer.status), "{request:?}: {}", answer.status);
+        if let Ok(response) = raw.response() {
+            assert!((400..600).contains(&response.status), "{request:?}: {}", response.status);
         }
     }
     assert_eq!(server.raw("GET /healthz HTTP/1.1", b"").unwrap().status, 200);
 }
 
 #[test]
-fn http_limits_older_clients_are_served() {
+fn http_limits_http_1_0_is_served() {
     let server = shared_server();
-    let answer = server.raw("GET /healthz HTTP/1.0", b"").unwrap();
-    assert_eq!(answer.status, 200);
+    let response = server.raw("GET /healthz HTTP/1.0", b"").unwrap();
+    assert_eq!(response.status, 200);
     let put =
         server.raw("PUT /api/nfs/files/limits/old-client HTTP/1.0\r\nContent-Length: 2", b"hi").unwrap();
     assert!((200..300).contains(&put.status), "{}", put.text());

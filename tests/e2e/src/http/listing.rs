@@ -33,12 +33,12 @@ fn sorted(mut paths: Vec<String>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn http_listing_names_what_is_in_one_directory() {
+async fn http_listing_shows_direct_children() {
     let server = shared_server();
     let api = server.api();
     store(&api, "listing").await;
     let page = api.list_page("listing", "").await.ok().json();
-    assert!(page["next"].is_null(), "one page is all: {page}");
+    assert!(page["next"].is_null(), "expected a single page: {page}");
     let entries = page["entries"].as_array().unwrap().clone();
     let names: Vec<&str> =
         entries.iter().map(|e| e["name"].as_str().unwrap().trim_end_matches('/')).collect();
@@ -48,17 +48,17 @@ async fn http_listing_names_what_is_in_one_directory() {
     found.sort_unstable();
     assert_eq!(found, expected);
 
-    let of = |name: &str| {
+    let entry_named = |name: &str| {
         entries.iter().find(|e| e["name"].as_str().unwrap().trim_end_matches('/') == name).cloned().unwrap()
     };
-    let file = of("a.txt");
+    let file = entry_named("a.txt");
     assert_eq!((file["type"].as_str(), file["size"].as_u64()), (Some("file"), Some(5)), "{file}");
     assert_eq!(file["path"], "listing/a.txt");
     let etag = etag_of(b"a.txt");
     assert_eq!(file["etag"].as_str().map(|e| e.trim_matches('"')), Some(etag.trim_matches('"')), "{file}");
     assert!(!file["modified"].is_null(), "{file}");
     assert!(file.get("content_type").is_some(), "{file}");
-    let dir = of("d");
+    let dir = entry_named("d");
     assert_eq!(dir["type"], "directory", "{dir}");
     assert!(dir["etag"].is_null(), "{dir}");
 
@@ -68,7 +68,7 @@ async fn http_listing_names_what_is_in_one_directory() {
 }
 
 #[tokio::test]
-async fn http_listing_goes_deep_in_the_order_of_bytes() {
+async fn http_listing_recursive_is_in_byte_order() {
     let server = shared_server();
     let api = server.api();
     store(&api, "listing-deep").await;
@@ -86,16 +86,16 @@ async fn http_listing_goes_deep_in_the_order_of_bytes() {
 }
 
 #[tokio::test]
-async fn http_listing_pages_of_any_size_make_the_same_whole() {
+async fn http_listing_is_independent_of_page_size() {
     let server = shared_server();
     let api = server.api();
     store(&api, "listing-pages").await;
     for recursive in [false, true] {
-        let whole = api.list_all("listing-pages", recursive, 1000).await;
-        for limit in 1..=whole.len() + 1 {
+        let all_entries = api.list_all("listing-pages", recursive, 1000).await;
+        for limit in 1..=all_entries.len() + 1 {
             assert_eq!(
                 api.list_all("listing-pages", recursive, limit).await,
-                whole,
+                all_entries,
                 "limit={limit}, {recursive}"
             );
         }
@@ -140,7 +140,7 @@ async fn http_listing_of_more_than_a_page() {
 }
 
 #[tokio::test]
-async fn http_listing_refuses_parameters_that_it_cannot_use() {
+async fn http_listing_refuses_invalid_parameters() {
     let server = shared_server();
     let api = server.api();
     api.put("listing-bad/x", "x").await.ok();
@@ -154,14 +154,14 @@ async fn http_listing_refuses_parameters_that_it_cannot_use() {
         "prefix=a/b",
         "prefix=%00",
     ] {
-        let answer = api.list_page("listing-bad", query).await;
-        assert_eq!(answer.status, 400, "{query}: {}", answer.text());
-        assert_eq!(answer.error_code(), "invalid_argument", "{query}");
+        let response = api.list_page("listing-bad", query).await;
+        assert_eq!(response.status, 400, "{query}: {}", response.text());
+        assert_eq!(response.error_code(), "invalid_argument", "{query}");
     }
     // A limit of 0 or above the maximum may be either rejected or clamped.
     for query in ["limit=0", "limit=10001", "limit=4294967295"] {
-        let answer = api.list_page("listing-bad", query).await;
-        assert!(matches!(answer.status, 200 | 400), "{query}: {}", answer.status);
+        let response = api.list_page("listing-bad", query).await;
+        assert!(matches!(response.status, 200 | 400), "{query}: {}", response.status);
     }
     let beyond = api.list_page("listing-bad", "after=zzzz").await.ok().json();
     assert!(beyond["entries"].as_array().unwrap().is_empty() && beyond["next"].is_null(), "{beyond}");

@@ -9,6 +9,7 @@ mod broken_bodies;
 mod browsers;
 mod conditions;
 mod envelopes;
+mod http2;
 mod idempotency;
 mod idle;
 mod limits;
@@ -18,20 +19,24 @@ mod paths;
 mod ranges;
 mod routes;
 mod slow;
-mod version_two;
 
-use crate::harness::RawAnswer;
+use crate::harness::RawResponse;
 
 /// Asserts that the response is a JSON error with this status and code, and a message. All errors except HTTP
 /// syntax errors have this form.
 #[track_caller]
-fn is_json_error(answer: &RawAnswer, status: u16, code: &str, of: &str) {
-    assert_eq!((answer.status, answer.error_code().as_str()), (status, code), "{of}: {}", answer.text());
-    let kind = answer.header("content-type").unwrap_or("");
-    assert!(kind.starts_with("application/json"), "{of}: its content type is {kind:?}");
-    let body: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();
+fn assert_json_error(response: &RawResponse, status: u16, code: &str, context: &str) {
+    assert_eq!(
+        (response.status, response.error_code().as_str()),
+        (status, code),
+        "{context}: {}",
+        response.text()
+    );
+    let kind = response.header("content-type").unwrap_or("");
+    assert!(kind.starts_with("application/json"), "{context}: its content type is {kind:?}");
+    let body: serde_json::Value = serde_json::from_slice(&response.body).unwrap();
     let message = body["error"]["message"].as_str().unwrap_or("");
-    assert!(message.len() > 5, "{of}: says only {message:?}");
+    assert!(message.len() > 5, "{context}: the message is too short: {message:?}");
 }
 
 /// The header in which a client declares a body's SHA-256, in hex.

@@ -128,13 +128,13 @@ async fn http_openapi_constraints_agree_with_the_server() {
     }
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, json!(cases).to_string()).unwrap();
-    let ran = Command::new("python3").args(["-c", VALIDATE]).arg(file.path()).output().unwrap();
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
-    let admitted: Vec<bool> = serde_json::from_slice(&ran.stdout).unwrap();
+    let output = Command::new("python3").args(["-c", VALIDATE]).arg(file.path()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let admitted: Vec<bool> = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(admitted.len(), cases.len());
-    for ((case, answer), admitted) in cases.iter().zip(verdicts).zip(admitted) {
-        assert!(answer.status != 403 && answer.status < 500, "{case}: {}", answer.text());
-        assert_eq!(admitted, ![400, 413].contains(&answer.status), "{case}: {}", answer.text());
+    for ((case, response), admitted) in cases.iter().zip(verdicts).zip(admitted) {
+        assert!(response.status != 403 && response.status < 500, "{case}: {}", response.text());
+        assert_eq!(admitted, ![400, 413].contains(&response.status), "{case}: {}", response.text());
     }
 }
 
@@ -145,7 +145,7 @@ async fn http_openapi_lists_every_media_type_of_a_response() {
     api.put("a", "x".repeat(1_000)).await.ok();
     let archive = async |body| api.send(Method::POST, "/api/nfs/archive", &[], body).await;
     let report = async |query| api.send(Method::GET, &format!("/api/nfs/usage/report{query}"), &[], "").await;
-    for (route, method, answer) in [
+    for (route, method, response) in [
         ("archive", "post", archive(r#"{"path":"/"}"#).await),
         ("archive", "post", archive(r#"{"path":"/","format":"zip"}"#).await),
         ("usage/report", "get", report("").await),
@@ -153,10 +153,10 @@ async fn http_openapi_lists_every_media_type_of_a_response() {
         ("files/{path}", "get", api.get_with("a", &[("range", "bytes=0-0")]).await),
         ("files/{path}", "get", api.get_with("a", &[("range", "bytes=0-0,900-")]).await),
     ] {
-        let answer = answer.ok();
-        let media = answer.header("content-type").unwrap().split(';').next().unwrap();
+        let response = response.ok();
+        let media = response.header("content-type").unwrap().split(';').next().unwrap();
         let responses = &document["paths"][format!("/api/nfs/{route}")][method]["responses"];
-        assert!(responses[answer.status.to_string()]["content"].get(media).is_some(), "{route}: {media}");
+        assert!(responses[response.status.to_string()]["content"].get(media).is_some(), "{route}: {media}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Path handling: traversal in every encoding, valid names, and files in place of directories and the
 //! reverse.
 
-use super::is_json_error;
+use super::assert_json_error;
 use crate::harness::shared_server;
 
 /// Malicious paths, as they appear in the request line after `/api/nfs/files/`.
@@ -65,25 +65,25 @@ fn http_paths_refuse_traversal_and_broken_names_in_every_encoding() {
                 if route == "stream" && !matches!(method, "GET" | "HEAD") {
                     continue;
                 }
-                let of = format!("{method} /api/nfs/{route}/{path}");
-                let answer = server.raw(&format!("{of} HTTP/1.1{rest}"), body.as_bytes()).unwrap();
+                let context = format!("{method} /api/nfs/{route}/{path}");
+                let response = server.raw(&format!("{context} HTTP/1.1{rest}"), body.as_bytes()).unwrap();
                 if method == "HEAD" {
-                    assert_eq!(answer.status, 400, "{of}");
+                    assert_eq!(response.status, 400, "{context}");
                 } else {
-                    is_json_error(&answer, 400, "invalid_path", &of);
+                    assert_json_error(&response, 400, "invalid_path", &context);
                 }
             }
         }
     }
     for path in ["..", "../..", "%2e%2e", "a//b", "%00", "a/..", "%ff"] {
-        let of = format!("GET /api/nfs/list/{path}");
-        let answer = server.raw(&format!("{of} HTTP/1.1"), b"").unwrap();
-        is_json_error(&answer, 400, "invalid_path", &of);
+        let context = format!("GET /api/nfs/list/{path}");
+        let response = server.raw(&format!("{context} HTTP/1.1"), b"").unwrap();
+        assert_json_error(&response, 400, "invalid_path", &context);
     }
 }
 
 #[tokio::test]
-async fn http_paths_of_hostile_requests_left_nothing_behind() {
+async fn http_paths_hostile_puts_create_nothing() {
     let server = shared_server();
     for path in HOSTILE {
         let head = format!("PUT /api/nfs/files/{path} HTTP/1.1\r\nContent-Length: 4");
@@ -121,20 +121,20 @@ fn http_paths_have_limits() {
         ("a path of 5,000 bytes", long(5000)),
         ("129 segments", deep(129)),
     ] {
-        is_json_error(&put(&path), 400, "invalid_path", name);
+        assert_json_error(&put(&path), 400, "invalid_path", name);
     }
     for (name, path) in [
         ("a segment of 255 bytes", format!("paths-limits/{}", segment(255))),
         ("a path of 1,024 bytes", long(1024)),
         ("128 segments", deep(128)),
     ] {
-        let answer = put(&path);
-        assert!((200..300).contains(&answer.status), "{name}: {} {}", answer.status, answer.text());
+        let response = put(&path);
+        assert!((200..300).contains(&response.status), "{name}: {} {}", response.status, response.text());
     }
 }
 
 #[tokio::test]
-async fn http_paths_keep_unusual_names_as_they_are() {
+async fn http_paths_preserve_unusual_names() {
     let server = shared_server();
     let api = server.api();
     let names = [
@@ -170,8 +170,8 @@ async fn http_paths_keep_unusual_names_as_they_are() {
         api.put(&format!("paths-names/{name}"), format!("content {n}")).await.ok();
     }
     for (n, name) in names.iter().enumerate() {
-        let answer = api.get(&format!("paths-names/{name}")).await;
-        assert_eq!((answer.status, answer.text()), (200, format!("content {n}")), "{name:?}");
+        let response = api.get(&format!("paths-names/{name}")).await;
+        assert_eq!((response.status, response.text()), (200, format!("content {n}")), "{name:?}");
     }
     let mut expected: Vec<String> = names.iter().map(|n| format!("paths-names/{n}")).collect();
     expected.sort_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
@@ -184,7 +184,7 @@ async fn http_paths_keep_unusual_names_as_they_are() {
 }
 
 #[test]
-fn http_paths_take_an_encoded_slash_for_a_slash_or_refuse_it() {
+fn http_paths_encoded_slash_is_separator_or_refused() {
     let server = shared_server();
     let put = server.raw("PUT /api/nfs/files/paths-slash%2Fx HTTP/1.1\r\nContent-Length: 1", b"x").unwrap();
     let get = server.raw("GET /api/nfs/files/paths-slash/x HTTP/1.1", b"").unwrap();
@@ -196,22 +196,22 @@ fn http_paths_take_an_encoded_slash_for_a_slash_or_refuse_it() {
 }
 
 #[tokio::test]
-async fn http_paths_of_other_tenants_are_not_reached() {
+async fn http_paths_of_other_tenants_are_refused() {
     let server = shared_server();
     for path in ["tenant:other/x", "tenant:/x", "tenant:default/../x"] {
         let head = format!("PUT /api/nfs/files/{path} HTTP/1.1\r\nContent-Length: 1");
-        let answer = server.raw(&head, b"x").unwrap();
+        let response = server.raw(&head, b"x").unwrap();
         assert!(
-            matches!(answer.status, 400 | 403 | 404),
+            matches!(response.status, 400 | 403 | 404),
             "`tenant:` is reserved at the front of a path: {path}: {} {}",
-            answer.status,
-            answer.text()
+            response.status,
+            response.text()
         );
     }
 }
 
 #[tokio::test]
-async fn http_paths_files_and_directories_do_not_stand_in_for_each_other() {
+async fn http_paths_distinguish_files_and_directories() {
     let server = shared_server();
     let api = server.api();
     api.put("kinds/file", "f").await.ok();
@@ -234,7 +234,7 @@ async fn http_paths_files_and_directories_do_not_stand_in_for_each_other() {
 }
 
 #[tokio::test]
-async fn http_paths_directories_are_made_kept_and_removed() {
+async fn http_paths_create_and_delete_directories() {
     let server = shared_server();
     let api = server.api();
     api.put("dirs/empty/", "").await.ok();

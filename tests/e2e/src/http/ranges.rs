@@ -1,18 +1,18 @@
 //! Range requests on both routes that serve file data.
 
-use crate::harness::{Answer, Pattern, encode_path, seed, shared_server};
+use crate::harness::{Pattern, Response, encode_path, seed, shared_server};
 use reqwest::Method;
 
 /// The expected result of a Range header for a file of 1,000 bytes.
-enum Wanted {
+enum Expected {
     Part(u64, u64),
     Whole,
     Refused,
 }
 
-use Wanted::{Part, Refused, Whole};
+use Expected::{Part, Refused, Whole};
 
-const OF_1000: &[(&str, Wanted)] = &[
+const RANGE_CASES: &[(&str, Expected)] = &[
     ("bytes=0-0", Part(0, 1)),
     ("bytes=0-9", Part(0, 10)),
     ("bytes=0-", Part(0, 1000)),
@@ -54,30 +54,34 @@ async fn http_ranges_of_a_small_file() {
     let content = Pattern::new(seed(), 1000).bytes();
     let etag = api.put("ranges/small", content.clone()).await.ok().etag();
     for route in ["files", "stream"] {
-        for (range, wanted) in OF_1000 {
+        for (range, expectation) in RANGE_CASES {
             let path = format!("/api/nfs/{route}/ranges/small");
-            let answer = api.send(Method::GET, &path, &[("range", range)], "").await;
-            let of = format!("{route}, Range: {range}");
-            match wanted {
+            let response = api.send(Method::GET, &path, &[("range", range)], "").await;
+            let context = format!("{route}, Range: {range}");
+            match expectation {
                 Part(from, to) => {
-                    assert_eq!(answer.status, 206, "{of}");
-                    assert_eq!(answer.body, &content[*from as usize..*to as usize], "{of}");
+                    assert_eq!(response.status, 206, "{context}");
+                    assert_eq!(response.body, &content[*from as usize..*to as usize], "{context}");
                     let expected = format!("bytes {from}-{}/1000", to - 1);
-                    assert_eq!(answer.header("content-range"), Some(expected.as_str()), "{of}");
+                    assert_eq!(response.header("content-range"), Some(expected.as_str()), "{context}");
                     assert_eq!(
-                        answer.header("content-length"),
+                        response.header("content-length"),
                         Some((to - from).to_string().as_str()),
-                        "{of}"
+                        "{context}"
                     );
-                    assert_eq!(answer.etag(), etag, "{of}");
+                    assert_eq!(response.etag(), etag, "{context}");
                 }
                 Whole => {
-                    assert_eq!((answer.status, answer.body.as_ref()), (200, content.as_slice()), "{of}");
-                    assert_eq!(answer.header("content-range"), None, "{of}");
+                    assert_eq!(
+                        (response.status, response.body.as_ref()),
+                        (200, content.as_slice()),
+                        "{context}"
+                    );
+                    assert_eq!(response.header("content-range"), None, "{context}");
                 }
                 Refused => {
-                    answer.refused(416, "range_not_satisfiable");
-                    assert_eq!(answer.header("content-range"), Some("bytes */1000"), "{of}");
+                    response.refused(416, "range_not_satisfiable");
+                    assert_eq!(response.header("content-range"), Some("bytes */1000"), "{context}");
                 }
             }
         }
@@ -87,7 +91,7 @@ async fn http_ranges_of_a_small_file() {
 }
 
 #[tokio::test]
-async fn http_ranges_with_numbers_beyond_64_bits_do_no_harm() {
+async fn http_ranges_tolerate_overflowing_numbers() {
     let server = shared_server();
     let api = server.api();
     api.put("ranges/huge", "0123456789").await.ok();
@@ -101,20 +105,20 @@ async fn http_ranges_with_numbers_beyond_64_bits_do_no_harm() {
         "bytes=9223372036854775807-9223372036854775808",
         "bytes=0-99999999999999999999999999999999999999999",
     ] {
-        let answer = api.get_with("ranges/huge", &[("range", range)]).await;
-        match answer.status {
-            200 | 206 => assert_eq!(answer.body, "0123456789", "{range}"),
-            416 => answer.refused(416, "range_not_satisfiable"),
+        let response = api.get_with("ranges/huge", &[("range", range)]).await;
+        match response.status {
+            200 | 206 => assert_eq!(response.body, "0123456789", "{range}"),
+            416 => response.refused(416, "range_not_satisfiable"),
             other => panic!("{range}: {other}"),
         }
     }
 }
 
 /// Parses a `multipart/byteranges` body for a file of `size` bytes into each part's start, end and data.
-fn parts(answer: &Answer, size: u64) -> Vec<(u64, u64, Vec<u8>)> {
-    let kind = answer.header("content-type").unwrap();
+fn parts(response: &Response, size: u64) -> Vec<(u64, u64, Vec<u8>)> {
+    let kind = response.header("content-type").unwrap();
     let boundary = kind.strip_prefix("multipart/byteranges; boundary=").expect("several parts").to_owned();
-    let (mut rest, mut parts) = (&answer.body[..], Vec::new());
+    let (mut rest, mut parts) = (&response.body[..], Vec::new());
     loop {
         let delimiter = format!("\r\n--{boundary}");
         rest = rest.strip_prefix(delimiter.as_bytes()).expect("a boundary");
@@ -125,18 +129,18 @@ fn parts(answer: &Answer, size: u64) -> Vec<(u64, u64, Vec<u8>)> {
         let head = std::str::from_utf8(&rest[..end]).unwrap().to_owned();
         assert!(head.contains("\r\nContent-Type: text/plain"), "{head}");
         let (_, range) = head.split_once("Content-Range: bytes ").unwrap();
-        let (range, of) = range.split_once('/').unwrap();
-        assert_eq!(of.parse(), Ok(size), "{head}");
+        let (range, context) = range.split_once('/').unwrap();
+        assert_eq!(context.parse(), Ok(size), "{head}");
         let (first, last) = range.split_once('-').unwrap();
         let (from, to) = (first.parse().unwrap(), last.parse::<u64>().unwrap() + 1);
-        let (bytes, behind) = rest[end + 4..].split_at((to - from) as usize);
+        let (bytes, remainder) = rest[end + 4..].split_at((to - from) as usize);
         parts.push((from, to, bytes.to_vec()));
-        rest = behind;
+        rest = remainder;
     }
 }
 
 #[tokio::test]
-async fn http_ranges_in_lists_come_in_one_answer() {
+async fn http_ranges_multiple_return_multipart() {
     let server = shared_server();
     let api = server.api();
     const MIB: u64 = 1 << 20;
@@ -156,13 +160,17 @@ async fn http_ranges_in_lists_come_in_one_answer() {
         // reply.
         (format!("bytes={}-,5-7", 18 * MIB), vec![(18 * MIB, end), (5, 8)]),
     ] {
-        let answer = api.get_with("ranges/list", &[("range", &range)]).await;
-        assert_eq!((answer.status, answer.etag()), (206, etag.clone()), "{range}");
-        assert_eq!(answer.header("content-length"), Some(answer.body.len().to_string().as_str()), "{range}");
-        assert_eq!(answer.header("content-range"), None, "{range}");
-        let parts = parts(&answer, end);
+        let response = api.get_with("ranges/list", &[("range", &range)]).await;
+        assert_eq!((response.status, response.etag()), (206, etag.clone()), "{range}");
+        assert_eq!(
+            response.header("content-length"),
+            Some(response.body.len().to_string().as_str()),
+            "{range}"
+        );
+        assert_eq!(response.header("content-range"), None, "{range}");
+        let parts = parts(&response, end);
         assert_eq!(parts.iter().map(|(from, to, _)| (*from, *to)).collect::<Vec<_>>(), expected, "{range}");
-        assert!(parts.iter().all(|(from, _, bytes)| file.matches_at(*from, bytes)), "{range}: other bytes");
+        assert!(parts.iter().all(|(from, _, bytes)| file.matches_at(*from, bytes)), "{range}: wrong data");
     }
     // If only one range remains after merging and dropping unsatisfiable ones, the response has a single
     // part.
@@ -174,10 +182,10 @@ async fn http_ranges_in_lists_come_in_one_answer() {
         ("bytes=8388608-8388617,8388500-8388600", 8_388_500, 8_388_618),
         ("bytes=-5,0-", 0, 20_971_525),
     ] {
-        let answer = api.get_with("ranges/list", &[("range", range)]).await;
-        assert_eq!((answer.status, answer.body.len()), (206, to - from), "{range}");
-        assert_eq!(answer.header("content-range"), Some(format!("bytes {from}-{}/{end}", to - 1).as_str()));
-        assert!(file.matches_at(from as u64, &answer.body), "{range}");
+        let response = api.get_with("ranges/list", &[("range", range)]).await;
+        assert_eq!((response.status, response.body.len()), (206, to - from), "{range}");
+        assert_eq!(response.header("content-range"), Some(format!("bytes {from}-{}/{end}", to - 1).as_str()));
+        assert!(file.matches_at(from as u64, &response.body), "{range}");
     }
     api.get_with("ranges/list", &[("range", "bytes=99999999-,88888888-")])
         .await
@@ -185,7 +193,7 @@ async fn http_ranges_in_lists_come_in_one_answer() {
 }
 
 #[tokio::test]
-async fn http_ranges_in_lists_keep_to_conditions_and_limits() {
+async fn http_ranges_multiple_honor_conditions_and_limits() {
     let server = shared_server();
     let api = server.api();
     let content = Pattern::new(seed(), 100_000).bytes();
@@ -203,12 +211,12 @@ async fn http_ranges_in_lists_keep_to_conditions_and_limits() {
         let ranges: Vec<String> = (0..count).map(|n| format!("{}-{}", n * 500, n * 500)).collect();
         format!("bytes={}", ranges.join(","))
     };
-    let answer = api.get_with("ranges/some", &[("range", &many(64))]).await;
-    assert_eq!((answer.status, parts(&answer, 100_000).len()), (206, 64));
+    let response = api.get_with("ranges/some", &[("range", &many(64))]).await;
+    assert_eq!((response.status, parts(&response, 100_000).len()), (206, 64));
     assert_eq!(api.get_with("ranges/some", &[("range", &many(65))]).await.status, 200);
     let same = format!("bytes={}", ["0-"; 60].join(","));
-    let answer = api.get_with("ranges/some", &[("range", &same)]).await;
-    assert_eq!((answer.status, answer.body.as_ref()), (206, content.as_slice()));
+    let response = api.get_with("ranges/some", &[("range", &same)]).await;
+    assert_eq!((response.status, response.body.as_ref()), (206, content.as_slice()));
 }
 
 #[tokio::test]
@@ -217,9 +225,9 @@ async fn http_ranges_of_an_empty_file() {
     let api = server.api();
     api.put("ranges/empty", "").await.ok();
     for range in ["bytes=0-", "bytes=0-0", "bytes=5-9"] {
-        let answer = api.get_with("ranges/empty", &[("range", range)]).await;
-        answer.refused(416, "range_not_satisfiable");
-        assert_eq!(answer.header("content-range"), Some("bytes */0"), "{range}");
+        let response = api.get_with("ranges/empty", &[("range", range)]).await;
+        response.refused(416, "range_not_satisfiable");
+        assert_eq!(response.header("content-range"), Some("bytes */0"), "{range}");
     }
     assert_eq!(api.get_with("ranges/empty", &[("range", "nonsense")]).await.status, 200);
 }
@@ -252,9 +260,9 @@ async fn http_ranges_across_chunks() {
         for route in ["files", "stream"] {
             let path = format!("/api/nfs/{route}/{}", encode_path("ranges/large"));
             let range = format!("bytes={from}-{}", to - 1);
-            let answer = api.send(Method::GET, &path, &[("range", &range)], "").await;
-            assert_eq!((answer.status, answer.body.len() as u64), (206, to - from), "{route} {range}");
-            assert!(pattern.matches_at(from, &answer.body), "{route} {range}: other bytes");
+            let response = api.send(Method::GET, &path, &[("range", &range)], "").await;
+            assert_eq!((response.status, response.body.len() as u64), (206, to - from), "{route} {range}");
+            assert!(pattern.matches_at(from, &response.body), "{route} {range}: wrong data");
         }
     }
     let suffix = api.get_with("ranges/large", &[("range", "bytes=-9000000")]).await;

@@ -3,40 +3,46 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::harness::{Pattern, Raw, RawAnswer, Server, seed, shared_server};
+use crate::harness::{Pattern, RawConnection, RawResponse, Server, seed, shared_server};
 
 /// BODY_RATE_WINDOW and HTTP_HEADER_TIMEOUT are 30 s, but a busy machine may check late.
-const CUT_WITHIN: Duration = Duration::from_secs(180);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(180);
 const TICK: Duration = Duration::from_secs(1);
 
 /// Sends `head` and `first`, then `rest` at `step` bytes per second until it ends or the server responds or
 /// disconnects.
-fn trickle(server: &Server, head: &str, first: &[u8], rest: &[u8], step: usize) -> Result<RawAnswer, String> {
-    let mut raw = Raw::connect(server.address()).unwrap();
+fn trickle(
+    server: &Server,
+    head: &str,
+    first: &[u8],
+    rest: &[u8],
+    step: usize,
+) -> Result<RawResponse, String> {
+    let mut raw = RawConnection::connect(server.address()).unwrap();
     raw.send(&server.request(head, first)).map_err(|e| e.to_string())?;
-    for part in rest.chunks(step).take(CUT_WITHIN.as_secs() as usize) {
+    for part in rest.chunks(step).take(DISCONNECT_TIMEOUT.as_secs() as usize) {
         thread::sleep(TICK);
-        if raw.has_answer() || raw.send(part).is_err() {
+        if raw.has_response() || raw.send(part).is_err() {
             break;
         }
     }
-    raw.answer().map_err(|e| e.to_string())
+    raw.response().map_err(|e| e.to_string())
 }
 
 /// Starves two resumable uploads. The sequential one keeps the bytes received so far, while a numbered chunk
 /// is atomic.
-fn an_upload_starves(server: &Server, body: &[u8]) {
-    let (length, at_once) = (body.len(), 200 << 10);
+fn starve_uploads(server: &Server, body: &[u8]) {
+    let (length, burst) = (body.len(), 200 << 10);
     let begin = format!(
         "POST /api/nfs/files/slow/upload HTTP/1.1\r\nUpload-Complete: ?0\r\nUpload-Length: {length}\r\nContent-Length: 0"
     );
-    let begun = server.raw(&begin, b"").unwrap();
-    let url = begun.header("location").unwrap();
-    let wanted = format!(r#"{{"path":"slow/chunks","total_size":{length},"chunk_size":{length}}}"#);
-    let begin = format!("POST /api/nfs/upload/init HTTP/1.1\r\nContent-Length: {}", wanted.len());
-    let chunks = server.raw(&begin, wanted.as_bytes()).unwrap().json();
+    let started = server.raw(&begin, b"").unwrap();
+    let url = started.header("location").unwrap();
+    let request = format!(r#"{{"path":"slow/chunks","total_size":{length},"chunk_size":{length}}}"#);
+    let begin = format!("POST /api/nfs/upload/init HTTP/1.1\r\nContent-Length: {}", request.len());
+    let chunks = server.raw(&begin, request.as_bytes()).unwrap().json();
     let chunks = format!("/api/nfs/upload/{}", chunks["upload_id"].as_str().unwrap());
-    let go_on = |offset: usize| {
+    let resume_head = |offset: usize| {
         format!(
             "PATCH {url} HTTP/1.1\r\nContent-Type: application/partial-upload\r\nUpload-Complete: ?1\r\n\
              Upload-Offset: {offset}\r\nContent-Length: {}",
@@ -45,20 +51,24 @@ fn an_upload_starves(server: &Server, body: &[u8]) {
     };
     let chunk = format!("PUT {chunks}/chunk/0 HTTP/1.1\r\nContent-Length: {length}");
     thread::scope(|scope| {
-        for head in [go_on(0), chunk.clone()] {
+        for head in [resume_head(0), chunk.clone()] {
             scope.spawn(move || {
-                if let Ok(answer) = trickle(server, &head, &body[..at_once], &body[at_once..], 200) {
-                    assert_eq!((answer.status, answer.error_code().as_str()), (408, "too_slow"), "{head}");
+                if let Ok(response) = trickle(server, &head, &body[..burst], &body[burst..], 200) {
+                    assert_eq!(
+                        (response.status, response.error_code().as_str()),
+                        (408, "too_slow"),
+                        "{head}"
+                    );
                 }
             });
         }
     });
-    let told = server.raw(&format!("GET {chunks} HTTP/1.1"), b"").unwrap().json();
-    assert_eq!(told["received_bytes"], 0, "{told}");
-    let kept = server.raw(&format!("HEAD {url} HTTP/1.1"), b"").unwrap();
-    let kept: usize = kept.header("upload-offset").unwrap().parse().unwrap();
-    assert!((at_once..length).contains(&kept), "{kept} bytes are kept");
-    let done = server.raw(&go_on(kept), &body[kept..]).unwrap();
+    let status = server.raw(&format!("GET {chunks} HTTP/1.1"), b"").unwrap().json();
+    assert_eq!(status["received_bytes"], 0, "{status}");
+    let stored = server.raw(&format!("HEAD {url} HTTP/1.1"), b"").unwrap();
+    let stored: usize = stored.header("upload-offset").unwrap().parse().unwrap();
+    assert!((burst..length).contains(&stored), "{stored} bytes are kept");
+    let done = server.raw(&resume_head(stored), &body[stored..]).unwrap();
     assert_eq!(done.status, 201, "{}", done.text());
     assert_eq!(server.raw(&chunk, body).unwrap().status, 204);
     let done = server.raw(&format!("POST {chunks}/complete HTTP/1.1\r\nContent-Length: 0"), b"").unwrap();
@@ -66,15 +76,15 @@ fn an_upload_starves(server: &Server, body: &[u8]) {
 }
 
 #[test]
-fn http_slow_clients_below_the_floor_are_cut_and_others_are_not() {
+fn http_slow_clients_are_disconnected_only_below_minimum_rate() {
     let server = &shared_server();
     let seed = seed();
     let body = Pattern::new(seed, 1 << 20).bytes();
-    let (announce, body) = (format!("Content-Length: {}", body.len()), body.as_slice());
+    let (length_header, body) = (format!("Content-Length: {}", body.len()), body.as_slice());
     thread::scope(|scope| {
         // Send 200 KiB at once to occupy a buffer, then 200 bytes per second.
         let starved = scope.spawn(|| {
-            let head = format!("PUT /api/nfs/files/slow/starved HTTP/1.1\r\n{announce}");
+            let head = format!("PUT /api/nfs/files/slow/starved HTTP/1.1\r\n{length_header}");
             trickle(server, &head, &body[..200 << 10], &body[200 << 10..], 200)
         });
         // A small body that never completes.
@@ -84,38 +94,38 @@ fn http_slow_clients_below_the_floor_are_cut_and_others_are_not() {
         });
         // Headers that never end.
         let header = scope.spawn(|| {
-            let mut raw = Raw::connect(server.address()).unwrap();
+            let mut raw = RawConnection::connect(server.address()).unwrap();
             raw.send(b"GET /healthz HTTP/1.1\r\nHost: x\r\n").unwrap();
-            for n in 0..CUT_WITHIN.as_secs() {
+            for n in 0..DISCONNECT_TIMEOUT.as_secs() {
                 thread::sleep(TICK);
                 if raw.is_closed() || raw.send(format!("X-{n}: y\r\n").as_bytes()).is_err() {
                     return Ok(());
                 }
             }
-            Err("it was heard for minutes")
+            Err("the connection stayed open")
         });
         // 20 KiB per second is slow but above the minimum rate.
         let steady = scope.spawn(|| {
-            let head = format!("PUT /api/nfs/files/slow/steady HTTP/1.1\r\n{announce}");
+            let head = format!("PUT /api/nfs/files/slow/steady HTTP/1.1\r\n{length_header}");
             trickle(server, &head, &body[..300 << 10], &body[300 << 10..], 20 << 10)
         });
-        let upload = scope.spawn(|| an_upload_starves(server, body));
-        for (name, cut) in [("starved", starved), ("small", small)] {
+        let upload = scope.spawn(|| starve_uploads(server, body));
+        for (name, disconnected) in [("starved", starved), ("small", small)] {
             // The server may disconnect with or without a response.
-            if let Ok(answer) = cut.join().unwrap() {
-                assert_eq!((answer.status, answer.error_code().as_str()), (408, "too_slow"), "{name}");
+            if let Ok(response) = disconnected.join().unwrap() {
+                assert_eq!((response.status, response.error_code().as_str()), (408, "too_slow"), "{name}");
             }
         }
         assert_eq!(header.join().unwrap(), Ok(()));
         upload.join().unwrap();
-        let steady = steady.join().unwrap().expect("an answer");
+        let steady = steady.join().unwrap().expect("a response");
         assert!((200..300).contains(&steady.status), "steady: {} {}", steady.status, steady.text());
     });
     for (path, status) in
         [("starved", 404), ("small", 404), ("steady", 200), ("upload", 200), ("chunks", 200)]
     {
-        let answer = server.raw(&format!("GET /api/nfs/files/slow/{path} HTTP/1.1"), b"").unwrap();
-        assert_eq!(answer.status, status, "{path}");
-        assert!(status == 404 || answer.body == body, "{path}");
+        let response = server.raw(&format!("GET /api/nfs/files/slow/{path} HTTP/1.1"), b"").unwrap();
+        assert_eq!(response.status, status, "{path}");
+        assert!(status == 404 || response.body == body, "{path}");
     }
 }

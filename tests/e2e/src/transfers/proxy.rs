@@ -8,10 +8,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::harness::{Pattern, Ran, Running, Server, eventually, free_address, hay, seed, shared_server};
+use crate::harness::{
+    ChildGuard, CommandOutput, Pattern, Server, eventually, free_address, hay, seed, shared_server,
+};
 
 /// Starts nginx in front of `upstream`, with its files in `dir`.
-fn nginx(dir: &Path, upstream: SocketAddr) -> (Running, SocketAddr) {
+fn nginx(dir: &Path, upstream: SocketAddr) -> (ChildGuard, SocketAddr) {
     let address = free_address();
     let paths =
         ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};"));
@@ -23,7 +25,7 @@ fn nginx(dir: &Path, upstream: SocketAddr) -> (Running, SocketAddr) {
     fs::write(dir.join("nginx.conf"), configuration).unwrap();
     let mut command = Command::new("/usr/sbin/nginx");
     command.arg("-p").arg(dir).args(["-c", "nginx.conf", "-e", "error.log"]).stdin(Stdio::null());
-    let running = Running(command.spawn().expect("nginx is installed: run `scripts/setup.sh tests`"));
+    let running = ChildGuard(command.spawn().expect("nginx is installed: run `scripts/setup.sh tests`"));
     eventually("nginx listens", Duration::from_secs(60), || {
         TcpStream::connect(address).map_err(|error| error.to_string())
     });
@@ -60,7 +62,7 @@ fn relay(gateway: SocketAddr, route: &'static str, kept: fn(usize) -> usize) -> 
 }
 
 /// Runs a command through nginx and a [`relay`].
-fn run(server: &Server, route: &'static str, kept: fn(usize) -> usize, args: &[&str]) -> Ran {
+fn run(server: &Server, route: &'static str, kept: fn(usize) -> usize, args: &[&str]) -> CommandOutput {
     let dir = tempfile::tempdir().unwrap();
     let (_nginx, address) = nginx(dir.path(), relay(server.address(), route, kept));
     hay(args, &[("HAY_SERVER", &format!("http://{address}")), ("HAY_TOKEN", server.token())])
@@ -80,19 +82,19 @@ async fn transfers_of_archives_through_a_proxy_are_complete_or_fail() {
         let cuts: [fn(usize) -> usize; 4] =
             [|_| 0, |all| all / 1_024 * 512, |all| all - 1_024, |all| all - 1];
         for kept in cuts {
-            run(&server, "/archive", kept, &args).fails_naming(&["incomplete"]);
+            run(&server, "/archive", kept, &args).assert_fails_with(&["incomplete"]);
             assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "{format}");
-            run(&server, "/archive", kept, &args[..4]).fails_naming(&["incomplete"]);
+            run(&server, "/archive", kept, &args[..4]).assert_fails_with(&["incomplete"]);
         }
         run(&server, "/archive", |all| all, &args).ok();
         let complete = fs::read(&file).unwrap();
-        run(&server, "/archive", |all| all / 2, &args).fails_naming(&["incomplete"]);
+        run(&server, "/archive", |all| all / 2, &args).assert_fails_with(&["incomplete"]);
         assert!(fs::read(&file).unwrap() == complete, "the earlier archive is kept");
     }
 }
 
 #[tokio::test]
-async fn transfers_that_break_off_behind_a_proxy_fail_and_leave_no_file() {
+async fn transfers_truncated_behind_proxy_fail_and_leave_no_file() {
     let server = Server::start();
     server.api().put("folder/file", Pattern::new(seed(), 100_000).bytes()).await.ok();
     let dir = tempfile::tempdir().unwrap();
@@ -113,8 +115,8 @@ async fn transfers_that_break_off_behind_a_proxy_fail_and_leave_no_file() {
             let server = &server;
             scope.spawn(move || {
                 // A download resumes after any progress, so its last byte must never arrive.
-                let ran = run(server, route, |all| all.saturating_sub(1), args).fails_naming(&[]);
-                assert_ne!(ran.code, Some(2), "{}: {}", ran.shown, ran.stderr);
+                let output = run(server, route, |all| all.saturating_sub(1), args).assert_fails_with(&[]);
+                assert_ne!(output.code, Some(2), "{}: {}", output.command, output.stderr);
             });
         }
     });

@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Api, Pattern, Running, Server, Start, etag_of, eventually_async, free_address, hay, hay_binary,
+    Api, ChildGuard, Pattern, Server, StartOptions, etag_of, eventually_async, free_address, hay, hay_binary,
     hay_with_input, seed, shared_server,
 };
 use crate::uploads::{begin, send};
@@ -27,13 +27,13 @@ fn tenant(server: &Server, name: &str, quota: &str) -> Api {
 }
 
 /// Starts `hay put` with a pipe as stdin.
-fn put(server: &Server, api: &Api, args: &[&str]) -> Running {
+fn put(server: &Server, api: &Api, args: &[&str]) -> ChildGuard {
     let mut command = Command::new(hay_binary());
     command.arg("put").args(args).env("HAY_SERVER", server.url()).env("HAY_TOKEN", api.token().unwrap());
-    Running(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap())
+    ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap())
 }
 
-fn feed(put: &mut Running, bytes: &[u8]) {
+fn feed(put: &mut ChildGuard, bytes: &[u8]) {
     put.0.stdin.as_mut().unwrap().write_all(bytes).unwrap();
 }
 
@@ -53,7 +53,7 @@ async fn wait_for_a_chunk(api: &Api) {
 #[tokio::test]
 async fn transfers_of_streams_hold_no_request_open_while_they_wait() {
     let args = vec!["--http".to_owned(), free_address().to_string()];
-    let mut server = Server::start_with(Start { args, ..Start::default() });
+    let mut server = Server::start_with(StartOptions { args, ..StartOptions::default() });
     let (api, bytes) = (server.api(), Pattern::new(seed(), 2 * CHUNK as u64 + 5).bytes());
     api.put("appended", "start").await.ok();
     let streams: [(&[&str], usize, usize); 4] = [
@@ -99,7 +99,7 @@ async fn transfers_of_streams_that_fail_leave_no_upload() {
     let (api, url) = (tenant(&server, "streams-failed", "12MiB"), server.url());
     let bytes = Pattern::new(seed(), 2 * CHUNK as u64).bytes();
     let env = [("HAY_SERVER", url.as_str()), ("HAY_TOKEN", api.token().unwrap())];
-    hay_with_input(&["put", "-", "/file"], &env, &bytes).fails_naming(&["12582912"]);
+    hay_with_input(&["put", "-", "/file"], &env, &bytes).assert_fails_with(&["12582912"]);
     assert_eq!(uploads(&api).await, json!([]));
     for signal in [Signal::INT, Signal::TERM] {
         let mut running = put(&server, &api, &["-", "/file"]);

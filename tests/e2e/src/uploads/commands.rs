@@ -8,27 +8,28 @@ use serde_json::{Value, json};
 
 use super::{MIB, begin, complete, run, send, tenant};
 use crate::harness::{
-    Api, Pattern, Running, Server, eventually_async, hay, hay_binary, heavy, seed, sha256_hex, shared_server,
+    Api, ChildGuard, Pattern, Server, eventually_async, exclusive_permit, hay, hay_binary, seed, sha256_hex,
+    shared_server,
 };
 
 const CHUNK: usize = 8 * MIB;
-const BEGUN_WITHIN: Duration = Duration::from_secs(180);
+const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// Bytes to wait for: more chunks than `hay put` sends concurrently.
-const COME: u64 = 6 * CHUNK as u64;
+const RECEIVED_BYTES_MIN: u64 = 6 * CHUNK as u64;
 
-/// Waits until the only upload has received `COME` bytes.
-async fn much_has_come(api: &Api) {
-    eventually_async("much of the file has come", BEGUN_WITHIN, || async {
+/// Waits until the only upload has received `RECEIVED_BYTES_MIN` bytes.
+async fn wait_for_chunks(api: &Api) {
+    eventually_async("several chunks have arrived", START_TIMEOUT, || async {
         let listed = api.send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json();
         let bytes = listed["uploads"][0]["received_bytes"].as_u64();
-        if bytes >= Some(COME) { Ok(()) } else { Err(listed.to_string()) }
+        if bytes >= Some(RECEIVED_BYTES_MIN) { Ok(()) } else { Err(listed.to_string()) }
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn uploads_by_hay_put_go_on_after_either_side_was_killed() {
-    let _turn = heavy().await;
+async fn uploads_by_hay_put_resume_after_either_side_is_killed() {
+    let _permit = exclusive_permit().await;
     let mut server = Server::start();
     let dir = tempfile::tempdir().unwrap();
     let (file, pattern) = (dir.path().join("file"), Pattern::new(seed(), 24 * CHUNK as u64 + 11));
@@ -40,18 +41,18 @@ async fn uploads_by_hay_put_go_on_after_either_side_was_killed() {
         // Throttle it, so that it does not finish before the kill.
         command.args(["put", "--bandwidth", "32MiB", file, "/large"]).env("HAY_CREDENTIALS", &credentials);
         command.env_remove("HAY_SERVER").env_remove("HAY_TOKEN");
-        Running(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+        ChildGuard(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
     };
     let killed = put();
-    much_has_come(&server.api()).await;
+    wait_for_chunks(&server.api()).await;
     drop(killed);
 
     let mut failed = put();
-    much_has_come(&server.api()).await;
+    wait_for_chunks(&server.api()).await;
     server.kill();
-    assert!(!failed.0.wait().unwrap().success(), "the server was gone");
+    assert!(!failed.0.wait().unwrap().success(), "the command must fail without a server");
     server.restart();
-    much_has_come(&server.api()).await;
+    wait_for_chunks(&server.api()).await;
 
     hay(&["put", file, "/large"], &[("HAY_CREDENTIALS", credentials.to_str().unwrap())]).ok();
     assert!(pattern.is(&server.api().get("large").await.ok().body));
@@ -62,7 +63,7 @@ async fn uploads_by_hay_put_go_on_after_either_side_was_killed() {
 }
 
 #[tokio::test]
-async fn uploads_are_listed_resumed_and_given_up_by_command() {
+async fn uploads_cli_lists_resumes_and_aborts() {
     let server = shared_server();
     let api = tenant("uploads-commands");
     let dir = tempfile::tempdir().unwrap();
@@ -78,13 +79,14 @@ async fn uploads_are_listed_resumed_and_given_up_by_command() {
 
     let other = dir.path().join("other");
     std::fs::write(&other, "another").unwrap();
-    run(&api, &["upload", "resume", &id, other.to_str().unwrap()]).fails_naming(&["not the file"]);
+    run(&api, &["upload", "resume", &id, other.to_str().unwrap()])
+        .assert_fails_with(&["does not match the upload"]);
     run(&api, &["upload", "resume", &id, file]).ok();
     assert!(pattern.is(&api.get("deep/large").await.ok().body));
 
-    let id = begin(&api, "given-up", (5, CHUNK)).await;
+    let id = begin(&api, "aborted", (5, CHUNK)).await;
     run(&api, &["upload", "abort", &id]).ok();
-    run(&api, &["upload", "abort", &id]).fails_naming(&["no such upload"]);
+    run(&api, &["upload", "abort", &id]).assert_fails_with(&["upload not found"]);
     assert_eq!(run(&api, &["upload", "list", "--json"]).ok().json()["uploads"], json!([]));
 
     // An upload started by another key counts against the same quota, so the tenant can list and abort it.
@@ -92,7 +94,7 @@ async fn uploads_are_listed_resumed_and_given_up_by_command() {
     let create = ["key", "create", "uploads-commands", "second"];
     let token = hay(&create, &[("HAY_CREDENTIALS", admin.to_str().unwrap())]).ok().text();
     let id = begin(&api.with_token(Some(token.trim())), "another's", (5, CHUNK)).await;
-    run(&api, &["upload", "abort", &id]).fails_naming(&["no such upload"]);
+    run(&api, &["upload", "abort", &id]).assert_fails_with(&["upload not found"]);
     let all = || run(&api, &["upload", "list", "--all", "--json"]).ok().json()["uploads"].clone();
     let listed = all();
     run(&api, &["upload", "abort", listed[0]["upload_id"].as_str().unwrap()]).ok();
@@ -139,5 +141,5 @@ async fn uploads_in_chunks_of_any_size_are_verified_by_every_command() {
         assert_eq!(page["chunks"], json!(expected[1..3]));
         assert_eq!(page["next"], json!((3 * chunk < size).then_some(3 * chunk)));
     }
-    run(&api, &["stat", "--chunks", "/"]).fails_naming(&["only files have chunks"]);
+    run(&api, &["stat", "--chunks", "/"]).assert_fails_with(&["only files have chunks"]);
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{MIB, abort, begin, complete, init, send, tenant, told};
+use super::{MIB, abort, begin, complete, init, send, tenant, upload_status};
 use crate::harness::{Api, Pattern, eventually_async, hay, seed, shared_server};
 
-const GIVEN_BACK_WITHIN: Duration = Duration::from_secs(180);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(super) fn limit(name: &str, bytes: usize) {
     let server = shared_server();
@@ -21,8 +21,8 @@ async fn uploading(api: &Api) -> Value {
     api.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json()["uploading_bytes"].clone()
 }
 
-pub(super) async fn nothing_is_held(api: &Api) {
-    eventually_async("what was given up counts no more", GIVEN_BACK_WITHIN, || async {
+pub(super) async fn wait_for_quota_release(api: &Api) {
+    eventually_async("the upload's quota is released", RELEASE_TIMEOUT, || async {
         match uploading(api).await {
             Value::Number(bytes) if bytes.as_u64() == Some(0) => Ok(()),
             other => Err(other.to_string()),
@@ -32,13 +32,13 @@ pub(super) async fn nothing_is_held(api: &Api) {
 }
 
 #[tokio::test]
-async fn uploads_that_meet_the_quota_keep_what_has_come() {
+async fn uploads_keep_received_chunks_at_quota() {
     let _server = shared_server();
     let api = tenant("uploads-quota");
     let file = Pattern::new(seed(), 3 * MIB as u64).bytes();
     limit("uploads-quota", 2 * MIB);
-    let wanted = json!({ "path": "large", "total_size": file.len(), "chunk_size": MIB });
-    init(&api, &wanted).await.refused(413, "quota_exceeded");
+    let request = json!({ "path": "large", "total_size": file.len(), "chunk_size": MIB });
+    init(&api, &request).await.refused(413, "quota_exceeded");
     let id = init(&api, &json!({ "path": "large", "chunk_size": MIB })).await.ok().json();
     let id = id["upload_id"].as_str().unwrap();
     let chunks: Vec<&[u8]> = file.chunks(MIB).collect();
@@ -46,13 +46,13 @@ async fn uploads_that_meet_the_quota_keep_what_has_come() {
     send(&api, id, 1, chunks[1]).await.ok();
     send(&api, id, 2, chunks[2]).await.refused(413, "quota_exceeded");
     api.put("small", "x").await.refused(413, "quota_exceeded");
-    assert_eq!(told(&api, id).await.ok().json()["received"], json!([[0, 1]]));
+    assert_eq!(upload_status(&api, id).await.ok().json()["received"], json!([[0, 1]]));
     assert_eq!(uploading(&api).await, 2 * MIB);
     limit("uploads-quota", 3 * MIB);
     send(&api, id, 2, chunks[2]).await.ok();
     complete(&api, id).await.ok();
     assert!(api.get("large").await.ok().body == file);
-    nothing_is_held(&api).await;
+    wait_for_quota_release(&api).await;
 
     // Aborting an upload frees its share of the quota.
     limit("uploads-quota", 4 * MIB);
@@ -60,25 +60,25 @@ async fn uploads_that_meet_the_quota_keep_what_has_come() {
     send(&api, &id, 0, &file[5..MIB + 5]).await.ok();
     api.put("small", "x").await.refused(413, "quota_exceeded");
     abort(&api, &id).await.ok();
-    nothing_is_held(&api).await;
+    wait_for_quota_release(&api).await;
     api.put("small", "x").await.ok();
 }
 
 #[tokio::test]
-async fn uploads_that_nobody_goes_on_with_are_forgotten() {
+async fn uploads_expire_when_abandoned() {
     let _server = shared_server();
     let api = tenant("uploads-expiry");
-    let begun =
+    let started =
         init(&api, &json!({ "path": "late", "total_size": 2 * MIB, "chunk_size": MIB, "ttl": 1 })).await;
-    let id = begun.ok().json()["upload_id"].as_str().unwrap().to_owned();
+    let id = started.ok().json()["upload_id"].as_str().unwrap().to_owned();
     // On a busy machine the upload may already have expired.
     let sent = send(&api, &id, 0, &vec![7; MIB]).await;
     assert!(matches!(sent.status, 204 | 404), "{}", sent.text());
-    eventually_async("the upload is over", GIVEN_BACK_WITHIN, || async {
-        let answer = told(&api, &id).await;
-        if answer.status == 404 { Ok(()) } else { Err(answer.text()) }
+    eventually_async("the upload expires", RELEASE_TIMEOUT, || async {
+        let response = upload_status(&api, &id).await;
+        if response.status == 404 { Ok(()) } else { Err(response.text()) }
     })
     .await;
     complete(&api, &id).await.refused(404, "not_found");
-    nothing_is_held(&api).await;
+    wait_for_quota_release(&api).await;
 }

@@ -7,31 +7,32 @@ use reqwest::Method;
 
 use super::{MIB, tenant};
 use crate::harness::{
-    Api, Browser, Pattern, Server, Start, cluster_turn, eventually_async, free_address, seed, shared_server,
+    Api, Browser, Pattern, Server, StartOptions, cluster_permit, eventually_async, free_address, seed,
+    shared_server,
 };
 
 /// A file name that would inject markup if the page treated names as HTML.
-const STRANGE: &str = "Grüße 世界 <b>&amp;'\".txt";
+const MARKUP_NAME: &str = "Grüße 世界 <b>&amp;'\".txt";
 
 fn file(dir: &Path, name: &str, bytes: &[u8]) -> PathBuf {
     let path = dir.join(name);
-    std::fs::create_dir_all(path.parent().expect("it lies in a folder")).unwrap();
+    std::fs::create_dir_all(path.parent().expect("a parent directory")).unwrap();
     std::fs::write(&path, bytes).unwrap();
     path
 }
 
 /// A script that returns the page's destination folder and tenant.
-const WHERE: &str =
+const DESTINATION_SCRIPT: &str =
     "return `${document.getElementById('folder').value}: ${document.getElementById('whose').textContent}`";
 
 /// Waits until the list shows `count` files in `state`.
-async fn shows(browser: &Browser, count: usize, state: &str) {
+async fn wait_for_rows(browser: &Browser, count: usize, state: &str) {
     browser.until(&format!("return document.querySelectorAll('#list .{state}').length === {count}")).await;
 }
 
 #[tokio::test]
-async fn uploads_by_the_page_come_whole_and_replace_nothing_unasked() {
-    let _turn = cluster_turn().await;
+async fn uploads_page_stores_files_and_asks_before_replacing() {
+    let _permit = cluster_permit().await;
     let (server, api) = (shared_server(), tenant("page"));
     let (dir, browser) = (tempfile::tempdir().unwrap(), Browser::start().await);
     let page = format!("{}/ui/upload", server.url());
@@ -41,9 +42,9 @@ async fn uploads_by_the_page_come_whole_and_replace_nothing_unasked() {
     browser.click("#door button").await;
     let refused =
         api.with_token(Some("hay_wrong")).send(Method::GET, "/api/nfs/whoami", &[], "").await.json();
-    let told = browser.until("return document.getElementById('door-problem').textContent").await;
-    let why = refused["error"]["message"].as_str().unwrap().to_lowercase();
-    assert!(told.as_str().unwrap().to_lowercase().contains(&why), "{told} instead of {why}");
+    let message = browser.until("return document.getElementById('door-problem').textContent").await;
+    let reason = refused["error"]["message"].as_str().unwrap().to_lowercase();
+    assert!(message.as_str().unwrap().to_lowercase().contains(&reason), "{message} instead of {reason}");
 
     // A token passed in the URL is removed from it and stored only for this tab.
     let token = api.token().unwrap();
@@ -55,21 +56,21 @@ async fn uploads_by_the_page_come_whole_and_replace_nothing_unasked() {
     // Since anyone can craft a link, another one takes effect only after confirmation.
     let other = tenant("page-other");
     let link = format!("{page}#token={}&path=/theirs", other.token().unwrap());
-    for (button, folder, whose) in
+    for (button, folder, owner) in
         [("#decline", "/in/the page", "tenant page"), ("#accept", "/theirs", "tenant page-other")]
     {
         browser.open(&link).await;
         let offered = "return !document.getElementById('offer').hidden && document.getElementById('offered').textContent";
         assert_eq!(browser.until(offered).await, "tenant page-other, into the folder /theirs");
-        assert_eq!(browser.run(WHERE).await, "/in/the page: tenant page");
+        assert_eq!(browser.run(DESTINATION_SCRIPT).await, "/in/the page: tenant page");
         browser.click(button).await;
-        browser.until(&format!("return document.getElementById('whose').textContent === '{whose}'")).await;
-        assert_eq!(browser.run(WHERE).await, format!("{folder}: {whose}"));
+        browser.until(&format!("return document.getElementById('whose').textContent === '{owner}'")).await;
+        assert_eq!(browser.run(DESTINATION_SCRIPT).await, format!("{folder}: {owner}"));
     }
     // A link that changes only the folder needs confirmation too.
     browser.open(&format!("{page}#path=/tenant:page/in")).await;
     browser.until("return !document.getElementById('offer').hidden").await;
-    assert_eq!(browser.run(WHERE).await, "/theirs: tenant page-other");
+    assert_eq!(browser.run(DESTINATION_SCRIPT).await, "/theirs: tenant page-other");
     browser.open(&format!("{page}#token={token}&path=/in/the%20page")).await;
     let offered = "return document.getElementById('offered').textContent.endsWith('/in/the page')";
     browser.until(offered).await;
@@ -78,24 +79,24 @@ async fn uploads_by_the_page_come_whole_and_replace_nothing_unasked() {
 
     let large = Pattern::new(seed(), 10 * MIB as u64 + 1);
     let files = [
-        file(dir.path(), STRANGE, b"strange"),
+        file(dir.path(), MARKUP_NAME, b"strange"),
         file(dir.path(), "empty", b""),
         file(dir.path(), "large", &large.bytes()),
     ];
     browser.choose("#files", &files.each_ref().map(PathBuf::as_path)).await;
-    shows(&browser, 3, "stored").await;
+    wait_for_rows(&browser, 3, "stored").await;
     let get = async |name: &str| api.get(&format!("in/the page/{name}")).await.ok();
-    let strange = get(STRANGE).await;
-    assert_eq!((strange.text().as_str(), strange.header("content-type")), ("strange", Some("text/plain")));
+    let markup = get(MARKUP_NAME).await;
+    assert_eq!((markup.text().as_str(), markup.header("content-type")), ("strange", Some("text/plain")));
     assert_eq!(get("empty").await.body.len(), 0);
     assert!(large.is(&get("large").await.body));
     let shown = browser.run("return document.querySelector('#list .file').textContent").await;
-    assert_eq!(shown, STRANGE);
+    assert_eq!(shown, MARKUP_NAME);
 
     file(dir.path(), "folder/one", b"1");
     file(dir.path(), "folder/deep/er/two", b"2");
     browser.drop_on("#zone", &dir.path().join("folder")).await;
-    shows(&browser, 5, "stored").await;
+    wait_for_rows(&browser, 5, "stored").await;
     assert_eq!(
         (get("folder/one").await.text(), get("folder/deep/er/two").await.text()),
         ("1".into(), "2".into())
@@ -103,90 +104,99 @@ async fn uploads_by_the_page_come_whole_and_replace_nothing_unasked() {
 
     // An existing file is replaced only after confirmation.
     let other = file(dir.path(), "empty", b"not any more");
-    for (button, then) in [("Skip", ""), ("Replace", "not any more")] {
+    for (button, expected) in [("Skip", ""), ("Replace", "not any more")] {
         browser.choose("#files", &[&other]).await;
-        shows(&browser, 1, "asking").await;
+        wait_for_rows(&browser, 1, "asking").await;
         assert_eq!(get("empty").await.text(), "");
         browser.click(&format!("#list .asking button[aria-label^={button}]")).await;
-        shows(&browser, 0, "asking").await;
+        wait_for_rows(&browser, 0, "asking").await;
         let (skipped, stored) = if button == "Skip" { (1, 4) } else { (0, 5) };
-        shows(&browser, skipped, "skipped").await;
-        shows(&browser, stored, "stored").await;
-        assert_eq!(get("empty").await.text(), then);
+        wait_for_rows(&browser, skipped, "skipped").await;
+        wait_for_rows(&browser, stored, "stored").await;
+        assert_eq!(get("empty").await.text(), expected);
     }
 
     // An upload in progress does not continue into another tenant.
-    browser.send_at_most(1 << 16).await;
+    browser.limit_upload_rate(1 << 16).await;
     browser.choose("#files", &[&file(dir.path(), "slow", &large.bytes())]).await;
-    shows(&browser, 1, "running").await;
+    wait_for_rows(&browser, 1, "running").await;
     browser.open(&link).await;
     browser.until("return !document.getElementById('offer').hidden").await;
     browser.click("#accept").await;
     browser.until("return document.getElementById('whose').textContent === 'tenant page-other'").await;
-    shows(&browser, 1, "paused").await;
+    wait_for_rows(&browser, 1, "paused").await;
 
     let log = browser.log().await;
-    assert!(log.iter().any(|line| line.contains("401")), "the log tells of the wrong token: {log:?}");
+    assert!(log.iter().any(|line| line.contains("401")), "the console must log the rejected token: {log:?}");
     let broken = |log: &[String]| log.iter().any(|line| line.contains("Content Security Policy"));
     assert!(!broken(&log), "{log:?}");
     // Check that a violation of the policy would have been logged.
     let script = "const script = document.createElement('script'); script.textContent = 'window.ran = true';
                   document.head.append(script); return window.ran === true";
-    assert_eq!(browser.run(script).await, false, "a script in line runs");
+    assert_eq!(browser.run(script).await, false, "an inline script ran");
     assert!(broken(&browser.log().await));
 }
 
 /// Waits until the page's only unfinished upload has `bytes` on the server, and returns its URL path.
-async fn arrived(browser: &Browser, api: &Api, bytes: usize) -> String {
+async fn wait_for_upload(browser: &Browser, api: &Api, bytes: usize) -> String {
     let kept =
         "const kept = Object.values(localStorage); return kept.length === 1 && JSON.parse(kept[0]).uploadUrl";
     let url = browser.until(kept).await;
     let (_, name) = url.as_str().unwrap().split_once("/api/tus/").expect("an upload by tus");
     let path = format!("/api/tus/{name}");
     eventually_async("the first bytes are kept", Duration::from_secs(120), || async {
-        let answer = api.send(Method::HEAD, &path, &[("tus-resumable", "1.0.0")], "").await;
-        let offset = answer.header("upload-offset").and_then(|offset| offset.parse::<usize>().ok());
-        offset.filter(|offset| *offset >= bytes).map(|_| ()).ok_or_else(|| format!("{answer:?}"))
+        let response = api.send(Method::HEAD, &path, &[("tus-resumable", "1.0.0")], "").await;
+        let offset = response.header("upload-offset").and_then(|offset| offset.parse::<usize>().ok());
+        offset.filter(|offset| *offset >= bytes).map(|_| ()).ok_or_else(|| format!("{response:?}"))
     })
     .await;
     path
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn uploads_by_the_page_go_on_after_a_kill_and_in_a_page_that_is_loaded_anew() {
-    let _turn = cluster_turn().await;
+async fn uploads_page_resumes_after_kill_and_reload() {
+    let _permit = cluster_permit().await;
     let args = vec!["--http".to_owned(), free_address().to_string()];
-    let mut server = Server::start_with(Start { args, ..Start::default() });
+    let mut server = Server::start_with(StartOptions { args, ..StartOptions::default() });
     let (dir, browser, api) = (tempfile::tempdir().unwrap(), Browser::start().await, server.api());
-    let whole = Pattern::new(seed(), 40 * MIB as u64 + 5);
-    let path = file(dir.path(), "large", &whole.bytes());
+    let content = Pattern::new(seed(), 40 * MIB as u64 + 5);
+    let path = file(dir.path(), "large", &content.bytes());
     browser.open(&format!("{}/ui/upload#token={}", server.url(), server.token())).await;
     browser.until("return !document.getElementById('room').hidden").await;
-    browser.send_at_most(2 << 20).await;
+    browser.limit_upload_rate(2 << 20).await;
 
     browser.choose("#files", &[&path]).await;
-    let upload = arrived(&browser, &api, 8 * MIB).await;
+    let upload = wait_for_upload(&browser, &api, 8 * MIB).await;
     server.kill();
     // The page shows the interruption and resumes automatically.
-    shows(&browser, 1, "held").await;
+    wait_for_rows(&browser, 1, "held").await;
     // Throttle it, so that it does not finish before it is paused.
-    browser.send_at_most(1 << 18).await;
+    browser.limit_upload_rate(1 << 18).await;
     server.restart();
     browser.until("return document.querySelector('#list .running:not(.held)') !== null").await;
-    assert_eq!(arrived(&browser, &api, 8 * MIB).await, upload, "it is the same upload");
+    assert_eq!(wait_for_upload(&browser, &api, 8 * MIB).await, upload, "the same upload must resume");
 
     browser.click("#pause-all").await;
-    shows(&browser, 1, "paused").await;
+    wait_for_rows(&browser, 1, "paused").await;
     browser.refresh().await;
     let before = browser.until("return document.getElementById('before-list').textContent").await;
     assert_eq!(before, "/large");
-    browser.send_at_most(1 << 30).await;
+    browser.limit_upload_rate(1 << 30).await;
     browser.choose("#files", &[&path]).await;
-    shows(&browser, 1, "stored").await;
-    assert!(whole.is(&api.get("large").await.ok().body));
-    let asked = "return performance.getEntriesByType('resource').map(({ name }) => new URL(name).pathname)";
-    let asked = browser.run(asked).await;
-    let asked: Vec<&str> = asked.as_array().unwrap().iter().filter_map(|path| path.as_str()).collect();
-    assert!(asked.contains(&upload.as_str()) && !asked.contains(&"/api/tus/"), "it began anew: {asked:?}");
-    assert_eq!(browser.run("return localStorage.length").await, 0, "nothing is kept of what is finished");
+    wait_for_rows(&browser, 1, "stored").await;
+    assert!(content.is(&api.get("large").await.ok().body));
+    let requested =
+        "return performance.getEntriesByType('resource').map(({ name }) => new URL(name).pathname)";
+    let requested = browser.run(requested).await;
+    let requested: Vec<&str> =
+        requested.as_array().unwrap().iter().filter_map(|path| path.as_str()).collect();
+    assert!(
+        requested.contains(&upload.as_str()) && !requested.contains(&"/api/tus/"),
+        "the upload restarted: {requested:?}"
+    );
+    assert_eq!(
+        browser.run("return localStorage.length").await,
+        0,
+        "finished uploads must leave no local state"
+    );
 }

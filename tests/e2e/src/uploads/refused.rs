@@ -4,16 +4,16 @@ use futures::future::join_all;
 use reqwest::{Body, Method};
 use serde_json::json;
 
-use super::cut::left::nothing_but;
+use super::interrupted::leaks::assert_no_leaks;
 use super::{MIB, begin, complete, init, send};
-use crate::harness::{Pattern, Server, Start, cluster_turn, hay, pattern_stream, seed, sha256_hex};
+use crate::harness::{Pattern, Server, StartOptions, cluster_permit, hay, pattern_stream, seed, sha256_hex};
 
 const CHUNK: usize = 8 * MIB;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn uploads_that_are_refused_leave_nothing_in_any_volume() {
-    let _turn = cluster_turn().await;
-    let mut start = Start::unstaged();
+async fn uploads_refused_leave_no_needles() {
+    let _permit = cluster_permit().await;
+    let mut start = StartOptions::unstaged();
     start.args.extend(["--gc-grace".into(), "0s".into()]);
     let (server, seed) = (Server::start_with(start), seed());
     let api = server.api();
@@ -60,5 +60,5 @@ async fn uploads_that_are_refused_leave_nothing_in_any_volume() {
     statuses.sort_unstable();
     assert_eq!((statuses[0], statuses[1], statuses[7]), (201, 412, 412), "{statuses:?}");
     complete(&api, &id).await.refused(409, "upload_incomplete");
-    nothing_but(&server, &[("cut/kept".into(), 1), ("cut/one".into(), 300_000)], CHUNK).await;
+    assert_no_leaks(&server, &[("cut/kept".into(), 1), ("cut/one".into(), 300_000)], CHUNK).await;
 }

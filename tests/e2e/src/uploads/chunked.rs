@@ -4,13 +4,13 @@ use futures::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{MIB, abort, begin, complete, init, send, tenant, told};
+use super::{MIB, abort, begin, complete, init, send, tenant, upload_status};
 use crate::harness::{Pattern, seed, sha256_hex, shared_server};
 
 const CHUNK: usize = 8 * MIB;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn uploads_in_any_order_become_the_file_that_a_put_makes() {
+async fn uploads_in_any_order_match_put() {
     let server = shared_server();
     let api = server.api();
     let file = Pattern::new(seed(), (4 * CHUNK + 5) as u64).bytes();
@@ -19,18 +19,18 @@ async fn uploads_in_any_order_become_the_file_that_a_put_makes() {
     // Send the last chunk first, and wrong data for another chunk.
     send(&api, &id, 4, chunks[4]).await.ok();
     send(&api, &id, 2, chunks[0]).await.ok();
-    let now = told(&api, &id).await.ok().json();
-    assert_eq!(now["received"], json!([[2, 2], [4, 4]]), "{now}");
-    assert_eq!(now["received_bytes"], CHUNK + 5);
-    assert_eq!((&now["path"], &now["complete"]), (&json!("uploads/any-order"), &json!(false)));
+    let status = upload_status(&api, &id).await.ok().json();
+    assert_eq!(status["received"], json!([[2, 2], [4, 4]]), "{status}");
+    assert_eq!(status["received_bytes"], CHUNK + 5);
+    assert_eq!((&status["path"], &status["complete"]), (&json!("uploads/any-order"), &json!(false)));
     let early = complete(&api, &id).await;
     early.refused(409, "upload_incomplete");
-    assert!(early.text().contains("0 to 1, 3"), "it names what is missing: {}", early.text());
+    assert!(early.text().contains("0 to 1, 3"), "the error must list the missing chunks: {}", early.text());
     api.get("uploads/any-order").await.refused(404, "not_found");
 
     let all = chunks.iter().enumerate().map(|(number, chunk)| send(&api, &id, number, chunk));
-    for answer in join_all(all).await {
-        assert_eq!(answer.status, 204, "{}", answer.text());
+    for response in join_all(all).await {
+        assert_eq!(response.status, 204, "{}", response.text());
     }
     let hashes = api.send(Method::GET, &format!("/api/nfs/upload/{id}/chunks"), &[], "").await.ok().json();
     let hashes: Vec<&Value> =
@@ -41,10 +41,10 @@ async fn uploads_in_any_order_become_the_file_that_a_put_makes() {
     );
 
     // Concurrent and repeated completions all get the same response.
-    let at_once = join_all((0..4).map(|_| complete(&api, &id))).await;
-    let (first, again) = (&at_once[0], complete(&api, &id).await);
+    let concurrent = join_all((0..4).map(|_| complete(&api, &id))).await;
+    let (first, again) = (&concurrent[0], complete(&api, &id).await);
     assert_eq!(first.status, 201, "{}", first.text());
-    for other in at_once.iter().chain([&again]) {
+    for other in concurrent.iter().chain([&again]) {
         assert_eq!((other.status, other.text(), other.etag()), (first.status, first.text(), first.etag()));
     }
     let expecting = |etag: &str| format!("/api/nfs/upload/{id}/complete?etag={}", etag.trim_matches('"'));
@@ -53,14 +53,14 @@ async fn uploads_in_any_order_become_the_file_that_a_put_makes() {
     other.refused(400, "digest_mismatch");
     assert!(api.get("uploads/any-order").await.ok().body == file);
     let put = api.put("uploads/by-put", file.clone()).await.ok();
-    assert_eq!(put.etag(), first.etag(), "equal bytes have equal tags, whatever way they came");
-    assert_eq!(told(&api, &id).await.ok().json()["complete"], true);
+    assert_eq!(put.etag(), first.etag(), "the ETag must not depend on the upload method");
+    assert_eq!(upload_status(&api, &id).await.ok().json()["complete"], true);
     send(&api, &id, 0, chunks[0]).await.refused(409, "upload_conflict");
     abort(&api, &id).await.refused(409, "upload_conflict");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn uploads_may_have_chunks_of_other_sizes_and_say_their_own_later() {
+async fn uploads_allow_any_chunk_size_and_unknown_length() {
     let server = shared_server();
     let api = server.api();
     let seed = seed();
@@ -68,13 +68,13 @@ async fn uploads_may_have_chunks_of_other_sizes_and_say_their_own_later() {
         let file = Pattern::new(seed, size as u64).bytes();
         let path = format!("uploads/by-{chunk}");
         // No total size is declared, so the received chunks determine it.
-        let wanted = json!({
+        let request = json!({
             "path": path, "chunk_size": chunk, "sha256": sha256_hex(&file),
             "content_type": "video/mp4", "metadata": { "Made-By": "a camera" },
         });
-        let begun = init(&api, &wanted).await.ok().json();
-        assert_eq!(begun["chunk_count"], Value::Null);
-        let id = begun["upload_id"].as_str().unwrap();
+        let started = init(&api, &request).await.ok().json();
+        assert_eq!(started["chunk_count"], Value::Null);
+        let id = started["upload_id"].as_str().unwrap();
         for (number, bytes) in file.chunks(chunk).enumerate().rev() {
             send(&api, id, number, bytes).await.ok();
         }
@@ -86,17 +86,17 @@ async fn uploads_may_have_chunks_of_other_sizes_and_say_their_own_later() {
         let range = format!("bytes={}-", size - 2);
         assert_eq!(api.get_with(&path, &[("range", &range)]).await.ok().body, file[size - 2..]);
     }
-    let nothing = begin(&api, "uploads/empty", (0, CHUNK)).await;
-    complete(&api, &nothing).await.ok();
+    let empty = begin(&api, "uploads/empty", (0, CHUNK)).await;
+    complete(&api, &empty).await.ok();
     assert!(api.get("uploads/empty").await.ok().body.is_empty());
 }
 
 #[tokio::test]
-async fn uploads_refuse_what_they_can_not_be() {
+async fn uploads_reject_invalid_requests() {
     let server = shared_server();
     let (api, other) = (server.api(), tenant("uploads-other"));
     api.put("uploads/there", "x").await.ok();
-    for (wanted, status, code) in [
+    for (request, status, code) in [
         (json!({ "path": "a", "total_size": 1, "chunk_size": 262_143 }), 400, "invalid_argument"),
         (json!({ "path": "a", "total_size": 1, "chunk_size": 67_108_865 }), 400, "invalid_argument"),
         (json!({ "path": "a", "total_size": u64::MAX }), 413, "too_large"),
@@ -109,12 +109,12 @@ async fn uploads_refuse_what_they_can_not_be() {
         (json!({ "total_size": 1 }), 400, "invalid_argument"),
         (json!({ "path": "tenant:nobody/a" }), 404, "not_found"),
     ] {
-        let refused = init(&api, &wanted).await;
-        assert_eq!((refused.status, refused.error_code().as_str()), (status, code), "{wanted}");
+        let refused = init(&api, &request).await;
+        assert_eq!((refused.status, refused.error_code().as_str()), (status, code), "{request}");
     }
     let only_new = [("if-none-match", "*")];
-    let wanted = |path: &str| json!({ "path": path, "total_size": 3 }).to_string();
-    let refused = api.send(Method::POST, "/api/nfs/upload/init", &only_new, wanted("uploads/there")).await;
+    let request = |path: &str| json!({ "path": path, "total_size": 3 }).to_string();
+    let refused = api.send(Method::POST, "/api/nfs/upload/init", &only_new, request("uploads/there")).await;
     refused.refused(412, "precondition_failed");
 
     let id = begin(&api, "uploads/refuses", (CHUNK + 5, CHUNK)).await;
@@ -137,12 +137,16 @@ async fn uploads_refuse_what_they_can_not_be() {
     let wrong = sha256_hex(b"other");
     let refused = api.send(Method::PUT, &chunk(&id), &[("x-haystore-sha256", &wrong)], "12345").await;
     refused.refused(400, "digest_mismatch");
-    assert_eq!(told(&api, &id).await.ok().json()["received"], json!([]), "nothing of all that was taken");
+    assert_eq!(
+        upload_status(&api, &id).await.ok().json()["received"],
+        json!([]),
+        "refused requests must store nothing"
+    );
 
     // A caller that did not start the upload cannot detect it.
     let unknown = "0".repeat(32);
     for (api, id) in [(&other, &id), (&api, &unknown), (&api, &"x".to_owned())] {
-        told(api, id).await.refused(404, "not_found");
+        upload_status(api, id).await.refused(404, "not_found");
         send(api, id, 1, b"12345").await.refused(404, "not_found");
         complete(api, id).await.refused(404, "not_found");
         abort(api, id).await.refused(404, "not_found");
@@ -151,8 +155,9 @@ async fn uploads_refuse_what_they_can_not_be() {
     send(&api, &id, 1, b"12345").await.refused(404, "not_found");
 
     // If the path is taken in the meantime, the received chunks are kept.
-    let begun = api.send(Method::POST, "/api/nfs/upload/init", &only_new, wanted("uploads/taken")).await.ok();
-    let id = begun.json()["upload_id"].as_str().unwrap().to_owned();
+    let started =
+        api.send(Method::POST, "/api/nfs/upload/init", &only_new, request("uploads/taken")).await.ok();
+    let id = started.json()["upload_id"].as_str().unwrap().to_owned();
     send(&api, &id, 0, b"new").await.ok();
     api.put("uploads/taken", "old").await.ok();
     complete(&api, &id).await.refused(412, "precondition_failed");
@@ -163,30 +168,31 @@ async fn uploads_refuse_what_they_can_not_be() {
 }
 
 #[tokio::test]
-async fn uploads_go_where_another_tenant_lets_one_store() {
+async fn uploads_to_other_tenant_require_write_access() {
     let _server = shared_server();
-    let (owner, friend) = (tenant("uploads-owner"), tenant("uploads-friend"));
+    let (owner, partner) = (tenant("uploads-owner"), tenant("uploads-friend"));
     owner.put("inbox/first", "x").await.ok();
     let path = "tenant:uploads-owner/inbox/second";
-    init(&friend, &json!({ "path": path })).await.refused(404, "not_found");
+    init(&partner, &json!({ "path": path })).await.refused(404, "not_found");
     let grant = ["permission", "grant", "/inbox", "--to", "uploads-friend", "--permission", "editor"];
     super::run(&owner, &grant).ok();
-    let id = begin(&friend, path, (3, CHUNK)).await;
-    send(&friend, &id, 0, b"new").await.ok();
-    let of = |path: &'static str| format!("/api/nfs/uploads?path={path}");
-    let listed = friend.send(Method::GET, &of("tenant:uploads-owner/inbox"), &[], "").await.ok().json();
+    let id = begin(&partner, path, (3, CHUNK)).await;
+    send(&partner, &id, 0, b"new").await.ok();
+    let list_url = |path: &'static str| format!("/api/nfs/uploads?path={path}");
+    let listed =
+        partner.send(Method::GET, &list_url("tenant:uploads-owner/inbox"), &[], "").await.ok().json();
     assert_eq!(
         (&listed["uploads"][0]["upload_id"], &listed["uploads"][0]["path"]),
         (&json!(id), &json!(path))
     );
-    for (api, path) in [(&friend, ""), (&owner, "")] {
-        let listed = api.send(Method::GET, &of(path), &[], "").await.ok().json();
-        assert_eq!(listed["uploads"], json!([]), "neither into one's own tree, nor another's");
+    for (api, path) in [(&partner, ""), (&owner, "")] {
+        let listed = api.send(Method::GET, &list_url(path), &[], "").await.ok().json();
+        assert_eq!(listed["uploads"], json!([]), "the upload must not be listed under either root");
     }
     // The permission is checked again at completion.
     super::run(&owner, &["permission", "revoke", "/inbox", "--to", "uploads-friend"]).ok();
-    complete(&friend, &id).await.refused(404, "not_found");
+    complete(&partner, &id).await.refused(404, "not_found");
     super::run(&owner, &grant).ok();
-    assert_eq!(complete(&friend, &id).await.ok().json()["path"], path);
+    assert_eq!(complete(&partner, &id).await.ok().json()["path"], path);
     assert_eq!(owner.get("inbox/second").await.ok().body, "new");
 }

@@ -18,54 +18,60 @@ use tokio::time::timeout;
 
 use super::{begin, complete, send};
 use crate::harness::{
-    Api, Cluster, Metrics, Pattern, Shape, Stopwatch, amount, cluster_turn, eventually_async, hay, seed,
-    soaking,
+    Api, Cluster, Metrics, Pattern, Stopwatch, Topology, cluster_permit, eventually_async, hay, is_soak_run,
+    seed, test_size,
 };
 
-const SMALL: Shape =
-    Shape { masters: 1, volume_servers: 1, filers: 1, gateways: 1, replicas: 1, on_postgres: false };
+const SMALL: Topology =
+    Topology { masters: 1, volume_servers: 1, filers: 1, gateways: 1, replicas: 1, on_postgres: false };
 /// Six times the required 5 s. The actual time is printed.
-const COMPLETE_WITHIN: Duration = Duration::from_secs(30);
+const COMPLETE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Six times the required 100 ms.
-const FIRST_BYTE_WITHIN: Duration = Duration::from_millis(600);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_millis(600);
 /// Maximum latency for another tenant in the meantime.
-const OTHERS_WITHIN: Duration = Duration::from_secs(10);
+const OTHER_TENANT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout outside soak runs, where the machine is shared and only a hang counts as a failure.
-const HANGS_AFTER: Duration = Duration::from_secs(300);
+const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 /// The reference held by the other tenant's small file.
-const OF_OTHERS: u64 = 1;
+const OTHER_TENANT_REFERENCES: u64 = 1;
 /// Number of chunk records created concurrently.
-const AT_ONCE: usize = 256;
+const CONCURRENCY: usize = 256;
 
 /// Adds the same content to an upload as each of the chunks in `numbers`, calling the filer as a gateway
 /// would.
-async fn give(filer: &FilerClient, caller: Caller, upload: UploadId, (chunk, numbers): (Chunk, Range<u64>)) {
+async fn add_chunk_records(
+    filer: &FilerClient,
+    caller: Caller,
+    upload: UploadId,
+    (chunk, numbers): (Chunk, Range<u64>),
+) {
     let session = filer.session().await.unwrap();
     let one = |number| {
         let chunks = ChunkSource::Inline(vec![ChunkRef { chunk, new_copy: None }]);
-        let take = AddChunks { upload, offset: number * u64::from(chunk.size), expected_bytes: None, chunks };
+        let request =
+            AddChunks { upload, offset: number * u64::from(chunk.size), expected_bytes: None, chunks };
         let session = &session;
-        async move { filer.add_chunks(caller, session, take).await.unwrap() }
+        async move { filer.add_chunks(caller, session, request).await.unwrap() }
     };
-    stream::iter(numbers).map(one).buffer_unordered(AT_ONCE).for_each(|()| async {}).await;
+    stream::iter(numbers).map(one).buffer_unordered(CONCURRENCY).for_each(|()| async {}).await;
 }
 
-fn or_hangs(within: Duration) -> Duration {
-    if soaking() { within } else { HANGS_AFTER }
+fn timeout_for(soak_timeout: Duration) -> Duration {
+    if is_soak_run() { soak_timeout } else { HANG_TIMEOUT }
 }
 
 /// Reads one byte of a file, and returns it with the latency.
 async fn byte_at(api: &Api, path: &str, offset: u64) -> (u8, Duration) {
     let watch = Stopwatch::start();
     let range = format!("bytes={offset}-{offset}");
-    let read = timeout(or_hangs(FIRST_BYTE_WITHIN), api.get_with(path, &[("range", &range)])).await;
-    let read = read.expect("the byte comes soon");
+    let read = timeout(timeout_for(FIRST_BYTE_TIMEOUT), api.get_with(path, &[("range", &range)])).await;
+    let read = read.expect("the read timed out");
     assert_eq!(read.status, 206);
     (read.body[0], watch.elapsed())
 }
 
 /// Writes and reads a small file as another tenant until `end` is set. Returns the maximum latency.
-async fn others(api: Api, end: Arc<AtomicBool>) -> Duration {
+async fn other_tenant_load(api: Api, end: Arc<AtomicBool>) -> Duration {
     let mut longest = Duration::ZERO;
     while !end.load(Ordering::Relaxed) {
         let watch = Stopwatch::start();
@@ -73,28 +79,28 @@ async fn others(api: Api, end: Arc<AtomicBool>) -> Duration {
             api.put("small", "a few bytes").await.ok();
             api.get("small").await.ok();
         };
-        timeout(or_hangs(OTHERS_WITHIN), both).await.expect("nobody waits for a large upload");
+        timeout(timeout_for(OTHER_TENANT_TIMEOUT), both).await.expect("another tenant's request timed out");
         longest = longest.max(watch.elapsed());
     }
     longest
 }
 
-/// Waits until the filer's total number of content references is `wanted`.
-async fn references(cluster: &mut Cluster, wanted: u64) {
+/// Waits until the filer's total number of content references is `expected`.
+async fn wait_for_references(cluster: &mut Cluster, expected: u64) {
     let filer = Api::new(&format!("http://{}", cluster.process("filer-1").operations), None);
-    eventually_async("what is equal is counted once", Duration::from_secs(600), || async {
-        let told =
+    eventually_async("the reference count settles", Duration::from_secs(600), || async {
+        let reply =
             filer.try_send(reqwest::Method::GET, "/metrics", &[], "").await.map_err(|e| e.to_string())?;
-        let found = Metrics::parse(&told.text()).sum("hay_filer_references") as u64;
-        if found == wanted { Ok(()) } else { Err(format!("{found} references, not {wanted}")) }
+        let found = Metrics::parse(&reply.text()).sum("hay_filer_references") as u64;
+        if found == expected { Ok(()) } else { Err(format!("{found} references, not {expected}")) }
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn uploads_of_very_many_chunks_are_complete_soon() {
-    let _turn = cluster_turn().await;
-    let count = amount("HAY_CHUNKS", u64::from(FILE_CHUNKS_MAX) / 32 + 70, FILE_CHUNKS_MAX.into());
+async fn uploads_of_many_chunks_complete_quickly() {
+    let _permit = cluster_permit().await;
+    let count = test_size("HAY_CHUNKS", u64::from(FILE_CHUNKS_MAX) / 32 + 70, FILE_CHUNKS_MAX.into());
     let mut cluster = Cluster::start(SMALL).await;
     let environment = cluster.environment();
     let environment = environment.each_ref().map(|(name, value)| (*name, value.as_str()));
@@ -109,20 +115,20 @@ async fn uploads_of_very_many_chunks_are_complete_soon() {
     let chunk = Chunk { hash: ContentHash(Sha256::digest(&bytes).into()), size: CHUNK_BYTES_MAX as u32 };
     let caller = Caller { token: TokenHash(Sha256::digest(api.token().unwrap()).into()), tree: None };
     let watch = Stopwatch::start();
-    give(&cluster.filer_client(), caller, upload, (chunk, 1..count)).await;
-    let made = watch.elapsed();
+    add_chunk_records(&cluster.filer_client(), caller, upload, (chunk, 1..count)).await;
+    let created = watch.elapsed();
 
     let end = Arc::<AtomicBool>::default();
-    let others = tokio::spawn(others(other, end.clone()));
+    let other_tenant_load = tokio::spawn(other_tenant_load(other, end.clone()));
     let watch = Stopwatch::start();
-    let done = timeout(or_hangs(COMPLETE_WITHIN), complete(&api, &name)).await;
-    let done = done.expect("it is complete soon").ok();
+    let done = timeout(timeout_for(COMPLETE_TIMEOUT), complete(&api, &name)).await;
+    let done = done.expect("the completion timed out").ok();
     let completed = watch.elapsed();
     let (first, read) = byte_at(&api, "large", 0).await;
     end.store(true, Ordering::Relaxed);
-    let longest = others.await.unwrap();
+    let longest = other_tenant_load.await.unwrap();
     println!(
-        "{count} chunks: records made in {made:.1?}, complete after {completed:.2?}, first byte after {read:.1?}; \
+        "{count} chunks: records made in {created:.1?}, complete after {completed:.2?}, first byte after {read:.1?}; \
          another tenant's longest PUT and GET meanwhile {longest:.1?}"
     );
     assert_eq!(first, bytes[0]);
@@ -135,11 +141,11 @@ async fn uploads_of_very_many_chunks_are_complete_soon() {
     cluster.start_one("filer-1");
     cluster.wait_ready().await;
     let one_leaf = MANIFEST_FANOUT as u64;
-    references(&mut cluster, one_leaf + count % one_leaf + OF_OTHERS).await;
+    wait_for_references(&mut cluster, one_leaf + count % one_leaf + OTHER_TENANT_REFERENCES).await;
     for number in [0, count / 2, count - 1] {
         let (byte, _) = byte_at(&api, "large", number * CHUNK_BYTES_MAX as u64 + 77).await;
         assert_eq!(byte, bytes[77], "chunk {number}");
     }
     api.delete("large").await.ok();
-    references(&mut cluster, OF_OTHERS).await;
+    wait_for_references(&mut cluster, OTHER_TENANT_REFERENCES).await;
 }

@@ -7,30 +7,31 @@ use serde_json::{Value, json};
 
 use crate::harness::{Api, Server, eventually, eventually_async, hay};
 
-const FREE_WITHIN: Duration = Duration::from_secs(180);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(180);
 /// GC_INTERVAL_MIN.
-const COLLECTS_EVERY: Duration = Duration::from_millis(500);
+const GC_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Asserts that the server has exactly these files, given as path and size, and has leaked no memory,
 /// uploads, references or needles.
-pub async fn nothing_but(server: &Server, files: &[(String, usize)], chunk: usize) {
+pub async fn assert_no_leaks(server: &Server, files: &[(String, usize)], chunk: usize) {
     let api = server.api();
-    eventually("all memory is free", FREE_WITHIN, || {
+    eventually("all memory is free", RELEASE_TIMEOUT, || {
         let metrics = server.metrics();
         let held = ["hay_gateway_buffer_bytes", "hay_gateway_spilled_bytes"].map(|name| metrics.sum(name));
-        if held == [0.0; 2] { Ok(()) } else { Err(format!("{held:?} bytes are held for nobody")) }
+        if held == [0.0; 2] { Ok(()) } else { Err(format!("{held:?} bytes are still held")) }
     });
-    give_up_what_nobody_knows(&api).await;
+    abort_abandoned_uploads(&api).await;
 
     let mut expected: Vec<String> = files.iter().map(|(path, _)| path.clone()).collect();
     expected.sort();
     let listed = api.list_all("cut", true, 1_000).await;
-    let files_of = listed.into_iter().filter(|(_, kind)| kind == "file");
-    let mut listed: Vec<String> = files_of.map(|(path, _)| path.trim_start_matches('/').to_owned()).collect();
+    let file_entries = listed.into_iter().filter(|(_, kind)| kind == "file");
+    let mut listed: Vec<String> =
+        file_entries.map(|(path, _)| path.trim_start_matches('/').to_owned()).collect();
     listed.sort();
     assert_eq!(listed, expected);
 
-    let filer = all_collected(&api).await;
+    let filer = wait_for_gc(&api).await;
     let bytes: usize = files.iter().map(|(_, size)| size).sum();
     let chunks: usize = files.iter().map(|(_, size)| size.div_ceil(chunk)).sum();
     let usage = api.send(Method::GET, "/api/nfs/usage", &[], "").await.ok().json();
@@ -38,34 +39,34 @@ pub async fn nothing_but(server: &Server, files: &[(String, usize)], chunk: usiz
     assert_eq!(stored, [json!(bytes), json!(files.len()), json!(0)], "{usage}");
     let held = ["references", "contents_owned", "manifests_unpublished"].map(|name| filer[name].clone());
     assert_eq!(held, [json!(chunks), json!(chunks), json!(0)], "{filer}");
-    eventually_async("small contents are in volumes", FREE_WITHIN, || async {
+    eventually_async("small contents are in volumes", RELEASE_TIMEOUT, || async {
         let staging = api.status().await["filer"]["staging"].clone();
         if staging["contents"] == 0 { Ok(()) } else { Err(staging.to_string()) }
     })
     .await;
-    let strays = strays(server);
-    assert_eq!(strays["strays"], 0, "{strays}");
+    let orphans = orphans(server);
+    assert_eq!(orphans["strays"], 0, "{orphans}");
     // A hedged append may leave its needle in two volumes.
     let hedges = server.metrics().sum("hay_gateway_hedges_total") as u64;
-    assert!(strays["young"].as_u64().is_some_and(|young| young <= hedges), "{strays}, {hedges} hedges");
-    assert_eq!(strays["unread_copies"], 0, "{strays}");
+    assert!(orphans["young"].as_u64().is_some_and(|young| young <= hedges), "{orphans}, {hedges} hedges");
+    assert_eq!(orphans["unread_copies"], 0, "{orphans}");
 }
 
 /// Waits until every collectable copy is gone. Copies of refused commands that may still be retried remain
 /// until their sessions end.
-async fn all_collected(api: &Api) -> Value {
-    let look = || async {
+async fn wait_for_gc(api: &Api) -> Value {
+    let poll = || async {
         let filer = api.status().await["filer"].clone();
-        let number = |of: &Value| of.as_u64().unwrap_or_else(|| panic!("{filer}"));
+        let number = |value: &Value| value.as_u64().unwrap_or_else(|| panic!("{filer}"));
         let counts = [&filer["copies"], &filer["contents_owned"], &filer["delete_queue"]].map(number);
         let open = number(&filer["manifests_unpublished"]) + number(&filer["manifests_draining"]);
         let busy = open + number(&filer["garbage"]["condemned"]);
         (filer, counts, busy)
     };
-    eventually_async("nothing is left to be collected", FREE_WITHIN, || async {
-        let (_, before, _) = look().await;
-        tokio::time::sleep(COLLECTS_EVERY * 3).await;
-        let (filer, now, busy) = look().await;
+    eventually_async("all garbage is collected", RELEASE_TIMEOUT, || async {
+        let (_, before, _) = poll().await;
+        tokio::time::sleep(GC_INTERVAL * 3).await;
+        let (filer, now, busy) = poll().await;
         // A copy that was refused and later accepted is also in the delete queue.
         if now == before && busy == 0 && now[0] <= now[1] + now[2] {
             Ok(filer)
@@ -77,8 +78,8 @@ async fn all_collected(api: &Api) -> Value {
 }
 
 /// Lists and aborts the uploads whose clients never learned their ids.
-async fn give_up_what_nobody_knows(api: &Api) {
-    eventually_async("no upload is under way", FREE_WITHIN, || async {
+async fn abort_abandoned_uploads(api: &Api) {
+    eventually_async("no upload is in progress", RELEASE_TIMEOUT, || async {
         let listed = api.send(Method::GET, "/api/nfs/uploads", &[], "").await.ok().json();
         let uploads = listed["uploads"].as_array().unwrap().clone();
         for upload in &uploads {
@@ -91,7 +92,7 @@ async fn give_up_what_nobody_knows(api: &Api) {
 }
 
 /// Seals the volumes and runs `hay fsck --cluster` to compare them with the metadata.
-fn strays(server: &Server) -> Value {
+fn orphans(server: &Server) -> Value {
     let run = |args: &[&str]| hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())]);
     let listed = run(&["volume", "list", "--json"]).ok().json();
     let used = listed["volumes"].as_array().unwrap().iter().filter(|volume| volume["needles"] != 0);

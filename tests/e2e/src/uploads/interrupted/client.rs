@@ -3,18 +3,18 @@
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use crate::harness::{Raw, RawAnswer, Server};
+use crate::harness::{RawConnection, RawResponse, Server};
 
 /// One client, and the file that it is uploading.
 pub struct Client<'s> {
     server: &'s Server,
     pub rng: StdRng,
     /// Number of connections that remain to be broken.
-    pub cuts: u64,
+    pub disconnects: u64,
     path: String,
     file: Vec<u8>,
     /// Whether the entire file has been sent. Until then it must not be visible.
-    pub may_be_there: bool,
+    pub may_exist: bool,
 }
 
 /// The outcome of a request.
@@ -22,30 +22,30 @@ pub struct Sent {
     /// Number of body bytes sent.
     pub bytes: usize,
     /// Whether the entire request was sent.
-    pub is_whole: bool,
+    pub is_complete: bool,
     /// `None` if the connection ended before a response arrived.
-    pub answer: Option<RawAnswer>,
+    pub response: Option<RawResponse>,
 }
 
 impl<'s> Client<'s> {
-    pub fn new(server: &'s Server, rng: StdRng, cuts: u64) -> Self {
-        Self { server, rng, cuts, path: String::new(), file: Vec::new(), may_be_there: false }
+    pub fn new(server: &'s Server, rng: StdRng, disconnects: u64) -> Self {
+        Self { server, rng, disconnects, path: String::new(), file: Vec::new(), may_exist: false }
     }
 
     /// Sets the file that is uploaded next.
     pub fn expect(&mut self, path: &str, file: &[u8]) {
-        (self.path, self.file, self.may_be_there) = (path.to_owned(), file.to_owned(), false);
+        (self.path, self.file, self.may_exist) = (path.to_owned(), file.to_owned(), false);
     }
 
     /// Returns whether the file exists, and asserts that it is complete if so.
-    pub fn look(&self) -> bool {
-        let answer = self.server.raw(&format!("GET /api/nfs/files/{} HTTP/1.1", self.path), b"").unwrap();
-        if answer.status == 404 {
+    pub fn check_file(&self) -> bool {
+        let response = self.server.raw(&format!("GET /api/nfs/files/{} HTTP/1.1", self.path), b"").unwrap();
+        if response.status == 404 {
             return false;
         }
-        assert_eq!(answer.status, 200, "{}: {}", self.path, answer.text());
-        assert!(self.may_be_there, "{} is there before all of it was sent", self.path);
-        assert!(answer.body == self.file, "{} has {} bytes, or others", self.path, answer.body.len());
+        assert_eq!(response.status, 200, "{}: {}", self.path, response.text());
+        assert!(self.may_exist, "{} is visible before it was sent completely", self.path);
+        assert!(response.body == self.file, "{} has wrong data ({} bytes)", self.path, response.body.len());
         true
     }
 
@@ -53,22 +53,22 @@ impl<'s> Client<'s> {
     /// the end.
     pub fn send(&mut self, head: &str, body: &[u8]) -> Sent {
         let request = self.server.request(&format!("{head}\r\nContent-Length: {}", body.len()), body);
-        if self.cuts == 0 || self.rng.random_ratio(1, 4) {
-            let answer = Raw::exchange(self.server.address(), &request);
-            let answer = answer.unwrap_or_else(|error| panic!("{head}: {error}"));
-            return Sent { bytes: body.len(), is_whole: true, answer: Some(answer) };
+        if self.disconnects == 0 || self.rng.random_ratio(1, 4) {
+            let response = RawConnection::exchange(self.server.address(), &request);
+            let response = response.unwrap_or_else(|error| panic!("{head}: {error}"));
+            return Sent { bytes: body.len(), is_complete: true, response: Some(response) };
         }
-        self.cuts -= 1;
+        self.disconnects -= 1;
         let before = request.len() - body.len();
         let at = match self.rng.random_range(0..8) {
             0 | 1 => self.rng.random_range(0..before),
             2 => request.len(),
             _ => self.rng.random_range(0..=request.len()),
         };
-        let mut raw = Raw::connect(self.server.address()).unwrap();
+        let mut raw = RawConnection::connect(self.server.address()).unwrap();
         // The server may refuse the request before it has all been sent.
         let _ = raw.send(&request[..at]);
-        let answer = match self.rng.random_range(0..3) {
+        let response = match self.rng.random_range(0..3) {
             0 => {
                 raw.reset();
                 None
@@ -76,25 +76,25 @@ impl<'s> Client<'s> {
             1 => None,
             // Half-close. There is no response if the server sees the close before it reads the body.
             _ => {
-                let _ = raw.end_of_sending();
-                raw.answer().ok()
+                let _ = raw.shutdown_write();
+                raw.response().ok()
             }
         };
-        Sent { bytes: at.saturating_sub(before), is_whole: at == request.len(), answer }
+        Sent { bytes: at.saturating_sub(before), is_complete: at == request.len(), response }
     }
 
     /// Repeats a request until it gets a response, which must have `status`.
-    pub fn ask(&mut self, head: &str, body: &[u8], status: u16) -> RawAnswer {
+    pub fn retry(&mut self, head: &str, body: &[u8], status: u16) -> RawResponse {
         loop {
             let sent = self.send(head, body);
-            match sent.answer {
-                Some(answer) if sent.is_whole => {
+            match sent.response {
+                Some(response) if sent.is_complete => {
                     // Accept 204 in place of 200.
-                    let is_right = answer.status == status || (status == 200 && answer.status == 204);
-                    assert!(is_right, "{head}: {} {}", answer.status, answer.text());
-                    return answer;
+                    let is_right = response.status == status || (status == 200 && response.status == 204);
+                    assert!(is_right, "{head}: {} {}", response.status, response.text());
+                    return response;
                 }
-                Some(answer) => assert_eq!(answer.status, 400, "{head}: {}", answer.text()),
+                Some(response) => assert_eq!(response.status, 400, "{head}: {}", response.text()),
                 None => {}
             }
         }

@@ -10,7 +10,7 @@ use crate::harness::{Pattern, etag_of, pattern_stream, seed, shared_server};
 const MIB: u64 = 1 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn http_two_carries_many_requests_at_once() {
+async fn http_2_multiplexes_requests() {
     let server = shared_server();
     let api = server.api().over_http2();
     let seed = seed();
@@ -26,7 +26,7 @@ async fn http_two_carries_many_requests_at_once() {
             };
             assert_eq!(put.etag(), etag_of(&pattern.bytes()), "{path}");
             let got = api.get(&path).await.ok();
-            assert!(pattern.is(&got.body), "{path}: {} bytes came back", got.body.len());
+            assert!(pattern.is(&got.body), "{path}: {} bytes received", got.body.len());
         }
     });
     join_all(all).await;
@@ -37,19 +37,19 @@ async fn http_two_carries_many_requests_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn http_two_streams_that_are_reset_leave_nothing() {
+async fn http_2_reset_streams_store_nothing() {
     let server = shared_server();
     let seed = seed();
     for (name, api) in [("HTTP/1.1", server.api()), ("HTTP/2", server.api().over_http2())] {
         api.put("http-two/kept", "kept").await.ok();
         for parts in [0usize, 1, 40] {
             for path in ["http-two/reset", "http-two/kept"] {
-                let begun = pattern_stream(Pattern::new(seed, 20 * MIB)).take(parts);
+                let started = pattern_stream(Pattern::new(seed, 20 * MIB)).take(parts);
                 let broken: std::io::Result<Bytes> = Err(std::io::Error::other("the client gives up"));
-                let body = Body::wrap_stream(begun.chain(stream::iter([broken])));
+                let body = Body::wrap_stream(started.chain(stream::iter([broken])));
                 let sent = api.try_put(path, body).await;
                 assert!(
-                    sent.as_ref().map_or(true, |answer| !answer.is_success()),
+                    sent.as_ref().map_or(true, |response| !response.is_success()),
                     "{name}: {path}: {sent:?}"
                 );
             }

@@ -3,19 +3,24 @@
 use reqwest::Method;
 
 use super::MIB;
-use crate::harness::{Answer, Api, Pattern, seed, shared_server};
+use crate::harness::{Api, Pattern, Response, seed, shared_server};
 
 const MORE: (&str, &str) = ("upload-complete", "?0");
 const LAST: (&str, &str) = ("upload-complete", "?1");
 
-async fn announce(api: &Api, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+async fn create(api: &Api, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Response {
     let url = format!("/api/nfs/files/{path}");
-    let answer = api.send(Method::POST, &url, &[&[MORE], headers].concat(), body.to_vec()).await;
-    assert_eq!((answer.status, answer.header("upload-complete")), (201, Some("?0")), "{}", answer.text());
-    answer
+    let response = api.send(Method::POST, &url, &[&[MORE], headers].concat(), body.to_vec()).await;
+    assert_eq!(
+        (response.status, response.header("upload-complete")),
+        (201, Some("?0")),
+        "{}",
+        response.text()
+    );
+    response
 }
 
-async fn append(api: &Api, url: &str, offset: usize, headers: &[(&str, &str)], body: &[u8]) -> Answer {
+async fn append(api: &Api, url: &str, offset: usize, headers: &[(&str, &str)], body: &[u8]) -> Response {
     let offset = offset.to_string();
     let all =
         [&[("content-type", "application/partial-upload"), ("upload-offset", offset.as_str())], headers];
@@ -24,25 +29,31 @@ async fn append(api: &Api, url: &str, offset: usize, headers: &[(&str, &str)], b
 
 /// Returns the completion flag and the offset that a HEAD request reports.
 async fn state(api: &Api, url: &str) -> (String, usize) {
-    let answer = api.send(Method::HEAD, url, &[], "").await.ok();
-    let header = |name| answer.header(name).unwrap_or_else(|| panic!("no {name}: {answer:?}")).to_owned();
+    let response = api.send(Method::HEAD, url, &[], "").await.ok();
+    let header = |name| response.header(name).unwrap_or_else(|| panic!("no {name}: {response:?}")).to_owned();
     (header("upload-complete"), header("upload-offset").parse().unwrap())
 }
 
 #[tokio::test]
-async fn uploads_as_the_ietf_has_them_become_files() {
+async fn uploads_by_ietf_create_files() {
     let server = shared_server();
     let api = server.api();
     let file = Pattern::new(seed(), 11 * MIB as u64 + 9).bytes();
     let limits = api.send(Method::OPTIONS, "/api/nfs/files/partial/a", &[], "").await.ok();
     assert!(limits.header("upload-limit").is_some_and(|limit| limit.starts_with("max-size=")), "{limits:?}");
 
-    let about = [("content-type", "video/mp4"), ("if-none-match", "*"), ("x-haystore-meta-from", "a phone")];
-    let begun = announce(&api, "partial/a", &about, b"").await;
-    let url = begun.header("location").unwrap();
+    let attributes =
+        [("content-type", "video/mp4"), ("if-none-match", "*"), ("x-haystore-meta-from", "a phone")];
+    let started = create(&api, "partial/a", &attributes, b"").await;
+    let url = started.header("location").unwrap();
     assert_eq!(state(&api, url).await, ("?0".into(), 0));
-    let answer = append(&api, url, 0, &[MORE], &file[..70_000]).await;
-    assert_eq!((answer.status, answer.header("upload-offset")), (204, Some("70000")), "{}", answer.text());
+    let response = append(&api, url, 0, &[MORE], &file[..70_000]).await;
+    assert_eq!(
+        (response.status, response.header("upload-offset")),
+        (204, Some("70000")),
+        "{}",
+        response.text()
+    );
     let wrong = append(&api, url, 5, &[MORE], b"x").await;
     wrong.refused(409, "upload_conflict");
     assert_eq!(wrong.header("upload-offset"), Some("70000"));
@@ -60,7 +71,7 @@ async fn uploads_as_the_ietf_has_them_become_files() {
 }
 
 #[tokio::test]
-async fn uploads_as_the_ietf_has_them_may_begin_with_a_put() {
+async fn uploads_by_ietf_can_start_with_put() {
     let server = shared_server();
     let api = server.api();
     // A complete file in one request, from a client that supports resuming.
@@ -68,28 +79,28 @@ async fn uploads_as_the_ietf_has_them_may_begin_with_a_put() {
     assert_eq!(whole.header("upload-complete"), Some("?1"));
     let first = api.put_with("partial/part", &[MORE, ("upload-length", "11")], "hello ").await;
     assert_eq!((first.status, first.header("upload-offset")), (201, Some("6")), "{}", first.text());
-    assert_eq!(api.get("partial/part").await.status, 404, "a part is no file");
+    assert_eq!(api.get("partial/part").await.status, 404, "an incomplete upload is not visible");
     let url = first.header("location").unwrap();
     append(&api, url, 6, &[LAST], b"w").await.refused(400, "invalid_argument");
     append(&api, url, 6, &[MORE, ("upload-length", "12")], b"w").await.refused(400, "invalid_argument");
     append(&api, url, 6, &[], b"world").await.refused(400, "invalid_argument");
-    let unnamed = api.send(Method::PATCH, url, &[LAST, ("upload-offset", "6")], "world").await;
-    unnamed.refused(415, "invalid_argument");
+    let untyped = api.send(Method::PATCH, url, &[LAST, ("upload-offset", "6")], "world").await;
+    untyped.refused(415, "invalid_argument");
     assert_eq!(append(&api, url, 6, &[MORE], b"world").await.status, 204);
     // An empty request completes the upload.
     assert_eq!(append(&api, url, 11, &[LAST], b"").await.status, 201);
-    assert_eq!(append(&api, url, 11, &[LAST], b"").await.status, 201, "whoever missed the answer hears it");
+    assert_eq!(append(&api, url, 11, &[LAST], b"").await.status, 201, "a retry repeats the response");
     assert_eq!(api.get("partial/part").await.ok().body, "hello world");
 
     // The SHA-256 of an empty body.
     let wrong = ("content-digest", "sha-256=:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=:");
-    let damaged = announce(&api, "partial/damaged", &[wrong], b"hello").await;
-    assert_eq!(damaged.header("upload-offset"), Some("0"), "it is sent again");
+    let damaged = create(&api, "partial/damaged", &[wrong], b"hello").await;
+    assert_eq!(damaged.header("upload-offset"), Some("0"), "a corrupt body is discarded");
 
-    let begun = announce(&api, "partial/given-up", &[], b"hello").await;
-    let url = begun.header("location").unwrap();
+    let started = create(&api, "partial/aborted", &[], b"hello").await;
+    let url = started.header("location").unwrap();
     assert_eq!(api.send(Method::DELETE, url, &[], "").await.status, 204);
     assert_eq!(api.send(Method::HEAD, url, &[], "").await.status, 404);
-    let unsaid = api.send(Method::POST, "/api/nfs/files/partial/x", &[], "hello").await;
-    unsaid.refused(400, "invalid_argument");
+    let without_header = api.send(Method::POST, "/api/nfs/files/partial/x", &[], "hello").await;
+    without_header.refused(400, "invalid_argument");
 }
