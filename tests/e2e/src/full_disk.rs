@@ -5,15 +5,17 @@ pub mod small_disk;
 
 use std::time::Duration;
 
-use crate::harness::{Answer, Api, Pattern, Server, Start, eventually_async, heavy, seed};
+use crate::harness::{
+    Api, Pattern, Response, Server, StartOptions, eventually_async, exclusive_permit, seed,
+};
 use small_disk::SmallDisk;
 
 const MIB: u64 = 1 << 20;
 const RESERVE: u64 = 64 * MIB;
 /// Free space above the reserve once the ballast file is in place.
-const ROOM: u64 = 160 * MIB;
+const HEADROOM: u64 = 160 * MIB;
 /// FREE_SPACE_CHECK is half a second.
-const NOTICED_WITHIN: Duration = Duration::from_secs(120);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Stored {
     path: String,
@@ -21,9 +23,9 @@ struct Stored {
 }
 
 #[track_caller]
-fn assert_names_the_reserve(answer: &Answer) {
-    answer.refused(507, "storage_full");
-    let text = answer.text();
+fn assert_names_the_reserve(response: &Response) {
+    response.refused(507, "storage_full");
+    let text = response.text();
     assert!(
         text.contains("MiB are free") && text.contains("MiB are reserved (--free-space-reserve)"),
         "{text}"
@@ -31,52 +33,52 @@ fn assert_names_the_reserve(answer: &Answer) {
 }
 
 /// Writes files, cycling through `sizes`, until one is refused. Adds the acknowledged ones to `stored`.
-async fn fill(api: &Api, stored: &mut Vec<Stored>, seed: u64, sizes: &[u64], most: u64) {
-    for n in 0..most {
+async fn fill(api: &Api, stored: &mut Vec<Stored>, seed: u64, sizes: &[u64], files_max: u64) {
+    for n in 0..files_max {
         let pattern = Pattern::new(seed + n, sizes[n as usize % sizes.len()] + n % 7);
         let path = format!("full/{seed}/{n}");
-        let answer = api.put(&path, pattern.bytes()).await;
-        match answer.status {
+        let response = api.put(&path, pattern.bytes()).await;
+        match response.status {
             200..300 => stored.push(Stored { path, pattern }),
             _ => {
-                assert_names_the_reserve(&answer);
-                assert_eq!(api.get(&path).await.status, 404, "what was refused is not there");
+                assert_names_the_reserve(&response);
+                assert_eq!(api.get(&path).await.status, 404, "a refused file must not exist");
                 return;
             }
         }
     }
-    panic!("{most} files went in and the disk is not full");
+    panic!("{files_max} files were stored without filling the disk");
 }
 
 async fn files_listed(api: &Api) -> usize {
     api.list_all("full", true, 100).await.iter().filter(|(_, kind)| kind == "file").count()
 }
 
-async fn all_whole(api: &Api, stored: &[Stored], when: &str) {
+async fn assert_files_intact(api: &Api, stored: &[Stored], context: &str) {
     for file in stored {
-        let answer = api.get(&file.path).await;
-        assert_eq!(answer.status, 200, "{when}: {}: {}", file.path, answer.error_code());
-        assert!(file.pattern.is(&answer.body), "{when}: {} has other bytes", file.path);
+        let response = api.get(&file.path).await;
+        assert_eq!(response.status, 200, "{context}: {}: {}", file.path, response.error_code());
+        assert!(file.pattern.is(&response.body), "{context}: {} has wrong contents", file.path);
     }
 }
 
 /// Waits until reads succeed, whether or not the server reports itself ready on a full disk.
-async fn serves(server: &Server, stored: &[Stored]) {
+async fn wait_until_readable(server: &Server, stored: &[Stored]) {
     let api = &server.api();
     let file = &stored[0];
-    eventually_async("reads are served", NOTICED_WITHIN, || async move {
-        let answer = api.try_get(&file.path).await.map_err(|e| e.to_string())?;
-        if answer.status == 200 { Ok(()) } else { Err(format!("{}: {}", answer.status, answer.text())) }
+    eventually_async("reads are served", DETECTION_TIMEOUT, || async move {
+        let response = api.try_get(&file.path).await.map_err(|e| e.to_string())?;
+        if response.status == 200 { Ok(()) } else { Err(format!("{}: {}", response.status, response.text())) }
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_disk_refuses_writes_and_serves_again_when_there_is_room() {
-    let _turn = heavy().await;
+async fn full_disk_refuses_writes_until_space_is_freed() {
+    let _permit = exclusive_permit().await;
     let disk = SmallDisk::new(3 << 30, RESERVE);
     let args = vec!["--free-space-reserve".to_owned(), disk.reserve().to_string()];
-    let start = Start { dir: Some(disk.path().join("data")), args, port_only: true };
+    let start = StartOptions { dir: Some(disk.path().join("data")), args, port_only: true };
     let mut server = Server::start_with(start);
     server.wait_ready();
     let seed = seed();
@@ -88,21 +90,21 @@ async fn full_disk_refuses_writes_and_serves_again_when_there_is_room() {
         server.api().put(&path, pattern.bytes()).await.ok();
         stored.push(Stored { path, pattern });
     }
-    disk.leave(ROOM);
+    disk.leave_free(HEADROOM);
     println!("{} bytes free with the ballast", disk.free());
     fill(&server.api(), &mut stored, seed.wrapping_add(1_000), &[5 * MIB, 100_000, 9 * MIB, 3_000], 2_000)
         .await;
-    println!("{} files until it was full; {} bytes free", stored.len(), disk.free());
-    assert!(stored.len() > 25, "it refused long before the reserve");
+    println!("{} files filled the disk; {} bytes free", stored.len(), disk.free());
+    assert!(stored.len() > 25, "writes were refused long before the reserve was reached");
 
     // Small contents still fit in preallocated space. Below the reserve every write is refused, regardless of
     // what used the space.
-    disk.press(50);
+    disk.consume_reserve(50);
     let api = &server.api();
-    eventually_async("every write is refused below the reserve", NOTICED_WITHIN, || async move {
+    eventually_async("every write is refused below the reserve", DETECTION_TIMEOUT, || async move {
         match api.put("full/tiny", "x").await {
-            answer if answer.status == 507 => Ok(()),
-            answer => Err(format!("{}: {}", answer.status, answer.text())),
+            response if response.status == 507 => Ok(()),
+            response => Err(format!("{}: {}", response.status, response.text())),
         }
     })
     .await;
@@ -110,11 +112,11 @@ async fn full_disk_refuses_writes_and_serves_again_when_there_is_room() {
     api.delete("full/tiny").await;
     let filled = files_listed(api).await;
     for size in [1, 5_000, 300_000, 7 * MIB] {
-        let answer = api.put("full/refused", Pattern::new(seed ^ 77, size).bytes()).await;
-        assert_names_the_reserve(&answer);
+        let response = api.put("full/refused", Pattern::new(seed ^ 77, size).bytes()).await;
+        assert_names_the_reserve(&response);
         assert_eq!(api.get("full/refused").await.status, 404);
     }
-    all_whole(api, &stored, "while full").await;
+    assert_files_intact(api, &stored, "while full").await;
     assert_eq!(filled, stored.len(), "the listing shows what was acknowledged");
     for _ in 0..10 {
         let file = stored.remove(0);
@@ -124,23 +126,23 @@ async fn full_disk_refuses_writes_and_serves_again_when_there_is_room() {
 
     // Test a crash and a graceful shutdown on the full disk.
     server.restart();
-    serves(&server, &stored).await;
-    all_whole(&server.api(), &stored, "after a crash while full").await;
-    assert!(server.stop().success(), "an orderly end while full");
+    wait_until_readable(&server, &stored).await;
+    assert_files_intact(&server.api(), &stored, "after a crash while full").await;
+    assert!(server.stop().success(), "graceful shutdown on a full disk");
     server.restart();
-    serves(&server, &stored).await;
+    wait_until_readable(&server, &stored).await;
     let api = server.api();
     let refused = api.put("full/refused", Pattern::new(seed ^ 78, MIB).bytes()).await;
     refused.refused(507, "storage_full");
 
-    disk.make_room();
+    disk.free_space();
     let api = &api;
     let resumed = Pattern::new(seed ^ 79, 9 * MIB);
-    eventually_async("writes are taken again when there is room", NOTICED_WITHIN, || async move {
+    eventually_async("writes resume after space is freed", DETECTION_TIMEOUT, || async move {
         // The server reads only part of a refused body, so a connection reset may hide the response.
         match api.try_put("full/resumed", resumed.bytes()).await.map_err(|e| e.to_string())? {
-            answer if answer.is_success() => Ok(()),
-            answer => Err(format!("{}: {}", answer.status, answer.text())),
+            response if response.is_success() => Ok(()),
+            response => Err(format!("{}: {}", response.status, response.text())),
         }
     })
     .await;
@@ -151,25 +153,25 @@ async fn full_disk_refuses_writes_and_serves_again_when_there_is_room() {
         server.api().put(&path, pattern.bytes()).await.ok();
         stored.push(Stored { path, pattern });
     }
-    all_whole(&server.api(), &stored, "after it has room again").await;
+    assert_files_intact(&server.api(), &stored, "after space was freed").await;
     server.restart();
-    all_whole(&server.api(), &stored, "after a crash with room").await;
+    assert_files_intact(&server.api(), &stored, "after a crash with free space").await;
     let log = server.log();
-    assert!(!log.contains("No space left"), "log or database met a full disk in spite of the reserve");
+    assert!(!log.contains("No space left"), "the server hit ENOSPC despite the reserve");
     drop(server);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_disk_fills_and_empties_under_many_writers() {
-    let _turn = heavy().await;
+async fn full_disk_keeps_reserve_under_concurrent_writers() {
+    let _permit = exclusive_permit().await;
     let disk = SmallDisk::new(3 << 30, RESERVE);
     let args = vec!["--free-space-reserve".to_owned(), disk.reserve().to_string()];
-    let start = Start { dir: Some(disk.path().join("data")), args, port_only: true };
+    let start = StartOptions { dir: Some(disk.path().join("data")), args, port_only: true };
     let mut server = Server::start_with(start);
     server.wait_ready();
     server.api().put("full/first", "x").await.ok();
     let seed = seed();
-    disk.leave(ROOM);
+    disk.leave_free(HEADROOM);
     // Concurrent writers must not use up the whole reserve.
     let fillers = (0..16u64).map(|n| {
         let api = server.api();
@@ -185,11 +187,11 @@ async fn full_disk_fills_and_empties_under_many_writers() {
         stored.extend(filler.await.unwrap());
     }
     println!("{} files until all writers were refused; {} bytes free", stored.len(), disk.free());
-    assert!(disk.free() > 0, "the reserve was eaten up");
-    all_whole(&server.api(), &stored, "while full").await;
+    assert!(disk.free() > 0, "the whole reserve was used");
+    assert_files_intact(&server.api(), &stored, "while full").await;
     server.restart();
-    serves(&server, &stored).await;
-    all_whole(&server.api(), &stored, "after a crash while full").await;
-    assert!(!server.log().contains("No space left"), "something met a full disk in spite of the reserve");
+    wait_until_readable(&server, &stored).await;
+    assert_files_intact(&server.api(), &stored, "after a crash while full").await;
+    assert!(!server.log().contains("No space left"), "the server hit ENOSPC despite the reserve");
     drop(server);
 }

@@ -8,30 +8,32 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::harness::{Pattern, Ran, Server, Start, amount, hay, heavy, pattern_bytes, seed};
+use crate::harness::{
+    CommandOutput, Pattern, Server, StartOptions, exclusive_permit, hay, pattern_bytes, seed, test_size,
+};
 use history::History;
 use load::Load;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kill_nine_in_the_middle_of_writes_loses_nothing_acknowledged() {
-    killed_in_the_middle_of_writes(&[], amount("HAY_ROUNDS", 2, 20)).await;
+async fn kill_nine_during_writes_keeps_acknowledged_files() {
+    kill_during_writes(&[], test_size("HAY_ROUNDS", 2, 20)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kill_nine_loses_nothing_acknowledged_in_the_other_engines_of_the_path_index() {
+async fn kill_nine_keeps_acknowledged_files_on_other_engines() {
     for engine in ["--path-index-mode=memory", "--path-index-mode=leveldb", "--path-index-layout=per-tenant"]
     {
         println!("{engine}");
-        killed_in_the_middle_of_writes(&[engine, "--snapshot-every=100"], amount("HAY_ROUNDS", 2, 20)).await;
+        kill_during_writes(&[engine, "--snapshot-every=100"], test_size("HAY_ROUNDS", 2, 20)).await;
     }
 }
 
-async fn killed_in_the_middle_of_writes(args: &[&str], rounds: u64) {
-    let _turn = heavy().await;
+async fn kill_during_writes(args: &[&str], rounds: u64) {
+    let _permit = exclusive_permit().await;
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
     let args = args.iter().map(|arg| (*arg).to_owned()).collect();
-    let mut server = Server::start_with(Start { args, ..Start::default() });
+    let mut server = Server::start_with(StartOptions { args, ..StartOptions::default() });
     let mut history = History::new(seed);
     for round in 0..rounds {
         let load = Load::start(server.api(), history, random.random());
@@ -43,32 +45,32 @@ async fn killed_in_the_middle_of_writes(args: &[&str], rounds: u64) {
             server.start_and_kill(Duration::from_millis(random.random_range(0..400)));
         }
         server.restart();
-        let seen = history.verify(&server.api(), &format!("round {round}, seed {seed}")).await;
-        println!("round {round}: {seen}");
+        let stats = history.verify(&server.api(), &format!("round {round}, seed {seed}")).await;
+        println!("round {round}: {stats}");
     }
     // Verify again after a graceful shutdown.
     assert!(server.stop().success());
     server.restart();
-    println!("at the end: {}", history.verify(&server.api(), "the orderly end").await);
+    println!("at the end: {}", history.verify(&server.api(), "after a graceful shutdown").await);
 }
 
 /// Returns the ids of the non-empty volumes in `state`. Empty ones may be removed at any time.
 fn volumes(server: &Server, state: &str) -> Vec<String> {
     let listed = admin(server, &["volume", "list", "--json"]).ok().json();
     let all = listed["volumes"].as_array().unwrap().iter();
-    let is_meant = |volume: &&serde_json::Value| volume["state"] == state && volume["needles"] != 0;
-    all.filter(is_meant).map(|volume| volume["id"].to_string()).collect()
+    let is_selected = |volume: &&serde_json::Value| volume["state"] == state && volume["needles"] != 0;
+    all.filter(is_selected).map(|volume| volume["id"].to_string()).collect()
 }
 
-fn admin(server: &Server, args: &[&str]) -> Ran {
+fn admin(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
 /// Every volume is eventually sealed and then compacted repeatedly.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kill_nine_while_volumes_are_compacted_loses_nothing_acknowledged() {
-    let _turn = heavy().await;
-    let rounds = amount("HAY_ROUNDS", 3, 50);
+async fn kill_nine_during_compaction_keeps_acknowledged_files() {
+    let _permit = exclusive_permit().await;
+    let rounds = test_size("HAY_ROUNDS", 3, 50);
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
     let mut server = Server::start();
@@ -89,17 +91,17 @@ async fn kill_nine_while_volumes_are_compacted_loses_nothing_acknowledged() {
         let files = std::fs::read_dir(server.dir().join("volume")).unwrap();
         hit += u64::from(files.flatten().any(|file| file.file_name().to_string_lossy().contains(".anew.")));
         server.restart();
-        let seen = history.verify(&server.api(), &format!("round {round}, seed {seed}")).await;
-        println!("round {round}: {seen}");
+        let stats = history.verify(&server.api(), &format!("round {round}, seed {seed}")).await;
+        println!("round {round}: {stats}");
         round += 1;
     }
     println!("{hit} of {round} kills hit a compaction");
-    assert!(hit > 0, "nothing was shown, seed {seed}");
+    assert!(hit > 0, "no kill hit a compaction, seed {seed}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kill_term_under_load_finishes_what_is_in_flight() {
-    let _turn = heavy().await;
+async fn kill_term_under_load_drains_requests() {
+    let _permit = exclusive_permit().await;
     let seed = seed();
     let mut server = Server::start();
     let mut history = History::new(seed);
@@ -110,8 +112,8 @@ async fn kill_term_under_load_finishes_what_is_in_flight() {
         // The writers continue for a while during the shutdown.
         tokio::time::sleep(Duration::from_millis(300)).await;
         history = load.stop().await;
-        let status = server.wait_end();
-        assert!(status.success(), "SIGTERM ends it with {status}");
+        let status = server.wait_for_exit();
+        assert!(status.success(), "after SIGTERM the server exited with {status}");
         server.restart();
         println!("round {round}: {}", history.verify(&server.api(), &format!("round {round}")).await);
     }
@@ -119,7 +121,7 @@ async fn kill_term_under_load_finishes_what_is_in_flight() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_term_waits_for_an_upload_and_a_download() {
-    let _turn = heavy().await;
+    let _permit = exclusive_permit().await;
     let seed = seed();
     let mut server = Server::start();
     let upload = Pattern::new(seed, 21 << 20);
@@ -137,40 +139,40 @@ async fn kill_term_waits_for_an_upload_and_a_download() {
         parts.send(part(n)).await.unwrap();
     }
     let mut download = server.api().get_streaming("stored").await.unwrap();
-    let mut got = download.chunk().await.unwrap().expect("it has begun").to_vec();
+    let mut got = download.chunk().await.unwrap().expect("the download has started").to_vec();
 
     server.terminate();
     tokio::time::sleep(Duration::from_millis(100)).await;
     // Read concurrently: storing the upload takes a while, and a server that is shutting down disconnects
     // clients that stop reading.
     let reading = tokio::spawn(async move {
-        while let Some(part) = download.chunk().await.expect("the download goes on") {
+        while let Some(part) = download.chunk().await.expect("the download continues") {
             got.extend_from_slice(&part);
         }
         got
     });
     for n in 10..21 {
-        parts.send(part(n)).await.expect("the upload goes on");
+        parts.send(part(n)).await.expect("the upload continues");
     }
     drop(parts);
     put.await.unwrap().ok();
-    assert!(stored.is(&reading.await.unwrap()), "the download came to its end");
-    let status = server.wait_end();
-    assert!(status.success(), "SIGTERM ends it with {status}");
+    assert!(stored.is(&reading.await.unwrap()), "the download is complete");
+    let status = server.wait_for_exit();
+    assert!(status.success(), "after SIGTERM the server exited with {status}");
     server.restart();
-    assert!(upload.is(&server.api().get("upload").await.ok().body), "the upload is there");
+    assert!(upload.is(&server.api().get("upload").await.ok().body), "the upload is stored");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_nine_during_the_first_start_leaves_a_usable_directory() {
-    let _turn = heavy().await;
+    let _permit = exclusive_permit().await;
     let mut random = StdRng::seed_from_u64(seed());
-    let holder = tempfile::tempdir().unwrap();
-    for round in 0..amount("HAY_ROUNDS", 4, 20) {
-        let dir = holder.path().join(format!("data-{round}"));
-        let start = Start { dir: Some(dir), ..Start::default() };
+    let temp_dir = tempfile::tempdir().unwrap();
+    for round in 0..test_size("HAY_ROUNDS", 4, 20) {
+        let dir = temp_dir.path().join(format!("data-{round}"));
+        let start = StartOptions { dir: Some(dir), ..StartOptions::default() };
         // Interrupt the first start at a random point. The next one must succeed.
-        Server::cut_first_start(&start, Duration::from_millis(random.random_range(0..600)));
+        Server::interrupt_first_start(&start, Duration::from_millis(random.random_range(0..600)));
         let server = Server::start_with(start);
         server.api().put("x", "y").await.ok();
         assert_eq!(server.api().get("x").await.ok().body, "y", "round {round}");

@@ -8,25 +8,25 @@ mod vault;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::harness::{Ran, Server, Start, eventually, hay};
+use crate::harness::{CommandOutput, Server, StartOptions, eventually, hay};
 
-const WITHIN: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const METRIC: &str = "hay_gateway_master_keys_unusable";
 
-fn run(server: &Server, args: &[&str]) -> Ran {
+fn run(server: &Server, args: &[&str]) -> CommandOutput {
     hay(args, &[("HAY_CREDENTIALS", server.credentials().to_str().unwrap())])
 }
 
 fn start(dir: &Path, args: &[&str]) -> Server {
     let args = args.iter().map(|arg| (*arg).to_owned()).collect();
-    Server::start_with(Start { dir: Some(dir.join("data")), args, ..Start::default() })
+    Server::start_with(StartOptions { dir: Some(dir.join("data")), args, ..StartOptions::default() })
 }
 
 fn wait_for_log(server: &Server, words: &[&str]) {
-    eventually(&format!("a log line has {words:?}"), WITHIN, || {
+    eventually(&format!("a log line has {words:?}"), TIMEOUT, || {
         let log = server.log();
-        let is_there = log.lines().any(|line| words.iter().all(|word| line.contains(word)));
-        if is_there { Ok(()) } else { Err(log) }
+        let exists = log.lines().any(|line| words.iter().all(|word| line.contains(word)));
+        if exists { Ok(()) } else { Err(log) }
     });
 }
 
@@ -42,9 +42,14 @@ fn assert_usable(server: &Server) {
 fn assert_unusable(server: &Server, words: &[&str]) {
     for command in ["cluster", "encryption"] {
         for format in [&[][..], &["--json"]] {
-            let ran = run(server, &[&[command, "status"], format].concat());
-            assert_eq!(ran.code, Some(1), "{}: {}{}", ran.shown, ran.text(), ran.stderr);
-            assert!(words.iter().all(|word| ran.text().contains(word)), "{}: {}", ran.shown, ran.text());
+            let result = run(server, &[&[command, "status"], format].concat());
+            assert_eq!(result.code, Some(1), "{}: {}{}", result.command, result.text(), result.stderr);
+            assert!(
+                words.iter().all(|word| result.text().contains(word)),
+                "{}: {}",
+                result.command,
+                result.text()
+            );
         }
     }
     assert_eq!(run(server, &["cluster", "status", "--json"]).json()["degraded"], true);
@@ -55,8 +60,8 @@ fn assert_unusable(server: &Server, words: &[&str]) {
 /// Creates a key file. Returns the flag that selects it, and the key's name.
 fn new_key(dir: &Path, file: &str) -> (String, String) {
     let file = dir.join(file).display().to_string();
-    let made = hay(&["encryption", "new-master-key", &file, "--json"], &[]).ok().json();
-    (format!("--master-key-file={file}"), made["master_keys"][0].as_str().unwrap().to_owned())
+    let created = hay(&["encryption", "new-master-key", &file, "--json"], &[]).ok().json();
+    (format!("--master-key-file={file}"), created["master_keys"][0].as_str().unwrap().to_owned())
 }
 
 #[tokio::test]

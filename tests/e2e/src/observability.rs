@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use hay_common::metric_catalog::{DEPRECATED_NAMES, help_texts};
 
-use crate::harness::{Cluster, START_WITHIN, Shape, eventually, hay, heavy, shared_server};
+use crate::harness::{Cluster, START_TIMEOUT, Topology, eventually, exclusive_permit, hay, shared_server};
 use crate::rules::product_code;
 
 #[test]
@@ -37,15 +37,15 @@ fn scraped_metrics_have_help_texts_and_deprecated_names() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_list_shows_every_role_and_names_an_unreachable_server() {
-    let _permit = heavy().await;
+    let _permit = exclusive_permit().await;
     let mut cluster =
-        Cluster::start(Shape { filers: 1, gateways: 1, volume_servers: 2, ..Shape::FILERS }).await;
+        Cluster::start(Topology { filers: 1, gateways: 1, volume_servers: 2, ..Topology::FILERS }).await;
     let environment = cluster.environment();
     let environment: Vec<_> = environment.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let servers = || hay(&["job", "list", "--json"], &environment).ok().json()["background"].clone();
     for (at, role, name) in [(0, "master", "planner"), (1, "filer", "log-time"), (3, "volume", "free-space")]
     {
-        eventually(&format!("{name} has run on the {role}"), START_WITHIN, || {
+        eventually(&format!("{name} has run on the {role}"), START_TIMEOUT, || {
             let server = servers()[at].clone();
             let mut jobs = server["jobs"].as_array().into_iter().flatten();
             let has_run = jobs.any(|job| job["name"] == name && job["last_success_ms"].is_u64());
@@ -53,7 +53,7 @@ async fn job_list_shows_every_role_and_names_an_unreachable_server() {
         });
     }
 
-    cluster.process("volume-2").kill();
+    cluster.process("volume-server-2").kill();
     let servers = servers();
     let failed: Vec<_> =
         servers.as_array().unwrap().iter().filter(|server| server["error"].is_string()).collect();

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::harness::{Server, Start, hay, root};
+use crate::harness::{Server, StartOptions, hay, root};
 use crate::rules::product_code;
 
 /// Checks `today` against the list `file` of every release, or writes that list into `HAY_FIXTURE`.
@@ -99,7 +99,7 @@ fn field_names(path: &str, value: &Value, names: &mut BTreeSet<String>) {
 
 #[test]
 fn released_names_of_json_output_exist() {
-    let (mut server, scratch) = (Server::start_with(Start::unstaged()), tempfile::tempdir().unwrap());
+    let (mut server, scratch) = (Server::start_with(StartOptions::unstaged()), tempfile::tempdir().unwrap());
     std::fs::create_dir(scratch.path().join("in")).unwrap();
     std::fs::write(scratch.path().join("in/a"), "some text").unwrap();
     let [scratch_dir, dir, credentials] =

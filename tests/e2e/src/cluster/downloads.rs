@@ -7,58 +7,59 @@ use std::process::{Command, Stdio};
 use reqwest::{Body, Method};
 
 use crate::harness::{
-    Api, Cluster, Metrics, Pattern, Shape, amount, cluster_turn, hay_binary, pattern_stream, seed,
+    Api, Cluster, Metrics, Pattern, Topology, cluster_permit, hay_binary, pattern_stream, seed, test_size,
 };
 
 /// Returns the number of bytes that each volume server has read.
-async fn read(cluster: &mut Cluster) -> BTreeMap<String, u64> {
-    let mut read = BTreeMap::new();
+async fn bytes_read(cluster: &mut Cluster) -> BTreeMap<String, u64> {
+    let mut bytes_read = BTreeMap::new();
     for name in cluster.names("volume-server") {
         let api = Api::new(&format!("http://{}", cluster.process(&name).operations), None);
         let metrics = Metrics::parse(&api.send(Method::GET, "/metrics", &[], "").await.ok().text());
-        read.insert(name, metrics.sum("hay_volume_read_bytes_total") as u64);
+        bytes_read.insert(name, metrics.sum("hay_volume_read_bytes_total") as u64);
     }
-    read
+    bytes_read
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cluster_a_download_outlives_the_servers_that_serve_it() {
-    let _turn = cluster_turn().await;
-    let shape = Shape { masters: 1, volume_servers: 2, gateways: 1, ..Shape::USUAL };
-    let mut cluster = Cluster::start(shape).await;
-    let file = Pattern::new(seed(), amount("HAY_BIG_BYTES", 192 << 20, 4 << 30) + 7);
+async fn cluster_download_survives_volume_server_crashes() {
+    let _permit = cluster_permit().await;
+    let topology = Topology { masters: 1, volume_servers: 2, gateways: 1, ..Topology::DEFAULT };
+    let mut cluster = Cluster::start(topology).await;
+    let file = Pattern::new(seed(), test_size("HAY_BIG_BYTES", 192 << 20, 4 << 30) + 7);
     cluster.api(0).put("large", Body::wrap_stream(pattern_stream(file))).await.ok();
-    let mut answer = cluster.api(0).get_streaming("large").await.unwrap();
-    assert_eq!(answer.content_length(), Some(file.len));
-    let (mut at, mut dead) = (0, Vec::<String>::new());
-    while let Some(piece) = answer.chunk().await.unwrap() {
-        assert!(file.matches_at(at, &piece), "other bytes at {at}, after {dead:?} had died");
-        at += piece.len() as u64;
-        if at < file.len / 3 * (dead.len() as u64 + 1) || dead.len() == 2 {
+    let mut response = cluster.api(0).get_streaming("large").await.unwrap();
+    assert_eq!(response.content_length(), Some(file.len));
+    let (mut offset, mut dead) = (0, Vec::<String>::new());
+    while let Some(piece) = response.chunk().await.unwrap() {
+        assert!(file.matches_at(offset, &piece), "wrong bytes at {offset} after killing {dead:?}");
+        offset += piece.len() as u64;
+        if offset < file.len / 3 * (dead.len() as u64 + 1) || dead.len() == 2 {
             continue;
         }
         // Each of the two servers has a replica of every chunk, so one of them must be running.
-        if let Some(before) = dead.last() {
-            cluster.start_one(before);
-            cluster.wait_up(before).await;
-            cluster.wait_whole().await;
+        if let Some(previous) = dead.last() {
+            cluster.start_one(previous);
+            cluster.wait_process_ready(previous).await;
+            cluster.wait_healthy().await;
         }
-        let served = read(&mut cluster).await;
+        let served = bytes_read(&mut cluster).await;
         let alive = served.iter().filter(|(name, _)| !dead.contains(name));
-        let (victim, bytes) = alive.max_by_key(|(_, bytes)| **bytes).expect("one that has not died yet");
-        assert!(*bytes > 0, "{victim} serves: {served:?}");
+        let (victim, bytes) =
+            alive.max_by_key(|(_, bytes)| **bytes).expect("a server that was not killed yet");
+        assert!(*bytes > 0, "{victim} served no bytes: {served:?}");
         cluster.process(victim).kill();
-        println!("{victim} died at {at} of {} bytes: {served:?}", file.len);
+        println!("{victim} died at {offset} of {} bytes: {served:?}", file.len);
         dead.push(victim.clone());
     }
-    assert_eq!((at, dead.len()), (file.len, 2));
+    assert_eq!((offset, dead.len()), (file.len, 2));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cluster_an_archive_that_can_not_go_on_is_broken_off() {
-    let _turn = cluster_turn().await;
-    let shape = Shape { masters: 1, volume_servers: 1, gateways: 1, replicas: 1, ..Shape::USUAL };
-    let mut cluster = Cluster::start(shape).await;
+async fn cluster_archive_fails_when_data_becomes_unavailable() {
+    let _permit = cluster_permit().await;
+    let topology = Topology { masters: 1, volume_servers: 1, gateways: 1, replicas: 1, ..Topology::DEFAULT };
+    let mut cluster = Cluster::start(topology).await;
     let file = Pattern::new(seed(), 64 << 20);
     cluster.api(0).put("folder/large", Body::wrap_stream(pattern_stream(file))).await.ok();
     let mut archive = Command::new(hay_binary())
@@ -68,13 +69,13 @@ async fn cluster_an_archive_that_can_not_go_on_is_broken_off() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let (mut out, mut begin) = (archive.stdout.take().unwrap(), vec![0; 512 + (4 << 20)]);
-    out.read_exact(&mut begin).unwrap();
-    assert!(file.matches_at(0, &begin[512..]), "the head has one block, and the file begins behind it");
+    let (mut out, mut head) = (archive.stdout.take().unwrap(), vec![0; 512 + (4 << 20)]);
+    out.read_exact(&mut head).unwrap();
+    assert!(file.matches_at(0, &head[512..]), "the file follows the 512-byte tar header");
     cluster.process("volume-server-1").kill();
-    let came = begin.len() as u64 + io::copy(&mut out, &mut io::sink()).unwrap();
-    let ended = archive.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&ended.stderr).into_owned();
-    assert!(came < file.len, "nothing was filled up: {came} bytes");
-    assert!(!ended.status.success() && !said.is_empty(), "{}: {said}", ended.status);
+    let received = head.len() as u64 + io::copy(&mut out, &mut io::sink()).unwrap();
+    let finished = archive.wait_with_output().unwrap();
+    let stderr_text = String::from_utf8_lossy(&finished.stderr).into_owned();
+    assert!(received < file.len, "the archive was padded instead of truncated: {received} bytes");
+    assert!(!finished.status.success() && !stderr_text.is_empty(), "{}: {stderr_text}", finished.status);
 }

@@ -2,25 +2,29 @@
 
 use serde_json::Value;
 
-use crate::harness::{Cluster, Pattern, Ran, START_WITHIN, Shape, cluster_turn, eventually, hay};
+use crate::harness::{
+    Cluster, CommandOutput, Pattern, START_TIMEOUT, Topology, cluster_permit, eventually, hay,
+};
 
-pub fn admin(cluster: &Cluster, args: &[&str]) -> Ran {
+pub fn admin(cluster: &Cluster, args: &[&str]) -> CommandOutput {
     let environment = cluster.environment();
     let env: Vec<(&str, &str)> = environment.iter().map(|(name, value)| (*name, value.as_str())).collect();
     hay(args, &env)
 }
 
 fn members(cluster: &Cluster) -> Vec<Value> {
-    let shown = admin(cluster, &["--json", "cluster", "members"]).ok().json();
-    shown["masters"].as_array().unwrap().clone()
+    let listing = admin(cluster, &["--json", "cluster", "members"]).ok().json();
+    listing["masters"].as_array().unwrap().clone()
 }
 
 /// Returns the process name of the master leader.
 pub fn leader(cluster: &Cluster) -> String {
-    let address = eventually("somebody leads", START_WITHIN, || {
+    let address = eventually("a leader is elected", START_TIMEOUT, || {
         let now = members(cluster);
-        let leads = now.iter().find(|member| member["leader"] == true);
-        leads.map(|member| member["address"].as_str().unwrap().to_owned()).ok_or_else(|| format!("{now:?}"))
+        let current_leader = now.iter().find(|member| member["leader"] == true);
+        current_leader
+            .map(|member| member["address"].as_str().unwrap().to_owned())
+            .ok_or_else(|| format!("{now:?}"))
     });
     cluster.master_at(&address)
 }
@@ -35,9 +39,9 @@ fn id(member: &Value) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cluster_a_wiped_master_comes_back_as_a_new_one_and_takes_the_place_of_the_old() {
-    let _turn = cluster_turn().await;
-    let mut cluster = Cluster::start(Shape::USUAL).await;
+async fn cluster_wiped_master_rejoins_as_new_member() {
+    let _permit = cluster_permit().await;
+    let mut cluster = Cluster::start(Topology::DEFAULT).await;
     let before = members(&cluster);
     assert_eq!(before.len(), 3);
     assert!(before.iter().all(|member| member["voter"] == true), "{before:?}");
@@ -47,29 +51,35 @@ async fn cluster_a_wiped_master_comes_back_as_a_new_one_and_takes_the_place_of_t
     cluster.process("master-2").kill();
     cluster.wipe("master-2");
     cluster.start_one("master-2");
-    let joined = eventually("the new master follows", START_WITHIN, || {
+    let joined = eventually("the new master catches up", START_TIMEOUT, || {
         let now = members(&cluster);
         let new = now.iter().find(|member| member["voter"] == false && member["lag"] == 0).cloned();
         new.ok_or_else(|| format!("{now:?}"))
     });
     let address = joined["address"].as_str().unwrap().to_owned();
-    let old =
-        before.iter().find(|member| member["address"] == address.as_str()).expect("at the same address");
+    let old = before
+        .iter()
+        .find(|member| member["address"] == address.as_str())
+        .expect("an old member at the same address");
     assert_ne!(id(old), id(&joined));
 
     admin(&cluster, &["cluster", "remove-master", &address, "--dry-run"])
-        .fails_naming(&[&id(old), &id(&joined)]);
+        .assert_fails_with(&[&id(old), &id(&joined)]);
     admin(&cluster, &["cluster", "add-master", "10.1.2.3:4"])
-        .fails_naming(&["10.1.2.3:4", "hay cluster members"]);
-    admin(&cluster, &["cluster", "remove-master", &id(old)]).fails_naming(&["--yes"]);
+        .assert_fails_with(&["10.1.2.3:4", "hay cluster members"]);
+    admin(&cluster, &["cluster", "remove-master", &id(old)]).assert_fails_with(&["--yes"]);
     admin(&cluster, &["cluster", "add-master", &address, "--dry-run"]).ok();
-    assert_eq!(members(&cluster).iter().filter(|member| member["voter"] == true).count(), 3, "only asked");
-    eventually("it gets a vote", START_WITHIN, || {
+    assert_eq!(
+        members(&cluster).iter().filter(|member| member["voter"] == true).count(),
+        3,
+        "a dry run added a voter"
+    );
+    eventually("the new member becomes a voter", START_TIMEOUT, || {
         let added = admin(&cluster, &["cluster", "add-master", &address]);
         if added.code == Some(0) { Ok(()) } else { Err(added.stderr) }
     });
     let removed = admin(&cluster, &["cluster", "remove-master", &id(old), "--yes"]).ok();
-    assert!(removed.text().contains("3 of the masters have a vote, before 4"), "{}", removed.text());
+    assert!(removed.text().contains("voters: 4 before, 3 after"), "{}", removed.text());
     let now = members(&cluster);
     assert_eq!(now.len(), 3, "{now:?}");
     assert!(now.iter().all(|member| member["voter"] == true && id(member) != id(old)), "{now:?}");
@@ -84,13 +94,13 @@ async fn cluster_a_wiped_master_comes_back_as_a_new_one_and_takes_the_place_of_t
 
     // The leader itself can be removed, and the others continue.
     cluster.wait_ready().await;
-    let leader = eventually("somebody leads", START_WITHIN, || {
-        members(&cluster).into_iter().find(|member| member["leader"] == true).ok_or("nobody".to_owned())
+    let leader = eventually("a leader is elected", START_TIMEOUT, || {
+        members(&cluster).into_iter().find(|member| member["leader"] == true).ok_or("no leader".to_owned())
     });
-    eventually("the leader is removed", START_WITHIN, || {
+    eventually("the leader is removed", START_TIMEOUT, || {
         let removed = admin(&cluster, &["cluster", "remove-master", &id(&leader), "--yes"]);
-        let is_gone = removed.code == Some(0) || is_removed(&members(&cluster), &leader);
-        if is_gone { Ok(()) } else { Err(removed.stderr) }
+        let is_removed_now = removed.code == Some(0) || is_removed(&members(&cluster), &leader);
+        if is_removed_now { Ok(()) } else { Err(removed.stderr) }
     });
     cluster.wait_ready().await;
     cluster.api(0).put("without/its/leader", pattern.bytes()).await.ok();

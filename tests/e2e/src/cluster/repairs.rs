@@ -3,11 +3,11 @@
 use serde_json::Value;
 
 use super::members::admin;
-use crate::harness::{Cluster, Pattern, START_WITHIN, Shape, eventually, heavy, seed};
+use crate::harness::{Cluster, Pattern, START_TIMEOUT, Topology, eventually, exclusive_permit, seed};
 
 fn volumes(cluster: &Cluster) -> Vec<Value> {
-    let shown = admin(cluster, &["--json", "volume", "list"]).ok().json();
-    shown["volumes"].as_array().unwrap().clone()
+    let report = admin(cluster, &["--json", "volume", "list"]).ok().json();
+    report["volumes"].as_array().unwrap().clone()
 }
 
 fn members(volume: &Value) -> &[Value] {
@@ -15,27 +15,28 @@ fn members(volume: &Value) -> &[Value] {
 }
 
 /// Whether a replica is live and complete.
-fn is_whole(member: &Value) -> bool {
-    member["alive"] == true && ["filling", "completing", "incomplete"].iter().all(|no| member[no] == false)
+fn is_intact(member: &Value) -> bool {
+    member["alive"] == true
+        && ["filling", "completing", "incomplete"].iter().all(|flag| member[flag] == false)
 }
 
-fn has_a_dead_member(volume: &Value) -> bool {
+fn has_dead_member(volume: &Value) -> bool {
     members(volume).iter().any(|member| member["alive"] == false)
 }
 
 /// Returns the volumes with a member that the masters consider dead.
-pub(super) fn lacking_a_server(cluster: &Cluster) -> Result<Vec<Value>, String> {
-    let lacking: Vec<Value> = volumes(cluster).into_iter().filter(has_a_dead_member).collect();
-    if lacking.is_empty() { Err("nobody is called dead yet".to_owned()) } else { Ok(lacking) }
+pub(super) fn volumes_with_dead_member(cluster: &Cluster) -> Result<Vec<Value>, String> {
+    let degraded: Vec<Value> = volumes(cluster).into_iter().filter(has_dead_member).collect();
+    if degraded.is_empty() { Err("no server is declared dead yet".to_owned()) } else { Ok(degraded) }
 }
 
 /// Waits until the volumes with a dead member are sealed, and returns them.
-pub(super) fn sealed_without_a_server(cluster: &Cluster) -> Vec<Value> {
-    eventually("its volumes are sealed", START_WITHIN, || {
-        let lacking = lacking_a_server(cluster)?;
-        match lacking.iter().find(|volume| volume["state"] != "sealed") {
+pub(super) fn wait_dead_server_volumes_sealed(cluster: &Cluster) -> Vec<Value> {
+    eventually("the dead server's volumes are sealed", START_TIMEOUT, || {
+        let degraded = volumes_with_dead_member(cluster)?;
+        match degraded.iter().find(|volume| volume["state"] != "sealed") {
             Some(volume) => Err(volume.to_string()),
-            None => Ok(lacking),
+            None => Ok(degraded),
         }
     })
 }
@@ -49,18 +50,18 @@ fn dead_server(cluster: &Cluster) -> String {
     dead[0]["node"].as_str().unwrap().to_owned()
 }
 
-async fn all_come_back(cluster: &Cluster, files: &[(String, Pattern)], when: &str) {
+async fn assert_files_intact(cluster: &Cluster, files: &[(String, Pattern)], context: &str) {
     for (n, (path, pattern)) in files.iter().enumerate() {
-        let back = cluster.api(n).get(path).await.ok();
-        assert!(pattern.is(&back.body), "{when}: {path} has other bytes");
+        let downloaded = cluster.api(n).get(path).await.ok();
+        assert!(pattern.is(&downloaded.body), "{context}: {path} has wrong contents");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cluster_volumes_of_a_server_that_is_lost_for_good_are_repaired_to_their_last_byte() {
-    let _turn = heavy().await;
+async fn cluster_repair_restores_replicas_of_lost_server() {
+    let _permit = exclusive_permit().await;
     let seed = seed();
-    let mut cluster = Cluster::start(Shape::USUAL).await;
+    let mut cluster = Cluster::start(Topology::DEFAULT).await;
     let mut files = Vec::new();
     for n in 0..120 {
         let len = if n % 40 == 0 { (9 << 20) + n } else { 1 + n * 997 };
@@ -71,36 +72,37 @@ async fn cluster_volumes_of_a_server_that_is_lost_for_good_are_repaired_to_their
     cluster.process("volume-server-1").kill();
     cluster.wipe("volume-server-1");
     let lost: Vec<String> =
-        sealed_without_a_server(&cluster).iter().map(|volume| volume["id"].to_string()).collect();
-    println!("volumes {lost:?} have lost a copy");
-    let shown = admin(&cluster, &["volume", "repair", &lost[0], "--dry-run"]).ok().text();
-    assert!(shown.contains("would be copied to server"), "{shown}");
-    let shown = admin(&cluster, &["--json", "volume", "list", "--lacking"]).ok().json();
-    let named: Vec<String> =
-        shown["volumes"].as_array().unwrap().iter().map(|volume| volume["id"].to_string()).collect();
-    assert_eq!(named, lost);
-    let gone = dead_server(&cluster);
-    let refused = admin(&cluster, &["cluster", "forget-server", &gone, "--yes"]);
-    assert!(refused.stderr.contains("has a part of"), "{}", refused.stderr);
-    eventually("every volume has two whole copies", START_WITHIN * 2, || {
+        wait_dead_server_volumes_sealed(&cluster).iter().map(|volume| volume["id"].to_string()).collect();
+    println!("volumes {lost:?} have lost a replica");
+    let report = admin(&cluster, &["volume", "repair", &lost[0], "--dry-run"]).ok().text();
+    assert!(report.contains("would copy to server"), "{report}");
+    let report = admin(&cluster, &["--json", "volume", "list", "--unhealthy"]).ok().json();
+    let listed_ids: Vec<String> =
+        report["volumes"].as_array().unwrap().iter().map(|volume| volume["id"].to_string()).collect();
+    assert_eq!(listed_ids, lost);
+    let dead_id = dead_server(&cluster);
+    let refused = admin(&cluster, &["cluster", "forget-server", &dead_id, "--yes"]);
+    assert!(refused.stderr.contains("still holds replicas of"), "{}", refused.stderr);
+    eventually("every volume has two complete replicas", START_TIMEOUT * 2, || {
         let now = volumes(&cluster);
-        let is_mended = |volume: &&Value| members(volume).len() == 2 && members(volume).iter().all(is_whole);
-        let lacking: Vec<&Value> = now
+        let is_repaired =
+            |volume: &&Value| members(volume).len() == 2 && members(volume).iter().all(is_intact);
+        let degraded: Vec<&Value> = now
             .iter()
             .filter(|volume| lost.contains(&volume["id"].to_string()))
-            .filter(|volume| !is_mended(volume))
+            .filter(|volume| !is_repaired(volume))
             .collect();
-        if lacking.is_empty() {
+        if degraded.is_empty() {
             return Ok(());
         }
         // Repeating the command reports the repairs in progress.
-        let said = admin(&cluster, &["volume", "repair", "--all", "--yes"]);
-        Err(format!("{lacking:?}\n{}{}", said.text(), said.stderr))
+        let output = admin(&cluster, &["volume", "repair", "--all", "--yes"]);
+        Err(format!("{degraded:?}\n{}{}", output.text(), output.stderr))
     });
-    all_come_back(&cluster, &files, "after the repairs").await;
-    admin(&cluster, &["cluster", "forget-server", &gone, "--yes"]).ok();
+    assert_files_intact(&cluster, &files, "after the repairs").await;
+    admin(&cluster, &["cluster", "forget-server", &dead_id, "--yes"]).ok();
     assert_eq!(cluster.status()["nodes"].as_array().unwrap().len(), 2);
     // This leaves one server, which must have received every needle that was on the other two.
     cluster.process("volume-server-2").kill();
-    all_come_back(&cluster, &files, "with one server left").await;
+    assert_files_intact(&cluster, &files, "with one server left").await;
 }

@@ -4,22 +4,22 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::empty_start::{logs, store};
+use super::empty_start::{store, wait_for_log};
 use super::members::admin;
 use crate::harness::{
-    Cluster, Pattern, START_WITHIN, Server, Shape, Start, cluster_turn, eventually, hay, seed,
+    Cluster, Pattern, START_TIMEOUT, Server, StartOptions, Topology, cluster_permit, eventually, hay, seed,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cluster_a_lost_only_replica_degrades_the_status() {
-    let _turn = cluster_turn().await;
-    let mut cluster = Cluster::start(Shape { filers: 1, gateways: 1, ..Shape::FILERS }).await;
+async fn cluster_loss_of_only_replica_degrades_status() {
+    let _permit = cluster_permit().await;
+    let mut cluster = Cluster::start(Topology { filers: 1, gateways: 1, ..Topology::FILERS }).await;
     store(&cluster).await;
     admin(&cluster, &["cluster", "status"]).ok();
     cluster.process("volume-server-1").kill();
     cluster.wipe("volume-server-1");
     cluster.start_all();
-    eventually("the status is degraded", START_WITHIN, || {
+    eventually("the status is degraded", START_TIMEOUT, || {
         let status = cluster.status();
         if status["degraded"] == true && status["ready"] == true { Ok(()) } else { Err(status.to_string()) }
     });
@@ -28,19 +28,19 @@ async fn cluster_a_lost_only_replica_degrades_the_status() {
     for words in ["state       degraded", "no intact replica is available"] {
         assert!(status.text().contains(words), "{}", status.text());
     }
-    admin(&cluster, &["volume", "repair", "--all", "--yes"]).fails_naming(&["bring one back"]);
+    admin(&cluster, &["volume", "repair", "--all", "--yes"]).assert_fails_with(&["restart one first"]);
     let key = cluster.directory("cluster.key");
     let source = ["--masters", &cluster.masters()[0], "--cluster-key", key.to_str().unwrap()];
     let listed = hay(&[&["filer", "find-backup", "--list"], &source[..]].concat(), &[]);
     assert_eq!(listed.code, Some(6), "a lost volume may hold a backup: {listed:?}");
     // Other data can be stored and read, so probes must keep passing.
     admin(&cluster, &["wait"]).ok();
-    logs(&mut cluster, "master-1", "volumes are unreadable");
+    wait_for_log(&mut cluster, "master-1", "volumes are unreadable");
 }
 
 #[tokio::test]
 async fn verify_fails_for_a_corrupt_journal_or_state_file() {
-    let mut start = Start::unstaged();
+    let mut start = StartOptions::unstaged();
     start.args.extend(["--gc-grace".into(), "1s".into()]);
     let mut server = Server::start_with(start);
     let credentials = server.credentials();
@@ -55,25 +55,26 @@ async fn verify_fails_for_a_corrupt_journal_or_state_file() {
     let seal = ["volume", "seal", "--yes"].into_iter().chain(ids.iter().map(String::as_str));
     run(&seal.collect::<Vec<_>>()).ok();
     server.api().delete("0").await.ok();
-    let (journal, mut bytes) = eventually("the deletion is in a journal", START_WITHIN, || {
+    let (journal, mut bytes) = eventually("the deletion is in a journal", START_TIMEOUT, || {
         let files = fs::read_dir(server.dir().join("volume")).unwrap().map(|entry| entry.unwrap().path());
-        let mut journals = files.filter(|path| path.extension().is_some_and(|ending| ending == "tombstones"));
+        let mut journals =
+            files.filter(|path| path.extension().is_some_and(|extension| extension == "tombstones"));
         let path = journals.next().ok_or("there is no journal")?;
         let bytes = fs::read(&path).unwrap();
-        if bytes.is_empty() { Err("it is empty".to_owned()) } else { Ok((path, bytes)) }
+        if bytes.is_empty() { Err("the journal is empty".to_owned()) } else { Ok((path, bytes)) }
     });
     let id = journal.file_stem().unwrap().to_str().unwrap().trim_start_matches('0');
-    let finds = |words: &str| {
-        let ran = run(&["volume", "verify", id, "--wait"]);
-        assert!(ran.code == Some(1) && ran.text().contains(words), "{ran:?}\n{}", ran.text());
+    let assert_verify_reports = |words: &str| {
+        let result = run(&["volume", "verify", id, "--wait"]);
+        assert!(result.code == Some(1) && result.text().contains(words), "{result:?}\n{}", result.text());
     };
 
     fs::write(journal.with_extension("state"), "corrupt").unwrap();
-    finds("the state file was corrupt");
+    assert_verify_reports("the state file was corrupt");
     run(&["volume", "verify", id, "--wait"]).ok();
 
     bytes[8] ^= 1;
     fs::write(&journal, bytes).unwrap();
-    finds("the deletion journal is corrupt");
+    assert_verify_reports("the deletion journal is corrupt");
     assert!(server.stop().success());
 }

@@ -5,11 +5,13 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::small_disk::SmallDisk;
-use super::{MIB, Stored, all_whole, fill};
-use crate::harness::{Pattern, Server, Start, eventually, eventually_async, hay, heavy, seed};
+use super::{MIB, Stored, assert_files_intact, fill};
+use crate::harness::{
+    Pattern, Server, StartOptions, eventually, eventually_async, exclusive_permit, hay, seed,
+};
 
 /// Covers garbage collection, sealing, compaction and volume creation.
-const RECLAIMED_WITHIN: Duration = Duration::from_secs(180);
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(180);
 const FILE_BYTES: u64 = 2 * MIB;
 const FLAGS: [&str; 3] = ["--gc-grace=0s", "--background-rate=0", "--stage-max=0"];
 
@@ -24,7 +26,7 @@ fn total(server: &Server, field: &str) -> u64 {
 }
 
 fn wait_for(server: &Server, field: &str, is_reached: impl Fn(u64) -> bool) {
-    eventually(field, RECLAIMED_WITHIN, || {
+    eventually(field, RECLAIM_TIMEOUT, || {
         let total = total(server, field);
         if is_reached(total) { Ok(()) } else { Err(total.to_string()) }
     });
@@ -33,13 +35,14 @@ fn wait_for(server: &Server, field: &str, is_reached: impl Fn(u64) -> bool) {
 /// The disk never has the space that an ordinary new volume needs, all files are in writable volumes, and a
 /// quarter is less garbage than `--compact-garbage`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_disk_takes_new_files_after_a_quarter_or_all_are_deleted() {
-    let _turn = heavy().await;
+async fn full_disk_accepts_writes_after_deletes() {
+    let _permit = exclusive_permit().await;
     let disk = SmallDisk::new(1 << 30, 256 * MIB);
-    disk.leave(200 * MIB);
+    disk.leave_free(200 * MIB);
     let mut args = FLAGS.map(str::to_owned).to_vec();
     args.push(format!("--free-space-reserve={}", disk.reserve()));
-    let server = Server::start_with(Start { dir: Some(disk.path().join("data")), args, port_only: false });
+    let server =
+        Server::start_with(StartOptions { dir: Some(disk.path().join("data")), args, port_only: false });
     let (api, seed, mut stored) = (&server.api(), seed(), Vec::new());
     fill(api, &mut stored, seed, &[FILE_BYTES], 200).await;
 
@@ -52,27 +55,30 @@ async fn full_disk_takes_new_files_after_a_quarter_or_all_are_deleted() {
             api.delete(&file.path).await.ok();
         }
         wait_for(&server, "size_bytes", |bytes| bytes < (stored.len() as u64 + 3) * FILE_BYTES);
-        all_whole(api, &stored, "after compaction").await;
+        assert_files_intact(api, &stored, "after compaction").await;
         // New volumes preallocate a little of the space.
         for n in 0..deleted.len() as u64 * 2 / 3 {
             let (path, pattern) =
                 (format!("again/{round}/{n}"), Pattern::new(seed + (round << 20) + n, FILE_BYTES));
-            eventually_async("the space is usable again", RECLAIMED_WITHIN, || async {
+            eventually_async("the space is usable again", RECLAIM_TIMEOUT, || async {
                 match api.try_put(&path, pattern.bytes()).await.map_err(|error| error.to_string())? {
-                    answer if answer.is_success() => Ok(()),
-                    answer => Err(format!("{path}: {}", answer.text())),
+                    response if response.is_success() => Ok(()),
+                    response => Err(format!("{path}: {}", response.text())),
                 }
             })
             .await;
             stored.push(Stored { path, pattern });
         }
     }
-    all_whole(api, &stored, "at the end").await;
+    assert_files_intact(api, &stored, "at the end").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compaction_on_request_covers_writable_volumes() {
-    let server = Server::start_with(Start { args: FLAGS.map(str::to_owned).to_vec(), ..Start::default() });
+    let server = Server::start_with(StartOptions {
+        args: FLAGS.map(str::to_owned).to_vec(),
+        ..StartOptions::default()
+    });
     let (api, seed) = (&server.api(), seed());
     let file = |n: u64, bytes| Stored { path: format!("file/{n}"), pattern: Pattern::new(seed + n, bytes) };
     // One small file of ten is deleted, and both large files, which leaves their volumes empty.
@@ -88,6 +94,6 @@ async fn compaction_on_request_covers_writable_volumes() {
     run(&server, &["volume", "compact", "--all", "--wait", "--json"]);
     wait_for(&server, "garbage_bytes", |bytes| bytes == 0);
     assert!(total(&server, "size_bytes") < MIB);
-    all_whole(api, &kept, "after compaction").await;
+    assert_files_intact(api, &kept, "after compaction").await;
     api.put("file/new", Pattern::new(seed + 12, MIB).bytes()).await.ok();
 }

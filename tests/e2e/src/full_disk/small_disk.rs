@@ -9,7 +9,7 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 /// Unmounted and deleted on drop. Drop the server first.
 pub struct SmallDisk {
-    holder: tempfile::TempDir,
+    temp_dir: tempfile::TempDir,
     mounted: Option<PathBuf>,
     reserve: u64,
 }
@@ -17,20 +17,18 @@ pub struct SmallDisk {
 impl SmallDisk {
     /// Creates a disk of `bytes` bytes, on which the server should keep `reserve` free.
     pub fn new(bytes: u64, reserve: u64) -> Self {
-        let holder = tempfile::Builder::new().prefix("hay-test-disk-").tempdir().unwrap();
-        let mounted = mount(holder.path(), bytes);
-        let mut disk = Self { holder, mounted, reserve };
+        let temp_dir = tempfile::Builder::new().prefix("hay-test-disk-").tempdir().unwrap();
+        let mounted = mount(temp_dir.path(), bytes);
+        let mut disk = Self { temp_dir, mounted, reserve };
         if disk.mounted.is_none() {
-            println!(
-                "mounting is not allowed here: the ordinary file system stands in, with a large reserve"
-            );
+            println!("cannot mount; using the ordinary file system with a large reserve");
             disk.reserve = disk.free().saturating_sub(bytes).max(reserve);
         }
         disk
     }
 
     pub fn path(&self) -> &Path {
-        self.mounted.as_deref().unwrap_or(self.holder.path())
+        self.mounted.as_deref().unwrap_or(self.temp_dir.path())
     }
 
     pub fn free(&self) -> u64 {
@@ -43,18 +41,18 @@ impl SmallDisk {
         self.reserve
     }
 
-    /// Allocates a ballast file that leaves `room` bytes free above the reserve.
-    pub fn leave(&self, room: u64) {
-        self.lay("ballast", self.reserve + room);
+    /// Allocates a ballast file that leaves `headroom` bytes free above the reserve.
+    pub fn leave_free(&self, headroom: u64) {
+        self.allocate_file("ballast", self.reserve + headroom);
     }
 
-    /// Simulates another program using space until only `share` percent of the reserve is free.
-    pub fn press(&self, share: u64) {
-        self.lay("press", self.reserve / 100 * share);
+    /// Simulates another program using space until only `percent` percent of the reserve is free.
+    pub fn consume_reserve(&self, percent: u64) {
+        self.allocate_file("pressure", self.reserve / 100 * percent);
     }
 
-    fn lay(&self, name: &str, keep: u64) {
-        let bytes = self.free().saturating_sub(keep);
+    fn allocate_file(&self, name: &str, free_bytes: u64) {
+        let bytes = self.free().saturating_sub(free_bytes);
         if bytes > 0 {
             let file = File::create(self.path().join(name)).unwrap();
             fallocate(&file, FallocateFlags::empty(), 0, bytes).unwrap();
@@ -62,9 +60,9 @@ impl SmallDisk {
         }
     }
 
-    /// Frees the space taken by `leave` and `press`.
-    pub fn make_room(&self) {
-        for name in ["ballast", "press"] {
+    /// Frees the space taken by `leave_free` and `consume_reserve`.
+    pub fn free_space(&self) {
+        for name in ["ballast", "pressure"] {
             let _ = std::fs::remove_file(self.path().join(name));
         }
     }
@@ -80,17 +78,17 @@ impl Drop for SmallDisk {
     }
 }
 
-fn mount(holder: &Path, bytes: u64) -> Option<PathBuf> {
-    let (image, point) = (holder.join("image"), holder.join("disk"));
+fn mount(temp_dir: &Path, bytes: u64) -> Option<PathBuf> {
+    let (image, mount_point) = (temp_dir.join("image"), temp_dir.join("disk"));
     File::create(&image).unwrap().set_len(bytes).unwrap();
-    std::fs::create_dir(&point).unwrap();
+    std::fs::create_dir(&mount_point).unwrap();
     let mkfs = ["mkfs.ext4", "/sbin/mkfs.ext4", "/usr/sbin/mkfs.ext4"]
         .iter()
         .any(|mkfs| run(Command::new(mkfs).args(["-q", "-F", "-m", "0"]).arg(&image)));
-    let ext4 = mkfs && run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&point));
+    let ext4 = mkfs && run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&mount_point));
     let size = format!("size={bytes}");
-    let any = ext4 || run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "none"]).arg(&point));
-    any.then_some(point)
+    let any = ext4 || run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "none"]).arg(&mount_point));
+    any.then_some(mount_point)
 }
 
 fn run(command: &mut Command) -> bool {

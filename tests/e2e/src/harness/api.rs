@@ -9,10 +9,10 @@ use reqwest::{Body, Method};
 use serde_json::Value;
 
 /// Timeout of a single request.
-const PATIENCE: Duration = Duration::from_secs(600);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long an idle connection is reused. Well below HTTP_IDLE_TIMEOUT (one minute), since a busy test may
 /// not notice that the server has closed it.
-const REUSED_WITHIN: Duration = Duration::from_secs(20);
+const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A client with or without a token.
 #[derive(Clone)]
@@ -24,13 +24,13 @@ pub struct Api {
 
 /// A fully buffered response.
 #[derive(Debug, Clone)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     pub headers: HeaderMap,
     pub body: Bytes,
 }
 
-impl Answer {
+impl Response {
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name).and_then(|v| v.to_str().ok())
     }
@@ -44,7 +44,7 @@ impl Answer {
     }
 
     pub fn json(&self) -> Value {
-        serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("no JSON ({e}): {:?}", self.text()))
+        serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("invalid JSON ({e}): {:?}", self.text()))
     }
 
     /// The code of a JSON error, or a description of the body if it is not one.
@@ -53,7 +53,7 @@ impl Answer {
             .ok()
             .and_then(|v| v["error"]["code"].as_str().map(str::to_owned))
             .unwrap_or_else(|| {
-                format!("no JSON error but {:?}", self.text().chars().take(200).collect::<String>())
+                format!("not a JSON error: {:?}", self.text().chars().take(200).collect::<String>())
             })
     }
 
@@ -76,7 +76,7 @@ impl Answer {
 }
 
 fn builder() -> reqwest::ClientBuilder {
-    reqwest::Client::builder().no_proxy().timeout(PATIENCE).pool_idle_timeout(REUSED_WITHIN)
+    reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT).pool_idle_timeout(POOL_IDLE_TIMEOUT)
 }
 
 impl Api {
@@ -111,7 +111,7 @@ impl Api {
         path: &str,
         headers: &[(&str, &str)],
         body: impl Into<Body>,
-    ) -> reqwest::Result<Answer> {
+    ) -> reqwest::Result<Response> {
         let mut all = HeaderMap::new();
         for (name, value) in headers {
             all.append(
@@ -129,9 +129,9 @@ impl Api {
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
         }
-        let answer = request.send().await?;
-        let (status, headers) = (answer.status().as_u16(), answer.headers().clone());
-        Ok(Answer { status, headers, body: answer.bytes().await? })
+        let response = request.send().await?;
+        let (status, headers) = (response.status().as_u16(), response.headers().clone());
+        Ok(Response { status, headers, body: response.bytes().await? })
     }
 
     /// Like [`Api::try_send`], but panics if there is no response.
@@ -141,10 +141,10 @@ impl Api {
         path: &str,
         headers: &[(&str, &str)],
         body: impl Into<Body>,
-    ) -> Answer {
+    ) -> Response {
         self.try_send(method.clone(), path, headers, body)
             .await
-            .unwrap_or_else(|e| panic!("{method} {path}: no answer: {e:?}"))
+            .unwrap_or_else(|e| panic!("{method} {path}: no response: {e:?}"))
     }
 
     /// The URL path of a stored file.
@@ -152,47 +152,47 @@ impl Api {
         format!("/api/nfs/files/{}", encode_path(path))
     }
 
-    pub async fn put(&self, path: &str, body: impl Into<Body>) -> Answer {
+    pub async fn put(&self, path: &str, body: impl Into<Body>) -> Response {
         self.put_with(path, &[], body).await
     }
 
-    pub async fn put_with(&self, path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Answer {
+    pub async fn put_with(&self, path: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Response {
         self.send(Method::PUT, &Self::file(path), headers, body).await
     }
 
-    pub async fn try_put(&self, path: &str, body: impl Into<Body>) -> reqwest::Result<Answer> {
+    pub async fn try_put(&self, path: &str, body: impl Into<Body>) -> reqwest::Result<Response> {
         self.try_send(Method::PUT, &Self::file(path), &[], body).await
     }
 
-    pub async fn get(&self, path: &str) -> Answer {
+    pub async fn get(&self, path: &str) -> Response {
         self.get_with(path, &[]).await
     }
 
-    pub async fn get_with(&self, path: &str, headers: &[(&str, &str)]) -> Answer {
+    pub async fn get_with(&self, path: &str, headers: &[(&str, &str)]) -> Response {
         self.send(Method::GET, &Self::file(path), headers, "").await
     }
 
-    pub async fn try_get(&self, path: &str) -> reqwest::Result<Answer> {
+    pub async fn try_get(&self, path: &str) -> reqwest::Result<Response> {
         self.try_send(Method::GET, &Self::file(path), &[], "").await
     }
 
-    pub async fn head(&self, path: &str) -> Answer {
+    pub async fn head(&self, path: &str) -> Response {
         self.send(Method::HEAD, &Self::file(path), &[], "").await
     }
 
-    pub async fn head_with(&self, path: &str, headers: &[(&str, &str)]) -> Answer {
+    pub async fn head_with(&self, path: &str, headers: &[(&str, &str)]) -> Response {
         self.send(Method::HEAD, &Self::file(path), headers, "").await
     }
 
-    pub async fn delete(&self, path: &str) -> Answer {
+    pub async fn delete(&self, path: &str) -> Response {
         self.delete_with(path, &[]).await
     }
 
-    pub async fn delete_with(&self, path: &str, headers: &[(&str, &str)]) -> Answer {
+    pub async fn delete_with(&self, path: &str, headers: &[(&str, &str)]) -> Response {
         self.send(Method::DELETE, &Self::file(path), headers, "").await
     }
 
-    pub async fn try_delete(&self, path: &str) -> reqwest::Result<Answer> {
+    pub async fn try_delete(&self, path: &str) -> reqwest::Result<Response> {
         self.try_send(Method::DELETE, &Self::file(path), &[], "").await
     }
 
@@ -206,7 +206,7 @@ impl Api {
     }
 
     /// Fetches one page of a listing. `query` has no leading question mark.
-    pub async fn list_page(&self, dir: &str, query: &str) -> Answer {
+    pub async fn list_page(&self, dir: &str, query: &str) -> Response {
         let path = format!("/api/nfs/list/{}?{query}", encode_path(dir));
         self.send(Method::GET, path.trim_end_matches('?'), &[], "").await
     }
@@ -221,10 +221,10 @@ impl Api {
             let entries = page["entries"].as_array().expect("entries is a list").clone();
             assert!(entries.len() <= limit, "a page of {} with limit={limit}", entries.len());
             for entry in &entries {
-                all.push((text_of(entry, "path"), text_of(entry, "type")));
+                all.push((string_field(entry, "path"), string_field(entry, "type")));
             }
             match page["next"].as_str() {
-                Some(next) => after = format!("&after={}", encode_all(next)),
+                Some(next) => after = format!("&after={}", encode_component(next)),
                 None => return all,
             }
             assert!(all.len() < 1_000_000, "the listing of {dir:?} never ends");
@@ -237,16 +237,16 @@ impl Api {
     }
 }
 
-fn text_of(entry: &Value, field: &str) -> String {
+fn string_field(entry: &Value, field: &str) -> String {
     entry[field].as_str().unwrap_or_else(|| panic!("no {field} in {entry}")).to_owned()
 }
 
 /// Percent-encodes everything but unreserved characters and slashes.
 pub fn encode_path(path: &str) -> String {
-    path.split('/').map(encode_all).collect::<Vec<_>>().join("/")
+    path.split('/').map(encode_component).collect::<Vec<_>>().join("/")
 }
 
-fn encode_all(text: &str) -> String {
+fn encode_component(text: &str) -> String {
     let mut out = String::new();
     for byte in text.bytes() {
         match byte {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{Api, eventually_async};
 
 /// Timeout for a page condition. Even on a busy two-core machine a page takes only seconds.
-const SHOWN_WITHIN: Duration = Duration::from_secs(120);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(120);
 
 const ARGUMENTS: &[&str] = &[
     "--headless=new",
@@ -50,7 +50,7 @@ impl Driver {
             let (_, port) = line.split_once("successfully on port ")?;
             port.trim_end_matches('.').parse::<u16>().ok()
         });
-        (driver, format!("http://127.0.0.1:{}", port.expect("ChromeDriver tells its port")))
+        (driver, format!("http://127.0.0.1:{}", port.expect("ChromeDriver prints its port")))
     }
 }
 
@@ -79,7 +79,7 @@ impl Browser {
             // Chromium does not start as root without this.
             arguments.push("--no-sandbox".to_owned());
         }
-        let wanted =
+        let capabilities =
             json!({ "goog:loggingPrefs": { "browser": "ALL" }, "goog:chromeOptions": { "args": arguments } });
         let (driver, url) = Driver::start();
         let mut browser = Self {
@@ -88,40 +88,46 @@ impl Browser {
             _driver: driver,
             _profile: profile,
         };
-        let begun = browser.say("", json!({ "capabilities": { "alwaysMatch": wanted } })).await;
-        browser.session = format!("/session/{}", begun["sessionId"].as_str().expect("a session"));
+        let session_reply =
+            browser.send_command("", json!({ "capabilities": { "alwaysMatch": capabilities } })).await;
+        browser.session = format!("/session/{}", session_reply["sessionId"].as_str().expect("a session"));
         browser
     }
 
     /// Sends a WebDriver command and returns its value.
-    async fn say(&self, command: &str, what: Value) -> Value {
+    async fn send_command(&self, command: &str, payload: Value) -> Value {
         let path = format!("{}{command}", self.session);
-        let answer = self.api.send(Method::POST, &path, &[], what.to_string()).await;
-        let mut told = answer.json();
-        assert!(answer.is_success(), "{command}: {}: {}", told["value"]["error"], told["value"]["message"]);
-        told["value"].take()
+        let response = self.api.send(Method::POST, &path, &[], payload.to_string()).await;
+        let mut reply = response.json();
+        assert!(
+            response.is_success(),
+            "{command}: {}: {}",
+            reply["value"]["error"],
+            reply["value"]["message"]
+        );
+        reply["value"].take()
     }
 
     pub async fn open(&self, url: &str) {
-        self.say("/url", json!({ "url": url })).await;
+        self.send_command("/url", json!({ "url": url })).await;
     }
 
     /// Reloads the page.
     pub async fn refresh(&self) {
-        self.say("/refresh", json!({})).await;
+        self.send_command("/refresh", json!({})).await;
     }
 
     /// Runs `script` in the page as a function body, and returns its result.
     pub async fn run(&self, script: &str) -> Value {
-        self.say("/execute/sync", json!({ "script": script, "args": [] })).await
+        self.send_command("/execute/sync", json!({ "script": script, "args": [] })).await
     }
 
     /// Polls `script` until its result is not null, false or an empty string.
     pub async fn until(&self, script: &str) -> Value {
-        eventually_async(script, SHOWN_WITHIN, || async {
+        eventually_async(script, PAGE_TIMEOUT, || async {
             match self.run(script).await {
-                Value::Null | Value::Bool(false) => Err(format!("the page says {}", self.text().await)),
-                Value::String(text) if text.is_empty() => Err("nothing".to_owned()),
+                Value::Null | Value::Bool(false) => Err(format!("the page shows {}", self.text().await)),
+                Value::String(text) if text.is_empty() => Err("empty result".to_owned()),
                 value => Ok(value),
             }
         })
@@ -134,40 +140,41 @@ impl Browser {
     }
 
     async fn element(&self, selector: &str) -> String {
-        let found = self.say("/element", json!({ "using": "css selector", "value": selector })).await;
+        let found =
+            self.send_command("/element", json!({ "using": "css selector", "value": selector })).await;
         let id = found.as_object().and_then(|found| found.values().next()?.as_str());
         id.expect("an element").to_owned()
     }
 
     pub async fn click(&self, selector: &str) {
         let element = self.element(selector).await;
-        self.say(&format!("/element/{element}/click"), json!({})).await;
+        self.send_command(&format!("/element/{element}/click"), json!({})).await;
     }
 
     /// Types into a field.
     pub async fn write(&self, selector: &str, text: &str) {
         let element = self.element(selector).await;
-        self.say(&format!("/element/{element}/value"), json!({ "text": text })).await;
+        self.send_command(&format!("/element/{element}/value"), json!({ "text": text })).await;
     }
 
     /// Selects files in a file input.
     pub async fn choose(&self, selector: &str, files: &[&Path]) {
-        let files: Vec<&str> = files.iter().map(|file| file.to_str().expect("a name in UTF-8")).collect();
+        let files: Vec<&str> = files.iter().map(|file| file.to_str().expect("the path is UTF-8")).collect();
         self.write(selector, &files.join("\n")).await;
     }
 
     /// Drags a file or folder from outside the browser and drops it on an element.
     pub async fn drop_on(&self, selector: &str, path: &Path) {
-        let middle = format!(
+        let center_script = format!(
             "const box = document.querySelector('{selector}').getBoundingClientRect();
              return [box.x + box.width / 2, box.y + box.height / 2]"
         );
-        let at = self.run(&middle).await;
+        let center = self.run(&center_script).await;
         let data = json!({ "items": [], "files": [path], "dragOperationsMask": 1 });
-        for what in ["dragEnter", "dragOver", "drop"] {
-            let event = json!({ "type": what, "x": at[0], "y": at[1], "data": data });
+        for payload in ["dragEnter", "dragOver", "drop"] {
+            let event = json!({ "type": payload, "x": center[0], "y": center[1], "data": data });
             let command = json!({ "cmd": "Input.dispatchDragEvent", "params": event });
-            self.say("/goog/cdp/execute", command).await;
+            self.send_command("/goog/cdp/execute", command).await;
         }
     }
 
@@ -176,19 +183,19 @@ impl Browser {
         let headers = json!({ "headers": { name: value } });
         for (command, parameters) in [("Network.enable", json!({})), ("Network.setExtraHTTPHeaders", headers)]
         {
-            self.say("/goog/cdp/execute", json!({ "cmd": command, "params": parameters })).await;
+            self.send_command("/goog/cdp/execute", json!({ "cmd": command, "params": parameters })).await;
         }
     }
 
     /// Limits the upload rate to `bytes` per second.
-    pub async fn send_at_most(&self, bytes: u32) {
+    pub async fn limit_upload_rate(&self, bytes: u32) {
         let conditions = json!({ "offline": false, "latency": 0, "download_throughput": 1 << 30, "upload_throughput": bytes });
-        self.say("/chromium/network_conditions", json!({ "network_conditions": conditions })).await;
+        self.send_command("/chromium/network_conditions", json!({ "network_conditions": conditions })).await;
     }
 
     /// Returns the console messages since the last call.
     pub async fn log(&self) -> Vec<String> {
-        let entries = self.say("/se/log", json!({ "type": "browser" })).await;
+        let entries = self.send_command("/se/log", json!({ "type": "browser" })).await;
         let entries = entries.as_array().cloned().unwrap_or_default();
         entries.iter().filter_map(|entry| entry["message"].as_str().map(str::to_owned)).collect()
     }

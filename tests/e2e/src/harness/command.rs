@@ -9,12 +9,13 @@ use serde_json::Value;
 
 /// The path of the `hay` binary: `HAY_BINARY`, or the one built with the tests' profile.
 pub fn hay_binary() -> PathBuf {
-    if let Some(named) = std::env::var_os("HAY_BINARY") {
+    if let Some(path) = std::env::var_os("HAY_BINARY") {
         // Some tests run it in another working directory.
-        return std::path::absolute(named).unwrap();
+        return std::path::absolute(path).unwrap();
     }
-    let here = std::env::current_exe().unwrap();
-    let profile = here.parent().and_then(|deps| deps.parent()).expect("the tests are in target/PROFILE/deps");
+    let test_binary = std::env::current_exe().unwrap();
+    let profile =
+        test_binary.parent().and_then(|deps| deps.parent()).expect("the tests are in target/PROFILE/deps");
     let binary = profile.join("hay");
     assert!(
         binary.is_file(),
@@ -26,13 +27,13 @@ pub fn hay_binary() -> PathBuf {
 
 /// An environment with an unreachable proxy and no CA certificates. Connections to this machine must still
 /// work in it.
-pub const CUT_OFF: [(&str, &str); 3] =
+pub const OFFLINE_ENV: [(&str, &str); 3] =
     [("HTTP_PROXY", "http://127.0.0.1:1"), ("NO_PROXY", ""), ("SSL_CERT_FILE", "/nowhere")];
 
 /// A child process that is killed on drop, so that a failed test does not leak it.
-pub struct Running(pub Child);
+pub struct ChildGuard(pub Child);
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -41,14 +42,14 @@ impl Drop for Running {
 
 /// The exit code and output of a command.
 #[derive(Debug, Clone)]
-pub struct Ran {
-    pub shown: String,
+pub struct CommandOutput {
+    pub command: String,
     pub code: Option<i32>,
     pub stdout: Vec<u8>,
     pub stderr: String,
 }
 
-impl Ran {
+impl CommandOutput {
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
@@ -57,65 +58,66 @@ impl Ran {
     #[track_caller]
     pub fn json(&self) -> Value {
         serde_json::from_slice(&self.stdout).unwrap_or_else(|e| {
-            panic!("{}: stdout is not one JSON value ({e}): {:?}", self.shown, self.text())
+            panic!("{}: stdout is not one JSON value ({e}): {:?}", self.command, self.text())
         })
     }
 
     /// Asserts that the command succeeded.
     #[track_caller]
     pub fn ok(self) -> Self {
-        assert_eq!(self.code, Some(0), "{} failed:\n{}\n{}", self.shown, self.text(), self.stderr);
+        assert_eq!(self.code, Some(0), "{} failed:\n{}\n{}", self.command, self.text(), self.stderr);
         self
     }
 
     /// Asserts that the command failed without a panic or signal, and that stderr contains all of `words`.
     #[track_caller]
-    pub fn fails_naming(self, words: &[&str]) -> Self {
-        let code = self.code.unwrap_or_else(|| panic!("{} died of a signal: {}", self.shown, self.stderr));
-        assert!((1..100).contains(&code), "{} ended with {code}:\n{}", self.shown, self.stderr);
+    pub fn assert_fails_with(self, words: &[&str]) -> Self {
+        let code =
+            self.code.unwrap_or_else(|| panic!("{} was killed by a signal: {}", self.command, self.stderr));
+        assert!((1..100).contains(&code), "{} exited with {code}:\n{}", self.command, self.stderr);
         for word in words {
-            assert!(self.stderr.contains(word), "{} does not name {word:?}:\n{}", self.shown, self.stderr);
+            assert!(self.stderr.contains(word), "{} did not print {word:?}:\n{}", self.command, self.stderr);
         }
-        assert!(!self.stderr.contains("panicked"), "{} panicked:\n{}", self.shown, self.stderr);
+        assert!(!self.stderr.contains("panicked"), "{} panicked:\n{}", self.command, self.stderr);
         self
     }
 }
 
 /// Runs `hay` with a timeout. If it expires, kills the command and fails the test.
 #[track_caller]
-pub fn hay_within(within: Duration, args: &[&str]) -> Ran {
-    let timer = format!("{}s", within.as_secs());
-    let mut timed = vec!["-s", "KILL", timer.as_str()];
+pub fn hay_with_timeout(timeout: Duration, args: &[&str]) -> CommandOutput {
+    let limit = format!("{}s", timeout.as_secs());
+    let mut timeout_args = vec!["-s", "KILL", limit.as_str()];
     let binary = hay_binary();
-    timed.push(binary.to_str().expect("the binary's path is text"));
-    timed.extend(args);
+    timeout_args.push(binary.to_str().expect("the binary's path is UTF-8"));
+    timeout_args.extend(args);
     let output = Command::new("timeout")
-        .args(&timed)
+        .args(&timeout_args)
         .env_remove("HAY_SERVER")
         .env_remove("HAY_TOKEN")
         .stdin(Stdio::null())
         .output()
         .unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    let shown = format!("hay {}", args.join(" "));
-    let ran = Ran { shown, code: output.status.code(), stdout: output.stdout, stderr };
+    let command = format!("hay {}", args.join(" "));
+    let result = CommandOutput { command, code: output.status.code(), stdout: output.stdout, stderr };
     // On expiry, `timeout` is either killed along with the command or exits with 137.
     assert!(
-        !matches!(ran.code, None | Some(137)),
-        "{} was still running after {within:?}: {}",
-        ran.shown,
-        ran.text()
+        !matches!(result.code, None | Some(137)),
+        "{} was still running after {timeout:?}: {}",
+        result.command,
+        result.text()
     );
-    ran
+    result
 }
 
 /// Runs `hay` with these arguments and environment, and an empty stdin.
-pub fn hay(args: &[&str], env: &[(&str, &str)]) -> Ran {
+pub fn hay(args: &[&str], env: &[(&str, &str)]) -> CommandOutput {
     hay_with_input(args, env, b"")
 }
 
 /// Runs `hay` with `input` on stdin.
-pub fn hay_with_input(args: &[&str], env: &[(&str, &str)], input: &[u8]) -> Ran {
+pub fn hay_with_input(args: &[&str], env: &[(&str, &str)], input: &[u8]) -> CommandOutput {
     let mut child = Command::new(hay_binary())
         .args(args)
         .env_remove("HAY_SERVER")
@@ -134,8 +136,8 @@ pub fn hay_with_input(args: &[&str], env: &[(&str, &str)], input: &[u8]) -> Ran 
     });
     let output = child.wait_with_output().unwrap();
     feeder.join().unwrap();
-    Ran {
-        shown: format!("hay {}", args.join(" ")),
+    CommandOutput {
+        command: format!("hay {}", args.join(" ")),
         code: output.status.code(),
         stdout: output.stdout,
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 pub fn seed() -> u64 {
     let seed = match std::env::var("HAY_SEED") {
         Ok(text) => text.parse().expect("HAY_SEED is a number"),
-        Err(_) => SystemRandom::shared().expect("the kernel gives randomness").u64(),
+        Err(_) => SystemRandom::shared().expect("the system random source works").u64(),
     };
     println!("seed: repeat with HAY_SEED={seed}");
     seed
@@ -96,13 +96,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_the_same_from_wherever_it_is_read() {
-        let whole = pattern_bytes(7, 0, 1000);
+    fn pattern_is_consistent_across_offsets() {
+        let full = pattern_bytes(7, 0, 1000);
         for (offset, len) in [(0, 0), (0, 1), (1, 7), (8, 8), (3, 500), (999, 1)] {
-            assert_eq!(pattern_bytes(7, offset as u64, len), whole[offset..offset + len]);
+            assert_eq!(pattern_bytes(7, offset as u64, len), full[offset..offset + len]);
         }
-        assert_ne!(pattern_bytes(8, 0, 64), whole[..64]);
-        assert!(!Pattern::new(7, 1000).is(&whole[..999]));
-        assert!(Pattern::new(7, 1000).is(&whole));
+        assert_ne!(pattern_bytes(8, 0, 64), full[..64]);
+        assert!(!Pattern::new(7, 1000).is(&full[..999]));
+        assert!(Pattern::new(7, 1000).is(&full));
     }
 }

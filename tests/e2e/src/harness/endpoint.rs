@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use rustix::process::Pid;
 
-use super::{Api, Metrics, Raw, RawAnswer};
+use super::{Api, Metrics, RawConnection, RawResponse};
 
 /// The address, token and process id of an HTTP server.
 #[derive(Clone)]
@@ -22,8 +22,8 @@ impl Endpoint {
 
     /// Sends a request head (without the final empty line) and a body on a new connection. Adds the token and
     /// `Connection: close`.
-    pub fn raw(&self, head: &str, body: &[u8]) -> std::io::Result<RawAnswer> {
-        Raw::exchange(self.http, &self.request(head, body))
+    pub fn raw(&self, head: &str, body: &[u8]) -> std::io::Result<RawResponse> {
+        RawConnection::exchange(self.http, &self.request(head, body))
     }
 
     /// Builds the bytes that `raw` sends.
@@ -39,9 +39,9 @@ impl Endpoint {
 
     /// Fetches the current metrics.
     pub fn metrics(&self) -> Metrics {
-        let answer = self.raw("GET /metrics HTTP/1.1", b"").unwrap();
-        assert_eq!(answer.status, 200, "GET /metrics: {}", answer.text());
-        Metrics::parse(&answer.text())
+        let response = self.raw("GET /metrics HTTP/1.1", b"").unwrap();
+        assert_eq!(response.status, 200, "GET /metrics: {}", response.text());
+        Metrics::parse(&response.text())
     }
 
     /// Reads a field of `/proc/PID/status`, such as `VmHWM`, in bytes.

@@ -11,33 +11,33 @@ const LOG_LINES_SHOWN: usize = 25;
 const LOG_LINE_CHARS_SHOWN: usize = 400;
 
 thread_local! {
-    static WHY: RefCell<Option<String>> = const { RefCell::new(None) };
+    static PANIC_MESSAGE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// Installs a panic hook that records the panic message.
-pub fn remember_why() {
+pub fn record_panics() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        let before = std::panic::take_hook();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             // Keep the first panic; it may cause further ones in destructors.
-            WHY.with_borrow_mut(|why| _ = why.get_or_insert_with(|| panic.to_string()));
-            before(panic);
+            PANIC_MESSAGE.with_borrow_mut(|message| _ = message.get_or_insert_with(|| panic.to_string()));
+            previous_hook(panic);
         }));
     });
 }
 
 /// If this thread is panicking, prints the end of each process's log and then the panic message. `processes`
 /// yields names and log paths.
-pub fn show<'a>(processes: impl IntoIterator<Item = (&'a str, &'a Path)>) {
+pub fn print_logs<'a>(processes: impl IntoIterator<Item = (&'a str, &'a Path)>) {
     if !std::thread::panicking() {
         return;
     }
     for (name, log) in processes {
-        println!("---- {name} ({}), its last lines:\n{}", log.display(), tail(log));
+        println!("---- {name} ({}), end of log:\n{}", log.display(), tail(log));
     }
-    if let Some(why) = WHY.with_borrow(Clone::clone) {
-        println!("---- the test failed: {why}");
+    if let Some(message) = PANIC_MESSAGE.with_borrow(Clone::clone) {
+        println!("---- the test failed: {message}");
     }
 }
 

@@ -28,11 +28,11 @@ impl Metrics {
     /// Sums the metric's samples, grouped by the value of one label.
     pub fn by_label(&self, name: &str, label: &str) -> BTreeMap<String, f64> {
         let mut found = BTreeMap::new();
-        let wanted = format!("{label}=\"");
+        let prefix = format!("{label}=\"");
         for (labels, value) in self.labelled(name) {
-            let of =
-                labels.split_once(&wanted).and_then(|(_, rest)| rest.split_once('"')).map_or("", |(v, _)| v);
-            *found.entry(of.to_owned()).or_insert(0.0) += value;
+            let label_value =
+                labels.split_once(&prefix).and_then(|(_, rest)| rest.split_once('"')).map_or("", |(v, _)| v);
+            *found.entry(label_value.to_owned()).or_insert(0.0) += value;
         }
         found
     }

@@ -8,11 +8,11 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::RangeInclusive;
 use std::sync::{Mutex, OnceLock};
 
-const FIRST: u16 = 5_000;
-const BLOCK: u16 = 1_000;
+const FIRST_PORT: u16 = 5_000;
+const BLOCK_SIZE: u16 = 1_000;
 const BLOCKS: u16 = 60;
 /// The first choice is one of this many highest blocks, since other services tend to use low ports.
-const TRIED_FIRST: usize = 12;
+const PREFERRED_BLOCKS: usize = 12;
 
 struct Block {
     /// This listener reserves the block.
@@ -21,12 +21,12 @@ struct Block {
     next: Mutex<u16>,
 }
 
-fn listens_nobody(port: u16) -> Option<TcpListener> {
+fn try_bind(port: u16) -> Option<TcpListener> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()
 }
 
 /// The kernel's ephemeral port range.
-fn chosen_by_kernel() -> RangeInclusive<u16> {
+fn ephemeral_range() -> RangeInclusive<u16> {
     let text = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let ends: Vec<u16> = text.split_whitespace().filter_map(|end| end.parse().ok()).collect();
     match ends[..] {
@@ -36,46 +36,46 @@ fn chosen_by_kernel() -> RangeInclusive<u16> {
 }
 
 /// Returns the first port of each block, in the order in which the blocks are tried.
-fn blocks(chosen: &RangeInclusive<u16>, process: u32) -> Vec<u16> {
-    let all = (0..BLOCKS).rev().map(|n| FIRST + n * BLOCK);
-    let is_outside = |first: &u16| first + BLOCK <= *chosen.start() || first > chosen.end();
+fn blocks(ephemeral: &RangeInclusive<u16>, process: u32) -> Vec<u16> {
+    let all = (0..BLOCKS).rev().map(|n| FIRST_PORT + n * BLOCK_SIZE);
+    let is_outside = |first: &u16| first + BLOCK_SIZE <= *ephemeral.start() || first > ephemeral.end();
     let (mut outside, inside): (Vec<u16>, Vec<u16>) = all.partition(is_outside);
     // Vary the first choice, because children of a killed test process may still use its block.
-    let tried_first = TRIED_FIRST.min(outside.len());
-    outside[..tried_first].rotate_left(process as usize % tried_first.max(1));
+    let preferred = PREFERRED_BLOCKS.min(outside.len());
+    outside[..preferred].rotate_left(process as usize % preferred.max(1));
     // Fall back to blocks inside the ephemeral range, in case it covers all ports.
     outside.extend(inside);
     outside
 }
 
-fn take_block() -> Block {
-    let firsts = blocks(&chosen_by_kernel(), std::process::id()).into_iter();
-    let mut blocks = firsts.filter_map(|first| Some((first, listens_nobody(first)?)));
-    let (first, guard) = blocks.next().expect("a block of ports that no other test process has");
+fn reserve_block() -> Block {
+    let first_ports = blocks(&ephemeral_range(), std::process::id()).into_iter();
+    let mut blocks = first_ports.filter_map(|first| Some((first, try_bind(first)?)));
+    let (first, guard) = blocks.next().expect("a free block of ports");
     Block { _guard: guard, first, next: Mutex::new(0) }
 }
 
 /// Returns an address that no other test will be given.
 pub fn free_address() -> SocketAddr {
-    static OURS: OnceLock<Block> = OnceLock::new();
-    let block = OURS.get_or_init(take_block);
+    static RESERVED: OnceLock<Block> = OnceLock::new();
+    let block = RESERVED.get_or_init(reserve_block);
     let mut next = block.next.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
     // Never wrap around, because a stopped process needs its port back.
-    while *next < BLOCK - 1 {
+    while *next < BLOCK_SIZE - 1 {
         *next += 1;
         let port = block.first + *next;
-        if listens_nobody(port).is_some() {
+        if try_bind(port).is_some() {
             return (Ipv4Addr::LOCALHOST, port).into();
         }
     }
-    panic!("all ports from {} on were given out", block.first);
+    panic!("the port block at {} is exhausted", block.first);
 }
 
 mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_outside_of_what_the_kernel_chooses_from_where_any_are() {
+    fn port_blocks_avoid_the_ephemeral_range() {
         for process in 0..100 {
             assert!(!(32_000..61_000).contains(&blocks(&(32_768..=60_999), process)[0]));
             assert!(blocks(&(10_000..=65_535), process)[0] < 10_000);

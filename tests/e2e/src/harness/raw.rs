@@ -5,18 +5,18 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// Timeout of socket reads and writes.
-const PATIENCE: Duration = Duration::from_secs(300);
+const IO_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A parsed response.
 #[derive(Debug, Clone)]
-pub struct RawAnswer {
+pub struct RawResponse {
     pub status: u16,
     /// Header names are in lower case.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
-impl RawAnswer {
+impl RawResponse {
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
     }
@@ -36,18 +36,18 @@ impl RawAnswer {
         serde_json::from_slice::<serde_json::Value>(&self.body)
             .ok()
             .and_then(|v| v["error"]["code"].as_str().map(str::to_owned))
-            .unwrap_or_else(|| format!("no JSON error but {:?}", self.text()))
+            .unwrap_or_else(|| format!("not a JSON error: {:?}", self.text()))
     }
 }
 
 /// A connection that sends exactly the given bytes.
-pub struct Raw(TcpStream);
+pub struct RawConnection(TcpStream);
 
-impl Raw {
+impl RawConnection {
     pub fn connect(to: SocketAddr) -> std::io::Result<Self> {
         let stream = TcpStream::connect(to)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(IO_TIMEOUT))?;
+        stream.set_write_timeout(Some(IO_TIMEOUT))?;
         Ok(Self(stream))
     }
 
@@ -57,7 +57,7 @@ impl Raw {
     }
 
     /// Half-closes the connection. Reading is still possible.
-    pub fn end_of_sending(&self) -> std::io::Result<()> {
+    pub fn shutdown_write(&self) -> std::io::Result<()> {
         self.0.shutdown(std::net::Shutdown::Write)
     }
 
@@ -67,7 +67,7 @@ impl Raw {
     }
 
     /// Whether the server has sent data or closed the connection. Does not block.
-    pub fn has_answer(&self) -> bool {
+    pub fn has_response(&self) -> bool {
         self.peeked().is_some()
     }
 
@@ -88,32 +88,32 @@ impl Raw {
     }
 
     /// Reads until the connection closes and parses one response, skipping interim responses.
-    pub fn answer(mut self) -> std::io::Result<RawAnswer> {
+    pub fn response(mut self) -> std::io::Result<RawResponse> {
         let mut bytes = Vec::new();
-        let ended = self.0.read_to_end(&mut bytes);
+        let read_result = self.0.read_to_end(&mut bytes);
         match parse(&bytes) {
-            Some(answer) => Ok(answer),
+            Some(response) => Ok(response),
             None => {
-                ended?;
-                let shown = String::from_utf8_lossy(&bytes).into_owned();
-                Err(std::io::Error::other(format!("no answer but {shown:?}")))
+                read_result?;
+                let text = String::from_utf8_lossy(&bytes).into_owned();
+                Err(std::io::Error::other(format!("not an HTTP response: {text:?}")))
             }
         }
     }
 
     /// Sends a request, which should include `Connection: close`, and reads the response. A send error is
     /// ignored if a response arrives, because the server may answer and close before reading everything.
-    pub fn exchange(to: SocketAddr, request: &[u8]) -> std::io::Result<RawAnswer> {
+    pub fn exchange(to: SocketAddr, request: &[u8]) -> std::io::Result<RawResponse> {
         let mut raw = Self::connect(to)?;
         let sent = raw.send(request);
-        raw.answer().map_err(|error| match sent {
+        raw.response().map_err(|error| match sent {
             Ok(()) => error,
             Err(send) => std::io::Error::other(format!("{error}; sending: {send}")),
         })
     }
 }
 
-fn parse(bytes: &[u8]) -> Option<RawAnswer> {
+fn parse(bytes: &[u8]) -> Option<RawResponse> {
     let end = bytes.windows(4).position(|w| w == b"\r\n\r\n")?;
     let head = String::from_utf8_lossy(&bytes[..end]).into_owned();
     let rest = &bytes[end + 4..];
@@ -128,7 +128,7 @@ fn parse(bytes: &[u8]) -> Option<RawAnswer> {
         .collect();
     let chunked = headers.iter().any(|(n, v)| n == "transfer-encoding" && v.contains("chunked"));
     let body = if chunked { unchunk(rest) } else { rest.to_vec() };
-    Some(RawAnswer { status, headers, body })
+    Some(RawResponse { status, headers, body })
 }
 
 fn unchunk(mut rest: &[u8]) -> Vec<u8> {

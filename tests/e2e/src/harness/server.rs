@@ -12,18 +12,18 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Api, CUT_OFF, Endpoint, Metrics, RawAnswer, eventually, failure, hay_binary};
+use super::{Api, Endpoint, Metrics, OFFLINE_ENV, RawResponse, eventually, failure, hay_binary};
 
 /// Generous, because startup may replay a log on a slow, shared disk.
-const START_WITHIN: Duration = Duration::from_secs(240);
+const START_TIMEOUT: Duration = Duration::from_secs(240);
 /// SHUTDOWN_GRACE plus an allowance for a slow disk.
-const STOP_WITHIN: Duration = Duration::from_secs(180);
+const STOP_TIMEOUT: Duration = Duration::from_secs(180);
 
 static STARTS: AtomicU32 = AtomicU32::new(0);
 
 /// Options for starting a server.
 #[derive(Debug, Clone, Default)]
-pub struct Start {
+pub struct StartOptions {
     /// The data directory. If `None`, a temporary one is created and removed with the server.
     pub dir: Option<PathBuf>,
     /// Additional arguments of `hay server`.
@@ -32,7 +32,7 @@ pub struct Start {
     pub port_only: bool,
 }
 
-impl Start {
+impl StartOptions {
     /// Disables staging, so that every acknowledged content is in a volume. For tests that inspect volumes.
     pub fn unstaged() -> Self {
         Self { args: vec!["--stage-max=0".into()], ..Self::default() }
@@ -50,7 +50,7 @@ pub struct Environment {
 
 /// A running server, killed when it is dropped.
 pub struct Server {
-    start: Start,
+    start: StartOptions,
     environment: Environment,
     dir: PathBuf,
     temporary: Option<tempfile::TempDir>,
@@ -63,15 +63,15 @@ pub struct Server {
 impl Server {
     /// Starts a server on a temporary directory and waits until it is ready.
     pub fn start() -> Self {
-        Self::start_with(Start::default())
+        Self::start_with(StartOptions::default())
     }
 
-    pub fn start_with(start: Start) -> Self {
+    pub fn start_with(start: StartOptions) -> Self {
         Self::start_in(start, Environment::default())
     }
 
-    pub fn start_in(start: Start, environment: Environment) -> Self {
-        failure::remember_why();
+    pub fn start_in(start: StartOptions, environment: Environment) -> Self {
+        failure::record_panics();
         let temporary =
             start.dir.is_none().then(|| tempfile::Builder::new().prefix("hay-test-").tempdir().unwrap());
         let dir = match (&start.dir, &temporary) {
@@ -81,14 +81,14 @@ impl Server {
         };
         let number = STARTS.fetch_add(1, Ordering::Relaxed);
         let log = std::env::temp_dir().join(format!("hay-test-{}-{number}.log", std::process::id()));
-        let nowhere = SocketAddr::from(([127, 0, 0, 1], 0));
+        let unassigned = SocketAddr::from(([127, 0, 0, 1], 0));
         let mut server = Self {
             start,
             environment,
             dir,
             temporary,
             child: None,
-            http: nowhere,
+            http: unassigned,
             token: String::new(),
             log,
         };
@@ -97,13 +97,13 @@ impl Server {
     }
 
     fn launch(&mut self) {
-        assert!(self.child.is_none(), "it runs already");
+        assert!(self.child.is_none(), "the server is already running");
         let mut child = spawn(&self.dir, &self.start.args, &self.environment, &self.log);
         let addresses = watch_stdout(&mut child);
         self.child = Some(child);
-        self.http = eventually("the server prints its address", START_WITHIN, || {
+        self.http = eventually("the server prints its address", START_TIMEOUT, || {
             if let Some(status) = self.child.as_mut().and_then(|c| c.try_wait().unwrap()) {
-                panic!("the server ended while starting, with {status}");
+                panic!("the server exited during startup with {status}");
             }
             addresses.try_recv().map_err(|e| e.to_string())
         });
@@ -115,12 +115,16 @@ impl Server {
 
     /// Waits until all services are ready.
     pub fn wait_ready(&mut self) {
-        eventually("GET /readyz answers 200", START_WITHIN, || {
+        eventually("GET /readyz returns 200", START_TIMEOUT, || {
             if let Some(status) = self.child.as_mut().and_then(|c| c.try_wait().unwrap()) {
-                panic!("the server ended before it was ready, with {status}");
+                panic!("the server exited before it was ready, with {status}");
             }
-            let answer = self.raw_get("/readyz").map_err(|e| e.to_string())?;
-            if answer.status == 200 { Ok(()) } else { Err(format!("{}: {}", answer.status, answer.text())) }
+            let response = self.raw_get("/readyz").map_err(|e| e.to_string())?;
+            if response.status == 200 {
+                Ok(())
+            } else {
+                Err(format!("{}: {}", response.status, response.text()))
+            }
         });
     }
 
@@ -138,9 +142,9 @@ impl Server {
     }
 
     /// Waits for the process to exit.
-    pub fn wait_end(&mut self) -> ExitStatus {
-        let mut child = self.child.take().expect("it runs");
-        let status = eventually("the server ends", STOP_WITHIN, || match child.try_wait().unwrap() {
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
+        let mut child = self.child.take().expect("the process is running");
+        let status = eventually("the server exits", STOP_TIMEOUT, || match child.try_wait().unwrap() {
             Some(status) => Ok(status),
             None => Err("still running".to_owned()),
         });
@@ -151,7 +155,7 @@ impl Server {
     /// Sends SIGTERM and waits for the exit.
     pub fn stop(&mut self) -> ExitStatus {
         self.terminate();
-        self.wait_end()
+        self.wait_for_exit()
     }
 
     /// Adds arguments, which take effect at the next start.
@@ -176,7 +180,7 @@ impl Server {
     }
 
     /// Interrupts a first start: launches a server and kills it once `after` has passed.
-    pub fn cut_first_start(start: &Start, after: Duration) {
+    pub fn interrupt_first_start(start: &StartOptions, after: Duration) {
         let dir = start.dir.as_deref().expect("the directory outlives the start");
         let log = dir.with_extension("first-start.log");
         let mut child = spawn(dir, &start.args, &Environment::default(), &log);
@@ -187,7 +191,7 @@ impl Server {
     }
 
     pub fn pid(&self) -> Pid {
-        Pid::from_child(self.child.as_ref().expect("it runs"))
+        Pid::from_child(self.child.as_ref().expect("the process is running"))
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -231,7 +235,7 @@ impl Server {
     }
 
     /// See [`Endpoint::raw`].
-    pub fn raw(&self, head: &str, body: &[u8]) -> std::io::Result<RawAnswer> {
+    pub fn raw(&self, head: &str, body: &[u8]) -> std::io::Result<RawResponse> {
         self.endpoint().raw(head, body)
     }
 
@@ -240,7 +244,7 @@ impl Server {
         self.endpoint().request(head, body)
     }
 
-    fn raw_get(&self, path: &str) -> std::io::Result<RawAnswer> {
+    fn raw_get(&self, path: &str) -> std::io::Result<RawResponse> {
         self.raw(&format!("GET {path} HTTP/1.1"), b"")
     }
 
@@ -262,10 +266,10 @@ impl Drop for Server {
             let _ = child.wait();
         }
         if std::thread::panicking() {
-            failure::show([("the server", self.log.as_path())]);
+            failure::print_logs([("the server", self.log.as_path())]);
             if std::env::var_os("HAY_KEEP").is_some() {
                 if let Some(temporary) = self.temporary.take() {
-                    println!("---- its directory was kept: {}", temporary.keep().display());
+                    println!("---- data directory kept: {}", temporary.keep().display());
                 }
                 return;
             }
@@ -303,7 +307,7 @@ fn spawn(dir: &Path, args: &[String], environment: &Environment, log: &Path) -> 
         .env_remove("HAY_SERVER")
         .env_remove("HAY_TOKEN")
         .env_remove("AWS_SESSION_TOKEN")
-        .envs(CUT_OFF)
+        .envs(OFFLINE_ENV)
         .envs(environment.variables.iter().cloned())
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -318,11 +322,11 @@ fn watch_stdout(child: &mut Child) -> Receiver<SocketAddr> {
     let (found, addresses) = channel();
     std::thread::spawn(move || {
         for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-            let named = line.split_once("listening on http://").and_then(|(_, rest)| {
+            let parsed = line.split_once("listening on http://").and_then(|(_, rest)| {
                 let end = rest.find(|c: char| c.is_whitespace() || c == '/').unwrap_or(rest.len());
                 rest[..end].parse().ok()
             });
-            if let Some(address) = named {
+            if let Some(address) = parsed {
                 let _ = found.send(address);
             }
         }

@@ -16,16 +16,16 @@ pub struct TreeFile {
 /// Lists all regular files under `root`, sorted by path. Skips symlinks and unreadable directories.
 pub fn regular_files(root: &Path) -> Vec<TreeFile> {
     let mut found = Vec::new();
-    let mut open = vec![root.to_owned()];
-    while let Some(dir) = open.pop() {
+    let mut pending = vec![root.to_owned()];
+    while let Some(dir) = pending.pop() {
         let Ok(entries) = std::fs::read_dir(&dir) else { continue };
         for entry in entries.map_while(Result::ok) {
             let (path, Ok(kind)) = (entry.path(), entry.file_type()) else { continue };
             if kind.is_dir() {
-                open.push(path);
+                pending.push(path);
             } else if kind.is_file() {
                 let Ok(meta) = entry.metadata() else { continue };
-                let relative = path.strip_prefix(root).expect("it lies below the root").to_owned();
+                let relative = path.strip_prefix(root).expect("the path is under the root").to_owned();
                 found.push(TreeFile { relative, bytes: meta.len() });
             }
         }
@@ -40,17 +40,17 @@ pub fn compare_trees(left: &Path, right: &Path) -> Vec<String> {
     let mut others: BTreeMap<PathBuf, u64> =
         regular_files(right).into_iter().map(|f| (f.relative, f.bytes)).collect();
     for file in regular_files(left) {
-        let what = match others.remove(&file.relative) {
+        let difference = match others.remove(&file.relative) {
             None => Some("missing"),
-            Some(bytes) if bytes != file.bytes => Some("of another length"),
+            Some(bytes) if bytes != file.bytes => Some("different length"),
             Some(_) if !same_bytes(&left.join(&file.relative), &right.join(&file.relative)) => {
-                Some("of other bytes")
+                Some("different contents")
             }
             Some(_) => None,
         };
-        differences.extend(what.map(|what| format!("{}: {what}", file.relative.display())));
+        differences.extend(difference.map(|difference| format!("{}: {difference}", file.relative.display())));
     }
-    differences.extend(others.into_keys().map(|path| format!("{}: there without a reason", path.display())));
+    differences.extend(others.into_keys().map(|path| format!("{}: unexpected file", path.display())));
     differences
 }
 
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn trees_differ_where_a_file_does() {
+    fn compare_trees_reports_each_difference() {
         let (a, b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         for dir in [&a, &b] {
             std::fs::create_dir(dir.path().join("d")).unwrap();

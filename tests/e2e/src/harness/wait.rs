@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The polling interval.
-const LOOK_EVERY: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Measures times for printing. Not for use in assertions.
 pub struct Stopwatch(Instant);
@@ -25,45 +25,53 @@ impl Stopwatch {
     }
 }
 
-/// Polls `look` until it succeeds. Panics with its last error once `within` has passed.
-pub fn eventually<T>(what: &str, within: Duration, mut look: impl FnMut() -> Result<T, String>) -> T {
+/// Polls `check` until it succeeds. Panics with its last error once `timeout` has passed.
+pub fn eventually<T>(
+    description: &str,
+    timeout: Duration,
+    mut check: impl FnMut() -> Result<T, String>,
+) -> T {
     let watch = Stopwatch::start();
     loop {
-        match look() {
+        match check() {
             Ok(found) => return found,
-            Err(reason) if watch.elapsed() > within => panic!("{what}: not within {within:?}: {reason}"),
-            Err(_) => std::thread::sleep(LOOK_EVERY),
+            Err(reason) if watch.elapsed() > timeout => {
+                panic!("{description}: timed out after {timeout:?}: {reason}")
+            }
+            Err(_) => std::thread::sleep(POLL_INTERVAL),
         }
     }
 }
 
-/// Waits until `count` has grown by `more`. The timeout applies to each increase, because the total time
+/// Waits until `count` has grown by `increase`. The timeout applies to each increase, because the total time
 /// depends on the machine.
-pub async fn grows(what: &str, within: Duration, more: u64, count: impl Fn() -> u64) {
+pub async fn wait_for_progress(description: &str, timeout: Duration, increase: u64, count: impl Fn() -> u64) {
     let from = count();
     let mut last = from;
-    while last < from + more {
+    while last < from + increase {
         let before = last;
-        last = eventually_async(what, within, || async {
+        last = eventually_async(description, timeout, || async {
             let now = count();
-            if now > before { Ok(now) } else { Err(format!("{} of {more}", now - from)) }
+            if now > before { Ok(now) } else { Err(format!("{} of {increase}", now - from)) }
         })
         .await;
     }
 }
 
 /// The async version of [`eventually`].
-pub async fn eventually_async<T, F, Fut>(what: &str, within: Duration, mut look: F) -> T
+pub async fn eventually_async<T, F, Fut>(description: &str, timeout: Duration, mut check: F) -> T
 where
     F: FnMut() -> Fut,
     Fut: Future<Output = Result<T, String>>,
 {
     let watch = Stopwatch::start();
     loop {
-        match look().await {
+        match check().await {
             Ok(found) => return found,
-            Err(reason) if watch.elapsed() > within => panic!("{what}: not within {within:?}: {reason}"),
-            Err(_) => tokio::time::sleep(LOOK_EVERY).await,
+            Err(reason) if watch.elapsed() > timeout => {
+                panic!("{description}: timed out after {timeout:?}: {reason}")
+            }
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }

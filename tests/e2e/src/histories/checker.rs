@@ -23,61 +23,68 @@ pub trait Model {
 
 /// An operation as a client observed it. Times come from one logical clock; only their order matters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen<S> {
-    pub began: u64,
-    /// `None` if no reply arrived. The operation then took effect at most once, at any time after `began`.
-    pub ended: Option<u64>,
+pub struct Observed<S> {
+    pub invoked_at: u64,
+    /// `None` if no reply arrived. The operation then took effect at most once, at any time after `invoked_at`.
+    pub returned_at: Option<u64>,
     pub step: S,
 }
 
 /// Search steps before giving up, which take a few seconds. Only a non-linearizable history with many
 /// unanswered operations needs this many.
-const TRIES_MAX: u64 = 2_000_000;
+const STEPS_MAX: u64 = 2_000_000;
 
 /// A backtracking point: the chosen operation, the remaining alternatives, and the state before it.
-struct Chosen<T> {
-    at: usize,
+struct Choice<T> {
+    index: usize,
     others: Vec<usize>,
     state: T,
 }
 
 /// The linearized operations: all answered ones before `first`, plus those in `later`.
 #[derive(Clone, Default)]
-struct Done {
+struct Linearized {
     first: usize,
     later: Vec<usize>,
 }
 
-impl Done {
-    fn has(&self, at: usize) -> bool {
-        at < self.first || self.later.binary_search(&at).is_ok()
+impl Linearized {
+    fn has(&self, index: usize) -> bool {
+        index < self.first || self.later.binary_search(&index).is_ok()
     }
 
-    fn add(&mut self, at: usize) {
-        if let Err(place) = self.later.binary_search(&at) {
-            self.later.insert(place, at);
+    fn add(&mut self, index: usize) {
+        if let Err(position) = self.later.binary_search(&index) {
+            self.later.insert(position, index);
         }
-        let whole = self.later.iter().zip(self.first..).take_while(|(done, next)| **done == *next).count();
-        self.first += whole;
-        self.later.drain(..whole);
+        let contiguous = self
+            .later
+            .iter()
+            .zip(self.first..)
+            .take_while(|(linearized, next)| **linearized == *next)
+            .count();
+        self.first += contiguous;
+        self.later.drain(..contiguous);
     }
 }
 
 /// The memo table. Maps the linearized answered operations and the resulting state to the sets of unanswered
 /// operations with which they were reached.
-struct Tried<T>(HashMap<(usize, Vec<usize>, T), Vec<Vec<usize>>>);
+struct Visited<T>(HashMap<(usize, Vec<usize>, T), Vec<Vec<usize>>>);
 
-impl<T: Clone + Eq + Hash> Tried<T> {
+impl<T: Clone + Eq + Hash> Visited<T> {
     /// Records this configuration and returns true, unless it was already reached with a subset of its
     /// unanswered operations. Those have indexes from `answered` on.
-    fn is_new(&mut self, done: &Done, answered: usize, state: &T) -> bool {
-        let (later, open) = done.later.split_at(done.later.partition_point(|at| *at < answered));
-        let tries = self.0.entry((done.first, later.to_vec(), state.clone())).or_default();
-        let is_within = |fewer: &Vec<usize>| fewer.iter().all(|at| open.binary_search(at).is_ok());
-        if tries.iter().any(is_within) {
+    fn is_new(&mut self, linearized: &Linearized, answered: usize, state: &T) -> bool {
+        let (later, unanswered) =
+            linearized.later.split_at(linearized.later.partition_point(|index| *index < answered));
+        let subsets = self.0.entry((linearized.first, later.to_vec(), state.clone())).or_default();
+        let is_subset =
+            |subset: &Vec<usize>| subset.iter().all(|index| unanswered.binary_search(index).is_ok());
+        if subsets.iter().any(is_subset) {
             return false;
         }
-        tries.push(open.to_vec());
+        subsets.push(unanswered.to_vec());
         true
     }
 }
@@ -86,77 +93,79 @@ impl<T: Clone + Eq + Hash> Tried<T> {
 ///
 /// # Errors
 /// Describes the longest linearizable prefix and the operations that could not follow it.
-pub fn check<M: Model>(state: M::State, history: Vec<Seen<M::Step>>) -> Result<(), String> {
+pub fn check<M: Model>(state: M::State, history: Vec<Observed<M::Step>>) -> Result<(), String> {
     // Sort unanswered operations last. They are tried last, since most have no observed effect.
-    let (mut answered, mut open): (Vec<_>, Vec<_>) =
-        history.into_iter().partition(|seen| seen.ended.is_some());
-    answered.sort_by_key(|seen| seen.began);
-    open.sort_by_key(|seen| seen.began);
+    let (mut answered, mut unanswered): (Vec<_>, Vec<_>) =
+        history.into_iter().partition(|observed| observed.returned_at.is_some());
+    answered.sort_by_key(|observed| observed.invoked_at);
+    unanswered.sort_by_key(|observed| observed.invoked_at);
     let count = answered.len();
-    let all: Vec<_> = answered.into_iter().chain(open).collect();
+    let all: Vec<_> = answered.into_iter().chain(unanswered).collect();
 
     let mut state = state;
-    let mut done = Done::default();
-    let mut path: Vec<(Chosen<M::State>, Done)> = Vec::new();
-    let mut tried = Tried(HashMap::new());
+    let mut linearized = Linearized::default();
+    let mut path: Vec<(Choice<M::State>, Linearized)> = Vec::new();
+    let mut visited = Visited(HashMap::new());
     let mut furthest = (0, String::new());
-    let mut next = candidates(&all, count, &done);
-    for _ in 0..TRIES_MAX {
-        if done.first >= count {
+    let mut next = candidates(&all, count, &linearized);
+    for _ in 0..STEPS_MAX {
+        if linearized.first >= count {
             return Ok(());
         }
-        let Some(at) = next.pop() else {
-            if furthest.1.is_empty() || done.first > furthest.0 {
-                let waiting: Vec<_> = candidates(&all, count, &done).into_iter().map(|at| &all[at]).collect();
+        let Some(index) = next.pop() else {
+            if furthest.1.is_empty() || linearized.first > furthest.0 {
+                let waiting: Vec<_> =
+                    candidates(&all, count, &linearized).into_iter().map(|index| &all[index]).collect();
                 let text = format!(
-                    "{} of {count} have an order, then there is {state:?}, and none fits of {waiting:#?}",
-                    done.first
+                    "linearized {} of {count} operations up to state {state:?}; none of these can follow: {waiting:#?}",
+                    linearized.first
                 );
-                furthest = (done.first, text);
+                furthest = (linearized.first, text);
             }
-            let Some((before, done_before)) = path.pop() else { return Err(furthest.1) };
-            (state, next, done) = (before.state, before.others, done_before);
+            let Some((before, linearized_before)) = path.pop() else { return Err(furthest.1) };
+            (state, next, linearized) = (before.state, before.others, linearized_before);
             continue;
         };
-        let Some(after) = M::apply(&state, &all[at].step) else { continue };
+        let Some(after) = M::apply(&state, &all[index].step) else { continue };
         // An unanswered operation without an effect is equivalent to omitting it.
-        if at >= count && after == state {
+        if index >= count && after == state {
             continue;
         }
-        let mut with = done.clone();
-        with.add(at);
-        if !tried.is_new(&with, count, &after) {
+        let mut extended = linearized.clone();
+        extended.add(index);
+        if !visited.is_new(&extended, count, &after) {
             continue;
         }
-        let others = std::mem::replace(&mut next, candidates(&all, count, &with));
+        let others = std::mem::replace(&mut next, candidates(&all, count, &extended));
         path.push((
-            Chosen { at, others, state: std::mem::replace(&mut state, after) },
-            std::mem::replace(&mut done, with),
+            Choice { index, others, state: std::mem::replace(&mut state, after) },
+            std::mem::replace(&mut linearized, extended),
         ));
     }
-    let last = path.last().map(|(chosen, _)| &all[chosen.at]);
-    Err(format!("nothing can be said after {TRIES_MAX} tries; the last was {last:?}"))
+    let last = path.last().map(|(choice, _)| &all[choice.index]);
+    Err(format!("inconclusive after {STEPS_MAX} steps; the last operation was {last:?}"))
 }
 
 /// Returns the operations that can come next: those that began before any remaining one ended. The most
 /// promising is last.
-fn candidates<S>(all: &[Seen<S>], answered: usize, done: &Done) -> Vec<usize> {
+fn candidates<S>(all: &[Observed<S>], answered: usize, linearized: &Linearized) -> Vec<usize> {
     let mut found = Vec::new();
-    let mut first_end = u64::MAX;
-    for (at, seen) in all.iter().enumerate().take(answered).skip(done.first) {
-        if done.has(at) {
+    let mut earliest_return = u64::MAX;
+    for (index, observed) in all.iter().enumerate().take(answered).skip(linearized.first) {
+        if linearized.has(index) {
             continue;
         }
-        if seen.began > first_end {
+        if observed.invoked_at > earliest_return {
             break;
         }
-        first_end = first_end.min(seen.ended.unwrap_or(u64::MAX));
-        found.push(at);
+        earliest_return = earliest_return.min(observed.returned_at.unwrap_or(u64::MAX));
+        found.push(index);
     }
-    let open = (answered..all.len()).filter(|at| !done.has(*at) && all[*at].began < first_end);
-    let mut best_last: Vec<usize> = open.collect();
+    let unanswered = (answered..all.len())
+        .filter(|index| !linearized.has(*index) && all[*index].invoked_at < earliest_return);
+    let mut best_last: Vec<usize> = unanswered.collect();
     // The operation that ended first most likely took effect first.
-    found.sort_by_key(|at| std::cmp::Reverse(all[*at].ended));
+    found.sort_by_key(|index| std::cmp::Reverse(all[*index].returned_at));
     best_last.extend(found);
     best_last
 }

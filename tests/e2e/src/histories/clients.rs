@@ -9,9 +9,9 @@ use rand::{RngExt, SeedableRng};
 use reqwest::Method;
 use tokio::task::JoinHandle;
 
-use super::checker::{Seen, check};
+use super::checker::{Observed, check};
 use super::directory::{Directory, Step, Tag};
-use crate::harness::{Answer, Api, encode_path, etag_of};
+use crate::harness::{Api, Response, encode_path, etag_of};
 
 /// More clients than directories, so that they contend.
 const CLIENTS: u64 = 8;
@@ -19,7 +19,7 @@ const DIRECTORIES: u32 = 3;
 const NAMES: u8 = 3;
 
 /// State shared by the clients of one run.
-struct Stage {
+struct Shared {
     /// A logical clock that ticks at each call and each reply.
     clock: AtomicU64,
     stop: AtomicBool,
@@ -29,18 +29,18 @@ struct Stage {
 }
 
 /// One client's observations, each with the number of its directory.
-type Notes = Vec<(u32, Seen<Step>)>;
+type Observations = Vec<(u32, Observed<Step>)>;
 
 /// A running workload, confined to one directory tree.
 pub struct Clients {
-    stage: Arc<Stage>,
-    running: Vec<JoinHandle<Notes>>,
+    shared: Arc<Shared>,
+    running: Vec<JoinHandle<Observations>>,
 }
 
 impl Clients {
-    /// `top` must be empty or absent.
-    pub fn start(servers: &[Api], top: &str, seed: u64) -> Self {
-        let stage = Arc::new(Stage {
+    /// `root` must be empty or absent.
+    pub fn start(servers: &[Api], root: &str, seed: u64) -> Self {
+        let shared = Arc::new(Shared {
             clock: AtomicU64::new(1),
             stop: AtomicBool::new(false),
             changes: AtomicU64::new(0),
@@ -49,35 +49,36 @@ impl Clients {
         let running = (0..CLIENTS).map(|number| {
             let client = Client {
                 api: servers[number as usize % servers.len()].clone(),
-                stage: stage.clone(),
-                top: top.to_owned(),
+                shared: shared.clone(),
+                root: root.to_owned(),
                 random: StdRng::seed_from_u64(seed.wrapping_add(number)),
                 next_tag: number as Tag * (Tag::MAX / CLIENTS as Tag),
             };
             tokio::spawn(client.run())
         });
-        Self { running: running.collect(), stage }
+        Self { running: running.collect(), shared }
     }
 
     /// The number of changes acknowledged so far.
     pub fn changes(&self) -> u64 {
-        self.stage.changes.load(Ordering::SeqCst)
+        self.shared.changes.load(Ordering::SeqCst)
     }
 
     /// Stops the clients and asserts that each directory's history is linearizable. Returns the number of
     /// answered operations.
-    pub async fn stop(self, when: &str) -> usize {
-        self.stage.stop.store(true, Ordering::SeqCst);
-        let mut histories: BTreeMap<u32, Vec<Seen<Step>>> = BTreeMap::new();
+    pub async fn stop(self, context: &str) -> usize {
+        self.shared.stop.store(true, Ordering::SeqCst);
+        let mut histories: BTreeMap<u32, Vec<Observed<Step>>> = BTreeMap::new();
         for client in self.running {
-            for (directory, seen) in client.await.expect("a client saw what it should not have seen") {
-                histories.entry(directory).or_default().push(seen);
+            for (directory, observed) in client.await.expect("a client got an unexpected response") {
+                histories.entry(directory).or_default().push(observed);
             }
         }
-        let answered = histories.values().flatten().filter(|seen| seen.ended.is_some()).count();
+        let answered = histories.values().flatten().filter(|observed| observed.returned_at.is_some()).count();
         for (directory, history) in histories {
-            check::<Directory>(BTreeMap::new(), history)
-                .unwrap_or_else(|why| panic!("{when}: directory {directory} is not linearizable: {why}"));
+            check::<Directory>(BTreeMap::new(), history).unwrap_or_else(|reason| {
+                panic!("{context}: directory {directory} is not linearizable: {reason}")
+            });
         }
         answered
     }
@@ -85,44 +86,46 @@ impl Clients {
 
 struct Client {
     api: Api,
-    stage: Arc<Stage>,
-    top: String,
+    shared: Arc<Shared>,
+    root: String,
     random: StdRng,
     next_tag: Tag,
 }
 
 impl Client {
-    async fn run(mut self) -> Notes {
+    async fn run(mut self) -> Observations {
         let mut history = Vec::new();
         // The last content seen under each name, so that conditional writes can succeed.
         let mut known: BTreeMap<(u32, u8), Option<Tag>> = BTreeMap::new();
-        while !self.stage.stop.load(Ordering::SeqCst) {
-            let at = (self.random.random_range(0..DIRECTORIES), self.random.random_range(0..NAMES));
-            let began = self.tick();
-            let Some(step) = self.act(at, known.get(&at).copied().flatten()).await else { continue };
-            let ended = step.is_answered().then(|| self.tick());
+        while !self.shared.stop.load(Ordering::SeqCst) {
+            let file_key = (self.random.random_range(0..DIRECTORIES), self.random.random_range(0..NAMES));
+            let invoked_at = self.tick();
+            let Some(step) = self.perform(file_key, known.get(&file_key).copied().flatten()).await else {
+                continue;
+            };
+            let returned_at = step.is_answered().then(|| self.tick());
             match &step {
                 Step::Put { tag, .. } | Step::PutIf { tag, done: Some(true), .. } => {
-                    known.insert(at, Some(*tag))
+                    known.insert(file_key, Some(*tag))
                 }
-                Step::Look { found, .. } => known.insert(at, *found),
+                Step::Stat { found, .. } => known.insert(file_key, *found),
                 _ => None,
             };
-            if ended.is_some() && step.is_change() {
-                self.stage.changes.fetch_add(1, Ordering::SeqCst);
+            if returned_at.is_some() && step.is_change() {
+                self.shared.changes.fetch_add(1, Ordering::SeqCst);
             }
-            history.push((at.0, Seen { began, ended, step }));
+            history.push((file_key.0, Observed { invoked_at, returned_at, step }));
         }
         history
     }
 
     fn tick(&self) -> u64 {
-        self.stage.clock.fetch_add(1, Ordering::SeqCst)
+        self.shared.clock.fetch_add(1, Ordering::SeqCst)
     }
 
     /// Performs one random operation. Returns `None` for an unanswered read, which carries no information.
-    async fn act(&mut self, (directory, name): (u32, u8), known: Option<Tag>) -> Option<Step> {
-        let path = format!("{}/d{directory}/f{name}", self.top);
+    async fn perform(&mut self, (directory, name): (u32, u8), known: Option<Tag>) -> Option<Step> {
+        let path = format!("{}/d{directory}/f{name}", self.root);
         match self.random.random_range(0..11) {
             0..3 => {
                 let (tag, body) = self.content();
@@ -130,13 +133,13 @@ impl Client {
                 let created = status.map(|status| match status {
                     201 => true,
                     200 => false,
-                    other => panic!("a put of {path} answers {other}"),
+                    other => panic!("PUT {path} returned {other}"),
                 });
                 Some(Step::Put { name, tag, created })
             }
             3..5 => {
                 let (tag, body) = self.content();
-                let expected = known.map(|tag| (tag, etag_of(&bytes_of(tag))));
+                let expected = known.map(|tag| (tag, etag_of(&content_for(tag))));
                 let condition = match &expected {
                     Some((_, etag)) => ("if-match", etag.as_str()),
                     None => ("if-none-match", "*"),
@@ -145,7 +148,7 @@ impl Client {
                 let done = status.map(|status| match status {
                     200 | 201 => true,
                     412 => false,
-                    other => panic!("a conditional put of {path} answers {other}"),
+                    other => panic!("conditional PUT {path} returned {other}"),
                 });
                 Some(Step::PutIf { name, tag, expected: expected.map(|(tag, _)| tag), done })
             }
@@ -154,50 +157,53 @@ impl Client {
                 let found = status.map(|status| match status {
                     204 => true,
                     404 => false,
-                    other => panic!("a delete of {path} answers {other}"),
+                    other => panic!("DELETE {path} returned {other}"),
                 });
                 Some(Step::Delete { name, found })
             }
             6..9 => {
-                let answer = self.ask(Method::HEAD, &format!("files/{}", encode_path(&path))).await?;
-                let found = match answer.status {
-                    200 => Some(self.tag(&answer.etag())),
+                let response = self.query(Method::HEAD, &format!("files/{}", encode_path(&path))).await?;
+                let found = match response.status {
+                    200 => Some(self.tag(&response.etag())),
                     404 => None,
-                    other => panic!("a look at {path} answers {other}"),
+                    other => panic!("HEAD {path} returned {other}"),
                 };
-                Some(Step::Look { name, found })
+                Some(Step::Stat { name, found })
             }
             9 => {
                 let to = (name + 1 + self.random.random_range(0..NAMES - 1)) % NAMES;
-                let found = self.rename(&path, &format!("{}/d{directory}/f{to}", self.top)).await;
+                let found = self.rename(&path, &format!("{}/d{directory}/f{to}", self.root)).await;
                 Some(Step::Rename { from: name, to, found })
             }
-            _ => self.list(&format!("{}/d{directory}", self.top)).await.map(Step::List),
+            _ => self.list(&format!("{}/d{directory}", self.root)).await.map(Step::List),
         }
     }
 
     /// Returns whether the source file existed, or `None` if the outcome is unknown.
     async fn rename(&self, from: &str, to: &str) -> Option<bool> {
         let body = serde_json::json!({ "from": from, "to": to, "replace": true }).to_string();
-        let answer = self.api.try_send(Method::POST, "/api/nfs/rename", &[], body).await.ok()?;
-        match answer.status {
+        let response = self.api.try_send(Method::POST, "/api/nfs/rename", &[], body).await.ok()?;
+        match response.status {
             200 => Some(true),
             404 => Some(false),
             500.. => None,
-            other => panic!("a rename of {from} to {to} answers {other}: {}", answer.text()),
+            other => panic!("renaming {from} to {to} returned {other}: {}", response.text()),
         }
     }
 
     async fn list(&self, directory: &str) -> Option<BTreeMap<u8, Tag>> {
-        let answer = self.ask(Method::GET, &format!("list/{}", encode_path(directory))).await?;
-        if answer.status == 404 {
+        let response = self.query(Method::GET, &format!("list/{}", encode_path(directory))).await?;
+        if response.status == 404 {
             return Some(BTreeMap::new());
         }
-        let page = answer.ok().json();
+        let page = response.ok().json();
         let entries = page["entries"].as_array().expect("entries is a list");
         let file = |entry: &serde_json::Value| {
             let name = entry["name"].as_str().and_then(|name| name.strip_prefix('f')?.parse().ok());
-            (name.expect("a name of this load"), self.tag(entry["etag"].as_str().expect("a file has a tag")))
+            (
+                name.expect("a name written by this workload"),
+                self.tag(entry["etag"].as_str().expect("a file has an ETag")),
+            )
         };
         Some(entries.iter().map(file).collect())
     }
@@ -205,14 +211,14 @@ impl Client {
     /// Generates a unique content.
     fn content(&mut self) -> (Tag, String) {
         self.next_tag += 1;
-        let body = bytes_of(self.next_tag);
-        self.stage.tags.lock().unwrap().insert(etag_of(&body), self.next_tag);
-        (self.next_tag, String::from_utf8(body).expect("it is a number"))
+        let body = content_for(self.next_tag);
+        self.shared.tags.lock().unwrap().insert(etag_of(&body), self.next_tag);
+        (self.next_tag, String::from_utf8(body).expect("the body is ASCII digits"))
     }
 
     fn tag(&self, etag: &str) -> Tag {
-        let tag = self.stage.tags.lock().unwrap().get(etag).copied();
-        tag.unwrap_or_else(|| panic!("nobody has written what has the tag {etag}"))
+        let tag = self.shared.tags.lock().unwrap().get(etag).copied();
+        tag.unwrap_or_else(|| panic!("no client wrote a content with ETag {etag}"))
     }
 
     /// Returns the HTTP status of a change, or `None` if the outcome is unknown.
@@ -224,16 +230,16 @@ impl Client {
         body: String,
     ) -> Option<u16> {
         let route = format!("/api/nfs/files/{}", encode_path(path));
-        let answer = self.api.try_send(method, &route, headers, body).await.ok()?;
-        (answer.status < 500).then_some(answer.status)
+        let response = self.api.try_send(method, &route, headers, body).await.ok()?;
+        (response.status < 500).then_some(response.status)
     }
 
-    async fn ask(&self, method: Method, route: &str) -> Option<Answer> {
-        let answer = self.api.try_send(method, &format!("/api/nfs/{route}"), &[], "").await.ok()?;
-        (answer.status < 500).then_some(answer)
+    async fn query(&self, method: Method, route: &str) -> Option<Response> {
+        let response = self.api.try_send(method, &format!("/api/nfs/{route}"), &[], "").await.ok()?;
+        (response.status < 500).then_some(response)
     }
 }
 
-fn bytes_of(tag: Tag) -> Vec<u8> {
+fn content_for(tag: Tag) -> Vec<u8> {
     tag.to_string().into_bytes()
 }

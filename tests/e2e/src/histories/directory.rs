@@ -23,7 +23,7 @@ pub enum Step {
     /// A rename that replaces any file at `to`. `found` is whether `from` existed.
     Rename { from: u8, to: u8, found: Option<bool> },
     /// A read of one file's tag.
-    Look { name: u8, found: Option<Tag> },
+    Stat { name: u8, found: Option<Tag> },
     /// A listing of the directory.
     List(BTreeMap<u8, Tag>),
 }
@@ -32,16 +32,16 @@ impl Step {
     /// Whether a reply arrived.
     pub fn is_answered(&self) -> bool {
         match self {
-            Self::Put { created: told, .. }
-            | Self::PutIf { done: told, .. }
-            | Self::Delete { found: told, .. }
-            | Self::Rename { found: told, .. } => told.is_some(),
-            Self::Look { .. } | Self::List(_) => true,
+            Self::Put { created: reply, .. }
+            | Self::PutIf { done: reply, .. }
+            | Self::Delete { found: reply, .. }
+            | Self::Rename { found: reply, .. } => reply.is_some(),
+            Self::Stat { .. } | Self::List(_) => true,
         }
     }
 
     pub fn is_change(&self) -> bool {
-        !matches!(self, Self::Look { .. } | Self::List(_))
+        !matches!(self, Self::Stat { .. } | Self::List(_))
     }
 }
 
@@ -50,7 +50,7 @@ impl Model for Directory {
     type Step = Step;
 
     fn apply(state: &Self::State, step: &Step) -> Option<Self::State> {
-        let agrees = |told: Option<bool>, is: bool| told.is_none_or(|told| told == is);
+        let agrees = |reply: Option<bool>, actual: bool| reply.is_none_or(|reply| reply == actual);
         let with = |name: u8, tag: Option<Tag>| {
             let mut after = state.clone();
             match tag {
@@ -64,8 +64,9 @@ impl Model for Directory {
                 agrees(*created, !state.contains_key(name)).then(|| with(*name, Some(*tag)))
             }
             Step::PutIf { name, tag, expected, done } => {
-                let fits = state.get(name) == expected.as_ref();
-                agrees(*done, fits).then(|| if fits { with(*name, Some(*tag)) } else { state.clone() })
+                let is_match = state.get(name) == expected.as_ref();
+                agrees(*done, is_match)
+                    .then(|| if is_match { with(*name, Some(*tag)) } else { state.clone() })
             }
             Step::Delete { name, found } => {
                 agrees(*found, state.contains_key(name)).then(|| with(*name, None))
@@ -79,7 +80,7 @@ impl Model for Directory {
                 };
                 agrees(*found, tag.is_some()).then(|| tag.map_or_else(|| state.clone(), renamed))
             }
-            Step::Look { name, found } => (state.get(name) == found.as_ref()).then(|| state.clone()),
+            Step::Stat { name, found } => (state.get(name) == found.as_ref()).then(|| state.clone()),
             Step::List(found) => (state == found).then(|| state.clone()),
         }
     }

@@ -5,99 +5,110 @@ use std::collections::BTreeMap;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::checker::{Model, Seen, check};
+use super::checker::{Model, Observed, check};
 use super::directory::{Directory, Step, Tag};
 
-fn seen(began: u64, ended: u64, step: Step) -> Seen<Step> {
-    Seen { began, ended: Some(ended), step }
+fn observed(invoked_at: u64, returned_at: u64, step: Step) -> Observed<Step> {
+    Observed { invoked_at, returned_at: Some(returned_at), step }
 }
 
 fn put(tag: Tag) -> Step {
     Step::Put { name: 0, tag, created: None }
 }
 
-fn look(found: Option<Tag>) -> Step {
-    Step::Look { name: 0, found }
+fn stat(found: Option<Tag>) -> Step {
+    Step::Stat { name: 0, found }
 }
 
-fn passes(history: &[Seen<Step>]) -> Result<(), String> {
+fn check_history(history: &[Observed<Step>]) -> Result<(), String> {
     check::<Directory>(BTreeMap::new(), history.to_vec())
 }
 
 #[test]
-fn histories_overlapping_operations_may_come_in_any_order() {
-    let both = [seen(0, 9, put(1)), seen(1, 8, put(2))];
+fn histories_allow_any_order_of_overlapping_operations() {
+    let both = [observed(0, 9, put(1)), observed(1, 8, put(2))];
     for last in [1, 2] {
-        let history = [both[0].clone(), both[1].clone(), seen(10, 11, look(Some(last)))];
-        passes(&history).unwrap();
+        let history = [both[0].clone(), both[1].clone(), observed(10, 11, stat(Some(last)))];
+        check_history(&history).unwrap();
     }
-    passes(&[seen(0, 9, put(1)), seen(1, 2, look(None)), seen(3, 4, look(Some(1)))]).unwrap();
+    check_history(&[observed(0, 9, put(1)), observed(1, 2, stat(None)), observed(3, 4, stat(Some(1)))])
+        .unwrap();
 }
 
 #[test]
-fn histories_without_an_answer_take_effect_once_or_never() {
-    let open = Seen { began: 0, ended: None, step: put(7) };
-    passes(&[open.clone(), seen(1, 2, look(None))]).unwrap();
-    passes(&[open.clone(), seen(1, 2, look(None)), seen(3, 4, look(Some(7)))]).unwrap();
-    let twice = [open, seen(1, 2, look(Some(7))), seen(3, 4, put(8)), seen(5, 6, look(Some(7)))];
-    assert!(passes(&twice).is_err(), "it was applied again after its successor");
-    let early = [seen(0, 1, look(Some(7))), Seen { began: 2, ended: None, step: put(7) }];
-    assert!(passes(&early).is_err(), "seen before it was asked for");
+fn histories_apply_unanswered_operations_at_most_once() {
+    let unanswered = Observed { invoked_at: 0, returned_at: None, step: put(7) };
+    check_history(&[unanswered.clone(), observed(1, 2, stat(None))]).unwrap();
+    check_history(&[unanswered.clone(), observed(1, 2, stat(None)), observed(3, 4, stat(Some(7)))]).unwrap();
+    let twice =
+        [unanswered, observed(1, 2, stat(Some(7))), observed(3, 4, put(8)), observed(5, 6, stat(Some(7)))];
+    assert!(check_history(&twice).is_err(), "a write applied again after its successor");
+    let early = [observed(0, 1, stat(Some(7))), Observed { invoked_at: 2, returned_at: None, step: put(7) }];
+    assert!(check_history(&early).is_err(), "a write visible before it was sent");
 }
 
 #[test]
 fn histories_with_planted_faults_are_caught() {
-    let stale = [seen(0, 1, put(1)), seen(2, 3, put(2)), seen(4, 5, look(Some(1)))];
-    assert!(passes(&stale).is_err(), "a stale read");
-    let lost = [seen(0, 1, put(1)), seen(2, 3, look(None))];
-    assert!(passes(&lost).is_err(), "a lost write");
-    let twice =
-        [seen(0, 9, put(1)), seen(1, 2, look(Some(1))), seen(3, 4, put(2)), seen(5, 6, look(Some(1)))];
-    assert!(passes(&twice).is_err(), "a write that was applied twice");
-    let won = |tag| Step::PutIf { name: 0, tag, expected: None, done: Some(true) };
-    assert!(passes(&[seen(0, 9, won(1)), seen(1, 8, won(2))]).is_err(), "two have created the same file");
+    let stale = [observed(0, 1, put(1)), observed(2, 3, put(2)), observed(4, 5, stat(Some(1)))];
+    assert!(check_history(&stale).is_err(), "a stale read");
+    let lost = [observed(0, 1, put(1)), observed(2, 3, stat(None))];
+    assert!(check_history(&lost).is_err(), "a lost write");
+    let twice = [
+        observed(0, 9, put(1)),
+        observed(1, 2, stat(Some(1))),
+        observed(3, 4, put(2)),
+        observed(5, 6, stat(Some(1))),
+    ];
+    assert!(check_history(&twice).is_err(), "a write that was applied twice");
+    let exclusive_create = |tag| Step::PutIf { name: 0, tag, expected: None, done: Some(true) };
+    assert!(
+        check_history(&[observed(0, 9, exclusive_create(1)), observed(1, 8, exclusive_create(2))]).is_err(),
+        "two exclusive creates of one file"
+    );
     let renamed = Step::Rename { from: 0, to: 1, found: Some(true) };
-    let at_both = [seen(0, 1, put(1)), seen(2, 3, renamed), seen(4, 5, look(Some(1)))];
-    assert!(passes(&at_both).is_err(), "a file that still has its old name");
+    let at_both = [observed(0, 1, put(1)), observed(2, 3, renamed), observed(4, 5, stat(Some(1)))];
+    assert!(check_history(&at_both).is_err(), "a file that still has its old name");
     let listed = Step::List(BTreeMap::from([(1, 2)]));
     let torn = [
-        seen(0, 1, Step::Put { name: 0, tag: 1, created: Some(true) }),
-        seen(2, 3, Step::Put { name: 1, tag: 2, created: Some(true) }),
-        seen(0, 9, listed),
+        observed(0, 1, Step::Put { name: 0, tag: 1, created: Some(true) }),
+        observed(2, 3, Step::Put { name: 1, tag: 2, created: Some(true) }),
+        observed(0, 9, listed),
     ];
-    assert!(passes(&torn).is_err(), "a listing that shows the later file without the earlier one");
+    assert!(check_history(&torn).is_err(), "a listing that shows the later file without the earlier one");
 }
 
 /// Generates a concurrent history of an atomic object, in which each operation takes effect between its call
 /// and its reply. `unanswered_percent` of the operations get no reply.
-fn real(random: &mut StdRng, operations: u64, unanswered_percent: u32) -> Vec<Seen<Step>> {
+fn random_history(random: &mut StdRng, operations: u64, unanswered_percent: u32) -> Vec<Observed<Step>> {
     let mut state = BTreeMap::new();
     let mut history = Vec::new();
     for n in 0..operations {
         // Operations take effect 10 ticks apart. Each call and reply is up to three operations away from that
         // point.
-        let (began, ended) =
+        let (invoked_at, returned_at) =
             (10 * n + 30 - random.random_range(1..30), 10 * n + 30 + random.random_range(1..30));
         let name = random.random_range(0..3);
         let tag = n as Tag + 1;
-        let there = state.get(&name).copied();
+        let current = state.get(&name).copied();
         let step = match random.random_range(0..7) {
-            0 | 1 => Step::Put { name, tag, created: Some(there.is_none()) },
+            0 | 1 => Step::Put { name, tag, created: Some(current.is_none()) },
             2 => {
-                let expected = if random.random_ratio(1, 2) { there } else { None };
-                Step::PutIf { name, tag, expected, done: Some(there == expected) }
+                let expected = if random.random_ratio(1, 2) { current } else { None };
+                Step::PutIf { name, tag, expected, done: Some(current == expected) }
             }
-            3 => Step::Delete { name, found: Some(there.is_some()) },
-            4 => Step::Look { name, found: there },
-            5 => Step::Rename { from: name, to: (name + 1) % 3, found: Some(there.is_some()) },
+            3 => Step::Delete { name, found: Some(current.is_some()) },
+            4 => Step::Stat { name, found: current },
+            5 => Step::Rename { from: name, to: (name + 1) % 3, found: Some(current.is_some()) },
             _ => Step::List(state.clone()),
         };
-        state = Directory::apply(&state, &step).expect("the object's own answer");
+        state = Directory::apply(&state, &step).expect("the step matches the model");
         let answered = !random.random_ratio(unanswered_percent, 100);
         let step = if answered { step } else { without_answer(step) };
-        history.push(Seen { began, ended: answered.then_some(ended), step });
+        history.push(Observed { invoked_at, returned_at: answered.then_some(returned_at), step });
     }
-    history.retain(|seen| seen.ended.is_some() || !matches!(seen.step, Step::Look { .. } | Step::List(_)));
+    history.retain(|observed| {
+        observed.returned_at.is_some() || !matches!(observed.step, Step::Stat { .. } | Step::List(_))
+    });
     history
 }
 
@@ -112,24 +123,28 @@ fn without_answer(step: Step) -> Step {
 }
 
 #[test]
-fn histories_of_a_real_object_pass_and_a_look_into_the_past_does_not() {
+fn histories_of_atomic_object_pass_and_stale_read_fails() {
     for seed in 0..50 {
         let mut random = StdRng::seed_from_u64(seed);
-        let history = real(&mut random, 400, 5);
-        passes(&history).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        let history = random_history(&mut random, 400, 5);
+        check_history(&history).unwrap_or_else(|reason| panic!("seed {seed}: {reason}"));
         // Answer all operations here, since proving that no order exists means trying every subset of the
         // unanswered ones.
-        let mut history = real(&mut random, 400, 0);
+        let mut history = random_history(&mut random, 400, 0);
         // Append a stale read that returns the first content written.
-        let first = history.iter().find_map(|seen| match seen.step {
+        let first = history.iter().find_map(|observed| match observed.step {
             Step::Put { name, tag, created: Some(_) } => Some((name, tag)),
             _ => None,
         });
         let (name, tag) = first.expect("some file was written");
-        let last = history.iter().filter_map(|seen| seen.ended).max().expect("some answer came");
+        let last = history
+            .iter()
+            .filter_map(|observed| observed.returned_at)
+            .max()
+            .expect("some operation was answered");
         let after = Step::Put { name, tag: 0, created: None };
-        history.push(seen(last + 1, last + 2, after));
-        history.push(seen(last + 3, last + 4, Step::Look { name, found: Some(tag) }));
-        assert!(passes(&history).is_err(), "seed {seed}");
+        history.push(observed(last + 1, last + 2, after));
+        history.push(observed(last + 3, last + 4, Step::Stat { name, found: Some(tag) }));
+        assert!(check_history(&history).is_err(), "seed {seed}");
     }
 }

@@ -12,73 +12,74 @@ pub type State = Option<Pattern>;
 
 /// The expected state of one path. It has a single writer, so its states are sequential.
 #[derive(Debug, Clone, Default)]
-pub struct Track {
+pub struct PathState {
     /// The state after the last acknowledged write.
     pub known: State,
     /// The state requested by an unanswered write, which may or may not have taken effect.
-    pub open: Option<State>,
+    pub pending: Option<State>,
 }
 
 /// The expected state of all paths.
 pub struct History {
-    pub tracks: BTreeMap<String, Track>,
+    pub paths: BTreeMap<String, PathState>,
     pub next_content: u64,
 }
 
 /// Statistics of a verification.
-pub struct Seen {
+pub struct VerifyStats {
     files: usize,
     bytes: u64,
     absent: usize,
-    open_done: usize,
-    open_undone: usize,
+    pending_applied: usize,
+    pending_not_applied: usize,
 }
 
-impl fmt::Display for Seen {
+impl fmt::Display for VerifyStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { files, bytes, absent, open_done, open_undone } = self;
-        write!(f, "{files} files with {bytes} bytes whole, {absent} paths empty; ")?;
-        write!(f, "of unanswered writes {open_done} happened, {open_undone} did not")
+        let Self { files, bytes, absent, pending_applied, pending_not_applied } = self;
+        write!(f, "{files} files with {bytes} bytes intact, {absent} paths absent; ")?;
+        write!(f, "unanswered writes: {pending_applied} applied, {pending_not_applied} not applied")
     }
 }
 
 impl History {
     pub fn new(seed: u64) -> Self {
-        Self { tracks: BTreeMap::new(), next_content: seed }
+        Self { paths: BTreeMap::new(), next_content: seed }
     }
 
     /// Checks every path byte for byte against its possible states, and the listing against the paths. This
     /// resolves all unanswered writes.
-    pub async fn verify(&mut self, api: &Api, when: &str) -> Seen {
-        let mut seen = Seen { files: 0, bytes: 0, absent: 0, open_done: 0, open_undone: 0 };
+    pub async fn verify(&mut self, api: &Api, context: &str) -> VerifyStats {
+        let mut stats =
+            VerifyStats { files: 0, bytes: 0, absent: 0, pending_applied: 0, pending_not_applied: 0 };
         let mut present = BTreeSet::new();
-        let tracks = std::mem::take(&mut self.tracks);
-        let mut checked = stream::iter(tracks)
-            .map(|(path, track)| async move {
-                let found = look(api, &path, &track, when).await;
-                (path, track, found)
+        let paths = std::mem::take(&mut self.paths);
+        let mut checked = stream::iter(paths)
+            .map(|(path, path_state)| async move {
+                let found = read_and_check(api, &path, &path_state, context).await;
+                (path, path_state, found)
             })
             .buffer_unordered(8);
-        while let Some((path, track, found)) = checked.next().await {
-            if let Some(open) = track.open {
-                if found == open { seen.open_done += 1 } else { seen.open_undone += 1 }
+        while let Some((path, path_state, found)) = checked.next().await {
+            if let Some(pending) = path_state.pending {
+                if found == pending { stats.pending_applied += 1 } else { stats.pending_not_applied += 1 }
             }
             match found {
                 Some(pattern) => {
-                    seen.files += 1;
-                    seen.bytes += pattern.len;
+                    stats.files += 1;
+                    stats.bytes += pattern.len;
                     present.insert(path.clone());
                 }
-                None => seen.absent += 1,
+                None => stats.absent += 1,
             }
-            self.tracks.insert(path, Track { known: found, open: None });
+            self.paths.insert(path, PathState { known: found, pending: None });
         }
         let listed: BTreeSet<String> = match present.is_empty() {
             true => BTreeSet::new(),
             false => files_listed(api).await,
         };
-        assert_eq!(listed, present, "{when}: the listing shows what can be read, and nothing else");
-        seen
+        assert_eq!(listed, present, "{context}: the listing must match the readable files");
+        stats
     }
 }
 
@@ -92,24 +93,30 @@ async fn files_listed(api: &Api) -> BTreeSet<String> {
 }
 
 /// Reads the current state of `path`, and fails unless it is one of the possible states.
-async fn look(api: &Api, path: &str, track: &Track, when: &str) -> State {
-    let may_be = [Some(track.known), track.open];
-    let answer = api.get(path).await;
-    match answer.status {
+async fn read_and_check(api: &Api, path: &str, path_state: &PathState, context: &str) -> State {
+    let possible = [Some(path_state.known), path_state.pending];
+    let response = api.get(path).await;
+    match response.status {
         404 => {
-            assert!(may_be.contains(&Some(None)), "{when}: {path} is gone; it should be one of {may_be:?}");
+            assert!(
+                possible.contains(&Some(None)),
+                "{context}: {path} is missing; expected one of {possible:?}"
+            );
             None
         }
         200 => {
-            let fits = |s: &State| s.is_some_and(|pattern| pattern.is(&answer.body));
-            let found = may_be.into_iter().flatten().find(fits).unwrap_or_else(|| {
-                panic!("{when}: {path} has {} bytes that are none of {may_be:?}", answer.body.len())
+            let is_match = |s: &State| s.is_some_and(|pattern| pattern.is(&response.body));
+            let found = possible.into_iter().flatten().find(is_match).unwrap_or_else(|| {
+                panic!("{context}: {path} has {} bytes that match none of {possible:?}", response.body.len())
             });
-            assert_eq!(answer.etag(), etag_of(&answer.body), "{when}: the ETag of {path}");
+            assert_eq!(response.etag(), etag_of(&response.body), "{context}: the ETag of {path}");
             found
         }
         other => {
-            panic!("{when}: {path} answers {other} ({}); it should be one of {may_be:?}", answer.error_code())
+            panic!(
+                "{context}: {path} returned {other} ({}); expected one of {possible:?}",
+                response.error_code()
+            )
         }
     }
 }

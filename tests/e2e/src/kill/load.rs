@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 use reqwest::Body;
 use tokio::task::JoinHandle;
 
-use super::history::{History, State, Track};
+use super::history::{History, PathState, State};
 use crate::harness::{Api, Pattern, pattern_stream};
 
 const WRITERS: u64 = 12;
@@ -26,7 +26,7 @@ pub enum Errors {
 
 /// A running load.
 pub struct Load {
-    writers: Vec<JoinHandle<BTreeMap<String, Track>>>,
+    writers: Vec<JoinHandle<BTreeMap<String, PathState>>>,
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
     next_content: u64,
@@ -47,8 +47,8 @@ impl Load {
         let writers = (0..WRITERS)
             .map(|number| {
                 let prefix = format!("kill/w{number:02}/");
-                let own: BTreeMap<String, Track> =
-                    history.tracks.extract_if(.., |path, _| path.starts_with(&prefix)).collect();
+                let own: BTreeMap<String, PathState> =
+                    history.paths.extract_if(.., |path, _| path.starts_with(&prefix)).collect();
                 let writer = Writer {
                     api: servers[number as usize % servers.len()].clone(),
                     errors,
@@ -57,7 +57,7 @@ impl Load {
                     random: StdRng::seed_from_u64(seed.wrapping_add(number)),
                     next_content: history.next_content.wrapping_add(number * CONTENTS),
                     prefix,
-                    tracks: own,
+                    paths: own,
                 };
                 tokio::spawn(writer.run())
             })
@@ -79,14 +79,14 @@ impl Load {
     pub async fn stop(self) -> History {
         self.stop.store(true, Ordering::SeqCst);
         let mut history = History::new(self.next_content);
-        let mut open = 0;
+        let mut pending = 0;
         for writer in self.writers {
-            let tracks = writer.await.expect("a writer saw what it should not have seen");
-            open += tracks.values().filter(|t| t.open.is_some()).count();
-            history.tracks.extend(tracks);
+            let paths = writer.await.expect("a writer got an unexpected response");
+            pending += paths.values().filter(|t| t.pending.is_some()).count();
+            history.paths.extend(paths);
         }
-        assert!(!history.tracks.is_empty(), "nothing was written");
-        println!("{} paths written, {open} writes unanswered", history.tracks.len());
+        assert!(!history.paths.is_empty(), "nothing was written");
+        println!("{} paths written, {pending} writes unanswered", history.paths.len());
         history
     }
 }
@@ -99,23 +99,23 @@ struct Writer {
     random: StdRng,
     next_content: u64,
     prefix: String,
-    tracks: BTreeMap<String, Track>,
+    paths: BTreeMap<String, PathState>,
 }
 
 impl Writer {
-    async fn run(mut self) -> BTreeMap<String, Track> {
+    async fn run(mut self) -> BTreeMap<String, PathState> {
         while !self.stop.load(Ordering::SeqCst) {
             let path = format!("{}f{:02}", self.prefix, self.random.random_range(0..PATHS_PER_WRITER));
-            let known = self.tracks.get(&path).and_then(|t| t.known);
+            let known = self.paths.get(&path).and_then(|t| t.known);
             let next = self.choose(known);
-            self.tracks.entry(path.clone()).or_default().open = Some(next);
+            self.paths.entry(path.clone()).or_default().pending = Some(next);
             if !self.write(&path, known, next).await {
                 break;
             }
             self.acknowledged.fetch_add(1, Ordering::SeqCst);
-            self.tracks.insert(path, Track { known: next, open: None });
+            self.paths.insert(path, PathState { known: next, pending: None });
         }
-        self.tracks
+        self.paths
     }
 
     /// Chooses the next state: occasionally a delete, otherwise new content.
@@ -147,24 +147,22 @@ impl Writer {
             None => self.api.try_delete(path).await,
         };
         match sent {
-            Ok(answer) if answer.is_success() => true,
+            Ok(response) if response.is_success() => true,
             other if self.errors == Errors::Never => {
                 panic!("{path}, from {known:?} to {next:?}: a client saw an error: {other:?}")
             }
             // A server that is shutting down may return 503 instead of not responding.
-            Ok(answer) if answer.status == 503 => {
+            Ok(response) if response.status == 503 => {
                 let deadline = crate::harness::Stopwatch::start();
                 while !self.stop.load(Ordering::SeqCst) {
-                    assert!(
-                        deadline.seconds() < 300.0,
-                        "{path}: 503 without an end in sight: {}",
-                        answer.text()
-                    );
+                    assert!(deadline.seconds() < 300.0, "{path}: still 503 after 300 s: {}", response.text());
                     tokio::time::sleep(std::time::Duration::from_millis(10)).await;
                 }
                 false
             }
-            Ok(answer) => panic!("{path}, from {known:?} to {next:?}: {} {}", answer.status, answer.text()),
+            Ok(response) => {
+                panic!("{path}, from {known:?} to {next:?}: {} {}", response.status, response.text())
+            }
             Err(_) => false,
         }
     }

@@ -77,7 +77,7 @@ async fn interop_vault_token_is_renewed_and_outlives_its_period() {
 }
 
 #[tokio::test]
-async fn interop_vault_failures_are_reported_until_they_end() {
+async fn interop_vault_failures_are_reported_until_resolved() {
     let mut vault = vault_with_key();
     new_token(&vault, "-ttl=1h -renewable=false");
     let mut server = start_server(&vault);
@@ -133,7 +133,7 @@ async fn interop_vault_agent_replaces_the_token_of_a_running_server() {
 
 #[tokio::test]
 async fn interop_vault_issues_oidc_tokens_behind_a_private_ca() {
-    let (vault, stranger) = (Vault::start(), Vault::start());
+    let (vault, unrelated_vault) = (Vault::start(), Vault::start());
     vault.write("policy.hcl", r#"path "identity/oidc/token/hay" { capabilities = ["read"] }"#);
     for line in [
         "policy write oidc policy.hcl",
@@ -148,14 +148,14 @@ async fn interop_vault_issues_oidc_tokens_behind_a_private_ca() {
     let token =
         text(&vault.run_as(&text(&login["client_token"]), "read identity/oidc/token/hay")["data"]["token"]);
     let issuer = format!("{}/v1/identity/oidc", vault.url());
-    let trusting = |ca: &str| {
+    let start_with_ca = |ca: &str| {
         start(vault.dir(), &["--oidc-issuer", &issuer, "--oidc-audience=haystore", "--oidc-ca-file", ca])
     };
     let whoami = async |server: &Server| {
         server.api().with_token(Some(&token)).send(Method::GET, "/api/nfs/whoami", &[], "").await
     };
 
-    let server = trusting(&stranger.ca_file());
+    let server = start_with_ca(&unrelated_vault.ca_file());
     run(&server, &["tenant", "create", "acme"]).ok();
     run(&server, &["user", "create", "acme", "ann"]).ok();
     let subject = text(&login["entity_id"]);
@@ -164,5 +164,5 @@ async fn interop_vault_issues_oidc_tokens_behind_a_private_ca() {
     whoami(&server).await.refused(503, "unavailable");
     wait_for_log(&server, &["invalid peer certificate", "--oidc-ca-file"]);
     drop(server);
-    assert_eq!(whoami(&trusting(&vault.ca_file())).await.ok().json()["user"], "ann");
+    assert_eq!(whoami(&start_with_ca(&vault.ca_file())).await.ok().json()["user"], "ann");
 }

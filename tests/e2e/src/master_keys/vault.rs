@@ -9,14 +9,14 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::WITHIN;
-use crate::harness::{Running, eventually, free_address};
+use super::TIMEOUT;
+use crate::harness::{ChildGuard, eventually, free_address};
 
 pub const ROOT_TOKEN: &str = "haystore-test-root-token";
 
 /// A Vault server, which is killed when it is dropped.
 pub struct Vault {
-    server: Option<Running>,
+    server: Option<ChildGuard>,
     address: SocketAddr,
     dir: TempDir,
 }
@@ -40,8 +40,8 @@ impl Vault {
         command.args(["server", "-dev-tls", "-dev-no-store-token", "-dev-tls-cert-dir"]).arg(vault.dir());
         command.args(["-dev-root-token-id", ROOT_TOKEN, "-dev-listen-address", &vault.address.to_string()]);
         command.stdout(log.try_clone().unwrap()).stderr(log);
-        vault.server = Some(Running(command.spawn().unwrap()));
-        eventually("Vault starts", WITHIN, || {
+        vault.server = Some(ChildGuard(command.spawn().unwrap()));
+        eventually("Vault starts", TIMEOUT, || {
             let log = std::fs::read_to_string(vault.path("log")).unwrap();
             if log.contains("Root Token:") { Ok(()) } else { Err(log) }
         });

@@ -51,7 +51,7 @@ async fn work(api: Api, worker: u64, seed: u64, end: Arc<AtomicBool>) -> u64 {
         assert!(put.is_success(), "PUT {path}: {} {}", put.status, put.text());
         let got = api.get(&path).await;
         assert_eq!(got.status, 200, "GET {path}: {}", got.error_code());
-        assert!(pattern.is(&got.body), "{path} has other bytes");
+        assert!(pattern.is(&got.body), "{path} has wrong contents");
         done += 1;
     }
     done
@@ -65,16 +65,17 @@ impl Stalled {
     /// body, right after the headers, or within the headers.
     pub fn connect(server: &Endpoint, count: usize) -> Self {
         let stalled = (0..count).map(|n| {
-            let (announced, sent) = match n % 8 {
+            let (declared_length, sent) = match n % 8 {
                 0..4 => (8 << 20, 1 << 20),
                 4 => (8 << 20, 100 << 10),
                 5 => (48 << 10, 32 << 10),
                 6 => (8 << 20, 0),
                 _ => (0, 0),
             };
-            let head = format!("PUT /api/nfs/files/stalled/{n} HTTP/1.1\r\nContent-Length: {announced}");
+            let head =
+                format!("PUT /api/nfs/files/stalled/{n} HTTP/1.1\r\nContent-Length: {declared_length}");
             let mut request = server.request(&head, &vec![n as u8; sent]);
-            if announced == 0 {
+            if declared_length == 0 {
                 request.truncate(request.len() - 5);
             }
             open(server, &request)

@@ -1,7 +1,7 @@
 //! The conventions of the source tree, each enforced by a test.
 
-mod arrows;
-mod commands;
+mod dependencies;
+mod docs;
 mod sources;
 mod text;
 
@@ -11,22 +11,22 @@ use crate::harness::root;
 
 /// Lists all files relative to the root, excluding build output, caches and data directories.
 fn files() -> Vec<PathBuf> {
-    const LEFT_OUT: &[&str] = &["target", ".git", ".cache", "data", "cluster"];
+    const EXCLUDED: &[&str] = &["target", ".git", ".cache", "data", "cluster"];
     let root = root();
     let mut found = Vec::new();
-    let mut open = vec![root.to_owned()];
-    while let Some(dir) = open.pop() {
+    let mut pending = vec![root.to_owned()];
+    while let Some(dir) = pending.pop() {
         for entry in std::fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();
             let relative = path.strip_prefix(root).unwrap().to_owned();
-            if LEFT_OUT.iter().any(|name| relative == Path::new(name)) {
+            if EXCLUDED.iter().any(|name| relative == Path::new(name)) {
                 continue;
             }
-            if path.is_dir() { open.push(path) } else { found.push(relative) }
+            if path.is_dir() { pending.push(path) } else { found.push(relative) }
         }
     }
     found.sort();
-    assert!(found.len() > 50, "the tree has more files than {}", found.len());
+    assert!(found.len() > 50, "only {} files were found", found.len());
     found
 }
 
@@ -68,16 +68,16 @@ fn sources() -> Vec<Source> {
     let rust = files().into_iter().filter(|p| p.extension().is_some_and(|e| e == "rs"));
     let texts: Vec<(PathBuf, String)> = rust.map(|path| (path.clone(), read(&path))).collect();
     let test_modules: Vec<PathBuf> = texts.iter().flat_map(|(path, text)| test_modules(path, text)).collect();
-    let of_tests =
+    let is_test_module =
         |path: &Path| test_modules.iter().any(|m| path.starts_with(m) || path == m.with_extension("rs"));
-    texts.into_iter().map(|(path, text)| Source { tests_only: of_tests(&path), path, text }).collect()
+    texts.into_iter().map(|(path, text)| Source { tests_only: is_test_module(&path), path, text }).collect()
 }
 
 /// Returns the out-of-line modules that `path` declares under `#[cfg(test)]`, as paths without `.rs`.
 fn test_modules(path: &Path, text: &str) -> Vec<PathBuf> {
     let is_root = ["mod.rs", "lib.rs", "main.rs"].iter().any(|name| path.ends_with(name));
     let base = if is_root {
-        path.parent().expect("a file lies somewhere").to_owned()
+        path.parent().expect("a file has a parent directory").to_owned()
     } else {
         path.with_extension("")
     };
@@ -114,15 +114,15 @@ fn without_tests(text: &str) -> String {
 
 /// Asserts that `found` is empty, listing its items one per line otherwise.
 #[track_caller]
-fn none(found: Vec<String>, what: &str) {
-    assert!(found.is_empty(), "{what}:\n  {}", found.join("\n  "));
+fn assert_none(found: Vec<String>, description: &str) {
+    assert!(found.is_empty(), "{description}:\n  {}", found.join("\n  "));
 }
 
 mod tests {
     use super::*;
 
     #[test]
-    fn rules_take_test_modules_for_what_they_are() {
+    fn rules_recognize_test_modules() {
         let text = "fn a() {}\n#[cfg(test)]\nmod tests {\n    fn b() {}\n}\nfn c() {}\n";
         assert_eq!(without_tests(text), "fn a() {}\nfn c() {}\n");
         let text = "mod a;\n#[cfg(test)]\npub(crate) mod model;\n#[cfg(test)]\nmod tests;\n";

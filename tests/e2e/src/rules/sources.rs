@@ -2,30 +2,33 @@
 
 use std::path::Path;
 
-use super::{Source, files, none, read, sources};
+use super::{Source, assert_none, files, read, sources};
 
 const LINES_MAX: usize = 600;
 
 #[test]
-fn rules_no_file_has_more_than_600_lines_without_its_tests() {
+fn rules_source_files_have_at_most_600_lines() {
     let long = sources().into_iter().filter_map(|source| {
         // Test files may be twice as long.
         let lines =
             if source.tests_only { source.text.lines().count() / 2 } else { source.code().lines().count() };
         (lines > LINES_MAX).then(|| format!("{}: {lines}", source.path.display()))
     });
-    none(long.collect(), "files that are too long");
+    assert_none(long.collect(), "files that are too long");
 }
 
 #[test]
-fn rules_every_crate_keeps_the_lints_of_the_workspace() {
+fn rules_every_crate_uses_workspace_lints() {
     let manifests = files().into_iter().filter(|p| p.iter().count() > 1 && p.ends_with("Cargo.toml"));
     let without = manifests.filter(|p| !read(p).contains("[lints]\nworkspace = true"));
-    none(without.map(|p| p.display().to_string()).collect(), "crates without `[lints] workspace = true`");
+    assert_none(
+        without.map(|p| p.display().to_string()).collect(),
+        "crates without `[lints] workspace = true`",
+    );
 }
 
 #[test]
-fn rules_an_exception_from_a_lint_has_a_reason() {
+fn rules_lint_exceptions_have_a_reason() {
     let mut found = Vec::new();
     for source in sources() {
         let (path, text) = (&source.path, source.code());
@@ -43,11 +46,11 @@ fn rules_an_exception_from_a_lint_has_a_reason() {
             }
         }
     }
-    none(found, "exceptions without a reason");
+    assert_none(found, "exceptions without a reason");
 }
 
 #[test]
-fn rules_unsafe_stands_nowhere_without_leave() {
+fn rules_unsafe_code_is_only_in_allowed_files() {
     // A file that needs it must have `#[expect(unsafe_code, reason = …)]` and be listed here.
     const ALLOWED: &[&str] = &[
         "crates/server/src/allocator.rs",
@@ -70,11 +73,11 @@ fn rules_unsafe_stands_nowhere_without_leave() {
             }
         }
     }
-    none(found, "unsafe code");
+    assert_none(found, "unsafe code");
 }
 
 #[test]
-fn rules_work_that_blocks_asks_the_disk_where_it_is_done() {
+fn rules_simulated_code_starts_no_threads() {
     // Simulated code must not start its own threads; it must go through `hay-blocking`.
     const SIMULATED: &[&str] = &["crates/consensus", "master", "volume-server", "crates/client"];
     // The appender checks the kind of disk itself. Snapshots use real files and are not simulated.
@@ -100,11 +103,11 @@ fn rules_work_that_blocks_asks_the_disk_where_it_is_done() {
             }
         }
     }
-    none(found, "threads that a simulation can't do without; see hay_blocking");
+    assert_none(found, "threads started by simulated code; use hay_blocking");
 }
 
 #[test]
-fn rules_wire_types_stop_at_grpc_modules() {
+fn rules_wire_types_stay_in_grpc_modules() {
     const SERVICES: &[&str] = &[
         "master",
         "volume-server",
@@ -118,9 +121,9 @@ fn rules_wire_types_stop_at_grpc_modules() {
     let mut found = Vec::new();
     for source in sources() {
         let path = &source.path;
-        let of_service = SERVICES.iter().any(|service| source.is_below(service));
+        let in_service = SERVICES.iter().any(|service| source.is_below(service));
         let grpc = path.iter().any(|part| part.to_string_lossy().starts_with("grpc"));
-        if !of_service || grpc {
+        if !in_service || grpc {
             continue;
         }
         for (number, line) in source.code().lines().enumerate() {
@@ -130,7 +133,7 @@ fn rules_wire_types_stop_at_grpc_modules() {
             }
         }
     }
-    none(found, "wire types outside of grpc modules");
+    assert_none(found, "wire types outside of grpc modules");
 }
 
 #[test]
@@ -139,14 +142,14 @@ fn rules_each_crate_documents_its_limits_in_one_file() {
     let text: String = files().iter().filter(|path| is_limits(path)).map(|path| read(path)).collect();
     assert!(text.contains("CHUNK_BYTES_MAX"), "no limits were found");
     let mut before = "";
-    let mut bare = Vec::new();
+    let mut undocumented = Vec::new();
     for line in text.lines() {
         if line.starts_with("pub const ") && !before.starts_with("///") {
-            bare.push(line.to_owned());
+            undocumented.push(line.to_owned());
         }
         before = line;
     }
-    none(bare, "limits without a word on what they bound");
+    assert_none(undocumented, "limits without a doc comment");
 
     let mut elsewhere = Vec::new();
     for source in sources() {
@@ -164,7 +167,7 @@ fn rules_each_crate_documents_its_limits_in_one_file() {
             }
         }
     }
-    none(elsewhere, "limits outside of their crate's limits.rs");
+    assert_none(elsewhere, "limits outside of their crate's limits.rs");
 }
 
 #[test]
@@ -180,5 +183,5 @@ fn rules_time_and_randomness_are_passed_in() {
             found.push(path.display().to_string());
         }
     }
-    none(found, "ambient time or randomness");
+    assert_none(found, "ambient time or randomness");
 }

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{files, none, read, root};
+use super::{assert_none, files, read, root};
 use crate::harness::sha256_hex;
 
 /// Whether the file is third-party code.
-fn is_theirs(path: &Path) -> bool {
+fn is_third_party(path: &Path) -> bool {
     path.iter().any(|part| part == "third-party")
 }
 
@@ -16,15 +16,15 @@ fn texts() -> Vec<(PathBuf, String)> {
         let text = String::from_utf8(std::fs::read(root().join(&path)).unwrap()).ok()?;
         Some((path, text))
     };
-    files().into_iter().filter(|path| !is_theirs(path)).filter_map(readable).collect()
+    files().into_iter().filter(|path| !is_third_party(path)).filter_map(readable).collect()
 }
 
 /// Finds the lines that contain any of `words`. Callers assemble the words from fragments, so that this file
 /// does not match.
-fn lines_with(words: &[String], left_out: impl Fn(&PathBuf) -> bool) -> Vec<String> {
+fn lines_with(words: &[String], is_excluded: impl Fn(&PathBuf) -> bool) -> Vec<String> {
     let mut found = Vec::new();
     for (path, text) in texts() {
-        if left_out(&path) {
+        if is_excluded(&path) {
             continue;
         }
         for (number, line) in text.lines().enumerate() {
@@ -37,7 +37,7 @@ fn lines_with(words: &[String], left_out: impl Fn(&PathBuf) -> bool) -> Vec<Stri
 }
 
 #[test]
-fn rules_nothing_is_put_off() {
+fn rules_no_markers_of_unfinished_work() {
     let words = [
         ("TO", "DO"),
         ("FIX", "ME"),
@@ -47,36 +47,36 @@ fn rules_nothing_is_put_off() {
         ("#[ig", "nore"),
     ];
     let words: Vec<String> = words.iter().map(|(a, b)| format!("{a}{b}")).collect();
-    none(lines_with(&words, |path| path.ends_with("Cargo.lock")), "what is put off");
+    assert_none(lines_with(&words, |path| path.ends_with("Cargo.lock")), "markers of unfinished work");
 }
 
 #[test]
-fn rules_what_others_wrote_is_as_it_came_and_has_its_licence() {
-    let (mut wrong, mut seen) = (Vec::new(), 0);
-    for path in files().into_iter().filter(|path| is_theirs(path)) {
-        let beside = |name: &str| path.with_file_name(name);
-        if path == beside("ORIGIN.txt") || path == beside("LICENSE") {
+fn rules_third_party_files_are_unmodified_and_licensed() {
+    let (mut violations, mut seen) = (Vec::new(), 0);
+    for path in files().into_iter().filter(|path| is_third_party(path)) {
+        let sibling = |name: &str| path.with_file_name(name);
+        if path == sibling("ORIGIN.txt") || path == sibling("LICENSE") {
             continue;
         }
         seen += 1;
-        let sum = sha256_hex(&std::fs::read(root().join(&path)).unwrap());
-        if !read(&beside("ORIGIN.txt")).contains(&sum) || read(&beside("LICENSE")).is_empty() {
-            wrong.push(format!("{}: {sum}", path.display()));
+        let checksum = sha256_hex(&std::fs::read(root().join(&path)).unwrap());
+        if !read(&sibling("ORIGIN.txt")).contains(&checksum) || read(&sibling("LICENSE")).is_empty() {
+            violations.push(format!("{}: {checksum}", path.display()));
         }
     }
-    assert!(seen > 0, "the client of tus is there");
-    none(wrong, "files that are not as ORIGIN.txt beside them says");
+    assert!(seen > 0, "no third-party files were found");
+    assert_none(violations, "third-party files that lack a licence or differ from their ORIGIN.txt");
 }
 
 #[test]
-fn rules_no_place_of_one_machine_is_named() {
+fn rules_no_machine_specific_paths() {
     let words: Vec<String> =
         [("/wo", "rk/"), ("/ro", "ot/"), ("/home", "/")].iter().map(|(a, b)| format!("{a}{b}")).collect();
-    none(lines_with(&words, |path| path.ends_with("Cargo.lock")), "paths of one machine");
+    assert_none(lines_with(&words, |path| path.ends_with("Cargo.lock")), "machine-specific paths");
 }
 
 #[test]
-fn rules_lines_end_as_they_should() {
+fn rules_no_trailing_whitespace_or_missing_final_newline() {
     let mut found = Vec::new();
     for (path, text) in texts() {
         if !text.is_empty() && !text.ends_with('\n') {
@@ -88,5 +88,5 @@ fn rules_lines_end_as_they_should() {
             }
         }
     }
-    none(found, "lines");
+    assert_none(found, "bad line endings");
 }

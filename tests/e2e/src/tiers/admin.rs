@@ -6,11 +6,11 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::files::File;
-use crate::harness::{Api, Endpoint, Ran, Stopwatch, hay_within};
+use crate::harness::{Api, CommandOutput, Endpoint, Stopwatch, hay_with_timeout};
 
 /// Timeout of commands and conditions. It only detects hangs.
-pub const WITHIN: Duration = Duration::from_secs(180);
-const POLL_EVERY: Duration = Duration::from_millis(100);
+pub const TIMEOUT: Duration = Duration::from_secs(180);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs commands and polls the API. Its failures show the jobs, tiers and volumes.
 pub struct Admin(pub Endpoint);
@@ -21,17 +21,17 @@ impl Admin {
     }
 
     /// Runs `hay` against the endpoint, whatever its exit code.
-    pub fn try_run(&self, within: Duration, args: &[&str]) -> Ran {
+    pub fn try_run(&self, timeout: Duration, args: &[&str]) -> CommandOutput {
         let url = format!("http://{}", self.0.http);
-        hay_within(within, &[args, &["--server", &url, "--token", &self.0.token]].concat())
+        hay_with_timeout(timeout, &[args, &["--server", &url, "--token", &self.0.token]].concat())
     }
 
     /// Runs a command that must succeed.
     #[track_caller]
-    pub fn run(&self, args: &[&str]) -> Ran {
-        let ran = self.try_run(WITHIN, args);
-        assert_eq!(ran.code, Some(0), "hay {args:?}: {}{}{}", ran.text(), ran.stderr, self.state());
-        ran
+    pub fn run(&self, args: &[&str]) -> CommandOutput {
+        let result = self.try_run(TIMEOUT, args);
+        assert_eq!(result.code, Some(0), "hay {args:?}: {}{}{}", result.text(), result.stderr, self.state());
+        result
     }
 
     /// Runs a command with `--json`.
@@ -44,39 +44,44 @@ impl Admin {
     pub fn state(&self) -> String {
         let commands = [&["job", "list", "--json"][..], &["tier", "status", "--json"], &["volume", "list"]];
         let output = |args: &[&str]| {
-            let ran = self.try_run(WITHIN, args);
-            format!("\nhay {}: {}{}", args.join(" "), ran.text(), ran.stderr)
+            let result = self.try_run(TIMEOUT, args);
+            format!("\nhay {}: {}{}", args.join(" "), result.text(), result.stderr)
         };
         commands.map(output).concat()
     }
 
     /// Polls `check` until it succeeds.
     #[track_caller]
-    pub fn until<T>(&self, what: &str, mut check: impl FnMut() -> Result<T, String>) -> T {
+    pub fn until<T>(&self, description: &str, mut check: impl FnMut() -> Result<T, String>) -> T {
         let watch = Stopwatch::start();
         loop {
             match check() {
                 Ok(found) => return found,
                 Err(last) => {
-                    assert!(watch.elapsed() < WITHIN, "waiting until {what}: {last}{}", self.state())
+                    assert!(watch.elapsed() < TIMEOUT, "waiting until {description}: {last}{}", self.state())
                 }
             }
-            std::thread::sleep(POLL_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
     /// Fetches a route below `/api/nfs`. For polling, this is much cheaper than a command.
     pub fn get(&self, route: &str) -> Result<Value, String> {
-        let answer = self.0.raw(&format!("GET /api/nfs/{route} HTTP/1.1"), b"").map_err(|e| e.to_string())?;
-        if answer.status == 200 { Ok(answer.json()) } else { Err(format!("{route}: {}", answer.text())) }
+        let response =
+            self.0.raw(&format!("GET /api/nfs/{route} HTTP/1.1"), b"").map_err(|e| e.to_string())?;
+        if response.status == 200 {
+            Ok(response.json())
+        } else {
+            Err(format!("{route}: {}", response.text()))
+        }
     }
 
-    /// Polls a route until its reply satisfies `holds`, and returns that reply.
+    /// Polls a route until its reply satisfies `predicate`, and returns that reply.
     #[track_caller]
-    pub fn until_reply(&self, what: &str, route: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        self.until(what, || {
+    pub fn until_reply(&self, description: &str, route: &str, predicate: impl Fn(&Value) -> bool) -> Value {
+        self.until(description, || {
             let reply = self.get(route)?;
-            if holds(&reply) { Ok(reply) } else { Err(reply.to_string()) }
+            if predicate(&reply) { Ok(reply) } else { Err(reply.to_string()) }
         })
     }
 

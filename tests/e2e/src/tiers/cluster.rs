@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::admin::{Admin, WITHIN, list};
+use super::admin::{Admin, TIMEOUT, list};
 use super::files::{File, SMALL_BYTES};
 use super::store::Home;
-use crate::harness::{Cluster, Shape, cluster_turn, seed};
+use crate::harness::{Cluster, Topology, cluster_permit, seed};
 
 const SERVERS: [&str; 2] = ["volume-server-1", "volume-server-2"];
 
@@ -20,15 +20,16 @@ pub async fn start(
     variables: &[(String, String)],
     flags: &[(&str, &str)],
 ) -> (Cluster, Admin) {
-    let shape = Shape { masters: 3, volume_servers: 2, replicas: 2, filers: 1, gateways: 1, ..Shape::FILERS };
-    let mut cluster = Cluster::start_with(shape, |process| {
+    let topology =
+        Topology { masters: 3, volume_servers: 2, replicas: 2, filers: 1, gateways: 1, ..Topology::FILERS };
+    let mut cluster = Cluster::start_with(topology, |process| {
         if let Some(n) = SERVERS.iter().position(|name| *name == process.name) {
-            process.give(&[&homes[n].configure(cold, None)]);
+            process.add_args(&[&homes[n].configure(cold, None)]);
             process.variables = variables.to_vec();
         }
         for (role, flag) in flags {
             if process.name.starts_with(role) {
-                process.give(&[flag]);
+                process.add_args(&[flag]);
             }
         }
     })
@@ -42,7 +43,7 @@ pub async fn start(
 fn healthy_members(volume: &Value) -> BTreeSet<String> {
     let is_healthy = |member: &&Value| {
         member["alive"] == true
-            && ["filling", "completing", "incomplete"].iter().all(|no| member[no] == false)
+            && ["filling", "completing", "incomplete"].iter().all(|flag| member[flag] == false)
     };
     list(&volume["members"]).iter().filter(is_healthy).map(|member| member["node"].to_string()).collect()
 }
@@ -50,7 +51,7 @@ fn healthy_members(volume: &Value) -> BTreeSet<String> {
 /// A master that does not answer may be of a release that would stop at the first move in its log.
 async fn assert_first_move_needs_all_masters(cluster: &mut Cluster, admin: &Admin, volume: u64) {
     let id = volume.to_string();
-    let preview = || admin.try_run(WITHIN, &["volume", "move", &id, "--to", "cold", "--dry-run"]);
+    let preview = || admin.try_run(TIMEOUT, &["volume", "move", &id, "--to", "cold", "--dry-run"]);
     cluster.process("master-3").kill();
     admin.until("the move is refused", || {
         let error = preview().stderr;
@@ -58,14 +59,14 @@ async fn assert_first_move_needs_all_masters(cluster: &mut Cluster, admin: &Admi
     });
     cluster.start_one("master-3");
     admin.until("the move is allowed", || {
-        let ran = preview();
-        if ran.code == Some(0) { Ok(()) } else { Err(ran.stderr) }
+        let result = preview();
+        if result.code == Some(0) { Ok(()) } else { Err(result.stderr) }
     });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tiers_of_a_cluster_share_one_cold_copy_that_either_server_can_read() {
-    let _turn = cluster_turn().await;
+async fn tiers_cluster_replicas_share_one_cold_copy() {
+    let _permit = cluster_permit().await;
     let (homes, shared) = ([Home::new(), Home::new()], Home::new());
     let cold = format!("{}, shared: true", shared.archive());
     let flags = [("master", "--promote-reads=0"), ("master", "--promote-above=1000000000")];
@@ -86,7 +87,7 @@ async fn tiers_of_a_cluster_share_one_cold_copy_that_either_server_can_read() {
     cluster.process(SERVERS[0]).kill();
     admin.assert_intact(&files, "without the first server").await;
     cluster.start_one(SERVERS[0]);
-    cluster.wait_up(SERVERS[0]).await;
+    cluster.wait_process_ready(SERVERS[0]).await;
     cluster.process(SERVERS[1]).kill();
     admin.assert_intact(&files, "without the second server").await;
 
@@ -94,22 +95,22 @@ async fn tiers_of_a_cluster_share_one_cold_copy_that_either_server_can_read() {
     std::fs::remove_dir_all(&index).unwrap();
     std::fs::create_dir(&index).unwrap();
     cluster.start_one(SERVERS[1]);
-    cluster.wait_up(SERVERS[1]).await;
+    cluster.wait_process_ready(SERVERS[1]).await;
     admin.until("the lost index is repaired", || {
         let now = healthy_members(&admin.volume(volume));
         if now.len() == 2 && now != members {
             return Ok(());
         }
         // The command finds nothing to repair until the masters have declared the old member dead.
-        let ran = admin.try_run(WITHIN, &["volume", "repair", "--all", "--yes"]);
+        let result = admin.try_run(TIMEOUT, &["volume", "repair", "--all", "--yes"]);
         std::thread::sleep(Duration::from_millis(500));
-        Err(ran.text() + &ran.stderr)
+        Err(result.text() + &result.stderr)
     });
     wait_bucket_matches();
     cluster.process(SERVERS[0]).kill();
     admin.assert_intact(&files, "with only the repaired index").await;
     cluster.start_one(SERVERS[0]);
-    cluster.wait_up(SERVERS[0]).await;
+    cluster.wait_process_ready(SERVERS[0]).await;
 
     admin.move_files(&files, "hot");
     assert_eq!(healthy_members(&admin.volume(volume)).len(), 2, "{}", admin.state());

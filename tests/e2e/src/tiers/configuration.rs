@@ -4,15 +4,15 @@ use std::slice::from_ref;
 
 use hay_bucket_mock::{Fault, GcsMock};
 
-use super::admin::WITHIN;
+use super::admin::TIMEOUT;
 use super::files::{File, LARGE_BYTES, SMALL_BYTES};
 use super::store::{Home, MANUAL, Store, gcs, objects};
-use crate::harness::{Ran, hay_within, regular_files, seed};
+use crate::harness::{CommandOutput, hay_with_timeout, regular_files, seed};
 
 /// Runs a server that is expected to refuse to start.
-fn try_start(home: &Home, args: &[&str]) -> Ran {
+fn try_start(home: &Home, args: &[&str]) -> CommandOutput {
     let dir = home.path_text("data");
-    hay_within(WITHIN, &[&["server", "--dir", &dir, "--http", "127.0.0.1:0"], args].concat())
+    hay_with_timeout(TIMEOUT, &[&["server", "--dir", &dir, "--http", "127.0.0.1:0"], args].concat())
 }
 
 #[test]
@@ -24,7 +24,8 @@ fn tiers_configuration_with_an_unknown_key_names_its_line() {
         ("tiers.toml", format!("# Tiers\n\n[storage.tiers.hot]\ndir = {hot:?}\nmax_sise = \"1GB\"\n")),
     ] {
         std::fs::write(home.path(name), text).unwrap();
-        try_start(&home, &["--config", &home.path_text(name)]).fails_naming(&[name, "max_sise", "line 5"]);
+        try_start(&home, &["--config", &home.path_text(name)])
+            .assert_fails_with(&[name, "max_sise", "line 5"]);
     }
     assert!(!home.path("ssd").exists() && !home.path("data").exists());
 }
@@ -39,8 +40,8 @@ async fn tiers_are_added_by_configuration_and_missing_directories_are_refused() 
 
     let config = store.home.configure(&store.home.archive(), Some(MANUAL));
     // A start that fails for another reason leaves the store without tiers.
-    try_start(&store.home, &[&config, "--path-index-mode=leveldb"]).fails_naming(&["rocksdb"]);
-    try_start(&store.home, &[&config, "--warm-after=7"]).fails_naming(&["7d"]);
+    try_start(&store.home, &[&config, "--path-index-mode=leveldb"]).assert_fails_with(&["rocksdb"]);
+    try_start(&store.home, &[&config, "--warm-after=7"]).assert_fails_with(&["7d"]);
     assert!(!store.home.path("data/tiers.toml").exists());
     store.server.add_args(&[&config]);
     store.server.restart();
@@ -58,14 +59,14 @@ async fn tiers_are_added_by_configuration_and_missing_directories_are_refused() 
     admin.assert_intact(&files, "in the new tiers").await;
     assert!(store.server.stop().success());
 
-    try_start(&store.home, &[]).fails_naming(&["--config"]);
+    try_start(&store.home, &[]).assert_fails_with(&["--config"]);
 
     let hot = store.home.path_text("ssd");
     std::fs::remove_dir_all(&hot).unwrap();
-    try_start(&store.home, &[&config]).fails_naming(&[&hot]);
+    try_start(&store.home, &[&config]).assert_fails_with(&[&hot]);
     // An unmounted disk leaves an empty mount point.
     std::fs::create_dir_all(&hot).unwrap();
-    try_start(&store.home, &[&config]).fails_naming(&[&hot]);
+    try_start(&store.home, &[&config]).assert_fails_with(&[&hot]);
     std::fs::create_dir(store.home.path("ssd/volume")).unwrap();
     store.server.restart();
     let admin = store.admin();

@@ -47,24 +47,24 @@ impl File {
 
 impl Admin {
     /// Reads each file once, and checks its bytes and ETag.
-    pub async fn assert_intact(&self, files: &[File], when: &str) {
-        self.assert_intact_for(&self.api(), files, when).await;
+    pub async fn assert_intact(&self, files: &[File], context: &str) {
+        self.assert_intact_for(&self.api(), files, context).await;
     }
 
-    pub async fn assert_intact_for(&self, reader: &Api, files: &[File], when: &str) {
+    pub async fn assert_intact_for(&self, reader: &Api, files: &[File], context: &str) {
         for File { path, bytes, etag } in files {
-            let answer = reader.try_get(path).await;
-            let answer = answer.unwrap_or_else(|e| panic!("{when}: {path}: {e:?}{}", self.state()));
-            assert_eq!(answer.status, 200, "{when}: {path}: {}{}", answer.text(), self.state());
-            assert!(answer.body == bytes, "{when}: {path} has other bytes{}", self.state());
-            assert_eq!(answer.etag(), *etag, "{when}: {path}");
+            let response = reader.try_get(path).await;
+            let response = response.unwrap_or_else(|e| panic!("{context}: {path}: {e:?}{}", self.state()));
+            assert_eq!(response.status, 200, "{context}: {path}: {}{}", response.text(), self.state());
+            assert!(response.body == bytes, "{context}: {path} has wrong contents{}", self.state());
+            assert_eq!(response.etag(), *etag, "{context}: {path}");
         }
     }
 
     /// Checks that reading the file gives 503. The gateway retries for several seconds first.
-    pub async fn assert_unavailable(&self, path: &str, when: &str) {
-        let answer = self.api().try_get(path).await;
-        let answer = answer.unwrap_or_else(|e| panic!("{when}: {path}: {e:?}{}", self.state()));
-        assert_eq!(answer.status, 503, "{when}: {path}{}", self.state());
+    pub async fn assert_unavailable(&self, path: &str, context: &str) {
+        let response = self.api().try_get(path).await;
+        let response = response.unwrap_or_else(|e| panic!("{context}: {path}: {e:?}{}", self.state()));
+        assert_eq!(response.status, 503, "{context}: {path}{}", self.state());
     }
 }

@@ -1,4 +1,4 @@
-//! A store with cold volumes, written by the first release with tiers, opens whole.
+//! A store with cold volumes, written by the first release with tiers, opens intact.
 
 use std::process::Command;
 
@@ -46,13 +46,13 @@ async fn check(archive: &str) {
 }
 
 #[tokio::test]
-async fn tiers_fixture_opens_whole() {
+async fn tiers_fixture_opens_intact() {
     check(FIXTURE).await;
 }
 
 /// With `HAY_FIXTURE=FILE`, keeps the store as a new fixture.
 #[tokio::test]
-async fn tiers_of_a_copied_store_open_whole() {
+async fn tiers_copied_store_opens_intact() {
     let mut store = start(Home::new());
     let mut files = Vec::new();
     for (path, bytes) in contents() {

@@ -2,8 +2,8 @@
 
 use std::process::{Command, Stdio};
 
-use super::admin::{Admin, WITHIN};
-use crate::harness::{Environment, Server, Start, hay_binary, root};
+use super::admin::{Admin, TIMEOUT};
+use crate::harness::{Environment, Server, StartOptions, hay_binary, root};
 
 /// The first code block in this language.
 fn block<'a>(page: &'a str, language: &str) -> &'a str {
@@ -12,7 +12,7 @@ fn block<'a>(page: &'a str, language: &str) -> &'a str {
 }
 
 #[test]
-fn tiers_example_of_the_guide_works_as_written() {
+fn tiers_guide_example_works_as_written() {
     let page = std::fs::read_to_string(root().join("docs/tiering.md")).unwrap();
     let (_, example) = page.split_once("## A first example").unwrap();
     assert!(example.contains("`hay server --config tiers.yaml`"), "the page starts the server differently");
@@ -22,16 +22,16 @@ fn tiers_example_of_the_guide_works_as_written() {
     std::fs::create_dir(&bin).unwrap();
     std::os::unix::fs::symlink(hay_binary(), bin.join("hay")).unwrap();
     let server = Server::start_in(
-        Start {
+        StartOptions {
             dir: Some(home.path().join("data")),
             args: vec!["--config".into(), "tiers.yaml".into()],
-            ..Start::default()
+            ..StartOptions::default()
         },
         Environment { working_dir: Some(home.path().to_owned()), ..Environment::default() },
     );
 
     let output = Command::new("timeout")
-        .args([&WITHIN.as_secs().to_string(), "bash", "-evc", block(example, "sh")])
+        .args([&TIMEOUT.as_secs().to_string(), "bash", "-evc", block(example, "sh")])
         .current_dir(home.path())
         .env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()))
         .env_remove("HAY_SERVER")

@@ -13,17 +13,17 @@ use super::admin::{Admin, list};
 use super::cluster;
 use super::files::{File, SMALL_BYTES};
 use super::store::{Home, Store};
-use crate::harness::{amount, cluster_turn, seed};
+use crate::harness::{cluster_permit, seed, test_size};
 use corpus::Corpus;
 use sampler::Sampler;
 
 /// The `max_size` that [`Home::configure`] gives each directory.
 const MAX_SIZE_BYTES: u64 = 600_000_000;
 /// Timeout of uploading or comparing all files.
-const TRANSFER_WITHIN: Duration = Duration::from_secs(3_600);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 fn total_bytes() -> u64 {
-    amount("HAY_INTEROP_MB", 150, 3_000) * 1_000_000
+    test_size("HAY_INTEROP_MB", 150, 3_000) * 1_000_000
 }
 
 /// Whether the files exceed both directories, so that space pressure alone sends them to the bucket.
@@ -51,9 +51,10 @@ fn credentials(secret: &str) -> Vec<(String, String)> {
 }
 
 fn transfer(admin: &Admin, command: &str, corpus: &Corpus) {
-    let ran = admin.try_run(TRANSFER_WITHIN, &[command, "-r", "--follow", corpus.dir(), "/real", "--json"]);
-    assert_eq!(ran.code, Some(0), "hay {command}: {}{}{}", ran.text(), ran.stderr, admin.state());
-    assert_eq!(ran.json()["files"], corpus.files.len(), "hay {command}: {}", ran.text());
+    let result =
+        admin.try_run(TRANSFER_TIMEOUT, &[command, "-r", "--follow", corpus.dir(), "/real", "--json"]);
+    assert_eq!(result.code, Some(0), "hay {command}: {}{}{}", result.text(), result.stderr, admin.state());
+    assert_eq!(result.json()["files"], corpus.files.len(), "hay {command}: {}", result.text());
 }
 
 /// Waits for demotion, and returns two cold files with their local paths.
@@ -105,7 +106,7 @@ async fn store_and_read_real_files(admin: &Admin, minio: &mut Minio, homes: &[&H
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interop_one_server_keeps_real_files_within_its_limits() {
-    let _turn = cluster_turn().await;
+    let _permit = cluster_permit().await;
     let (mut minio, home) = (Minio::start(), Home::new());
     let config = home.configure(&s3(&minio), None);
     let args = [vec![config.as_str(), compress_flag()], tiering_flags()].concat();
@@ -116,8 +117,8 @@ async fn interop_one_server_keeps_real_files_within_its_limits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn interop_a_cluster_keeps_real_files_within_its_limits() {
-    let _turn = cluster_turn().await;
+async fn interop_cluster_keeps_real_files_within_its_limits() {
+    let _permit = cluster_permit().await;
     let (mut minio, homes) = (Minio::start(), [Home::new(), Home::new()]);
     let mut flags: Vec<_> = tiering_flags().into_iter().map(|flag| ("master", flag)).collect();
     flags.push(("gateway", compress_flag()));
@@ -131,8 +132,8 @@ async fn interop_a_cluster_keeps_real_files_within_its_limits() {
 }
 
 #[tokio::test]
-async fn interop_a_wrong_secret_key_is_reported_and_never_shown() {
-    const WRONG: &str = "a-wrong-secret-that-nobody-prints";
+async fn interop_wrong_secret_key_is_reported_and_never_shown() {
+    const WRONG: &str = "wrong-secret-that-must-not-be-logged";
     let (minio, home) = (Minio::start(), Home::new());
     let config = home.configure(&s3(&minio), Some("warm_after: 1s, cold_after: 2s, check_every: 1s"));
     let store = Store::start(home, &[&config], credentials(WRONG));

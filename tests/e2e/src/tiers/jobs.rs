@@ -90,7 +90,7 @@ async fn tiers_moves_can_be_previewed_paused_resumed_and_cancelled() {
 }
 
 #[tokio::test]
-async fn tiers_give_back_the_bucket_space_of_deleted_files() {
+async fn tiers_reclaim_bucket_space_of_deleted_files() {
     let mock = GcsMock::start("archive");
     let store = Store::on_gcs(&mock, &["--gc-grace=0s"]);
     let admin = store.admin();

@@ -6,10 +6,10 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::admin::WITHIN;
+use super::admin::TIMEOUT;
 use super::files::{File, LARGE_BYTES};
 use super::store::Store;
-use crate::harness::{Stopwatch, amount, regular_files, seed, soaking};
+use crate::harness::{Stopwatch, is_soak_run, regular_files, seed, test_size};
 
 /// The directories that can hold volumes, with their tiers.
 const DIRECTORIES: [(&str, &str); 4] =
@@ -31,7 +31,7 @@ impl Subject {
         let store = Store::on_directory();
         let admin = store.admin();
         // In a soak run, the volume needs more than one object.
-        let count = if soaking() { 150 } else { 8 };
+        let count = if is_soak_run() { 150 } else { 8 };
         let files = File::many(&admin.api(), seed, "files", count, LARGE_BYTES).await;
         let (volume, _) = admin.fullest_volume(&files);
         admin.move_volumes([volume], "hot");
@@ -45,11 +45,11 @@ impl Subject {
         log.seek(SeekFrom::End(0)).unwrap();
         // A command would take so long to exit that the first steps would be over.
         let request = format!("POST /api/nfs/volumes/{}/move?to={tier} HTTP/1.1", self.volume);
-        let answer = admin.0.raw(&format!("{request}\r\nContent-Length: 0"), b"").unwrap();
-        assert!(answer.status < 300, "{request}: {}{}", answer.text(), admin.state());
+        let response = admin.0.raw(&format!("{request}\r\nContent-Length: 0"), b"").unwrap();
+        assert!(response.status < 300, "{request}: {}{}", response.text(), admin.state());
         let (watch, mut new) = (Stopwatch::start(), Vec::new());
         while !String::from_utf8_lossy(&new).contains(event) {
-            assert!(watch.elapsed() < WITHIN, "the move to {tier} never logged {event:?}{}", admin.state());
+            assert!(watch.elapsed() < TIMEOUT, "the move to {tier} never logged {event:?}{}", admin.state());
             if log.read_to_end(&mut new).unwrap() == 0 {
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -58,14 +58,14 @@ impl Subject {
         self.assert_move_completes(tier, &format!("killed at {event:?} of the move to {tier}")).await;
     }
 
-    async fn assert_move_completes(&self, tier: &str, when: &str) {
-        println!("{when}");
+    async fn assert_move_completes(&self, tier: &str, context: &str) {
+        println!("{context}");
         let admin = self.store.admin();
         admin.wait_no_jobs();
         admin.wait_healthy(1);
-        assert_eq!(admin.volume(self.volume)["tier"], tier, "{when}{}", admin.state());
-        admin.assert_intact(&self.files, when).await;
-        admin.until(&format!("nothing is left behind ({when})"), || {
+        assert_eq!(admin.volume(self.volume)["tier"], tier, "{context}{}", admin.state());
+        admin.assert_intact(&self.files, context).await;
+        admin.until(&format!("nothing is left behind ({context})"), || {
             let left = self.leftovers(tier);
             if !left.is_empty() {
                 return Err(left.join(", "));
@@ -78,10 +78,10 @@ impl Subject {
     fn leftovers(&self, tier: &str) -> Vec<String> {
         let prefix = format!("{:08}.", self.volume);
         let mut left = Vec::new();
-        for (directory, its_tier) in DIRECTORIES {
+        for (directory, directory_tier) in DIRECTORIES {
             for file in regular_files(&self.store.home.path(directory)) {
                 let name = file.relative.display().to_string();
-                let is_expected = |extension| its_tier == tier && EXTENSIONS.contains(&extension);
+                let is_expected = |extension| directory_tier == tier && EXTENSIONS.contains(&extension);
                 if name.strip_prefix(&prefix).is_some_and(|extension| !is_expected(extension)) {
                     left.push(format!("{directory}/{name}"));
                 }
@@ -104,7 +104,7 @@ async fn tiers_survive_a_kill_at_each_step_before_the_commit() {
 }
 
 #[tokio::test]
-async fn tiers_survive_a_kill_at_each_step_from_the_commit_on() {
+async fn tiers_survive_a_kill_at_each_step_after_the_commit() {
     let mut subject = Subject::start(seed()).await;
     for event in ["move committed", "release started", "volume released"] {
         for tier in CYCLE {
@@ -119,7 +119,7 @@ async fn tiers_survive_a_kill_at_each_step_from_the_commit_on() {
 async fn tiers_survive_kills_at_random_times() {
     let seed = seed();
     let (mut subject, mut random) = (Subject::start(seed).await, StdRng::seed_from_u64(seed));
-    for (round, tier) in (0..amount("HAY_ROUNDS", 2, 150)).zip(CYCLE.into_iter().cycle()) {
+    for (round, tier) in (0..test_size("HAY_ROUNDS", 2, 150)).zip(CYCLE.into_iter().cycle()) {
         subject.store.admin().start_move(subject.volume, tier);
         // The second kill hits the recovery from the first.
         let delays = [0; 2].map(|_| Duration::from_millis(random.random_range(0..1_500)));

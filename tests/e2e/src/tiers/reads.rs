@@ -10,16 +10,22 @@ use crate::harness::{hay, pattern_bytes, seed};
 
 /// Checks ranges at the start, in the middle and at the end. In a file of several chunks, the last one
 /// crosses a chunk boundary.
-async fn assert_ranges(admin: &Admin, files: &[File], when: &str) {
+async fn assert_ranges(admin: &Admin, files: &[File], context: &str) {
     let api = admin.api();
     for File { path, bytes, etag } in files {
         let len = bytes.len();
         for range in [0..1, len / 2..len / 2 + 3_000, len - 10_000..len] {
             let header = format!("bytes={}-{}", range.start, range.end - 1);
-            let answer = api.get_with(path, &[("range", &header)]).await;
-            assert_eq!(answer.status, 206, "{when}: {header} of {path}: {}{}", answer.text(), admin.state());
-            assert!(answer.body == bytes[range], "{when}: {header} of {path} has other bytes");
-            assert_eq!(answer.etag(), *etag, "{when}: {header} of {path}");
+            let response = api.get_with(path, &[("range", &header)]).await;
+            assert_eq!(
+                response.status,
+                206,
+                "{context}: {header} of {path}: {}{}",
+                response.text(),
+                admin.state()
+            );
+            assert!(response.body == bytes[range], "{context}: {header} of {path} has wrong contents");
+            assert_eq!(response.etag(), *etag, "{context}: {header} of {path}");
         }
     }
 }
@@ -124,7 +130,7 @@ async fn tiers_promote_by_weight_and_maintain_cold_volumes() {
     let offline = |args: &[&str]| hay(args, &[(&credentials[0].0, &credentials[0].1)]).ok().text();
     let (dir, found) = (store.home.path_text("data"), store.home.path_text("found"));
     let report = offline(&["fsck", &dir]);
-    assert!(report.contains("nothing is wrong"), "{report}");
+    assert!(report.contains("no problems"), "{report}");
     assert!(cold.iter().all(|id| report.contains(&format!("volume {id}, sealed:"))), "{cold:?}: {report}");
     std::fs::remove_dir_all(store.home.path("data/filer")).unwrap();
     offline(&["filer", "find-backup", "--dir", &dir, "--to", &found]);

@@ -6,7 +6,7 @@ use hay_bucket_mock::GcsMock;
 use tempfile::TempDir;
 
 use super::admin::{Admin, list};
-use crate::harness::{Environment, Server, Start, regular_files};
+use crate::harness::{Environment, Server, StartOptions, regular_files};
 
 /// Settings with which only an operator's moves and garbage change a file's tier. The administrator's reads
 /// leave no heat, and one read by the tenant `premium` promotes a content.
@@ -90,7 +90,7 @@ impl Store {
     /// Starts a server on the directory `data` of `home`.
     pub fn start(home: Home, args: &[&str], variables: Vec<(String, String)>) -> Self {
         let args = args.iter().map(|arg| (*arg).to_owned()).collect();
-        let start = Start { dir: Some(home.path("data")), args, ..Start::default() };
+        let start = StartOptions { dir: Some(home.path("data")), args, ..StartOptions::default() };
         Self { server: Server::start_in(start, Environment { working_dir: None, variables }), home }
     }
 
@@ -131,8 +131,8 @@ impl Store {
         });
         for command in ["tier", "cluster"] {
             admin.until(&format!("hay {command} status shows the problem"), || {
-                let ran = admin.try_run(super::admin::WITHIN, &[command, "status"]);
-                let output = ran.text() + &ran.stderr;
+                let result = admin.try_run(super::admin::TIMEOUT, &[command, "status"]);
+                let output = result.text() + &result.stderr;
                 if output.contains(bucket) { Ok(()) } else { Err(output) }
             });
         }

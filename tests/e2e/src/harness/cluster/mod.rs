@@ -25,19 +25,19 @@ use serde_json::Value;
 
 use super::{Api, Endpoint, eventually, eventually_async, failure, free_address, hay};
 pub use process::Process;
-pub use proxy::{Link, Network, Way};
+pub use proxy::{Condition, Link, Network};
 
 /// Timeout for starting many processes on two cores and a slow disk, including elections and the first
 /// volumes.
-pub const START_WITHIN: Duration = Duration::from_secs(240);
+pub const START_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// The file with the URL of the filers' database. The password below must never appear in any output.
 const DATABASE_URL: &str = "postgres.url";
-pub const DATABASE_PASSWORD: &str = "a-password-that-nobody-prints";
+pub const DATABASE_PASSWORD: &str = "password-that-must-not-be-logged";
 
 /// The topology of a test cluster.
 #[derive(Debug, Clone, Copy)]
-pub struct Shape {
+pub struct Topology {
     pub masters: usize,
     pub volume_servers: usize,
     pub filers: usize,
@@ -47,9 +47,9 @@ pub struct Shape {
     pub on_postgres: bool,
 }
 
-impl Shape {
+impl Topology {
     /// The topology of most tests. Each of them pays its startup and running cost.
-    pub const USUAL: Self =
+    pub const DEFAULT: Self =
         Self { masters: 3, volume_servers: 3, filers: 1, gateways: 2, replicas: 2, on_postgres: false };
 
     /// For tests of the filers, with as few other processes as possible.
@@ -74,35 +74,39 @@ pub struct Cluster {
 }
 
 /// A process's listen address, and the proxy address that others call.
-struct Place {
+struct Addresses {
     listen: SocketAddr,
-    called: SocketAddr,
+    advertised: SocketAddr,
 }
 
 impl Cluster {
     /// Starts a cluster and waits until it is ready.
-    pub async fn start(shape: Shape) -> Self {
-        Self::start_on(shape, None).await
+    pub async fn start(topology: Topology) -> Self {
+        Self::start_on(topology, None).await
     }
 
-    /// Like `start`. `first` puts the first volume server on its own disk, given as a path and a free-space
+    /// Like `start`. `first_disk` puts the first volume server on its own disk, given as a path and a free-space
     /// reserve.
-    pub async fn start_on(shape: Shape, first: Option<(&Path, u64)>) -> Self {
-        Self::launch(shape, first, |_| ()).await
+    pub async fn start_on(topology: Topology, first_disk: Option<(&Path, u64)>) -> Self {
+        Self::launch(topology, first_disk, |_| ()).await
     }
 
     /// Like `start`. `configure` can change each process before its first start.
-    pub async fn start_with(shape: Shape, configure: impl FnMut(&mut Process)) -> Self {
-        Self::launch(shape, None, configure).await
+    pub async fn start_with(topology: Topology, configure: impl FnMut(&mut Process)) -> Self {
+        Self::launch(topology, None, configure).await
     }
 
-    async fn launch(shape: Shape, first: Option<(&Path, u64)>, configure: impl FnMut(&mut Process)) -> Self {
-        failure::remember_why();
+    async fn launch(
+        topology: Topology,
+        first_disk: Option<(&Path, u64)>,
+        configure: impl FnMut(&mut Process),
+    ) -> Self {
+        failure::record_panics();
         let temporary = tempfile::Builder::new().prefix("hay-cluster-").tempdir().unwrap();
         let dir = temporary.path().to_owned();
         let key = dir.join("cluster.key");
         hay(&["cluster", "new-key", key.to_str().unwrap()], &[]).ok();
-        let database = shape.on_postgres.then(|| Postgres::start(&[]));
+        let database = topology.on_postgres.then(|| Postgres::start(&[]));
         if let Some(database) = &database {
             // The database trusts its socket and needs no password. This one exists so that tests can search
             // the logs for it.
@@ -111,47 +115,49 @@ impl Cluster {
             file.unwrap().write_all(url.as_bytes()).unwrap();
         }
         let network = Network::new();
-        let place = |name: &str| {
+        let addresses = |name: &str| {
             let listen = free_address();
-            Place { listen, called: network.port(name, listen) }
+            Addresses { listen, advertised: network.port(name, listen) }
         };
-        let named = |role: &str, count: usize| -> Vec<(String, Place)> {
-            (1..=count).map(|n| format!("{role}-{n}")).map(|name| (name.clone(), place(&name))).collect()
+        let allocate = |role: &str, count: usize| -> Vec<(String, Addresses)> {
+            (1..=count).map(|n| format!("{role}-{n}")).map(|name| (name.clone(), addresses(&name))).collect()
         };
-        let masters = named("master", shape.masters);
-        let volume_servers = named("volume-server", shape.volume_servers);
-        let filers = named("filer", shape.filers);
-        let gateways: Vec<SocketAddr> = (0..shape.gateways).map(|_| free_address()).collect();
-        let at = |list: &[(String, Place)]| {
-            list.iter().map(|(_, place)| place.called.to_string()).collect::<Vec<_>>().join(",")
+        let masters = allocate("master", topology.masters);
+        let volume_servers = allocate("volume-server", topology.volume_servers);
+        let filers = allocate("filer", topology.filers);
+        let gateways: Vec<SocketAddr> = (0..topology.gateways).map(|_| free_address()).collect();
+        let join = |list: &[(String, Addresses)]| {
+            list.iter().map(|(_, addresses)| addresses.advertised.to_string()).collect::<Vec<_>>().join(",")
         };
-        let (at_masters, at_filers) = (at(&masters), at(&filers));
+        let (master_list, filer_list) = (join(&masters), join(&filers));
 
-        let called =
-            |list: &[(String, Place)]| list.iter().map(|(_, place)| place.called.to_string()).collect();
-        let (masters_at, filers_at) = (called(&masters), called(&filers));
-        let mut line = Vec::new();
-        for (name, place) in &masters {
-            let mut args = service("master", &dir, name, place);
-            args.extend(["--replicas".into(), shape.replicas.to_string()]);
-            if shape.masters > 1 {
-                args.extend(["--peers".into(), at_masters.clone()]);
+        let advertised = |list: &[(String, Addresses)]| {
+            list.iter().map(|(_, addresses)| addresses.advertised.to_string()).collect()
+        };
+        let (master_addresses, filer_addresses) = (advertised(&masters), advertised(&filers));
+        let mut commands = Vec::new();
+        for (name, addresses) in &masters {
+            let mut args = service_args("master", &dir, name, addresses);
+            args.extend(["--replicas".into(), topology.replicas.to_string()]);
+            if topology.masters > 1 {
+                args.extend(["--peers".into(), master_list.clone()]);
             }
-            line.push((name.clone(), args));
+            commands.push((name.clone(), args));
         }
-        for (name, place) in &volume_servers {
-            let disk = first.filter(|_| name == "volume-server-1");
-            let mut args = service("volume-server", disk.map_or(&dir, |(path, _)| path), name, place);
-            args.extend(["--masters".into(), at_masters.clone(), "--rack".into(), name.clone()]);
+        for (name, addresses) in &volume_servers {
+            let disk = first_disk.filter(|_| name == "volume-server-1");
+            let mut args =
+                service_args("volume-server", disk.map_or(&dir, |(path, _)| path), name, addresses);
+            args.extend(["--masters".into(), master_list.clone(), "--rack".into(), name.clone()]);
             if let Some((_, reserve)) = disk {
                 args.extend(["--free-space-reserve".into(), reserve.to_string()]);
             }
-            line.push((name.clone(), args));
+            commands.push((name.clone(), args));
         }
-        for (name, place) in &filers {
-            let mut args = service("filer", &dir, name, place);
+        for (name, addresses) in &filers {
+            let mut args = service_args("filer", &dir, name, addresses);
             args.extend(["--gateway".into(), format!("http://{}", gateways[0])]);
-            args.extend(["--masters".into(), at_masters.clone()]);
+            args.extend(["--masters".into(), master_list.clone()]);
             if database.is_some() {
                 let url = dir.join(DATABASE_URL).display().to_string();
                 args.extend([
@@ -160,20 +166,20 @@ impl Cluster {
                     "--postgres-url-file".into(),
                     url,
                 ]);
-            } else if shape.filers > 1 {
-                args.extend(["--peers".into(), at_filers.clone()]);
+            } else if topology.filers > 1 {
+                args.extend(["--peers".into(), filer_list.clone()]);
             }
-            line.push((name.clone(), args));
+            commands.push((name.clone(), args));
         }
         for (n, http) in gateways.iter().enumerate() {
             let name = format!("gateway-{}", n + 1);
-            let (http, aside) = (http.to_string(), dir.join(&name).display().to_string());
-            let mut args = vec!["gateway", "--http", &http, "--aside-dir", &aside];
-            args.extend(["--masters", &at_masters, "--filers", &at_filers]);
+            let (http, spill_dir) = (http.to_string(), dir.join(&name).display().to_string());
+            let mut args = vec!["gateway", "--http", &http, "--spill-dir", &spill_dir];
+            args.extend(["--masters", &master_list, "--filers", &filer_list]);
             let args = args.into_iter().map(str::to_owned).collect();
-            line.push((name, args));
+            commands.push((name, args));
         }
-        let processes = line
+        let processes = commands
             .into_iter()
             .map(|(name, mut args)| {
                 let operations = free_address();
@@ -187,16 +193,17 @@ impl Cluster {
             processes,
             gateways,
             token: String::new(),
-            masters: masters_at,
-            filers: filers_at,
+            masters: master_addresses,
+            filers: filer_addresses,
             database,
             dir,
             _temporary: temporary,
         };
         cluster.processes.iter_mut().for_each(configure);
         cluster.start_all();
-        cluster.token =
-            eventually("the filer has written the credentials", START_WITHIN, || cluster.token_of("filer-1"));
+        cluster.token = eventually("the filer has written the credentials", START_TIMEOUT, || {
+            cluster.token_of("filer-1")
+        });
         cluster.wait_ready().await;
         cluster
     }
@@ -214,7 +221,7 @@ impl Cluster {
         for process in &mut self.processes {
             if !process.is_running() {
                 let pid = process.start();
-                self.network.runs(&process.name, pid);
+                self.network.register_pid(&process.name, pid);
             }
         }
     }
@@ -222,7 +229,7 @@ impl Cluster {
     /// Starts one process that is not running.
     pub fn start_one(&mut self, name: &str) {
         let pid = self.process(name).start();
-        self.network.runs(name, pid);
+        self.network.register_pid(name, pid);
     }
 
     /// The data directory of a process.
@@ -232,17 +239,17 @@ impl Cluster {
 
     /// Deletes the data directory of a stopped process.
     pub fn wipe(&mut self, name: &str) {
-        assert!(!self.process(name).is_running(), "{name} runs");
+        assert!(!self.process(name).is_running(), "{name} is still running");
         std::fs::remove_dir_all(self.dir.join(name)).unwrap();
     }
 
     /// Waits until a process reports that it is ready.
-    pub async fn wait_up(&mut self, name: &str) {
+    pub async fn wait_process_ready(&mut self, name: &str) {
         let api = Api::new(&format!("http://{}", self.process(name).operations), None);
-        eventually_async(&format!("{name} is up"), START_WITHIN, || async {
-            let asked = api.try_send(reqwest::Method::GET, "/readyz", &[], "").await;
-            let answer = asked.map_err(|e| e.to_string())?;
-            if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+        eventually_async(&format!("{name} is ready"), START_TIMEOUT, || async {
+            let result = api.try_send(reqwest::Method::GET, "/readyz", &[], "").await;
+            let response = result.map_err(|e| e.to_string())?;
+            if response.status == 200 { Ok(()) } else { Err(response.text()) }
         })
         .await;
     }
@@ -254,10 +261,10 @@ impl Cluster {
             for process in &mut self.processes {
                 process.check();
             }
-            eventually_async("a gateway is ready", START_WITHIN, || async {
-                let asked = api.try_send(reqwest::Method::GET, "/readyz", &[], "").await;
-                let answer = asked.map_err(|e| e.to_string())?;
-                if answer.status == 200 { Ok(()) } else { Err(answer.text()) }
+            eventually_async("a gateway is ready", START_TIMEOUT, || async {
+                let result = api.try_send(reqwest::Method::GET, "/readyz", &[], "").await;
+                let response = result.map_err(|e| e.to_string())?;
+                if response.status == 200 { Ok(()) } else { Err(response.text()) }
             })
             .await;
         }
@@ -265,17 +272,21 @@ impl Cluster {
 
     /// Waits until the cluster can tolerate a failure: all filers have caught up with their leader, all
     /// volume servers are alive, and no volume is being created. Masters may still lag.
-    pub async fn wait_whole(&mut self) {
+    pub async fn wait_healthy(&mut self) {
         self.wait_ready().await;
         let servers = self.names("volume-server").len();
-        eventually("every filer follows, and every volume server is heard", START_WITHIN, || {
+        eventually("all filers are caught up and all volume servers are alive", START_TIMEOUT, || {
             let status = self.status();
-            let follows = |member: &Value| member["leader"] == true || member["lag"] == 0;
-            let follow = status["filers"].as_array().is_some_and(|all| all.iter().all(follows));
+            let is_caught_up = |member: &Value| member["leader"] == true || member["lag"] == 0;
+            let all_caught_up = status["filers"].as_array().is_some_and(|all| all.iter().all(is_caught_up));
             let alive =
                 status["nodes"].as_array().into_iter().flatten().filter(|n| n["alive"] == true).count();
             let creating = status["volumes"]["creating"].as_u64();
-            if follow && alive == servers && creating == Some(0) { Ok(()) } else { Err(status.to_string()) }
+            if all_caught_up && alive == servers && creating == Some(0) {
+                Ok(())
+            } else {
+                Err(status.to_string())
+            }
         });
     }
 
@@ -284,7 +295,7 @@ impl Cluster {
         self.processes
             .iter_mut()
             .find(|process| process.name == name)
-            .unwrap_or_else(|| panic!("there is no {name}"))
+            .unwrap_or_else(|| panic!("no process is named {name}"))
     }
 
     /// The names of all processes of a role. An empty role matches all.
@@ -294,13 +305,13 @@ impl Cluster {
 
     /// Kills all processes at once.
     pub fn kill_all(&mut self) {
-        self.processes.iter().filter(|p| p.is_running()).for_each(Process::kill_at_once);
+        self.processes.iter().filter(|p| p.is_running()).for_each(Process::send_kill);
         self.processes.iter_mut().for_each(Process::kill);
     }
 
-    /// Applies `link` in both directions between a process and all others whose names start with `there`.
-    pub fn cut_off(&self, name: &str, there: &str, link: Link) {
-        for other in self.processes.iter().filter(|p| p.name.starts_with(there) && p.name != name) {
+    /// Applies `link` in both directions between a process and all others whose names start with `prefix`.
+    pub fn partition(&self, name: &str, prefix: &str, link: Link) {
+        for other in self.processes.iter().filter(|p| p.name.starts_with(prefix) && p.name != name) {
             self.network.set(name, &other.name, link);
             self.network.set(&other.name, name, link);
         }
@@ -381,25 +392,26 @@ impl Cluster {
 
     /// The output of `hay cluster status --json`.
     pub fn status(&self) -> Value {
-        let ran =
+        let result =
             hay(&["--server", &self.url(0), "--token", &self.token, "--json", "cluster", "status"], &[]);
-        let status = ran.json();
-        let ready = status["ready"].as_bool().unwrap_or_else(|| panic!("no status: {status} {}", ran.stderr));
-        assert_eq!(ran.code, Some(i32::from(!ready || status["degraded"] == true)), "{status}");
+        let status = result.json();
+        let ready =
+            status["ready"].as_bool().unwrap_or_else(|| panic!("no status: {status} {}", result.stderr));
+        assert_eq!(result.code, Some(i32::from(!ready || status["degraded"] == true)), "{status}");
         status
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        failure::show(self.processes.iter().map(|process| (process.name.as_str(), process.log_file())));
+        failure::print_logs(self.processes.iter().map(|process| (process.name.as_str(), process.log_file())));
     }
 }
 
-fn service(role: &str, dir: &Path, name: &str, place: &Place) -> Vec<String> {
+fn service_args(role: &str, dir: &Path, name: &str, addresses: &Addresses) -> Vec<String> {
     let dir = dir.join(name);
-    let (listen, called) = (place.listen.to_string(), place.called.to_string());
-    [role, "--dir", dir.to_str().unwrap(), "--listen", &listen, "--advertise", &called]
+    let (listen, advertised) = (addresses.listen.to_string(), addresses.advertised.to_string());
+    [role, "--dir", dir.to_str().unwrap(), "--listen", &listen, "--advertise", &advertised]
         .map(str::to_owned)
         .to_vec()
 }

@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::harness::{eventually, hay_binary};
 
 /// SHUTDOWN_GRACE plus an allowance for a slow disk.
-const STOP_WITHIN: Duration = Duration::from_secs(180);
+const STOP_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A process that can be stopped and restarted with the same command line.
 pub struct Process {
@@ -20,7 +20,7 @@ pub struct Process {
     /// The address of its health and metrics endpoints.
     pub operations: SocketAddr,
     /// The skew of its wall clock in seconds, applied at the next start.
-    pub clock_ahead_s: i64,
+    pub clock_skew_s: i64,
     /// Its environment variables, applied at the next start.
     pub variables: Vec<(String, String)>,
     log: PathBuf,
@@ -33,7 +33,7 @@ impl Process {
             name: name.to_owned(),
             args,
             operations,
-            clock_ahead_s: 0,
+            clock_skew_s: 0,
             variables: Vec::new(),
             log,
             child: None,
@@ -41,20 +41,20 @@ impl Process {
     }
 
     /// Adds arguments, which take effect at the next start.
-    pub fn give(&mut self, args: &[&str]) {
+    pub fn add_args(&mut self, args: &[&str]) {
         self.args.extend(args.iter().map(|arg| (*arg).to_owned()));
     }
 
     /// Starts the process and returns its id.
     pub fn start(&mut self) -> u32 {
-        assert!(self.child.is_none(), "{} runs already", self.name);
+        assert!(self.child.is_none(), "{} is already running", self.name);
         let log = || File::options().create(true).append(true).open(&self.log).unwrap();
         let child = Command::new(hay_binary())
             .args(&self.args)
             .env_clear()
             .envs(self.variables.iter().cloned())
             .envs(std::env::var("HAY_LOG").map(|filter| ("HAY_LOG", filter)))
-            .envs((self.clock_ahead_s != 0).then(|| wrong_clock(self.clock_ahead_s)).into_iter().flatten())
+            .envs((self.clock_skew_s != 0).then(|| skewed_clock_env(self.clock_skew_s)).into_iter().flatten())
             .stdin(Stdio::null())
             .stdout(log())
             .stderr(log())
@@ -70,7 +70,7 @@ impl Process {
     }
 
     pub fn pid(&self) -> Pid {
-        Pid::from_child(self.child.as_ref().unwrap_or_else(|| panic!("{} does not run", self.name)))
+        Pid::from_child(self.child.as_ref().unwrap_or_else(|| panic!("{} is not running", self.name)))
     }
 
     fn signal(&self, signal: Signal) {
@@ -86,7 +86,7 @@ impl Process {
     }
 
     /// Sends SIGKILL without waiting, so that many processes can be killed at once.
-    pub fn kill_at_once(&self) {
+    pub fn send_kill(&self) {
         self.signal(Signal::KILL);
     }
 
@@ -103,9 +103,9 @@ impl Process {
     /// Sends SIGTERM and waits for the exit.
     pub fn stop(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
-        let mut child = self.child.take().expect("it runs");
+        let mut child = self.child.take().expect("the process is running");
         let name = self.name.clone();
-        eventually(&format!("{name} ends"), STOP_WITHIN, || match child.try_wait().unwrap() {
+        eventually(&format!("{name} exits"), STOP_TIMEOUT, || match child.try_wait().unwrap() {
             Some(status) => Ok(status),
             None => Err("still running".to_owned()),
         })
@@ -113,9 +113,9 @@ impl Process {
 
     /// Fails the test if the process has exited unexpectedly.
     pub fn check(&mut self) {
-        let ended = self.child.as_mut().and_then(|child| child.try_wait().unwrap());
-        if let Some(status) = ended {
-            panic!("{} ended by itself, with {status}", self.name);
+        let exited = self.child.as_mut().and_then(|child| child.try_wait().unwrap());
+        if let Some(status) = exited {
+            panic!("{} exited unexpectedly with {status}", self.name);
         }
     }
 
@@ -126,15 +126,15 @@ impl Process {
 }
 
 /// The environment that makes libfaketime skew a program's wall clock. The monotonic clock is unaffected.
-fn wrong_clock(ahead_s: i64) -> [(&'static str, String); 4] {
-    let inside = std::fs::read_dir("/usr/lib").unwrap().map(|entry| entry.unwrap().path());
-    let library = inside.map(|dir| dir.join("faketime/libfaketimeMT.so.1")).find(|path| path.is_file());
+fn skewed_clock_env(skew_s: i64) -> [(&'static str, String); 4] {
+    let lib_dirs = std::fs::read_dir("/usr/lib").unwrap().map(|entry| entry.unwrap().path());
+    let library = lib_dirs.map(|dir| dir.join("faketime/libfaketimeMT.so.1")).find(|path| path.is_file());
     [
         (
             "LD_PRELOAD",
             library.expect("libfaketime is missing: `make test` installs it").display().to_string(),
         ),
-        ("FAKETIME", format!("{ahead_s:+}")),
+        ("FAKETIME", format!("{skew_s:+}")),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
         ("FAKETIME_DISABLE_SHM", "1".to_owned()),
     ]

@@ -17,14 +17,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 /// Maximum bytes forwarded at a time.
-const PIECE: usize = 64 << 10;
-/// Maximum pieces in flight in one direction of a connection.
-const UNDER_WAY: usize = 128;
+const SEGMENT_BYTES_MAX: usize = 64 << 10;
+/// Maximum segments in flight in one direction of a connection.
+const SEGMENTS_IN_FLIGHT_MAX: usize = 128;
 
 /// The behaviour of one direction of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Way {
-    /// Bytes pass unhindered.
+pub enum Condition {
+    /// Bytes pass normally.
     #[default]
     Open,
     /// Bytes are held until the link is restored, as when a network drops all packets.
@@ -35,22 +35,22 @@ pub enum Way {
     Slow(u64),
 }
 
-/// The link from one process to another: `there` carries its requests and `back` the replies.
+/// The link from one process to another: the behaviour of its two directions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Link {
-    pub there: Way,
-    pub back: Way,
+    pub requests: Condition,
+    pub replies: Condition,
 }
 
 impl Link {
     /// Blocks both directions.
-    pub const CUT: Self = Self { there: Way::Cut, back: Way::Cut };
+    pub const CUT: Self = Self { requests: Condition::Cut, replies: Condition::Cut };
     /// Delivers requests but blocks replies.
-    pub const NO_ANSWERS: Self = Self { there: Way::Open, back: Way::Cut };
+    pub const NO_REPLIES: Self = Self { requests: Condition::Open, replies: Condition::Cut };
 
     /// A link with the same behaviour in both directions.
-    pub fn both(way: Way) -> Self {
-        Self { there: way, back: way }
+    pub fn both(condition: Condition) -> Self {
+        Self { requests: condition, replies: condition }
     }
 }
 
@@ -88,15 +88,15 @@ impl Network {
         let (links, processes, name) = (self.links.subscribe(), self.processes.clone(), name.to_owned());
         runtime.spawn(async move {
             while let Ok((caller, from)) = listener.accept().await {
-                let who = caller_of(from, address, &processes).unwrap_or_default();
-                tokio::spawn(relay(caller, target, (who, name.clone()), links.clone()));
+                let caller_name = caller_of(from, address, &processes).unwrap_or_default();
+                tokio::spawn(relay(caller, target, (caller_name, name.clone()), links.clone()));
             }
         });
         address
     }
 
     /// Records that the process `name` now runs as `pid`.
-    pub fn runs(&self, name: &str, pid: u32) {
+    pub fn register_pid(&self, name: &str, pid: u32) {
         let mut processes = self.processes.lock().unwrap();
         processes.retain(|_, known| known != name);
         processes.insert(pid, name.to_owned());
@@ -126,93 +126,93 @@ impl Drop for Network {
 
 async fn relay(caller: TcpStream, target: SocketAddr, pair: (String, String), links: watch::Receiver<Links>) {
     // A connection over a blocked link does not reach the target.
-    if pass(&pair, &mut links.clone(), |link| link.there, 0).await.is_err() {
+    if wait_for_link(&pair, &mut links.clone(), |link| link.requests, 0).await.is_err() {
         return;
     }
     // If the target is down, close the caller's connection, like a port without a listener.
-    let Ok(called) = TcpStream::connect(target).await else { return };
-    let _ = (caller.set_nodelay(true), called.set_nodelay(true));
+    let Ok(callee) = TcpStream::connect(target).await else { return };
+    let _ = (caller.set_nodelay(true), callee.set_nodelay(true));
     let (from_caller, to_caller) = caller.into_split();
-    let (from_called, to_called) = called.into_split();
-    let (mut there, mut back) = (links.clone(), links);
-    let there = copy(from_caller, to_called, &pair, &mut there, |link| link.there);
-    let back = copy(from_called, to_caller, &pair, &mut back, |link| link.back);
+    let (from_callee, to_callee) = callee.into_split();
+    let (mut requests, mut replies) = (links.clone(), links);
+    let requests = copy(from_caller, to_callee, &pair, &mut requests, |link| link.requests);
+    let replies = copy(from_callee, to_caller, &pair, &mut replies, |link| link.replies);
     // The connection ends when either side closes.
     tokio::select! {
-        _ = there => {}
-        _ = back => {}
+        _ = requests => {}
+        _ = replies => {}
     }
 }
 
 /// Data in flight, with its earliest delivery time.
-type Piece = (Instant, Vec<u8>);
+type Segment = (Instant, Vec<u8>);
 
 async fn copy(
     from: OwnedReadHalf,
     to: OwnedWriteHalf,
     pair: &(String, String),
     links: &mut watch::Receiver<Links>,
-    way: impl Fn(&Link) -> Way,
+    condition: impl Fn(&Link) -> Condition,
 ) -> io::Result<()> {
-    // Buffer many pieces, so that added latency does not limit throughput.
-    let (pieces, under_way) = mpsc::channel(UNDER_WAY);
-    let taken = take(from, pieces, pair, links.clone(), &way);
-    let brought = bring(to, under_way, pair, links, &way);
-    tokio::try_join!(taken, brought).map(drop)
+    // Buffer many segments, so that added latency does not limit throughput.
+    let (segments, in_flight) = mpsc::channel(SEGMENTS_IN_FLIGHT_MAX);
+    let reading = read_segments(from, segments, pair, links.clone(), &condition);
+    let delivering = deliver_segments(to, in_flight, pair, links, &condition);
+    tokio::try_join!(reading, delivering).map(drop)
 }
 
-async fn take(
+async fn read_segments(
     mut from: OwnedReadHalf,
-    pieces: mpsc::Sender<Piece>,
+    segments: mpsc::Sender<Segment>,
     pair: &(String, String),
     links: watch::Receiver<Links>,
-    way: impl Fn(&Link) -> Way,
+    condition: impl Fn(&Link) -> Condition,
 ) -> io::Result<()> {
     loop {
-        let mut piece = Vec::with_capacity(PIECE);
-        let len = from.read_buf(&mut piece).await?;
-        let delay = match links.borrow().get(pair).map(&way) {
-            Some(Way::Delayed(time)) => time,
+        let mut segment = Vec::with_capacity(SEGMENT_BYTES_MAX);
+        let len = from.read_buf(&mut segment).await?;
+        let delay = match links.borrow().get(pair).map(&condition) {
+            Some(Condition::Delayed(time)) => time,
             _ => Duration::ZERO,
         };
-        if len == 0 || pieces.send((Instant::now() + delay, piece)).await.is_err() {
+        if len == 0 || segments.send((Instant::now() + delay, segment)).await.is_err() {
             return Ok(());
         }
     }
 }
 
-async fn bring(
+async fn deliver_segments(
     mut to: OwnedWriteHalf,
-    mut pieces: mpsc::Receiver<Piece>,
+    mut segments: mpsc::Receiver<Segment>,
     pair: &(String, String),
     links: &mut watch::Receiver<Links>,
-    way: impl Fn(&Link) -> Way,
+    condition: impl Fn(&Link) -> Condition,
 ) -> io::Result<()> {
-    while let Some((arrives, piece)) = pieces.recv().await {
-        tokio::time::sleep_until(arrives).await;
-        pass(pair, links, &way, piece.len() as u64).await?;
-        to.write_all(&piece).await?;
+    while let Some((deliver_at, segment)) = segments.recv().await {
+        tokio::time::sleep_until(deliver_at).await;
+        wait_for_link(pair, links, &condition, segment.len() as u64).await?;
+        to.write_all(&segment).await?;
     }
     // The end of the stream is subject to the link's state too.
-    pass(pair, links, &way, 0).await
+    wait_for_link(pair, links, &condition, 0).await
 }
 
 /// Waits until the link lets `len` bytes pass.
-async fn pass(
+async fn wait_for_link(
     pair: &(String, String),
     links: &mut watch::Receiver<Links>,
-    way: impl Fn(&Link) -> Way,
+    condition: impl Fn(&Link) -> Condition,
     len: u64,
 ) -> io::Result<()> {
     loop {
-        let now = links.borrow_and_update().get(pair).map(&way).unwrap_or_default();
+        let now = links.borrow_and_update().get(pair).map(&condition).unwrap_or_default();
         match now {
-            Way::Open | Way::Delayed(_) => return Ok(()),
-            Way::Slow(bytes_per_s) => {
+            Condition::Open | Condition::Delayed(_) => return Ok(()),
+            Condition::Slow(bytes_per_s) => {
                 tokio::time::sleep(Duration::from_secs_f64(len as f64 / bytes_per_s as f64)).await;
                 return Ok(());
             }
-            Way::Cut => links.changed().await.map_err(io::Error::other)?,
+            Condition::Cut => links.changed().await.map_err(io::Error::other)?,
         }
     }
 }
@@ -227,10 +227,10 @@ fn caller_of(from: SocketAddr, to: SocketAddr, processes: &Mutex<HashMap<u32, St
         (local == hex(from) && remote == hex(to)).then(|| format!("socket:[{inode}]"))
     })?;
     let processes: Vec<_> = processes.lock().unwrap().iter().map(|(p, n)| (*p, n.clone())).collect();
-    processes.into_iter().find(|(pid, _)| holds(*pid, &inode)).map(|(_, name)| name)
+    processes.into_iter().find(|(pid, _)| owns_socket(*pid, &inode)).map(|(_, name)| name)
 }
 
-fn holds(pid: u32, socket: &str) -> bool {
+fn owns_socket(pid: u32, socket: &str) -> bool {
     let Ok(open) = std::fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
     open.flatten().any(|fd| std::fs::read_link(fd.path()).is_ok_and(|target| target.as_os_str() == socket))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::harness::regular_files;
 
-const SAMPLE_EVERY: Duration = Duration::from_millis(20);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Sampler {
     /// The thread ends when this is dropped.
@@ -21,7 +21,7 @@ impl Sampler {
         let (running, stopped) = channel();
         let thread = std::thread::spawn(move || {
             let mut peaks: Vec<_> = directories.into_iter().map(|directory| (directory, 0)).collect();
-            while stopped.recv_timeout(SAMPLE_EVERY) == Err(RecvTimeoutError::Timeout) {
+            while stopped.recv_timeout(SAMPLE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 for (directory, peak) in &mut peaks {
                     *peak = size(directory).max(*peak);
                 }

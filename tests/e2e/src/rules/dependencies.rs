@@ -5,11 +5,11 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::{none, root};
+use super::{assert_none, root};
 
 /// The workspace crates that each crate may depend on, apart from [`TEST_TOOLS`]. The prefix `hay-` is
 /// omitted.
-const ARROWS: &[(&str, &str)] = &[
+const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("common", ""),
     ("blocking", "common"),
     ("bucket", "common"),
@@ -35,7 +35,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("real-postgres", ""),
     ("features", ""),
 ];
-const MAY_ALL: &[&str] = &["hay-cli", "hay-bench", "hay-simulation", "hay-e2e"];
+const UNRESTRICTED: &[&str] = &["hay-cli", "hay-bench", "hay-simulation", "hay-e2e"];
 /// Any crate may use these, but only as dev-dependencies.
 const TEST_TOOLS: &[&str] = &["hay-simulated-disk", "hay-real-postgres", "hay-bucket-mock", "hay-features"];
 const SERVICES: &[&str] = &["hay-master", "hay-volume-server", "hay-filer", "hay-gateway"];
@@ -55,8 +55,8 @@ fn all_dependencies() -> BTreeMap<String, BTreeSet<(String, String)>> {
     let text = |value: &Value| value.as_str().unwrap_or("normal").to_owned();
     let all = |value: &Value| value.as_array().cloned().expect("a list");
     let named = |package: Value| {
-        let theirs = all(&package["dependencies"]).into_iter().map(|d| (text(&d["name"]), text(&d["kind"])));
-        (text(&package["name"]), theirs.collect())
+        let direct = all(&package["dependencies"]).into_iter().map(|d| (text(&d["name"]), text(&d["kind"])));
+        (text(&package["name"]), direct.collect())
     };
     all(&metadata["packages"]).into_iter().map(named).collect()
 }
@@ -69,47 +69,47 @@ fn dependencies() -> BTreeMap<String, BTreeMap<String, String>> {
 }
 
 #[test]
-fn rules_arrows_between_crates_hold() {
+fn rules_crates_have_only_allowed_dependencies() {
     let found = dependencies();
-    let known = ARROWS.iter().map(|(name, _)| format!("hay-{name}"));
-    let known: BTreeSet<String> = known.chain(MAY_ALL.iter().map(ToString::to_string)).collect();
+    let known = ALLOWED_DEPENDENCIES.iter().map(|(name, _)| format!("hay-{name}"));
+    let known: BTreeSet<String> = known.chain(UNRESTRICTED.iter().map(ToString::to_string)).collect();
     assert_eq!(
         found.keys().cloned().collect::<BTreeSet<_>>(),
         known,
-        "every crate has its line in the table"
+        "every crate must be listed in this file"
     );
-    let mut wrong = Vec::new();
-    for (name, allowed) in ARROWS {
+    let mut violations = Vec::new();
+    for (name, allowed) in ALLOWED_DEPENDENCIES {
         for (other, kind) in &found[&format!("hay-{name}")] {
             let is_allowed = allowed.split(' ').any(|allowed| *other == format!("hay-{allowed}"));
             if !is_allowed && !TEST_TOOLS.contains(&other.as_str()) {
-                wrong.push(format!("hay-{name} → {other} ({kind})"));
+                violations.push(format!("hay-{name} → {other} ({kind})"));
             }
         }
     }
-    none(wrong, "dependencies against the arrows");
+    assert_none(violations, "forbidden dependencies");
 }
 
 #[test]
-fn rules_the_namespace_builds_and_tests_without_io_libraries() {
+fn rules_namespace_crate_has_no_io_dependencies() {
     let tree = cargo(&["tree", "-p", "hay-namespace", "--prefix=none", "--edges=normal,build,dev"]);
     let names: BTreeSet<&str> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
     assert!(names.contains("hay-common"), "{tree}");
     let found = ["tokio", "tonic", "rocksdb"].into_iter().filter(|name| names.contains(name));
-    none(found.map(str::to_owned).collect(), "dependencies of hay-namespace");
+    assert_none(found.map(str::to_owned).collect(), "dependencies of hay-namespace");
 }
 
 #[test]
-fn rules_the_features_crate_lists_every_third_party_dependency() {
+fn rules_features_crate_lists_every_third_party_dependency() {
     let all = all_dependencies();
     let listed: BTreeSet<&String> = all["hay-features"].iter().map(|(name, _)| name).collect();
     let used: BTreeSet<&String> = all.values().flatten().map(|(name, _)| name).collect();
     let missing = used.difference(&listed).filter(|name| !name.starts_with("hay-"));
-    none(missing.map(ToString::to_string).collect(), "crates to add to tests/features/Cargo.toml");
+    assert_none(missing.map(ToString::to_string).collect(), "crates to add to tests/features/Cargo.toml");
 }
 
 #[test]
-fn rules_services_never_name_one_another() {
+fn rules_services_do_not_depend_on_each_other() {
     let found = dependencies();
     for service in SERVICES {
         for other in found[*service].keys() {
@@ -119,33 +119,33 @@ fn rules_services_never_name_one_another() {
 }
 
 #[test]
-fn rules_nobody_needs_the_simulation() {
-    let mut wrong = Vec::new();
+fn rules_no_crate_depends_on_the_simulation() {
+    let mut violations = Vec::new();
     for (name, others) in dependencies() {
         if others.contains_key("hay-simulation") {
-            wrong.push(name.clone());
+            violations.push(name.clone());
         }
         // The simulation may have only dev-dependencies, so that nothing in it is built into the product.
         if name == "hay-simulation" {
             let built = others.iter().filter(|(_, kind)| *kind != "dev");
-            wrong.extend(built.map(|(other, kind)| format!("hay-simulation → {other} ({kind})")));
+            violations.extend(built.map(|(other, kind)| format!("hay-simulation → {other} ({kind})")));
         }
     }
-    none(wrong, "the simulation is for tests alone");
+    assert_none(violations, "non-test dependencies on or of hay-simulation");
 }
 
 #[test]
-fn rules_what_is_for_tests_is_for_tests_alone() {
+fn rules_test_tools_are_only_dev_dependencies() {
     for &crate_name in TEST_TOOLS {
         let named = dependencies().into_iter().filter_map(|(name, others)| {
             others.get(crate_name).filter(|kind| *kind != "dev").map(|kind| format!("{name} ({kind})"))
         });
-        none(named.collect(), &format!("what runs must not carry {crate_name}"));
+        assert_none(named.collect(), &format!("non-dev dependencies on {crate_name}"));
     }
 }
 
 #[test]
-fn rules_the_tests_do_not_link_the_services() {
+fn rules_e2e_tests_do_not_link_the_services() {
     // The tests drive the real binary, so linking RocksDB a second time would gain nothing.
     let linked: Vec<String> = dependencies()["hay-e2e"].keys().cloned().collect();
     assert_eq!(

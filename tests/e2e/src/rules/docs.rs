@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::{files, none, read, root};
+use super::{assert_none, files, read, root};
 use crate::harness::hay;
 
 fn documents() -> Vec<PathBuf> {
@@ -11,7 +11,7 @@ fn documents() -> Vec<PathBuf> {
 }
 
 /// Collects the word after `command` wherever it starts an indented code line or a code span.
-fn after(text: &str, command: &str) -> BTreeSet<String> {
+fn words_after(text: &str, command: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let spans = text.split('`').skip(1).step_by(2).filter(|span| !span.contains('\n'));
     let lines = text.lines().filter_map(|l| l.strip_prefix("    "));
@@ -24,7 +24,7 @@ fn after(text: &str, command: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn rules_make_targets_that_are_named_exist() {
+fn rules_documented_make_targets_exist() {
     let makefile = read(Path::new("Makefile"));
     let targets: BTreeSet<&str> = makefile
         .lines()
@@ -34,11 +34,14 @@ fn rules_make_targets_that_are_named_exist() {
         .collect();
     for needed in ["run", "test"] {
         assert!(targets.contains(needed), "no `make {needed}`");
-        assert!(after(&read(Path::new("README.md")), "make").contains(needed), "README.md does not name it");
+        assert!(
+            words_after(&read(Path::new("README.md")), "make").contains(needed),
+            "README.md does not mention `make {needed}`"
+        );
     }
     let mut missing = Vec::new();
     for document in documents() {
-        for word in after(&read(&document), "make") {
+        for word in words_after(&read(&document), "make") {
             let target = word.trim_end_matches([',', '.', ';', ':']);
             let is_name = !target.is_empty() && target.chars().all(|c| c.is_ascii_lowercase() || c == '-');
             if is_name && !targets.contains(target) {
@@ -46,13 +49,13 @@ fn rules_make_targets_that_are_named_exist() {
             }
         }
     }
-    none(missing, "targets that do not exist");
+    assert_none(missing, "targets that do not exist");
 }
 
 #[test]
-fn rules_hay_commands_of_the_readme_exist() {
+fn rules_readme_commands_exist() {
     let text = read(Path::new("README.md"));
-    let named = after(&text, "hay");
+    let named = words_after(&text, "hay");
     assert!(named.len() > 5, "{named:?}");
     for command in named {
         // Skip words that are not command names, such as flags.
@@ -63,25 +66,25 @@ fn rules_hay_commands_of_the_readme_exist() {
 }
 
 #[test]
-fn rules_links_between_documents_lead_somewhere() {
+fn rules_document_links_resolve() {
     let mut broken = Vec::new();
     for document in documents() {
         let text = read(&document);
         let base = root().join(&document).parent().unwrap().to_owned();
         for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
             let (target, section) = link.split_once('#').unwrap_or((link, ""));
-            let is_outside = target.contains("://") || target.starts_with("mailto:");
+            let is_external = target.contains("://") || target.starts_with("mailto:");
             let at = if target.is_empty() { root().join(&document) } else { base.join(target) };
-            let is_there = || match section {
+            let exists = || match section {
                 "" => at.exists(),
                 section => std::fs::read_to_string(&at).is_ok_and(|text| has_section(&text, section)),
             };
-            if !is_outside && !is_there() {
+            if !is_external && !exists() {
                 broken.push(format!("{}: {link}", document.display()));
             }
         }
     }
-    none(broken, "links that lead nowhere");
+    assert_none(broken, "broken links");
 }
 
 /// Whether the page has a heading with the anchor `section`.
@@ -95,7 +98,7 @@ fn has_section(text: &str, section: &str) -> bool {
 }
 
 #[test]
-fn rules_alerts_name_metrics_and_sections_that_exist() {
+fn rules_alerts_refer_to_existing_metrics_and_sections() {
     let text = read(Path::new("deploy/alerts.yaml"));
     let sources = super::product_code();
     let mut missing = Vec::new();
@@ -105,16 +108,16 @@ fn rules_alerts_name_metrics_and_sections_that_exist() {
     let mut pages = 0;
     for link in text.split("read: \"").skip(1).filter_map(|rest| rest.split('"').next()) {
         let (page, section) = link.split_once('#').expect("a section");
-        let is_there = has_section(&read(Path::new(page)), section);
-        missing.extend((!is_there).then(|| link.to_owned()));
+        let exists = has_section(&read(Path::new(page)), section);
+        missing.extend((!exists).then(|| link.to_owned()));
         pages += 1;
     }
-    assert_eq!(pages, text.matches("- alert:").count(), "each alert says where to read on");
-    none(missing, "what alerts name, and is not there");
+    assert_eq!(pages, text.matches("- alert:").count(), "each alert must link to a runbook");
+    assert_none(missing, "metrics and sections that alerts name but that do not exist");
 }
 
 #[test]
-fn rules_tests_that_are_named_exist() {
+fn rules_documented_tests_exist() {
     let text = read(Path::new("docs/testing.md"));
     let sources: String = super::sources().into_iter().map(|source| source.text).collect();
     let mut missing = Vec::new();
@@ -139,6 +142,6 @@ fn rules_tests_that_are_named_exist() {
             }
         }
     }
-    assert!(named > 5, "docs/testing.md says by which test each point is shown");
-    none(missing, "tests that docs/testing.md names and nobody wrote");
+    assert!(named > 5, "docs/testing.md names too few tests");
+    assert_none(missing, "tests that docs/testing.md names but that do not exist");
 }

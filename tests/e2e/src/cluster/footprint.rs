@@ -11,7 +11,8 @@ use hay_proto::v1;
 
 use super::members::admin;
 use crate::harness::{
-    Api, Cluster, Metrics, START_WITHIN, Shape, amount, eventually_async, hay_within, heavy, soaking,
+    Api, Cluster, Metrics, START_TIMEOUT, Topology, eventually_async, exclusive_permit, hay_with_timeout,
+    is_soak_run, test_size,
 };
 
 const SERVER: &str = "volume-server-1";
@@ -21,7 +22,7 @@ const BATCH: u64 = 256;
 const SIZE: u64 = 40;
 /// Allowance for memory that is independent of the number of needles, such as connection buffers and threads.
 /// It is typically about 4 MB.
-const BESIDES_BYTES: f64 = 6e6;
+const FIXED_OVERHEAD_BYTES: f64 = 6e6;
 
 /// Appends these batches of needles as a gateway would. Returns their total data size, and adds their volumes
 /// to `used`.
@@ -53,64 +54,89 @@ async fn fill(cluster: &Cluster, batches: std::ops::Range<u64>, used: &mut BTree
 }
 
 /// The total size of the files of the `sealed` volumes.
-fn bytes_of(dir: &Path, sealed: &BTreeSet<String>) -> u64 {
+fn volume_file_bytes(dir: &Path, sealed: &BTreeSet<String>) -> u64 {
     let files = std::fs::read_dir(dir).unwrap().flatten();
-    let is_theirs = |name: &str| sealed.iter().any(|id| name.starts_with(&format!("{id:0>8}.")));
-    let theirs = files.filter(|file| is_theirs(&file.file_name().to_string_lossy()));
-    theirs.filter_map(|file| file.metadata().ok()).map(|about| about.len()).sum()
+    let is_volume_file = |name: &str| sealed.iter().any(|id| name.starts_with(&format!("{id:0>8}.")));
+    let volume_files = files.filter(|file| is_volume_file(&file.file_name().to_string_lossy()));
+    volume_files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
 }
 
-/// Waits until `found` is within 10% plus `besides` of `promised`. The server frees memory some time after it
+/// Waits until `found` is within 10% plus `allowance` of `expected`. The server frees memory some time after it
 /// replies.
-async fn comes_to(what: &str, promised: f64, besides: f64, found: impl AsyncFn() -> f64) {
-    let wanted = format!("{what} is {promised:.2}");
-    let found = eventually_async(&wanted, START_WITHIN, || async {
+async fn wait_until_close(description: &str, expected: f64, allowance: f64, found: impl AsyncFn() -> f64) {
+    let condition = format!("{description} is {expected:.2}");
+    let found = eventually_async(&condition, START_TIMEOUT, || async {
         let found = found().await;
-        if (found - promised).abs() <= 0.1 * promised + besides { Ok(found) } else { Err(found.to_string()) }
+        if (found - expected).abs() <= 0.1 * expected + allowance {
+            Ok(found)
+        } else {
+            Err(found.to_string())
+        }
     });
-    println!("{what}: {:.2} bytes a needle in the server, {promised:.2} in the benchmark", found.await);
+    println!(
+        "{description}: {:.2} bytes per needle in the server, {expected:.2} in the benchmark",
+        found.await
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cluster_a_running_volume_server_takes_the_memory_and_the_disk_that_the_benchmark_says() {
-    let _turn = heavy().await;
+async fn cluster_volume_server_memory_and_disk_match_benchmark() {
+    let _permit = exclusive_permit().await;
     // Few enough to fit in one volume of the default size, so that none is sealed early.
-    let batches = amount("HAY_NEEDLES", 1_000_000, 8_000_000) / BATCH;
-    let (needles, holder) = ((batches * BATCH) as f64, tempfile::tempdir().unwrap());
-    let (dir, count, size) = (holder.path().join("bench"), needles.to_string(), SIZE.to_string());
+    let batches = test_size("HAY_NEEDLES", 1_000_000, 8_000_000) / BATCH;
+    let (needles, temp_dir) = ((batches * BATCH) as f64, tempfile::tempdir().unwrap());
+    let (dir, count, size) = (temp_dir.path().join("bench"), needles.to_string(), SIZE.to_string());
     let args = ["--dir", dir.to_str().unwrap(), "--needles", &count, "--size", &size, "--slice", "1ms"];
-    let report = hay_within(Duration::from_secs(900), &[&["--json", "bench", "store"], &args[..]].concat())
-        .ok()
-        .json();
-    let promised = |path: &str| report.pointer(path).and_then(serde_json::Value::as_f64).expect(path);
+    let report =
+        hay_with_timeout(Duration::from_secs(900), &[&["--json", "bench", "store"], &args[..]].concat())
+            .ok()
+            .json();
+    let expected = |path: &str| report.pointer(path).and_then(serde_json::Value::as_f64).expect(path);
 
-    let mut cluster = Cluster::start(Shape { filers: 1, gateways: 1, ..Shape::FILERS }).await;
-    cluster.wait_whole().await;
+    let mut cluster = Cluster::start(Topology { filers: 1, gateways: 1, ..Topology::FILERS }).await;
+    cluster.wait_healthy().await;
     // Warm up first, since the first calls allocate memory that is unrelated to needles.
-    const FIRST: u64 = 40;
+    const WARM_UP_BATCHES: u64 = 40;
     let mut used = BTreeSet::new();
-    let mut data_bytes = fill(&cluster, 0..FIRST, &mut used).await;
+    let mut data_bytes = fill(&cluster, 0..WARM_UP_BATCHES, &mut used).await;
     let operations = Api::new(&format!("http://{}", cluster.process(SERVER).operations), None);
     let memory = async || {
-        let told = operations.send(reqwest::Method::GET, "/metrics", &[], "").await.ok().text();
-        Metrics::parse(&told).sum("process_anonymous_memory_bytes")
+        let text = operations.send(reqwest::Method::GET, "/metrics", &[], "").await.ok().text();
+        Metrics::parse(&text).sum("process_anonymous_memory_bytes")
     };
     let before = memory().await;
-    let grown = async || (memory().await - before) / needles;
-    data_bytes += fill(&cluster, FIRST..batches, &mut used).await;
+    let memory_per_needle = async || (memory().await - before) / needles;
+    data_bytes += fill(&cluster, WARM_UP_BATCHES..batches, &mut used).await;
     // The tolerance of 10% shrinks with the number of needles, but the variation of the fixed overhead does not.
-    let besides = (BESIDES_BYTES + if soaking() { 0.0 } else { 2e6 }) / needles;
-    comes_to("memory, writable", promised("/memory_bytes_per_needle/writable"), besides, grown).await;
+    let allowance = (FIXED_OVERHEAD_BYTES + if is_soak_run() { 0.0 } else { 2e6 }) / needles;
+    wait_until_close(
+        "memory, writable",
+        expected("/memory_bytes_per_needle/writable"),
+        allowance,
+        memory_per_needle,
+    )
+    .await;
 
     let ids: Vec<&str> = used.iter().map(String::as_str).collect();
     let dir = cluster.directory(SERVER).join("volume");
-    for (command, when) in
+    for (command, context) in
         [(["volume", "seal", "--yes"], "sealed"), (["volume", "compact", "--wait"], "compacted")]
     {
         admin(&cluster, &[&command[..], &ids].concat()).ok();
-        let on_disk = async || (bytes_of(&dir, &used) as f64 - data_bytes as f64) / needles;
-        comes_to(&format!("disk, {when}"), promised("/disk_bytes_per_needle/with_index"), 0.0, on_disk).await;
-        comes_to(&format!("memory, {when}"), promised("/memory_bytes_per_needle/sealed"), besides, grown)
-            .await;
+        let on_disk = async || (volume_file_bytes(&dir, &used) as f64 - data_bytes as f64) / needles;
+        wait_until_close(
+            &format!("disk, {context}"),
+            expected("/disk_bytes_per_needle/with_index"),
+            0.0,
+            on_disk,
+        )
+        .await;
+        wait_until_close(
+            &format!("memory, {context}"),
+            expected("/memory_bytes_per_needle/sealed"),
+            allowance,
+            memory_per_needle,
+        )
+        .await;
     }
 }

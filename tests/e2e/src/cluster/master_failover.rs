@@ -10,18 +10,19 @@ use rand::{RngExt, SeedableRng};
 
 use super::members::leader;
 use crate::harness::{
-    Cluster, START_WITHIN, Shape, Stopwatch, amount, back_within, cluster_turn, eventually_async, seed,
+    Cluster, START_TIMEOUT, Stopwatch, Topology, cluster_permit, eventually_async, recovery_timeout, seed,
+    test_size,
 };
 use crate::kill::history::History;
 use crate::kill::load::{Errors, Load};
 
 /// Rounds before a fresh cluster is started. Each round leaves volumes that are temporarily avoided, and
 /// their number is limited.
-const ROUNDS_OF_A_CLUSTER: u64 = 3;
+const ROUNDS_PER_CLUSTER: u64 = 3;
 
 /// Waits for a first lease, then returns the writable volumes.
-pub(super) async fn open_volumes(masters: &MasterClient) -> Vec<VolumeId> {
-    eventually_async("a first lease", START_WITHIN, || async {
+pub(super) async fn writable_volumes(masters: &MasterClient) -> Vec<VolumeId> {
+    eventually_async("a first lease", START_TIMEOUT, || async {
         masters.writable(SizeClass::Small).await.map(drop).map_err(|failure| failure.message)
     })
     .await;
@@ -30,7 +31,7 @@ pub(super) async fn open_volumes(masters: &MasterClient) -> Vec<VolumeId> {
 }
 
 /// Waits for a new volume of each size class, treating the `known` ones as unwritable.
-pub(super) async fn new_volumes(masters: &MasterClient, known: &[VolumeId]) {
+pub(super) async fn wait_for_new_volumes(masters: &MasterClient, known: &[VolumeId]) {
     for class in [SizeClass::Small, SizeClass::Large] {
         loop {
             match masters.writable(class).await {
@@ -44,42 +45,47 @@ pub(super) async fn new_volumes(masters: &MasterClient, known: &[VolumeId]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cluster_a_new_leader_leases_and_grows_soon_after_the_death_of_the_old() {
-    let _turn = cluster_turn().await;
+async fn cluster_new_master_leader_grants_leases_and_creates_volumes() {
+    let _permit = cluster_permit().await;
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
-    let rounds = amount("HAY_ROUNDS", 2, 50);
+    let rounds = test_size("HAY_ROUNDS", 2, 50);
     let mut times = Vec::new();
     while (times.len() as u64) < rounds {
-        let mut cluster = Cluster::start(Shape::USUAL).await;
+        let mut cluster = Cluster::start(Topology::DEFAULT).await;
         let mut history = History::new(random.random());
-        for _ in 0..ROUNDS_OF_A_CLUSTER.min(rounds - times.len() as u64) {
-            let when = format!("round {}, seed {seed}", times.len());
-            cluster.wait_whole().await;
+        for _ in 0..ROUNDS_PER_CLUSTER.min(rounds - times.len() as u64) {
+            let context = format!("round {}, seed {seed}", times.len());
+            cluster.wait_healthy().await;
             let load = Load::start_on(&cluster.apis(), Errors::Never, history, random.random());
             let masters = cluster.master_client();
-            let known = open_volumes(&masters).await;
+            let known = writable_volumes(&masters).await;
             let victim = leader(&cluster);
             let watch = Stopwatch::start();
             cluster.process(&victim).kill();
             known.iter().for_each(|volume| masters.avoid(*volume));
-            let grown = tokio::time::timeout(back_within(), new_volumes(&masters, &known)).await;
-            assert!(grown.is_ok(), "{when}: no new volumes {:?} after the death of {victim}", back_within());
+            let created_volumes =
+                tokio::time::timeout(recovery_timeout(), wait_for_new_volumes(&masters, &known)).await;
+            assert!(
+                created_volumes.is_ok(),
+                "{context}: no new volumes {:?} after killing {victim}",
+                recovery_timeout()
+            );
             times.push(watch.elapsed());
             masters.shutdown().await;
             history = load.stop().await;
-            let seen = history.verify(&cluster.api(times.len()), &when).await;
-            println!("{when}: {victim} dead, new volumes after {:.2?}; {seen}", times[times.len() - 1]);
+            let stats = history.verify(&cluster.api(times.len()), &context).await;
+            println!("{context}: {victim} dead, new volumes after {:.2?}; {stats}", times[times.len() - 1]);
             cluster.start_one(&victim);
         }
     }
     times.sort();
-    let at = |percent: usize| times[(times.len() - 1) * percent / 100];
+    let percentile = |percent: usize| times[(times.len() - 1) * percent / 100];
     println!(
-        "from the death of the leader to new volumes of both classes: shortest {:.2?}, median {:.2?}, 90 % {:.2?}, longest {:.2?}",
+        "time from killing the leader to new volumes of both classes: shortest {:.2?}, median {:.2?}, 90 % {:.2?}, longest {:.2?}",
         times[0],
-        at(50),
-        at(90),
-        at(100)
+        percentile(50),
+        percentile(90),
+        percentile(100)
     );
 }

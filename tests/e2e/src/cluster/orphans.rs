@@ -8,21 +8,23 @@ use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 use super::members::admin;
-use crate::garbage::all_collected;
-use crate::harness::{Cluster, START_WITHIN, Shape, amount, eventually, grows, heavy, seed};
+use crate::garbage::wait_for_gc;
+use crate::harness::{
+    Cluster, START_TIMEOUT, Topology, eventually, exclusive_permit, seed, test_size, wait_for_progress,
+};
 use crate::kill::history::History;
 use crate::kill::load::Load;
 
 /// A clock offset greater than the minimum age of an orphan needle.
-const LONG_AGO_S: i64 = -3 * 24 * 3600;
+const PAST_SKEW_S: i64 = -3 * 24 * 3600;
 
-async fn start_again(cluster: &mut Cluster, clock_ahead_s: i64) {
+async fn restart_with_skew(cluster: &mut Cluster, clock_skew_s: i64) {
     cluster.kill_all();
     for name in cluster.names("") {
-        cluster.process(&name).clock_ahead_s = clock_ahead_s;
+        cluster.process(&name).clock_skew_s = clock_skew_s;
     }
     cluster.start_all();
-    cluster.wait_whole().await;
+    cluster.wait_healthy().await;
 }
 
 fn volumes(cluster: &Cluster) -> Vec<Value> {
@@ -30,8 +32,8 @@ fn volumes(cluster: &Cluster) -> Vec<Value> {
 }
 
 /// Seals every non-empty volume, runs the reconciler and returns its report.
-fn compared(cluster: &Cluster, args: &[&str]) -> Value {
-    eventually("what holds something is sealed", START_WITHIN, || {
+fn seal_and_reconcile(cluster: &Cluster, args: &[&str]) -> Value {
+    eventually("all non-empty volumes are sealed", START_TIMEOUT, || {
         let is_open = |volume: &Value| volume["state"] != "sealed" && volume["needles"] != 0;
         let Some(open) = volumes(cluster).into_iter().find(is_open) else { return Ok(()) };
         admin(cluster, &["volume", "seal", "--yes", &open["id"].to_string()]);
@@ -41,17 +43,17 @@ fn compared(cluster: &Cluster, args: &[&str]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cluster_what_a_killed_filer_leaves_costs_no_file_and_its_room_comes_back() {
-    let _turn = heavy().await;
+async fn cluster_reconciler_reclaims_orphans_after_filer_crashes() {
+    let _permit = exclusive_permit().await;
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
-    let mut cluster = Cluster::start(Shape { filers: 1, gateways: 1, ..Shape::FILERS }).await;
-    cluster.process("filer-1").give(&["--gc-grace", "0s"]);
-    start_again(&mut cluster, LONG_AGO_S).await;
+    let mut cluster = Cluster::start(Topology { filers: 1, gateways: 1, ..Topology::FILERS }).await;
+    cluster.process("filer-1").add_args(&["--gc-grace", "0s"]);
+    restart_with_skew(&mut cluster, PAST_SKEW_S).await;
     let mut history = History::new(seed);
-    for round in 0..amount("HAY_ROUNDS", 5, 50) {
+    for round in 0..test_size("HAY_ROUNDS", 5, 50) {
         let load = Load::start(cluster.api(0), history, random.random());
-        grows("the load begins", START_WITHIN, 20, || load.acknowledged()).await;
+        wait_for_progress("the load starts", START_TIMEOUT, 20, || load.acknowledged()).await;
         // The garbage collector runs twice a second.
         tokio::time::sleep(Duration::from_millis(random.random_range(0..600))).await;
         cluster.process("filer-1").kill();
@@ -66,27 +68,27 @@ async fn cluster_what_a_killed_filer_leaves_costs_no_file_and_its_room_comes_bac
         );
     }
 
-    start_again(&mut cluster, 0).await;
-    let found = compared(&cluster, &["--repair", "--yes"]);
+    restart_with_skew(&mut cluster, 0).await;
+    let found = seal_and_reconcile(&cluster, &["--repair", "--yes"]);
     println!("{found}");
-    assert!(found["strays"].as_u64() > Some(0), "no kill has left anything: {found}");
-    assert_eq!((&found["removed"], &found["unread_copies"]), (&found["strays"], &0.into()), "{found}");
-    let told = cluster.status()["filer"]["reconciler"].clone();
-    assert_eq!(told["removed"], found["removed"], "{told}");
+    assert!(found["orphans"].as_u64() > Some(0), "the kills left no orphans: {found}");
+    assert_eq!((&found["removed"], &found["unread_copies"]), (&found["orphans"], &0.into()), "{found}");
+    let reconciler = cluster.status()["filer"]["reconciler"].clone();
+    assert_eq!(reconciler["removed"], found["removed"], "{reconciler}");
     println!("at the end: {}", history.verify(&cluster.api(0), "after the reconciler").await);
 
     // Deleting the files frees everything except the chunks of uploads that may still be completed.
     admin(&cluster, &["rm", "-r", "--yes", "/kill"]).ok();
-    let filer = all_collected(&cluster.api(0)).await;
-    let left = compared(&cluster, &[]);
-    assert_eq!((&left["strays"], &left["needles"]), (&0.into(), &filer["copies"]), "{left}, {filer}");
+    let filer = wait_for_gc(&cluster.api(0)).await;
+    let report = seal_and_reconcile(&cluster, &[]);
+    assert_eq!((&report["orphans"], &report["needles"]), (&0.into(), &filer["copies"]), "{report}, {filer}");
     for volume in volumes(&cluster).iter().filter(|volume| volume["state"] == "sealed") {
         // An empty volume may already have been removed.
         admin(&cluster, &["volume", "compact", "--wait", &volume["id"].to_string()]);
     }
     let needed = filer["copy_bytes"].as_u64().unwrap();
-    eventually("the room is back", START_WITHIN, || {
-        let taken: u64 = volumes(&cluster).iter().filter_map(|volume| volume["size_bytes"].as_u64()).sum();
-        if taken < needed + (1 << 20) { Ok(()) } else { Err(format!("{taken} bytes for {needed}")) }
+    eventually("the space is reclaimed", START_TIMEOUT, || {
+        let used: u64 = volumes(&cluster).iter().filter_map(|volume| volume["size_bytes"].as_u64()).sum();
+        if used < needed + (1 << 20) { Ok(()) } else { Err(format!("{used} bytes used, {needed} needed")) }
     });
 }

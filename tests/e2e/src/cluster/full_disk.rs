@@ -1,0 +1,60 @@
+//! One full disk among several causes no client errors, unless too few servers are left.
+
+use super::faults::assert_progress;
+use crate::full_disk::small_disk::SmallDisk;
+use crate::harness::{Cluster, Pattern, START_TIMEOUT, Topology, eventually_async, exclusive_permit, seed};
+use crate::kill::history::History;
+use crate::kill::load::{Errors, Load};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_tolerates_full_volume_server() {
+    let _permit = exclusive_permit().await;
+    // With one replica, only the client can route around the full server.
+    for replicas in [1, 2] {
+        let disk = SmallDisk::new(4 << 30, 64 << 20);
+        let topology = Topology { replicas, ..Topology::DEFAULT };
+        let mut cluster = Cluster::start_on(topology, Some((disk.path(), disk.reserve()))).await;
+        cluster.wait_healthy().await;
+        let seed = seed();
+        let load = Load::start_on(&cluster.apis(), Errors::Never, History::new(seed), seed);
+        assert_progress(&load, 100, "the load starts").await;
+        disk.consume_reserve(50);
+        assert_progress(&load, 400, "writes continue with one full disk").await;
+        disk.free_space();
+        assert_progress(&load, 100, "writes continue after space is freed").await;
+        let stats = load.stop().await.verify(&cluster.api(0), "after a full disk").await;
+        println!("{replicas} replicas: {stats}");
+    }
+}
+
+/// The full server is the primary of some volumes and the second replica of others.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_507_names_the_full_replica() {
+    let _permit = exclusive_permit().await;
+    let disk = SmallDisk::new(4 << 30, 64 << 20);
+    let topology = Topology { masters: 1, volume_servers: 2, gateways: 1, ..Topology::DEFAULT };
+    let cluster = Cluster::start_on(topology, Some((disk.path(), disk.reserve()))).await;
+    let status = cluster.status();
+    let full = status["nodes"].as_array().unwrap().iter().find(|node| node["rack"] == "volume-server-1");
+    let expected =
+        format!("the disk of volume server {} is full", full.unwrap()["address"].as_str().unwrap());
+    let (api, next) = (cluster.api(0), std::cell::Cell::new(seed()));
+    let put = async || api.put("file", Pattern::new(next.replace(next.get() + 1), 20_000).bytes()).await;
+    put().await.ok();
+    disk.consume_reserve(50);
+    eventually_async("the full server is named", START_TIMEOUT, || async {
+        let response = put().await;
+        if response.status == 507 && response.text().contains(&expected) {
+            Ok(())
+        } else {
+            Err(response.text())
+        }
+    })
+    .await;
+    disk.free_space();
+    eventually_async("writes resume", START_TIMEOUT, || async {
+        let response = put().await;
+        if response.is_success() { Ok(()) } else { Err(response.text()) }
+    })
+    .await;
+}
