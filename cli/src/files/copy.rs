@@ -210,7 +210,9 @@ mod tests {
     async fn concat_timeout_grows_with_size() {
         // A HEAD response for a 1 TiB file.
         let part = b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 1099511627776\r\n\r\n".to_vec();
-        let created = response("201 Created", "", br#"{"size":2199023255552}"#);
+        let entry = br#"{"name":"all","path":"all","type":"file","size":2199023255552,
+            "modified":"2026-01-31T08:15:30.123Z"}"#;
+        let created = response("201 Created", "", entry);
         let (client, log) =
             start_mock([part.clone(), part, created].into_iter().map(Step::Respond).collect()).await;
         // With no base timeout, only the size-based allowance remains.

@@ -85,7 +85,10 @@ mod tests {
         for invalid in ["postgres://me:secret@db.example:port/x", "secret", "", "dbname=secret"] {
             written(invalid, 0o600);
             let message = error_of(true);
-            assert!(message.contains("not understood") && !message.contains("secret"), "{message}");
+            assert!(
+                message.contains("invalid PostgreSQL connection string") && !message.contains("secret"),
+                "{message}"
+            );
         }
     }
 }
