@@ -27,7 +27,7 @@ pub(crate) struct FileTiers {
 struct Volume {
     /// `None` for a label that is not one of the tiers.
     tier: Option<Tier>,
-    places: ReplicaAddresses,
+    addresses: ReplicaAddresses,
 }
 
 impl FileTiers {
@@ -86,7 +86,7 @@ impl FileTiers {
         let unknown: BTreeSet<VolumeId> = volumes.filter(|id| !self.volumes.contains_key(id)).collect();
         for info in run_all(unknown.into_iter().map(|id| app.deps.master.volume(id)).collect()).await? {
             self.volumes
-                .insert(info.id, Volume { tier: Tier::from_label(&info.tier), places: info.places() });
+                .insert(info.id, Volume { tier: Tier::from_label(&info.tier), addresses: info.addresses() });
         }
         let tiers = run_all(chunks.iter().map(|located| self.tier_of(app, located)).collect()).await?;
         for (located, tier) in chunks.iter().zip(tiers) {
@@ -103,7 +103,7 @@ impl FileTiers {
             Some(volume) if volume.tier != Some(Tier::Hot) => volume,
             _ => return Ok(Tier::Hot),
         };
-        match app.deps.volumes.tier_of(&volume.places, needle).await {
+        match app.deps.volumes.tier_of(&volume.addresses, needle).await {
             Ok(tier) => Ok(tier.or(volume.tier).unwrap_or(Tier::Hot)),
             // The file exists, so a missing needle must not look like a missing file.
             Err(failure) if failure.code == ErrorCode::NotFound => {
