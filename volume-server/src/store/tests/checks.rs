@@ -316,7 +316,7 @@ async fn volume_without_state_file_is_usable_after_repair() {
     type Damage = fn(&Path);
     let damages: [(&str, Damage); 2] = [
         ("missing", |dir| fs::remove_file(dir.join("00000008.state")).unwrap()),
-        ("damaged", |dir| change(dir, "00000008.state", |bytes| bytes[20..24].fill(0xa5))),
+        ("corrupt", |dir| change(dir, "00000008.state", |bytes| bytes[20..24].fill(0xa5))),
     ];
     for (words, damage) in damages {
         let dir = prepared_directory(false).await;

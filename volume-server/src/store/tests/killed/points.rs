@@ -37,7 +37,7 @@ const CHANGES: [&str; 12] = [
 
 /// Finds the lines that modify the disk under `dir`, a path as the compiler reports it.
 fn find_crash_points(dir: &Path) -> BTreeSet<Point> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(scenario!("CARGO_MANIFEST_DIR")).join("..");
     let mut points = BTreeSet::new();
     for name in RealDisk.read_dir(&root.join(dir)).unwrap() {
         let path = dir.join(&name);
@@ -73,7 +73,7 @@ fn child_process_scenario() {
         return;
     };
     let name = std::env::var(SCENARIO).unwrap();
-    let (_, scenario) = SCENARIOS.into_iter().find(|(own, _)| *own == name).unwrap();
+    let (_, scenario) = SCENARIOS.into_iter().find(|(known, _)| *known == name).unwrap();
     let plan = CrashPlan::crashing_at(std::env::var(KILLED_AT).ok().as_deref().map(point_and_times));
     scenarios::run_scenario(&dir, plan.clone(), scenario);
     let lines = plan.passed().into_iter().map(|(point, times)| format!("{point} {times}\n"));
@@ -87,27 +87,30 @@ fn point_and_times(line: &str) -> (Point, u32) {
 
 /// Runs a scenario in a child process, until it ends or reaches `killed_at`. Returns its directory and
 /// whether it was killed.
-fn run(env: &str, killed_at: Option<&str>) -> (tempfile::TempDir, bool) {
+fn run(scenario: &str, killed_at: Option<&str>) -> (tempfile::TempDir, bool) {
     let dir = tempfile::tempdir().unwrap();
     let mut command = process("points::child_process_scenario", dir.path());
-    let ended = command.env(SCENARIO, env).envs(killed_at.map(|at| (KILLED_AT, at))).output().unwrap();
+    let ended = command.env(SCENARIO, scenario).envs(killed_at.map(|at| (KILLED_AT, at))).output().unwrap();
     let is_killed = ended.status.signal() == Some(rustix::process::Signal::KILL.as_raw());
-    assert!(is_killed || ended.status.success(), "{env}: {}", String::from_utf8_lossy(&ended.stderr));
+    assert!(is_killed || ended.status.success(), "{scenario}: {}", String::from_utf8_lossy(&ended.stderr));
     (dir, is_killed)
 }
 
 #[test]
 fn kill_at_any_crash_point_loses_nothing_acknowledged() {
     let (mut hit, mut kills) = (BTreeSet::new(), 0);
-    for (env, _) in SCENARIOS {
-        let (whole, _) = run(env, None);
-        let passed = std::fs::read_to_string(whole.path().join(PASSED)).unwrap();
+    for (scenario, _) in SCENARIOS {
+        let (full_run, _) = run(scenario, None);
+        let passed = std::fs::read_to_string(full_run.path().join(PASSED)).unwrap();
         for (point, passes) in passed.lines().map(point_and_times) {
             for times in 0..passes {
                 // Background threads may pass the point fewer times in this run.
-                let (dir, true) = run(env, Some(&format!("{point} {times}"))) else { continue };
+                let (dir, true) = run(scenario, Some(&format!("{point} {times}"))) else { continue };
                 let survived = std::panic::catch_unwind(|| scenarios::verify_after_restart(dir.path()));
-                assert!(survived.is_ok(), "{env} was killed at {point}, which it had passed {times} times");
+                assert!(
+                    survived.is_ok(),
+                    "{scenario} was killed at {point}, which it had passed {times} times"
+                );
                 hit.insert(point.clone());
                 kills += 1;
             }
