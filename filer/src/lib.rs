@@ -3,6 +3,11 @@
 //! The state machine itself is the `hay-namespace` crate. `store` keeps its rows in an embedded engine, and
 //! `postgres` in a database that several filers share. `server` runs the filer, and `grpc` converts its
 //! messages.
+//!
+//! Terms used throughout:
+//! - A *content* is a chunk of file data, identified by its hash. A *copy* is one stored instance of it.
+//! - A *tree* is the directory tree of a tenant or of a shared namespace, identified by a tenant id.
+//! - *Log time* is the state machine's clock. Only commands advance it, so all members agree on it.
 
 mod grpc;
 mod limits;

@@ -13,7 +13,7 @@ pub const LOG_TIME_TICK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Copies marked for deletion by one command, and needles deleted by one call. At most `RPC_BATCH_ITEMS_MAX`.
 pub const GC_BATCH_MAX: usize = 512;
-/// Marking commands per round, before the needles are deleted. A larger round gives more needles per volume.
+/// Commands that mark copies before their needles are deleted. More commands give larger deletion batches.
 pub const GC_MARK_COMMANDS_MAX: usize = 16;
 /// Poll interval of the garbage collector, unless the grace period is shorter.
 pub const GC_INTERVAL: Duration = Duration::from_secs(30);
@@ -38,12 +38,12 @@ pub const MERGE_HOLDERS_MAX: u32 = 256;
 /// After each step, the deduplication job pauses for this multiple of the step's duration.
 pub const MERGE_THROTTLE_FACTOR: u32 = 4;
 
-/// Age at which a needle that no metadata names counts as an orphan. It exceeds the lifetime of any session
-/// that could still commit the needle, plus any plausible clock error.
+/// Age at which a needle that no metadata refers to counts as an orphan. It exceeds the lifetime of any
+/// session that could still commit the needle, plus any plausible clock error.
 pub const ORPHAN_AGE: Duration = Duration::from_secs(2 * 24 * 3600);
 /// Copies that one consistency check call reads to verify that they exist.
 pub const CHECK_COPIES_MAX: usize = 256;
-/// Concurrent reads during such a call.
+/// Concurrent reads during one consistency check call.
 pub const CHECK_READS_MAX: usize = 8;
 /// Maximum pause after each page of a consistency check. The pause otherwise equals the page's duration, and
 /// is capped because a client is waiting.
@@ -51,11 +51,12 @@ pub const CHECK_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 // ---- filer, queries and background jobs ----
 
-/// Entries of a pending rename that one background command moves. All other commands wait meanwhile.
+/// Entries of a pending rename that one background command moves. Commands are applied serially, so a large
+/// one delays all others.
 pub const RENAME_STEP_ENTRIES_MAX: u32 = 250;
 /// Directory renames of one tenant that may be queued. They run one at a time, and further ones are refused.
 pub const RENAMES_WAITING_MAX: usize = 16;
-/// Maximum size of a key's encrypted secret.
+/// Maximum size of an API key's encrypted secret.
 pub const ENCRYPTED_SECRET_BYTES_MAX: usize = 1_024;
 /// Default retention of daily usage records.
 pub const USAGE_RETENTION: Duration = Duration::from_secs(400 * 24 * 3600);
@@ -63,7 +64,8 @@ pub const USAGE_RETENTION: Duration = Duration::from_secs(400 * 24 * 3600);
 pub const USAGE_EXPIRE_BATCH_MAX: u32 = 1_000;
 /// Interval for checking whether a day has ended or the charging mode has changed. Each check reads two rows.
 pub const USAGE_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// Tenants whose meters one command updates. All other commands wait meanwhile.
+/// Tenants whose usage meters one command updates. Commands are applied serially, so a large one delays all
+/// others.
 pub const METER_BATCH_MAX: usize = 256;
 /// Interval for recomputing charges for contents that several tenants share, if the charging mode requires
 /// it.
@@ -76,9 +78,9 @@ pub const CHARGING_THROTTLE_FACTOR: u32 = 4;
 pub const CHARGING_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 /// Threads for blocking metadata reads.
 pub const METADATA_READS_MAX: usize = 16;
-/// Size of one RocksDB memtable. Most of its data may be staged contents that are waiting to be packed.
+/// Size of one RocksDB memtable in the default layout. Most of its data may be staged contents.
 pub const SMALL_MEMTABLE_BYTES: usize = 4 * MIB;
-/// Maximum number of those memtables, not counting the active one.
+/// Maximum number of memtables of `SMALL_MEMTABLE_BYTES`, not counting the active one.
 pub const SMALL_MEMTABLES_MAX: i32 = 12;
 /// Size of one RocksDB memtable in the per-tenant layout.
 pub const MEMTABLE_BYTES: usize = 10 * MIB;
@@ -86,14 +88,14 @@ pub const MEMTABLE_BYTES: usize = 10 * MIB;
 pub const MEMTABLES_MAX: i32 = 3;
 /// Tenants that get their own column family in the per-tenant layout. Further tenants share the default one.
 pub const TENANT_FAMILIES_MAX: usize = 256;
-/// Rows in the metadata writer's private cache.
+/// Maximum number of entries in each of the filer's in-memory row caches.
 pub const HOT_ROWS_MAX: usize = 16 * 1_024;
 /// Maximum number of one subject's permission tuples that are cached together as a range.
 pub const CACHED_RANGE_TUPLES_MAX: usize = 32;
 
 // ---- filer, shares between tenants ----
 
-/// Files, directories and chunks that an import adds in each later commit. All other commands wait meanwhile.
+/// Files, directories and chunks that each command after the first adds when a share is imported.
 pub const IMPORT_STEP_ITEMS_MAX: u32 = 250;
 
 // ---- filer, on PostgreSQL ----
@@ -143,8 +145,8 @@ pub const CHANGES_DATABASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Concurrent change-feed reads per filer. Further ones wait, so that busy feeds cannot starve other reads.
 pub const CHANGES_READS_MAX: usize = 4;
 const _: () = assert!(CHANGES_READS_MAX < POSTGRES_READS_MAX && CHANGES_READS_MAX < METADATA_READS_MAX);
-/// Caught-up callers and cursors that a filer remembers. Enough for several gateways with the maximum number
-/// of waiters.
+/// Cursors at the end of their change feed that a filer caches. Enough for several gateways with the maximum
+/// number of waiters.
 pub const CHANGES_WAITERS_CACHED_MAX: usize = 8 * CHANGES_LONG_POLLS_MAX;
 /// How long a caught-up cursor is remembered. A waiting gateway polls again within this time.
 pub const CHANGES_WAITER_TTL: Duration = Duration::from_secs(10);
@@ -160,8 +162,8 @@ pub const EXPIRE_COMMANDS_MAX: usize = 64;
 pub const AUDIT_RETENTION: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Audit records that one command expires.
 pub const AUDIT_EXPIRE_BATCH_MAX: usize = 1_024;
-/// Denial records retained per tenant. Beyond this the oldest are dropped, so that a flood cannot fill the
-/// disk.
+/// Records of denied requests retained per tenant. Beyond this the oldest are dropped, so that a flood cannot
+/// fill the disk.
 pub const AUDIT_DENIALS_RETAINED_MAX: u32 = 100_000;
 /// Repeated cross-tenant reads of a file by one caller within this time are recorded once.
 pub const AUDIT_READ_DEDUP_WINDOW: Duration = Duration::from_secs(3600);
@@ -193,13 +195,15 @@ pub const BACKUP_DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(3 * 3600)
 pub const BACKUP_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 // ---- staged contents ----
+//
+// A staged content is a small one that is kept in the metadata until the packer moves it to a volume.
 
 /// By default, contents up to this size are sent with the command that stores them.
 pub const STAGE_BYTES_DEFAULT: u32 = 8 * KIB as u32;
 /// Maximum total of staged bytes. Once it is reached, contents go directly to volumes until half has been
 /// packed.
 pub const STAGED_BYTES_MAX: u64 = 64 * MIB as u64;
-/// Poll interval of the packer. It runs more often when more is staged than one call stores.
+/// Poll interval of the packer. It runs more often when more is staged than fits in one write to a volume.
 pub const PACK_INTERVAL: Duration = Duration::from_millis(500);
 /// Retry interval of the packer after a failure.
 pub const PACK_RETRY_DELAY: Duration = Duration::from_secs(1);

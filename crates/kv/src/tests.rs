@@ -14,12 +14,12 @@ const CACHE_BYTES: usize = 1 << 20;
 /// An on-disk engine and the extension of its table files.
 struct OnDisk {
     open: fn(&Path) -> Result<Box<dyn Engine>, KvError>,
-    tables: &'static str,
+    table_extension: &'static str,
 }
 
 const ON_DISK: [OnDisk; 2] = [
-    OnDisk { open: |dir| Ok(Box::new(RocksDb::open(dir, CACHE_BYTES)?)), tables: "sst" },
-    OnDisk { open: |dir| Ok(Box::new(LevelDb::open(dir, CACHE_BYTES)?)), tables: "ldb" },
+    OnDisk { open: |dir| Ok(Box::new(RocksDb::open(dir, CACHE_BYTES)?)), table_extension: "sst" },
+    OnDisk { open: |dir| Ok(Box::new(LevelDb::open(dir, CACHE_BYTES)?)), table_extension: "ldb" },
 ];
 
 fn key(n: u32) -> Vec<u8> {
@@ -27,7 +27,7 @@ fn key(n: u32) -> Vec<u8> {
     n.to_be_bytes()[..2 + n as usize % 3].to_vec()
 }
 
-fn all(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
+fn all_rows(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
     engine.scan(&[], &[0xff; 8], usize::MAX).unwrap().into_iter().collect()
 }
 
@@ -36,8 +36,8 @@ fn check_against_model(engine: &dyn Engine, seed: u64) -> BTreeMap<Vec<u8>, Vec<
     let mut rng = StdRng::seed_from_u64(seed);
     let mut model = BTreeMap::new();
     for round in 0..300 {
-        let one = |rng: &mut StdRng| key(rng.random_range(0..4_000u32) << 8);
-        let (from, to) = (one(&mut rng), one(&mut rng));
+        let random_key = |rng: &mut StdRng| key(rng.random_range(0..4_000u32) << 8);
+        let (from, to) = (random_key(&mut rng), random_key(&mut rng));
         if round % 20 == 19 {
             engine.delete_range(&from, &to).unwrap();
             model.retain(|key, _| *key < from || *key >= to);
@@ -45,7 +45,7 @@ fn check_against_model(engine: &dyn Engine, seed: u64) -> BTreeMap<Vec<u8>, Vec<
         }
         let mut batch = Batch::default();
         for n in 0..rng.random_range(0..100) {
-            let key = one(&mut rng);
+            let key = random_key(&mut rng);
             if rng.random_bool(0.3) {
                 batch.delete(&key[..]);
                 model.remove(&key);
@@ -57,14 +57,14 @@ fn check_against_model(engine: &dyn Engine, seed: u64) -> BTreeMap<Vec<u8>, Vec<
         }
         engine.write(batch, round % 10 == 0).unwrap();
         for _ in 0..20 {
-            let key = one(&mut rng);
+            let key = random_key(&mut rng);
             assert_eq!(engine.get(&key).unwrap(), model.get(&key).cloned(), "seed {seed}, round {round}");
         }
         let found = engine.scan(&from, &to, 50).unwrap();
         let expected = model.iter().filter(|(key, _)| **key >= from && **key < to).take(50);
         assert_eq!(found, expected.map(|(k, v)| (k.clone(), v.clone())).collect::<Vec<_>>(), "seed {seed}");
     }
-    assert_eq!(all(engine), model, "seed {seed}");
+    assert_eq!(all_rows(engine), model, "seed {seed}");
     assert!(engine.memory_bytes() > 0);
     model
 }
@@ -73,10 +73,14 @@ fn check_against_model(engine: &dyn Engine, seed: u64) -> BTreeMap<Vec<u8>, Vec<
 fn engines_match_the_model() {
     for seed in 0..5 {
         let model = check_against_model(&Memory::default(), seed);
-        for OnDisk { open, tables } in ON_DISK {
+        for OnDisk { open, table_extension } in ON_DISK {
             let dir = tempfile::tempdir().unwrap();
             assert_eq!(check_against_model(&*open(dir.path()).unwrap(), seed), model);
-            assert_eq!(all(&*open(dir.path()).unwrap()), model, "after a restart, {tables}, seed {seed}");
+            assert_eq!(
+                all_rows(&*open(dir.path()).unwrap()),
+                model,
+                "after a restart, {table_extension}, seed {seed}"
+            );
         }
     }
 }
@@ -86,10 +90,10 @@ fn read_only_open_writes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let model = check_against_model(&LevelDb::open(dir.path(), CACHE_BYTES).unwrap(), 7);
     let before = files(dir.path());
-    assert_eq!(all(&LevelDb::open_read_only(dir.path(), CACHE_BYTES).unwrap()), model);
+    assert_eq!(all_rows(&LevelDb::open_read_only(dir.path(), CACHE_BYTES).unwrap()), model);
     assert_eq!(files(dir.path()), before);
-    let nothing = tempfile::tempdir().unwrap();
-    assert!(LevelDb::open_read_only(nothing.path(), CACHE_BYTES).is_err());
+    let empty_dir = tempfile::tempdir().unwrap();
+    assert!(LevelDb::open_read_only(empty_dir.path(), CACHE_BYTES).is_err());
 }
 
 fn files(dir: &Path) -> BTreeMap<std::path::PathBuf, Vec<u8>> {
@@ -122,24 +126,27 @@ fn torn_wal_leaves_a_prefix_of_complete_batches() {
     let log = std::fs::read_dir(crashed.path()).unwrap().map(|file| file.unwrap().path());
     let log = log.filter(|path| path.extension().is_some_and(|e| e == "log")).max().unwrap();
     let bytes = std::fs::read(&log).unwrap();
-    let mut counts = Vec::new();
-    for cut in (0..=bytes.len()).step_by(bytes.len() / 60) {
-        for damage in [false, true] {
+    let mut tested_offsets = Vec::new();
+    for offset in (0..=bytes.len()).step_by(bytes.len() / 60) {
+        for flips_bit in [false, true] {
             let mut bytes = bytes.clone();
-            match bytes.get_mut(cut) {
-                Some(byte) if damage => *byte ^= 1,
-                _ => bytes.truncate(cut),
+            match bytes.get_mut(offset) {
+                Some(byte) if flips_bit => *byte ^= 1,
+                _ => bytes.truncate(offset),
             }
             let crashed = copy(crashed.path());
             std::fs::write(crashed.path().join(log.file_name().unwrap()), bytes).unwrap();
-            let rows = all(&RocksDb::open(crashed.path(), CACHE_BYTES).unwrap());
-            assert_eq!(rows.len() % 10, 0, "cut at {cut}");
+            let rows = all_rows(&RocksDb::open(crashed.path(), CACHE_BYTES).unwrap());
+            assert_eq!(rows.len() % 10, 0, "damage at offset {offset}");
             let expected = (0..rows.len() as u32 / 10).flat_map(|n| batch(n).0);
-            assert!(rows.into_iter().eq(expected.map(|(key, value)| (key, value.unwrap()))), "cut at {cut}");
-            counts.push(cut);
+            assert!(
+                rows.into_iter().eq(expected.map(|(key, value)| (key, value.unwrap()))),
+                "damage at offset {offset}"
+            );
+            tested_offsets.push(offset);
         }
     }
-    assert!(counts.len() > 100);
+    assert!(tested_offsets.len() > 100);
 }
 
 #[test]
@@ -147,9 +154,9 @@ fn leveldb_keeps_a_synced_prefix_without_its_wal() {
     let dir = tempfile::tempdir().unwrap();
     let engine = LevelDb::open(dir.path(), CACHE_BYTES).unwrap();
     // Write more than a memtable between syncs, so that some unsynced batches are flushed too.
-    const MANY: u32 = 9_000;
-    let mut seen = 0;
-    for n in 0..MANY {
+    const BATCHES: u32 = 9_000;
+    let mut lossy_crashes = 0;
+    for n in 0..BATCHES {
         let synced = n % 2_000 == 500;
         engine.write(batch(n), synced).unwrap();
         if n % 1_000 != 500 {
@@ -162,16 +169,16 @@ fn leveldb_keeps_a_synced_prefix_without_its_wal() {
         {
             std::fs::write(path, [0; 70_000]).unwrap();
         }
-        let rows = all(&LevelDb::open(crashed.path(), CACHE_BYTES).unwrap());
+        let rows = all_rows(&LevelDb::open(crashed.path(), CACHE_BYTES).unwrap());
         let surviving = rows.len() as u32 / 10;
         assert!(surviving <= n + 1 && (!synced || surviving == n + 1), "{surviving} of {n}");
         assert!(
             rows.into_iter().eq((0..surviving).flat_map(|n| batch(n).0).map(|(k, v)| (k, v.unwrap()))),
             "{n}"
         );
-        seen += u32::from(surviving < n + 1);
+        lossy_crashes += u32::from(surviving < n + 1);
     }
-    assert!(seen > 0, "no crash lost an unsynced batch");
+    assert!(lossy_crashes > 0, "no crash lost an unsynced batch");
 }
 
 #[test]
@@ -180,12 +187,12 @@ fn leveldb_sync_is_durable_under_concurrent_writes() {
     let engine = LevelDb::open(dir.path(), CACHE_BYTES).unwrap();
     for round in 0..30 {
         let (started, is_synced) = (AtomicU32::new(0), AtomicBool::new(false));
-        let write = |other: u8| {
+        let write = |writer_id: u8| {
             // Too few writes to fill a memtable.
             for n in 0..2_000u16 {
-                let mut one = Batch::default();
-                one.put([&[0xff, other][..], &n.to_be_bytes()].concat(), "");
-                engine.write(one, false).unwrap();
+                let mut single_row = Batch::default();
+                single_row.put([&[0xff, writer_id][..], &n.to_be_bytes()].concat(), "");
+                engine.write(single_row, false).unwrap();
                 started.fetch_add(u32::from(n == 0), Ordering::Relaxed);
                 if is_synced.load(Ordering::Relaxed) {
                     return;
@@ -193,8 +200,8 @@ fn leveldb_sync_is_durable_under_concurrent_writes() {
             }
         };
         std::thread::scope(|threads| {
-            for other in 0..3 {
-                threads.spawn(move || write(other));
+            for writer_id in 0..3 {
+                threads.spawn(move || write(writer_id));
             }
             while started.load(Ordering::Relaxed) < 3 {
                 std::thread::yield_now();
@@ -203,7 +210,7 @@ fn leveldb_sync_is_durable_under_concurrent_writes() {
             is_synced.store(true, Ordering::Relaxed);
         });
         // Simulate a crash by copying the files. The log is ignored on open.
-        let rows = all(&LevelDb::open(copy(dir.path()).path(), CACHE_BYTES).unwrap());
+        let rows = all_rows(&LevelDb::open(copy(dir.path()).path(), CACHE_BYTES).unwrap());
         assert!(batch(round).0.iter().all(|(key, _)| rows.contains_key(key)), "round {round}");
     }
 }
@@ -215,15 +222,16 @@ fn corruption_is_never_reported_as_absence() {
     }
 }
 
-fn assert_detects_corruption(OnDisk { open, tables }: &OnDisk) {
+fn assert_detects_corruption(OnDisk { open, table_extension }: &OnDisk) {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path()).unwrap();
     // Write more than a memtable, so that table files exist.
     (0..10_000).for_each(|n| engine.write(batch(n), false).unwrap());
     drop(engine);
-    let all_tables = || files(dir.path()).into_keys().filter(|p| p.extension().is_some_and(|e| e == *tables));
+    let all_tables =
+        || files(dir.path()).into_keys().filter(|p| p.extension().is_some_and(|e| e == *table_extension));
     let table = all_tables().max_by_key(|path| std::fs::metadata(path).unwrap().len()).unwrap();
-    let (len, mut damaged) = (std::fs::metadata(&table).unwrap().len() as usize, 0);
+    let (len, mut errors_detected) = (std::fs::metadata(&table).unwrap().len() as usize, 0);
     for at in (0..len).step_by(len / 20) {
         let crashed = copy(dir.path());
         let path = crashed.path().join(table.file_name().unwrap());
@@ -231,13 +239,13 @@ fn assert_detects_corruption(OnDisk { open, tables }: &OnDisk) {
         bytes[at] ^= 0x10;
         std::fs::write(path, bytes).unwrap();
         let Ok(engine) = open(crashed.path()) else {
-            damaged += 1;
+            errors_detected += 1;
             continue;
         };
         for n in 0..10_000u32 {
             match engine.get(&[n.to_be_bytes(), [0; 4]].concat()) {
                 Ok(value) => assert_eq!(value, Some(vec![n as u8; 100]), "row {n}, damage at {at}"),
-                Err(KvError::Damaged(_)) => damaged += 1,
+                Err(KvError::Damaged(_)) => errors_detected += 1,
                 Err(error) => panic!("{error}"),
             }
         }
@@ -247,13 +255,13 @@ fn assert_detects_corruption(OnDisk { open, tables }: &OnDisk) {
                 rows.into_iter()
                     .eq((0..10_000).flat_map(|n| batch(n).0).map(|(k, v)| (k, v.unwrap())).take(99_999))
             ),
-            Err(KvError::Damaged(_)) => damaged += 1,
+            Err(KvError::Damaged(_)) => errors_detected += 1,
             Err(error) => panic!("{error}"),
         }
     }
-    assert!(damaged > 10, "{tables}: {damaged}");
+    assert!(errors_detected > 10, "{table_extension}: {errors_detected}");
     let crashed = copy(dir.path());
     std::fs::remove_file(crashed.path().join(table.file_name().unwrap())).unwrap();
     let missing = open(crashed.path()).and_then(|engine| engine.scan(&[], &[0xff; 8], usize::MAX));
-    assert!(matches!(missing, Err(KvError::Damaged(_) | KvError::Io(_))), "{tables}");
+    assert!(matches!(missing, Err(KvError::Damaged(_) | KvError::Io(_))), "{table_extension}");
 }

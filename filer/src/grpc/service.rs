@@ -95,7 +95,7 @@ impl v1::filer_server::Filer for Filer {
         request: Request<v1::FindOwnRequest>,
     ) -> Result<Response<v1::FindOwnReply>, Status> {
         let (caller, query) = decode(request)?;
-        self.reply(self.core.find_own(caller, query).await)
+        self.reply(self.core.find_owned_contents(caller, query).await)
     }
 
     async fn list(&self, request: Request<v1::ListRequest>) -> Result<Response<v1::ListReply>, Status> {
@@ -250,7 +250,7 @@ impl v1::filer_server::Filer for Filer {
         request: Request<v1::KeepKeysRequest>,
     ) -> Result<Response<v1::KeepKeysReply>, Status> {
         let (changes, query) = decode(request)?;
-        self.reply(self.core.keep_keys(changes, query).await)
+        self.reply(self.core.maintain_keys(changes, query).await)
     }
 
     async fn list_keys(

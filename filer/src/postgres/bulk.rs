@@ -25,12 +25,13 @@ const FIND_RUNNING_FILER: &str =
     "SELECT address FROM filers WHERE seen_at > clock_timestamp() - interval '15 seconds' LIMIT 1";
 const IS_EMPTY: &str = "SELECT NOT EXISTS (SELECT 1 FROM metadata) AND NOT EXISTS (SELECT 1 FROM tenants)";
 
-/// Marks the database inactive. The move id stays the same when a move is retried.
+/// Marks the database inactive; `left_at` is when the metadata was moved out. A retry keeps the move id.
 const DEACTIVATE: &str = "UPDATE cluster SET left_at = now(), \
          move_id = CASE WHEN left_at IS NULL THEN gen_random_uuid() ELSE move_id END RETURNING move_id";
 const ACTIVATE: &str = "UPDATE cluster SET left_at = NULL, move_id = NULL";
 
-/// The state of the metadata in a database.
+/// The state of the metadata in a database. A *move* transfers the metadata between a filer's directory and a
+/// database, and both sides record its id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DatabaseState {
     /// The database is empty.
@@ -87,7 +88,7 @@ impl Bulk {
 
     /// Writes rows, blocking the thread. An error aborts the transaction.
     pub fn write(&self, rows: BTreeMap<Key, Option<Vec<u8>>>) -> Result<(), RowsError> {
-        // The time of imported stored replies is unknown, so it is written as 0.
+        // Replies that are stored for deduplicating retries get the log time 0, because theirs is unknown.
         let written = self.runtime.block_on(write(
             &self.connection,
             &rows,

@@ -48,11 +48,11 @@ pub(super) fn log_ms(changes: &Changes, cache: &ReadCache) -> Result<u64, RowsEr
 pub(super) fn take_expired_replies(changes: &mut Changes) -> Option<Write> {
     let (table, mut expired) = (table_of(Family::Answer as u8), ColumnArrays::default());
     changes.retain(|key, value| {
-        let is_old = value.is_none() && key.first() == Some(&(Family::Answer as u8));
-        if is_old {
+        let is_expired = value.is_none() && key.first() == Some(&(Family::Answer as u8));
+        if is_expired {
             expired.push(table.split_key(key).0);
         }
-        !is_old
+        !is_expired
     });
     (!expired.0.is_empty()).then(|| Write { sql: table.delete_sql(), arrays: expired.0 })
 }
@@ -68,8 +68,9 @@ pub(super) fn writes(
     let mut deletes: BTreeMap<&str, (&Table, ColumnArrays)> = BTreeMap::new();
     for (key, value) in changes {
         let Some(family) = key.first() else { continue };
-        let (table, is) = (table_of(*family), |expected: Family| *family == expected as u8);
-        if is(Family::Counters) {
+        let table = table_of(*family);
+        let is_family = |expected: Family| *family == expected as u8;
+        if is_family(Family::Counters) {
             continue;
         }
         let (mut row, _) = table.split_key(key);
@@ -77,16 +78,16 @@ pub(super) fn writes(
             deletes.entry(table.name).or_insert_with(|| (table, ColumnArrays::default())).1.push(row);
             continue;
         };
-        if is(Family::Session) && !needs_write(key, value, cache)? {
+        if is_family(Family::Session) && !needs_write(key, value, cache)? {
             continue;
         }
         row.push(Value::Bytes(value.clone()));
         row.extend((table.derive)(value, log_ms)?);
-        // A concurrent transaction assumed that these rows are new without looking them up, so a duplicate
-        // must fail the insert.
-        let is_new = is(Family::Copy) && cache.get(key) == Some(&None);
-        let replace =
-            lock_mode == LockMode::Exclusive || !(is(Family::Answer) || is(Family::DeleteQueue) || is_new);
+        // A non-exclusive transaction assumes, without a lookup, that replies, delete-queue entries and new
+        // copies do not exist yet. If one does, the insert must fail.
+        let is_new = is_family(Family::Copy) && cache.get(key) == Some(&None);
+        let replace = lock_mode == LockMode::Exclusive
+            || !(is_family(Family::Answer) || is_family(Family::DeleteQueue) || is_new);
         upserts.entry((table.name, replace)).or_insert_with(|| (table, ColumnArrays::default())).1.push(row);
     }
     let deletes =

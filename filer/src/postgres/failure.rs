@@ -48,7 +48,9 @@ impl From<RowsError> for TransactionError {
 impl From<PoolError> for TransactionError {
     fn from(error: PoolError) -> Self {
         match &error {
-            PoolError::Backend(ConnectError { refusal: Some(refusal), .. }) => Self::classify(refusal),
+            PoolError::Backend(ConnectError { server_error: Some(server_error), .. }) => {
+                Self::classify(server_error)
+            }
             PoolError::Backend(source) => Self::Disconnected(source.to_string()),
             _ => Self::Disconnected(error.to_string()),
         }
@@ -59,7 +61,7 @@ impl TransactionError {
     pub fn classify(error: &Error) -> Self {
         let text = describe(error);
         let Some(code) = error.code() else { return Self::Disconnected(text) };
-        let refused = |code, text| Self::Fatal(Failure::new(code, text));
+        let fatal = |code, text| Self::Fatal(Failure::new(code, text));
         match *code {
             SqlState::UNIQUE_VIOLATION => Self::DuplicateKey(text),
             // In a pipeline, the statements after a failed one report `IN_FAILED_SQL_TRANSACTION`.
@@ -67,10 +69,10 @@ impl TransactionError {
             | SqlState::T_R_DEADLOCK_DETECTED
             | SqlState::IN_FAILED_SQL_TRANSACTION => Self::Conflict(text),
             SqlState::DISK_FULL => {
-                refused(ErrorCode::StorageFull, format!("the database's disk is full: {text}"))
+                fatal(ErrorCode::StorageFull, format!("the database's disk is full: {text}"))
             }
             SqlState::QUERY_CANCELED | SqlState::LOCK_NOT_AVAILABLE | SqlState::OUT_OF_MEMORY => {
-                refused(ErrorCode::Overloaded, format!("the database is overloaded: {text}"))
+                fatal(ErrorCode::Overloaded, format!("the database is overloaded: {text}"))
             }
             // The server is a demoted primary, or has no free connection slot.
             SqlState::READ_ONLY_SQL_TRANSACTION | SqlState::TOO_MANY_CONNECTIONS => Self::Disconnected(text),
@@ -80,7 +82,7 @@ impl TransactionError {
             }
             _ => {
                 tracing::error!(code = code.code(), error = text, "database statement failed");
-                refused(ErrorCode::Internal, "a database statement failed; see the filer's log".to_owned())
+                fatal(ErrorCode::Internal, "a database statement failed; see the filer's log".to_owned())
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Per-lane command queues. Commands that wait in the same lane share a transaction.
+//! Per-lane command queues. A *lane* serializes the commands of the tenants that hash to it, and different
+//! lanes run concurrently. Commands that wait in the same lane share a transaction.
 
 use std::collections::VecDeque;
 
@@ -48,7 +49,7 @@ impl Lanes {
     ///
     /// # Errors
     /// Returns `overloaded` if the queue is full.
-    pub fn push(&self, lock_mode: LockMode, waiting: QueuedCommand) -> Result<bool, Failure> {
+    pub fn push(&self, lock_mode: LockMode, command: QueuedCommand) -> Result<bool, Failure> {
         let full = || {
             Failure::new(
                 ErrorCode::Overloaded,
@@ -59,7 +60,7 @@ impl Lanes {
         if lane.waiting.len() >= PROPOSALS_QUEUED_MAX / usize::from(LANES) {
             return Err(full());
         }
-        lane.waiting.push_back(waiting);
+        lane.waiting.push_back(command);
         Ok(!std::mem::replace(&mut lane.has_worker, true))
     }
 
@@ -70,8 +71,8 @@ impl Lanes {
         let count = if lock_mode == LockMode::Exclusive { 1 } else { POSTGRES_COMMANDS_MAX };
         // A background command is fenced by the lease and gets its own transaction, because a lost lease
         // fails the whole transaction.
-        let until_fenced = lane.waiting.iter().position(|waiting| waiting.fence.is_some());
-        let count = count.min(until_fenced.unwrap_or(usize::MAX).max(1)).min(lane.waiting.len());
+        let first_fenced = lane.waiting.iter().position(|queued| queued.fence.is_some());
+        let count = count.min(first_fenced.unwrap_or(usize::MAX).max(1)).min(lane.waiting.len());
         lane.has_worker = count > 0;
         lane.waiting.drain(..count).collect()
     }

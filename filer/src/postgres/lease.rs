@@ -80,10 +80,10 @@ impl Postgres {
                     self.set_term(term);
                     *self.lease_status.lock() = lease_status;
                 }
-                Err(failed) => {
-                    let problem = failed.into_failure().message;
-                    let before = self.lease_status.lock().problem.replace(problem.clone());
-                    if before.is_none() {
+                Err(error) => {
+                    let problem = error.into_failure().message;
+                    let previous_problem = self.lease_status.lock().problem.replace(problem.clone());
+                    if previous_problem.is_none() {
                         tracing::warn!(problem, "metadata database unavailable");
                     }
                     // No other filer can take the lease before it expires, so keep it until shortly before
@@ -107,7 +107,7 @@ impl Postgres {
     }
 
     fn set_term(&self, term: Option<u64>) {
-        let changed = self.term.send_if_modified(|now| std::mem::replace(now, term) != term);
+        let changed = self.term.send_if_modified(|current| std::mem::replace(current, term) != term);
         if changed && let Some(term) = term {
             tracing::info!(term, "background-job lease acquired");
         }
@@ -131,8 +131,8 @@ impl Postgres {
         .await?;
         run_local(connection, &statement(TAKE_OVER, vec![filer_id.clone()])).await?;
         let lease_ms = Value::number(POSTGRES_LEASE.as_millis() as u64);
-        let taken = run_local(connection, &statement(ACQUIRE, vec![filer_id, lease_ms])).await?;
-        let term = taken.first().map(|row| row.try_get::<_, i64>(0)).transpose()?.map(i64::unsigned_abs);
+        let acquired = run_local(connection, &statement(ACQUIRE, vec![filer_id, lease_ms])).await?;
+        let term = acquired.first().map(|row| row.try_get::<_, i64>(0)).transpose()?.map(i64::unsigned_abs);
         let mut lease_status =
             LeaseStatus { state_version: self.supported_version(), ..LeaseStatus::default() };
         for row in run_statement(connection, &statement(LIST, Vec::new())).await? {

@@ -5,8 +5,8 @@
 //! 1. The global lock, shared for tenant commands and exclusive for all others. Adding a reference to a copy
 //!    thus never overlaps with marking copies for deletion.
 //!
-//! 2. The lock of its lane. A tenant's commands use the same lane on every filer, so they queue instead of
-//!    aborting each other.
+//! 2. The lock of its *lane*, one of a fixed number of locks to which tenants are hashed. A tenant's commands
+//!    use the same lane on every filer, so they queue instead of aborting each other.
 //!
 //! Correctness comes mostly from serializable isolation (docs/design/postgresql.md), and the locks avoid
 //! wasted work. Only the handling of sessions depends on them.
@@ -17,9 +17,9 @@ use hay_common::ids::TenantId;
 pub(super) const LANES: u8 = 16;
 
 /// Key of the global advisory lock. Advisory locks are scoped to one database.
-const ALL: i64 = 0x6861_7973_746f_7265;
+const GLOBAL_LOCK_KEY: i64 = 0x6861_7973_746f_7265;
 /// First half of a lane's lock key. The second half is the lane number.
-const LANE: i32 = 0x6861_7973;
+const LANE_LOCK_KEY: i32 = 0x6861_7973;
 
 /// The concurrency mode of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,9 +41,11 @@ impl LockMode {
     pub fn lock(self) -> String {
         match self {
             Self::Lane(lane) => {
-                format!("SELECT pg_advisory_lock_shared({ALL}); SELECT pg_advisory_lock({LANE}, {lane})")
+                format!(
+                    "SELECT pg_advisory_lock_shared({GLOBAL_LOCK_KEY}); SELECT pg_advisory_lock({LANE_LOCK_KEY}, {lane})"
+                )
             }
-            Self::Exclusive => format!("SELECT pg_advisory_lock({ALL})"),
+            Self::Exclusive => format!("SELECT pg_advisory_lock({GLOBAL_LOCK_KEY})"),
         }
     }
 
@@ -58,7 +60,7 @@ impl LockMode {
 
 /// Returns the SQL that makes a reader wait for writers, for databases without a common snapshot.
 pub(super) fn reader_lock() -> String {
-    format!("SELECT pg_advisory_lock_shared({ALL})")
+    format!("SELECT pg_advisory_lock_shared({GLOBAL_LOCK_KEY})")
 }
 
 /// Releases all advisory locks of the connection.
@@ -75,7 +77,8 @@ impl Isolation {
     pub fn begin(self) -> &'static str {
         match self.is_distributed {
             false => "BEGIN ISOLATION LEVEL SERIALIZABLE",
-            // All transactions are exclusive there, and each statement sees all earlier commits.
+            // On a distributed database all transactions are exclusive, and each statement sees all earlier
+            // commits.
             true => "BEGIN ISOLATION LEVEL READ COMMITTED",
         }
     }

@@ -164,7 +164,9 @@ impl Migration {
         }
         match has_nonatomic_ddl {
             false => sql,
-            true => IDEMPOTENT_DDL.iter().fold(sql, |sql, (once, again)| sql.replace(once, again)),
+            true => {
+                IDEMPOTENT_DDL.iter().fold(sql, |sql, (plain, idempotent)| sql.replace(plain, idempotent))
+            }
         }
     }
 }

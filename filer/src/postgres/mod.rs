@@ -90,7 +90,7 @@ pub(crate) struct LeaseStatus {
     pub filers: Vec<GroupMember>,
     /// The lease holder, which runs the background jobs.
     pub leader: Option<MemberId>,
-    /// The highest state-machine version that all of them support, or 0 if not yet known.
+    /// The highest state-machine version that all of `filers` support, or 0 if not yet known.
     pub state_version: u8,
     /// The error, if the database is unavailable.
     pub problem: Option<String>,
@@ -106,7 +106,7 @@ pub(crate) struct Postgres {
     reads: Arc<Semaphore>,
     writes: Semaphore,
     lanes: Lanes,
-    /// Cache of each token's tenant, used only to choose a lane and to prefetch. Permissions are always read
+    /// Cache of each token's tenant, used only to choose a lock and to prefetch. Permissions are always read
     /// from the database.
     tenants: Mutex<HashMap<TokenHash, TenantId>>,
     /// This filer's id among those that share the database.
@@ -194,12 +194,12 @@ impl Postgres {
             Op::ClientIn { tree, .. }
             | Op::RecordRead(CrossTenantRead { tree, .. })
             | Op::RecordReads { tree, .. } => Some(*tree),
-            // These affect only one tenant, so they run in its lane.
+            // These affect only one tenant, so they need only that tenant's lock.
             Op::MoveEntries { tenant, .. } | Op::DedupLeaf { tenant, .. } => Some(*tenant),
             _ => None,
         };
-        // Some of these commands affect several tenants, and all write the audit log, which allows one writer
-        // at a time.
+        // Administration and sharing commands may affect several tenants, and they write the audit log, which
+        // allows one writer at a time.
         let needs_exclusive = prefetch::client_command(&proposal)
             .is_some_and(|c| matches!(c.action, Action::Administer(_) | Action::Sharing(_)));
         let lock_mode = match tenant {
@@ -268,7 +268,7 @@ impl Postgres {
                     }
                 }
                 TransactionError::DuplicateKey(reason) => {
-                    // An exclusive transaction assumes nothing, so a rerun would not help.
+                    // An exclusive transaction never assumes that a row is new, so a rerun would not help.
                     if lock_mode == LockMode::Exclusive {
                         return Err(failed.into_failure());
                     }
@@ -299,15 +299,15 @@ impl Postgres {
             let connection = self.runtime.block_on(self.pool.get())?;
             let (runtime, isolation) = (&self.runtime, self.isolation);
             let supported_version = self.supported_version();
-            let (connection, done) = with_connection(connection, |connection| {
+            let (connection, result) = with_connection(connection, |connection| {
                 Transaction { connection, runtime, isolation, lock_mode, fence, supported_version }
                     .run(&commands)
             });
-            if matches!(done, Err(TransactionError::Disconnected(_))) {
+            if matches!(result, Err(TransactionError::Disconnected(_))) {
                 // The connection's state is unknown, so close it.
                 drop(Object::take(connection));
             }
-            done
+            result
         });
         task.await.unwrap_or_else(|error| {
             tracing::error!(%error, "transaction panicked or was cancelled");
@@ -379,12 +379,12 @@ impl Postgres {
         query: &dyn Fn(&dyn Rows) -> Result<T, Refusal>,
     ) -> Result<Result<T, Refusal>, TransactionError> {
         let connection = self.runtime.block_on(self.pool.get())?;
-        let (opening, end) = match self.isolation.is_distributed {
+        let (begin_sql, end) = match self.isolation.is_distributed {
             false => ("BEGIN ISOLATION LEVEL REPEATABLE READ, READ ONLY".to_owned(), "COMMIT"),
             true => (reader_lock(), UNLOCK),
         };
         let (connection, (outcome, failed)) = with_connection(connection, |connection| {
-            let view = TransactionRows::begun_lazily(connection, &self.runtime, opening);
+            let view = TransactionRows::begun_lazily(connection, &self.runtime, begin_sql);
             (query(&view), view.into_error())
         });
         // Fail even if the query continued past a failed read, as a batch with one result per item does.

@@ -25,8 +25,8 @@ pub(super) fn predicted_keys<'p>(
     predicted.into_iter().collect()
 }
 
-/// Returns the key of each new copy in a command, paired with the key of the tenant's ownership row for that
-/// content.
+/// Returns the key of each new copy in a command, paired with the key of the row that counts the tenant's
+/// references to that content.
 pub(super) fn new_copies(command: &ClientCommand, tenant: TenantId) -> Vec<(Key, Key)> {
     let keys = |chunk: &ChunkRef| {
         let hash = &chunk.chunk.hash;

@@ -18,7 +18,7 @@ use tokio_postgres::{Error, Row as SqlRow};
 use super::counters;
 use super::failure::TransactionError;
 use super::statements::{Statement, engine_error};
-use super::tables::{Table, pieces, table_of};
+use super::tables::{Table, split_by_table, table_of};
 use crate::limits::POSTGRES_PAGE_ROWS_MAX;
 
 /// Size of a scan's first page. It is small because many scans need only one row.
@@ -54,10 +54,10 @@ pub(super) struct TransactionRows<'m> {
     runtime: &'m Handle,
     purpose: Purpose,
     /// The statement that begins the transaction. It is pipelined with the first read to save a round trip.
-    opening: Cell<Option<String>>,
+    begin_sql: Cell<Option<String>>,
     cache: RefCell<ReadCache>,
     /// Keys in `cache` that are assumed absent without a lookup.
-    assumed: HashSet<Key>,
+    assumed_absent: HashSet<Key>,
     /// The assumed keys that a command has read.
     assumed_reads: RefCell<Vec<Key>>,
     /// The error of a failed read, recorded only for queries. A write transaction fails by itself.
@@ -73,14 +73,14 @@ impl<'m> TransactionRows<'m> {
         cache: ReadCache,
     ) -> Self {
         let view = Self::begun_lazily(connection, runtime, String::new());
-        view.opening.take();
+        view.begin_sql.take();
         Self { purpose, cache: RefCell::new(cache), ..view }
     }
 
     /// Treats `keys` as absent without looking them up. If one exists, inserting it fails.
     pub fn assume_absent(&mut self, keys: Vec<Key>) {
         self.cache.get_mut().extend(keys.iter().map(|key| (key.clone(), None)));
-        self.assumed.extend(keys);
+        self.assumed_absent.extend(keys);
     }
 
     /// Returns the assumed-absent keys that were read since the last call.
@@ -88,15 +88,15 @@ impl<'m> TransactionRows<'m> {
         self.assumed_reads.take()
     }
 
-    /// Creates a view whose transaction is begun by `opening` at the first read.
-    pub fn begun_lazily(connection: &'m ClientWrapper, runtime: &'m Handle, opening: String) -> Self {
+    /// Creates a view whose transaction is begun by `begin_sql` at the first read.
+    pub fn begun_lazily(connection: &'m ClientWrapper, runtime: &'m Handle, begin_sql: String) -> Self {
         Self {
             connection,
             runtime,
             purpose: Purpose::Query,
-            opening: Cell::new(Some(opening)),
+            begin_sql: Cell::new(Some(begin_sql)),
             cache: RefCell::default(),
-            assumed: HashSet::new(),
+            assumed_absent: HashSet::new(),
             assumed_reads: RefCell::default(),
             failed: Cell::default(),
         }
@@ -113,15 +113,15 @@ impl<'m> TransactionRows<'m> {
     }
 
     fn wait<T>(&self, query: impl Future<Output = Result<T, Error>>) -> Result<T, RowsError> {
-        let done = match self.opening.take() {
+        let result = match self.begin_sql.take() {
             None => self.runtime.block_on(query),
             // The statements are sent in this order.
-            Some(opening) => self.runtime.block_on(async {
-                let (begun, result) = join!(self.connection.batch_execute(&opening), query);
+            Some(begin_sql) => self.runtime.block_on(async {
+                let (begun, result) = join!(self.connection.batch_execute(&begin_sql), query);
                 begun.and(result)
             }),
         };
-        done.map_err(|error| {
+        result.map_err(|error| {
             if self.purpose == Purpose::Query {
                 self.failed.set(Some(TransactionError::classify(&error)));
             }
@@ -130,18 +130,18 @@ impl<'m> TransactionRows<'m> {
     }
 
     fn read(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
-        let is = |family: Family| key.first() == Some(&(family as u8));
-        if is(Family::Counters) {
+        let is_family = |family: Family| key.first() == Some(&(family as u8));
+        if is_family(Family::Counters) {
             return self.counters();
         }
         // If the copy is already in the delete queue, the insert fails later.
-        if is(Family::DeleteQueue) && self.purpose == Purpose::Concurrent {
+        if is_family(Family::DeleteQueue) && self.purpose == Purpose::Concurrent {
             return Ok(None);
         }
         let Some(table) = key.first().map(|family| table_of(*family)) else { return Ok(None) };
         let statement = table.select_one(key, false);
         let query = run_statement(self.connection, &statement);
-        let found = if is(Family::ContentRef) && self.purpose == Purpose::Query {
+        let found = if is_family(Family::ContentRef) && self.purpose == Purpose::Query {
             self.with_copies(key, query)?
         } else {
             self.wait(query)?
@@ -149,14 +149,14 @@ impl<'m> TransactionRows<'m> {
         found.first().map(|row| table.read_value(row, 0)).transpose()
     }
 
-    /// Reads a tenant's ownership row and prefetches the content's copies, which the caller usually reads
-    /// next.
+    /// Reads a tenant's content reference row and prefetches the content's copies, which the caller usually
+    /// reads next.
     fn with_copies(
         &self,
-        own: &[u8],
+        reference_key: &[u8],
         query: impl Future<Output = Result<Vec<SqlRow>, Error>>,
     ) -> Result<Vec<SqlRow>, RowsError> {
-        let Some(hash) = own.get(1 + ID_BYTES..).and_then(ContentHash::from_slice) else {
+        let Some(hash) = reference_key.get(1 + ID_BYTES..).and_then(ContentHash::from_slice) else {
             return self.wait(query);
         };
         let copies = table_of(Family::Copy as u8);
@@ -202,54 +202,55 @@ impl<'m> TransactionRows<'m> {
     /// Returns false if the visitor stopped the scan.
     fn walk_table(
         &self,
-        (table, piece): (&Table, &Range<Key>),
+        (table, table_range): (&Table, &Range<Key>),
         remaining: &mut Range<Key>,
         order: Order,
         visit: &mut Visit<'_>,
     ) -> Result<bool, RowsError> {
         let mut rows_max = FIRST_PAGE_ROWS;
         loop {
-            let range = piece.start.clone().max(remaining.start.clone())
-                ..piece.end.clone().min(remaining.end.clone());
+            let range = table_range.start.clone().max(remaining.start.clone())
+                ..table_range.end.clone().min(remaining.end.clone());
             if range.start >= range.end {
                 return Ok(true);
             }
             let page = self.page(table, &range, order, rows_max)?;
             let is_last = page.len() < rows_max;
-            let mut seeks = false;
+            let mut ended_with_seek = false;
             for (key, value) in page {
                 if !remaining.contains(&key) {
                     // Skipped by a seek.
                     continue;
                 }
                 let step = visit(&key, &value)?;
-                seeks = matches!(step, Walk::Seek(_));
+                ended_with_seek = matches!(step, Walk::Seek(_));
                 match (step, order) {
                     (Walk::Stop, _) => return Ok(false),
-                    (Walk::Continue, Order::Forward) => remaining.start = after(key),
+                    (Walk::Continue, Order::Forward) => remaining.start = successor(key),
                     (Walk::Continue, Order::Reverse) => remaining.end = key,
-                    (Walk::Seek(to), Order::Forward) => remaining.start = to.max(after(key)),
-                    (Walk::Seek(to), Order::Reverse) => remaining.end = after(to).min(key),
+                    (Walk::Seek(to), Order::Forward) => remaining.start = to.max(successor(key)),
+                    (Walk::Seek(to), Order::Reverse) => remaining.end = successor(to).min(key),
                 }
             }
             if is_last {
                 return Ok(true);
             }
             // A scan that seeks would discard most of a large page.
-            rows_max = if seeks { FIRST_PAGE_ROWS } else { (rows_max * 4).min(POSTGRES_PAGE_ROWS_MAX) };
+            rows_max =
+                if ended_with_seek { FIRST_PAGE_ROWS } else { (rows_max * 4).min(POSTGRES_PAGE_ROWS_MAX) };
         }
     }
 }
 
 /// Returns the smallest key greater than `key`.
-fn after(mut key: Key) -> Key {
+fn successor(mut key: Key) -> Key {
     key.push(0);
     key
 }
 
 impl Rows for TransactionRows<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
-        if self.assumed.contains(key) {
+        if self.assumed_absent.contains(key) {
             self.assumed_reads.borrow_mut().push(key.to_vec());
         }
         if let Some(cached) = self.cache.borrow().get(key) {
@@ -285,13 +286,13 @@ impl Rows for TransactionRows<'_> {
     }
 
     fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
-        let mut pieces = pieces(range);
+        let mut parts = split_by_table(range);
         if order == Order::Reverse {
-            pieces.reverse();
+            parts.reverse();
         }
         let mut remaining = range.clone();
-        for (table, piece) in &pieces {
-            if !self.walk_table((table, piece), &mut remaining, order, visit)? {
+        for (table, table_range) in &parts {
+            if !self.walk_table((table, table_range), &mut remaining, order, visit)? {
                 break;
             }
         }

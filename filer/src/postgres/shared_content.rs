@@ -1,5 +1,7 @@
-//! The optional index of who has been given access to each content, and the steps that enable it: deploy,
-//! fill, write and read (docs/design/postgresql.md).
+//! The optional index of which tenants have been given access to each content (docs/design/postgresql.md).
+//!
+//! An operator enables it in four steps: `deploy` creates the tables, `fill` indexes the existing files,
+//! `write` makes filers maintain the index, and `read` makes queries use it.
 //!
 //! Each step is a separate, repeatable command. Filers keep running meanwhile and need no restart.
 
@@ -39,7 +41,7 @@ pub(super) const TABLES: &str = "shared_content_index, shared_content_files, sha
 
 /// Lists a tenant's shared contents from the index. The rows are first found by tenant, through the GIN index
 /// and the owner index, and sorted afterwards.
-pub(super) const INDEXED: &str = "WITH found AS MATERIALIZED ( \
+pub(super) const LIST_FROM_INDEX: &str = "WITH found AS MATERIALIZED ( \
          SELECT content_hash, cardinality(shared_with_tenants)::bigint AS others FROM shared_content_index \
          WHERE shared_with_tenants @> ARRAY[$1]::uuid[] \
          UNION ALL SELECT content_hash, cardinality(shared_with_tenants)::bigint FROM shared_content_index \
@@ -85,36 +87,37 @@ impl From<TransactionError> for StepError {
 }
 
 /// Returns whether `sql` finds a row.
-async fn finds(connection: &ClientWrapper, sql: &str) -> Result<bool, tokio_postgres::Error> {
+async fn returns_rows(connection: &ClientWrapper, sql: &str) -> Result<bool, tokio_postgres::Error> {
     Ok(!run_statement(connection, &Statement { sql: sql.to_owned(), values: Vec::new() }).await?.is_empty())
 }
 
 async fn steps(connection: &ClientWrapper) -> Result<Steps, TransactionError> {
-    if !finds(connection, "SELECT 1 WHERE to_regclass('shared_content_steps') IS NOT NULL").await? {
+    if !returns_rows(connection, "SELECT 1 WHERE to_regclass('shared_content_steps') IS NOT NULL").await? {
         return Ok(Steps::default());
     }
     let row =
         connection.query_one("SELECT is_filled, is_written, is_read FROM shared_content_steps", &[]).await?;
     let filled = row.try_get(0)?
-        && outdated(connection).await?.is_none()
-        && !finds(connection, IS_BACKFILLING).await?;
+        && version_to_build(connection).await?.is_none()
+        && !returns_rows(connection, IS_BACKFILLING).await?;
     Ok(Steps { deployed: true, filled, written: row.try_get(1)?, read: row.try_get(2)? })
 }
 
 /// Returns the state-machine version for which the tables must be built, or `None` if they have been.
-async fn outdated(connection: &ClientWrapper) -> Result<Option<u8>, TransactionError> {
+async fn version_to_build(connection: &ClientWrapper) -> Result<Option<u8>, TransactionError> {
     let row = connection.query_opt("SELECT value FROM metadata WHERE key = $1", &[&keys::log_time()]).await?;
     let value: Option<&[u8]> = row.as_ref().map(|row| row.try_get(0)).transpose()?;
     let log_time = value.map(LogTimeRow::decode).transpose().map_err(RowsError::from)?;
     let version = log_time.map_or(1, |row| row.version).min(MAINTAINED_SINCE);
     let is_built = format!("SELECT 1 FROM shared_content_steps WHERE state_version >= {version}");
-    let is_current = finds(connection, IS_DEPLOYED).await? && finds(connection, &is_built).await?;
+    let is_current =
+        returns_rows(connection, IS_DEPLOYED).await? && returns_rows(connection, &is_built).await?;
     Ok((!is_current).then_some(version))
 }
 
 /// Creates the tables, or empties those that older filers have written and queues their backfill.
 async fn upgrade(connection: &ClientWrapper) -> Result<(), TransactionError> {
-    let Some(version) = outdated(connection).await? else { return Ok(()) };
+    let Some(version) = version_to_build(connection).await? else { return Ok(()) };
     // Commands would queue behind a table lock that waits for a long reader, such as `pg_dump`.
     let lock_ms = SHARED_INDEX_LOCK_TIMEOUT.as_millis();
     let (tables, backfill) = (include_str!("migrations/shared_content.sql"), queue_backfill("is_written"));
@@ -169,7 +172,7 @@ impl SharedContent {
             .batch_execute(&format!("UPDATE shared_content_steps SET is_filled = true; {start}"))
             .await?;
         let isolation = self.isolation;
-        while finds(&self.connection, IS_BACKFILLING).await? {
+        while returns_rows(&self.connection, IS_BACKFILLING).await? {
             let step = move |connection: &ClientWrapper, runtime: &Handle| {
                 Worker { connection, runtime, isolation, wall_ms: 0, page_files: SHARED_INDEX_PAGE_FILES }
                     .step()
@@ -209,9 +212,9 @@ impl SharedContent {
         Ok(self.connection.batch_execute("UPDATE shared_content_steps SET is_read = true").await?)
     }
 
-    /// Lists the contents after `after` that a tenant has shared or been given by name, each with the number
-    /// of other tenants. Uses the index if it is complete and reading is enabled, and scans all trees
-    /// otherwise.
+    /// Lists the contents after `after` that a tenant has shared or that were shared with it by name, each
+    /// with the number of other tenants. Uses the index if it is complete and reading is enabled, and scans
+    /// all trees otherwise.
     pub async fn of(
         &self,
         tenant: TenantId,
@@ -232,7 +235,8 @@ impl SharedContent {
             return self.blocking(scan).await;
         }
         let values = vec![Value::Id(tenant.0), Value::Text(after), Value::Number(limit.into())];
-        let found = run_statement(&self.connection, &Statement { sql: INDEXED.to_owned(), values }).await?;
+        let found =
+            run_statement(&self.connection, &Statement { sql: LIST_FROM_INDEX.to_owned(), values }).await?;
         let read =
             |row: &tokio_postgres::Row| Ok((row.try_get(0)?, row.try_get::<_, i64>(1)?.unsigned_abs()));
         found.iter().map(read).collect()
@@ -244,7 +248,7 @@ impl SharedContent {
         work: impl FnOnce(&ClientWrapper, &Handle) -> Result<T, TransactionError> + Send + 'static,
     ) -> Result<T, StepError> {
         let (connection, runtime) = (self.connection.clone(), Handle::current());
-        let done = tokio::task::spawn_blocking(move || work(&connection, &runtime)).await;
-        Ok(done.map_err(|error| OpenError::Database(error.to_string()))??)
+        let result = tokio::task::spawn_blocking(move || work(&connection, &runtime)).await;
+        Ok(result.map_err(|error| OpenError::Database(error.to_string()))??)
     }
 }

@@ -14,7 +14,7 @@ use super::tables::{Column, Kind, Table};
 use super::value::Value;
 
 /// Joins a session's row with its newest stored reply. See [`with_latest_reply`].
-const LATEST: &str = " LEFT JOIN LATERAL (SELECT sequence, at_ms FROM answers WHERE answers.session_id = sessions.session_id \
+const JOIN_LATEST_REPLY: &str = " LEFT JOIN LATERAL (SELECT sequence, at_ms FROM answers WHERE answers.session_id = sessions.session_id \
                       ORDER BY sequence DESC LIMIT 1) AS latest ON true";
 
 /// A statement with its bound parameters.
@@ -46,8 +46,8 @@ fn value(kind: Kind, bytes: &[u8]) -> Value {
     }
 }
 
-/// Updates a session's progress from its newest stored reply. Progress is not written to the session row,
-/// because all commands of a gateway would then contend on that row.
+/// Updates a session's highest sequence number and last use from its newest stored reply. These are not
+/// written to the session row, because all commands of a gateway would then contend on that row.
 pub(super) fn with_latest_reply(mut session: SessionRow, reply: Option<(&[u8], i64)>) -> SessionRow {
     if let Some((sequence, at_ms)) = reply
         && let Ok(sequence) = sequence.try_into().map(u64::from_be_bytes)
@@ -67,9 +67,9 @@ impl Table {
         std::iter::once(&self.first_key).chain(&self.second_key)
     }
 
-    /// Returns the key column names, each followed by `after`.
-    fn key_names(&self, after: &str) -> String {
-        self.columns().map(|column| format!("{}{after}", column.name)).collect::<Vec<_>>().join(", ")
+    /// Returns the key column names, each followed by `suffix`.
+    fn key_names(&self, suffix: &str) -> String {
+        self.columns().map(|column| format!("{}{suffix}", column.name)).collect::<Vec<_>>().join(", ")
     }
 
     /// Splits `key` into column values. Also returns how `key` compares with the row key that has exactly
@@ -113,7 +113,9 @@ impl Table {
     /// Returns the value columns and the `FROM` clause.
     fn value_from(&self) -> String {
         match self.family {
-            Some(Family::Session) => format!("value, latest.sequence, latest.at_ms FROM sessions{LATEST}"),
+            Some(Family::Session) => {
+                format!("value, latest.sequence, latest.at_ms FROM sessions{JOIN_LATEST_REPLY}")
+            }
             _ => format!("value FROM {}", self.name),
         }
     }
@@ -121,7 +123,7 @@ impl Table {
     /// Selects the next page of `range`, which must lie in this table.
     pub fn page(&self, range: &Range<Key>, order: Order, rows_max: usize) -> Statement {
         let mut page = Statement::default();
-        let condition = self.within(range, &mut page);
+        let condition = self.range_condition(range, &mut page);
         let (names, direction) = (self.key_names(""), if order == Order::Forward { "" } else { " DESC" });
         let limit = page.bind([Value::number(rows_max as u64)]);
         let (value, order) = (self.value_from(), self.key_names(direction));
@@ -131,33 +133,36 @@ impl Table {
 
     /// Returns the SQL condition for keys in `range`. If they all share the first key column, it is tested
     /// for equality, so that the database scans only one partition.
-    fn within(&self, range: &Range<Key>, statement: &mut Statement) -> String {
+    fn range_condition(&self, range: &Range<Key>, statement: &mut Statement) -> String {
         let ((from, from_order), (to, to_order)) = (self.split_key(&range.start), self.split_key(&range.end));
         // A bound that is longer than a row key sorts after that row.
-        let after = if from_order == Ordering::Greater { ">" } else { ">=" };
-        let before = if to_order == Ordering::Greater { "<=" } else { "<" };
+        let lower_op = if from_order == Ordering::Greater { ">" } else { ">=" };
+        let upper_op = if to_order == Ordering::Greater { "<=" } else { "<" };
         let prefix_of = |key: &Key| Some(key.get(..1 + self.first_key.kind.width()?)?.to_vec());
         let first_key = prefix_of(&range.start);
-        if let (Some(first_key), Some(rest), [one, from]) = (&first_key, self.second_key, from.as_slice()) {
+        if let (Some(first_key), Some(rest), [first_value, from]) =
+            (&first_key, self.second_key, from.as_slice())
+        {
             let to =
                 (prefix_of(&range.end).as_ref() == Some(first_key)).then(|| to.get(1).cloned()).flatten();
             if to.is_some() || range.end == keys::under(first_key.clone()).end {
-                let (one, from) = (statement.bind([one.clone()]), statement.bind([from.clone()]));
-                let to = to.map(|to| format!(" AND {} {before} {}", rest.name, statement.bind([to])));
+                let (first_value, from) =
+                    (statement.bind([first_value.clone()]), statement.bind([from.clone()]));
+                let to = to.map(|to| format!(" AND {} {upper_op} {}", rest.name, statement.bind([to])));
                 let first_key = self.first_key.name;
                 return format!(
-                    "{first_key} = {one} AND {} {after} {from}{}",
+                    "{first_key} = {first_value} AND {} {lower_op} {from}{}",
                     rest.name,
                     to.unwrap_or_default()
                 );
             }
         }
         let names = self.key_names("");
-        let start = format!("({names}) {after} ({})", statement.bind(from));
+        let start = format!("({names}) {lower_op} ({})", statement.bind(from));
         match self.family {
             // The range continues in the next table.
             Some(family) if range.end.first() != Some(&(family as u8)) => start,
-            _ => format!("{start} AND ({names}) {before} ({})", statement.bind(to)),
+            _ => format!("{start} AND ({names}) {upper_op} ({})", statement.bind(to)),
         }
     }
 
@@ -213,13 +218,13 @@ impl Table {
     pub fn delete_sql(&self) -> String {
         let arrays =
             self.columns().enumerate().map(|(n, column)| format!("${}::{}[]", n + 1, column.kind.sql()));
-        let same = self.columns().map(|column| format!("rows.{0} = gone.{0}", column.name));
+        let key_matches = self.columns().map(|column| format!("rows.{0} = gone.{0}", column.name));
         format!(
             "DELETE FROM {} AS rows USING unnest({}) AS gone ({}) WHERE {}",
             self.name,
             arrays.collect::<Vec<_>>().join(", "),
             self.key_names(""),
-            same.collect::<Vec<_>>().join(" AND ")
+            key_matches.collect::<Vec<_>>().join(" AND ")
         )
     }
 }

@@ -1,4 +1,5 @@
-//! Maps row families to tables, and keys to columns. The tables are created by `migrations/`.
+//! Maps row families to tables, and keys to columns. A *family* is a kind of row, identified by the first
+//! byte of its key. The tables are created by `migrations/`.
 //!
 //! Every table has its key columns, then `value`, which holds the row in the same encoding as on all engines.
 //! Any further columns repeat parts of `value` for ad hoc SQL queries. Keys sort in SQL as they do bytewise,
@@ -71,7 +72,12 @@ const fn column(name: &'static str, kind: Kind) -> Column {
 
 const TENANT: Column = column("tenant_id", Kind::Id);
 
-const fn plain(name: &'static str, family: Family, first_key: Column, second_key: Option<Column>) -> Table {
+const fn family_table(
+    name: &'static str,
+    family: Family,
+    first_key: Column,
+    second_key: Option<Column>,
+) -> Table {
     Table {
         name,
         family: Some(family),
@@ -83,7 +89,7 @@ const fn plain(name: &'static str, family: Family, first_key: Column, second_key
 }
 
 const fn shared_table(name: &'static str) -> Table {
-    Table { family: None, ..plain(name, Family::Format, column("key", Kind::Key), None) }
+    Table { family: None, ..family_table(name, Family::Format, column("key", Kind::Key), None) }
 }
 
 /// Families without a table of their own. Most commands only read here.
@@ -94,21 +100,22 @@ static QUEUES: Table = shared_table("queues");
 
 static DEDICATED_TABLES: [Table; 16] = [
     // Each counter has its own column. See [`super::counters`].
-    plain("counters", Family::Counters, column("key", Kind::Key), None),
+    family_table("counters", Family::Counters, column("key", Kind::Key), None),
     Table {
         derived_columns: &[("name", "text")],
         derive: |value, _| Ok(vec![Value::Text(TenantRow::decode(value)?.name)]),
-        ..plain("tenants", Family::Tenant, TENANT, None)
+        ..family_table("tenants", Family::Tenant, TENANT, None)
     },
     Table {
         derived_columns: &[("logical_bytes", "bigint"), ("files", "bigint")],
         derive: usage_columns,
-        ..plain("tenant_usage", Family::Usage, TENANT, None)
+        ..family_table("tenant_usage", Family::Usage, TENANT, None)
     },
-    plain("feeds", Family::Feed, TENANT, None),
-    plain("changes", Family::Change, TENANT, Some(column("number", Kind::Rest))),
-    plain("audit_records", Family::AuditRecord, TENANT, Some(column("place", Kind::Rest))),
-    plain("tenant_keys", Family::TenantKey, TENANT, Some(column("name", Kind::Rest))),
+    family_table("feeds", Family::Feed, TENANT, None),
+    family_table("changes", Family::Change, TENANT, Some(column("number", Kind::Rest))),
+    // `place` is the stream id and the record number.
+    family_table("audit_records", Family::AuditRecord, TENANT, Some(column("place", Kind::Rest))),
+    family_table("tenant_keys", Family::TenantKey, TENANT, Some(column("name", Kind::Rest))),
     Table {
         derived_columns: &[
             ("id", "uuid"),
@@ -118,38 +125,44 @@ static DEDICATED_TABLES: [Table; 16] = [
             ("modified_ms", "bigint"),
         ],
         derive: entry_columns,
-        ..plain("files", Family::Entry, TENANT, Some(column("path", Kind::Rest)))
+        ..family_table("files", Family::Entry, TENANT, Some(column("path", Kind::Rest)))
     },
     Table {
         derived_columns: &[("reference_count", "bigint"), ("size", "bigint"), ("copy_id", "uuid")],
         derive: reference_columns,
-        ..plain("content_references", Family::ContentRef, TENANT, Some(column("content_hash", Kind::Hash)))
+        ..family_table(
+            "content_references",
+            Family::ContentRef,
+            TENANT,
+            Some(column("content_hash", Kind::Hash)),
+        )
     },
     Table {
         derived_columns: &[("volume", "bigint"), ("stored_bytes", "bigint"), ("state", "text")],
         derive: copy_columns,
-        ..plain(
+        ..family_table(
             "content_copies",
             Family::Copy,
             column("content_hash", Kind::Hash),
             Some(column("copy_id", Kind::Id)),
         )
     },
-    plain("copy_holders", Family::Holder, column("copy_id", Kind::Id), Some(TENANT)),
-    plain("manifests", Family::Manifest, TENANT, Some(column("manifest_id", Kind::Id))),
-    plain("manifest_chunks", Family::Refs, TENANT, Some(column("place", Kind::Rest))),
-    plain("sessions", Family::Session, column("session_id", Kind::Id), None),
+    family_table("copy_holders", Family::Holder, column("copy_id", Kind::Id), Some(TENANT)),
+    family_table("manifests", Family::Manifest, TENANT, Some(column("manifest_id", Kind::Id))),
+    // `place` is the rest of the key, which identifies the manifest and a position in it.
+    family_table("manifest_chunks", Family::Refs, TENANT, Some(column("place", Kind::Rest))),
+    family_table("sessions", Family::Session, column("session_id", Kind::Id), None),
     Table {
         derived_columns: &[("at_ms", "bigint")],
         derive: |_, log_ms| Ok(vec![Value::number(log_ms)]),
-        ..plain(
+        ..family_table(
             "answers",
             Family::Answer,
             column("session_id", Kind::Id),
             Some(column("sequence", Kind::Rest)),
         )
     },
-    plain(
+    family_table(
         "idempotency_keys",
         Family::Idempotency,
         column("principal_id", Kind::Id),
@@ -186,6 +199,7 @@ fn copy_columns(value: &[u8], _: u64) -> Result<Vec<Value>, DecodeRowError> {
     };
     let state = match copy.state {
         CopyState::Live => "live",
+        // The released column value for a copy that awaits deletion.
         CopyState::PendingDeletion => "condemned",
         CopyState::Damaged => "damaged",
     };
@@ -207,10 +221,10 @@ pub(super) fn table_of(family: u8) -> &'static Table {
     dedicated.unwrap_or(if is_queue { &QUEUES } else { &METADATA })
 }
 
-/// Splits a key range into one piece per table, in key order.
-pub(super) fn pieces(range: &Range<Key>) -> Vec<(&'static Table, Range<Key>)> {
-    let mut pieces: Vec<(&'static Table, Range<Key>)> = Vec::new();
-    let (Some(first), Some(last)) = (range.start.first(), range.end.first()) else { return pieces };
+/// Splits a key range into one subrange per table, in key order.
+pub(super) fn split_by_table(range: &Range<Key>) -> Vec<(&'static Table, Range<Key>)> {
+    let mut subranges: Vec<(&'static Table, Range<Key>)> = Vec::new();
+    let (Some(first), Some(last)) = (range.start.first(), range.end.first()) else { return subranges };
     for family in *first..=*last {
         let start = range.start.clone().max(vec![family]);
         let next = family.checked_add(1).map(|next| vec![next]);
@@ -219,10 +233,12 @@ pub(super) fn pieces(range: &Range<Key>) -> Vec<(&'static Table, Range<Key>)> {
             continue;
         }
         let table = table_of(family);
-        match pieces.last_mut() {
-            Some((before, piece)) if table.family.is_none() && before.name == table.name => piece.end = end,
-            _ => pieces.push((table, start..end)),
+        match subranges.last_mut() {
+            Some((previous, subrange)) if table.family.is_none() && previous.name == table.name => {
+                subrange.end = end
+            }
+            _ => subranges.push((table, start..end)),
         }
     }
-    pieces
+    subranges
 }

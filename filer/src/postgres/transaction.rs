@@ -89,9 +89,9 @@ impl Transaction<'_> {
         let (cache, has_index) = self.runtime.block_on(self.begin(items))?;
         let purpose =
             if self.lock_mode == LockMode::Exclusive { Purpose::Exclusive } else { Purpose::Concurrent };
-        let new = self.new_copies(items, &cache)?;
+        let new_keys = self.new_copies(items, &cache)?;
         let mut view = TransactionRows::in_transaction(self.connection, self.runtime, purpose, cache);
-        view.assume_absent(new);
+        view.assume_absent(new_keys);
         let mut batch = Batch::over(&view).with_max_version(self.supported_version);
         let mut replies = Vec::with_capacity(items.len());
         for TenantProposal { proposal, .. } in items {
@@ -120,7 +120,7 @@ impl Transaction<'_> {
 
     /// Returns the keys of the commands' new copies, which are assumed absent because their ids are random. A
     /// lookup would read index pages that others insert into, and cause conflicts. A copy that its tenant
-    /// already uses is not new.
+    /// already references is not new.
     fn new_copies(&self, items: &[TenantProposal], cache: &ReadCache) -> Result<Vec<Key>, RowsError> {
         let mut new = Vec::new();
         if self.lock_mode == LockMode::Exclusive {
@@ -129,13 +129,13 @@ impl Transaction<'_> {
         for TenantProposal { proposal, tenant } in items {
             let uploaded =
                 client_command(proposal).zip(*tenant).map(|(command, tenant)| new_copies(command, tenant));
-            for (copy, own) in uploaded.unwrap_or_default() {
-                let own = cache
-                    .get(&own)
+            for (copy, reference) in uploaded.unwrap_or_default() {
+                let reference = cache
+                    .get(&reference)
                     .and_then(Option::as_ref)
                     .map(|row| ContentRefRow::decode(row))
                     .transpose()?;
-                if own.is_none_or(|own| !copy.ends_with(own.copy.as_bytes())) {
+                if reference.is_none_or(|reference| !copy.ends_with(reference.copy.as_bytes())) {
                     new.push(copy);
                 }
             }
@@ -208,41 +208,42 @@ impl Transaction<'_> {
                 .await?;
             Ok::<_, tokio_postgres::Error>((key, row))
         });
-        let (answers, sessions) = join!(
+        let (reply_rows, sessions) = join!(
             async { self.connection.query_raw(&prepared, &arrays).await?.try_collect::<Vec<_>>().await },
             try_join_all(sessions),
         );
-        let mut last: HashMap<Key, (Vec<u8>, i64)> = HashMap::new();
-        for answer in answers? {
-            let id = SessionId(answer.try_get(0)?);
-            let sequence: &[u8] = answer.try_get(1)?;
-            let stored: Option<&[u8]> = answer.try_get(2)?;
+        let mut latest_reply: HashMap<Key, (Vec<u8>, i64)> = HashMap::new();
+        for reply_row in reply_rows? {
+            let id = SessionId(reply_row.try_get(0)?);
+            let sequence: &[u8] = reply_row.try_get(1)?;
+            let stored: Option<&[u8]> = reply_row.try_get(2)?;
             if let Ok(sequence) = sequence.try_into() {
                 cache.insert(keys::answer(id, u64::from_be_bytes(sequence)), stored.map(<[u8]>::to_vec));
             }
-            if let Some(sequence) = answer.try_get(3)? {
-                last.insert(keys::session(id), (sequence, answer.try_get(4)?));
+            if let Some(sequence) = reply_row.try_get(3)? {
+                latest_reply.insert(keys::session(id), (sequence, reply_row.try_get(4)?));
             }
         }
         for (key, row) in sessions? {
             let row = row.first().map(|row| row.try_get::<_, &[u8]>(0)).transpose()?;
             let row = row.map(SessionRow::decode).transpose().map_err(RowsError::from)?;
-            let last = last.get(&key).map(|(sequence, at_ms)| (sequence.as_slice(), *at_ms));
-            cache.insert(key, row.map(|row| with_latest_reply(row, last).encode()));
+            let latest_reply = latest_reply.get(&key).map(|(sequence, at_ms)| (sequence.as_slice(), *at_ms));
+            cache.insert(key, row.map(|row| with_latest_reply(row, latest_reply).encode()));
         }
         Ok(cache)
     }
 
-    /// Writes the changes and then commits. `indexed` holds the commands if the shared-content index is
-    /// deployed.
+    /// Writes the changes and then commits. `commands_to_index` holds the commands if the shared-content
+    /// index is deployed.
     fn commit(
         &self,
         mut changes: Changes,
         mut cache: ReadCache,
-        indexed: Option<&[TenantProposal]>,
+        commands_to_index: Option<&[TenantProposal]>,
     ) -> Result<(), TransactionError> {
         let Self { connection, runtime, lock_mode, .. } = *self;
-        let old = if lock_mode == LockMode::Exclusive { None } else { take_expired_replies(&mut changes) };
+        let expired_replies =
+            if lock_mode == LockMode::Exclusive { None } else { take_expired_replies(&mut changes) };
         let log_ms = log_ms(&changes, &cache)?;
         runtime.block_on(write(connection, &changes, &cache, (lock_mode, log_ms)))?;
         if changes.is_empty() {
@@ -250,7 +251,7 @@ impl Transaction<'_> {
                 connection,
                 &Statement { sql: FORCE_DURABLE_COMMIT.to_owned(), values: Vec::new() },
             ))?;
-        } else if let Some(items) = indexed {
+        } else if let Some(items) = commands_to_index {
             let proposals = items.iter().map(|item| &item.proposal);
             let affected = Affected::from_changes(proposals.clone(), &changes, &cache)?;
             let now_ms = proposals.map(|proposal| proposal.wall_ms).fold(log_ms, u64::max);
@@ -264,29 +265,29 @@ impl Transaction<'_> {
                 page_files: SHARED_INDEX_PAGE_FILES,
             })?;
         }
-        runtime.block_on(self.end(old))
+        runtime.block_on(self.end(expired_replies))
     }
 
-    /// Commits, deletes the `old` stored replies and releases the locks.
+    /// Commits, deletes `expired_replies` and releases the locks.
     ///
-    /// Those replies have left their session's window. Overlapping transactions see the same newest reply and
-    /// thus the same old ones, so deleting them inside the transaction would abort all but the first. They
-    /// are needed until the new reply is committed, and closing a session takes the exclusive lock, so they
-    /// are deleted between the commit and the unlock. Any that a crash leaves behind are deleted with the
-    /// session.
-    async fn end(&self, old: Option<Write>) -> Result<(), TransactionError> {
-        let Some(old) = old else {
+    /// Those replies are too old for their commands to be retried. Overlapping transactions see the same
+    /// newest reply and thus the same old ones, so deleting them inside the transaction would abort all but
+    /// the first. They are needed until the new reply is committed, and closing a session takes the exclusive
+    /// lock, so they are deleted between the commit and the unlock. Any that a crash leaves behind are
+    /// deleted with the session.
+    async fn end(&self, expired_replies: Option<Write>) -> Result<(), TransactionError> {
+        let Some(expired_replies) = expired_replies else {
             let (committed, unlocked) =
                 join!(self.connection.batch_execute("COMMIT"), self.connection.batch_execute(UNLOCK));
             return Ok(committed.and(unlocked)?);
         };
         // Prepare first, so that the pipelined statements below run in order.
-        let remove = self.connection.prepare_cached(&old.sql).await?;
+        let remove = self.connection.prepare_cached(&expired_replies.sql).await?;
         self.connection.batch_execute("COMMIT").await?;
         let unlock = format!("COMMIT; {UNLOCK}");
         let (_, removed, unlocked) = join!(
             self.connection.batch_execute(BEGIN_ASYNC),
-            self.connection.execute_raw(&remove, &old.arrays),
+            self.connection.execute_raw(&remove, &expired_replies.arrays),
             self.connection.batch_execute(&unlock),
         );
         if let Err(error) = removed {

@@ -1,4 +1,5 @@
-//! Checks a staged put before its bytes enter the log of every filer.
+//! Checks a staged put, which carries its small content in the command, before those bytes enter the log of
+//! every filer.
 
 use std::sync::Arc;
 
@@ -13,9 +14,9 @@ use super::core::{AddressedCommand, Core};
 use crate::store::Effort;
 
 impl Core {
-    /// Prepares a staged put for the log. Bytes that may not be staged or arrived corrupt are dropped. The
-    /// command then still succeeds if the tenant owns the content, or if it is a retry of a command that was
-    /// applied.
+    /// Prepares a staged put for the log. The bytes are dropped if they are too large, corrupt or not
+    /// encrypted as required. The command then still succeeds if the tenant owns the content, or if it is a
+    /// retry of a command that was applied.
     pub(super) async fn admit_staged(
         &self,
         AddressedCommand { command, tree }: AddressedCommand,
@@ -47,10 +48,10 @@ impl Core {
         &self,
         caller: Caller,
         put: &PutStaged,
-        sequenced: (SessionId, u64),
+        command_id: (SessionId, u64),
     ) -> Result<(), Failure> {
-        let adds = put.max_usage();
-        let query = move |rows: &dyn Rows| certainly_fits_quota(rows, caller, adds);
+        let added_usage = put.max_usage();
+        let query = move |rows: &dyn Rows| certainly_fits_quota(rows, caller, added_usage);
         if put.file.condition == Condition::default()
             && self.reader.query(Effort::Advisory, query).await == Ok(true)
         {
@@ -58,7 +59,7 @@ impl Core {
         }
         let file = Arc::new(put.file.clone());
         let check = move |rows: &dyn Rows| {
-            check_put(rows, caller, &file, Some(&file.content), Some(sequenced)).map(drop)
+            check_put(rows, caller, &file, Some(&file.content), Some(command_id)).map(drop)
         };
         if self.reader.query(Effort::Small, check.clone()).await.is_ok() {
             return Ok(());

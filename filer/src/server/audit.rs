@@ -1,5 +1,5 @@
-//! Runtime support for the audit log: batches denials, records cross-tenant reads, expires old records and
-//! logs the chain heads.
+//! Runtime support for the audit log: batches denied requests (denials), records cross-tenant reads, expires
+//! old records and logs the chain heads.
 
 use futures::future::try_join_all;
 use hay_common::audit::{Action, Chain};
@@ -28,11 +28,11 @@ pub(super) mod state;
 impl Core {
     /// Wraps `op` with the caller and request id for the audit log, if the state-machine version supports
     /// that.
-    pub async fn audited(&self, by: TokenHash, op: Op) -> Result<Op, Failure> {
+    pub async fn audited(&self, token: TokenHash, op: Op) -> Result<Op, Failure> {
         if !self.is_version_active(SINCE).await? {
             return Ok(op);
         }
-        Ok(Op::Audited(Audited { token: by, request: request_id().map(|id| id.0), op: Box::new(op) }))
+        Ok(Op::Audited(Audited { token, request: request_id().map(|id| id.0), op: Box::new(op) }))
     }
 
     /// Records cross-tenant reads in the owners' audit logs before any bytes are sent. If a record cannot be
@@ -43,36 +43,37 @@ impl Core {
         resolved: &[Resolved],
     ) -> Result<(), Failure> {
         let now = self.clock.monotonic();
-        let read = items.iter().zip(resolved).filter_map(|(items, resolved)| {
-            let (Ok(ResolveItem { caller, chunks, .. }), Ok((entry, _, named))) = (items, resolved) else {
+        let to_record = items.iter().zip(resolved).filter_map(|(item, resolved)| {
+            let (Ok(ResolveItem { caller, chunks, .. }), Ok((entry, _, named_tree))) = (item, resolved)
+            else {
                 return None;
             };
             // A read through a link is recorded at the link's target.
             let (tree, path) = match &entry.link {
                 Some(link) => (link.tenant, &link.path),
-                None => (named.or(caller.tree)?, &entry.path),
+                None => (named_tree.or(caller.tree)?, &entry.path),
             };
-            let read = (caller.token, entry.id);
+            let dedup_key = (caller.token, entry.id);
             if chunks.count == 0
                 || entry.kind != EntryKind::File
-                || self.audit_state.was_read_recorded(&read, now)
+                || self.audit_state.was_read_recorded(&dedup_key, now)
             {
                 return None;
             }
             let request = request_id().map(|id| id.0);
             Some((
-                read,
+                dedup_key,
                 tree,
                 AuditedRead { token: caller.token, request, path: path.clone(), entry: entry.id },
             ))
         });
-        let unrecorded: Vec<((TokenHash, EntryId), TenantId, AuditedRead)> = read.collect();
+        let unrecorded: Vec<((TokenHash, EntryId), TenantId, AuditedRead)> = to_record.collect();
         if unrecorded.is_empty() || !self.is_version_active(CROSS_TENANT_SINCE).await? {
             return Ok(());
         }
-        let record = async |(read, tree, by): ((TokenHash, EntryId), TenantId, AuditedRead)| {
-            self.record_read(tree, by).await?;
-            self.audit_state.remember_read(read, now);
+        let record = async |(dedup_key, tree, read): ((TokenHash, EntryId), TenantId, AuditedRead)| {
+            self.record_read(tree, read).await?;
+            self.audit_state.remember_read(dedup_key, now);
             Ok::<_, Failure>(())
         };
         try_join_all(unrecorded.into_iter().map(record)).await.map(drop)
@@ -130,7 +131,8 @@ impl Core {
                 // Inclusive, because more records may have the same time as the last one logged.
                 if row.last_ms >= since_ms {
                     let (tenant, stream) = (chain.tenant, chain.stream.name());
-                    tracing::info!(%tenant, stream, head = %row.head, "audit chain head");
+                    // Log collectors match this text, so it must not change.
+                    tracing::info!(%tenant, stream, head = %row.head, "the audit log ends here");
                 }
             }
             after = page.last().map(|(chain, _)| *chain);

@@ -73,8 +73,8 @@ impl Backend {
         }
     }
 
-    /// Returns when other filers may have left work for the background jobs. In a Raft group it never
-    /// returns.
+    /// Waits until it is time to check for background work that other filers' commands have created. In a
+    /// Raft group it never returns.
     pub async fn poll_other_filers(&self) {
         match self {
             Self::Raft(_) => std::future::pending().await,

@@ -1,5 +1,5 @@
-//! Online metadata backups. A backup is exported from a snapshot, downloaded in pieces, and stays registered
-//! until it is released.
+//! Online metadata backups. A backup is exported from a snapshot, downloaded in byte ranges, and stays
+//! registered until it is released.
 
 use std::io;
 use std::time::Duration;
@@ -19,12 +19,13 @@ use super::filer::Filer;
 use crate::store::Effort;
 
 impl Filer {
-    /// Starts a backup of the current state and pins the contents that it references for `keep`. Idempotent.
+    /// Starts a backup of the current state and pins the contents that it references for `retention`.
+    /// Idempotent.
     pub(crate) async fn begin_backup(
         &self,
-        by: Option<TokenHash>,
+        token: Option<TokenHash>,
         id: BackupId,
-        keep: Duration,
+        retention: Duration,
     ) -> Result<(), Failure> {
         self.core.reserve.check()?;
         let is_other_exporting =
@@ -34,8 +35,8 @@ impl Filer {
         if self.core.backup.lock().as_ref().is_some_and(is_other_exporting) {
             return Err(busy());
         }
-        let keep_ms = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
-        let op = self.audited_if_known(by, Op::BeginBackup { id, keep_ms }).await?;
+        let keep_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
+        let op = self.audited_if_known(token, Op::BeginBackup { id, keep_ms }).await?;
         match self.core.propose(op).await? {
             Reply::Progress { done: 0, .. } => {
                 let text = format!("limit of {BACKUPS_MAX} retained backups reached; release one first");
@@ -60,14 +61,14 @@ impl Filer {
     }
 
     /// Releases a backup, which unpins its contents.
-    pub(crate) async fn release_backup(&self, by: Option<TokenHash>, id: BackupId) -> Result<(), Failure> {
-        let op = self.audited_if_known(by, Op::ReleaseBackup { id }).await?;
+    pub(crate) async fn release_backup(&self, token: Option<TokenHash>, id: BackupId) -> Result<(), Failure> {
+        let op = self.audited_if_known(token, Op::ReleaseBackup { id }).await?;
         self.core.propose(op).await.map(drop)
     }
 
-    async fn audited_if_known(&self, by: Option<TokenHash>, op: Op) -> Result<Op, Failure> {
-        match by {
-            Some(by) => self.core.audited(by, op).await,
+    async fn audited_if_known(&self, token: Option<TokenHash>, op: Op) -> Result<Op, Failure> {
+        match token {
+            Some(token) => self.core.audited(token, op).await,
             None => Ok(op),
         }
     }
@@ -108,8 +109,9 @@ impl Filer {
     ) -> Result<(Vec<RetainedBackup>, Option<BackupExport>), Failure> {
         self.core.backend.check_leader()?;
         self.core.backend.read_barrier().await?;
-        let kept = self.core.reader.query(Effort::Small, |rows| backups(rows).map_err(Refusal::from)).await?;
-        Ok((kept, self.core.backup.lock().clone()))
+        let retained =
+            self.core.reader.query(Effort::Small, |rows| backups(rows).map_err(Refusal::from)).await?;
+        Ok((retained, self.core.backup.lock().clone()))
     }
 
     /// Returns one piece of the export file, starting at `offset`. A read at or past the end signals that the

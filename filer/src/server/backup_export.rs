@@ -63,8 +63,8 @@ pub(super) fn remove_leftovers(dir: &Path) {
     }
 }
 
-/// Deletes the export file. The caller holds the lock, because the next backup uses the same name. Deleting a
-/// large file is slow, so it is renamed first and deleted in the background.
+/// Deletes the export file. The caller holds the lock on the [`BackupExport`], because the next backup uses
+/// the same name. Deleting a large file is slow, so it is renamed first and deleted in the background.
 pub(super) fn discard(dir: &Path) {
     match std::fs::rename(dir.join(FILE), dir.join(DISCARDED)) {
         Ok(()) => {

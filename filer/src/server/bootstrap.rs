@@ -63,20 +63,22 @@ impl Filer {
     ) -> Result<bool, Failure> {
         self.core.backend.read_barrier().await?;
         let name = tenant_name.to_owned();
-        let known = self.core.reader.query(Effort::Small, move |rows| is_admin_token(rows, &name, &token));
-        match known.await? {
-            Some(known) if known || !renew => Ok(known),
+        let is_admin = self.core.reader.query(Effort::Small, move |rows| is_admin_token(rows, &name, &token));
+        match is_admin.await? {
+            Some(is_admin) if is_admin || !renew => Ok(is_admin),
             _ => self.bootstrap(tenant_name, token).await.map(|_| true),
         }
     }
 }
 
 /// Returns whether `token` is an administrator token of the named tenant. Returns `None` if the tenant does
-/// not exist, or if the token predates named keys and has no name yet.
+/// not exist, or if the token predates named API keys and has no name yet.
 fn is_admin_token(rows: &dyn Rows, tenant_name: &str, token: &TokenHash) -> OpResult<Option<bool>> {
-    let Some(named) = read::<TenantNameRow>(rows, &keys::tenant_name(tenant_name))? else { return Ok(None) };
-    let known = read::<TokenRow>(rows, &keys::token(token))?;
-    match known.filter(|row| row.tenant == named.tenant && row.administrator) {
+    let Some(name_row) = read::<TenantNameRow>(rows, &keys::tenant_name(tenant_name))? else {
+        return Ok(None);
+    };
+    let token_row = read::<TokenRow>(rows, &keys::token(token))?;
+    match token_row.filter(|row| row.tenant == name_row.tenant && row.administrator) {
         Some(row) => Ok(has_named_key(rows, &row)?.then_some(true)),
         None => Ok(Some(false)),
     }
@@ -91,16 +93,16 @@ mod tests {
     #[test]
     fn unnamed_token_is_bootstrapped_again_but_revoked_one_is_not() {
         let mut rows = MemoryRows::new();
-        let known = |rows: &MemoryRows| is_admin_token(rows, "default", &TOKEN).unwrap();
-        assert_eq!(known(&rows), None);
+        let is_admin = |rows: &MemoryRows| is_admin_token(rows, "default", &TOKEN).unwrap();
+        assert_eq!(is_admin(&rows), None);
         rows.apply(&[bootstrap()]);
-        assert_eq!(known(&rows), Some(true));
+        assert_eq!(is_admin(&rows), Some(true));
         let names = keys::tenant_keys(tenant());
         rows.retain(|key, _| !names.contains(key));
-        assert_eq!(known(&rows), None);
+        assert_eq!(is_admin(&rows), None);
         rows.apply(&[bootstrap()]);
-        assert_eq!(known(&rows), Some(true));
+        assert_eq!(is_admin(&rows), Some(true));
         rows.remove(&keys::token(&TOKEN));
-        assert_eq!(known(&rows), Some(false));
+        assert_eq!(is_admin(&rows), Some(false));
     }
 }

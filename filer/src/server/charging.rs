@@ -1,5 +1,5 @@
-//! Closes the usage meters at the end of each day, apportions the charges for shared contents, and serves the
-//! usage queries. Each step stores its progress, so a new leader can resume.
+//! Records each tenant's usage at the end of each day, apportions the charges for shared contents, and serves
+//! the usage queries. Each step stores its progress, so a new leader can resume.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,15 +29,15 @@ use crate::store::Effort;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// The day and the charging run for which this filer has updated all meters.
+/// The day and the charging run for which this filer has updated the usage meters of all tenants.
 pub(super) type MeteredUpTo = Option<(u64, u64)>;
 
-fn ms(time: Duration) -> u64 {
+fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Core {
-    /// Does the metering and charging work that is due. `metered` tracks what has been done.
+    /// Does the metering and charging work that is due. `metered` tracks how far the meters are up to date.
     pub(super) async fn update_accounts(
         &self,
         metered: &mut MeteredUpTo,
@@ -53,7 +53,7 @@ impl Core {
             self.expire_usage().await?;
             *metered = due;
         }
-        let is_stale = now_ms >= state.effective_since_ms.saturating_add(ms(CHARGING_INTERVAL));
+        let is_stale = now_ms >= state.effective_since_ms.saturating_add(millis(CHARGING_INTERVAL));
         if state.mode != Charging::Full && (state.cursor.is_some() || is_stale) {
             self.compute_charges(progress).await?;
         }
@@ -91,7 +91,7 @@ impl Core {
 
     /// Expires daily records older than the retention period. A large backlog is left for the next day.
     async fn expire_usage(&self) -> Result<(), Failure> {
-        let kept_ms = ms(self.usage_kept);
+        let kept_ms = millis(self.usage_retention);
         let is_due = move |rows: &dyn Rows| is_due(rows, kept_ms).map_err(Refusal::from);
         for _ in 0..EXPIRE_COMMANDS_MAX {
             if !self.reader.query(Effort::Small, is_due).await? {
@@ -105,32 +105,32 @@ impl Core {
     /// Scans all contents to compute the charges, resuming from the saved position.
     async fn compute_charges(&self, progress: &Progress) -> Result<(), Failure> {
         progress.set_detail("apportioning the charges for shared contents");
-        let (ChargingRow { mode: by, cursor: mut at, .. }, _) = self.charging_state().await?;
-        if at.is_some_and(|at| at.part > 0) {
+        let (ChargingRow { mode, mut cursor, .. }, _) = self.charging_state().await?;
+        if cursor.is_some_and(|cursor| cursor.part > 0) {
             // The previous run saved its last results for only some tenants. Resuming would charge those
             // twice, so start over.
-            let restart = ChargeBatch { mode: by, cursor: at, charges: Vec::new(), next: Next::Restart };
+            let restart = ChargeBatch { mode, cursor, charges: Vec::new(), next: Next::Restart };
             if self.meter(Metering::Apportion(restart)).await?.0 == 0 {
                 return Ok(());
             }
-            at = self.charging_state().await?.0.cursor;
+            cursor = self.charging_state().await?.0.cursor;
         }
-        let (mut found, mut saved_at) = (BTreeMap::new(), self.clock.monotonic());
-        let mut from = at.map_or(ContentHash([0; 32]), |at| at.from);
+        let (mut charges, mut saved_at) = (BTreeMap::new(), self.clock.monotonic());
+        let mut from = cursor.map_or(ContentHash([0; 32]), |cursor| cursor.from);
         loop {
             let started = self.clock.monotonic();
             let query =
-                move |rows: &dyn Rows| page(rows, by, &from, CHARGING_PAGE_ROWS_MAX).map_err(Refusal::from);
-            let Page { charges: more, next } = self.reader.query(Effort::Large, query).await?;
-            for (tenant, bytes) in more {
-                *found.entry(tenant).or_insert(0) += bytes;
+                move |rows: &dyn Rows| page(rows, mode, &from, CHARGING_PAGE_ROWS_MAX).map_err(Refusal::from);
+            let Page { charges: page_charges, next } = self.reader.query(Effort::Large, query).await?;
+            for (tenant, bytes) in page_charges {
+                *charges.entry(tenant).or_insert(0) += bytes;
             }
             let now = self.clock.monotonic();
             if next.is_none() || now.saturating_sub(saved_at) >= CHARGING_CHECKPOINT_INTERVAL {
                 let end = next.map_or(Next::End, Next::From);
-                at = self.save_charges((by, at), std::mem::take(&mut found), end).await?;
+                cursor = self.save_charges((mode, cursor), std::mem::take(&mut charges), end).await?;
                 saved_at = now;
-                if at.is_none() {
+                if cursor.is_none() {
                     return Ok(());
                 }
             }
@@ -143,30 +143,26 @@ impl Core {
     /// complete or has been superseded.
     async fn save_charges(
         &self,
-        (by, mut at): (Charging, Option<RoundCursor>),
-        found: BTreeMap<TenantId, u64>,
+        (mode, mut cursor): (Charging, Option<RoundCursor>),
+        charges: BTreeMap<TenantId, u64>,
         end: Next,
     ) -> Result<Option<RoundCursor>, Failure> {
-        let found: Vec<(TenantId, u64)> = found.into_iter().collect();
-        let mut parts = found.chunks(METER_BATCH_MAX).peekable();
+        let charges: Vec<(TenantId, u64)> = charges.into_iter().collect();
+        let mut parts = charges.chunks(METER_BATCH_MAX).peekable();
         loop {
-            let found = parts.next().unwrap_or_default().to_vec();
+            let charges = parts.next().unwrap_or_default().to_vec();
             let is_last = parts.peek().is_none();
             let next = if is_last { end } else { Next::Same };
-            if self
-                .meter(Metering::Apportion(ChargeBatch { mode: by, cursor: at, charges: found, next }))
-                .await?
-                .0
-                == 0
-            {
+            if self.meter(Metering::Apportion(ChargeBatch { mode, cursor, charges, next })).await?.0 == 0 {
                 return Ok(None);
             }
             // A run that was restarted in the meantime is back at the first content.
-            let is_same_run =
-                |at: &RoundCursor| if is_last { next == Next::From(at.from) } else { at.part > 0 };
-            at = self.charging_state().await?.0.cursor.filter(is_same_run);
-            if is_last || at.is_none() {
-                return Ok(at);
+            let is_same_run = |cursor: &RoundCursor| {
+                if is_last { next == Next::From(cursor.from) } else { cursor.part > 0 }
+            };
+            cursor = self.charging_state().await?.0.cursor.filter(is_same_run);
+            if is_last || cursor.is_none() {
+                return Ok(cursor);
             }
         }
     }

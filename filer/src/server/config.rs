@@ -42,11 +42,11 @@ pub struct FilerConfig {
     /// Log entries between two snapshots.
     pub snapshot_every_entries: u64,
     /// Retention of change-feed records, in log time.
-    pub changes_kept: Duration,
+    pub changes_retention: Duration,
     /// Retention of audit records, in log time.
-    pub audit_kept: Duration,
+    pub audit_retention: Duration,
     /// Retention of daily usage records, in log time.
-    pub usage_kept: Duration,
+    pub usage_retention: Duration,
     /// Whether uploads may reuse other tenants' copies. This reveals to the uploader that another tenant has
     /// the same content.
     pub dedup_across_tenants: bool,
@@ -73,9 +73,9 @@ impl FilerConfig {
             free_space_reserve_bytes: FREE_SPACE_RESERVE_BYTES,
             log_segment_bytes: LOG_SEGMENT_BYTES,
             snapshot_every_entries: SNAPSHOT_EVERY_ENTRIES,
-            changes_kept: CHANGES_RETENTION,
-            audit_kept: AUDIT_RETENTION,
-            usage_kept: USAGE_RETENTION,
+            changes_retention: CHANGES_RETENTION,
+            audit_retention: AUDIT_RETENTION,
+            usage_retention: USAGE_RETENTION,
             dedup_across_tenants: false,
             state_version: STATE_VERSION,
         }

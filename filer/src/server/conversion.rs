@@ -92,8 +92,8 @@ struct LocalStore {
 impl LocalStore {
     async fn open(config: &FilerConfig, disk: SharedDisk, is_new: bool) -> Result<Self, ConversionError> {
         let (dir, mode, cache) = (config.dir.clone(), config.path_index_mode, config.cache_size_mb * MIB);
-        let opening = disk.clone();
-        let opened = tokio::task::spawn_blocking(move || open_local(&dir, mode, cache, opening));
+        let store_disk = disk.clone();
+        let opened = tokio::task::spawn_blocking(move || open_local(&dir, mode, cache, store_disk));
         let log = |error: &dyn std::fmt::Display| ConversionError::Log(error.to_string());
         let (machine, reader) = opened.await.map_err(|error| log(&error))??;
         let group_config = GroupConfig::standalone("filer", config.dir.join("raft"), config.cluster);
@@ -115,13 +115,13 @@ fn scan_all(
     progress: &dyn Fn(u64),
     sink: &mut dyn FnMut(RowBatch) -> Result<(), RowsError>,
 ) -> Result<RowsSummary, RowsError> {
-    let (mut sum, mut batch, mut bytes) = (SummaryBuilder::default(), RowBatch::new(), 0);
+    let (mut summary, mut batch, mut bytes) = (SummaryBuilder::default(), RowBatch::new(), 0);
     let private = [keys::format(), keys::applied()];
     rows.walk(&all_keys(), Order::Forward, &mut |key, value| {
         if private.iter().any(|private| private == key) {
             return Ok(Walk::Continue);
         }
-        sum.add(key, value);
+        summary.add(key, value);
         bytes += key.len() + value.len();
         batch.insert(key.to_vec(), Some(value.to_vec()));
         if bytes >= BATCH_BYTES {
@@ -133,7 +133,7 @@ fn scan_all(
     })?;
     progress(batch.len() as u64);
     sink(batch)?;
-    Ok(sum.finish())
+    Ok(summary.finish())
 }
 
 /// Reads the directory's record of where the active metadata is.
@@ -165,12 +165,12 @@ pub async fn into_postgres(
     if next == NextStep::Done {
         return Ok(None);
     }
-    let files = LocalStore::open(config, disk.clone(), false).await?;
+    let local_store = LocalStore::open(config, disk.clone(), false).await?;
     let imported = async {
         if next == NextStep::Replace {
             bulk.clear().await?;
         }
-        let copied = compare(&files, &bulk, next != NextStep::Finish, progress).await?;
+        let copied = compare(&local_store, &bulk, next != NextStep::Finish, progress).await?;
         if next != NextStep::Finish {
             // Both sides record the move id before the switch, so that each can be matched with the other.
             layout.set_moved(disk.as_ref(), bulk.deactivate().await?)?;
@@ -182,33 +182,34 @@ pub async fn into_postgres(
     };
     let imported: Result<_, ConversionError> = imported.await;
     // Close only now. A filer that started between the steps could change rows that were already copied.
-    let closed = files.close().await;
+    let closed = local_store.close().await;
     let copied = imported?;
     closed?;
     Ok(Some(copied))
 }
 
-/// Compares the local rows with those in the database. With `writes`, first writes them to the database.
+/// Compares the local rows with those in the database. With `copy_first`, first writes them to the database.
 async fn compare(
-    files: &LocalStore,
+    local_store: &LocalStore,
     bulk: &Arc<Bulk>,
-    writes: bool,
+    copy_first: bool,
     progress: Progress,
 ) -> Result<RowsSummary, ConversionError> {
     let bulk = bulk.clone();
     let compare = move |rows: &dyn Rows| -> Result<_, Refusal> {
-        let mut write = |batch: RowBatch| if writes { bulk.write(batch) } else { Ok(()) };
+        let mut write = |batch: RowBatch| if copy_first { bulk.write(batch) } else { Ok(()) };
         let local = scan_all(rows, &|rows| progress(Step::Copied(rows)), &mut write)?;
         let remote = scan_all(&bulk.rows(), &|rows| progress(Step::Compared(rows)), &mut |_| Ok(()))?;
         Ok((local, remote))
     };
-    let (local, remote) = files.reader.query(Effort::Large, compare).await.map_err(ConversionError::Copy)?;
+    let (local, remote) =
+        local_store.reader.query(Effort::Large, compare).await.map_err(ConversionError::Copy)?;
     if local == remote { Ok(local) } else { Err(ConversionError::Different) }
 }
 
 /// Exports the database's metadata to new files in `config.dir`. Files left from before an earlier import are
-/// moved aside. An interrupted call can be repeated, and then finishes or starts over. Returns `None` if the
-/// move was already complete.
+/// archived in a subdirectory. An interrupted call can be repeated, and then finishes or starts over. Returns
+/// `None` if the move was already complete.
 ///
 /// # Errors
 /// See [`ConversionError`]. After an error, either the database is still active, or neither side is until
@@ -234,12 +235,12 @@ pub async fn from_postgres(
         layout.set_in_postgres(disk.as_ref(), true)?;
         layout.archive_local_state(disk.as_ref())?;
     }
-    let files = LocalStore::open(config, disk.clone(), next != NextStep::Finish).await?;
+    let local_store = LocalStore::open(config, disk.clone(), next != NextStep::Finish).await?;
     let exported = match next {
-        NextStep::Finish => compare(&files, &bulk, false, progress).await,
-        _ => fill(&files, &bulk, progress).await,
+        NextStep::Finish => compare(&local_store, &bulk, false, progress).await,
+        _ => copy_from_database(&local_store, &bulk, progress).await,
     };
-    let closed = files.close().await;
+    let closed = local_store.close().await;
     let copied = exported?;
     closed?;
     if next != NextStep::Finish {
@@ -252,15 +253,15 @@ pub async fn from_postgres(
 }
 
 /// Loads all rows of the database through the new log, then reads them back to verify them.
-async fn fill(
-    files: &LocalStore,
+async fn copy_from_database(
+    local_store: &LocalStore,
     bulk: &Arc<Bulk>,
     progress: Progress,
 ) -> Result<RowsSummary, ConversionError> {
-    let (reading, group, runtime, report) =
-        (bulk.clone(), files.group.clone(), Handle::current(), progress.clone());
+    let (source, group, runtime, report) =
+        (bulk.clone(), local_store.group.clone(), Handle::current(), progress.clone());
     let copying = tokio::task::spawn_blocking(move || {
-        scan_all(&reading.rows(), &|rows| report(Step::Copied(rows)), &mut |batch| {
+        scan_all(&source.rows(), &|rows| report(Step::Copied(rows)), &mut |batch| {
             let rows = batch.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
             let load = encode(&Proposal { wall_ms: 0, op: Op::Load { rows } });
             let loaded = runtime.block_on(group.propose(load));
@@ -272,6 +273,6 @@ async fn fill(
     let query = move |rows: &dyn Rows| -> Result<_, Refusal> {
         Ok(scan_all(rows, &|rows| progress(Step::Compared(rows)), &mut |_| Ok(()))?)
     };
-    let found = files.reader.query(Effort::Large, query).await.map_err(ConversionError::Copy)?;
+    let found = local_store.reader.query(Effort::Large, query).await.map_err(ConversionError::Copy)?;
     if found == copied { Ok(copied) } else { Err(ConversionError::Different) }
 }

@@ -56,7 +56,7 @@ pub(crate) struct Core {
     pub reserve: FreeSpaceReserve,
     /// True once this filer has advanced the log time as the current leader.
     pub ticked: AtomicBool,
-    /// Wakes the drainer when there may be references to release.
+    /// Wakes the job that releases the chunk references of deleted files.
     pub drain_wakeup: Notify,
     /// Status of the garbage collector.
     pub gc_status: Mutex<GcStatus>,
@@ -73,12 +73,12 @@ pub(crate) struct Core {
     /// The active state-machine version when it was last read. See [`Core::is_version_active`].
     pub active_version_cache: AtomicU8,
     /// Retention of change-feed records.
-    pub changes_kept: Duration,
+    pub changes_retention: Duration,
     /// See [`super::FilerConfig::dedup_across_tenants`].
     pub dedup_across_tenants: bool,
     pub audit_state: AuditState,
     /// Retention of daily usage records.
-    pub usage_kept: Duration,
+    pub usage_retention: Duration,
     /// Caught-up change-feed cursors of waiting clients.
     pub feed_waiters: FeedWaiters,
     /// The backup whose export file is on this filer.
@@ -99,8 +99,9 @@ pub struct AddressedCommand {
     pub tree: Option<TenantId>,
 }
 
-/// Returns the entry, its chunks, and the named tenant if it is not the caller's own.
-fn resolve_item(item: &ResolveItem, rows: &dyn Rows) -> OpResult<Found> {
+/// Returns the entry, its chunks, and the id of the tenant that `item` names, if that is not the caller's
+/// own.
+fn resolve_item(item: &ResolveItem, rows: &dyn Rows) -> OpResult<ResolvedEntry> {
     let tree = match &item.tenant {
         Some(name) => resolve_tree(rows, &item.caller.token, name)?,
         None => item.caller.tree,
@@ -120,15 +121,15 @@ fn item_result<T>(result: OpResult<T>) -> OpResult<Result<T, Failure>> {
 }
 
 /// The result of a lookup: an entry with its chunks.
-pub type Resolved = Result<Found, Failure>;
+pub type Resolved = Result<ResolvedEntry, Failure>;
 
-type Found = (EntryInfo, Vec<LocatedChunk>, Option<TenantId>);
+type ResolvedEntry = (EntryInfo, Vec<LocatedChunk>, Option<TenantId>);
 
 /// The result of `begin`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BeginOutcome {
-    /// The gateway must send the bytes. If a wrapped secret is included, the tenant has an encrypted copy,
-    /// and the bytes are not needed if the gateway can unwrap that secret.
+    /// The gateway must send the bytes. If a wrapped encryption key is included, the tenant has an encrypted
+    /// copy, and the bytes are not needed if the gateway can unwrap that key.
     SendBytes(PutCheck, Option<WrappedKey>),
     /// The put is committed.
     Done(PutCheck, Answer),
@@ -179,7 +180,7 @@ impl Core {
         };
         let is_staged = matches!(command.action, Action::PutStaged(_));
         // A put, a delete or an abandoned upload may leave a manifest that no entry uses.
-        let may_drain = !matches!(
+        let may_leave_unused_manifest = !matches!(
             command.action,
             Action::AddReferences(_)
                 | Action::MakeDirectory(_)
@@ -189,7 +190,7 @@ impl Core {
         let is_rename = matches!(command.action, Action::Rename(_));
         let is_audited =
             matches!(command.action, Action::Sharing(_) | Action::Administer(_) | Action::SetPermission(_));
-        let by = is_audited.then_some(command.token);
+        let audited_token = is_audited.then_some(command.token);
         let _rename_guard = match is_rename {
             true => Box::pin(self.lock_renames(&command, tree)).await?,
             false => None,
@@ -198,20 +199,20 @@ impl Core {
             None => Op::Client(command),
             Some(tree) => Op::ClientIn { tree, command },
         };
-        let op = match by {
-            Some(by) => Box::pin(self.audited(by, op)).await?,
+        let op = match audited_token {
+            Some(audited_token) => Box::pin(self.audited(audited_token, op)).await?,
             None if self.may_reuse_other_tenants(&op) => Box::pin(self.allow_cross_tenant_dedup(op)).await?,
             None => op,
         };
         let reply = self.propose(op).await?;
         if changes_encryption {
-            // Set the flag again: the packer may have read the policy before the command took effect.
+            // Set the flag again: the packer may have cleared it after reading the old encryption policy.
             self.staging.set_encrypting(true);
         }
         if is_rename {
             self.rename_wakeup.notify_one();
         }
-        if may_drain {
+        if may_leave_unused_manifest {
             self.drain_wakeup.notify_one();
         }
         match reply {
@@ -261,8 +262,8 @@ impl Core {
         &self,
         caller: Caller,
         request: PutFile,
-        (known, size): (Option<NewContent>, Option<u64>),
-        sequenced: Option<(SessionId, u64)>,
+        (content, size): (Option<NewContent>, Option<u64>),
+        command_id: Option<(SessionId, u64)>,
     ) -> Result<BeginOutcome, Failure> {
         self.backend.read_barrier().await?;
         let put = Arc::new(request);
@@ -274,8 +275,8 @@ impl Core {
                         rows,
                         caller,
                         &put,
-                        ContentHint { known: known.as_ref(), size },
-                        sequenced,
+                        ContentHint { known: content.as_ref(), size },
+                        command_id,
                     )
                 })
                 .await
@@ -287,12 +288,12 @@ impl Core {
             return Ok(BeginOutcome::Done(checked, answer));
         }
         self.reserve.check()?;
-        let needs_no_upload = checked.needs_no_upload || self.other_tenant_has(caller, known).await?;
-        let (true, Some((session, sequence)), Some(content)) = (needs_no_upload, sequenced, known) else {
+        let needs_no_upload = checked.needs_no_upload || self.other_tenant_has(caller, content).await?;
+        let (true, Some((session, sequence)), Some(content)) = (needs_no_upload, command_id, content) else {
             return Ok(BeginOutcome::SendBytes(checked, None));
         };
-        if let Some(opener) = self.opener(caller, content).await? {
-            return Ok(BeginOutcome::SendBytes(checked, Some(opener)));
+        if let Some(wrapped_key) = self.required_key(caller, content).await? {
+            return Ok(BeginOutcome::SendBytes(checked, Some(wrapped_key)));
         }
         let action = Action::PutFile(PutFile { content, ..PutFile::clone(&put) });
         let command = ClientCommand { token: caller.token, session, sequence, action };
@@ -326,38 +327,38 @@ impl Core {
             .await?;
         for (item, resolved) in requests.iter().zip(&resolved) {
             if let (Ok(item), Err(failure)) = (item, resolved) {
-                let at = (item.tenant.as_deref(), item.path.as_str());
-                Box::pin(self.count_denied_lookup(item.caller, Attempt::READ, at, failure)).await;
+                let target = (item.tenant.as_deref(), item.path.as_str());
+                Box::pin(self.count_denied_lookup(item.caller, Attempt::READ, target, failure)).await;
             }
         }
         self.record_reads(&requests, &resolved).await?;
         Ok(resolved)
     }
 
-    /// Identifies a token's holder. If `wants` names an operation, also requires an administrator or, with
-    /// `managers`, a manager of the tenant.
+    /// Identifies a token's holder. If `operation` is given, also requires an administrator or,
+    /// with `allow_managers`, a manager of the tenant.
     pub async fn whoami(
         &self,
         token: TokenHash,
-        (wants, managers): (Option<&str>, bool),
+        (operation, allow_managers): (Option<&str>, bool),
     ) -> Result<TokenInfo, Failure> {
         self.backend.read_barrier().await?;
-        let who = self.reader.query(Effort::Small, move |rows| query::whoami(rows, &token)).await;
-        let who = who.and_then(|who| match wants {
-            Some(_) if managers && who.principal.manages(who.principal.tenant) => Ok(who),
-            Some(_) if managers => {
+        let info = self.reader.query(Effort::Small, move |rows| query::whoami(rows, &token)).await;
+        let info = info.and_then(|info| match operation {
+            Some(_) if allow_managers && info.principal.manages(info.principal.tenant) => Ok(info),
+            Some(_) if allow_managers => {
                 let text = "this operation requires a cluster administrator or a manager of the tenant";
                 Err(Failure::new(ErrorCode::Forbidden, text))
             }
-            Some(_) if !who.principal.administrator => {
+            Some(_) if !info.principal.administrator => {
                 let text = "this operation requires a cluster administrator";
                 Err(Failure::new(ErrorCode::Forbidden, text))
             }
-            _ => Ok(who),
+            _ => Ok(info),
         });
-        let action = if wants.is_some() { AuditAction::Administer } else { AuditAction::Read };
-        self.audit_state.count_denial(token, (action, wants.unwrap_or_default()), &who);
-        who
+        let action = if operation.is_some() { AuditAction::Administer } else { AuditAction::Read };
+        self.audit_state.count_denial(token, (action, operation.unwrap_or_default()), &info);
+        info
     }
 
     /// Returns a page of tenants, and whether there are more.
@@ -373,7 +374,7 @@ impl Core {
         found
     }
 
-    /// Returns a page of a tenant's keys, and whether there are more.
+    /// Returns a page of a tenant's API keys, and whether there are more.
     pub async fn tenant_keys(
         &self,
         token: TokenHash,

@@ -26,8 +26,8 @@ use crate::store::Effort;
 
 impl Core {
     /// Returns which contents the tenant owns with the encryption required at `path`, and how to encrypt the
-    /// others. With `incoming`, also checks that the quota admits those bytes.
-    pub async fn find_own(
+    /// others. If `incoming` gives the size of the upload, also checks it against the quota.
+    pub async fn find_owned_contents(
         &self,
         caller: Caller,
         OwnedQuery { hashes, path, incoming }: OwnedQuery,
@@ -54,10 +54,10 @@ impl Core {
         self.reader.query(Effort::Small, query).await
     }
 
-    /// Returns the wrapped secret of the copy that a put without bytes would rely on. Only a gateway can
-    /// verify that the secret unwraps, and it must do so before the file is committed, because the client
+    /// Returns the wrapped encryption key of the copy that a put without bytes would rely on. Only a gateway
+    /// can verify that the key unwraps, and it must do so before the file is committed, because the client
     /// discards its bytes after a success.
-    pub(super) async fn opener(
+    pub(super) async fn required_key(
         &self,
         caller: Caller,
         content: NewContent,
@@ -108,8 +108,12 @@ impl Core {
         found
     }
 
-    /// Commits a gateway's key changes and returns the next page of work.
-    pub async fn keep_keys(&self, changes: KeyMaintenance, request: KeysQuery) -> Result<KeysPage, Failure> {
+    /// Commits a gateway's changes to encryption keys and returns the next page of keys to maintain.
+    pub async fn maintain_keys(
+        &self,
+        changes: KeyMaintenance,
+        request: KeysQuery,
+    ) -> Result<KeysPage, Failure> {
         let count = changes.new_secrets.len() + changes.content_keys.len() + changes.rewrapped.len();
         if count > KEY_MAINTENANCE_BATCH_MAX {
             let text = format!("batch of {count} keys exceeds the limit of {KEY_MAINTENANCE_BATCH_MAX}");

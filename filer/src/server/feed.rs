@@ -26,10 +26,9 @@ impl Core {
         wait: Duration,
     ) -> Result<ChangesPage, Failure> {
         let deadline = self.clock.monotonic() + wait.min(CHANGES_POLL_INTERVAL);
-        let feed_waiters =
-            if wait.is_zero() { None } else { self.cached_empty_page(caller, &request).await? };
-        let (mut page, mut notifier) = match feed_waiters {
-            Some(feed_waiters) => feed_waiters,
+        let cached = if wait.is_zero() { None } else { self.cached_empty_page(caller, &request).await? };
+        let (mut page, mut notifier) = match cached {
+            Some(cached) => cached,
             None => {
                 // The first read may be large, because the client may be far behind.
                 let (page, observed) = self.page(Effort::Large, caller, &request).await?;
@@ -64,8 +63,8 @@ impl Core {
         request: &ChangesQuery,
     ) -> Result<Option<(ChangesPage, RowNotifier)>, Failure> {
         let Since::Cursor(next) = request.since else { return Ok(None) };
-        let feed_waiters = self.feed_waiters.get((caller, next), self.clock.monotonic());
-        let Some((page, notifier)) = feed_waiters.filter(|(page, _)| page.is_access_stable) else {
+        let cached = self.feed_waiters.get((caller, next), self.clock.monotonic());
+        let Some((page, notifier)) = cached.filter(|(page, _)| page.is_access_stable) else {
             return Ok(None);
         };
         self.backend.read_barrier().await?;
@@ -83,7 +82,7 @@ impl Core {
         // Pass the barrier before taking a permit, so that all waiters share one barrier.
         self.backend.read_barrier().await?;
         // The permits keep busy feeds from starving other reads. The wait is short, because a gateway would
-        // take a long silence for a failed filer.
+        // treat a slow reply as a filer failure.
         let permit =
             tokio::time::timeout(CHANGES_DATABASE_POLL_INTERVAL, self.feed_waiters.read_permits.acquire())
                 .await;
@@ -111,7 +110,7 @@ impl Core {
     /// Expires change records older than the retention period. A large backlog, as after lowering
     /// `--changes-retention`, is left for the next call.
     pub async fn expire_changes(&self) -> Result<(), Failure> {
-        let kept_ms = u64::try_from(self.changes_kept.as_millis()).unwrap_or(u64::MAX);
+        let kept_ms = u64::try_from(self.changes_retention.as_millis()).unwrap_or(u64::MAX);
         let is_due = move |rows: &dyn Rows| is_due(rows, kept_ms).map_err(Refusal::from);
         for _ in 0..EXPIRE_COMMANDS_MAX {
             if !self.reader.query(Effort::Small, is_due).await? {

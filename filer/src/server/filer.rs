@@ -166,10 +166,10 @@ impl Filer {
             rename_locks: TenantLocks::default(),
             state_version: config.state_version,
             active_version_cache: AtomicU8::new(0),
-            changes_kept: config.changes_kept,
+            changes_retention: config.changes_retention,
             dedup_across_tenants: config.dedup_across_tenants,
-            audit_state: AuditState::new(config.audit_kept),
-            usage_kept: config.usage_kept,
+            audit_state: AuditState::new(config.audit_retention),
+            usage_retention: config.usage_retention,
             feed_waiters: FeedWaiters::default(),
             backup: Mutex::default(),
             backup_wakeup: Notify::new(),
@@ -228,8 +228,7 @@ impl Filer {
         self.start_job(Merger::new(self.core.clone(), replicas, interval));
     }
 
-    /// Starts the packer, which also enables staging while that is as durable as a volume. It stops with the
-    /// filer.
+    /// Starts the packer, which moves small contents from the metadata to volumes. It stops with the filer.
     pub fn pack(&self, config: PackerConfig) {
         self.start_job(Packer::new(self.core.clone(), config));
     }
@@ -286,9 +285,10 @@ async fn start_group(
         ..group
     };
     let Some(FilerNetwork { peers, transport }) = network else {
-        let sole = GroupConfig::standalone("filer", dir, config.cluster);
-        let sole = GroupConfig { member: Some(config.member), address: config.address.clone(), ..sole };
-        return Group::start(configure(sole), machine, deps.disk.clone()).await;
+        let standalone_config = GroupConfig::standalone("filer", dir, config.cluster);
+        let standalone_config =
+            GroupConfig { member: Some(config.member), address: config.address.clone(), ..standalone_config };
+        return Group::start(configure(standalone_config), machine, deps.disk.clone()).await;
     };
     let member = GroupConfig::member_of("filer", dir, config.cluster, &config.address, &peers);
     let FilerDeps { disk, clock, random } = deps.clone();

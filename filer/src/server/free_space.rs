@@ -35,9 +35,9 @@ impl FreeSpaceReserve {
                 true
             }
         };
-        let was = self.full.swap(full, Ordering::Relaxed);
+        let was_full = self.full.swap(full, Ordering::Relaxed);
         metrics::gauge!("hay_filer_storage_full").set(if full { 1.0 } else { 0.0 });
-        match (was, full) {
+        match (was_full, full) {
             (false, true) => tracing::warn!(
                 dir = %self.dir.display(),
                 reserve_bytes = self.reserve_bytes,

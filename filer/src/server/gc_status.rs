@@ -13,15 +13,15 @@ pub(crate) struct GcStatus {
     pub gc_grace: Option<Duration>,
     /// Copies whose needles could not be deleted in the last round.
     pub blocked: u64,
-    /// A human-readable reason for that.
+    /// A human-readable reason why copies are blocked.
     pub problem: String,
     /// When log time was last catching up with the wall clock, on the monotonic clock.
     pub catching_up_at: Option<Duration>,
 }
 
 impl GcStatus {
-    /// Returns the log time that guarantees `grace` of real time. After a clock jump or a stall, log time
-    /// catches up in large steps, but downloads of deleted files run no faster.
+    /// Returns the span of log time that guarantees `grace` of real time. After a clock jump or a stall, log
+    /// time catches up in large steps, but running downloads of deleted files still need the full period.
     pub fn in_log_time(&self, grace: Duration, now: Duration) -> Duration {
         match self.catching_up_at {
             Some(at) if now.saturating_sub(at) < grace => grace.saturating_mul(CATCH_UP_FACTOR),

@@ -103,8 +103,8 @@ impl Filer {
         if remove {
             for batch in orphans.chunks(GC_BATCH_MAX) {
                 let removed = needles.remove(volume, batch).await?;
-                for removed in removed {
-                    match removed {
+                for result in removed {
+                    match result {
                         Ok(()) => checked.removed += 1,
                         Err(failure) => checked.problem = failure.message,
                     }
@@ -142,9 +142,9 @@ impl Filer {
     /// Refuses to remove orphans after a restore. Contents stored since the backup have no metadata, and must
     /// be kept until an operator releases the backup.
     async fn check_orphans_removable(&self) -> Result<(), Failure> {
-        let (kept, _) = self.retained_backups().await?;
+        let (retained, _) = self.retained_backups().await?;
         // Only a restored backup has no expiry. This also finds one from an earlier restore.
-        match kept.iter().find(|backup| backup.row.expires_ms.is_none()) {
+        match retained.iter().find(|backup| backup.row.expires_ms.is_none()) {
             None => Ok(()),
             Some(source) => {
                 let text = format!(
@@ -179,8 +179,8 @@ impl Filer {
         }
         let count = copies.len() as u64;
         let (replicas, volumes) = (replicas.as_ref(), &volumes);
-        let reads = copies.into_iter().zip(key_problems).map(|((hash, copy), key_problems)| async move {
-            let unreadable = match (key_problems, copy.location) {
+        let reads = copies.into_iter().zip(key_problems).map(|((hash, copy), key_problem)| async move {
+            let unreadable = match (key_problem, copy.location) {
                 // The copy's encryption metadata is incomplete, so it counts as lost without reading its
                 // bytes.
                 (Some(problem), Location::Volume { volume, .. }) => {
@@ -221,9 +221,9 @@ impl Filer {
             };
             copies.iter().map(|copy| is_needed(copy).map_err(Refusal::from)).collect()
         };
-        let held = self.core.reader.query(Effort::Large, query).await?;
-        let held = unreadable.into_iter().zip(held).filter(|(_, is_held)| *is_held);
-        Ok(held.map(|((_, unreadable), _)| unreadable).collect())
+        let needed = self.core.reader.query(Effort::Large, query).await?;
+        let needed = unreadable.into_iter().zip(needed).filter(|(_, is_needed)| *is_needed);
+        Ok(needed.map(|((_, unreadable), _)| unreadable).collect())
     }
 }
 
@@ -244,26 +244,26 @@ async fn list(
     Err(problem)
 }
 
-/// Returns the orphans: needles that no metadata names and that are too old for any session to commit. The
-/// lookup comes after the listing, so it sees commits made in between.
+/// Returns the orphans: needles that no metadata refers to and that are too old for any session to commit.
+/// The lookup comes after the listing, so it sees commits made in between.
 async fn find_orphans(
     core: &Core,
     volume: VolumeId,
-    listed: Vec<ListedNeedle>,
+    needles: Vec<ListedNeedle>,
     checked: &mut VolumeCheck,
 ) -> Result<Vec<(NeedleKey, Cookie)>, Failure> {
     core.backend.read_barrier().await?;
-    let names: Vec<_> = listed.iter().map(|needle| (needle.key, needle.cookie)).collect();
+    let needle_ids: Vec<_> = needles.iter().map(|needle| (needle.key, needle.cookie)).collect();
     let query = move |rows: &dyn Rows| -> Result<_, Refusal> {
-        Ok((needles_referenced(rows, volume, &names)?, log_time(rows)?))
+        Ok((needles_referenced(rows, volume, &needle_ids)?, log_time(rows)?))
     };
-    let (named, log_ms) = core.reader.query(Effort::Large, query).await?;
+    let (referenced, log_ms) = core.reader.query(Effort::Large, query).await?;
     // Sessions expire by log time, but needles are dated by a wall clock. After a clock is set back, log time
     // can stay ahead of it for days, so use the earlier one.
-    let old_ms = log_ms.min(core.clock.wall_ms()).saturating_sub(ORPHAN_AGE.as_millis() as u64);
+    let cutoff_ms = log_ms.min(core.clock.wall_ms()).saturating_sub(ORPHAN_AGE.as_millis() as u64);
     let mut orphans = Vec::new();
-    for (needle, _) in listed.into_iter().zip(named).filter(|(_, is_named)| !is_named) {
-        if needle.stored_ms.is_some_and(|stored| stored < old_ms) {
+    for (needle, _) in needles.into_iter().zip(referenced).filter(|(_, is_referenced)| !is_referenced) {
+        if needle.stored_ms.is_some_and(|stored| stored < cutoff_ms) {
             checked.orphans += 1;
             checked.orphan_bytes += u64::from(needle.length);
             orphans.push((needle.key, needle.cookie));

@@ -14,7 +14,7 @@ use crate::postgres::{Address, Bulk, DatabaseState, OpenError};
 /// which is retained until an operator releases it. `since_ms` is the log time.
 ///
 /// - Later changes are lost and their numbers are reused, so change-feed clients must list their trees again.
-/// - Contents stored later are all that remains of that period, so no orphans are deleted.
+/// - Files stored later have lost their metadata, and only their needles remain, so no orphans are deleted.
 pub(super) fn restore_marker_rows(
     since_ms: u64,
     random: &dyn Random,

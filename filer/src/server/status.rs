@@ -62,8 +62,8 @@ fn role(status: &GroupStatus) -> Result<Role, String> {
     if !status.has_other_leader() {
         return Err(no_leader_reason(status));
     }
-    let votes = status.members.iter().any(|member| member.id == status.member && member.voter);
-    if !votes {
+    let is_voter = status.members.iter().any(|member| member.id == status.member && member.voter);
+    if !is_voter {
         return Err("this filer is a non-voting follower; promote it with `hay cluster add-filer`".to_owned());
     }
     let applied = status.applied.map_or(0, |position| position.index);
@@ -94,14 +94,14 @@ mod tests {
 
     use super::*;
 
-    /// The status of member 1 of three, which has just heard from `others_heard` others.
-    fn status(leader: Option<u64>, others_heard: usize) -> GroupStatus {
+    /// The status of member 1 of three, which has just heard from `responding_peers` others.
+    fn status(leader: Option<u64>, responding_peers: usize) -> GroupStatus {
         let member = |id: u64| GroupMember {
             id: MemberId(id),
             address: format!("filer-{id}:1"),
             voter: true,
             lag: None,
-            since_last_contact: (id as usize <= others_heard + 1).then_some(Duration::ZERO),
+            since_last_contact: (id as usize <= responding_peers + 1).then_some(Duration::ZERO),
             problem: None,
         };
         let at = |index| Some(Position { index, term: 3 });

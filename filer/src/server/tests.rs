@@ -175,9 +175,9 @@ async fn put_resolve_and_delete_survive_a_restart() {
     assert_eq!(code(&resolve(&filer, "z").await.failure), Some("is_directory"));
     assert_eq!(code(&resolve(&filer, "nothing").await.failure), Some("not_found"));
     // A retry after the restart is still applied only once.
-    let again =
+    let retried =
         commit(&filer, vec![command(5, v1::command::Op::PutFile(put("z/file", with_copy(3, 103))))]).await;
-    assert!(again[0].created && again[0].entry.is_some());
+    assert!(retried[0].created && retried[0].entry.is_some());
     let remove = v1::Delete { path: Bytes::from_static(b"z/"), recursive: true, ..Default::default() };
     let removed = commit(&filer, vec![command(6, v1::command::Op::Delete(remove))]).await;
     assert_eq!((removed[0].removed, removed[0].more), (2, false));
@@ -207,8 +207,8 @@ async fn begin_commits_a_put_that_needs_no_bytes() {
         filer.begin(Request::new(request)).await.map(|reply| reply.into_inner().finished)
     };
     assert_eq!(begin(put("a", without_copy(1)), 1).await.unwrap(), None, "the content is new");
-    let nothing = v1::PutFile { content: None, ..put("a", without_copy(1)) };
-    assert_eq!(begin(nothing, 1).await.unwrap(), None, "the hash is not known yet");
+    let without_content = v1::PutFile { content: None, ..put("a", without_copy(1)) };
+    assert_eq!(begin(without_content, 1).await.unwrap(), None, "the hash is not known yet");
     commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
     let finished = begin(put("b", without_copy(1)), 2).await.unwrap().unwrap();
     assert!(finished.created && finished.failure.is_none());
@@ -239,12 +239,12 @@ async fn begin_commits_a_put_that_needs_no_bytes() {
         ..Default::default()
     };
     assert_eq!(filer.find_own(Request::new(owned)).await.unwrap().into_inner().owned, [true, false]);
-    let who = filer
+    let info = filer
         .whoami(Request::new(v1::WhoamiRequest { caller: caller(), ..Default::default() }))
         .await
         .unwrap()
         .into_inner();
-    assert!(who.administrator && who.tenant_name == "default");
+    assert!(info.administrator && info.tenant_name == "default");
     filer.shutdown().await.unwrap();
 }
 
@@ -296,7 +296,7 @@ async fn status_lists_each_background_job_once() {
 async fn drainer_terminates_despite_a_wrong_counter() {
     let dir = tempfile::tempdir().unwrap();
     start(config(dir.path())).await.shutdown().await.unwrap();
-    store::tests::miscount_draining(&dir.path().join("filer"));
+    store::tests::corrupt_draining_counter(&dir.path().join("filer"));
     let filer = start(config(dir.path())).await;
     assert_eq!(status(&filer).await.manifests_draining, 1);
     // Regression check: the drainer must terminate.
@@ -405,20 +405,30 @@ async fn malformed_messages_are_refused_item_by_item() {
         ..Default::default()
     };
     let short = Some(v1::Caller { token_hash: Bytes::from_static(b"short"), group: 0, ..Default::default() });
-    let elsewhere = Some(v1::Caller { group: 1, ..caller().unwrap() });
+    let wrong_group = Some(v1::Caller { group: 1, ..caller().unwrap() });
     let items = vec![
         item(b"", caller()),
         item(b"\xff", caller()),
         item(b"a", None),
         item(b"a", short),
-        item(b"a", elsewhere),
+        item(b"a", wrong_group),
         item(b"a//b", caller()),
     ];
     let request = Request::new(v1::ResolveBatchRequest { items });
     let items = filer.resolve_batch(request).await.unwrap().into_inner().items;
     let codes: Vec<_> = items.iter().map(|i| code(&i.failure)).collect();
-    let argument = Some("invalid_argument");
-    assert_eq!(codes, [None, Some("invalid_path"), argument, argument, argument, Some("invalid_path")]);
+    let invalid_argument = Some("invalid_argument");
+    assert_eq!(
+        codes,
+        [
+            None,
+            Some("invalid_path"),
+            invalid_argument,
+            invalid_argument,
+            invalid_argument,
+            Some("invalid_path")
+        ]
+    );
     let long = vec![item(b"", caller()); RPC_BATCH_ITEMS_MAX + 1];
     let refused =
         filer.resolve_batch(Request::new(v1::ResolveBatchRequest { items: long })).await.unwrap_err();
@@ -426,6 +436,6 @@ async fn malformed_messages_are_refused_item_by_item() {
     let no_content = v1::PutFile { content: None, ..put("a", without_copy(1)) };
     let empty = v1::Command { op: None, ..command(3, v1::command::Op::Delete(v1::Delete::default())) };
     let outcomes = commit(&filer, vec![command(1, v1::command::Op::PutFile(no_content)), empty]).await;
-    assert!(outcomes.iter().all(|o| code(&o.failure) == argument), "{outcomes:?}");
+    assert!(outcomes.iter().all(|o| code(&o.failure) == invalid_argument), "{outcomes:?}");
     filer.shutdown().await.unwrap();
 }

@@ -31,7 +31,7 @@ pub trait RemoveNeedles: Send + Sync {
     fn remove<'a>(
         &'a self,
         volume: VolumeId,
-        names: &'a [(NeedleKey, Cookie)],
+        needles: &'a [(NeedleKey, Cookie)],
     ) -> BoxFuture<'a, Result<Removed, Failure>>;
 }
 
@@ -39,9 +39,9 @@ impl RemoveNeedles for Remover {
     fn remove<'a>(
         &'a self,
         volume: VolumeId,
-        names: &'a [(NeedleKey, Cookie)],
+        needles: &'a [(NeedleKey, Cookie)],
     ) -> BoxFuture<'a, Result<Removed, Failure>> {
-        Box::pin(Remover::remove(self, volume, names))
+        Box::pin(Remover::remove(self, volume, needles))
     }
 }
 

@@ -32,20 +32,22 @@ impl AccessCache {
         self.decisions.get(decision_key).copied()
     }
 
-    pub fn insert(&mut self, decision_key: DecisionKey, sees: bool) {
+    pub fn insert(&mut self, decision_key: DecisionKey, has_access: bool) {
         if self.decisions.len() >= HOT_ROWS_MAX || self.bytes >= BYTES_MAX {
             self.clear();
         }
         self.bytes += decision_key.directory.len();
         self.directories.insert(decision_key.directory.clone());
-        self.decisions.insert(decision_key, sees);
+        self.decisions.insert(decision_key, has_access);
     }
 
     /// Clears the entire cache if any decision may depend on `key`. Such changes are rare, so dependencies
     /// are not tracked. New directories are common, but no decision depends on them.
     pub fn changed(&mut self, key: &[u8]) {
         let is_dependency = match key.first() {
-            Some(first) if *first == Family::Entry as u8 => keys::is_directory(key) && self.has_below(key),
+            Some(first) if *first == Family::Entry as u8 => {
+                keys::is_directory(key) && self.has_cached_under(key)
+            }
             Some(first) => {
                 [Family::Tenant as u8, Family::Principal as u8].contains(first) || keys::is_tuple(key)
             }
@@ -56,7 +58,7 @@ impl AccessCache {
         }
     }
 
-    fn has_below(&self, directory: &[u8]) -> bool {
+    fn has_cached_under(&self, directory: &[u8]) -> bool {
         let mut following = self.directories.range::<[u8], _>((Bound::Included(directory), Bound::Unbounded));
         following.next().is_some_and(|cached| cached.starts_with(directory))
     }
@@ -81,14 +83,14 @@ mod tests {
     }
 
     fn decision_key(path: &str) -> DecisionKey {
-        let who = TokenRow::new(hay_common::ids::PrincipalId::from_random(7), tenant(1), Access::Read);
-        Requester { auth: who, restricted_home: Some(tenant(2)) }.decision_key(tenant(2), path)
+        let auth_row = TokenRow::new(hay_common::ids::PrincipalId::from_random(7), tenant(1), Access::Read);
+        Requester { auth: auth_row, restricted_home: Some(tenant(2)) }.decision_key(tenant(2), path)
     }
 
     #[test]
     fn only_dependencies_invalidate_a_decision() {
         let entry = |n, path: &str| keys::entry(tenant(n), path.as_bytes());
-        for (key, ends) in [
+        for (key, invalidates) in [
             (entry(1, "a/b/"), true),
             (entry(1, "a/"), true),
             (entry(1, ""), true),
@@ -107,7 +109,7 @@ mod tests {
             let mut cached = AccessCache::default();
             cached.insert(decision_key("a/b/file"), true);
             cached.changed(&key);
-            assert_eq!(cached.get(&decision_key("a/b/other")), (!ends).then_some(true), "{key:?}");
+            assert_eq!(cached.get(&decision_key("a/b/other")), (!invalidates).then_some(true), "{key:?}");
         }
     }
 

@@ -167,7 +167,7 @@ pub fn restore(
     drop(open(&temp_dir, *mode, CACHE_BYTES, disk.clone())?);
     let config = GroupConfig::standalone("filer", temp_dir.join("raft"), request.cluster);
     create_from_state(&config, disk, |state| {
-        fill(request, &state.join(snapshot_subdir(*mode)), state, progress)
+        load_rows(request, &state.join(snapshot_subdir(*mode)), state, progress)
     })?;
     disk.sync_dir(&temp_dir).map_err(io("sync", &temp_dir))?;
     disk.rename(&temp_dir, dir).map_err(io("rename", &temp_dir))?;
@@ -180,13 +180,18 @@ fn corrupt(error: DecodeRowError) -> EngineError {
     error.into()
 }
 
-fn fill(request: &Restore, to: &Path, state: &Path, progress: &mut dyn FnMut(u64)) -> Result<(), StateError> {
+fn load_rows(
+    request: &Restore,
+    to: &Path,
+    state: &Path,
+    progress: &mut dyn FnMut(u64),
+) -> Result<(), StateError> {
     let db = Database::open(request.mode, to, &BlockCache::new(CACHE_BYTES)).map_err(StateError::Engine)?;
     let (mut changes, mut bytes, mut has_backup_row) = (Changes::new(), 0, false);
-    let source = keys::backup(request.backup);
+    let backup_key = keys::backup(request.backup);
     read_rows(&request.rows, &mut |key, value| {
-        has_backup_row |= key == source;
-        let Some(value) = restored(request, key, value)? else { return Ok(()) };
+        has_backup_row |= key == backup_key;
+        let Some(value) = restored_value(request, key, value)? else { return Ok(()) };
         bytes += key.len() + value.len();
         changes.insert(key.to_vec(), Some(value));
         if bytes >= BATCH_BYTES {
@@ -212,13 +217,13 @@ fn fill(request: &Restore, to: &Path, state: &Path, progress: &mut dyn FnMut(u64
 }
 
 /// Returns a row's value after a restore, or `None` to omit the row.
-fn restored(request: &Restore, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
+fn restored_value(request: &Restore, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, EngineError> {
     // The applied position belongs to another log. Sessions must not continue, because their last commands
     // are missing here.
     const OMITTED: [Family; 5] =
         [Family::Applied, Family::Restored, Family::Session, Family::SessionExpiry, Family::Answer];
-    let of = |family: Family| key.first() == Some(&(family as u8));
-    if OMITTED.into_iter().any(of) {
+    let is_family = |family: Family| key.first() == Some(&(family as u8));
+    if OMITTED.into_iter().any(is_family) {
         return Ok(None);
     }
     if key == keys::format() {
@@ -234,8 +239,8 @@ fn restored(request: &Restore, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8
         let counters = Counters { sessions: 0, ..Counters::decode(value).map_err(corrupt)? };
         return Ok(Some(counters.encode()));
     }
-    let source: Key = keys::backup(request.backup);
-    if key == source {
+    let backup_key: Key = keys::backup(request.backup);
+    if key == backup_key {
         // Keep the backup until an operator releases it, because contents stored after it have no metadata.
         let row = BackupRow { expires_ms: None, ..BackupRow::decode(value).map_err(corrupt)? };
         return Ok(Some(row.encode()));

@@ -89,11 +89,11 @@ impl Rows for SnapshotRows<'_> {
     }
 
     fn cached_decision(&self, decision_key: &DecisionKey) -> Option<bool> {
-        self.view.cache.sees(self.view.cache_token, decision_key)
+        self.view.cache.decision(self.view.cache_token, decision_key)
     }
 
-    fn cache_decision(&self, decision_key: DecisionKey, sees: bool) {
-        self.view.cache.insert_decision(self.view.cache_token, decision_key, sees);
+    fn cache_decision(&self, decision_key: DecisionKey, has_access: bool) {
+        self.view.cache.insert_decision(self.view.cache_token, decision_key, has_access);
     }
 }
 
@@ -123,8 +123,8 @@ impl Rows for WriterRows<'_> {
         if !keys::is_hot(key) {
             return self.stored(key);
         }
-        if let Some(known) = self.hot.get(key) {
-            return Ok(Some(known));
+        if let Some(cached) = self.hot.get(key) {
+            return Ok(Some(cached));
         }
         let value = self.stored(key)?;
         if let Some(value) = &value {
@@ -135,7 +135,7 @@ impl Rows for WriterRows<'_> {
 
     fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
         match (order, keys::queue(&range.start)) {
-            (Order::Forward, Some(queue)) => self.hot.fronts.walk(queue, &self.latest, range, visit),
+            (Order::Forward, Some(queue)) => self.hot.queue_fronts.walk(queue, &self.latest, range, visit),
             (Order::Reverse, _) if range.start.first() == Some(&(Family::Entry as u8)) => {
                 self.hot.range_ends.walk(&self.latest, range, visit)
             }
@@ -158,7 +158,7 @@ impl Rows for WriterRows<'_> {
 #[derive(Default)]
 pub(super) struct HotRows {
     rows: RefCell<HashMap<Key, Vec<u8>>>,
-    fronts: QueueFronts,
+    queue_fronts: QueueFronts,
     range_ends: RangeEnds,
 }
 
@@ -174,7 +174,7 @@ impl HotRows {
     fn insert(&self, key: &[u8], value: &[u8]) {
         let mut rows = self.rows.borrow_mut();
         if rows.len() >= HOT_ROWS_MAX {
-            // The few hot rows return immediately, so there is no need to track recency.
+            // The few hot rows are soon cached again, so there is no need to track recency.
             rows.clear();
         }
         rows.insert(key.to_vec(), value.to_vec());
@@ -183,7 +183,7 @@ impl HotRows {
     /// Updates the cache after a change was written.
     pub fn changed(&self, key: &[u8], value: Option<&[u8]>) {
         if value.is_some() {
-            self.fronts.on_write(key);
+            self.queue_fronts.on_write(key);
             self.range_ends.on_write(key);
         }
         if keys::is_hot(key) {
@@ -199,7 +199,7 @@ impl HotRows {
     /// Empties the cache, after the database was replaced or its state became uncertain.
     pub fn clear(&self) {
         self.rows.borrow_mut().clear();
-        self.fronts.0.borrow_mut().clear();
+        self.queue_fronts.0.borrow_mut().clear();
         self.range_ends.0.borrow_mut().clear();
     }
 }
@@ -262,9 +262,9 @@ struct RangeEnds(RefCell<HashMap<Key, Key>>);
 impl RangeEnds {
     /// Visits the rows of `range` in reverse and records the last row's position.
     fn walk(&self, rows: &dyn Rows, range: &Range<Key>, visit: &mut Visit<'_>) -> Result<(), RowsError> {
-        let known = self.0.borrow().get(&range.end).cloned();
-        let is_known = known.is_some();
-        let remaining = range.start.clone()..known.unwrap_or_else(|| range.end.clone());
+        let cached = self.0.borrow().get(&range.end).cloned();
+        let has_hint = cached.is_some();
+        let remaining = range.start.clone()..cached.unwrap_or_else(|| range.end.clone());
         if remaining.start >= remaining.end {
             return Ok(());
         }
@@ -275,13 +275,13 @@ impl RangeEnds {
             stopped = step == Walk::Stop;
             Ok(step)
         });
-        // A scan that finished the range in one call will not return, so it needs no hint.
-        if (stopped || is_known)
+        // A scan that finished the range in one call will not be repeated, so it needs no hint.
+        if (stopped || has_hint)
             && let Some(end_hint) = end_hint.or(walked.is_ok().then_some(remaining.start))
         {
             let mut range_ends = self.0.borrow_mut();
-            if !is_known && range_ends.len() >= RANGE_ENDS_MAX {
-                // The ranges in use return after one scan.
+            if !has_hint && range_ends.len() >= RANGE_ENDS_MAX {
+                // Each range that is still in use gets its hint back with its next scan.
                 range_ends.clear();
             }
             range_ends.insert(range.end.clone(), end_hint);
@@ -336,27 +336,27 @@ mod tests {
     }
 
     /// Returns the keys that a scan visits if it stops after `limit + 1` rows.
-    fn seen(limit: usize, walk: &dyn Fn(&mut Visit<'_>) -> Result<(), RowsError>) -> Vec<Key> {
-        let mut seen = Vec::new();
+    fn visited_keys(limit: usize, walk: &dyn Fn(&mut Visit<'_>) -> Result<(), RowsError>) -> Vec<Key> {
+        let mut visited_keys = Vec::new();
         walk(&mut |key, _| {
-            seen.push(key.to_vec());
-            Ok(if seen.len() > limit { Walk::Stop } else { Walk::Continue })
+            visited_keys.push(key.to_vec());
+            Ok(if visited_keys.len() > limit { Walk::Stop } else { Walk::Continue })
         })
         .unwrap();
-        seen
+        visited_keys
     }
 
     /// Inserts and removes random rows, and scans random ranges.
     #[test]
     fn queue_front_hint_does_not_change_scans() {
         let random = SeededRandom::shared(3);
-        let below = |max: u64| random.u64() % max;
+        let random_below = |max: u64| random.u64() % max;
         let (queue, other) = (Family::DrainQueue as u8, Family::DeleteQueue as u8);
         let (mut rows, hot) = (MemoryRows::new(), HotRows::default());
-        let (mut visited, mut skipped) = (0, 0);
+        let (mut visited, mut hint_uses) = (0, 0);
         for _ in 0..20_000 {
-            let key = vec![if below(4) == 0 { other } else { queue }, below(200) as u8];
-            match below(4) {
+            let key = vec![if random_below(4) == 0 { other } else { queue }, random_below(200) as u8];
+            match random_below(4) {
                 0 => {
                     rows.insert(key.clone(), vec![1]);
                     hot.changed(&key, Some(&[1]));
@@ -366,35 +366,38 @@ mod tests {
                     hot.changed(&key, None);
                 }
                 _ => {
-                    let start = if below(3) == 0 { key.clone() } else { vec![key[0]] };
-                    let end = match below(6) {
+                    let start = if random_below(3) == 0 { key.clone() } else { vec![key[0]] };
+                    let end = match random_below(6) {
                         0 => vec![other + 1],
                         1 | 2 => vec![key[0] + 1],
-                        _ => vec![key[0], below(200) as u8],
+                        _ => vec![key[0], random_below(200) as u8],
                     };
-                    let (range, limit) = (start..end, below(5) as usize);
-                    let all = seen(limit, &|visit| rows.walk(&range, Order::Forward, visit));
-                    let hinted = seen(limit, &|visit| hot.fronts.walk(key[0], &rows, &range, visit));
+                    let (range, limit) = (start..end, random_below(5) as usize);
+                    let all = visited_keys(limit, &|visit| rows.walk(&range, Order::Forward, visit));
+                    let hinted =
+                        visited_keys(limit, &|visit| hot.queue_fronts.walk(key[0], &rows, &range, visit));
                     assert_eq!(hinted, all, "{range:?}");
                     visited += all.len();
-                    skipped += usize::from(hot.fronts.0.borrow().get(&queue).is_some_and(|f| f.len() > 1));
+                    hint_uses +=
+                        usize::from(hot.queue_fronts.0.borrow().get(&queue).is_some_and(|f| f.len() > 1));
                 }
             }
         }
-        assert!(visited > 1_000 && skipped > 1_000, "{visited} {skipped}");
+        assert!(visited > 1_000 && hint_uses > 1_000, "{visited} rows visited, hint used {hint_uses} times");
     }
 
-    /// The same for reverse scans, with nested ranges and more of them than are tracked.
+    /// Inserts and removes random rows, and scans in reverse, with nested ranges and more of them than are
+    /// tracked.
     #[test]
     fn range_end_hint_does_not_change_scans() {
         let random = SeededRandom::shared(4);
-        let below = |max: u64| random.u64() % max;
+        let random_below = |max: u64| random.u64() % max;
         let key = |n: u64| vec![Family::Entry as u8, n as u8];
         let (mut rows, hot) = (MemoryRows::new(), HotRows::default());
-        let (mut visited, mut skipped) = (0, 0);
+        let (mut visited, mut hint_uses) = (0, 0);
         for _ in 0..20_000 {
-            let at = key(below(200));
-            match below(4) {
+            let at = key(random_below(200));
+            match random_below(4) {
                 0 => {
                     rows.insert(at.clone(), vec![1]);
                     hot.changed(&at, Some(&[1]));
@@ -404,16 +407,16 @@ mod tests {
                     hot.changed(&at, None);
                 }
                 _ => {
-                    let (range, limit) = (at..key(10 * below(21)), below(5) as usize);
-                    let known = hot.range_ends.0.borrow().get(&range.end).cloned();
-                    skipped += usize::from(known.is_some_and(|end_hint| end_hint < range.end));
-                    let all = seen(limit, &|visit| rows.walk(&range, Order::Reverse, visit));
-                    let hinted = seen(limit, &|visit| hot.range_ends.walk(&rows, &range, visit));
+                    let (range, limit) = (at..key(10 * random_below(21)), random_below(5) as usize);
+                    let cached = hot.range_ends.0.borrow().get(&range.end).cloned();
+                    hint_uses += usize::from(cached.is_some_and(|end_hint| end_hint < range.end));
+                    let all = visited_keys(limit, &|visit| rows.walk(&range, Order::Reverse, visit));
+                    let hinted = visited_keys(limit, &|visit| hot.range_ends.walk(&rows, &range, visit));
                     assert_eq!(hinted, all, "{range:?}");
                     visited += all.len();
                 }
             }
         }
-        assert!(visited > 1_000 && skipped > 1_000, "{visited} {skipped}");
+        assert!(visited > 1_000 && hint_uses > 1_000, "{visited} rows visited, hint used {hint_uses} times");
     }
 }

@@ -127,9 +127,8 @@ pub fn convert(
     let source = Database::open(found, &old, &blocks).map_err(failed("open", &old))?;
     prepare_target(&layout, disk, &source, to, &new).map_err(failed("create", &new))?;
     let target = Database::open(to, &new, &blocks).map_err(failed("open", &new))?;
-    let rows = |error: RowsError| EngineError::from(error);
     // Rows are written in key order, so a crash leaves a prefix and the copy can resume after its last key.
-    let last = first(&target.latest(), &all_keys(), Order::Reverse).map_err(rows);
+    let last = first(&target.latest(), &all_keys(), Order::Reverse).map_err(EngineError::from);
     let last = last.map_err(failed("read", &new))?.map(|(key, _)| key);
     copy_rows(&source, &target, last, &mut |rows| progress(Step::Copied(rows)))
         .map_err(|error| failed("copy", &old)(error.into()))?;
@@ -137,9 +136,9 @@ pub fn convert(
     drop(target);
     // Reopen the copy to verify what the next start will see.
     let target = Database::open(to, &new, &blocks).map_err(failed("open", &new))?;
-    let mut sum = |db: &Database| summarize(db, &mut |rows| progress(Step::Compared(rows)));
-    let original = sum(&source).map_err(|error| failed("read", &old)(error.into()))?;
-    let copied = sum(&target).map_err(|error| failed("read", &new)(error.into()))?;
+    let mut summary_of = |db: &Database| summarize(db, &mut |rows| progress(Step::Compared(rows)));
+    let original = summary_of(&source).map_err(|error| failed("read", &old)(error.into()))?;
+    let copied = summary_of(&target).map_err(|error| failed("read", &new)(error.into()))?;
     drop((source, target));
     if copied != original {
         layout.remove_leftovers(disk.as_ref(), number)?;
@@ -160,16 +159,16 @@ fn prepare_target(
     new: &Path,
 ) -> Result<(), EngineError> {
     let applied = source.latest().get(&keys::applied())?.unwrap_or_default();
-    let conversion_marker: String = applied.iter().map(|byte| format!("{byte:02x}")).collect();
-    let (conversion_marker, path) = (format!("{to} {conversion_marker}\n"), layout.conversion_marker());
-    let same = std::fs::read_to_string(&path).is_ok_and(|found| found == conversion_marker);
-    if !same && new.try_exists()? {
+    let position_hex: String = applied.iter().map(|byte| format!("{byte:02x}")).collect();
+    let (conversion_marker, path) = (format!("{to} {position_hex}\n"), layout.conversion_marker());
+    let is_same_conversion = std::fs::read_to_string(&path).is_ok_and(|found| found == conversion_marker);
+    if !is_same_conversion && new.try_exists()? {
         std::fs::remove_dir_all(new)?;
     }
     Ok(atomic_publish(disk.as_ref(), &path, conversion_marker.as_bytes())?)
 }
 
-/// Computes a `RowsSummary` summary incrementally.
+/// Computes a `RowsSummary` incrementally.
 #[derive(Default)]
 pub(crate) struct SummaryBuilder {
     hash: Sha256,
@@ -196,14 +195,14 @@ impl SummaryBuilder {
 
 /// Returns the summary of all rows in `db`.
 pub(super) fn summarize(db: &Database, progress: &mut dyn FnMut(u64)) -> Result<RowsSummary, RowsError> {
-    let mut sum = SummaryBuilder::default();
+    let mut summary = SummaryBuilder::default();
     db.latest().walk(&all_keys(), Order::Forward, &mut |key, value| {
-        sum.add(key, value);
-        if sum.rows % 4_096 == 0 {
+        summary.add(key, value);
+        if summary.rows % 4_096 == 0 {
             progress(4_096);
         }
         Ok(Walk::Continue)
     })?;
-    progress(sum.rows % 4_096);
-    Ok(sum.finish())
+    progress(summary.rows % 4_096);
+    Ok(summary.finish())
 }

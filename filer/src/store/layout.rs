@@ -195,7 +195,7 @@ impl Layout {
     }
 
     /// Returns the error for a directory that holds `found` but lacks `current`.
-    pub fn lost(&self, found: &str) -> LayoutError {
+    pub fn missing_current_error(&self, found: &str) -> LayoutError {
         LayoutError::Lost { path: self.dir.join(CURRENT), found: found.to_owned() }
     }
 

@@ -38,13 +38,13 @@ pub struct Machine {
     hot: HotRows,
     /// The highest state-machine version that this filer supports.
     supported_version: u8,
-    /// The last batch and its changes, kept for deferred processing in [`StateMachine::rest`].
-    last: Option<(Vec<Proposal>, Changes)>,
+    /// The last batch and its changes, kept for deferred processing in [`StateMachine::after_apply`].
+    last_batch: Option<(Vec<Proposal>, Changes)>,
 }
 
 impl Machine {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, hot: HotRows::default(), supported_version: STATE_VERSION, last: None }
+        Self { shared, hot: HotRows::default(), supported_version: STATE_VERSION, last_batch: None }
     }
 
     /// Makes the machine behave like a release that supports state-machine versions up to
@@ -63,10 +63,10 @@ fn rows_error(error: RowsError) -> StateError {
         RowsError::Decode(error) => decode_error(error),
         RowsError::Contradiction(reason) => StateError::Corrupt(reason),
         RowsError::Engine(source) => StateError::Engine(source),
-        RowsError::Newer { active: in_use, supported: known } => StateError::NewerVersion {
+        RowsError::Newer { active, supported } => StateError::NewerVersion {
             what: "the metadata state machine".to_owned(),
-            found: u32::from(in_use),
-            known: u32::from(known),
+            found: u32::from(active),
+            known: u32::from(supported),
         },
         RowsError::NotCached => {
             StateError::Corrupt("unexpected cache-only read in the metadata writer".to_owned())
@@ -165,12 +165,12 @@ impl StateMachine for Machine {
         }
         let watches = DEPENDENCY_FAMILIES.into_iter().flat_map(|family| changes.range(keys::all(family)));
         self.shared.watches.report(watches.map(|(key, value)| (key, value.as_deref())));
-        self.last = Some((proposals, changes));
+        self.last_batch = Some((proposals, changes));
         Ok(replies)
     }
 
     fn after_apply(&mut self) {
-        let Some((_, changes)) = self.last.take() else { return };
+        let Some((_, changes)) = self.last_batch.take() else { return };
         for (key, value) in &changes {
             self.hot.changed(key, value.as_deref());
         }
@@ -178,20 +178,21 @@ impl StateMachine for Machine {
 
     fn snapshot(&mut self, dir: &Path) -> Result<(), StateError> {
         let db = self.shared.db();
-        // Flush explicitly, because the copy may choose not to, and the log is purged below this snapshot.
+        // Flush explicitly, because copying the database may not flush it, and the log is purged below this
+        // snapshot.
         db.flush().map_err(engine_error)?;
         db.copy_to(&dir.join(snapshot_subdir(self.shared.mode))).map_err(engine_error)?;
         sync_tree(dir).map_err(layout_error)
     }
 
     fn install(&mut self, dir: &Path, applied: Bytes) -> Result<(), StateError> {
-        self.last = None;
+        self.last_batch = None;
         self.hot.clear();
         let shared = &self.shared;
-        let before = *shared.number.lock();
+        let old_number = *shared.number.lock();
         // Remove leftovers of an earlier attempt, or a replaced database that queries were still reading.
-        shared.layout.remove_leftovers(shared.disk.as_ref(), before).map_err(layout_error)?;
-        let number = before + 1;
+        shared.layout.remove_leftovers(shared.disk.as_ref(), old_number).map_err(layout_error)?;
+        let number = old_number + 1;
         let target = shared.layout.state(number);
         let db = self.import_snapshot(dir, &target)?;
         check_format(&db, &target).map_err(|error| match error {

@@ -178,7 +178,7 @@ fn create_database(
 /// may have left a database, but no applied commands and no log.
 fn check_is_new(layout: &Layout, disk: &dyn Disk) -> Result<(), OpenStoreError> {
     if layout.has_log(disk)? {
-        return Err(layout.lost("a Raft log").into());
+        return Err(layout.missing_current_error("a Raft log").into());
     }
     for number in layout.states(disk)? {
         let path = layout.state(number);
@@ -187,7 +187,11 @@ fn check_is_new(layout: &Layout, disk: &dyn Disk) -> Result<(), OpenStoreError> 
             .and_then(|db| db.latest().get(&keys::applied()).map_err(EngineError::from));
         match applied {
             Ok(None) => {}
-            Ok(Some(_)) => return Err(layout.lost(&format!("state-{number} with applied commands")).into()),
+            Ok(Some(_)) => {
+                return Err(layout
+                    .missing_current_error(&format!("state-{number} with applied commands"))
+                    .into());
+            }
             // Its creation was interrupted, or it is corrupt. The two cannot be distinguished, so keep it.
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "cannot open database; quarantining it");

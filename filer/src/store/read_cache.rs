@@ -57,7 +57,7 @@ impl ReadCache {
         let mut rows = self.rows.write();
         if self.is_current(cache_token) {
             if rows.len() >= HOT_ROWS_MAX {
-                // The few hot rows return immediately, so there is no need to track recency.
+                // The few hot rows are soon cached again, so there is no need to track recency.
                 rows.clear();
             }
             rows.insert(key.to_vec(), value.to_vec());
@@ -93,16 +93,16 @@ impl ReadCache {
     }
 
     /// Looks up the cached decision on whether a principal may view a directory.
-    pub fn sees(&self, cache_token: CacheToken, decision_key: &DecisionKey) -> Option<bool> {
+    pub fn decision(&self, cache_token: CacheToken, decision_key: &DecisionKey) -> Option<bool> {
         let decisions = self.decisions.read();
         if self.is_current(cache_token) { decisions.get(decision_key) } else { None }
     }
 
-    /// Like [`ReadCache::insert`], for such a decision.
-    pub fn insert_decision(&self, cache_token: CacheToken, decision_key: DecisionKey, sees: bool) {
+    /// Like [`ReadCache::insert`], for an access decision.
+    pub fn insert_decision(&self, cache_token: CacheToken, decision_key: DecisionKey, has_access: bool) {
         let mut decisions = self.decisions.write();
         if self.is_current(cache_token) {
-            decisions.insert(decision_key, sees);
+            decisions.insert(decision_key, has_access);
         }
     }
 

@@ -15,6 +15,7 @@ pub(super) struct Shared {
     pub db: RwLock<Arc<Database>>,
     pub cache: ReadCache,
     pub watches: RowWatches,
+    /// The N of the current database's directory, `state-N`.
     pub number: Mutex<u64>,
     pub layout: Layout,
     pub mode: PathIndexMode,

@@ -1,3 +1,5 @@
+//! Tests of the embedded store: all engines against the reference model, snapshots and caches.
+
 mod access_cache;
 mod conversions;
 mod crashes;
@@ -74,10 +76,10 @@ impl TestStore {
         let from = self.log.len();
         self.log.push(encode(&Proposal { wall_ms: START_MS, op }));
         set_perf_stats(PerfStatsLevel::EnableCount);
-        let mut apply_counting = PerfContext::default();
-        apply_counting.reset();
+        let mut perf = PerfContext::default();
+        perf.reset();
         let reply = self.apply_log(from).remove(0);
-        let skipped = apply_counting.metric(PerfMetric::InternalDeleteSkippedCount);
+        let skipped = perf.metric(PerfMetric::InternalDeleteSkippedCount);
         set_perf_stats(PerfStatsLevel::Disable);
         (reply, skipped)
     }
@@ -103,7 +105,7 @@ fn copy_dir(from: &Path, to: &Path) {
 /// Copies an open database as a crash would leave it. Compactions keep running, so the copy is retried until
 /// the files did not change during it.
 fn crash_copy(from: &Path, to: &Path) {
-    let seen = |dir: &Path| {
+    let file_sizes = |dir: &Path| {
         let files = std::fs::read_dir(dir).unwrap().flat_map(|entry| {
             let path = entry.unwrap().path();
             if path.is_dir() {
@@ -119,9 +121,9 @@ fn crash_copy(from: &Path, to: &Path) {
             .collect::<std::collections::BTreeSet<_>>()
     };
     loop {
-        let before = seen(from);
+        let before = file_sizes(from);
         let copied = std::panic::catch_unwind(|| copy_dir(from, to));
-        if copied.is_ok() && seen(from) == before {
+        if copied.is_ok() && file_sizes(from) == before {
             return;
         }
         std::fs::remove_dir_all(to).unwrap();
@@ -170,11 +172,11 @@ fn run_random_histories(mode: PathIndexMode) {
     for seed in (1000..).take(seeds) {
         let run = std::panic::catch_unwind(|| {
             let dir = tempfile::tempdir().unwrap();
-            let mut stored = TestStore::open_in(mode, &dir.path().join("filer"));
-            let mut history = History::new(&mut stored, seed);
+            let mut engine = TestStore::open_in(mode, &dir.path().join("filer"));
+            let mut history = History::new(&mut engine, seed);
             history.run(120);
             history.finish();
-            stored.log.len()
+            engine.log.len()
         });
         operations += run.unwrap_or_else(|_| panic!("{mode}, seed {seed}"));
     }
@@ -322,9 +324,9 @@ fn all_engines_hold_the_same_rows() {
     let replies: Vec<_> = commands(200).chunks(17).map(|batch| Engine::apply(&mut memory, batch)).collect();
     for mode in PathIndexMode::ALL {
         let dir = tempfile::tempdir().unwrap();
-        let mut stored = TestStore::open_in(mode, &dir.path().join("filer"));
-        assert!(commands(200).chunks(17).map(|batch| stored.apply(batch)).eq(replies.iter().cloned()));
-        assert_eq!(dump(&stored), dump(&memory), "{mode}");
+        let mut engine = TestStore::open_in(mode, &dir.path().join("filer"));
+        assert!(commands(200).chunks(17).map(|batch| engine.apply(batch)).eq(replies.iter().cloned()));
+        assert_eq!(dump(&engine), dump(&memory), "{mode}");
     }
 }
 
@@ -377,10 +379,10 @@ fn check_install(mode: PathIndexMode, other: PathIndexMode) {
     let replies = other.apply(&all[203..]);
     assert!(replies.iter().all(|r| matches!(r, Reply::Client(Ok(_)))));
     assert_eq!(dump(&other), all_rows);
-    let left: Vec<_> =
+    let file_names: Vec<_> =
         std::fs::read_dir(dir.path().join("other")).unwrap().map(|e| e.unwrap().file_name()).collect();
-    let databases = left.iter().filter(|name| name.to_str().unwrap().starts_with("state-"));
-    assert_eq!(databases.count(), 1, "{left:?}");
+    let databases = file_names.iter().filter(|name| name.to_str().unwrap().starts_with("state-"));
+    assert_eq!(databases.count(), 1, "{file_names:?}");
 }
 
 #[test]
@@ -485,8 +487,8 @@ fn prints_put_and_resolve_latency() {
         let commands = batch.iter().map(encode).collect();
         store.machine().apply(commands, bytes::Bytes::copy_from_slice(&n.to_be_bytes())).unwrap();
     }
-    let each = (clock.monotonic() - start).as_nanos() / 20_000;
-    println!("apply of a put, 16 a batch: {each} ns");
+    let latency_ns = (clock.monotonic() - start).as_nanos() / 20_000;
+    println!("put in batches of 16: {latency_ns} ns each");
     let view = store.machine.as_ref().unwrap().1.shared.view();
     let chunk_range = ChunkRange { count: 1, ..ChunkRange::default() };
     for n in 1..=20_000u64 {
@@ -504,8 +506,8 @@ fn prints_put_and_resolve_latency() {
         let rows = SnapshotRows::new(&view, ReadMode::Disk);
         query::resolve(&rows, &TOKEN, &format!("d{}/{n}", n % 7), chunk_range).unwrap();
     }
-    let each = (clock.monotonic() - start).as_nanos() / 20_000;
-    println!("resolve with one chunk: {each} ns");
+    let latency_ns = (clock.monotonic() - start).as_nanos() / 20_000;
+    println!("resolve with one chunk: {latency_ns} ns");
     audit(&store);
 }
 
@@ -616,21 +618,22 @@ fn check_revocation_race(mode: PathIndexMode) {
     let shared = store.machine.as_ref().unwrap().1.shared.clone();
     let key = keys::token(&TOKEN);
     let row = shared.db().latest().get(&key).unwrap().unwrap();
-    let flag = AtomicBool::new(false);
+    let should_stop = AtomicBool::new(false);
     std::thread::scope(|threads| {
         for _ in 0..2 {
             threads.spawn(|| {
-                while !flag.load(Ordering::Acquire) {
+                while !should_stop.load(Ordering::Acquire) {
                     let view = shared.view();
                     let rows = SnapshotRows::new(&view, ReadMode::Disk);
                     let seen = rows.get(&key).unwrap().is_some();
                     // A scan bypasses the cache.
-                    let held = first(&rows, &keys::under(key.clone()), Order::Forward).unwrap().is_some();
+                    let in_snapshot =
+                        first(&rows, &keys::under(key.clone()), Order::Forward).unwrap().is_some();
                     let again = rows.get(&key).unwrap().is_some();
-                    if (seen, again) != (held, held) {
-                        flag.store(true, Ordering::Release);
+                    if (seen, again) != (in_snapshot, in_snapshot) {
+                        should_stop.store(true, Ordering::Release);
                     }
-                    assert_eq!((seen, again), (held, held), "the cache matches the snapshot");
+                    assert_eq!((seen, again), (in_snapshot, in_snapshot), "the cache matches the snapshot");
                 }
             });
         }
@@ -639,18 +642,18 @@ fn check_revocation_race(mode: PathIndexMode) {
             rewrite_token(&shared, exists.then(|| row.clone()), || {});
             let view = shared.view();
             let seen = SnapshotRows::new(&view, ReadMode::Disk).get(&key).unwrap().is_some();
-            if seen != exists || flag.load(Ordering::Acquire) {
-                flag.store(true, Ordering::Release);
+            if seen != exists || should_stop.load(Ordering::Acquire) {
+                should_stop.store(true, Ordering::Release);
                 assert_eq!(seen, exists, "rewrite {n} is visible");
                 break;
             }
         }
-        flag.store(true, Ordering::Release);
+        should_stop.store(true, Ordering::Release);
     });
 }
 
 /// Increments the counter of draining manifests without adding a manifest.
-pub(crate) fn miscount_draining(dir: &Path) {
+pub(crate) fn corrupt_draining_counter(dir: &Path) {
     let (_machine, reader) = open_store(PathIndexMode::default(), dir).unwrap();
     let db = reader.shared.db();
     let row = db.latest().get(&keys::counters()).unwrap();
@@ -706,9 +709,9 @@ fn engine_mismatch_error_names_the_remedy() {
     for (mode, configured) in PathIndexMode::ALL.into_iter().flat_map(|a| PathIndexMode::ALL.map(|b| (a, b)))
     {
         let dir = tempfile::tempdir().unwrap();
-        let mut stored = TestStore::open_in(mode, dir.path());
-        stored.apply(&commands(3));
-        drop(stored);
+        let mut engine = TestStore::open_in(mode, dir.path());
+        engine.apply(&commands(3));
+        drop(engine);
         match open_store(configured, dir.path()) {
             Ok(_) => assert_eq!(mode, configured),
             Err(error) => {
@@ -724,27 +727,27 @@ fn engine_mismatch_error_names_the_remedy() {
 #[test]
 fn queue_poll_skips_old_tombstones() {
     let dir = tempfile::tempdir().unwrap();
-    let mut stored = TestStore::open(&dir.path().join("filer"));
-    let mut act = |op| stored.apply_counting(op);
-    act(Op::Tick);
-    let flag = |n| (keys::idempotency_expiry(n, PrincipalId::from_random(1), "key"), Mark.encode());
-    act(Op::Load { rows: (0..3_000).map(flag).collect() });
-    while let (Reply::Progress { more: true, .. }, _) = act(Op::Expire) {}
+    let mut engine = TestStore::open(&dir.path().join("filer"));
+    let mut apply_op = |op| engine.apply_counting(op);
+    apply_op(Op::Tick);
+    let expiry_row = |n| (keys::idempotency_expiry(n, PrincipalId::from_random(1), "key"), Mark.encode());
+    apply_op(Op::Load { rows: (0..3_000).map(expiry_row).collect() });
+    while let (Reply::Progress { more: true, .. }, _) = apply_op(Op::Expire) {}
     // This call skips the tombstones of the previous one.
-    act(Op::Expire);
-    let (reply, skipped) = act(Op::Expire);
+    apply_op(Op::Expire);
+    let (reply, skipped) = apply_op(Op::Expire);
     assert_eq!(reply, Reply::Progress { done: 0, more: false });
     assert!(skipped < 100, "{skipped} tombstones were scanned");
 }
 
-/// The same for a directory and a deleted tenant's tree, which are removed from the last entry to the first.
+/// A directory and a deleted tenant's tree are removed from the last entry to the first, leaving tombstones.
 #[test]
 fn batched_removal_skips_old_tombstones() {
     use hay_common::ids::{EntryId, TenantId};
     use hay_namespace::limits::DELETE_BATCH_MAX;
     let dir = tempfile::tempdir().unwrap();
-    let mut stored = TestStore::open(&dir.path().join("filer"));
-    stored.apply(&commands(0));
+    let mut engine = TestStore::open(&dir.path().join("filer"));
+    engine.apply(&commands(0));
     let mut sequence = 0;
     let mut by_client = |action| {
         sequence += 1;
@@ -753,29 +756,29 @@ fn batched_removal_skips_old_tombstones() {
     let administer = |change| Action::Administer(Administer { change, idempotency: None });
     let (other, root) = (TenantId::from_random(70), EntryId::from_random(71));
     let create = Change::CreateTenant { name: "other".into(), tenant: other, root };
-    stored.apply_counting(by_client(administer(create)));
+    engine.apply_counting(by_client(administer(create)));
     for tree in [tenant(), other] {
         let directory = EntryRow::directory(EntryId::from_random(72), START_MS);
         let file = EntryRow { content: hay_namespace::schema::values::Content::Empty, ..directory.clone() };
         let files = (0..7 * DELETE_BATCH_MAX).map(|n| (format!("d/{n:04}"), file.encode()));
         let rows = files.chain([("d/".to_owned(), directory.encode())]);
         let rows = rows.map(|(path, row)| (keys::entry(tree, path.as_bytes()), row)).collect();
-        stored.apply_counting(Op::Load { rows });
+        engine.apply_counting(Op::Load { rows });
     }
-    let assert_few_tombstones = |skipped: u64, of: &str| {
-        assert!(skipped < 2 * DELETE_BATCH_MAX as u64, "{of}: {skipped} tombstones were scanned");
+    let assert_few_tombstones = |skipped: u64, subject: &str| {
+        assert!(skipped < 2 * DELETE_BATCH_MAX as u64, "{subject}: {skipped} tombstones were scanned");
     };
     loop {
-        let (reply, skipped) = stored.apply_counting(by_client(delete("d/", true)));
+        let (reply, skipped) = engine.apply_counting(by_client(delete("d/", true)));
         assert_few_tombstones(skipped, "a directory");
         let Reply::Client(Ok(Answer::Deleted { more, .. })) = reply else { panic!("{reply:?}") };
         if !more {
             break;
         }
     }
-    stored.apply_counting(by_client(administer(Change::DeleteTenant { tenant: other })));
+    engine.apply_counting(by_client(administer(Change::DeleteTenant { tenant: other })));
     loop {
-        let (reply, skipped) = stored.apply_counting(Op::ClearTenants);
+        let (reply, skipped) = engine.apply_counting(Op::ClearTenants);
         assert_few_tombstones(skipped, "a tenant");
         if reply == (Reply::Progress { done: 0, more: false }) {
             break;

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
-/// Number of readiness checks for a starting server, `PAUSE` apart.
-const TRIES: u32 = 600;
-const PAUSE: Duration = Duration::from_millis(100);
+/// Number of readiness checks for a starting server, `READY_CHECK_INTERVAL` apart.
+const READY_CHECKS_MAX: u32 = 600;
+const READY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The cleanup script. When its input closes, it stops the server whose process id is in the directory, and
 /// removes the directory.
@@ -50,7 +50,7 @@ basicConstraints = critical, CA:FALSE
 pub struct Postgres {
     dir: PathBuf,
     port: u16,
-    programs: PathBuf,
+    bin_dir: PathBuf,
     /// The user and group to run as if the tests run as root, which PostgreSQL refuses.
     user: Option<(u32, u32)>,
     settings: Vec<String>,
@@ -64,7 +64,7 @@ fn or_panic<T, E: std::fmt::Display>(result: Result<T, E>, action: &str) -> T {
 }
 
 /// Returns the `bin` directory of the newest installed PostgreSQL.
-fn programs() -> PathBuf {
+fn bin_dir() -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut found: Vec<(u32, PathBuf)> = versions
         .filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path().join("bin"))))
@@ -148,7 +148,7 @@ impl Postgres {
             "start the cleanup process",
         );
         let postgres =
-            Self { dir, port, programs: programs(), user, settings, server: None, _cleanup: cleanup };
+            Self { dir, port, bin_dir: bin_dir(), user, settings, server: None, _cleanup: cleanup };
         let data = postgres.dir.join("data");
         let args = ["-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync", "-D"];
         postgres.run(postgres.program("initdb").args(args).arg(data));
@@ -156,7 +156,7 @@ impl Postgres {
     }
 
     fn program(&self, name: &str) -> Command {
-        let mut command = as_user(Command::new(self.programs.join(name)), self.user);
+        let mut command = as_user(Command::new(self.bin_dir.join(name)), self.user);
         command.current_dir(&self.dir).stdin(Stdio::null());
         command
     }
@@ -170,7 +170,7 @@ impl Postgres {
 
     /// Restarts the server on the same data after [`Postgres::kill`].
     pub fn start_again(&mut self) {
-        for _ in 0..TRIES {
+        for _ in 0..READY_CHECKS_MAX {
             let has_exited = match &mut self.server {
                 None => true,
                 Some(server) => or_panic(server.try_wait(), "poll the server").is_some(),
@@ -184,7 +184,7 @@ impl Postgres {
             if or_panic(ready.status(), "run pg_isready").success() {
                 return;
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(READY_CHECK_INTERVAL);
         }
         let log = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
         panic!("PostgreSQL did not start: {log}");

@@ -142,7 +142,7 @@ pub struct Db {
     _filter: Owned<CFilter>,
     /// Held shared by writes and exclusively by flushes. LevelDB treats a flush as an empty write and may
     /// merge it with an earlier write, in which case the memtable is not flushed.
-    flushing: RwLock<()>,
+    flush_lock: RwLock<()>,
 }
 
 // SAFETY: `leveldb::DB`, its cache and its filter are documented as thread-safe without external locking. The
@@ -183,27 +183,31 @@ impl Db {
             check_error(error)?;
             let write = Owned { raw: leveldb_writeoptions_create(), free: leveldb_writeoptions_destroy };
             let db = Owned { raw: db, free: leveldb_close };
-            Ok(Self { db, write, _cache: cache, _filter: filter, flushing: RwLock::default() })
+            Ok(Self { db, write, _cache: cache, _filter: filter, flush_lock: RwLock::default() })
         }
     }
 
-    fn read_options(&self, at: Option<&Snapshot<'_>>, fill_cache: bool) -> Owned<CRead> {
+    fn read_options(&self, snapshot: Option<&Snapshot<'_>>, fill_cache: bool) -> Owned<CRead> {
         // SAFETY: a constructor and setters with plain values. The snapshot lives as long as it is borrowed,
         // and every use of these options ends within that borrow.
         unsafe {
             let options = Owned { raw: leveldb_readoptions_create(), free: leveldb_readoptions_destroy };
             leveldb_readoptions_set_verify_checksums(options.raw, 1);
             leveldb_readoptions_set_fill_cache(options.raw, fill_cache.into());
-            if let Some(snapshot) = at {
+            if let Some(snapshot) = snapshot {
                 leveldb_readoptions_set_snapshot(options.raw, snapshot.raw);
             }
             options
         }
     }
 
-    /// Returns the value of `key`, either the current one or the one in snapshot `at`.
-    pub fn get_at(&self, key: &[u8], at: Option<&Snapshot<'_>>) -> Result<Option<Vec<u8>>, LevelDbError> {
-        let options = self.read_options(at, true);
+    /// Returns the value of `key`, either the current one or the one in `snapshot`.
+    pub fn get_at(
+        &self,
+        key: &[u8],
+        snapshot: Option<&Snapshot<'_>>,
+    ) -> Result<Option<Vec<u8>>, LevelDbError> {
+        let options = self.read_options(snapshot, true);
         let (mut len, mut error) = (0, ptr::null_mut());
         // SAFETY: the database is open, and the key is only read during the call. The result is null or `len`
         // bytes that the caller must free. `malloc(0)` also returns a non-null pointer.
@@ -244,7 +248,7 @@ impl Db {
                 }
             }
             let mut error = ptr::null_mut();
-            let _writing = self.flushing.read();
+            let _writing = self.flush_lock.read();
             leveldb_write(self.db.raw, self.write.raw, batch.raw, &mut error);
             check_error(error)
         }
@@ -255,7 +259,7 @@ impl Db {
     pub fn flush(&self) -> Result<(), LevelDbError> {
         // Compacting the range of the unused empty key does no real work, but flushes the memtable first.
         let empty_key = c_bytes(b"");
-        let flush_guard = self.flushing.write();
+        let flush_guard = self.flush_lock.write();
         // SAFETY: the database is open; the range is read during the call.
         unsafe { leveldb_compact_range(self.db.raw, empty_key, 0, empty_key, 0) };
         drop(flush_guard);
@@ -277,10 +281,10 @@ impl Db {
         Snapshot { raw: unsafe { leveldb_create_snapshot(self.db.raw) }, db: self }
     }
 
-    /// Creates a cursor over the current rows or those of snapshot `at`. The cursor is initially
+    /// Creates a cursor over the current rows or those of `snapshot`. The cursor is initially
     /// unpositioned.
-    pub fn cursor(&self, at: Option<&Snapshot<'_>>, fill_cache: bool) -> Cursor<'_> {
-        let options = self.read_options(at, fill_cache);
+    pub fn cursor(&self, snapshot: Option<&Snapshot<'_>>, fill_cache: bool) -> Cursor<'_> {
+        let options = self.read_options(snapshot, fill_cache);
         // SAFETY: the database is open, and the borrow keeps it open until the cursor is freed. An iterator
         // records its sequence number and pins its files on creation, so it may outlive the snapshot.
         let raw = unsafe { leveldb_create_iterator(self.db.raw, options.raw) };

@@ -93,12 +93,12 @@ impl LevelDb {
     /// so they are hard-linked where possible. The copy is not synced.
     pub fn checkpoint(&self, dir: &Path, to: &Path) -> Result<(), KvError> {
         self.db.flush()?;
-        for last in [false, false, false, true] {
-            copy_open(dir, to).map_err(io_error)?;
+        for is_last_attempt in [false, false, false, true] {
+            copy_live_database(dir, to).map_err(io_error)?;
             // Opening the copy verifies that all tables are present.
             match Db::open(to, &LevelOptions::small(1 << 20)) {
                 // A compaction created and removed a table during the copy.
-                Err(error) if error.is_corruption() && !last => {
+                Err(error) if error.is_corruption() && !is_last_attempt => {
                     std::fs::remove_dir_all(to).map_err(io_error)?
                 }
                 Err(error) => return Err(error.into()),
@@ -122,9 +122,9 @@ impl Deref for LevelDb {
 }
 
 /// Copies the tables of an open database and the manifest that lists them.
-fn copy_open(dir: &Path, to: &Path) -> io::Result<()> {
+fn copy_live_database(dir: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir(to)?;
-    let tables = || {
+    let link_new_tables = || {
         for path in files(dir)?.into_iter().filter(|path| has_extension(path, "ldb")) {
             let Some(target) = path.file_name().map(|name| to.join(name)).filter(|target| !target.exists())
             else {
@@ -132,17 +132,17 @@ fn copy_open(dir: &Path, to: &Path) -> io::Result<()> {
             };
             match std::fs::hard_link(&path, &target).or_else(|_| std::fs::copy(&path, &target).map(drop)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                done => done?,
+                result => result?,
             }
         }
         Ok::<_, io::Error>(())
     };
     // Link tables both before and after copying the manifest, to catch every table that it lists.
-    tables()?;
+    link_new_tables()?;
     let current = std::fs::read_to_string(dir.join("CURRENT"))?;
     std::fs::copy(dir.join(current.trim_end()), to.join(current.trim_end()))?;
     std::fs::write(to.join("CURRENT"), current)?;
-    tables()
+    link_new_tables()
 }
 
 fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {

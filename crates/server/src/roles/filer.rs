@@ -19,8 +19,8 @@ use super::flags::{ProcessFlags, ServiceFlags, StorageFlags};
 use super::listen::Port;
 use super::operations;
 use super::start::{Environment, run as run_role, run_until_shutdown};
-use crate::directory::{DataDirectory, reserve};
-use crate::empty_start::{EmptyStart, Metadata};
+use crate::directory::{DataDirectory, free_space_reserve};
+use crate::empty_start::{EmptyMetadataGuard, MetadataLocation};
 use crate::flags::{EngineFlag, LayoutFlag, parse_stage_max};
 
 /// Flags of `hay filer`.
@@ -136,11 +136,14 @@ pub fn run(args: FilerArgs) -> anyhow::Result<()> {
 }
 
 /// The readiness of a filer that may still be starting.
-fn readiness(started: &Arc<OnceLock<Arc<Filer>>>, empty_start: &EmptyStart) -> operations::Ready {
-    let (started, waiting) = (started.clone(), empty_start.waiting.clone());
+fn readiness(
+    started: &Arc<OnceLock<Arc<Filer>>>,
+    empty_metadata_guard: &EmptyMetadataGuard,
+) -> operations::Ready {
+    let (started, wait_reason) = (started.clone(), empty_metadata_guard.wait_reason.clone());
     Arc::new(move || match started.get() {
         Some(filer) => filer.ready(),
-        None => Err(waiting.lock().clone().unwrap_or_else(|| "the filer is starting".to_owned())),
+        None => Err(wait_reason.lock().clone().unwrap_or_else(|| "the filer is starting".to_owned())),
     })
 }
 
@@ -158,33 +161,38 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
         port.address
     );
     let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
-    let empty_start = EmptyStart {
+    let empty_metadata_guard = EmptyMetadataGuard {
         masters: masters.clone(),
         clock: env.clock.clone(),
         random: env.random.clone(),
         metadata: match engine {
-            None => Metadata::Postgres,
-            Some(_) if args.peers.iter().all(|peer| *peer == port.address) => Metadata::SingleFiler,
-            Some(_) => Metadata::Group,
+            None => MetadataLocation::Postgres,
+            Some(_) if args.peers.iter().all(|peer| *peer == port.address) => MetadataLocation::SingleFiler,
+            Some(_) => MetadataLocation::Group,
         },
-        is_allowed: args.begin_empty,
-        waiting: Arc::default(),
+        skip_check: args.begin_empty,
+        wait_reason: Arc::default(),
     };
     // Answer probes from now on, because a filer without metadata may wait for the masters indefinitely.
     let started = Arc::new(OnceLock::new());
-    operations::serve(&args.process, "filer", env.metrics, readiness(&started, &empty_start)).await?;
-    let dir = empty_start.directory(&directory, env.disk.as_ref(), args.begin_empty).await?;
+    operations::serve(&args.process, "filer", env.metrics, readiness(&started, &empty_metadata_guard))
+        .await?;
+    let dir = empty_metadata_guard.check_directory(&directory, env.disk.as_ref(), args.begin_empty).await?;
     let config = FilerConfig {
         address: port.address.clone(),
-        bootstrap_check: empty_start.check(),
+        bootstrap_check: empty_metadata_guard.bootstrap_check(),
         durability: args.service.durability.into(),
         path_index_mode: mode.unwrap_or_default(),
         cache_size_mb: args.cache_size_mb,
-        free_space_reserve_bytes: reserve(env.disk.as_ref(), &dir, args.storage.free_space_reserve)?,
+        free_space_reserve_bytes: free_space_reserve(
+            env.disk.as_ref(),
+            &dir,
+            args.storage.free_space_reserve,
+        )?,
         snapshot_every_entries: args.snapshot_every,
-        changes_kept: args.changes_retention,
-        audit_kept: args.audit_retention,
-        usage_kept: args.usage_retention,
+        changes_retention: args.changes_retention,
+        audit_retention: args.audit_retention,
+        usage_retention: args.usage_retention,
         dedup_across_tenants: args.dedup_across_tenants,
         ..FilerConfig::new(dir, env.key.cluster())
     };
@@ -195,7 +203,7 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
             "filers on PostgreSQL do not form a Raft group; remove --peers"
         );
         let database = args.postgres.address(args.process.insecure_no_tls)?;
-        empty_start.database(&database).await.context("cannot start the filer")?;
+        empty_metadata_guard.check_database(&database).await.context("cannot start the filer")?;
         Filer::on_postgres(config, deps, database)
     } else {
         let network = FilerNetwork { peers: args.peers, transport: GrpcTransport::shared(signer.clone()) };
@@ -206,7 +214,7 @@ async fn serve(args: FilerArgs, env: Environment) -> anyhow::Result<()> {
     if let Some(group) = filer.group() {
         endpoint.add(Role::Filer, group.clone());
     }
-    directory.complete(env.disk.as_ref())?;
+    directory.mark_started(env.disk.as_ref())?;
     let peers = Peers::new(Some(signer.clone()));
     filer.merge(Arc::new(ReplicaReader::new(masters.clone(), peers.clone())), args.merge_every);
     let needles = Arc::new(Remover::new(masters.clone(), peers.clone()));

@@ -20,8 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::args::Args;
 use super::volumes;
-use crate::directory::{DataDirectory, FIRST_TENANT, reserve};
-use crate::empty_start::{EmptyStart, Metadata};
+use crate::directory::{DataDirectory, FIRST_TENANT, SPILL_SUBDIR, free_space_reserve};
+use crate::empty_start::{EmptyMetadataGuard, MetadataLocation};
 use crate::flags::CompressFlag;
 use crate::open_files;
 use crate::tiers::{Layout, VolumeServers};
@@ -43,7 +43,7 @@ pub struct Environment {
 /// The running roles.
 pub struct Roles {
     gateway: Gateway,
-    leases: MasterClient,
+    master_client: MasterClient,
     filer: Arc<Filer>,
     volumes: VolumeServers,
     master: Arc<MasterCore>,
@@ -66,12 +66,12 @@ impl Roles {
 
         let engine = args.path_index_mode.embedded();
         let mode = engine.map(|engine| engine.with_layout(args.path_index_layout)).transpose()?;
-        // Adding tiers cannot be undone, so a start that is bound to fail must end before it.
+        // Adding tiers cannot be undone, so check first that the filer will accept the metadata engine.
         if let Some(mode) = mode {
             hay_filer::store::check_mode(&directory.path().join("filer"), mode, disk)
                 .context("cannot start the filer")?;
         }
-        let shared = volumes::shared(args, &env);
+        let shared = volumes::shared_config(args, &env);
         let layout =
             Layout::prepare(&args.tiers.resolve(directory.path(), Tier::Hot)?, directory, &shared).await?;
         let master = start_master(args, args.tiering.policy()?, directory, &env).await?;
@@ -81,28 +81,32 @@ impl Roles {
 
         let as_filer = Peer { role: Role::Filer, node: node_id };
         let masters = direct_master(master.clone(), guard.clone(), as_filer);
-        let empty_start = EmptyStart {
+        let empty_metadata_guard = EmptyMetadataGuard {
             masters: masters.clone(),
             clock: env.clock.clone(),
             random: env.random.clone(),
-            metadata: if engine.is_some() { Metadata::Standalone } else { Metadata::Postgres },
+            metadata: if engine.is_some() {
+                MetadataLocation::Standalone
+            } else {
+                MetadataLocation::Postgres
+            },
             // Nothing can have been stored before the first start has completed.
-            is_allowed: args.begin_empty || directory.is_new(),
-            waiting: Arc::default(),
+            skip_check: args.begin_empty || directory.is_new(),
+            wait_reason: Arc::default(),
         };
-        let dir = empty_start.directory(directory, disk, args.begin_empty).await?;
-        let reserve_bytes = reserve(disk, &dir, args.free_space_reserve)?;
+        let dir = empty_metadata_guard.check_directory(directory, disk, args.begin_empty).await?;
+        let reserve_bytes = free_space_reserve(disk, &dir, args.free_space_reserve)?;
         let filer_config = FilerConfig {
             address: IN_PROCESS.to_owned(),
-            bootstrap_check: empty_start.check(),
+            bootstrap_check: empty_metadata_guard.bootstrap_check(),
             durability: args.durability.into(),
             path_index_mode: mode.unwrap_or_default(),
             cache_size_mb: args.cache_size_mb,
             free_space_reserve_bytes: reserve_bytes,
             snapshot_every_entries: args.snapshot_every,
-            changes_kept: args.changes_retention,
-            audit_kept: args.audit_retention,
-            usage_kept: args.usage_retention,
+            changes_retention: args.changes_retention,
+            audit_retention: args.audit_retention,
+            usage_retention: args.usage_retention,
             dedup_across_tenants: args.dedup_across_tenants,
             ..FilerConfig::new(dir, cluster)
         };
@@ -110,28 +114,28 @@ impl Roles {
         let filer = match engine {
             None => {
                 let database = args.postgres.address(false)?;
-                empty_start.database(&database).await.context("cannot start the filer")?;
+                empty_metadata_guard.check_database(&database).await.context("cannot start the filer")?;
                 Filer::on_postgres(filer_config, deps, database)
             }
             Some(_) => Filer::start(filer_config, deps),
         };
         let filer = filer.await.context("cannot start the filer")?;
-        let known = filer.bootstrap_once(FIRST_TENANT, token, is_new).await;
-        if !known.context("cannot create the first tenant")? {
+        let is_registered = filer.bootstrap_once(FIRST_TENANT, token, is_new).await;
+        if !is_registered.context("cannot create the first tenant")? {
             tracing::warn!(
                 "the token in credentials.toml is revoked or was never registered; move the file away and start \
                  once with --new-token"
             );
         }
-        let filers_peers = volumes::peers(&volumes, &guard, as_filer);
-        filer.merge(Arc::new(ReplicaReader::new(masters.clone(), filers_peers.clone())), args.merge_every);
-        let needles = Arc::new(Remover::new(masters.clone(), filers_peers.clone()));
+        let filer_peers = volumes::peers(&volumes, &guard, as_filer);
+        filer.merge(Arc::new(ReplicaReader::new(masters.clone(), filer_peers.clone())), args.merge_every);
+        let needles = Arc::new(Remover::new(masters.clone(), filer_peers.clone()));
         filer.collect(CollectorConfig { gc_grace: args.gc_grace, ..CollectorConfig::new(needles) });
         let lease_client = MasterClient::start(masters, env.clock.clone(), env.random.clone());
-        let needles = Writer::new(lease_client, VolumeClient::new(filers_peers), env.random.clone());
+        let needles = Writer::new(lease_client, VolumeClient::new(filer_peers), env.random.clone());
         filer.pack(PackerConfig { stage_bytes_max: args.stage_max, needles: Arc::new(needles) });
 
-        let leases = MasterClient::start(
+        let master_client = MasterClient::start(
             direct_master(master.clone(), guard.clone(), as_gateway),
             env.clock.clone(),
             env.random.clone(),
@@ -143,7 +147,7 @@ impl Roles {
         );
         let deps = GatewayDeps {
             filer: filer_client,
-            master: leases.clone(),
+            master: master_client.clone(),
             volumes: VolumeClient::new(peers),
             disk: env.disk,
             clock: env.clock,
@@ -161,7 +165,7 @@ impl Roles {
             masters: args.master_key.keys()?,
             lost_master_keys: args.lost_master_keys.clone(),
             // The spill directory holds only temporary data, so it skips the check for lost role directories.
-            spill_dir: Some(directory.join("gateway").join("aside")),
+            spill_dir: Some(directory.join("gateway").join(SPILL_SUBDIR)),
             free_space_reserve_bytes: reserve_bytes,
             tenant_weights: args.weights.by_tenant()?,
             default_weight: args.weights.default_weight,
@@ -170,7 +174,7 @@ impl Roles {
         let gateway = Gateway::start(config, deps, listener, CancellationToken::new())
             .await
             .context("cannot start the gateway")?;
-        Ok(Self { gateway, leases, filer, volumes, master })
+        Ok(Self { gateway, master_client, filer, volumes, master })
     }
 
     /// Resolves with a description of the failure when any role stops working.
@@ -194,7 +198,7 @@ impl Roles {
     /// need.
     pub async fn shutdown(self) {
         self.gateway.shutdown().await;
-        self.leases.shutdown().await;
+        self.master_client.shutdown().await;
         if let Err(error) = self.filer.shutdown().await {
             tracing::error!(%error, "filer shutdown failed; the next start will recover");
         }
@@ -213,7 +217,7 @@ pub(super) async fn start_master(
         durability: args.durability.into(),
         replicas: Some(1),
         tiering,
-        ..MasterConfig::standalone(directory.role(env.disk.as_ref(), "master")?)
+        ..MasterConfig::standalone(directory.role_dir(env.disk.as_ref(), "master")?)
     };
     let deps = MasterDeps { disk: env.disk.clone(), clock: env.clock.clone(), key: env.key.clone() };
     Master::start(config, deps).await.context("cannot start the master")

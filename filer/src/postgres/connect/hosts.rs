@@ -34,23 +34,24 @@ pub(in crate::postgres) struct ConnectError {
     /// Each host that was tried, and why it failed.
     attempts: Vec<String>,
     /// The last error that a server itself reported, such as a wrong password.
-    pub refusal: Option<Error>,
+    pub server_error: Option<Error>,
 }
 
 impl ConnectError {
     fn add(&mut self, host: &Host, reason: &str) {
         let attempt = format!("host {host}: {reason}");
-        // A name's addresses often fail alike.
+        // All addresses of a host often fail with the same error.
         if !self.attempts.contains(&attempt) {
             self.attempts.push(attempt);
         }
     }
 
     fn add_error(&mut self, host: &Host, error: Error) {
-        let requirement = tls::requirement(&error).map(|text| format!("; {text}")).unwrap_or_default();
-        self.add(host, &format!("{}{requirement}", describe(&error)));
+        let certificate_hint =
+            tls::certificate_hint(&error).map(|text| format!("; {text}")).unwrap_or_default();
+        self.add(host, &format!("{}{certificate_hint}", describe(&error)));
         if error.code().is_some() {
-            self.refusal = Some(error);
+            self.server_error = Some(error);
         }
     }
 }
@@ -68,26 +69,31 @@ type Endpoint = (usize, Option<IpAddr>);
 pub(super) struct Hosts {
     pub settings: Settings,
     /// The index of the host to try first, so that only one connection waits for a hung host.
-    first: AtomicUsize,
+    preferred_host: AtomicUsize,
     /// The address that last hung. It is tried after its host's other addresses.
-    hung: Mutex<Option<IpAddr>>,
+    hung_address: Mutex<Option<IpAddr>>,
     /// The endpoints that have a health check. Dropping the sender closes an endpoint's connections.
     monitored: Mutex<HashMap<Endpoint, watch::Sender<()>>>,
 }
 
 impl Hosts {
     pub fn new(settings: Settings) -> Self {
-        Self { settings, first: AtomicUsize::new(0), hung: Mutex::default(), monitored: Mutex::default() }
+        Self {
+            settings,
+            preferred_host: AtomicUsize::new(0),
+            hung_address: Mutex::default(),
+            monitored: Mutex::default(),
+        }
     }
 
     /// Connects to the first host that allows writes, and runs `setup` there.
     pub async fn connect(self: &Arc<Self>, setup: &str) -> Result<ClientWrapper, ConnectError> {
-        let Settings { hosts, timeout: limit, balances, .. } = &self.settings;
-        let mut failed = ConnectError::default();
-        let first = self.first.load(Ordering::Relaxed);
+        let Settings { hosts, timeout: connect_timeout, load_balances, .. } = &self.settings;
+        let mut errors = ConnectError::default();
+        let first = self.preferred_host.load(Ordering::Relaxed);
         for (index, host) in hosts.iter().enumerate().cycle().skip(first).take(hosts.len()) {
             let addresses = self.resolve(host).await.unwrap_or_else(|reason| {
-                failed.add(host, &reason);
+                errors.add(host, &reason);
                 Vec::new()
             });
             for address in addresses {
@@ -95,34 +101,36 @@ impl Hosts {
                     let connection = self.open((index, address), host, true).await?;
                     connection.batch_execute(setup).await.map(|()| connection)
                 };
-                match timeout(*limit, Box::pin(attempt)).await {
+                match timeout(*connect_timeout, Box::pin(attempt)).await {
                     Ok(Ok(connection)) => {
-                        if !failed.attempts.is_empty() && index != first {
-                            tracing::warn!(%host, skipped = %failed, "using another database host");
+                        if !errors.attempts.is_empty() && index != first {
+                            tracing::warn!(%host, skipped = %errors, "using another database host");
                         }
-                        self.prefer(index + usize::from(*balances));
+                        self.prefer(index + usize::from(*load_balances));
                         return Ok(connection);
                     }
-                    Ok(Err(error)) => failed.add_error(host, error),
+                    Ok(Err(error)) => errors.add_error(host, error),
                     Err(_) => {
-                        // Note it now, because the caller may give up before the next host answers.
+                        // Record the hang now, because the caller may give up before the next host answers.
                         self.avoid((index, address));
-                        failed
-                            .add(host, &format!("no answer within {} s (connect_timeout)", limit.as_secs()));
+                        errors.add(
+                            host,
+                            &format!("no answer within {} s (connect_timeout)", connect_timeout.as_secs()),
+                        );
                     }
                 }
             }
         }
-        Err(failed)
+        Err(errors)
     }
 
     fn prefer(&self, index: usize) {
-        self.first.store(index % self.settings.hosts.len(), Ordering::Relaxed);
+        self.preferred_host.store(index % self.settings.hosts.len(), Ordering::Relaxed);
     }
 
     fn avoid(&self, (index, address): Endpoint) {
         self.prefer(index + 1);
-        *self.hung.lock() = address;
+        *self.hung_address.lock() = address;
     }
 
     async fn resolve(&self, host: &Host) -> Result<Vec<Option<IpAddr>>, String> {
@@ -133,8 +141,8 @@ impl Hosts {
         let found = found.map_err(|_| "the name lookup timed out".to_owned())?;
         let mut addresses: Vec<_> =
             found.map_err(|error| error.to_string())?.map(|endpoint| Some(endpoint.ip())).collect();
-        let hung = *self.hung.lock();
-        addresses.sort_by_key(|address| *address == hung);
+        let hung_address = *self.hung_address.lock();
+        addresses.sort_by_key(|address| *address == hung_address);
         Ok(addresses)
     }
 
@@ -163,7 +171,7 @@ impl Hosts {
             }
         };
         let health = is_monitored.then(|| self.subscribe(endpoint));
-        let hung = async {
+        let host_hung = async {
             match health {
                 Some(mut health) => _ = health.changed().await,
                 None => pending().await,
@@ -172,7 +180,7 @@ impl Hosts {
         let task = tokio::spawn(async {
             tokio::select! {
                 _ = connection => {}
-                () = hung => {}
+                () = host_hung => {}
             }
         });
         Ok(ClientWrapper::new(client, task))
@@ -196,7 +204,7 @@ impl Hosts {
             if self.forget_if_unused(endpoint) {
                 return;
             }
-            // An error is an answer too. The other connections get their own errors.
+            // An error also shows that the host is not hung, so only a timeout fails the check.
             let mut check = pin!(async {
                 match connection.as_ref().filter(|connection| !connection.is_closed()) {
                     Some(connection) => _ = connection.batch_execute("SELECT 1").await,

@@ -29,7 +29,7 @@ pub(super) struct Settings {
     /// How long one address may take to complete a connection, or to answer a health check.
     pub timeout: Duration,
     /// Whether successive connections go to different hosts.
-    pub balances: bool,
+    pub load_balances: bool,
 }
 
 /// One entry of the list of hosts.
@@ -74,7 +74,8 @@ pub(super) fn interpret(mut options: Options, ca: Option<&Path>) -> Result<Setti
         .keepalives_idle(POSTGRES_KEEPALIVE_IDLE)
         .keepalives_interval(POSTGRES_KEEPALIVE_INTERVAL)
         .keepalives_retries(POSTGRES_KEEPALIVE_RETRIES);
-    let mut settings = Settings { hosts, config, tls, timeout: POSTGRES_CONNECT_TIMEOUT, balances: false };
+    let mut settings =
+        Settings { hosts, config, tls, timeout: POSTGRES_CONNECT_TIMEOUT, load_balances: false };
     for (name, value) in &options {
         apply(&mut settings, name, value).map_err(|problem| AddressError::option(name, problem))?;
     }
@@ -118,7 +119,7 @@ fn apply(settings: &mut Settings, name: &str, value: &str) -> Result<(), &'stati
         ("channel_binding", "disable") => _ = config.channel_binding(ChannelBinding::Disable),
         ("channel_binding", "require") => _ = config.channel_binding(ChannelBinding::Require),
         ("sslnegotiation", "direct") => _ = config.ssl_negotiation(SslNegotiation::Direct),
-        ("load_balance_hosts", "random") => settings.balances = true,
+        ("load_balance_hosts", "random") => settings.load_balances = true,
         ("channel_binding", _) => return Err("must be disable, prefer or require"),
         ("sslnegotiation", _) => return Err("must be postgres or direct"),
         ("load_balance_hosts", _) => return Err("must be disable or random"),

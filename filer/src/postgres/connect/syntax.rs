@@ -9,8 +9,8 @@ use super::error::AddressError;
 /// Option values by name. `host`, `hostaddr` and `port` are comma-separated lists.
 pub(super) type Options = BTreeMap<String, String>;
 
-/// The last value of a repeated option wins, as in libpq. The lists accumulate instead, as in earlier
-/// releases.
+/// The last value of a repeated option wins, as in libpq. Repeated `host`, `hostaddr` and `port` values
+/// accumulate instead, as in earlier releases.
 fn insert(options: &mut Options, name: String, value: String) {
     let is_list = ["host", "hostaddr", "port"].contains(&name.as_str());
     match options.get_mut(&name) {
@@ -19,7 +19,7 @@ fn insert(options: &mut Options, name: String, value: String) {
     }
 }
 
-/// An empty value means the default.
+/// Parses a URL or keyword string. Options with an empty value are dropped, so that they get their default.
 pub(super) fn parse(text: &str) -> Result<Options, AddressError> {
     let options = match text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://")) {
         Some(rest) => url(rest),
@@ -27,7 +27,7 @@ pub(super) fn parse(text: &str) -> Result<Options, AddressError> {
     };
     let mut options = options.ok_or(AddressError::Malformed)?;
     options.retain(|_, value| !value.is_empty());
-    // Errors quote names, so anything else must not pass for one. It may be a mistyped URL with a password.
+    // Errors quote option names. Reject malformed names, which may be a mistyped URL with a password.
     let is_name =
         |name: &String| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
     if options.keys().all(is_name) { Ok(options) } else { Err(AddressError::Malformed) }

@@ -30,8 +30,8 @@ fn keepalives_detect_a_dead_host_within_30_seconds() {
     let address = parse("host=db user=haystore");
     let config = &address.0.settings.config;
     let (interval, retries) = (config.get_keepalives_interval(), config.get_keepalives_retries());
-    let silent_max = config.get_keepalives_idle() + interval.unwrap() * retries.unwrap();
-    assert!(config.get_keepalives() && silent_max <= Duration::from_secs(30), "{silent_max:?}");
+    let detection_time = config.get_keepalives_idle() + interval.unwrap() * retries.unwrap();
+    assert!(config.get_keepalives() && detection_time <= Duration::from_secs(30), "{detection_time:?}");
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn option_error_names_the_option_but_not_its_value() {
 async fn proxy(target: u16) -> (u16, watch::Sender<bool>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let (hangs, flag) = watch::channel(false);
+    let (hang_switch, flag) = watch::channel(false);
     tokio::spawn(async move {
         loop {
             let (mut client, _) = listener.accept().await.unwrap();
@@ -99,14 +99,14 @@ async fn proxy(target: u16) -> (u16, watch::Sender<bool>) {
                 let mut server = TcpStream::connect(("127.0.0.1", target)).await.unwrap();
                 tokio::select! {
                     biased;
-                    _ = flag.wait_for(|hangs| *hangs) => {}
+                    _ = flag.wait_for(|hang_switch| *hang_switch) => {}
                     _ = tokio::io::copy_bidirectional(&mut client, &mut server) => return,
                 }
                 std::future::pending::<()>().await;
             });
         }
     });
-    (port, hangs)
+    (port, hang_switch)
 }
 
 async fn open(text: &str) -> Result<Arc<Postgres>, String> {
@@ -125,22 +125,22 @@ async fn read(filer: &Arc<Postgres>) -> Result<(), hay_common::error::Failure> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hung_host_is_failed_over() {
     let (_server, port, _) = Server::start_with_tls();
-    let (proxy_port, hangs) = proxy(port).await;
+    let (proxy_port, hang_switch) = proxy(port).await;
     let rest = "user=postgres dbname=postgres connect_timeout=2";
-    let both = format!("host=127.0.0.1,127.0.0.1 port={proxy_port},{port} {rest}");
-    let only = format!("host=127.0.0.1 port={proxy_port} {rest}");
-    let (running, stranded) = (open(&both).await.unwrap(), open(&only).await.unwrap());
+    let both_hosts = format!("host=127.0.0.1,127.0.0.1 port={proxy_port},{port} {rest}");
+    let proxy_only = format!("host=127.0.0.1 port={proxy_port} {rest}");
+    let (running, single_host) = (open(&both_hosts).await.unwrap(), open(&proxy_only).await.unwrap());
     read(&running).await.unwrap();
-    read(&stranded).await.unwrap();
+    read(&single_host).await.unwrap();
 
-    hangs.send_replace(true);
-    let (failed_over, started, not_started, not_read) =
-        tokio::join!(read(&running), open(&both), open(&only), read(&stranded));
+    hang_switch.send_replace(true);
+    let (failed_over, started, open_result, read_result) =
+        tokio::join!(read(&running), open(&both_hosts), open(&proxy_only), read(&single_host));
     failed_over.unwrap();
     running.renew().await.unwrap();
     read(&started.unwrap()).await.unwrap();
     let expected = format!("host 127.0.0.1 port {proxy_port}: no answer within 2 s");
-    for message in [not_started.err().unwrap(), not_read.unwrap_err().message] {
+    for message in [open_result.err().unwrap(), read_result.unwrap_err().message] {
         assert!(message.contains(&expected), "{message}");
     }
 }
@@ -152,7 +152,7 @@ async fn slow_statement_is_not_mistaken_for_a_hung_host() {
 }
 
 /// Writes `NAME.crt`, a self-signed certificate for the common name `localhost`, and `NAME.key`.
-fn issue(dir: &Path, name: &str, extension: &str) -> String {
+fn issue_certificate(dir: &Path, name: &str, extension: &str) -> String {
     let path = dir.join(name).display().to_string();
     let mut openssl = Command::new("openssl");
     openssl
@@ -180,7 +180,7 @@ async fn tls_options_work_and_errors_name_the_requirement() {
             Err(error) => error.to_string(),
         }
     };
-    let other = issue(dir, "other", "basicConstraints=CA:FALSE");
+    let other = issue_certificate(dir, "other", "basicConstraints=CA:FALSE");
     for (options, expected) in [
         (format!("sslmode=verify-full {trusted}"), "TLSv1.3"),
         (trusted.clone(), "TLSv1.3"),
@@ -196,19 +196,19 @@ async fn tls_options_work_and_errors_name_the_requirement() {
     assert_eq!(connect(&format!("sslmode=disable {trusted}")).await, "");
 
     server.psql("postgres", &format!("ALTER SYSTEM SET ssl_ca_file = '{other}.crt'"));
-    let mut serve = |path: &str| {
+    let mut restart_with_certificate = |path: &str| {
         fs::write(&certificate, fs::read(format!("{path}.crt")).unwrap()).unwrap();
         fs::write(certificate.with_extension("key"), fs::read(format!("{path}.key")).unwrap()).unwrap();
         server.kill();
         server.start_again();
     };
-    serve(&issue(dir, "common-name-only", "basicConstraints=CA:FALSE"));
+    restart_with_certificate(&issue_certificate(dir, "common-name-only", "basicConstraints=CA:FALSE"));
     let result = connect(&format!("sslmode=verify-full {trusted}")).await;
     assert!(result.contains("the common name is ignored"), "{result}");
     let with_client = format!("sslmode=verify-ca {trusted} sslcert={other}.crt sslkey={other}.key");
     assert_eq!(connect(&with_client).await, "TLSv1.3/CN=localhost");
     // This is what `openssl req -x509` makes by default.
-    serve(&issue(dir, "authority", "basicConstraints=CA:TRUE"));
+    restart_with_certificate(&issue_certificate(dir, "authority", "basicConstraints=CA:TRUE"));
     let result = connect(&format!("sslmode=verify-full {trusted}")).await;
     assert!(result.contains("CA:FALSE"), "{result}");
 }

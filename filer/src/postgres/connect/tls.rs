@@ -113,7 +113,7 @@ fn explain_client_certificate(error: &Error) -> String {
 }
 
 /// If `error` is the rejection of a server's certificate, says what is required instead.
-pub(super) fn requirement(error: &tokio_postgres::Error) -> Option<&'static str> {
+pub(super) fn certificate_hint(error: &tokio_postgres::Error) -> Option<&'static str> {
     let cause = error.source()?.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref::<Error>()?;
     let Error::InvalidCertificate(cause) = cause else { return None };
     Some(match cause {

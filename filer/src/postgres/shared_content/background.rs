@@ -40,7 +40,7 @@ impl Job for SharedContentJob {
         if !self.postgres.shared_index_step(clock.wall_ms(), SHARED_INDEX_PAGE_FILES).await? {
             return Ok(Next::Idle(SHARED_INDEX_POLL_INTERVAL));
         }
-        // After a page, leave its locks to commands for as long as it took.
+        // Pause for as long as the page took, so that client commands can get its locks.
         Ok(Next::Throttle(clock.monotonic().saturating_sub(started)))
     }
 
@@ -73,14 +73,14 @@ impl Postgres {
                 runtime.block_on(upgrade(connection))?;
                 Ok(Worker { connection, runtime, isolation, wall_ms, page_files }.step()?.is_some())
             };
-            let (connection, done) = with_connection(runtime.block_on(postgres.pool.get())?, step);
-            if done.is_err() {
+            let (connection, result) = with_connection(runtime.block_on(postgres.pool.get())?, step);
+            if result.is_err() {
                 // The connection may be inside a transaction.
                 drop(Object::take(connection));
             }
-            done
+            result
         });
-        let done = work.await.map_err(|error| Failure::new(ErrorCode::Internal, error.to_string()))?;
-        done.map_err(TransactionError::into_failure)
+        let result = work.await.map_err(|error| Failure::new(ErrorCode::Internal, error.to_string()))?;
+        result.map_err(TransactionError::into_failure)
     }
 }

@@ -1,5 +1,5 @@
 //! Writes `shared_content_files`, one row per shared file, and derives the rows of `shared_content_index`
-//! from it.
+//! from it. A file's *audience* is the set of other tenants that may read or import it.
 //!
 //! Every update recomputes rows from the metadata of its own transaction. It can therefore be repeated, and
 //! updates may run in any order.
@@ -66,7 +66,7 @@ pub(in crate::postgres) struct Updater<'u> {
     pub runtime: &'u Handle,
     /// The metadata, including the transaction's own changes.
     pub rows: &'u dyn Rows,
-    /// The time by which grants and shares expire.
+    /// The current time, for deciding whether grants and shares have expired.
     pub now_ms: u64,
     /// Maximum number of files per page.
     pub page_files: usize,
@@ -79,7 +79,7 @@ impl Updater<'_> {
         self.runtime.block_on(query).map_err(engine_error)
     }
 
-    /// Records shares, so that they can be found by their entry and without their owner.
+    /// Records shares, so that they can be found by entry or by id without knowing their owner.
     pub(super) fn add_shares(&self, shares: &[(ShareId, TenantId, EntryId)]) -> Result<(), RowsError> {
         let (ids, (owners, entries)): (Vec<Uuid>, (Vec<Uuid>, Vec<Uuid>)) =
             shares.iter().map(|(id, owner, entry)| (id.0, (owner.0, entry.0))).unzip();
@@ -107,7 +107,7 @@ impl Updater<'_> {
         let indexed = self.sql(NEXT_PATHS, &[&tenant.0, &from.max(prefix), &prefix, &self.limit()])?;
         let mut indexed: Vec<&[u8]> =
             indexed.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>().map_err(engine_error)?;
-        // The page ends where the first of the two lists was cut off.
+        // If `entries` or `indexed` reached the page limit, the page ends at the smaller last path.
         let ends = [
             entries.last().filter(|_| entries.len() == self.page_files).map(|(path, _)| path.as_bytes()),
             indexed.last().filter(|_| indexed.len() == self.page_files).copied(),
@@ -163,8 +163,8 @@ impl Updater<'_> {
     }
 
     fn insert(&self, tenant: TenantId, files: &[SharedFile]) -> Result<Vec<Row>, RowsError> {
-        fn column<'f, T>(files: &'f [SharedFile], of: impl Fn(&'f SharedFile) -> T) -> Vec<T> {
-            files.iter().map(of).collect()
+        fn column<'f, T>(files: &'f [SharedFile], field: impl Fn(&'f SharedFile) -> T) -> Vec<T> {
+            files.iter().map(field).collect()
         }
         // An array parameter cannot hold arrays of different lengths, so each list travels as text.
         let tenants = column(files, |file| {
@@ -190,7 +190,7 @@ impl Updater<'_> {
         )
     }
 
-    /// Recomputes the index rows that `changed` names by owner and content hash.
+    /// Recomputes the index rows for the owners and content hashes in `changed`.
     fn merge(&self, changed: &[Row]) -> Result<(), RowsError> {
         if changed.is_empty() {
             return Ok(());

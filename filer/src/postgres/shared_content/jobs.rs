@@ -25,14 +25,15 @@ const QUEUE: &str = "INSERT INTO shared_content_jobs AS old (kind, subject, pref
 /// it from ever reaching the end.
 const OR_REPEAT: &str = "ON CONFLICT (kind, subject, prefix) DO UPDATE \
      SET is_repeated = old.cursor <> '', is_backfill = old.is_backfill OR excluded.is_backfill";
-/// Skips a directory that can only lose rows and has none.
-const DIRECTORIES: &str = "SELECT 'directory', $1::uuid, prefix, false FROM unnest($2::bytea[], $3::boolean[]) AS new (prefix, may_gain) \
+/// Selects the directories to queue. One whose files can only lose access is skipped if none is indexed.
+const DIRECTORY_JOBS: &str = "SELECT 'directory', $1::uuid, prefix, false FROM unnest($2::bytea[], $3::boolean[]) AS new (prefix, may_gain) \
      WHERE may_gain OR EXISTS (SELECT 1 FROM shared_content_files \
                                WHERE tenant_id = $1 AND path >= prefix AND path < prefix || '\\xff'::bytea)";
-const REVOKED: &str = "SELECT 'revoked', share, ''::bytea, false FROM unnest($1::uuid[]) AS share";
-const SHARES: &str = "SELECT 'shares', '00000000-0000-0000-0000-000000000000'::uuid, ''::bytea, true";
+const REVOKED_SHARE_JOBS: &str = "SELECT 'revoked', share, ''::bytea, false FROM unnest($1::uuid[]) AS share";
+const SHARE_BACKFILL_JOB: &str =
+    "SELECT 'shares', '00000000-0000-0000-0000-000000000000'::uuid, ''::bytea, true";
 /// Selects all trees, and the deleted ones that still have rows.
-const TREES: &str = "WITH RECURSIVE indexed AS ( \
+const TREE_BACKFILL_JOBS: &str = "WITH RECURSIVE indexed AS ( \
          (SELECT tenant_id FROM shared_content_files ORDER BY tenant_id LIMIT 1) \
          UNION ALL SELECT next.* FROM indexed, LATERAL ( \
              SELECT tenant_id FROM shared_content_files WHERE tenant_id > indexed.tenant_id \
@@ -50,7 +51,7 @@ const THIS_JOB: &str = "WHERE kind = $1 AND subject = $2 AND prefix = $3";
 
 /// Returns the statement that starts a backfill if `condition` holds for `shared_content_steps`.
 pub(super) fn queue_backfill(condition: &str) -> String {
-    format!("{QUEUE} {SHARES} FROM shared_content_steps WHERE {condition} {OR_REPEAT}")
+    format!("{QUEUE} {SHARE_BACKFILL_JOB} FROM shared_content_steps WHERE {condition} {OR_REPEAT}")
 }
 
 struct Job {
@@ -62,21 +63,22 @@ struct Job {
 }
 
 impl Updater<'_> {
-    /// Queues directories, each with whether its files may have gained an audience.
+    /// Queues directories, each with whether other tenants may have gained access to its files.
     pub(super) fn queue_directories(&self, tree: TenantId, paths: &[(&str, bool)]) -> Result<(), RowsError> {
-        let (prefixes, may_gain): (Vec<&[u8]>, Vec<bool>) =
-            paths.iter().map(|(path, may_gain)| (path.as_bytes(), *may_gain)).unzip();
-        self.sql(&format!("{QUEUE} {DIRECTORIES} {OR_REPEAT}"), &[&tree.0, &prefixes, &may_gain]).map(drop)
+        let (prefixes, may_gain_access): (Vec<&[u8]>, Vec<bool>) =
+            paths.iter().map(|(path, may_gain_access)| (path.as_bytes(), *may_gain_access)).unzip();
+        self.sql(&format!("{QUEUE} {DIRECTORY_JOBS} {OR_REPEAT}"), &[&tree.0, &prefixes, &may_gain_access])
+            .map(drop)
     }
 
     pub(super) fn queue_revoked(&self, shares: &[Uuid]) -> Result<(), RowsError> {
-        self.sql(&format!("{QUEUE} {REVOKED} {OR_REPEAT}"), &[&shares]).map(drop)
+        self.sql(&format!("{QUEUE} {REVOKED_SHARE_JOBS} {OR_REPEAT}"), &[&shares]).map(drop)
     }
 
     /// Processes one page of a job. Returns the number of entries read.
-    fn work(&self, Job { kind, subject, prefix }: &Job) -> Result<usize, RowsError> {
+    fn process_page(&self, Job { kind, subject, prefix }: &Job) -> Result<usize, RowsError> {
         if kind == "expired" {
-            // The expired rows that remain select the next page.
+            // No cursor is needed: the next page starts at the first row that is still expired.
             return Ok(self.update_page(TenantId(*subject), (b"", prefix))?.0);
         }
         let select = format!("SELECT cursor, is_repeated FROM shared_content_jobs {THIS_JOB}");
@@ -123,7 +125,7 @@ impl Updater<'_> {
         })?;
         self.add_shares(&shares)?;
         if next.is_none() {
-            self.sql(&format!("{QUEUE} {TREES} {OR_REPEAT}"), &[])?;
+            self.sql(&format!("{QUEUE} {TREE_BACKFILL_JOBS} {OR_REPEAT}"), &[])?;
         }
         Ok(next)
     }
@@ -152,18 +154,18 @@ impl Worker<'_> {
             Err(TransactionError::Conflict(_) | TransactionError::DuplicateKey(_)) => {
                 self.transaction(&job, LockMode::Exclusive).map(Some)
             }
-            done => done.map(Some),
+            result => result.map(Some),
         }
     }
 
     fn with_updater<T>(
         &self,
-        work: impl FnOnce(&Updater<'_>) -> Result<T, RowsError>,
+        process_page: impl FnOnce(&Updater<'_>) -> Result<T, RowsError>,
     ) -> Result<T, TransactionError> {
         let Self { connection, runtime, wall_ms, page_files, .. } = *self;
         let rows = TransactionRows::in_transaction(connection, runtime, Purpose::Exclusive, ReadCache::new());
         let now_ms = log_time(&rows)?.max(wall_ms);
-        Ok(work(&Updater { connection, runtime, rows: &rows, now_ms, page_files })?)
+        Ok(process_page(&Updater { connection, runtime, rows: &rows, now_ms, page_files })?)
     }
 
     fn next(&self) -> Result<Option<Job>, TransactionError> {
@@ -181,13 +183,13 @@ impl Worker<'_> {
             execute(self.isolation.begin())?;
             // A page that is lost in a crash is repeated, so it need not keep the locks until it is durable.
             execute("SET LOCAL synchronous_commit = off")?;
-            let entries = self.with_updater(|updater| updater.work(job))?;
+            let entries = self.with_updater(|updater| updater.process_page(job))?;
             execute("COMMIT")?;
             Ok(entries)
         };
-        let done = attempt();
-        let end = if done.is_ok() { UNLOCK.to_owned() } else { format!("ROLLBACK; {UNLOCK}") };
+        let result = attempt();
+        let end = if result.is_ok() { UNLOCK.to_owned() } else { format!("ROLLBACK; {UNLOCK}") };
         execute(&end).map_err(|error| TransactionError::Disconnected(describe(&error)))?;
-        done
+        result
     }
 }

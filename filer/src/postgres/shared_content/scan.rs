@@ -12,7 +12,7 @@ use hay_namespace::shares::audience::{SharedFile, entries_from, shared_files};
 
 use crate::limits::SHARED_INDEX_PAGE_FILES;
 
-/// Returns what [`super::INDEXED`] would return from a complete index.
+/// Returns what [`super::LIST_FROM_INDEX`] would return from a complete index.
 pub(super) fn contents_of(
     rows: &dyn Rows,
     tenant: TenantId,
@@ -22,8 +22,8 @@ pub(super) fn contents_of(
     // The first pass selects the page, so that the second keeps only that page's audiences in memory.
     let mut page: BTreeMap<ContentHash, BTreeMap<TenantId, BTreeSet<TenantId>>> = BTreeMap::new();
     for_each_file(rows, &mut |file| {
-        let is_party = file.owner == tenant || file.audience.tenants.contains(&tenant);
-        if is_party && file.hash.to_string().as_str() > after {
+        let involves_tenant = file.owner == tenant || file.audience.tenants.contains(&tenant);
+        if involves_tenant && file.hash.to_string().as_str() > after {
             page.entry(file.hash).or_default().entry(file.owner).or_default();
             if page.len() > limit {
                 page.pop_last();
@@ -35,9 +35,9 @@ pub(super) fn contents_of(
             tenants.extend(file.audience.tenants);
         }
     })?;
-    let others =
+    let other_tenant_count =
         |owners: BTreeMap<_, BTreeSet<_>>| owners.values().map(BTreeSet::len).max().unwrap_or(0) as u64;
-    Ok(page.into_iter().map(|(hash, owners)| (hash.to_string(), others(owners))).collect())
+    Ok(page.into_iter().map(|(hash, owners)| (hash.to_string(), other_tenant_count(owners))).collect())
 }
 
 fn for_each_file(rows: &dyn Rows, visit: &mut dyn FnMut(SharedFile)) -> Result<(), RowsError> {

@@ -29,13 +29,13 @@ const REMOVE_SHARES: &str = "DELETE FROM shared_content_shares WHERE share_id = 
 /// What a transaction's changes mean for the index.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::postgres) struct Affected {
-    /// Files and directories by tree, each with whether files there may have gained an audience.
+    /// Files and directories by tree, each with whether other tenants may have gained access to them.
     paths: BTreeMap<TenantId, BTreeMap<String, bool>>,
     new_shares: Vec<(ShareId, TenantId, EntryId)>,
     removed_shares: Vec<Uuid>,
     /// Trees that lost a grant to another tenant, each with that tenant.
     removed_grants: BTreeSet<(TenantId, TenantId)>,
-    /// Tenants that lost a key, user or group.
+    /// Tenants that lost an API key, user or group.
     lost_principals: BTreeSet<TenantId>,
 }
 
@@ -51,14 +51,14 @@ impl Affected {
             let old = before.get(key).and_then(Option::as_deref);
             affected.inspect(key, old, new.as_deref())?;
         }
-        // A grant's row has the path that its entry had at first. The revocation names the current one, and
-        // may omit a directory's slash.
+        // A grant's row has its entry's path from before any renames. The revocation has the current path,
+        // but may omit a directory's slash.
         let trees: BTreeSet<TenantId> = affected.removed_grants.iter().map(|(tree, _)| *tree).collect();
         for command in proposals.filter_map(client_command) {
             let Action::SetPermission(permit) = &command.action else { continue };
             for path in [permit.path.clone(), format!("{}/", permit.path)] {
                 if EntryPath::parse(&path).is_ok() {
-                    // A revocation only shrinks audiences, so only files that have rows are affected.
+                    // A revocation only removes access, so only files that are already indexed are affected.
                     trees.iter().for_each(|tree| affected.add(*tree, &path, false));
                 }
             }
@@ -66,14 +66,14 @@ impl Affected {
         Ok(affected)
     }
 
-    fn add(&mut self, tree: TenantId, path: &str, may_gain: bool) {
-        *self.paths.entry(tree).or_default().entry(path.to_owned()).or_default() |= may_gain;
+    fn add(&mut self, tree: TenantId, path: &str, may_gain_access: bool) {
+        *self.paths.entry(tree).or_default().entry(path.to_owned()).or_default() |= may_gain_access;
     }
 
     fn inspect(&mut self, key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> Result<(), RowsError> {
-        let is = |family: Family| key.first() == Some(&(family as u8));
+        let is_family = |family: Family| key.first() == Some(&(family as u8));
         let Some(tenant) = key.get(1..=ID_BYTES).and_then(TenantId::from_slice) else { return Ok(()) };
-        if is(Family::Change) {
+        if is_family(Family::Change) {
             // Unlike entry keys, the change feed has the visible paths during a pending rename.
             match new.map(ChangeRow::decode).transpose()?.map(|row| row.change) {
                 Some(TreeChange::Put { path, .. }) => self.add(tenant, &path, true),
@@ -89,13 +89,13 @@ impl Affected {
                 )
                 | None => {}
             }
-        } else if is(Family::Grant) {
+        } else if is_family(Family::Grant) {
             match new.or(old).map(GrantRow::decode).transpose()?.filter(|grant| grant.holder != tenant) {
                 Some(grant) if new.is_some() => self.add(tenant, &grant.path, true),
                 Some(grant) => drop(self.removed_grants.insert((tenant, grant.holder))),
                 None => {}
             }
-        } else if let Some(id) = share_in(key).filter(|_| is(Family::Share)) {
+        } else if let Some(id) = share_in(key).filter(|_| is_family(Family::Share)) {
             let (old, new) = (old.map(ShareRow::decode).transpose()?, new.map(ShareRow::decode).transpose()?);
             match (&old, &new) {
                 (None, Some(share)) => self.new_shares.push((id, tenant, share.entry)),
@@ -103,18 +103,18 @@ impl Affected {
                 (Some(_), Some(_)) => {}
             }
             match (old.filter(accepts_imports), new.filter(accepts_imports)) {
-                (None, Some(opened)) => self.add(tenant, &opened.path, true),
-                (Some(closed), None) => self.add(tenant, &closed.path, false),
+                (None, Some(importable)) => self.add(tenant, &importable.path, true),
+                (Some(no_longer_importable), None) => self.add(tenant, &no_longer_importable.path, false),
                 (None, None) | (Some(_), Some(_)) => {}
             }
-        } else if is(Family::Tenant) {
+        } else if is_family(Family::Tenant) {
             let is_suspended = |row| TenantRow::decode(row).map(|row| row.suspended_ms.is_some());
             match (old.map(is_suspended).transpose()?, new.map(is_suspended).transpose()?) {
                 (_, None) | (Some(false), Some(true)) => self.add(tenant, "", false),
                 (Some(true), Some(false)) => self.add(tenant, "", true),
                 _ => {}
             }
-        } else if new.is_none() && (is(Family::Principal) || is(Family::TenantKey)) {
+        } else if new.is_none() && (is_family(Family::Principal) || is_family(Family::TenantKey)) {
             self.lost_principals.insert(tenant);
         } else if new.is_none()
             && key.starts_with(&memberships(tenant, true).start)
@@ -125,7 +125,7 @@ impl Affected {
         Ok(())
     }
 
-    /// Updates the index, if the write step has been taken.
+    /// Updates the index, if its `write` step has been completed.
     pub fn apply(mut self, updater: &Updater<'_>) -> Result<(), RowsError> {
         if self == Self::default() || updater.sql(IS_WRITTEN, &[])?.is_empty() {
             return Ok(());
@@ -151,7 +151,7 @@ impl Affected {
             }
         }
         for (tree, paths) in &self.paths {
-            let paths = paths.iter().map(|(path, may_gain)| (path.as_str(), *may_gain));
+            let paths = paths.iter().map(|(path, may_gain_access)| (path.as_str(), *may_gain_access));
             let (directories, files): (Vec<_>, Vec<_>) =
                 paths.partition(|(path, _)| path.is_empty() || path.ends_with('/'));
             if !files.is_empty() {

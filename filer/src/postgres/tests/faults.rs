@@ -25,13 +25,13 @@ fn client(sequence: u64, action: Action) -> Proposal {
 #[test]
 fn sql_injection_has_no_effect() {
     let mode = RunMode { is_distributed: false, concurrent: true, batched: false };
-    let (mut stored, mut memory) = (TestEngine::new(mode), MemoryRows::new());
-    let mut both = |proposal: Proposal| {
+    let (mut engine, mut memory) = (TestEngine::new(mode), MemoryRows::new());
+    let mut apply_to_both = |proposal: Proposal| {
         let expected = Engine::apply(&mut memory, std::slice::from_ref(&proposal)).remove(0);
-        assert_eq!(stored.apply(std::slice::from_ref(&proposal)).remove(0), expected, "{proposal:?}");
+        assert_eq!(engine.apply(std::slice::from_ref(&proposal)).remove(0), expected, "{proposal:?}");
         expected
     };
-    commands(0).into_iter().for_each(|proposal| drop(both(proposal)));
+    commands(0).into_iter().for_each(|proposal| drop(apply_to_both(proposal)));
     let mut sequence = 0;
     for (n, text) in HOSTILE.into_iter().enumerate() {
         let idempotency = Some(Idempotency { key: text.to_owned(), fingerprint: [n as u8; 32] });
@@ -68,9 +68,9 @@ fn sql_injection_has_no_effect() {
         ];
         for action in actions {
             sequence += 1;
-            both(client(sequence, action));
+            apply_to_both(client(sequence, action));
         }
-        both(Proposal {
+        apply_to_both(Proposal {
             wall_ms: START_MS,
             op: Op::Bootstrap(Bootstrap {
                 tenant_name: format!("first {text}"),
@@ -81,9 +81,9 @@ fn sql_injection_has_no_effect() {
             }),
         });
     }
-    assert_eq!(dump(&stored), dump(&memory));
+    assert_eq!(dump(&engine), dump(&memory));
     for text in HOSTILE {
-        view(&stored, |rows| {
+        view(&engine, |rows| {
             let found = query::resolve(rows, &TOKEN, &format!("to {text}"), ChunkRange::default()).unwrap().0;
             assert_eq!(found.content_type.as_deref(), Some(text));
             let after = ListQuery { after: format!("to {text}"), ..ListQuery::default() };
@@ -125,7 +125,7 @@ fn database_crash_loses_and_repeats_no_command() {
     });
     let mut next = 1;
     for round in 0..3 {
-        let work: Vec<_> = (next..next + 300)
+        let tasks: Vec<_> = (next..next + 300)
             .map(|n| {
                 let postgres = postgres.clone();
                 let action = Action::PutFile(put(&format!("r{round}/{n}"), with_copy(n, u128::from(n))));
@@ -144,14 +144,14 @@ fn database_crash_loses_and_repeats_no_command() {
                 })
             })
             .collect();
-        let done = || work.iter().filter(|task| task.is_finished()).count();
+        let done = || tasks.iter().filter(|task| task.is_finished()).count();
         while done() < 50 {
             std::thread::sleep(Duration::from_millis(1));
         }
         server.kill();
         let before = done();
         server.start_again();
-        let replies = runtime().block_on(futures::future::join_all(work));
+        let replies = runtime().block_on(futures::future::join_all(tasks));
         println!("round {round}: killed after {before} of 300 commands");
         for reply in replies {
             // A command applied twice would have found the file already there.
@@ -168,7 +168,7 @@ fn database_crash_loses_and_repeats_no_command() {
 #[test]
 fn panicking_query_leaves_no_open_transaction() {
     let url = Server::shared().database();
-    let (here, elsewhere) = runtime().block_on(async {
+    let (first_filer, second_filer) = runtime().block_on(async {
         let filers = (open_filer(&url, false).await, open_filer(&url, false).await);
         for proposal in commands(0) {
             filers.1.propose(proposal).await.unwrap();
@@ -178,16 +178,16 @@ fn panicking_query_leaves_no_open_transaction() {
     let file_exists =
         |rows: &dyn Rows| -> Result<bool, Refusal> { Ok(rows.get(&keys::entry(tenant(), b"f"))?.is_some()) };
     runtime().block_on(async {
-        let panics = here.query(|rows: &dyn Rows| -> Result<(), Refusal> {
+        let panics = first_filer.query(|rows: &dyn Rows| -> Result<(), Refusal> {
             let seen = rows.get(&keys::log_time())?;
             panic!("deliberate panic after reading {seen:?}")
         });
         assert_eq!(panics.await.unwrap_err().code, ErrorCode::Internal);
         let action = Action::PutFile(put("f", with_copy(1, 1)));
-        assert!(matches!(elsewhere.propose(client(1, action)).await, Ok(Reply::Client(Ok(_)))));
+        assert!(matches!(second_filer.propose(client(1, action)).await, Ok(Reply::Client(Ok(_)))));
         // The only connection must have been closed. Inside the old transaction, the new file would be
         // invisible.
-        assert!(here.query(file_exists).await.unwrap());
+        assert!(first_filer.query(file_exists).await.unwrap());
     });
 }
 
@@ -241,7 +241,7 @@ impl StandbyFixture {
     ) -> (JoinHandle<Result<Reply, Failure>>, String) {
         self.set_standbys("nobody");
         // The setting takes a moment to apply. Until then, commands complete immediately.
-        let waits = (1..).find_map(|n| {
+        let blocked = (1..).find_map(|n| {
             let (filer, command) = (self.filer.clone(), command(n));
             let pending = runtime().spawn(async move { filer.propose(command).await });
             loop {
@@ -253,7 +253,7 @@ impl StandbyFixture {
                 }
             }
         });
-        waits.unwrap()
+        blocked.unwrap()
     }
 
     /// Calls `wait_durable` and returns once `waiters` backends are waiting for the standby.
@@ -321,7 +321,7 @@ fn blocked_background_command_allows_renewal_but_no_takeover() {
     let tick = |n: u64| Proposal { wall_ms: START_MS + n, op: Op::Tick };
     let (term, _) = runtime().block_on(leader.renew()).unwrap();
     leader.term.send_replace(term);
-    let old = leader.fence();
+    let old_fence = leader.fence();
     let (ticking, _) = fixture.start_blocked_command(tick);
     let renew = |filer: &Arc<Postgres>| {
         let filer = filer.clone();
@@ -335,20 +335,20 @@ fn blocked_background_command_allows_renewal_but_no_takeover() {
     for (filer, expected) in [(&leader, term), (&other, None)] {
         let renewing = renew(filer);
         assert!(renewing.is_finished(), "a renewal must not wait for a background transaction");
-        let (held, lease_status) = runtime().block_on(renewing).unwrap().unwrap();
-        assert_eq!((held, lease_status.leader), (expected, Some(leader.member())));
+        let (held_term, lease_status) = runtime().block_on(renewing).unwrap().unwrap();
+        assert_eq!((held_term, lease_status.leader), (expected, Some(leader.member())));
     }
     // The leader's lease expires while its transaction is still open.
     fixture.psql("SET synchronous_commit = local; UPDATE leases SET ends_at = 'epoch'");
-    let taking = renew(&other);
-    assert!(!taking.is_finished(), "a takeover must wait for the holder's transaction");
+    let takeover = renew(&other);
+    assert!(!takeover.is_finished(), "a takeover must wait for the holder's transaction");
     fixture.set_standbys("");
     assert!(matches!(runtime().block_on(ticking).unwrap(), Ok(Reply::Ticked { .. })));
-    let (taken, _) = runtime().block_on(taking).unwrap().unwrap();
-    assert_eq!(taken, term.map(|term| term + 1));
-    let late = [TenantProposal { proposal: tick(0), tenant: None }].into();
-    let late = runtime().block_on(leader.apply(late, LockMode::Exclusive, old));
-    assert_eq!(late.unwrap_err().code, ErrorCode::NotLeader);
+    let (new_term, _) = runtime().block_on(takeover).unwrap().unwrap();
+    assert_eq!(new_term, term.map(|term| term + 1));
+    let stale_command = [TenantProposal { proposal: tick(0), tenant: None }].into();
+    let stale_command = runtime().block_on(leader.apply(stale_command, LockMode::Exclusive, old_fence));
+    assert_eq!(stale_command.unwrap_err().code, ErrorCode::NotLeader);
 }
 
 #[test]

@@ -87,11 +87,11 @@ impl Engine for TestEngine {
 
     fn read(&self, query: &mut dyn FnMut(&dyn Rows)) {
         let query = RefCell::new(query);
-        let seen = self.postgres.query_blocking(&|rows| {
+        let result = self.postgres.query_blocking(&|rows| {
             (query.borrow_mut())(rows);
             Ok(())
         });
-        seen.unwrap();
+        result.unwrap();
     }
 
     fn restart(&mut self, _crash: bool) {
@@ -105,11 +105,11 @@ fn run_random_histories(seeds: std::ops::Range<u64>) -> usize {
         let mode =
             RunMode { is_distributed: seed % 8 == 0, concurrent: seed % 8 != 1, batched: seed % 2 == 0 };
         let run = std::panic::catch_unwind(|| {
-            let mut stored = TestEngine::new(mode);
-            let mut history = History::new(&mut stored, seed);
+            let mut engine = TestEngine::new(mode);
+            let mut history = History::new(&mut engine, seed);
             history.run(120);
             history.finish();
-            stored.applied
+            engine.applied
         });
         operations += run.unwrap_or_else(|_| panic!("{mode:?}, seed {seed}"));
     }
@@ -118,14 +118,14 @@ fn run_random_histories(seeds: std::ops::Range<u64>) -> usize {
 
 #[test]
 fn random_histories_match_the_model_on_postgres() {
-    let each = hay_simulated_disk::seed_count(16);
+    let seeds_per_thread = hay_simulated_disk::seed_count(16);
     let halves = std::thread::scope(|threads| {
-        let halves = [1000..1000 + each, 1000 + each..1000 + 2 * each]
+        let halves = [1000..1000 + seeds_per_thread, 1000 + seeds_per_thread..1000 + 2 * seeds_per_thread]
             .map(|seeds| threads.spawn(|| run_random_histories(seeds)));
-        halves.map(|half| half.join().expect("both halves"))
+        halves.map(|half| half.join().expect("a history thread panicked"))
     });
     let operations: usize = halves.iter().sum();
-    assert!(operations as u64 >= each * 10_000 / 16, "{operations}");
+    assert!(operations as u64 >= seeds_per_thread * 10_000 / 16, "{operations}");
 }
 
 fn commands(count: u64) -> Vec<Proposal> {
@@ -148,14 +148,14 @@ fn rows_match_the_memory_engine() {
         [(false, true, true), (false, true, false), (false, false, true), (true, false, true)]
     {
         let mode = RunMode { is_distributed, concurrent, batched };
-        let mut stored = TestEngine::new(mode);
+        let mut engine = TestEngine::new(mode);
         assert!(
-            commands(200).chunks(17).map(|batch| stored.apply(batch)).eq(replies.iter().cloned()),
+            commands(200).chunks(17).map(|batch| engine.apply(batch)).eq(replies.iter().cloned()),
             "{mode:?}"
         );
-        assert_eq!(dump(&stored), dump(&memory), "{mode:?}");
-        stored.restart(true);
-        assert_eq!(dump(&stored), dump(&memory), "{mode:?}, after a restart");
+        assert_eq!(dump(&engine), dump(&memory), "{mode:?}");
+        engine.restart(true);
+        assert_eq!(dump(&engine), dump(&memory), "{mode:?}, after a restart");
     }
 }
 
@@ -234,17 +234,17 @@ fn shared_namespaces_on_postgres() {
 #[test]
 fn resumable_uploads_on_postgres() {
     for (is_distributed, seed) in [(false, 200), (true, 201)] {
-        let mut stored = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
-        upload_history::UploadHistory::new(&mut stored, seed).run(100);
+        let mut engine = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
+        upload_history::UploadHistory::new(&mut engine, seed).run(100);
     }
 }
 
 #[test]
 fn manifest_dedup_on_postgres() {
     for (is_distributed, seed) in [(false, 400), (true, 401)] {
-        let mut stored = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
-        leaf_suite::run_leaf_history(&mut stored, seed, 12);
-        leaf_suite::check_revoked_leaves(&mut TestEngine::new(stored.mode));
+        let mut engine = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
+        leaf_suite::run_leaf_history(&mut engine, seed, 12);
+        leaf_suite::check_revoked_leaves(&mut TestEngine::new(engine.mode));
     }
 }
 
@@ -285,15 +285,16 @@ fn migrations_run_once_and_newer_schema_is_refused() {
     let database = url.rsplit('=').next().unwrap();
     let address = Address::parse(&url, None).unwrap();
     runtime().block_on(async {
-        let opening_of = |cluster| Postgres::open(&address, cluster, Durability::Async, "here:1", deps());
-        let opening = || opening_of(CLUSTER);
+        let open_as_cluster =
+            |cluster| Postgres::open(&address, cluster, Durability::Async, "here:1", deps());
+        let open_database = || open_as_cluster(CLUSTER);
         // Filers that start together take turns migrating.
-        let (one, other) = futures::join!(opening(), opening());
+        let (one, other) = futures::join!(open_database(), open_database());
         assert!(one.is_ok() && other.is_ok());
-        let foreign = opening_of(ClusterId::from_random(6)).await;
+        let foreign = open_as_cluster(ClusterId::from_random(6)).await;
         assert!(matches!(foreign, Err(OpenError::Foreign { found: CLUSTER, .. })));
         server.psql(database, "INSERT INTO haystore_versions VALUES (99, now())");
-        match opening().await {
+        match open_database().await {
             Err(OpenError::Newer { found, .. }) => assert_eq!(found, 99),
             other => panic!("{:?}", other.err()),
         }

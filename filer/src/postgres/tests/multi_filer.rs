@@ -58,7 +58,7 @@ fn concurrent_filers_keep_counters_exact() {
     let url = Server::shared().database();
     let filers = runtime().block_on(async {
         let filers = filers(&url, 3).await;
-        let work = (1..=600u64).map(|n| {
+        let tasks = (1..=600u64).map(|n| {
             let (filer, tenant) = (filers[n as usize % 3].clone(), (n / 3) as u8 % TENANTS);
             // Use few paths and contents, so that commands replace files and share contents.
             let path = format!("d{}/f{}", n % 3, n % 11);
@@ -72,13 +72,13 @@ fn concurrent_filers_keep_counters_exact() {
                 if n % 7 == 0 {
                     // Retry as if the reply had been lost.
                     let Reply::Client(first) = &first else { panic!("{first:?}") };
-                    let again = filer.propose(proposal).await.unwrap();
-                    assert!(first.is_err() || again == Reply::Client(first.clone()), "{again:?}");
+                    let retry_reply = filer.propose(proposal).await.unwrap();
+                    assert!(first.is_err() || retry_reply == Reply::Client(first.clone()), "{retry_reply:?}");
                 }
                 first
             })
         });
-        let replies = futures::future::join_all(work.collect::<Vec<_>>()).await;
+        let replies = futures::future::join_all(tasks.collect::<Vec<_>>()).await;
         let replies: Vec<Reply> = replies.into_iter().map(Result::unwrap).collect();
         let put = |reply: &&Reply| matches!(reply, Reply::Client(Ok(Answer::Put { .. })));
         assert_eq!(replies.iter().filter(put).count(), 480, "every put succeeds");
@@ -158,14 +158,14 @@ fn lease_passes_to_another_filer() {
         }
         assert!(matches!(filers[0].propose(tick()).await, Ok(Reply::Ticked { .. })));
         assert_eq!(filers[1].propose(tick()).await.unwrap_err().code, ErrorCode::NotLeader);
-        let old = filers[0].fence().unwrap();
+        let old_fence = filers[0].fence().unwrap();
         stops[0].send_replace(true);
         filers[1].leading().wait_for(Option::is_some).await.unwrap();
         assert!(matches!(filers[1].propose(tick()).await, Ok(Reply::Ticked { .. })));
         // A command with the old fencing token is rejected.
         let request = [TenantProposal { proposal: tick(), tenant: None }].into();
-        let late = filers[0].apply(request, LockMode::Exclusive, Some(old)).await;
-        assert_eq!(late.unwrap_err().code, ErrorCode::NotLeader);
+        let stale_result = filers[0].apply(request, LockMode::Exclusive, Some(old_fence)).await;
+        assert_eq!(stale_result.unwrap_err().code, ErrorCode::NotLeader);
         stops[1].send_replace(true);
         futures::future::join_all(tasks).await;
     });
@@ -196,10 +196,13 @@ fn lease_check_fails_after_a_takeover() {
         connection.batch_execute(begin).await.unwrap();
         filers[0].renew().await.unwrap();
         server.psql(database, "UPDATE leases SET ends_at = 'epoch'");
-        let (taken, _) = filers[1].renew().await.unwrap();
-        assert_eq!(taken, term.map(|term| term + 1));
-        let late = run_statement(&connection, &before).await.unwrap_err();
-        assert!(matches!(TransactionError::classify(&late), TransactionError::Conflict(_)), "{late:?}");
+        let (new_term, _) = filers[1].renew().await.unwrap();
+        assert_eq!(new_term, term.map(|term| term + 1));
+        let stale_result = run_statement(&connection, &before).await.unwrap_err();
+        assert!(
+            matches!(TransactionError::classify(&stale_result), TransactionError::Conflict(_)),
+            "{stale_result:?}"
+        );
     });
 }
 
@@ -252,8 +255,8 @@ fn rejected_put_does_not_block_other_tenants() {
         let stop = watch::Sender::new(false);
         let lease_task = tokio::spawn(filers[0].clone().maintain_lease(stop.subscribe()));
         filers[0].leading().wait_for(Option::is_some).await.unwrap();
-        let agree = Op::ActivateVersion { version: STATE_VERSION };
-        filers[0].propose(Proposal { wall_ms: START_MS, op: agree }).await.unwrap();
+        let activate = Op::ActivateVersion { version: STATE_VERSION };
+        filers[0].propose(Proposal { wall_ms: START_MS, op: activate }).await.unwrap();
         filers[0].propose(client(1, 9, 1, Action::PutFile(put("a", NewContent::Empty)))).await.unwrap();
         // Simulate an open transaction of another tenant.
         let other = Address::parse(&url, None).unwrap().connect().await.unwrap();

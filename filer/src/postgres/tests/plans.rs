@@ -47,7 +47,7 @@ fn queries_use_one_partition_or_the_gin_index() {
             "INSERT INTO shared_content_index SELECT md5(n::text), gen_random_uuid(), ARRAY[gen_random_uuid()] \
              FROM generate_series(1, 5000) AS n; ANALYZE shared_content_index",
         );
-        let plan = plan(&connection, shared_content::INDEXED, &[&tenant().0, &"", &100i64]).await;
+        let plan = plan(&connection, shared_content::LIST_FROM_INDEX, &[&tenant().0, &"", &100i64]).await;
         assert!(plan.iter().any(|line| line.contains("idx_shared_tenants")), "{plan:#?}");
     });
 }
@@ -67,8 +67,8 @@ fn tls_requires_a_trusted_certificate() {
             Ok(unknown) => assert!(unknown.connect().await.is_err()),
             Err(error) => assert!(matches!(error, AddressError::NoRoots), "{error}"),
         }
-        let nothing = Address::parse(&url, Some(&certificate.with_extension("cnf")));
-        assert!(matches!(nothing, Err(AddressError::Certificates { .. })), "{nothing:?}");
+        let not_a_certificate = Address::parse(&url, Some(&certificate.with_extension("cnf")));
+        assert!(matches!(not_a_certificate, Err(AddressError::Certificates { .. })), "{not_a_certificate:?}");
     });
 }
 

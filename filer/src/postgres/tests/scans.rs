@@ -10,8 +10,8 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 
 /// Returns a row's key, or a bound that is shorter or longer than one.
-fn bound(random: &mut StdRng, all: &[Key]) -> Key {
-    let mut key = all[random.random_range(0..all.len())].clone();
+fn bound(random: &mut StdRng, all_keys: &[Key]) -> Key {
+    let mut key = all_keys[random.random_range(0..all_keys.len())].clone();
     match random.random_range(0..6) {
         0 => key.truncate(random.random_range(1..=key.len())),
         1 => key.push(0),
@@ -26,15 +26,15 @@ fn bound(random: &mut StdRng, all: &[Key]) -> Key {
 }
 
 /// Returns the keys visited by a scan that continues, seeks and stops at random.
-fn walked(rows: &dyn Rows, range: &Range<Key>, order: Order, seed: u64, all: &[Key]) -> Vec<Key> {
-    let (mut random, mut seen) = (StdRng::seed_from_u64(seed), Vec::new());
+fn visited_keys(rows: &dyn Rows, range: &Range<Key>, order: Order, seed: u64, all_keys: &[Key]) -> Vec<Key> {
+    let (mut random, mut visited) = (StdRng::seed_from_u64(seed), Vec::new());
     let with_steps = seed.is_multiple_of(3);
     rows.walk(range, order, &mut |key, _| {
-        seen.push(key.to_vec());
+        visited.push(key.to_vec());
         if !with_steps {
             return Ok(Walk::Continue);
         }
-        let to = bound(&mut random, all);
+        let to = bound(&mut random, all_keys);
         let is_ahead = if order == Order::Forward { to.as_slice() > key } else { to.as_slice() < key };
         Ok(match random.random_range(0..30) {
             0 => Walk::Stop,
@@ -43,7 +43,7 @@ fn walked(rows: &dyn Rows, range: &Range<Key>, order: Order, seed: u64, all: &[K
         })
     })
     .unwrap();
-    seen
+    visited
 }
 
 #[test]
@@ -59,17 +59,17 @@ fn range_scans_match_the_memory_engine() {
     };
     let more = [Proposal { wall_ms: START_MS, op: Op::Bootstrap(other) }];
     Engine::apply(&mut memory, &more);
-    let mut stored = TestEngine::new(RunMode { is_distributed: false, concurrent: true, batched: true });
-    commands(120).chunks(16).for_each(|batch| drop(stored.apply(batch)));
-    stored.apply(&more);
-    let all: Vec<Key> = memory.keys().cloned().collect();
+    let mut engine = TestEngine::new(RunMode { is_distributed: false, concurrent: true, batched: true });
+    commands(120).chunks(16).for_each(|batch| drop(engine.apply(batch)));
+    engine.apply(&more);
+    let all_keys: Vec<Key> = memory.keys().cloned().collect();
     let mut random = StdRng::seed_from_u64(7);
     for seed in 0..hay_simulated_disk::seed_count(1_500) {
-        let (a, b) = (bound(&mut random, &all), bound(&mut random, &all));
+        let (a, b) = (bound(&mut random, &all_keys), bound(&mut random, &all_keys));
         let range = a.clone().min(b.clone())..a.max(b);
         let order = if seed % 2 == 0 { Order::Forward } else { Order::Reverse };
-        let expected = walked(&memory, &range, order, seed, &all);
-        let found = view(&stored, |rows| walked(rows, &range, order, seed, &all));
-        assert!(found == expected, "{range:x?} {order:?} {seed}: {found:x?} for {expected:x?}");
+        let expected = visited_keys(&memory, &range, order, seed, &all_keys);
+        let found = view(&engine, |rows| visited_keys(rows, &range, order, seed, &all_keys));
+        assert!(found == expected, "{range:x?} {order:?} {seed}: found {found:x?}, expected {expected:x?}");
     }
 }

@@ -24,14 +24,14 @@ type IndexRows = BTreeMap<(String, TenantId), (String, BTreeSet<TenantId>)>;
 
 /// Applies commands to PostgreSQL and to a copy in memory, which serves the test driver's many reads.
 struct Mirrored {
-    stored: TestEngine,
+    engine: TestEngine,
     memory: MemoryRows,
 }
 
 impl Engine for Mirrored {
     fn apply(&mut self, proposals: &[Proposal]) -> Vec<Reply> {
         let replies = Engine::apply(&mut self.memory, proposals);
-        assert_eq!(self.stored.apply(proposals), replies);
+        assert_eq!(self.engine.apply(proposals), replies);
         replies
     }
 
@@ -51,19 +51,19 @@ struct Index {
 }
 
 fn database(is_distributed: bool) -> (Mirrored, Index) {
-    let stored = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
-    let address = Address::parse(&stored.url, None).unwrap();
+    let engine = TestEngine::new(RunMode { is_distributed, concurrent: true, batched: true });
+    let address = Address::parse(&engine.url, None).unwrap();
     let index = Index {
         steps: runtime().block_on(SharedContent::at(&address, CLUSTER)).unwrap(),
-        postgres: stored.postgres.clone(),
+        postgres: engine.postgres.clone(),
         connection: runtime().block_on(address.connect()).unwrap(),
-        url: stored.url.clone(),
+        url: engine.url.clone(),
     };
-    (Mirrored { stored, memory: MemoryRows::new() }, index)
+    (Mirrored { engine, memory: MemoryRows::new() }, index)
 }
 
 impl Index {
-    async fn take_steps(&self) {
+    async fn enable(&self) {
         self.steps.deploy().await.unwrap();
         self.steps.fill(&mut |_| ()).await.unwrap();
         self.steps.write(&mut |_| ()).await.unwrap();
@@ -76,7 +76,7 @@ impl Index {
     }
 
     fn finish_jobs(&self, wall_ms: u64) {
-        assert!((0..10_000).any(|_| !self.step(wall_ms)), "the jobs do not end");
+        assert!((0..10_000).any(|_| !self.step(wall_ms)), "the index jobs did not finish");
     }
 
     fn sql(&self, sql: &str) -> Vec<tokio_postgres::Row> {
@@ -92,15 +92,15 @@ impl Index {
     }
 
     /// The tenants among the first three for which the query finds a content.
-    fn has(&self, content: u64) -> Vec<u8> {
+    fn tenants_with_access(&self, content: u64) -> Vec<u8> {
         let hash = chunk(content).hash.to_string();
-        let has = |n: &u8| {
+        let tenants_with_access = |n: &u8| {
             runtime()
                 .block_on(self.connection.query_one(IS_SHARED, &[&hash, &tenant_id(*n).0]))
                 .unwrap()
                 .get(0)
         };
-        (1..=3).filter(has).collect()
+        (1..=3).filter(tenants_with_access).collect()
     }
 
     fn list(&self, n: u8) -> Vec<(String, u64)> {
@@ -130,9 +130,9 @@ fn changes_between_steps_are_indexed() {
     }
     driver.act(1, grant("f1", 2)).unwrap();
     driver.share(1, share_of("f2", 1)).unwrap();
-    let listed =
+    let expected_listing =
         |contents: &[u64]| contents.iter().map(|n| (chunk(*n).hash.to_string(), 1)).collect::<Vec<_>>();
-    assert_eq!(index.list(2), listed(&[1]), "without the index");
+    assert_eq!(index.list(2), expected_listing(&[1]), "without the index");
     runtime().block_on(async {
         assert_eq!(steps.steps().await.unwrap(), Steps::default());
         assert!(matches!(steps.fill(&mut |_| ()).await, Err(StepError::OutOfOrder(_))));
@@ -141,35 +141,35 @@ fn changes_between_steps_are_indexed() {
         steps.fill(&mut |_| ()).await.unwrap();
         assert!(matches!(steps.read().await, Err(StepError::OutOfOrder(_))));
     });
-    assert_eq!([1, 2, 3].map(|n| index.has(n)), [vec![1, 2], vec![1, 2, 3], vec![]]);
+    assert_eq!([1, 2, 3].map(|n| index.tenants_with_access(n)), [vec![1, 2], vec![1, 2, 3], vec![]]);
     driver.revoke(1, 1).unwrap();
     driver.share(1, CreateShare { allowed: vec!["t2".to_owned()], ..share_of("f3", 2) }).unwrap();
     runtime().block_on(steps.write(&mut |_| ())).unwrap();
     driver.act(1, grant("f4", 2)).unwrap();
-    assert_eq!([2, 3, 4].map(|n| index.has(n)), [vec![], vec![1, 2], vec![1, 2]]);
-    assert_eq!(index.list(2), listed(&[1, 3, 4]), "from a scan");
+    assert_eq!([2, 3, 4].map(|n| index.tenants_with_access(n)), [vec![], vec![1, 2], vec![1, 2]]);
+    assert_eq!(index.list(2), expected_listing(&[1, 3, 4]), "from a scan");
     runtime().block_on(steps.read()).unwrap();
-    assert_eq!(index.list(2), listed(&[1, 3, 4]), "from the index");
+    assert_eq!(index.list(2), expected_listing(&[1, 3, 4]), "from the index");
 }
 
 #[test]
 fn single_file_is_indexed_without_a_job() {
     let (mut engine, index) = database(false);
     let mut driver = MultiTenant::open(&mut engine, 3);
-    runtime().block_on(index.take_steps());
+    runtime().block_on(index.enable());
     driver.act(1, file("d/f", 1)).unwrap();
     driver.put(3, "equal bytes", with_copy(1, 301));
     assert_eq!(index.rows(), IndexRows::new());
     driver.share(1, CreateShare { max_imports: Some(1), ..share_of("d/f", 1) }).unwrap();
-    assert_eq!(index.has(1), [1, 2, 3]);
+    assert_eq!(index.tenants_with_access(1), [1, 2, 3]);
     driver.import(2, 1, "imported").unwrap();
-    assert_eq!(index.has(1), [1, 2], "the share is used up, but its importer can read");
+    assert_eq!(index.tenants_with_access(1), [1, 2], "the share is used up, but its importer can read");
     driver.revoke(1, 1).unwrap();
     assert_eq!(index.rows(), IndexRows::new());
     driver.act(1, grant("d/f", 3)).unwrap();
-    assert_eq!(index.has(1), [1, 3]);
+    assert_eq!(index.tenants_with_access(1), [1, 3]);
     driver.act(1, file("d/f", 2)).unwrap();
-    assert_eq!((index.has(1), index.has(2)), (vec![], vec![1, 3]));
+    assert_eq!((index.tenants_with_access(1), index.tenants_with_access(2)), (vec![], vec![1, 3]));
     driver.act(1, revoke("d/f", tenant_named(3))).unwrap();
     assert_eq!(index.rows(), IndexRows::new());
     assert!(!index.step(driver.wall_ms));
@@ -179,7 +179,7 @@ fn single_file_is_indexed_without_a_job() {
 fn revoked_directory_leaves_the_index_page_by_page() {
     let (mut engine, index) = database(false);
     let mut driver = MultiTenant::open(&mut engine, 3);
-    runtime().block_on(index.take_steps());
+    runtime().block_on(index.enable());
     let files = crate::limits::SHARED_INDEX_PAGE_FILES as u64 + 10;
     let puts =
         (1..=files).map(|n| ClientCommand { token: token(1), ..driver.command(file(&format!("d/{n}"), n)) });
@@ -200,16 +200,20 @@ fn revoked_directory_leaves_the_index_page_by_page() {
 fn directory_changed_during_its_job_is_reprocessed() {
     let (mut engine, index) = database(false);
     let mut driver = MultiTenant::open(&mut engine, 3);
-    runtime().block_on(index.take_steps());
+    runtime().block_on(index.enable());
     for n in 1..=6 {
         driver.act(1, file(&format!("d/{n}"), n)).unwrap();
     }
     driver.act(1, grant("d", 2)).unwrap();
     assert!(index.step(START_MS));
-    assert_eq!((index.has(1), index.has(6)), (vec![1, 2], vec![]), "after one page");
+    assert_eq!(
+        (index.tenants_with_access(1), index.tenants_with_access(6)),
+        (vec![1, 2], vec![]),
+        "after one page"
+    );
     driver.act(1, grant("d", 3)).unwrap();
     index.finish_jobs(START_MS);
-    assert_eq!((index.has(1), index.has(6)), (vec![1, 2, 3], vec![1, 2, 3]));
+    assert_eq!((index.tenants_with_access(1), index.tenants_with_access(6)), (vec![1, 2, 3], vec![1, 2, 3]));
 }
 
 #[test]
@@ -233,19 +237,19 @@ fn index_of_older_release_is_rebuilt() {
         .block_on(index.connection.batch_execute(&format!("{old_tables}; {all_steps}; {wrong_row}")))
         .unwrap();
     driver.revoke(1, 3).unwrap();
-    let is_rebuilt = || {
+    let assert_rebuilt = || {
         assert!(!runtime().block_on(index.steps.steps()).unwrap().filled);
         assert_eq!(index.list(2), [(chunk(2).hash.to_string(), 1)], "an incomplete index is not used");
         index.finish_jobs(START_MS);
-        assert_eq!([1, 2, 3].map(|n| index.has(n)), [vec![], vec![1, 2], vec![]]);
+        assert_eq!([1, 2, 3].map(|n| index.tenants_with_access(n)), [vec![], vec![1, 2], vec![]]);
         let steps = runtime().block_on(index.steps.steps()).unwrap();
         assert_eq!(steps, Steps { deployed: true, filled: true, written: true, read: true });
     };
-    is_rebuilt();
+    assert_rebuilt();
     // The state after a rolling upgrade, during which an earlier filer kept writing.
     index.sql(&wrong_row);
     index.sql("UPDATE shared_content_steps SET state_version = 4");
-    is_rebuilt();
+    assert_rebuilt();
 }
 
 #[test]
@@ -288,7 +292,7 @@ fn concurrent_filers_and_steps_lose_no_change() {
             }
         };
         let others = async {
-            futures::join!(writers, index.take_steps());
+            futures::join!(writers, index.enable());
             is_done.store(true, Ordering::Relaxed);
         };
         futures::join!(job, others);

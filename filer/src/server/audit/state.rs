@@ -120,7 +120,7 @@ pub(super) struct QueuedRead {
 /// The queue of reads to record.
 pub(crate) struct ReadQueue {
     pub(super) sender: mpsc::Sender<QueuedRead>,
-    /// Taken by the background job and dropped when it ends, so that no reader waits forever.
+    /// Taken by the recording task and dropped when it ends, so that no reader waits forever.
     pub(super) receiver: Mutex<Option<mpsc::Receiver<QueuedRead>>>,
 }
 

@@ -57,31 +57,31 @@ pub(super) enum Blocker {
     MovedElsewhere,
 }
 
-fn is_same_move(files: DirState, move_id: Option<Uuid>) -> bool {
-    files.has_files && move_id.is_some() && files.moved == move_id
+fn is_same_move(dir: DirState, move_id: Option<Uuid>) -> bool {
+    dir.has_files && move_id.is_some() && dir.moved == move_id
 }
 
 /// Plans an import into the database.
-pub(super) fn into_database(files: DirState, database: DatabaseState) -> Result<NextStep, Blocker> {
+pub(super) fn into_database(dir: DirState, database: DatabaseState) -> Result<NextStep, Blocker> {
     match database {
-        _ if !files.has_files && !files.in_postgres => Err(Blocker::NoFiles),
-        DatabaseState::Inactive(move_id) if !is_same_move(files, move_id) => Err(Blocker::MovedElsewhere),
-        DatabaseState::Inactive(_) if files.in_postgres => Ok(NextStep::Finish),
+        _ if !dir.has_files && !dir.in_postgres => Err(Blocker::NoFiles),
+        DatabaseState::Inactive(move_id) if !is_same_move(dir, move_id) => Err(Blocker::MovedElsewhere),
+        DatabaseState::Inactive(_) if dir.in_postgres => Ok(NextStep::Finish),
         // The database holds an import that was never activated, or the stale source of an export to these
         // files.
         DatabaseState::Inactive(_) => Ok(NextStep::Replace),
-        DatabaseState::Active if files.in_postgres => Ok(NextStep::Done),
+        DatabaseState::Active if dir.in_postgres => Ok(NextStep::Done),
         DatabaseState::Active => Err(Blocker::DatabaseInUse),
-        DatabaseState::Empty if files.in_postgres => Err(Blocker::NoFiles),
+        DatabaseState::Empty if dir.in_postgres => Err(Blocker::NoFiles),
         DatabaseState::Empty => Ok(NextStep::Copy),
     }
 }
 
 /// Plans an export from the database.
-pub(super) fn out_of_database(files: DirState, database: DatabaseState) -> Result<NextStep, Blocker> {
-    let in_use = files.has_files && !files.in_postgres;
+pub(super) fn out_of_database(dir: DirState, database: DatabaseState) -> Result<NextStep, Blocker> {
+    let in_use = dir.has_files && !dir.in_postgres;
     match database {
-        DatabaseState::Inactive(move_id) if is_same_move(files, move_id) => {
+        DatabaseState::Inactive(move_id) if is_same_move(dir, move_id) => {
             Ok(if in_use { NextStep::Done } else { NextStep::Finish })
         }
         _ if in_use => Err(Blocker::FilesInUse),
@@ -102,65 +102,65 @@ mod tests {
     const INACTIVE: DirState = DirState { in_postgres: true, ..ACTIVE };
     /// The directory of a filer that has always used a database.
     const NEVER_LOCAL: DirState = DirState { has_files: false, in_postgres: true, moved: None };
-    const OURS: DatabaseState = DatabaseState::Inactive(Some(Uuid::from_u128(1)));
-    const OTHERS: DatabaseState = DatabaseState::Inactive(Some(Uuid::from_u128(2)));
+    const SAME_MOVE: DatabaseState = DatabaseState::Inactive(Some(Uuid::from_u128(1)));
+    const OTHER_MOVE: DatabaseState = DatabaseState::Inactive(Some(Uuid::from_u128(2)));
 
     #[test]
     fn plan_covers_every_state() {
         use Blocker::*;
         use NextStep::*;
-        for (files, database, into, out) in [
+        for (dir, database, into, out) in [
             (NEW, DatabaseState::Empty, Err(NoFiles), Err(EmptyDatabase)),
             (NEW, DatabaseState::Active, Err(NoFiles), Ok(Copy)),
-            (NEW, OTHERS, Err(NoFiles), Err(MovedElsewhere)),
+            (NEW, OTHER_MOVE, Err(NoFiles), Err(MovedElsewhere)),
             (NEW, DatabaseState::Inactive(None), Err(NoFiles), Err(MovedElsewhere)),
             (ACTIVE, DatabaseState::Empty, Ok(Copy), Err(FilesInUse)),
             (ACTIVE, DatabaseState::Active, Err(DatabaseInUse), Err(FilesInUse)),
-            (ACTIVE, OURS, Ok(Replace), Ok(Done)),
-            (ACTIVE, OTHERS, Err(MovedElsewhere), Err(FilesInUse)),
+            (ACTIVE, SAME_MOVE, Ok(Replace), Ok(Done)),
+            (ACTIVE, OTHER_MOVE, Err(MovedElsewhere), Err(FilesInUse)),
             (ACTIVE, DatabaseState::Inactive(None), Err(MovedElsewhere), Err(FilesInUse)),
             (INACTIVE, DatabaseState::Empty, Err(NoFiles), Err(EmptyDatabase)),
             (INACTIVE, DatabaseState::Active, Ok(Done), Ok(Copy)),
-            (INACTIVE, OURS, Ok(Finish), Ok(Finish)),
-            (INACTIVE, OTHERS, Err(MovedElsewhere), Err(MovedElsewhere)),
+            (INACTIVE, SAME_MOVE, Ok(Finish), Ok(Finish)),
+            (INACTIVE, OTHER_MOVE, Err(MovedElsewhere), Err(MovedElsewhere)),
             (NEVER_LOCAL, DatabaseState::Active, Ok(Done), Ok(Copy)),
             (NEVER_LOCAL, DatabaseState::Empty, Err(NoFiles), Err(EmptyDatabase)),
-            (NEVER_LOCAL, OTHERS, Err(MovedElsewhere), Err(MovedElsewhere)),
+            (NEVER_LOCAL, OTHER_MOVE, Err(MovedElsewhere), Err(MovedElsewhere)),
         ] {
-            assert_eq!(into_database(files, database), into, "{files:?} into {database:?}");
-            assert_eq!(out_of_database(files, database), out, "{files:?} out of {database:?}");
+            assert_eq!(into_database(dir, database), into, "{dir:?} into {database:?}");
+            assert_eq!(out_of_database(dir, database), out, "{dir:?} out of {database:?}");
         }
     }
 
     /// After each step in the module's table, the same command can continue and at most one side is active.
     #[test]
     fn interrupted_move_can_be_finished() {
-        let is_used = |files: DirState, database: DatabaseState| {
-            (u8::from(files.has_files && !files.in_postgres), u8::from(database == DatabaseState::Active))
+        let active_sides = |dir: DirState, database: DatabaseState| {
+            (u8::from(dir.has_files && !dir.in_postgres), u8::from(database == DatabaseState::Active))
         };
         let other = DirState { moved: None, ..ACTIVE };
         let into = [
             (other, DatabaseState::Empty),
             (ACTIVE, DatabaseState::Empty),
-            (ACTIVE, OURS),
-            (INACTIVE, OURS),
+            (ACTIVE, SAME_MOVE),
+            (INACTIVE, SAME_MOVE),
             (INACTIVE, DatabaseState::Active),
         ];
-        for (files, database) in into {
-            assert!(into_database(files, database).is_ok(), "{files:?} {database:?}");
-            let (files, database) = is_used(files, database);
-            assert!(files + database <= 1);
+        for (dir, database) in into {
+            assert!(into_database(dir, database).is_ok(), "{dir:?} {database:?}");
+            let (dir, database) = active_sides(dir, database);
+            assert!(dir + database <= 1);
         }
         let out = [
             (DirState { moved: None, ..INACTIVE }, DatabaseState::Active),
             (INACTIVE, DatabaseState::Active),
-            (INACTIVE, OURS),
-            (ACTIVE, OURS),
+            (INACTIVE, SAME_MOVE),
+            (ACTIVE, SAME_MOVE),
         ];
-        for (files, database) in out {
-            assert!(out_of_database(files, database).is_ok(), "{files:?} {database:?}");
-            let (files, database) = is_used(files, database);
-            assert!(files + database <= 1);
+        for (dir, database) in out {
+            assert!(out_of_database(dir, database).is_ok(), "{dir:?} {database:?}");
+            let (dir, database) = active_sides(dir, database);
+            assert!(dir + database <= 1);
         }
     }
 }

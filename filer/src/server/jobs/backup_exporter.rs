@@ -42,7 +42,8 @@ impl Job for BackupExporter {
     }
 
     async fn wakeup(&mut self) {
-        // A stale notification must not cut short the time that a client has for its download.
+        // Ignore notifications without a pending backup. An early run would delete a file that is unread so
+        // far.
         while self.requested().is_none() {
             self.core.backup_wakeup.notified().await;
         }

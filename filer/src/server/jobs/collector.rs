@@ -193,9 +193,9 @@ async fn delete(
         from = next;
         let Some(volume) = volume else { return Ok(()) };
         progress.set_detail(format!("deleting needles in volume {volume}"));
-        let (names, copies): (Vec<_>, Vec<_>) =
+        let (needle_ids, copies): (Vec<_>, Vec<_>) =
             needles.into_iter().map(|(copy, key)| ((key, copy.cookie), copy)).unzip();
-        let removed = match config.needles.remove(volume, &names).await {
+        let removed = match config.needles.remove(volume, &needle_ids).await {
             Ok(removed) => removed,
             Err(failure) => {
                 round.record_blocked(copies.len(), failure);

@@ -1,4 +1,4 @@
-//! Writes denials to the audit log: soon after the first, then at most once a minute.
+//! Writes denied requests to the audit log: soon after the first, then at most once a minute.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,8 @@ impl Job for DenialWriter {
                 self.is_due = false;
                 Ok(Next::Throttle(AUDIT_DENIALS_INTERVAL))
             }
-            // A deposed leader keeps its denials. Unlike a standby, throttling is not ended by new ones.
+            // A deposed leader keeps its denials and retries later. `Next::Standby` would retry at every new
+            // denial.
             Err(failure) if failure.code == ErrorCode::NotLeader => Ok(Next::Throttle(RETRY_DELAY)),
             Err(failure) => Err(failure),
         }

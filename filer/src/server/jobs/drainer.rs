@@ -1,4 +1,7 @@
-//! Releases the references of removed files, and removes the data of deleted tenants.
+//! Releases the chunk references of deleted files, and removes the data of deleted tenants.
+//!
+//! A large file has too many references to release in one command. Its manifest is therefore queued and
+//! *drained*: this job releases its references in batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,11 +70,11 @@ async fn step(core: &Core) -> Result<Next, Failure> {
         return Err(unexpected_reply());
     };
     if done == 0 {
-        // A deleted tenant remains, but there is nothing left to drain or remove.
+        // A deleted tenant remains, but none of its references or rows could be removed.
         tracing::error!("cannot finish removing the data of a deleted tenant");
         return Ok(Next::Idle(Duration::MAX));
     }
-    // Pause for as long as the command took, to leave the log to client commands.
+    // Pause for as long as the command took, so that client commands get at least half of the log's capacity.
     Ok(Next::Throttle(core.clock.monotonic().saturating_sub(started)))
 }
 

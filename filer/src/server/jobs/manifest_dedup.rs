@@ -1,4 +1,5 @@
-//! Deduplicates identical manifest leaves across a tenant's large files.
+//! Deduplicates identical manifest leaves across a tenant's large files. A manifest lists a file's chunks,
+//! and a leaf is a consecutive part of that list.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,11 +65,11 @@ async fn step(core: &Core, last_file: &mut Option<(TenantId, ManifestId)>) -> Re
         return Err(unexpected_reply());
     };
     if done == 0 && more {
-        // The file has to wait for a manifest that is being drained.
+        // The file has to wait until the chunk references of a deleted manifest have been released.
         return Ok(Next::Idle(POLL_INTERVAL));
     }
     metrics::counter!("hay_filer_chunks_deduplicated_total").increment(done);
     *last_file = Some((tenant, manifest));
-    // Pause for as long as the command took, to leave the log to client commands.
+    // Pause for as long as the command took, so that client commands get at least half of the log's capacity.
     Ok(Next::Throttle(core.clock.monotonic().saturating_sub(started)))
 }

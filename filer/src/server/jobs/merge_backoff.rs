@@ -14,7 +14,7 @@ use crate::limits::{MERGE_BACKOFF_ENTRIES_MAX, MERGE_BACKOFF_MAX, MERGE_INTERVAL
 
 struct Attempt {
     /// A hash of the copies' ids. A different set of copies is retried immediately.
-    copies: u64,
+    fingerprint: u64,
     /// The current backoff, which ends at `due`.
     wait: Duration,
     due: Duration,
@@ -33,19 +33,21 @@ fn fingerprint(duplicates: &Duplicates) -> u64 {
 impl MergeBackoff {
     /// Returns true if the copies should be tried now.
     pub fn is_due(&self, duplicates: &Duplicates, now: Duration) -> bool {
-        let attempt =
-            self.0.get(&duplicates.chunk.hash).filter(|attempt| attempt.copies == fingerprint(duplicates));
+        let attempt = self
+            .0
+            .get(&duplicates.chunk.hash)
+            .filter(|attempt| attempt.fingerprint == fingerprint(duplicates));
         attempt.is_none_or(|attempt| attempt.due <= now)
     }
 
     /// Records a failed attempt and doubles the backoff.
     pub fn record_failure(&mut self, duplicates: &Duplicates, now: Duration) {
-        let copies = fingerprint(duplicates);
-        let before = self.0.get(&duplicates.chunk.hash).filter(|attempt| attempt.copies == copies);
+        let fingerprint = fingerprint(duplicates);
+        let before = self.0.get(&duplicates.chunk.hash).filter(|attempt| attempt.fingerprint == fingerprint);
         let wait =
             before.map_or(MERGE_INTERVAL, |attempt| attempt.wait).saturating_mul(2).min(MERGE_BACKOFF_MAX);
         if !self.is_full() || self.0.contains_key(&duplicates.chunk.hash) {
-            self.0.insert(duplicates.chunk.hash, Attempt { copies, wait, due: now + wait });
+            self.0.insert(duplicates.chunk.hash, Attempt { fingerprint, wait, due: now + wait });
         }
     }
 

@@ -111,11 +111,11 @@ pub(in crate::server) async fn merge_all(
         };
         let page = core.reader.query(Effort::Large, query).await?;
         let mut rescan_from = None;
-        if let Some(found) = page.found.filter(|found| backoff.is_due(found, started)) {
-            let replaced = merge_duplicates(core, replicas, &found).await?;
+        if let Some(candidates) = page.found.filter(|candidates| backoff.is_due(candidates, started)) {
+            let replaced = merge_duplicates(core, replicas, &candidates).await?;
             match replaced {
-                0 => backoff.record_failure(&found, started),
-                _ => rescan_from = found.rescan_from(),
+                0 => backoff.record_failure(&candidates, started),
+                _ => rescan_from = candidates.rescan_from(),
             }
             merged += replaced;
         }
@@ -140,19 +140,19 @@ struct LocatedCopy {
 async fn merge_duplicates(
     core: &Core,
     replicas: &dyn ReadReplicas,
-    found: &Duplicates,
+    candidates: &Duplicates,
 ) -> Result<u64, Failure> {
-    let (mut merged, mut remaining) = (0, found.copies.clone());
-    while let Some(seal) = remaining.first().map(|copy| copy.codec.seal()) {
-        let (same, others) = remaining.into_iter().partition(|copy| copy.codec.seal() == seal);
-        merged += merge_group(core, replicas, found.chunk, same).await?;
+    let (mut merged, mut remaining) = (0, candidates.copies.clone());
+    while let Some(encryption) = remaining.first().map(|copy| copy.codec.seal()) {
+        let (same, others) = remaining.into_iter().partition(|copy| copy.codec.seal() == encryption);
+        merged += merge_group(core, replicas, candidates.chunk, same).await?;
         remaining = others;
     }
     Ok(merged)
 }
 
-/// Picks the best copy that is intact on all its replicas, and merges into it the copies whose storage is no
-/// better.
+/// Picks the best copy that is intact on all its replicas, and merges into it the copies that have no more
+/// replicas and no faster tier.
 async fn merge_group(
     core: &Core,
     replicas: &dyn ReadReplicas,
@@ -183,7 +183,7 @@ async fn merge_group(
     let Some((index, content)) = best else { return Ok(0) };
     let winner = located.remove(index);
     let mut merged = 0;
-    for loser in located.iter().filter(|loser| is_stored_as_well(&winner.volume, &loser.volume)) {
+    for loser in located.iter().filter(|loser| has_equal_or_better_storage(&winner.volume, &loser.volume)) {
         if is_replaceable(replicas, chunk, &content, loser).await {
             merged += replace_copy(core, chunk, &winner.copy, &loser.copy).await?;
         }
@@ -193,7 +193,7 @@ async fn merge_group(
 
 /// Returns true if `winner` is in the same collection as `loser`, with at least as many replicas and an equal
 /// or faster tier.
-fn is_stored_as_well(winner: &VolumeInfo, loser: &VolumeInfo) -> bool {
+fn has_equal_or_better_storage(winner: &VolumeInfo, loser: &VolumeInfo) -> bool {
     winner.members.len() >= loser.members.len()
         && tier_rank(winner) >= tier_rank(loser)
         && winner.collection == loser.collection
@@ -212,15 +212,16 @@ async fn read_if_intact(replicas: &dyn ReadReplicas, chunk: Chunk, located: &Loc
     }
     let mut content: Option<Bytes> = None;
     for member in &located.volume.members {
-        let read = read(replicas, chunk, &located.copy, &member.address).await.ok()?;
+        let bytes = read(replicas, chunk, &located.copy, &member.address).await.ok()?;
         match &content {
-            Some(content) if *content != read => return None,
+            Some(content) if *content != bytes => return None,
             Some(_) => {}
-            None => content = Some(read),
+            None => content = Some(bytes),
         }
     }
     let content = content?;
-    // Only gateways can decrypt, so the hash cannot be checked. Each server has verified its own checksums.
+    // Only gateways can decrypt, so an encrypted copy's hash cannot be checked. Each server has verified its
+    // own checksums.
     let is_encrypted = located.copy.codec.seal().is_some();
     (is_encrypted || hash(content.clone()).await? == chunk.hash.0).then_some(content)
 }
@@ -235,12 +236,12 @@ async fn is_replaceable(
 ) -> bool {
     let (is_encrypted, mut is_same) = (loser.copy.codec.seal().is_some(), false);
     for member in loser.volume.members.iter().filter(|member| member.alive) {
-        let Ok(read) = read(replicas, chunk, &loser.copy, &member.address).await else { continue };
-        is_same |= read == *content;
-        if read != *content && is_encrypted {
+        let Ok(bytes) = read(replicas, chunk, &loser.copy, &member.address).await else { continue };
+        is_same |= bytes == *content;
+        if bytes != *content && is_encrypted {
             return false;
         }
-        if read != *content && hash(read).await == Some(chunk.hash.0) {
+        if bytes != *content && hash(bytes).await == Some(chunk.hash.0) {
             tracing::error!(hash = %chunk.hash, "SHA-256 collision; copies not merged");
             return false;
         }

@@ -1,5 +1,6 @@
-//! The packer, which moves staged contents from the metadata to volumes. It also enables staging while that
-//! is as durable as a volume.
+//! The packer, which moves staged contents to volumes. A *staged* content is a small one that was stored
+//! in the metadata by the command that created its file. The packer also enables staging, but only while the
+//! Raft group tolerates as many lost disks as a volume.
 //!
 //! Only the leader packs. It stores the oldest staged contents in one call, then records their locations with
 //! one command. After a crash in between, the next leader stores them again, and the first needles become
@@ -60,7 +61,7 @@ pub(in crate::server) struct Packer {
     config: PackerConfig,
     /// The start of the previous step, on the monotonic clock.
     last_step: Duration,
-    /// The number of the first staged content that is not packed yet.
+    /// The sequence number of the first staged content that is not packed yet.
     from: u64,
     last_commit_ok: bool,
 }
@@ -113,14 +114,14 @@ fn set_gauges(staging: &StagingRow) {
     metrics::gauge!("hay_filer_staged_bytes").set(staging.bytes as f64);
 }
 
-/// Returns the delay until the next packing step. `since` is the time between the last two steps.
+/// Returns the delay until the next packing step. `step_interval` is the time between the last two steps.
 ///
-/// The delay is chosen so that about one call's worth accumulates. Under heavy load, contents are packed and
+/// The delay is chosen so that about one full batch accumulates. Under heavy load, contents are packed and
 /// their rows deleted before the engine flushes them to its own files. Under light load they are batched.
-fn next_delay(since: Duration, staging: &StagingRow) -> Duration {
-    let calls =
+fn next_delay(step_interval: Duration, staging: &StagingRow) -> Duration {
+    let batches =
         (staging.bytes as f64 / PACK_BYTES as f64).max(staging.contents as f64 / PACK_CONTENTS_MAX as f64);
-    let next = Duration::try_from_secs_f64(since.as_secs_f64() / calls);
+    let next = Duration::try_from_secs_f64(step_interval.as_secs_f64() / batches);
     next.map_or(PACK_INTERVAL, |next| next.min(PACK_INTERVAL))
 }
 
@@ -137,7 +138,7 @@ async fn step(
     last_commit_ok: &mut bool,
 ) -> Result<Duration, Failure> {
     let started = core.clock.monotonic();
-    let since = started.saturating_sub(std::mem::replace(last_step, started));
+    let step_interval = started.saturating_sub(std::mem::replace(last_step, started));
     let query = |rows: &dyn Rows| -> Result<_, Refusal> { Ok((staging_totals(rows)?, is_used(rows)?)) };
     let (staging, is_encrypting) = core.reader.query(Effort::Small, query).await?;
     // Set this before staging is enabled.
@@ -172,7 +173,7 @@ async fn step(
     *last_commit_ok = true;
     *from = last + 1;
     let elapsed = core.clock.monotonic().saturating_sub(started);
-    Ok(next_delay(since, &staging).saturating_sub(elapsed))
+    Ok(next_delay(step_interval, &staging).saturating_sub(elapsed))
 }
 
 /// Stores contents in volumes and records their new locations. If some fail, sets `from` to the first of
@@ -212,6 +213,8 @@ async fn pack(
                     stored_bytes: row.data.length(),
                     state: CopyState::Live,
                 },
+                // If the copy was deleted or packed elsewhere meanwhile, the unused needle is queued for
+                // garbage collection under this id.
                 spare: CopyId::from_random(core.random.u128()),
             }),
             Err(failure) => first_failed = first_failed.or(Some((number, failure))),
@@ -250,32 +253,32 @@ mod tests {
     fn simulate(bytes: u64, per_second: u64) -> (u64, u64) {
         const CALL: Duration = Duration::from_millis(20);
         let (mut now, mut last_step, mut packed) = (PACK_INTERVAL, Duration::ZERO, 0);
-        let (mut calls, mut waiting_max) = (0, 0);
+        let (mut batches, mut waiting_max) = (0, 0);
         while now < Duration::from_secs(20) {
             let next = now.as_millis() as u64 * per_second / 1_000;
             let contents = next - packed;
             let due = next_delay(now - last_step, &StagingRow { next, contents, bytes: contents * bytes });
             packed += contents.min(PACK_CONTENTS_MAX as u64).min((PACK_BYTES as u64).div_ceil(bytes));
             if now > Duration::from_secs(10) {
-                calls += 1;
+                batches += 1;
                 waiting_max = waiting_max.max(contents);
             }
             (last_step, now) = (now, now + due.max(CALL));
         }
-        (calls, waiting_max)
+        (batches, waiting_max)
     }
 
     #[test]
     fn packer_batches_and_keeps_up() {
         // Content size, arrivals per second, and contents per call.
         for (bytes, per_second, per_call) in [(4_096, 5_000, 256), (4_096, 1_000, 256), (100, 5_000, 512)] {
-            let (calls, waiting_max) = simulate(bytes, per_second);
+            let (batches, waiting_max) = simulate(bytes, per_second);
             let needed = 10 * per_second / per_call;
-            assert!(calls <= needed + needed / 20 + 1, "{calls} calls where {needed} are enough");
-            assert!(waiting_max < 2 * per_call, "{waiting_max} contents wait");
+            assert!(batches <= needed + needed / 20 + 1, "{batches} calls where {needed} are enough");
+            assert!(waiting_max < 2 * per_call, "backlog of {waiting_max} contents");
         }
-        let (calls, waiting_max) = simulate(4_096, 10);
-        assert!(calls <= 20 && waiting_max == 5, "{calls} {waiting_max}");
+        let (batches, waiting_max) = simulate(4_096, 10);
+        assert!(batches <= 20 && waiting_max == 5, "{batches} calls, backlog of {waiting_max}");
         assert_eq!(next_delay(Duration::ZERO, &StagingRow::default()), PACK_INTERVAL);
     }
 }

@@ -71,6 +71,6 @@ async fn step(core: &Core, last_tenant: &mut Option<TenantId>) -> Result<Next, F
     };
     metrics::counter!("hay_filer_rename_entries_moved_total").increment(done);
     *last_tenant = Some(tenant);
-    // Pause for as long as the command took, to leave the log to client commands.
+    // Pause for as long as the command took, so that client commands get at least half of the log's capacity.
     Ok(Next::Throttle(core.clock.monotonic().saturating_sub(started)))
 }

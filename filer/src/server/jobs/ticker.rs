@@ -1,5 +1,5 @@
-//! Advances the log time from the leader's clock, and does the periodic work that depends on it: raising the
-//! state-machine version, expiry and the totals in the metrics.
+//! Advances the log time (the state machine's clock) from the leader's wall clock, and does the periodic work
+//! that depends on it: raising the state-machine version, expiry and the totals in the metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -84,7 +84,7 @@ async fn tick(core: &Core, was_behind: &mut bool) -> Result<(), Failure> {
     }
     core.expire_changes().await?;
     core.expire_audit().await?;
-    // Uploads may have expired, and without writes nothing else wakes the drainer.
+    // Uploads may have expired, and without writes nothing else wakes the job that releases their references.
     core.drain_wakeup.notify_one();
     core.log_chain_heads().await?;
     set_gauges(&core.totals().await?);

@@ -40,10 +40,10 @@ async fn admin_action_is_audited_with_its_request_id() {
     let op = v1::command::Op::Administer(v1::Administer { change, ..Default::default() });
     let done = with_request_id(RequestId(0xfe), commit(&filer, vec![command(1, op)])).await;
     assert_eq!(done[0].failure, None);
-    let reported = records(&filer, Chain { tenant, stream: Stream::Admin }).await;
-    assert_eq!(reported.len(), 1);
-    assert_eq!((reported[0].event.object.as_str(), reported[0].event.request), ("acme", Some(0xfe)));
-    assert!(reported[0].event.principal.is_some() && reported[0].event.outcome == Outcome::Done);
+    let recorded = records(&filer, Chain { tenant, stream: Stream::Admin }).await;
+    assert_eq!(recorded.len(), 1);
+    assert_eq!((recorded[0].event.object.as_str(), recorded[0].event.request), ("acme", Some(0xfe)));
+    assert!(recorded[0].event.principal.is_some() && recorded[0].event.outcome == Outcome::Done);
     filer.core.log_chain_heads().await.unwrap();
     filer.shutdown().await.unwrap();
 }
@@ -71,8 +71,8 @@ async fn cross_tenant_read_is_audited_before_the_reply() {
     }
     let read = async |caller, path: &'static str, chunks| {
         let item = v1::ResolveItem { caller, path: Bytes::from(path), chunks, ..Default::default() };
-        let pending = Request::new(v1::ResolveBatchRequest { items: vec![item] });
-        assert_eq!(filer.resolve_batch(pending).await.unwrap().into_inner().items[0].failure, None);
+        let query = Request::new(v1::ResolveBatchRequest { items: vec![item] });
+        assert_eq!(filer.resolve_batch(query).await.unwrap().into_inner().items[0].failure, None);
         records(&filer, Chain { tenant, stream: Stream::CrossTenantReads }).await
     };
     // Not recorded: reads in the caller's own tree, directories, metadata-only lookups, and a repeated read
@@ -80,11 +80,11 @@ async fn cross_tenant_read_is_audited_before_the_reply() {
     assert!(read(caller(), "d/file", 8).await.is_empty());
     assert!(read(in_acme(), "d/", 8).await.is_empty());
     assert!(read(in_acme(), "d/file", 0).await.is_empty());
-    let reported = read(in_acme(), "d/file", 8).await;
-    let event = &reported[0].event;
+    let recorded = read(in_acme(), "d/file", 8).await;
+    let event = &recorded[0].event;
     assert_eq!((event.action, event.object.as_str()), (AuditAction::Read, "d/file"));
     assert!(event.principal.is_some() && event.other.is_some() && event.entry.is_some());
-    assert_eq!(read(in_acme(), "d/file", 8).await, reported);
+    assert_eq!(read(in_acme(), "d/file", 8).await, recorded);
     filer.shutdown().await.unwrap();
     let late =
         AuditedRead { token: TOKEN, request: None, path: "late".into(), entry: EntryId::from_random(1) };
@@ -107,37 +107,40 @@ async fn denied_lookup_in_another_tree_is_audited() {
     administer(&filer, 2, key).await;
     // Only the last lookup is a denial. The first is in the caller's own tree, and an administrator can open
     // every tree.
-    for (by, named) in [(token, "acme"), (TOKEN, "acme"), (TOKEN, "nobody"), (token, "default")] {
-        let caller = Some(v1::Caller { token_hash: Bytes::copy_from_slice(&by.0), ..Default::default() });
-        let (path, tenant) = (Bytes::from("secret"), named.to_owned());
+    for (caller_token, tenant_name) in
+        [(token, "acme"), (TOKEN, "acme"), (TOKEN, "nobody"), (token, "default")]
+    {
+        let caller =
+            Some(v1::Caller { token_hash: Bytes::copy_from_slice(&caller_token.0), ..Default::default() });
+        let (path, tenant) = (Bytes::from("secret"), tenant_name.to_owned());
         let item = v1::ResolveItem { caller, path, tenant, ..Default::default() };
-        let pending = Request::new(v1::ResolveBatchRequest { items: vec![item] });
-        let found = filer.resolve_batch(pending).await.unwrap().into_inner();
+        let query = Request::new(v1::ResolveBatchRequest { items: vec![item] });
+        let found = filer.resolve_batch(query).await.unwrap().into_inner();
         assert_eq!(code(&found.items[0].failure), Some("not_found"), "a denial looks like a missing file");
     }
     let path = "secret".to_owned();
     let open = PermissionQuery::OpenTree { tenant: "nobody".to_owned(), path, intent: Intent::Read };
-    let gone = Caller { token: TOKEN, tree: Some(TenantId::from_random(80)) };
-    for (caller, pending) in
-        [(Caller::from(&TOKEN), open), (gone, PermissionQuery::FollowLink("a".to_owned()))]
+    let in_missing_tree = Caller { token: TOKEN, tree: Some(TenantId::from_random(80)) };
+    for (caller, query) in
+        [(Caller::from(&TOKEN), open), (in_missing_tree, PermissionQuery::FollowLink("a".to_owned()))]
     {
-        assert_eq!(filer.core.permissions(caller, pending).await.unwrap_err().code, ErrorCode::NotFound);
+        assert_eq!(filer.core.permissions(caller, query).await.unwrap_err().code, ErrorCode::NotFound);
     }
-    let reported = eventually("the denial is recorded", async || {
+    let recorded = eventually("the denial is recorded", async || {
         filer.core.flush_denials().await.unwrap();
-        let reported = records(&filer, Chain { tenant, stream: Stream::Denials }).await;
-        (!reported.is_empty()).then_some(reported)
+        let recorded = records(&filer, Chain { tenant, stream: Stream::Denials }).await;
+        (!recorded.is_empty()).then_some(recorded)
     })
     .await;
-    let reported: Vec<_> =
-        reported.iter().map(|record| (&*record.event.object, record.event.outcome)).collect();
-    assert_eq!(reported, [("tenant:default/secret", Outcome::Forbidden)]);
+    let recorded: Vec<_> =
+        recorded.iter().map(|record| (&*record.event.object, record.event.outcome)).collect();
+    assert_eq!(recorded, [("tenant:default/secret", Outcome::Forbidden)]);
     // The administrator's tenant sees only the attempt on its own tree.
-    let own = filer.core.whoami(TOKEN, (None, false)).await.unwrap().principal.tenant;
-    let reported = records(&filer, Chain { tenant: own, stream: Stream::Denials }).await;
-    let reported: Vec<_> =
-        reported.iter().map(|record| (&*record.event.object, record.event.other)).collect();
-    assert_eq!(reported, [("secret", Some(tenant))]);
+    let own_tenant = filer.core.whoami(TOKEN, (None, false)).await.unwrap().principal.tenant;
+    let recorded = records(&filer, Chain { tenant: own_tenant, stream: Stream::Denials }).await;
+    let recorded: Vec<_> =
+        recorded.iter().map(|record| (&*record.event.object, record.event.other)).collect();
+    assert_eq!(recorded, [("secret", Some(tenant))]);
     filer.shutdown().await.unwrap();
 }
 
@@ -146,7 +149,7 @@ async fn each_denied_query_is_counted_once() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     let (core, token) = (&filer.core, crate::TokenHash([9; 32]));
-    let guessed = Caller::from(&token);
+    let unknown_caller = Caller::from(&token);
     let period = Period { tenant: None, from_ms: 0, to_ms: 0 };
     let shared = SharedQuery { side: Side::From, hash: None, after: Vec::new(), limit: 0 };
     let changes = ChangesQuery { since: Since::Now, prefix: String::new(), limit: 0 };
@@ -155,20 +158,20 @@ async fn each_denied_query_is_counted_once() {
         core.usage_report(token, period).await.err(),
         core.charging(token).await.err(),
         core.content(token, ContentHash([1; 32])).await.err(),
-        core.shares(guessed, None, 0).await.err(),
-        core.shared_contents(guessed, shared).await.err(),
-        core.changes(guessed, changes, Duration::ZERO).await.err(),
-        core.uploads(guessed, UploadQuery::One(UploadId::from_random(1))).await.err(),
-        core.permissions(guessed, PermissionQuery::FollowLink("a".to_owned())).await.err(),
+        core.shares(unknown_caller, None, 0).await.err(),
+        core.shared_contents(unknown_caller, shared).await.err(),
+        core.changes(unknown_caller, changes, Duration::ZERO).await.err(),
+        core.uploads(unknown_caller, UploadQuery::One(UploadId::from_random(1))).await.err(),
+        core.permissions(unknown_caller, PermissionQuery::FollowLink("a".to_owned())).await.err(),
     ];
     for refused in &refused {
         assert_eq!(refused.as_ref().map(|failure| failure.code), Some(ErrorCode::Unauthenticated));
     }
-    let counted = eventually("all are counted", async || {
+    let counted = eventually("all denials are counted", async || {
         core.flush_denials().await.unwrap();
-        let reported = records(&filer, Chain { tenant: CLUSTER, stream: Stream::Denials }).await;
+        let recorded = records(&filer, Chain { tenant: CLUSTER, stream: Stream::Denials }).await;
         let counted = [AuditAction::Administer, AuditAction::Read, AuditAction::Write].map(|action| -> u64 {
-            let matching = reported.iter().filter(|record| record.event.action == action);
+            let matching = recorded.iter().filter(|record| record.event.action == action);
             matching.map(|record| record.event.count).sum()
         });
         (counted.iter().sum::<u64>() >= refused.len() as u64).then_some(counted)
@@ -193,14 +196,14 @@ async fn flood_of_bad_tokens_causes_few_records_and_commands() {
         assert_eq!(to_failure(&refused).code, ErrorCode::Unauthenticated);
     }
     let chain = Chain { tenant: CLUSTER, stream: Stream::Denials };
-    let reported = eventually("all are counted", async || {
+    let recorded = eventually("all denials are counted", async || {
         filer.core.flush_denials().await.unwrap();
-        let reported = records(&filer, chain).await;
-        (reported.iter().map(|record| record.event.count).sum::<u64>() == FLOOD).then_some(reported)
+        let recorded = records(&filer, chain).await;
+        (recorded.iter().map(|record| record.event.count).sum::<u64>() == FLOOD).then_some(recorded)
     })
     .await;
     // The count includes log time ticks.
     let commands = applied() - before;
-    assert!(reported.len() < 50 && commands < 500, "{} records, {commands} commands", reported.len());
+    assert!(recorded.len() < 50 && commands < 500, "{} records, {commands} commands", recorded.len());
     filer.shutdown().await.unwrap();
 }

@@ -12,14 +12,14 @@ use hay_proto::rpc::to_failure;
 
 use super::super::backup_export::{BackupExport, ExportState, open_for_download};
 use super::super::jobs::backup_exporter::BackupExporter;
-use super::collecting::{Servers, collect, until};
+use super::collecting::{Servers, collect, wait_for_gc};
 use super::*;
 use crate::store::{Effort, Exported, Restore, RestoreError, export_rows, restore};
 
 /// Number of numbered files that exist at a time.
 const FILES: u64 = 5;
 
-async fn act(filer: &Filer, sequence: u64, op: v1::command::Op) {
+async fn commit_ok(filer: &Filer, sequence: u64, op: v1::command::Op) {
     assert_eq!(commit(filer, vec![command(sequence, op)]).await[0].failure, None);
 }
 
@@ -31,18 +31,18 @@ async fn write(filer: Arc<Filer>, step: Arc<AtomicU64>, is_done: Arc<AtomicBool>
         if is_done.load(Ordering::Relaxed) {
             return;
         }
-        act(&filer, 3 * n, Op::PutFile(put(&format!("f{n}"), with_copy(n, u128::from(n))))).await;
-        act(&filer, 3 * n + 1, Op::PutFile(put("last", without_copy(n)))).await;
+        commit_ok(&filer, 3 * n, Op::PutFile(put(&format!("f{n}"), with_copy(n, u128::from(n))))).await;
+        commit_ok(&filer, 3 * n + 1, Op::PutFile(put("last", without_copy(n)))).await;
         if n > FILES {
             let path = Bytes::from(format!("f{}", n - FILES));
-            act(&filer, 3 * n + 2, Op::Delete(v1::Delete { path, ..Default::default() })).await;
+            commit_ok(&filer, 3 * n + 2, Op::Delete(v1::Delete { path, ..Default::default() })).await;
         }
         step.store(n, Ordering::Relaxed);
     }
 }
 
-async fn wait_for_step(step: &AtomicU64, restore_request: u64) {
-    while step.load(Ordering::Relaxed) < restore_request {
+async fn wait_for_step(step: &AtomicU64, target: u64) {
+    while step.load(Ordering::Relaxed) < target {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -104,7 +104,8 @@ async fn restore_is_consistent_and_backup_pins_its_contents() {
     is_done.store(true, Ordering::Relaxed);
     writer.await.unwrap();
     // Copies deleted since the backup are marked but pinned.
-    until(&filer, "pinned copies are marked", |garbage| garbage.condemned >= 60).await;
+    // On the wire, `condemned` counts the copies marked for deletion, and `gone` the deleted ones.
+    wait_for_gc(&filer, "pinned copies are marked", |garbage| garbage.condemned >= 60).await;
     let request = v1::ChangesRequest { caller: caller(), ..Default::default() };
     let next = filer.changes(Request::new(request)).await.unwrap().into_inner().next;
 
@@ -148,12 +149,12 @@ async fn restore_is_consistent_and_backup_pins_its_contents() {
         let request = v1::ChangesRequest { caller: caller(), since, ..Default::default() };
         let refused = restored.changes(Request::new(request)).await.unwrap_err();
         assert_eq!(to_failure(&refused).code, ErrorCode::ChangesGone);
-        let kept = restored.retained_backups().await.unwrap().0;
-        assert!(kept[0].is_source && kept[0].row.expires_ms.is_none(), "{kept:?}");
+        let retained = restored.retained_backups().await.unwrap().0;
+        assert!(retained[0].is_source && retained[0].row.expires_ms.is_none(), "{retained:?}");
         // The restored filer works normally.
         open_session(&restored).await;
         let new = put("new", v1::put_file::Content::Empty(v1::Empty {}));
-        act(&restored, 1, v1::command::Op::PutFile(new)).await;
+        commit_ok(&restored, 1, v1::command::Op::PutFile(new)).await;
         restored.shutdown().await.unwrap();
         drop(restored);
         let restored = start(FilerConfig { path_index_mode: mode, ..config(&restore_dir) }).await;
@@ -162,8 +163,10 @@ async fn restore_is_consistent_and_backup_pins_its_contents() {
     }
 
     filer.release_backup(None, id).await.unwrap();
-    until(&filer, "unpinned copies are deleted", |garbage| garbage.condemned == 0 && garbage.gone >= 80)
-        .await;
+    wait_for_gc(&filer, "unpinned copies are deleted", |garbage| {
+        garbage.condemned == 0 && garbage.gone >= 80
+    })
+    .await;
     filer.shutdown().await.unwrap();
 }
 
@@ -173,7 +176,7 @@ async fn unread_and_leftover_export_files_are_deleted() {
     let config = config(dir.path());
     let file = config.dir.join("backup.rows");
     std::fs::create_dir_all(&config.dir).unwrap();
-    std::fs::write(&file, "of an earlier run").unwrap();
+    std::fs::write(&file, "left by an earlier run").unwrap();
     let filer = start(config.clone()).await;
     assert!(!file.exists());
 
@@ -203,20 +206,20 @@ async fn download_never_touches_the_next_backup() {
     let (path, old, new) =
         (dir.path().join("backup.rows"), BackupId::from_random(1), BackupId::from_random(2));
     let current = parking_lot::Mutex::new(None);
-    let written = |id, rows: &str| {
+    let write_export = |id, rows: &str| {
         drop(std::fs::remove_file(&path));
         std::fs::write(&path, rows).unwrap();
-        let there = ExportState::Ready(Exported { bytes: rows.len() as u64, digest: [0; 32] });
-        *current.lock() = Some(BackupExport { id, state: there, reads: 0 });
+        let state = ExportState::Ready(Exported { bytes: rows.len() as u64, digest: [0; 32] });
+        *current.lock() = Some(BackupExport { id, state, reads: 0 });
     };
     let read =
         |id, offset| open_for_download(&current, dir.path(), id, offset).map_err(|failure| failure.code);
-    written(old, "old");
+    write_export(old, "old");
     let mut opened = read(old, 0).unwrap().unwrap();
     assert!(read(old, 3).unwrap().is_none());
     assert!(!path.exists());
     assert!(read(old, 3).unwrap().is_none(), "the second client also finishes");
-    written(new, "next");
+    write_export(new, "next");
     let mut rows = String::new();
     std::io::Read::read_to_string(&mut opened, &mut rows).unwrap();
     assert_eq!(rows, "old");

@@ -13,20 +13,20 @@ use hay_namespace::rows::{Rows, read};
 use hay_namespace::schema::keys;
 use hay_namespace::schema::values::UsageRow;
 use hay_proto::rpc::to_failure;
-use hay_proto::v1::usage_request::Ask;
+use hay_proto::v1::usage_request::Ask as UsageQuery;
 
 use super::*;
 use crate::store::Effort;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-async fn query_usage(filer: &Filer, ask: Ask) -> Result<v1::UsageReply, ErrorCode> {
-    let request = v1::UsageRequest { caller: caller(), ask: Some(ask) };
+async fn query_usage(filer: &Filer, query: UsageQuery) -> Result<v1::UsageReply, ErrorCode> {
+    let request = v1::UsageRequest { caller: caller(), ask: Some(query) };
     let reply = filer.usage(Request::new(request)).await;
     reply.map(tonic::Response::into_inner).map_err(|status| to_failure(&status).code)
 }
 
-async fn set(filer: &Filer, sequence: u64, mode: &str) -> Option<String> {
+async fn set_charging_mode(filer: &Filer, sequence: u64, mode: &str) -> Option<String> {
     let change = v1::administer::Change::SetCharging(v1::SetCharging { mode: mode.into() });
     let administer = v1::Administer { change: Some(change), ..Default::default() };
     let outcomes = commit(filer, vec![command(sequence, v1::command::Op::Administer(administer))]).await;
@@ -37,13 +37,14 @@ async fn set(filer: &Filer, sequence: u64, mode: &str) -> Option<String> {
 async fn daily_usage_is_metered_and_expired() {
     let dir = tempfile::tempdir().unwrap();
     let clock = ManualClock::at(START_MS);
-    let kept = Duration::from_millis(DAY_MS);
-    let config = FilerConfig { usage_kept: kept, durability: Durability::Async, ..config(dir.path()) };
+    let retention = Duration::from_millis(DAY_MS);
+    let config =
+        FilerConfig { usage_retention: retention, durability: Durability::Async, ..config(dir.path()) };
     let filer = start_with_clock(clock.clone(), config).await;
     open_session(&filer).await;
     commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
-    assert_eq!(set(&filer, 2, "half").await.as_deref(), Some("invalid_argument"));
-    assert_eq!(set(&filer, 2, "split").await, None);
+    assert_eq!(set_charging_mode(&filer, 2, "half").await.as_deref(), Some("invalid_argument"));
+    assert_eq!(set_charging_mode(&filer, 2, "split").await, None);
     let mut metered = None;
     let step = LOG_TIME_JUMP_MAX.as_millis() as u64;
     for n in 0..4 * DAY_MS / step {
@@ -54,12 +55,12 @@ async fn daily_usage_is_metered_and_expired() {
             filer.core.update_accounts(&mut metered, &hay_jobs::Progress::new("test")).await.unwrap();
         }
     }
-    let state = query_usage(&filer, Ask::Charging(v1::Empty {})).await.unwrap();
+    let state = query_usage(&filer, UsageQuery::Charging(v1::Empty {})).await.unwrap();
     assert_eq!(state.charging, Charging::Split.name());
     assert_eq!(state.state.unwrap().in_force, Charging::Split.name());
 
     let period = |from_ms| v1::UsagePeriod { tenant: Bytes::new(), from_ms, to_ms: START_MS + 4 * DAY_MS };
-    let report = query_usage(&filer, Ask::Report(period(START_MS))).await.unwrap().report.unwrap();
+    let report = query_usage(&filer, UsageQuery::Report(period(START_MS))).await.unwrap().report.unwrap();
     assert_eq!(report.name, "default");
     // Days that ended more than a day ago have expired.
     let first = START_MS - START_MS % DAY_MS;
@@ -71,7 +72,7 @@ async fn daily_usage_is_metered_and_expired() {
         assert_eq!((used, day.bytes, day.files), ([full_day; 2], 101, 1));
     }
     let long_ago = v1::UsagePeriod { from_ms: 0, ..period(0) };
-    assert_eq!(query_usage(&filer, Ask::Report(long_ago)).await, Err(ErrorCode::InvalidArgument));
+    assert_eq!(query_usage(&filer, UsageQuery::Report(long_ago)).await, Err(ErrorCode::InvalidArgument));
     filer.shutdown().await.unwrap();
 }
 
@@ -81,25 +82,25 @@ async fn partly_saved_charging_run_restarts() {
     let filer = start_with_clock(ManualClock::at(START_MS), config(dir.path())).await;
     open_session(&filer).await;
     commit(&filer, vec![command(1, v1::command::Op::PutFile(put("a", with_copy(1, 100))))]).await;
-    assert_eq!(set(&filer, 2, "split").await, None);
+    assert_eq!(set_charging_mode(&filer, 2, "split").await, None);
     // Simulate a filer that stopped after saving the results for only some tenants.
     let query = |rows: &dyn Rows| {
-        let found = page(rows, Charging::Split, &ContentHash([0; 32]), 9)?.charges;
-        Ok((state(rows)?.cursor, found))
+        let charges = page(rows, Charging::Split, &ContentHash([0; 32]), 9)?.charges;
+        Ok((state(rows)?.cursor, charges))
     };
-    let (at, found) = filer.core.reader.query(Effort::Small, query).await.unwrap();
-    let [(tenant, 101)] = found[..] else { panic!("{found:?}") };
-    let reported = ChargeBatch { mode: Charging::Split, cursor: at, charges: found, next: Next::Same };
-    let reported = filer.core.propose(Op::Meter(Metering::Apportion(reported))).await.unwrap();
-    assert_eq!(reported, Reply::Progress { done: 1, more: true });
+    let (cursor, charges) = filer.core.reader.query(Effort::Small, query).await.unwrap();
+    let [(tenant, 101)] = charges[..] else { panic!("{charges:?}") };
+    let batch = ChargeBatch { mode: Charging::Split, cursor, charges, next: Next::Same };
+    let reply = filer.core.propose(Op::Meter(Metering::Apportion(batch))).await.unwrap();
+    assert_eq!(reply, Reply::Progress { done: 1, more: true });
 
     let mut metered = None;
     for _ in 0..2 {
         filer.core.update_accounts(&mut metered, &hay_jobs::Progress::new("test")).await.unwrap();
     }
-    let paid = move |rows: &dyn Rows| {
+    let charged_bytes = move |rows: &dyn Rows| {
         Ok(read::<UsageRow>(rows, &keys::usage(tenant))?.and_then(|row| row.meter?.chargeable_bytes))
     };
-    assert_eq!(filer.core.reader.query(Effort::Small, paid).await.unwrap(), Some(101));
+    assert_eq!(filer.core.reader.query(Effort::Small, charged_bytes).await.unwrap(), Some(101));
     filer.shutdown().await.unwrap();
 }

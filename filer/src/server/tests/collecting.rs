@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::*;
 
-type Name = (NeedleKey, Cookie);
+type NeedleId = (NeedleKey, Cookie);
 
 /// Mock volume servers that record deleted needles.
 #[derive(Default)]
@@ -17,27 +17,31 @@ pub(super) struct Servers {
     /// If set, every call fails with this message.
     problem: Mutex<Option<&'static str>>,
     /// A needle whose deletion fails.
-    stuck: Mutex<Option<Cookie>>,
+    failing_needle: Mutex<Option<Cookie>>,
     /// If set, needles are deleted but the call never returns.
     hangs: bool,
 }
 
 impl RemoveNeedles for Servers {
-    fn remove<'a>(&'a self, volume: VolumeId, names: &'a [Name]) -> BoxFuture<'a, Result<Removed, Failure>> {
+    fn remove<'a>(
+        &'a self,
+        volume: VolumeId,
+        needle_ids: &'a [NeedleId],
+    ) -> BoxFuture<'a, Result<Removed, Failure>> {
         Box::pin(async move {
             assert_eq!(volume, VolumeId(3));
             if let Some(problem) = *self.problem.lock() {
                 return Err(Failure::new(ErrorCode::Unavailable, problem));
             }
-            let stuck = *self.stuck.lock();
-            let delete = |(_, cookie): &Name| {
-                if stuck == Some(*cookie) {
+            let failing_needle = *self.failing_needle.lock();
+            let delete = |(_, cookie): &NeedleId| {
+                if failing_needle == Some(*cookie) {
                     return Err(Failure::new(ErrorCode::Unavailable, "a damaged record"));
                 }
                 self.deleted.lock().insert(*cookie);
                 Ok(())
             };
-            let removed = names.iter().map(delete).collect();
+            let removed = needle_ids.iter().map(delete).collect();
             if self.hangs {
                 std::future::pending::<()>().await;
             }
@@ -56,20 +60,20 @@ pub(super) fn collect(filer: &Filer, needles: &Arc<Servers>) {
     filer.collect(CollectorConfig { gc_grace: Duration::ZERO, needles: needles.clone() });
 }
 
-pub(super) async fn until(
+pub(super) async fn wait_for_gc(
     filer: &Filer,
-    what: &str,
-    is: impl Fn(&v1::GarbageReport) -> bool,
+    description: &str,
+    condition: impl Fn(&v1::GarbageReport) -> bool,
 ) -> v1::FilerStatusReply {
     let mut last = status(filer).await;
     for _ in 0..2_000 {
-        if last.garbage.as_ref().is_some_and(&is) {
+        if last.garbage.as_ref().is_some_and(&condition) {
             return last;
         }
         tokio::time::sleep(Duration::from_millis(25)).await;
         last = status(filer).await;
     }
-    panic!("{what}: {last:?}");
+    panic!("{description}: {last:?}");
 }
 
 /// Starts a filer, writes files 1 to 4, and deletes files 1 to 3.
@@ -96,18 +100,21 @@ async fn gc_deletes_needles_and_reports_blocked_copies() {
     let servers = Arc::new(Servers::default());
     *servers.problem.lock() = Some("a server is down");
     collect(&filer, &servers);
-    let stuck = until(&filer, "collection is blocked", |garbage| !garbage.problem.is_empty()).await;
-    let garbage = stuck.garbage.unwrap();
+    let blocked = wait_for_gc(&filer, "collection is blocked", |garbage| !garbage.problem.is_empty()).await;
+    let garbage = blocked.garbage.unwrap();
+    // On the wire, `condemned` means marked for deletion, `hindered` blocked, and `gone` deleted.
     assert_eq!((garbage.condemned, garbage.condemned_bytes, garbage.hindered), (3, 150, 3));
     assert_eq!((garbage.problem.as_str(), garbage.grace_ms), ("a server is down", Some(0)));
-    assert_eq!((stuck.delete_queue, stuck.copies), (0, 4));
+    assert_eq!((blocked.delete_queue, blocked.copies), (0, 4));
 
-    *servers.stuck.lock() = Some(Cookie(102));
+    *servers.failing_needle.lock() = Some(Cookie(102));
     *servers.problem.lock() = None;
-    let part = until(&filer, "two are gone", |garbage| garbage.gone == 2).await;
-    assert_eq!((part.copies, servers.deleted()), (2, vec![101, 103]));
-    *servers.stuck.lock() = None;
-    let done = until(&filer, "all are gone", |garbage| garbage.gone == 3 && garbage.hindered == 0).await;
+    let partial = wait_for_gc(&filer, "two copies are deleted", |garbage| garbage.gone == 2).await;
+    assert_eq!((partial.copies, servers.deleted()), (2, vec![101, 103]));
+    *servers.failing_needle.lock() = None;
+    let done =
+        wait_for_gc(&filer, "all copies are deleted", |garbage| garbage.gone == 3 && garbage.hindered == 0)
+            .await;
     assert_eq!((done.copies, done.copy_bytes, servers.deleted()), (1, 50, vec![101, 102, 103]));
     assert_eq!(resolve(&filer, "f4").await.failure, None);
     filer.shutdown().await.unwrap();
@@ -134,7 +141,7 @@ async fn interrupted_gc_finishes_after_a_restart() {
     assert_eq!(status(&filer).await.garbage.unwrap().condemned, 3);
     let servers = Arc::new(Servers::default());
     collect(&filer, &servers);
-    let done = until(&filer, "all are gone", |garbage| garbage.gone == 3).await;
+    let done = wait_for_gc(&filer, "all copies are deleted", |garbage| garbage.gone == 3).await;
     assert_eq!((done.copies, servers.deleted()), (1, vec![101, 102, 103]));
     filer.shutdown().await.unwrap();
 }

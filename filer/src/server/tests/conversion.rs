@@ -6,7 +6,7 @@ use hay_real_postgres::Postgres as Server;
 use super::*;
 use crate::postgres::OpenError;
 
-async fn put_some(filer: &Filer, sequences: std::ops::Range<u64>) {
+async fn put_files(filer: &Filer, sequences: std::ops::Range<u64>) {
     for n in sequences {
         let put = put(&format!("d/{n}"), with_copy(n % 40, u128::from(n)));
         let done = commit(filer, vec![command(n, v1::command::Op::PutFile(put))]).await;
@@ -14,7 +14,7 @@ async fn put_some(filer: &Filer, sequences: std::ops::Range<u64>) {
     }
 }
 
-async fn listed(filer: &Filer) -> Vec<v1::Entry> {
+async fn list_all(filer: &Filer) -> Vec<v1::Entry> {
     let page = v1::ListRequest { caller: caller(), recursive: true, limit: 5_000, ..Default::default() };
     filer.list(Request::new(page)).await.unwrap().into_inner().entries
 }
@@ -39,8 +39,8 @@ async fn metadata_round_trips_through_postgres() {
     assert!(matches!(import().await, Err(ConversionError::NoMetadata(_))));
     let filer = start(config.clone()).await;
     open_session(&filer).await;
-    put_some(&filer, 1..300).await;
-    let before = listed(&filer).await;
+    put_files(&filer, 1..300).await;
+    let before = list_all(&filer).await;
     let refused = import().await.unwrap_err();
     assert!(
         matches!(refused, ConversionError::Store(OpenStoreError::InUse(_))),
@@ -58,10 +58,10 @@ async fn metadata_round_trips_through_postgres() {
     assert!(matches!(refused, StartError::Store(OpenStoreError::InPostgres(_))), "{refused}");
 
     let filer = start_on_postgres(config.clone(), &database).await;
-    assert_eq!(listed(&filer).await, before);
+    assert_eq!(list_all(&filer).await, before);
     // Commands from before the move are still deduplicated, and new ones are applied.
-    put_some(&filer, 295..400).await;
-    let changed = listed(&filer).await;
+    put_files(&filer, 295..400).await;
+    let changed = list_all(&filer).await;
     assert_eq!(changed.len(), before.len() + 100);
     let export = || from_postgres(&config, disk.clone(), &database, progress.clone());
     assert!(matches!(export().await, Err(ConversionError::Postgres(OpenError::InUse(_)))));
@@ -71,13 +71,13 @@ async fn metadata_round_trips_through_postgres() {
     export().await.unwrap().unwrap();
     assert_eq!(export().await.unwrap(), None, "the export is already complete");
     let filer = start(config.clone()).await;
-    assert_eq!(listed(&filer).await, changed);
-    put_some(&filer, 399..405).await;
+    assert_eq!(list_all(&filer).await, changed);
+    put_files(&filer, 399..405).await;
     assert_eq!(status(&filer).await.references, 404);
     filer.shutdown().await.unwrap();
     let elsewhere = FilerConfig { dir: dir.path().join("other"), ..config.clone() };
-    let left = from_postgres(&elsewhere, disk.clone(), &database, progress.clone()).await;
-    assert!(matches!(left, Err(ConversionError::Postgres(OpenError::Inactive))));
+    let second_export = from_postgres(&elsewhere, disk.clone(), &database, progress.clone()).await;
+    assert!(matches!(second_export, Err(ConversionError::Postgres(OpenError::Inactive))));
 }
 
 fn new_deps() -> FilerDeps {
@@ -109,7 +109,7 @@ async fn interrupted_move_resumes_with_at_most_one_active_side() {
     };
     let filer = start(config.clone()).await;
     open_session(&filer).await;
-    put_some(&filer, 1..50).await;
+    put_files(&filer, 1..50).await;
     filer.shutdown().await.unwrap();
     drop(filer);
 
@@ -122,8 +122,8 @@ async fn interrupted_move_resumes_with_at_most_one_active_side() {
     std::fs::remove_dir(&obstacle).unwrap();
     // The files are still active, and writes made to them now must not be lost.
     let filer = start(config.clone()).await;
-    put_some(&filer, 50..60).await;
-    let files = listed(&filer).await;
+    put_files(&filer, 50..60).await;
+    let files = list_all(&filer).await;
     filer.shutdown().await.unwrap();
     drop(filer);
     import().await.unwrap().unwrap();
@@ -148,6 +148,6 @@ async fn interrupted_move_resumes_with_at_most_one_active_side() {
     assert_directory_inactive().await;
     export().await.unwrap().unwrap();
     let filer = start(config.clone()).await;
-    assert_eq!(listed(&filer).await, files);
+    assert_eq!(list_all(&filer).await, files);
     filer.shutdown().await.unwrap();
 }

@@ -66,8 +66,8 @@ async fn long_poll_gets_next_change_and_cursor_survives_restart() {
     let filer = start(config(dir.path())).await;
     let rest = poll(&filer, Some(Since::Cursor(page.next)), 0).await.unwrap();
     assert_eq!(paths(&rest), [&b"second"[..]]);
-    let half = poll(&filer, Some(Since::Cursor(page.changes[0].cursor.clone())), 0).await.unwrap();
-    assert_eq!(paths(&half), [&b"d/first"[..], b"second"]);
+    let from_middle = poll(&filer, Some(Since::Cursor(page.changes[0].cursor.clone())), 0).await.unwrap();
+    assert_eq!(paths(&from_middle), [&b"d/first"[..], b"second"]);
     assert_eq!(paths(&poll(&filer, Some(Since::Oldest(v1::Empty {})), 0).await.unwrap()).len(), 4);
     filer.shutdown().await.unwrap();
 }
@@ -75,7 +75,7 @@ async fn long_poll_gets_next_change_and_cursor_survives_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_expire_after_the_retention_period() {
     let dir = tempfile::tempdir().unwrap();
-    let filer = start(FilerConfig { changes_kept: Duration::ZERO, ..config(dir.path()) }).await;
+    let filer = start(FilerConfig { changes_retention: Duration::ZERO, ..config(dir.path()) }).await;
     open_session(&filer).await;
     let now = poll(&filer, None, 0).await.unwrap();
     put_empty(&filer, 1, "a").await;
@@ -101,7 +101,7 @@ async fn poll_all(filer: &Filer, watchers: &[Watcher], wait: Duration) -> Vec<Ch
 }
 
 /// Polls until the filer has cached all the watchers' cursors.
-async fn settle(filer: &Filer, watchers: &[Watcher]) {
+async fn poll_until_cached(filer: &Filer, watchers: &[Watcher]) {
     while filer.core.feed_waiters.len() < watchers.len() {
         poll_all(filer, watchers, Duration::from_secs(2)).await;
     }
@@ -115,7 +115,7 @@ async fn assert_waiters_need_no_read(filer: &Filer) {
         filer.bootstrap(&format!("tenant {n}"), token).await.unwrap();
         watchers.push(watcher(filer, Caller::from(&token)).await);
     }
-    settle(filer, &watchers).await;
+    poll_until_cached(filer, &watchers).await;
     let all_permits = filer.core.reader.block_reads().await;
     let pending = poll_all(filer, &watchers, Duration::from_millis(100));
     let pages = tokio::time::timeout(Duration::from_secs(60), pending).await.unwrap();
@@ -181,7 +181,7 @@ async fn new_key(filer: &Filer, ends_ms: Option<u64>) -> (TenantId, crate::Token
 /// Lets `caller` wait for changes, ends its access with `end`, and returns the error of its next call.
 async fn error_after_access_ends(filer: &Filer, caller: Caller, end: impl Future<Output = ()>) -> ErrorCode {
     let watchers = [watcher(filer, caller).await];
-    settle(filer, &watchers).await;
+    poll_until_cached(filer, &watchers).await;
     end.await;
     let [(caller, request)] = watchers;
     let refused = filer.core.changes(caller, request, Duration::from_secs(2)).await;
@@ -194,17 +194,18 @@ async fn revoked_key_ends_watch() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     let (tenant, token) = new_key(&filer, None).await;
-    let revoke = administer(&filer, 2, Change::RevokeKey { tenant, name: "card 9".to_owned() });
+    let revoke = administer(&filer, 2, Change::RevokeKey { tenant, name: "token 9".to_owned() });
     let refused = error_after_access_ends(&filer, Caller::from(&token), revoke).await;
     assert_eq!(refused, ErrorCode::Unauthenticated);
 }
 
-fn lab(deed: NamespaceOp) -> Change {
-    Change::Namespace(ChangeNamespace { name: "lab".to_owned(), op: deed })
+/// Wraps an operation on the shared namespace "lab".
+fn change_lab(op: NamespaceOp) -> Change {
+    Change::Namespace(ChangeNamespace { name: "lab".to_owned(), op })
 }
 
 /// Creates a shared namespace owned by the administrators' tenant.
-async fn new_lab(filer: &Filer, sequence: u64) -> TenantId {
+async fn create_lab_namespace(filer: &Filer, sequence: u64) -> TenantId {
     let id = TenantId::from_random(77);
     let new = NewNamespace {
         id,
@@ -215,7 +216,7 @@ async fn new_lab(filer: &Filer, sequence: u64) -> TenantId {
         seed: 79,
         key: None,
     };
-    administer(filer, sequence, lab(NamespaceOp::Create(new))).await;
+    administer(filer, sequence, change_lab(NamespaceOp::Create(new))).await;
     id
 }
 
@@ -224,9 +225,9 @@ async fn removal_from_a_namespace_ends_watch() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     let (_, token) = new_key(&filer, None).await;
-    let id = new_lab(&filer, 2).await;
+    let id = create_lab_namespace(&filer, 2).await;
     let remove_member =
-        administer(&filer, 3, lab(NamespaceOp::RemoveMember { member: "default".to_owned() }));
+        administer(&filer, 3, change_lab(NamespaceOp::RemoveMember { member: "default".to_owned() }));
     let refused = error_after_access_ends(&filer, Caller { token, tree: Some(id) }, remove_member).await;
     assert_eq!(refused, ErrorCode::NotFound);
 }
@@ -237,13 +238,13 @@ async fn revoked_user_grant_ends_namespace_watch() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     let (tenant, _) = new_key(&filer, None).await;
-    let (id, sort) = (principal_suite::principal_id(1), PrincipalKind::User(Role::Member));
-    let change = PrincipalChange::Create { id, name: "ann".to_owned(), kind: sort };
+    let (id, kind) = (principal_suite::principal_id(1), PrincipalKind::User(Role::Member));
+    let change = PrincipalChange::Create { id, name: "ann".to_owned(), kind };
     administer(&filer, 2, Change::Principals { tenant, change }).await;
     let key = NewKey { tenant, ..principal_suite::key(8, Some("ann"), Access::Read) };
     let token = key.secret.token;
     administer(&filer, 3, Change::MakeKey(key)).await;
-    let tree = Some(new_lab(&filer, 4).await);
+    let tree = Some(create_lab_namespace(&filer, 4).await);
     let ann = || Grantee::Named(principal_suite::user("ann"));
     act(&filer, 5, principal_suite::permit("shared/lab", ann(), Relation::VIEWER)).await;
     let change = PermissionChange::Revoke { relation: None };

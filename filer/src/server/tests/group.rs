@@ -36,14 +36,14 @@ pub(super) async fn join_as(
     Ok(filer)
 }
 
-pub(super) async fn eventually<T>(what: &str, probe: impl AsyncFn() -> Option<T>) -> T {
+pub(super) async fn eventually<T>(description: &str, probe: impl AsyncFn() -> Option<T>) -> T {
     for _ in 0..1_200 {
         if let Some(found) = probe().await {
             return found;
         }
         tokio::time::sleep(Duration::from_millis(25)).await;
     }
-    panic!("{what}: not within half a minute");
+    panic!("timed out waiting until {description}");
 }
 
 /// Waits until all filers are ready and returns the leader's index.
@@ -75,7 +75,10 @@ async fn command_applies_once_across_failover_and_followers_redirect() {
         !filers[first].bootstrap_once("default", other, false).await.unwrap(),
         "a later token is not added"
     );
-    assert!(filers[first].bootstrap_once("default", other, true).await.unwrap(), "`renew` adds it");
+    assert!(
+        filers[first].bootstrap_once("default", other, true).await.unwrap(),
+        "`renew` adds a later token"
+    );
     open_session(&filers[first]).await;
 
     let put_command = || command(1, v1::command::Op::PutFile(put("d/file", with_copy(1, 100))));
@@ -177,8 +180,8 @@ async fn forced_recovery_keeps_the_survivors_data() {
     let file = put("d/file", with_copy(1, 100));
     let answer = commit(&filers[survivor], vec![command(1, v1::command::Op::PutFile(file))]).await.remove(0);
     assert!(answer.created, "{answer:?}");
-    let all = || v1::ChangesRequest { caller: caller(), limit: 10, ..Default::default() };
-    let next = filers[survivor].changes(Request::new(all())).await.unwrap().into_inner().next;
+    let changes_request = || v1::ChangesRequest { caller: caller(), limit: 10, ..Default::default() };
+    let next = filers[survivor].changes(Request::new(changes_request())).await.unwrap().into_inner().next;
     for (address, filer) in ADDRESSES.iter().zip(filers) {
         memory_network.detach(address);
         filer.shutdown().await.unwrap();
@@ -186,27 +189,35 @@ async fn forced_recovery_keeps_the_survivors_data() {
 
     let (dir, disk) = (config(dirs[survivor].path()).dir, RealDisk::shared());
     let (random, clock) = (SeededRandom::shared(40), SystemClock::shared());
-    let seen = force_single_node(&dir, &disk, None).await.unwrap();
-    assert_eq!((seen.others.len(), seen.is_voter), (2, true));
+    let dry_run = force_single_node(&dir, &disk, None).await.unwrap();
+    assert_eq!((dry_run.others.len(), dry_run.is_voter), (2, true));
     let recovery = Some((random.as_ref(), clock.as_ref()));
-    assert_eq!(force_single_node(&dir, &disk, recovery).await.unwrap(), seen, "the dry run changed nothing");
+    assert_eq!(
+        force_single_node(&dir, &disk, recovery).await.unwrap(),
+        dry_run,
+        "the dry run changed nothing"
+    );
     assert_eq!(force_single_node(&dir, &disk, recovery).await.unwrap().others, []);
 
     let single = join(dirs[survivor].path(), &memory_network, ADDRESSES[survivor], &ADDRESSES, random).await;
     eventually("the recovered filer is the leader", async || single.ready().ok()).await;
     assert!(resolve(&single, "d/file").await.entry.is_some());
     // Contents that only the other members knew are kept until an operator releases the backup.
-    let (kept, _) = single.retained_backups().await.unwrap();
-    assert!(kept.iter().any(|backup| backup.is_source && backup.row.expires_ms.is_none()), "{kept:?}");
+    let (retained, _) = single.retained_backups().await.unwrap();
+    assert!(
+        retained.iter().any(|backup| backup.is_source && backup.row.expires_ms.is_none()),
+        "{retained:?}"
+    );
     // Other members may have served change numbers that this one will reuse.
     let since = Some(v1::changes_request::Since::Cursor(next));
-    let refused = single.changes(Request::new(v1::ChangesRequest { since, ..all() })).await.unwrap_err();
+    let refused =
+        single.changes(Request::new(v1::ChangesRequest { since, ..changes_request() })).await.unwrap_err();
     assert_eq!(to_failure(&refused).code, ErrorCode::ChangesGone);
-    let next = single.changes(Request::new(all())).await.unwrap().into_inner().next;
+    let next = single.changes(Request::new(changes_request())).await.unwrap().into_inner().next;
     let new = put("new", v1::put_file::Content::Empty(v1::Empty {}));
     assert!(commit(&single, vec![command(2, v1::command::Op::PutFile(new))]).await[0].created);
     let since = Some(v1::changes_request::Since::Cursor(next));
-    let reported = single.changes(Request::new(v1::ChangesRequest { since, ..all() })).await.unwrap();
-    assert_eq!(reported.into_inner().changes.len(), 1);
+    let page = single.changes(Request::new(v1::ChangesRequest { since, ..changes_request() })).await.unwrap();
+    assert_eq!(page.into_inner().changes.len(), 1);
     single.shutdown().await.unwrap();
 }

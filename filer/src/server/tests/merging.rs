@@ -149,7 +149,8 @@ impl Fixture {
         assert_eq!(outcomes[0].failure, None);
     }
 
-    async fn merged(&self) -> (u64, u64) {
+    /// Runs one scan. Returns the number of merged copies and the length of the delete queue.
+    async fn merge(&self) -> (u64, u64) {
         let merged = merge_all(&self.filer.core, &self.servers, &mut MergeBackoff::default(), &progress())
             .await
             .unwrap();
@@ -157,7 +158,7 @@ impl Fixture {
     }
 
     /// Returns the cookie of the copy that a tenant reads.
-    async fn reads(&self, tenant: usize) -> u32 {
+    async fn cookie_read_by(&self, tenant: usize) -> u32 {
         let item = v1::ResolveItem {
             caller: caller(tenant),
             path: Bytes::from_static(b"f"),
@@ -178,9 +179,9 @@ impl Fixture {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn duplicate_copies_are_merged() {
     let fixture = Fixture::new(3, 4).await;
-    assert_eq!(fixture.merged().await, (1, 1));
-    assert_eq!(fixture.reads(0).await, fixture.reads(1).await);
-    assert_eq!(fixture.merged().await, (0, 1), "nothing is left to merge");
+    assert_eq!(fixture.merge().await, (1, 1));
+    assert_eq!(fixture.cookie_read_by(0).await, fixture.cookie_read_by(1).await);
+    assert_eq!(fixture.merge().await, (0, 1), "nothing is left to merge");
     fixture.filer.shutdown().await.unwrap();
 }
 
@@ -192,9 +193,10 @@ async fn many_copies_are_merged_in_one_scan() {
         fixture.put(tenant, 3, Codec::PLAIN, content()).await;
     }
     let others = tenants as u64 - 1;
-    assert_eq!(fixture.merged().await, (others, others));
-    let reported = status(&fixture.filer).await.merger.unwrap();
-    assert_eq!((reported.joined, reported.looked), (others, tenants as u64));
+    assert_eq!(fixture.merge().await, (others, others));
+    let merger_status = status(&fixture.filer).await.merger.unwrap();
+    let (merged, scanned) = (merger_status.joined, merger_status.looked);
+    assert_eq!((merged, scanned), (others, tenants as u64));
     fixture.filer.shutdown().await.unwrap();
 }
 
@@ -205,27 +207,35 @@ async fn corrupt_copy_never_wins() {
         let fixture = Fixture::new(3, 4).await;
         let other = content().iter().map(|byte| byte ^ 1).collect::<Vec<_>>();
         fixture.servers.needles.lock().insert((address.into(), corrupt), other.into());
-        assert_eq!(fixture.merged().await, (1, 1), "{address}");
-        assert_eq!([fixture.reads(0).await, fixture.reads(1).await], [1 - corrupt; 2], "{address}");
+        assert_eq!(fixture.merge().await, (1, 1), "{address}");
+        assert_eq!(
+            [fixture.cookie_read_by(0).await, fixture.cookie_read_by(1).await],
+            [1 - corrupt; 2],
+            "{address}"
+        );
         fixture.filer.shutdown().await.unwrap();
     }
     // If both copies lack a replica, neither can win.
     let fixture = Fixture::new(3, 4).await;
     fixture.servers.needles.lock().remove(&("a3".into(), 0));
     fixture.servers.needles.lock().remove(&("b4".into(), 1));
-    assert_eq!(fixture.merged().await, (0, 0));
+    assert_eq!(fixture.merge().await, (0, 0));
     fixture.filer.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn winner_needs_at_least_as_many_replicas() {
     let fixture = Fixture::new(9, 4).await;
-    assert_eq!(fixture.merged().await, (1, 1));
-    assert_eq!([fixture.reads(0).await, fixture.reads(1).await], [1; 2], "the copy with two replicas wins");
+    assert_eq!(fixture.merge().await, (1, 1));
+    assert_eq!(
+        [fixture.cookie_read_by(0).await, fixture.cookie_read_by(1).await],
+        [1; 2],
+        "the copy with two replicas wins"
+    );
     fixture.filer.shutdown().await.unwrap();
     let fixture = Fixture::new(9, 4).await;
     fixture.servers.needles.lock().remove(&("b4".into(), 1));
-    assert_eq!(fixture.merged().await, (0, 0), "the intact copy has only one replica");
+    assert_eq!(fixture.merge().await, (0, 0), "the intact copy has only one replica");
     fixture.filer.shutdown().await.unwrap();
 }
 
@@ -252,15 +262,15 @@ async fn faster_tier_wins_among_equal_replica_counts() {
     // Each pair is tried in both orders, so that the ids of the copies cannot decide.
     for (first, second, winner) in [(3, 5, 0), (5, 3, 1), (5, 6, 0), (6, 5, 1)] {
         let fixture = Fixture::new(first, second).await;
-        assert_eq!(fixture.merged().await, (1, 1), "volumes {first} and {second}");
+        assert_eq!(fixture.merge().await, (1, 1), "volumes {first} and {second}");
         assert_eq!(
-            [fixture.reads(0).await, fixture.reads(1).await],
+            [fixture.cookie_read_by(0).await, fixture.cookie_read_by(1).await],
             [winner; 2],
             "volumes {first} and {second}"
         );
         fixture.filer.shutdown().await.unwrap();
     }
     let fixture = Fixture::new(9, 6).await;
-    assert_eq!(fixture.merged().await, (0, 0), "the hotter copy has fewer replicas, so both stay");
+    assert_eq!(fixture.merge().await, (0, 0), "the hotter copy has fewer replicas, so both stay");
     fixture.filer.shutdown().await.unwrap();
 }

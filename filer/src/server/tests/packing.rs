@@ -28,11 +28,11 @@ struct Volume {
     /// If set, every store call fails with this message.
     problem: Mutex<Option<&'static str>>,
     /// A content that fails to be stored.
-    stuck: Mutex<Option<Bytes>>,
+    failing_content: Mutex<Option<Bytes>>,
 }
 
 impl Volume {
-    fn on(replicas: usize) -> Arc<Self> {
+    fn with_replicas(replicas: usize) -> Arc<Self> {
         Arc::new(Self { replicas, ..Self::default() })
     }
 
@@ -58,9 +58,9 @@ impl StoreNeedles for Volume {
             if let Some(problem) = *self.problem.lock() {
                 return Err(unavailable(problem));
             }
-            let (mut needles, stuck) = (self.needles.lock(), self.stuck.lock().clone());
+            let (mut needles, failing_content) = (self.needles.lock(), self.failing_content.lock().clone());
             let store = |content: BatchItem| {
-                if Some(&content.data) == stuck.as_ref() {
+                if Some(&content.data) == failing_content.as_ref() {
                     return Err(unavailable("the needle already exists"));
                 }
                 let cookie = needles.len() as u32;
@@ -98,26 +98,30 @@ async fn stage(filer: &Filer, sequence: u64, op: v1::command::Op) -> (Option<Str
     (code(&reply.outcomes[0].failure).map(str::to_owned), reply.stage_bytes_max)
 }
 
-async fn until(filer: &Filer, what: &str, is: impl Fn(&v1::StagingReport) -> bool) -> v1::StagingReport {
+async fn wait_for_staging(
+    filer: &Filer,
+    description: &str,
+    condition: impl Fn(&v1::StagingReport) -> bool,
+) -> v1::StagingReport {
     let mut last = status(filer).await.staging.unwrap();
     for _ in 0..2_000 {
-        if is(&last) {
+        if condition(&last) {
             return last;
         }
         tokio::time::sleep(Duration::from_millis(25)).await;
         last = status(filer).await.staging.unwrap();
     }
-    panic!("{what}: {last:?}");
+    panic!("{description}: {last:?}");
 }
 
-/// Returns a file's staged bytes, or its needle's cookie if it has been packed.
-async fn found(filer: &Filer, path: &str) -> Result<Bytes, u32> {
+/// Returns a file's staged bytes, or as the error its needle's cookie if it has been packed.
+async fn staged_bytes_or_cookie(filer: &Filer, path: &str) -> Result<Bytes, u32> {
     let chunk = resolve(filer, path).await.chunks.remove(0);
     match chunk.copy.unwrap().location.unwrap().kind.unwrap() {
         v1::location::Kind::Staged(_) => Ok(chunk.staged.unwrap().data),
-        v1::location::Kind::Volume(place) => {
+        v1::location::Kind::Volume(location) => {
             assert_eq!(chunk.staged, None);
-            Err(place.cookie)
+            Err(location.cookie)
         }
     }
 }
@@ -129,43 +133,54 @@ async fn small_contents_are_staged_and_then_packed() {
     open_session(&filer).await;
     let data = |n| StagedData::new(bytes(n));
     // Without a packer, staging is off, and the tenant does not own the content.
-    let gone = Some("copy_gone".to_owned());
-    assert_eq!(stage(&filer, 1, staged("f1", 1, data(1))).await, (gone.clone(), 0));
+    let copy_gone = Some("copy_gone".to_owned());
+    assert_eq!(stage(&filer, 1, staged("f1", 1, data(1))).await, (copy_gone.clone(), 0));
 
-    let volume = Volume::on(1);
+    let volume = Volume::with_replicas(1);
     *volume.problem.lock() = Some("all disks are full");
     pack(&filer, &volume);
-    until(&filer, "staging is enabled", |staging| staging.bytes_max == STAGE_BYTES_DEFAULT).await;
+    wait_for_staging(&filer, "staging is enabled", |staging| staging.bytes_max == STAGE_BYTES_DEFAULT).await;
     for n in 1..=3 {
-        let taken = stage(&filer, n, staged(&format!("f{n}"), n, data(n))).await;
-        assert_eq!(taken, (None, STAGE_BYTES_DEFAULT));
-        assert_eq!(found(&filer, &format!("f{n}")).await, Ok(bytes(n)));
+        let accepted = stage(&filer, n, staged(&format!("f{n}"), n, data(n))).await;
+        assert_eq!(accepted, (None, STAGE_BYTES_DEFAULT));
+        assert_eq!(staged_bytes_or_cookie(&filer, &format!("f{n}")).await, Ok(bytes(n)));
     }
     // Bytes that are too large or arrived corrupt are kept out of the log.
     let large = StagedData::new(vec![0; STAGE_BYTES_DEFAULT as usize + 1].into());
-    assert_eq!(stage(&filer, 4, staged("f4", 4, large)).await.0, gone);
+    assert_eq!(stage(&filer, 4, staged("f4", 4, large)).await.0, copy_gone);
     let broken = StagedData::received(bytes(4), 1);
-    assert_eq!(stage(&filer, 4, staged("f4", 4, broken.clone())).await.0, gone);
-    assert_eq!(stage(&filer, 4, staged("again", 1, broken)).await.0, None, "the tenant owns it");
-    let waits = until(&filer, "the packer reports its problem", |staging| !staging.problem.is_empty()).await;
-    assert_eq!((waits.contents, waits.bytes, waits.problem.as_str()), (3, 27, "all disks are full"));
+    assert_eq!(stage(&filer, 4, staged("f4", 4, broken.clone())).await.0, copy_gone);
+    assert_eq!(
+        stage(&filer, 4, staged("again", 1, broken)).await.0,
+        None,
+        "the tenant already has this content"
+    );
+    let blocked =
+        wait_for_staging(&filer, "the packer reports its problem", |staging| !staging.problem.is_empty())
+            .await;
+    assert_eq!((blocked.contents, blocked.bytes, blocked.problem.as_str()), (3, 27, "all disks are full"));
     filer.shutdown().await.unwrap();
     drop(filer);
 
     // The contents survive a restart and are packed, except for one that fails at first.
     let filer = start(config(dir.path())).await;
-    assert_eq!(found(&filer, "f2").await, Ok(bytes(2)));
+    assert_eq!(staged_bytes_or_cookie(&filer, "f2").await, Ok(bytes(2)));
     *volume.problem.lock() = None;
-    *volume.stuck.lock() = Some(bytes(2));
+    *volume.failing_content.lock() = Some(bytes(2));
     pack(&filer, &volume);
-    let one =
-        until(&filer, "one is left", |staging| staging.contents == 1 && !staging.problem.is_empty()).await;
-    assert_eq!((one.bytes, volume.data()), (9, vec![bytes(1), bytes(3)]));
-    assert_eq!(found(&filer, "f2").await, Ok(bytes(2)));
-    *volume.stuck.lock() = None;
-    until(&filer, "none is left", |staging| staging.contents == 0 && staging.problem.is_empty()).await;
+    let one_left = wait_for_staging(&filer, "one content is still staged", |staging| {
+        staging.contents == 1 && !staging.problem.is_empty()
+    })
+    .await;
+    assert_eq!((one_left.bytes, volume.data()), (9, vec![bytes(1), bytes(3)]));
+    assert_eq!(staged_bytes_or_cookie(&filer, "f2").await, Ok(bytes(2)));
+    *volume.failing_content.lock() = None;
+    wait_for_staging(&filer, "no content is staged", |staging| {
+        staging.contents == 0 && staging.problem.is_empty()
+    })
+    .await;
     for n in 1..=3 {
-        let cookie = found(&filer, &format!("f{n}")).await.unwrap_err();
+        let cookie = staged_bytes_or_cookie(&filer, &format!("f{n}")).await.unwrap_err();
         let key = model::chunk(n).hash.needle_key();
         assert_eq!(volume.needles.lock()[&(key.0, cookie)], bytes(n));
     }
@@ -178,7 +193,7 @@ async fn staging_is_off_if_less_durable_than_a_volume() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
-    let volume = Volume::on(2);
+    let volume = Volume::with_replicas(2);
     pack(&filer, &volume);
     // The second call shows that the first step has finished.
     while volume.replicas_calls.load(Ordering::SeqCst) < 2 {
@@ -194,9 +209,9 @@ async fn rejected_put_writes_no_bytes_to_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let filer = start(config(dir.path())).await;
     open_session(&filer).await;
-    pack(&filer, &Volume::on(1));
-    until(&filer, "staging is enabled", |staging| staging.bytes_max > 0).await;
-    assert_eq!(stage(&filer, 1, staged("d/there", 1, StagedData::new(bytes(1)))).await.0, None);
+    pack(&filer, &Volume::with_replicas(1));
+    wait_for_staging(&filer, "staging is enabled", |staging| staging.bytes_max > 0).await;
+    assert_eq!(stage(&filer, 1, staged("d/existing", 1, StagedData::new(bytes(1)))).await.0, None);
     let tenant = filer.core.whoami(TOKEN, (None, false)).await.unwrap().principal.tenant;
     let quota = Quota { hard_bytes: Some(310), ..Quota::default() };
     let limit = Administer { change: Change::SetQuota { tenant, quota }, idempotency: None };
@@ -206,7 +221,7 @@ async fn rejected_put_writes_no_bytes_to_the_log() {
 
     let large = |path: &str, n| staged(path, n, StagedData::new(vec![7; 5_000].into()));
     let only_new = |path: &str, n| {
-        let v1::command::Op::PutFile(put) = large(path, n) else { panic!("no put") };
+        let v1::command::Op::PutFile(put) = large(path, n) else { panic!("expected a put") };
         let condition = Some(v1::Condition { if_none_match_any: true, ..Default::default() });
         v1::command::Op::PutFile(v1::PutFile { condition, ..put })
     };
@@ -214,7 +229,7 @@ async fn rejected_put_writes_no_bytes_to_the_log() {
     let before = filer.group_status().counters.log_bytes;
     for (caller, op, refused) in [
         (Some(unknown_caller), large("f", 2), "unauthenticated"),
-        (caller(), only_new("d/there", 2), "precondition_failed"),
+        (caller(), only_new("d/existing", 2), "precondition_failed"),
         // The tenant uses 101 bytes, and this content has 210.
         (caller(), large("d/e/f", 110), "quota_exceeded"),
     ] {
@@ -237,10 +252,10 @@ async fn staged_contents_are_packed_after_a_move_to_postgres() {
     let (config, disk) = (config(dir.path()), RealDisk::shared());
     let filer = start(config.clone()).await;
     open_session(&filer).await;
-    let volume = Volume::on(1);
+    let volume = Volume::with_replicas(1);
     *volume.problem.lock() = Some("not yet");
     pack(&filer, &volume);
-    until(&filer, "staging is enabled", |staging| staging.bytes_max > 0).await;
+    wait_for_staging(&filer, "staging is enabled", |staging| staging.bytes_max > 0).await;
     for n in 1..=3 {
         let put = staged(&format!("f{n}"), n, StagedData::new(bytes(n)));
         assert_eq!(stage(&filer, n, put).await.0, None);
@@ -250,11 +265,11 @@ async fn staged_contents_are_packed_after_a_move_to_postgres() {
     into_postgres(&config, disk, &database, Arc::new(|_| ())).await.unwrap();
 
     let filer = conversion::start_on_postgres(config, &database).await;
-    assert_eq!(found(&filer, "f1").await, Ok(bytes(1)));
+    assert_eq!(staged_bytes_or_cookie(&filer, "f1").await, Ok(bytes(1)));
     *volume.problem.lock() = None;
     pack(&filer, &volume);
-    let packed = until(&filer, "all are packed", |staging| staging.contents == 0).await;
+    let packed = wait_for_staging(&filer, "all are packed", |staging| staging.contents == 0).await;
     assert_eq!((packed.bytes, packed.bytes_max, volume.data().len()), (0, 0, 3));
-    assert!(found(&filer, "f1").await.is_err());
+    assert!(staged_bytes_or_cookie(&filer, "f1").await.is_err());
     filer.shutdown().await.unwrap();
 }

@@ -17,14 +17,14 @@ use super::conversion::start_on_postgres;
 use super::*;
 use crate::limits::{MERGE_INTERVAL, ORPHAN_AGE};
 
-type Name = (NeedleKey, Cookie);
+type NeedleId = (NeedleKey, Cookie);
 
 /// A mock server that holds volume 3 and lists two needles per page.
 struct Server {
     needles: Mutex<Vec<ListedNeedle>>,
     state: Mutex<VolumeState>,
     /// The error code for reading a missing needle.
-    absent: Mutex<ErrorCode>,
+    missing_needle_code: Mutex<ErrorCode>,
     is_alive: AtomicBool,
 }
 
@@ -60,8 +60,8 @@ impl ReadReplicas for Server {
 
     fn read<'a>(&'a self, _: &'a str, needle: NeedleRange) -> BoxFuture<'a, Result<Bytes, Failure>> {
         let exists = self.needles.lock().iter().any(|n| (n.key, n.cookie) == (needle.key, needle.cookie));
-        let absent = Failure::new(*self.absent.lock(), "injected failure");
-        Box::pin(std::future::ready(if exists { Ok(Bytes::from_static(b"x")) } else { Err(absent) }))
+        let failure = Failure::new(*self.missing_needle_code.lock(), "injected failure");
+        Box::pin(std::future::ready(if exists { Ok(Bytes::from_static(b"x")) } else { Err(failure) }))
     }
 
     fn list<'a>(
@@ -70,7 +70,7 @@ impl ReadReplicas for Server {
         _: VolumeId,
         from: Option<ListCursor>,
     ) -> BoxFuture<'a, Result<ListedPage, Failure>> {
-        let at = from.map_or(0, |place| place.offset as usize);
+        let at = from.map_or(0, |cursor| cursor.offset as usize);
         let all = self.needles.lock();
         let needles: Vec<_> = all.iter().skip(at).take(2).copied().collect();
         let incarnation = Incarnation::from_random(4);
@@ -80,9 +80,13 @@ impl ReadReplicas for Server {
 }
 
 impl RemoveNeedles for Server {
-    fn remove<'a>(&'a self, _: VolumeId, names: &'a [Name]) -> BoxFuture<'a, Result<Removed, Failure>> {
-        self.needles.lock().retain(|needle| !names.contains(&(needle.key, needle.cookie)));
-        Box::pin(std::future::ready(Ok(vec![Ok(()); names.len()])))
+    fn remove<'a>(
+        &'a self,
+        _: VolumeId,
+        needle_ids: &'a [NeedleId],
+    ) -> BoxFuture<'a, Result<Removed, Failure>> {
+        self.needles.lock().retain(|needle| !needle_ids.contains(&(needle.key, needle.cookie)));
+        Box::pin(std::future::ready(Ok(vec![Ok(()); needle_ids.len()])))
     }
 }
 
@@ -117,7 +121,7 @@ async fn populate(filer: &Filer) -> Arc<Server> {
     let server = Arc::new(Server {
         needles: Mutex::new(needles),
         state: Mutex::new(VolumeState::Sealed),
-        absent: Mutex::new(ErrorCode::NotFound),
+        missing_needle_code: Mutex::new(ErrorCode::NotFound),
         is_alive: AtomicBool::new(true),
     });
     connect_volume_clients(filer, &server);
@@ -136,9 +140,10 @@ async fn check(filer: &Filer, remove: bool) -> [u64; 4] {
         let request = v1::CheckVolumeRequest { volume: 3, from, remove };
         let page =
             v1::filer_server::Filer::check_volume(filer, Request::new(request)).await.unwrap().into_inner();
-        let numbers = [page.needles, page.strays, page.young, page.removed];
+        let (orphans, orphan_bytes, too_recent) = (page.strays, page.stray_bytes, page.young);
+        let numbers = [page.needles, orphans, too_recent, page.removed];
         sums.iter_mut().zip(numbers).for_each(|(sum, number)| *sum += number);
-        assert_eq!(page.stray_bytes, 50 * page.strays);
+        assert_eq!(orphan_bytes, 50 * orphans);
         if page.next.is_empty() {
             return sums;
         }
@@ -154,8 +159,8 @@ async fn only_old_unreferenced_needles_are_orphans() {
     assert_eq!(server.needles.lock().len(), 6, "a check without `remove` deletes nothing");
     // Removals shift the mock's pages, so repeat until no orphans are left.
     while check(&filer, true).await[1] > 0 {}
-    let left: BTreeSet<u32> = server.needles.lock().iter().map(|needle| needle.cookie.0).collect();
-    assert_eq!(left, BTreeSet::from([8, 9, 101, 102]));
+    let remaining: BTreeSet<u32> = server.needles.lock().iter().map(|needle| needle.cookie.0).collect();
+    assert_eq!(remaining, BTreeSet::from([8, 9, 101, 102]));
     *server.state.lock() = VolumeState::Writable;
     let request = v1::CheckVolumeRequest { volume: 3, ..Default::default() };
     let refused = v1::filer_server::Filer::check_volume(&*filer, Request::new(request)).await.unwrap_err();
@@ -179,8 +184,9 @@ async fn past_clock_jump_makes_no_orphans() {
         status(&filer).await.log_time_ms > SystemClock::shared().wall_ms() + ORPHAN_AGE.as_millis() as u64
     );
     assert_eq!(check(&filer, false).await, [6, 2, 2, 0]);
-    let reported = status(&filer).await.reconciler.unwrap();
-    assert_eq!((reported.needles, reported.strays, reported.removed), (6, 2, 0));
+    let totals = status(&filer).await.reconciler.unwrap();
+    let orphans = totals.strays;
+    assert_eq!((totals.needles, orphans, totals.removed), (6, 2, 0));
     filer.shutdown().await.unwrap();
 }
 
@@ -213,7 +219,7 @@ async fn check_reports_lost_content() {
     let dir = tempfile::tempdir().unwrap();
     let (filer, server) = setup(dir.path()).await;
     let check_contents_with = async |code| {
-        *server.absent.lock() = code;
+        *server.missing_needle_code.lock() = code;
         let request = Request::new(v1::CheckContentsRequest::default());
         let found = v1::filer_server::Filer::check_contents(&*filer, request).await.unwrap().into_inner();
         assert!(found.copies == 2 && found.next.is_empty(), "{found:?}");
@@ -241,7 +247,7 @@ async fn check_reports_lost_content() {
     filer.shutdown().await.unwrap();
 }
 
-/// Needles stored after the dump look like orphans, but are all that remains of that period.
+/// Needles stored after the dump look like orphans, but are all that remains of the files written since.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restored_database_keeps_orphans_and_invalidates_cursors() {
     let dir = tempfile::tempdir().unwrap();

@@ -33,8 +33,8 @@ async fn version_is_raised_once_all_filers_support_it() {
     memory_network.detach(ADDRESSES[2]);
     filers.remove(2).shutdown().await.unwrap();
     let leader_index = leader(&filers).await;
-    let waits = filers[leader_index].core.raise_version().await.unwrap_err();
-    assert!(waits.message.contains(ADDRESSES[2]), "{waits}");
+    let failure = filers[leader_index].core.raise_version().await.unwrap_err();
+    assert!(failure.message.contains(ADDRESSES[2]), "{failure}");
 
     filers.push(start(2, NEWER).await.unwrap());
     for filer in &filers {

@@ -25,19 +25,11 @@ async fn completed_upload_is_reported_only_once_durable() {
     filer.bootstrap("default", TOKEN).await.unwrap();
     open_session(&filer).await;
     let (upload, file) = (UploadId::from_random(1), model::put("f", NewContent::Empty));
-    let (arrival, note) = (UploadMode::Sequential, String::new());
-    let begin = BeginUpload {
-        upload,
-        file,
-        size: None,
-        mode: arrival,
-        digest: None,
-        client_metadata: note,
-        ttl_ms: 60_000,
-    };
+    let (mode, client_metadata) = (UploadMode::Sequential, String::new());
+    let begin = BeginUpload { upload, file, size: None, mode, digest: None, client_metadata, ttl_ms: 60_000 };
     act(&filer, 1, Action::Upload(UploadOp::Begin(begin))).await;
-    let (seen, root) = (UploadProgress { chunks: 0, bytes: 0, replaced: 0 }, ContentHash([0; 32]));
-    let complete = CompleteUpload { upload, path: "f".to_owned(), progress: seen, root };
+    let (progress, root) = (UploadProgress { chunks: 0, bytes: 0, replaced: 0 }, ContentHash([0; 32]));
+    let complete = CompleteUpload { upload, path: "f".to_owned(), progress, root };
     act(&filer, 2, Action::Upload(UploadOp::Complete(complete))).await;
 
     let set_standbys = |names: &str| {
@@ -46,9 +38,9 @@ async fn completed_upload_is_reported_only_once_durable() {
     };
     // Background writes may also wait for the standby, so count only `SELECT` statements.
     let waiting = || {
-        let settling =
+        let blocked_selects =
             "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'SELECT%'";
-        server.psql(database, settling).lines().count()
+        server.psql(database, blocked_selects).lines().count()
     };
     set_standbys("nobody");
     // The setting takes a moment to apply. Until then, nothing waits.
@@ -63,14 +55,14 @@ async fn completed_upload_is_reported_only_once_durable() {
         }
     };
     let core = filer.core.clone();
-    let reported =
+    let status_query =
         tokio::spawn(async move { core.uploads(Caller::from(&TOKEN), UploadQuery::One(upload)).await });
-    while !reported.is_finished() && waiting() < 2 {
+    while !status_query.is_finished() && waiting() < 2 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    assert!(!reported.is_finished(), "the reply must wait until the standby has the file");
+    assert!(!status_query.is_finished(), "the reply must wait until the standby has the file");
     set_standbys("");
     wait_durable.await.unwrap().unwrap();
-    assert!(matches!(reported.await.unwrap(), Ok(UploadReply::One(UploadState::Done(_)))));
+    assert!(matches!(status_query.await.unwrap(), Ok(UploadReply::One(UploadState::Done(_)))));
     filer.shutdown().await.unwrap();
 }

@@ -25,7 +25,7 @@ use crate::limits::{MEMTABLE_BYTES, MEMTABLES_MAX, TENANT_FAMILIES_MAX};
 
 /// The row families that are stored in a tenant's column family. Their keys have the tenant id after the
 /// family byte.
-const OWNED: [Family; 4] = [Family::Entry, Family::ContentRef, Family::Manifest, Family::Refs];
+const TENANT_ROW_FAMILIES: [Family; 4] = [Family::Entry, Family::ContentRef, Family::Manifest, Family::Refs];
 /// Size of a tenant's memtable.
 const TENANT_MEMTABLE_BYTES: usize = 4 << 20;
 
@@ -48,49 +48,55 @@ fn id_of(name: &str) -> Option<Id> {
     u128::from_str_radix(name, 16).ok().filter(|_| name.len() == 2 * ID_BYTES).map(u128::to_be_bytes)
 }
 
-/// Returns the row's tenant if the row is in one of the `OWNED` families.
+/// Returns the row's tenant if the row is in one of the `TENANT_ROW_FAMILIES` families.
 fn owner(key: &[u8]) -> Option<&Id> {
     let (family, rest) = key.split_first()?;
-    OWNED.iter().any(|owned| *owned as u8 == *family).then(|| rest.first_chunk()).flatten()
+    TENANT_ROW_FAMILIES.iter().any(|owned| *owned as u8 == *family).then(|| rest.first_chunk()).flatten()
 }
 
 fn all_options(cache: &Cache) -> (Options, Options) {
-    let mut common = options(cache);
-    common.set_atomic_flush(true);
+    let mut default_options = options(cache);
+    default_options.set_atomic_flush(true);
     // The limit for all column families together.
-    common.set_db_write_buffer_size(MEMTABLE_BYTES * MEMTABLES_MAX as usize);
+    default_options.set_db_write_buffer_size(MEMTABLE_BYTES * MEMTABLES_MAX as usize);
     let mut tenant = options(cache);
     tenant.set_write_buffer_size(TENANT_MEMTABLE_BYTES);
     tenant.set_memtable_prefix_bloom_ratio(0.0);
-    (common, tenant)
+    (default_options, tenant)
 }
 
-fn families(names: Vec<String>, common: &Options, tenant: &Options) -> Vec<ColumnFamilyDescriptor> {
+fn families(names: Vec<String>, default_options: &Options, tenant: &Options) -> Vec<ColumnFamilyDescriptor> {
     let names: BTreeSet<_> = names.into_iter().chain([DEFAULT_COLUMN_FAMILY_NAME.to_owned()]).collect();
-    let options = |name: &str| if id_of(name).is_some() { tenant.clone() } else { common.clone() };
+    let options = |name: &str| if id_of(name).is_some() { tenant.clone() } else { default_options.clone() };
     names.into_iter().map(|name| ColumnFamilyDescriptor::new(&name, options(&name))).collect()
 }
 
 impl PerTenantDb {
     pub fn open(dir: &Path, cache: &Cache) -> Result<Self, rocksdb::Error> {
-        let (common, options) = all_options(cache);
-        let names = if dir.join("CURRENT").exists() { DB::list_cf(&common, dir)? } else { Vec::new() };
+        let (default_options, options) = all_options(cache);
+        let names =
+            if dir.join("CURRENT").exists() { DB::list_cf(&default_options, dir)? } else { Vec::new() };
         let with_family = names.iter().filter_map(|name| id_of(name)).collect();
-        let db = DB::open_cf_descriptors(&common, dir, families(names, &common, &options))?;
-        let all = Self { db, with_family: RwLock::new(with_family), options };
-        for tenant in all.tenants() {
+        let db = DB::open_cf_descriptors(&default_options, dir, families(names, &default_options, &options))?;
+        let store = Self { db, with_family: RwLock::new(with_family), options };
+        for tenant in store.tenants() {
             // A crash may have come between deleting a tenant's last row and dropping its column family, or
             // before its first row was durable.
-            all.drop_if_deleted(&tenant)?;
+            store.drop_if_deleted(&tenant)?;
         }
-        Ok(all)
+        Ok(store)
     }
 
     pub fn open_read_only(dir: &Path) -> Result<Self, rocksdb::Error> {
-        let (common, options) = all_options(&Cache::new_lru_cache(8 << 20));
-        let names = DB::list_cf(&common, dir)?;
+        let (default_options, options) = all_options(&Cache::new_lru_cache(8 << 20));
+        let names = DB::list_cf(&default_options, dir)?;
         let with_family = names.iter().filter_map(|name| id_of(name)).collect();
-        let db = DB::open_cf_descriptors_read_only(&common, dir, families(names, &common, &options), false)?;
+        let db = DB::open_cf_descriptors_read_only(
+            &default_options,
+            dir,
+            families(names, &default_options, &options),
+            false,
+        )?;
         Ok(Self { db, with_family: RwLock::new(with_family), options })
     }
 
@@ -130,7 +136,7 @@ impl PerTenantDb {
     pub fn snapshot_view(&self, read_mode: ReadMode) -> PerTenantView<'_> {
         let snapshot = self.db.snapshot();
         PerTenantView {
-            all: self,
+            store: self,
             point_read_options: read_options(Some(&snapshot), read_mode),
             snapshot: Some(snapshot),
             read_mode,
@@ -139,7 +145,7 @@ impl PerTenantDb {
 
     pub fn latest(&self, read_mode: ReadMode) -> PerTenantView<'_> {
         PerTenantView {
-            all: self,
+            store: self,
             point_read_options: read_options(None, read_mode),
             snapshot: None,
             read_mode,
@@ -153,7 +159,7 @@ impl PerTenantDb {
         for (key, value) in changes {
             let tenant = owner(key);
             if let Some(tenant) = tenant
-                && last.as_ref().is_none_or(|(same, _)| *same != tenant)
+                && last.as_ref().is_none_or(|(last_tenant, _)| *last_tenant != tenant)
             {
                 // The root entry is the first row written for a tenant.
                 let is_root = value.is_some() && key.len() == 1 + ID_BYTES;
@@ -204,7 +210,7 @@ impl PerTenantDb {
 
 /// A view of the rows, on a snapshot if one is given.
 pub struct PerTenantView<'d> {
-    all: &'d PerTenantDb,
+    store: &'d PerTenantDb,
     /// Refers to the snapshot, so it must be dropped first.
     point_read_options: ReadOptions,
     snapshot: Option<SnapshotWithThreadMode<'d, DB>>,
@@ -213,8 +219,8 @@ pub struct PerTenantView<'d> {
 
 impl PerTenantView<'_> {
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RowsError> {
-        let db = &self.all.db;
-        let value = match owner(key).and_then(|tenant| self.all.column_family(tenant)) {
+        let db = &self.store.db;
+        let value = match owner(key).and_then(|tenant| self.store.column_family(tenant)) {
             Some(column_family) => db.get_pinned_cf_opt(&column_family, key, &self.point_read_options),
             None => db.get_pinned_opt(key, &self.point_read_options),
         };
@@ -234,8 +240,8 @@ impl PerTenantView<'_> {
             }
             let options = with_bounds(read_options(self.snapshot.as_ref(), self.read_mode), &part);
             let rows = match &column_family {
-                Some(column_family) => self.all.db.raw_iterator_cf_opt(column_family, options),
-                None => self.all.db.raw_iterator_opt(options),
+                Some(column_family) => self.store.db.raw_iterator_cf_opt(column_family, options),
+                None => self.store.db.raw_iterator_opt(options),
             };
             let mut is_stopped = false;
             visit_rows(rows, &part, order, &mut |key, value| {
@@ -263,16 +269,20 @@ impl PerTenantView<'_> {
         if let (Some(tenant), Some(family)) = (owner(&range.start), range.start.first())
             && range.end <= tenant_range(*family, tenant).end
         {
-            return vec![(self.all.column_family(tenant), range.clone())];
+            return vec![(self.store.column_family(tenant), range.clone())];
         }
-        let (tenants, mut parts, mut common) = (self.all.tenants(), Vec::new(), Vec::new());
-        let all = OWNED.iter().flat_map(|family| tenants.iter().map(move |id| (*family as u8, id)));
-        for (family, tenant) in all {
-            let own = tenant_range(family, tenant);
-            parts.push((None, std::mem::replace(&mut common, own.end.clone())..own.start.clone()));
-            parts.push((self.all.column_family(tenant), own));
+        let (tenants, mut parts, mut gap_start) = (self.store.tenants(), Vec::new(), Vec::new());
+        let prefixes =
+            TENANT_ROW_FAMILIES.iter().flat_map(|family| tenants.iter().map(move |id| (*family as u8, id)));
+        for (family, tenant) in prefixes {
+            let own_range = tenant_range(family, tenant);
+            parts.push((
+                None,
+                std::mem::replace(&mut gap_start, own_range.end.clone())..own_range.start.clone(),
+            ));
+            parts.push((self.store.column_family(tenant), own_range));
         }
-        parts.push((None, common..range.end.clone()));
+        parts.push((None, gap_start..range.end.clone()));
         parts
     }
 }

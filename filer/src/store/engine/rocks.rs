@@ -33,7 +33,7 @@ const ARENA_BLOCK_BYTES: usize = 256 << 10;
 /// Number of small memtables that are flushed together. Inserting into a small memtable is faster, because
 /// the keys compared on the way stay in the CPU cache.
 const SMALL_MEMTABLES_PER_FLUSH: i32 = 5;
-/// Fraction of such a memtable used for its Bloom filter: 16 bits per row, and more when it holds staged
+/// Fraction of a small memtable used for its Bloom filter: 16 bits per row, and more when it holds staged
 /// contents.
 const SMALL_MEMTABLE_BLOOM_RATIO: f64 = 0.02;
 /// Number of level 0 files that triggers a compaction. Together they are about the size of the next level,
@@ -116,8 +116,8 @@ impl Rocks {
         options.set_memtable_prefix_bloom_ratio(SMALL_MEMTABLE_BLOOM_RATIO);
         let options = options.get_options_from_string(INSERT_HINT_BY_FAMILY)?;
         // Open the default column family by name, because batched lookups need its handle.
-        let all = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options.clone());
-        Ok(Self { db: DB::open_cf_descriptors(&options, dir, [all])?, options })
+        let default_family = ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, options.clone());
+        Ok(Self { db: DB::open_cf_descriptors(&options, dir, [default_family])?, options })
     }
 
     pub fn open_read_only(dir: &Path) -> Result<Self, rocksdb::Error> {
@@ -171,7 +171,7 @@ impl Rocks {
     pub fn tables(&self, writer_id: usize) -> Result<TableWriter<'_>, EngineError> {
         let path = self.db.path().join(format!("table-{writer_id}"));
         remove(&path)?;
-        Ok(TableWriter { rocks: self, path, open: None })
+        Ok(TableWriter { rocks: self, path, current: None })
     }
 }
 
@@ -188,18 +188,18 @@ fn remove(path: &Path) -> io::Result<()> {
 pub struct TableWriter<'d> {
     rocks: &'d Rocks,
     path: PathBuf,
-    open: Option<SstFileWriter<'d>>,
+    current: Option<SstFileWriter<'d>>,
 }
 
 impl TableWriter<'_> {
     /// Appends a row, whose key must be greater than the previous one. Returns the table's current size.
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<u64, rocksdb::Error> {
-        let table = match &mut self.open {
+        let table = match &mut self.current {
             Some(table) => table,
             None => {
                 let table = SstFileWriter::create(&self.rocks.options);
                 table.open(&self.path)?;
-                self.open.insert(table)
+                self.current.insert(table)
             }
         };
         table.put(key, value)?;
@@ -208,7 +208,7 @@ impl TableWriter<'_> {
 
     /// Durably ingests the current table. The next row starts a new one.
     pub fn ingest(&mut self) -> Result<(), EngineError> {
-        let Some(mut table) = self.open.take() else { return Ok(()) };
+        let Some(mut table) = self.current.take() else { return Ok(()) };
         table.finish()?;
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
@@ -253,10 +253,10 @@ impl RocksView<'_> {
 
     /// Looks up sorted keys in one call, which visits each file only once.
     pub fn get_all(&self, keys: &[Key]) -> Result<Vec<Option<Vec<u8>>>, RowsError> {
-        let Some(all) = self.db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME) else {
+        let Some(default_family) = self.db.cf_handle(DEFAULT_COLUMN_FAMILY_NAME) else {
             return keys.iter().map(|key| self.get(key)).collect();
         };
-        let values = self.db.batched_multi_get_cf_opt(&all, keys, true, &self.point_read_options);
+        let values = self.db.batched_multi_get_cf_opt(&default_family, keys, true, &self.point_read_options);
         values.into_iter().map(|value| value.map(copy_value).map_err(rows_error)).collect()
     }
 

@@ -14,8 +14,8 @@ use super::*;
 
 const PATHS: [&str; 9] = ["", "a", "d/", "d/one", "d/sub/", "d/sub/two", "e/sub/two", "e/", "nowhere/x"];
 
-fn grantee(draw: u64) -> Grantee {
-    match draw % 6 {
+fn grantee(choice: u64) -> Grantee {
+    match choice % 6 {
         0 => Grantee::Everybody,
         1 | 2 => Grantee::Tenant { name: "t2".to_owned() },
         3 => Grantee::Named(group("staff")),
@@ -24,30 +24,31 @@ fn grantee(draw: u64) -> Grantee {
 }
 
 /// Applies a random command that may change permissions.
-fn change(driver: &mut MultiTenant<'_>, draw: &dyn Fn(u64) -> u64) {
-    let path = PATHS[draw(PATHS.len() as u64) as usize].to_owned();
+fn change(driver: &mut MultiTenant<'_>, random_below: &dyn Fn(u64) -> u64) {
+    let path = PATHS[random_below(PATHS.len() as u64) as usize].to_owned();
     let permit = |path, change| {
-        Action::SetPermission(SetPermission { path, to: grantee(draw(6)), change, idempotency: None })
+        Action::SetPermission(SetPermission { path, to: grantee(random_below(6)), change, idempotency: None })
     };
-    let _ = match draw(14) {
+    let _ = match random_below(14) {
         0..4 => {
-            let relation = [Relation::VIEWER, Relation::EDITOR, Relation::OWNER][draw(3) as usize];
-            let expires_ms = (draw(3) == 0).then_some(driver.wall_ms + 2_000);
+            let relation = [Relation::VIEWER, Relation::EDITOR, Relation::OWNER][random_below(3) as usize];
+            let expires_ms = (random_below(3) == 0).then_some(driver.wall_ms + 2_000);
             driver.act(1, permit(path, PermissionChange::Grant { relation, expires_ms }))
         }
         4 | 5 => driver.act(1, permit(path, PermissionChange::Revoke { relation: None })),
         6 => {
-            let (from, to) = if draw(2) == 0 { ("d/", "e/") } else { ("e/", "d/") };
-            let (from, to, at_once) = (from.to_owned(), to.to_owned(), if draw(2) == 0 { 1 } else { 1_000 });
-            let directory_seed = u128::from(draw(u64::MAX)) << 40;
+            let (from, to) = if random_below(2) == 0 { ("d/", "e/") } else { ("e/", "d/") };
+            let (from, to, batch_size) =
+                (from.to_owned(), to.to_owned(), if random_below(2) == 0 { 1 } else { 1_000 });
+            let directory_seed = u128::from(random_below(u64::MAX)) << 40;
             let (condition, idempotency) = (Condition::default(), None);
             let rename = Rename {
                 from,
                 to,
-                replace: draw(2) == 0,
+                replace: random_below(2) == 0,
                 condition,
                 directory_seed,
-                batch_size: at_once,
+                batch_size,
                 idempotency,
             };
             driver.act(1, Action::Rename(rename))
@@ -63,45 +64,46 @@ fn change(driver: &mut MultiTenant<'_>, draw: &dyn Fn(u64) -> u64) {
         9 => driver.change_principals(TOKEN, add("staff", user("ann"))),
         10 => driver.change_principals(TOKEN, remove("staff", user("ann"))),
         11 => driver.change_principals(TOKEN, delete_principal(group("staff"))).and_then(|_| {
-            driver.change_principals(TOKEN, create(50 + draw(200) as u8, "staff", PrincipalKind::Group))
+            driver
+                .change_principals(TOKEN, create(50 + random_below(200) as u8, "staff", PrincipalKind::Group))
         }),
         12 => driver.change_principals(
             TOKEN,
-            set_role("ann", if draw(2) == 0 { Role::Manager } else { Role::Member }),
+            set_role("ann", if random_below(2) == 0 { Role::Manager } else { Role::Member }),
         ),
         _ => driver.administer(Change::SuspendTenant { tenant: tenant_id(1) }),
     };
     // Keep the tenant active and its files present most of the time.
-    if draw(3) > 0 {
+    if random_below(3) > 0 {
         let _ = driver.administer(Change::ResumeTenant { tenant: tenant_id(1) });
     }
     for (path, content) in [("a", 1), ("d/one", 2), ("d/sub/two", 3)] {
-        if draw(3) == 0 {
-            let ids = u128::from(draw(u64::MAX)) << 50;
+        if random_below(3) == 0 {
+            let ids = u128::from(random_below(u64::MAX)) << 50;
             let file = put(path, with_copy(content, ids + 1));
             let file = PutFile { entry_id: EntryId::from_random(ids + 2), directory_seed: ids + 3, ..file };
             let _ = driver.act(1, Action::PutFile(file));
         }
     }
-    driver.wall_ms += draw(1_000);
+    driver.wall_ms += random_below(1_000);
     driver.op(Op::Tick);
 }
 
 #[test]
 fn cached_decisions_match_uncached_checks() {
-    let (mut known, mut refused) = (0, 0);
+    let (mut cache_hits, mut refused) = (0, 0);
     for seed in 0..4 {
         let random = SeededRandom::shared(seed);
-        let draw = |below: u64| random.u64() % below;
+        let random_below = |below: u64| random.u64() % below;
         let dir = tempfile::tempdir().unwrap();
-        let mut stored = TestStore::open(&dir.path().join("filer"));
-        let shared = stored.shared();
-        let mut driver = MultiTenant::open(&mut stored, 2);
+        let mut engine = TestStore::open(&dir.path().join("filer"));
+        let shared = engine.shared();
+        let mut driver = MultiTenant::open(&mut engine, 2);
         driver.change_principals(TOKEN, create(1, "ann", PrincipalKind::User(Role::Member))).unwrap();
         driver.change_principals(TOKEN, give_key(1, "ann", Access::Write)).unwrap();
         driver.change_principals(TOKEN, create(2, "staff", PrincipalKind::Group)).unwrap();
         for step in 0..80 {
-            change(&mut driver, &draw);
+            change(&mut driver, &random_below);
             let clock_ms = driver.wall_ms;
             for (reader, tree) in [(user_token(1), None), (token(2), Some(tenant_id(1))), (token(1), None)] {
                 let caller = Caller { token: reader, tree };
@@ -118,23 +120,23 @@ fn cached_decisions_match_uncached_checks() {
                     let [first, next] = [(); 2].map(|()| {
                         let view = shared.view();
                         let rows = SnapshotRows::new(&view, ReadMode::Disk);
-                        let visitor = identify(&rows, caller);
-                        let is_known = visitor.is_ok_and(|who| {
-                            who.restricted_home.is_some() && who.has_cached_access(&rows, path)
+                        let identified = identify(&rows, caller);
+                        let is_cached = identified.is_ok_and(|requester| {
+                            requester.restricted_home.is_some() && requester.has_cached_access(&rows, path)
                         });
-                        known += u32::from(is_known);
+                        cache_hits += u32::from(is_cached);
                         query(&rows)
                     });
-                    let bare = query(&shared.db().latest());
-                    refused += u32::from(bare.is_err());
+                    let uncached = query(&shared.db().latest());
+                    refused += u32::from(uncached.is_err());
                     assert_eq!(
                         (&first, &next),
-                        (&bare, &bare),
+                        (&uncached, &uncached),
                         "seed {seed}, step {step}, {path:?} by {caller:?}"
                     );
                 }
             }
         }
     }
-    assert!(known > 100 && refused > 100, "{known} {refused}");
+    assert!(cache_hits > 100 && refused > 100, "{cache_hits} {refused}");
 }

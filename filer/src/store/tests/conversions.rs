@@ -17,10 +17,10 @@ fn conversion_through_all_engines_keeps_every_row() {
     use PathIndexMode::{LevelDb, Memory, RocksDb};
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
-    let mut stored = TestStore::open(&path);
-    stored.apply(&commands(500));
-    let all_rows = dump(&stored);
-    drop(stored);
+    let mut engine = TestStore::open(&path);
+    engine.apply(&commands(500));
+    let all_rows = dump(&engine);
+    drop(engine);
     let mut digests = Vec::new();
     for (from, to) in
         [(RocksDb, LevelDb), (LevelDb, Memory), (Memory, LevelDb), (LevelDb, RocksDb), (RocksDb, Memory)]
@@ -34,8 +34,8 @@ fn conversion_through_all_engines_keeps_every_row() {
             "a repeated conversion does nothing"
         );
         assert!(matches!(open_store(from, &path), Err(OpenStoreError::Mode { .. })));
-        let stored = TestStore::open_in(to, &path);
-        assert_eq!((stored.applied(), dump(&stored)), (502, all_rows.clone()));
+        let engine = TestStore::open_in(to, &path);
+        assert_eq!((engine.applied(), dump(&engine)), (502, all_rows.clone()));
     }
     digests.dedup();
     assert_eq!(digests.len(), 1);
@@ -62,10 +62,10 @@ fn conversion_refuses_a_locked_or_empty_directory() {
 fn filer_cannot_start_during_a_conversion() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
-    let mut stored = TestStore::open(&path);
-    stored.apply(&commands(500));
-    let all_rows = dump(&stored);
-    drop(stored);
+    let mut engine = TestStore::open(&path);
+    engine.apply(&commands(500));
+    let all_rows = dump(&engine);
+    drop(engine);
     let mut starts = 0;
     let done = convert(&path, None, PathIndexMode::LevelDb, &RealDisk::shared(), &mut |_| {
         let refused = open_store(PathIndexMode::RocksDb, &path).err();
@@ -138,18 +138,18 @@ fn interrupted_conversion_resumes_without_data_loss() {
     for to in [PathIndexMode::LevelDb, PathIndexMode::Memory] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("filer");
-        let mut stored = TestStore::open(&path);
+        let mut engine = TestStore::open(&path);
         // More rows than fit in one write batch.
-        stored.apply(&commands(4_000));
-        let all_rows = dump(&stored);
-        drop(stored);
+        engine.apply(&commands(4_000));
+        let all_rows = dump(&engine);
+        drop(engine);
         let mut interruptions = 0;
         while interrupt(&path, to, interruptions) {
             interruptions += 2;
-            let left = dir.path().join("left");
-            copy_dir(&path, &left);
-            assert_eq!(dump(&TestStore::open(&left)), all_rows, "the source is intact");
-            std::fs::remove_dir_all(&left).unwrap();
+            let interrupted = dir.path().join("interrupted");
+            copy_dir(&path, &interrupted);
+            assert_eq!(dump(&TestStore::open(&interrupted)), all_rows, "the source is intact");
+            std::fs::remove_dir_all(&interrupted).unwrap();
         }
         assert!(interruptions > 4, "{interruptions}");
         assert_eq!(dump(&TestStore::open_in(to, &path)), all_rows);
@@ -160,22 +160,22 @@ fn interrupted_conversion_resumes_without_data_loss() {
 fn stale_partial_copy_is_discarded() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
-    let mut stored = TestStore::open(&path);
-    stored.apply(&commands(4_000));
-    drop(stored);
+    let mut engine = TestStore::open(&path);
+    engine.apply(&commands(4_000));
+    drop(engine);
     assert!(interrupt(&path, PathIndexMode::LevelDb, 2));
-    let half = path.join("state-2");
+    let partial_copy = path.join("state-2");
     let saved = dir.path().join("half");
-    copy_dir(&half, &saved);
+    copy_dir(&partial_copy, &saved);
     let conversion_marker = std::fs::read(path.join("converting")).unwrap();
     // A filer runs in the meantime, and the stale partial copy is then put back.
-    let mut stored = TestStore::open(&path);
-    assert!(!half.exists() && !path.join("converting").exists());
-    stored.log = commands(4_000).iter().map(encode).collect();
-    stored.apply(&[Proposal { wall_ms: START_MS + 90_000, op: Op::Tick }]);
-    let all_rows = dump(&stored);
-    drop(stored);
-    copy_dir(&saved, &half);
+    let mut engine = TestStore::open(&path);
+    assert!(!partial_copy.exists() && !path.join("converting").exists());
+    engine.log = commands(4_000).iter().map(encode).collect();
+    engine.apply(&[Proposal { wall_ms: START_MS + 90_000, op: Op::Tick }]);
+    let all_rows = dump(&engine);
+    drop(engine);
+    copy_dir(&saved, &partial_copy);
     std::fs::write(path.join("converting"), conversion_marker).unwrap();
     convert_between(&path, PathIndexMode::RocksDb, PathIndexMode::LevelDb).unwrap();
     assert_eq!(dump(&TestStore::open_in(PathIndexMode::LevelDb, &path)), all_rows);
@@ -184,19 +184,23 @@ fn stale_partial_copy_is_discarded() {
 #[test]
 fn summary_detects_a_differing_row() {
     let dir = tempfile::tempdir().unwrap();
-    let sum = |mode, name: &str, change: Option<(Vec<u8>, Option<Vec<u8>>)>| {
+    let summary_with = |mode, name: &str, change: Option<(Vec<u8>, Option<Vec<u8>>)>| {
         let db = Database::open(mode, &dir.path().join(name), &BlockCache::new(1 << 20)).unwrap();
         let rows = (0..9_000u32).map(|n| (n.to_be_bytes().to_vec(), Some(vec![n as u8; 20])));
         db.write(&rows.collect()).unwrap();
         db.write(&change.into_iter().collect()).unwrap();
         summarize(&db, &mut |_| ()).unwrap()
     };
-    let all_rows = sum(PathIndexMode::LevelDb, "a", None);
+    let all_rows = summary_with(PathIndexMode::LevelDb, "a", None);
     assert_eq!((all_rows.rows, all_rows.bytes), (9_000, 24 * 9_000));
-    assert_eq!(all_rows, sum(PathIndexMode::RocksDb, "b", None));
+    assert_eq!(all_rows, summary_with(PathIndexMode::RocksDb, "b", None));
     let key = 4_711u32.to_be_bytes().to_vec();
     for (name, value) in [("c", None), ("d", Some(vec![0; 20])), ("e", Some(vec![4_711u32 as u8; 19]))] {
-        assert_ne!(all_rows, sum(PathIndexMode::RocksDb, name, Some((key.clone(), value))), "{name}");
+        assert_ne!(
+            all_rows,
+            summary_with(PathIndexMode::RocksDb, name, Some((key.clone(), value))),
+            "{name}"
+        );
     }
 }
 
@@ -213,7 +217,7 @@ fn ingested_table_is_never_overwritten() {
     load(0..9_000);
     let files = std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path());
     let tables: Vec<_> =
-        files.filter(|path| path.extension().is_some_and(|ending| ending == "sst")).collect();
+        files.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).collect();
     assert_eq!(tables.len(), 1);
     std::fs::hard_link(&tables[0], path.join("table-0")).unwrap();
     load(9_000..10_000);

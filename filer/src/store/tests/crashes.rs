@@ -32,7 +32,7 @@ struct DurableState {
 
 /// A member that crashes after a given number of steps.
 struct CrashingMember {
-    stored: TestStore,
+    engine: TestStore,
     durable: DurableState,
     steps_left: usize,
     crash_image: Option<(PathBuf, DurableState)>,
@@ -41,25 +41,25 @@ struct CrashingMember {
 impl CrashingMember {
     fn step(&mut self) {
         if self.steps_left == 0 && self.crash_image.is_none() {
-            let crash_image = self.stored.dir.with_extension("left");
-            crash_copy(&self.stored.dir, &crash_image);
+            let crash_image = self.engine.dir.with_extension("crashed");
+            crash_copy(&self.engine.dir, &crash_image);
             self.crash_image = Some((crash_image, self.durable.clone()));
         }
         self.steps_left = self.steps_left.saturating_sub(1);
     }
 
     fn apply(&mut self, batch: &[Proposal], fault: Option<Fault>) {
-        let from = self.stored.log.len();
-        self.stored.log.extend(batch.iter().map(encode));
-        self.durable.log = self.stored.log.clone();
+        let from = self.engine.log.len();
+        self.engine.log.extend(batch.iter().map(encode));
+        self.durable.log = self.engine.log.clone();
         if fault == Some(Fault::NotAtomic) {
-            let db = self.stored.shared().db();
-            let applied = position(self.stored.log.len()).to_vec();
+            let db = self.engine.shared().db();
+            let applied = position(self.engine.log.len()).to_vec();
             db.write(&Changes::from([(keys::applied(), Some(applied))])).unwrap();
             db.flush().unwrap();
             self.step();
         }
-        self.stored.apply_log(from);
+        self.engine.apply_log(from);
         if fault == Some(Fault::PurgedTooFar) {
             self.durable.purged = from;
         }
@@ -68,20 +68,20 @@ impl CrashingMember {
 
     /// Copies the state for a snapshot.
     fn copy(&mut self, fault: Option<Fault>) -> (usize, PathBuf) {
-        let to = self.stored.dir.with_extension(format!("snapshot-{}", self.stored.log.len()));
+        let to = self.engine.dir.with_extension(format!("snapshot-{}", self.engine.log.len()));
         if fault == Some(Fault::Unsynced) {
             crash_copy(
-                &self.stored.dir.join("state-1"),
-                &to.join(machine::snapshot_subdir(self.stored.mode)),
+                &self.engine.dir.join("state-1"),
+                &to.join(machine::snapshot_subdir(self.engine.mode)),
             );
         } else {
-            self.stored.shared().db().flush().unwrap();
+            self.engine.shared().db().flush().unwrap();
             self.step();
             std::fs::create_dir(&to).unwrap();
-            self.stored.machine().snapshot(&to).unwrap();
+            self.engine.machine().snapshot(&to).unwrap();
         }
         self.step();
-        (self.stored.log.len(), to)
+        (self.engine.log.len(), to)
     }
 
     fn publish(&mut self, snapshot: (usize, PathBuf)) {
@@ -95,32 +95,32 @@ impl CrashingMember {
 
 /// Recovers as the next start would.
 fn recovered(mode: PathIndexMode, dir: &Path, durable: DurableState) -> Result<TestStore, String> {
-    let mut stored = TestStore::open_in(mode, dir);
-    let mut applied = stored.applied();
+    let mut engine = TestStore::open_in(mode, dir);
+    let mut applied = engine.applied();
     if let Some((label, path)) = durable.snapshot.filter(|(label, _)| *label > applied) {
-        stored.machine().install(&path, position(label)).map_err(|error| error.to_string())?;
+        engine.machine().install(&path, position(label)).map_err(|error| error.to_string())?;
         applied = label;
     }
     if applied < durable.purged {
         return Err(format!("the log begins after {}, the state ends at {applied}", durable.purged));
     }
-    stored.log = durable.log;
-    stored.apply_log(applied);
-    Ok(stored)
+    engine.log = durable.log;
+    engine.apply_log(applied);
+    Ok(engine)
 }
 
 /// Crashes after `steps` steps and verifies the recovery. Returns `None` if the run has fewer steps.
 fn interrupt(mode: PathIndexMode, fault: Option<Fault>, steps: usize) -> Option<Result<(), String>> {
     let dir = tempfile::tempdir().unwrap();
     let all = commands(240);
-    let stored = TestStore::open_in(mode, &dir.path().join("filer"));
+    let engine = TestStore::open_in(mode, &dir.path().join("filer"));
     let mut member =
-        CrashingMember { stored, durable: DurableState::default(), steps_left: steps, crash_image: None };
+        CrashingMember { engine, durable: DurableState::default(), steps_left: steps, crash_image: None };
     for (round, batch) in all.chunks(30).enumerate() {
         let early = (round % 3 == 2 && fault == Some(Fault::LabelledTooEarly)).then(|| member.copy(fault));
         member.apply(batch, fault);
         match early {
-            Some((_, path)) => member.publish((member.stored.log.len(), path)),
+            Some((_, path)) => member.publish((member.engine.log.len(), path)),
             None if round % 3 == 2 => {
                 let snapshot = member.copy(fault);
                 member.publish(snapshot);
@@ -130,11 +130,11 @@ fn interrupt(mode: PathIndexMode, fault: Option<Fault>, steps: usize) -> Option<
     }
     let (crash_image, durable) = member.crash_image.take()?;
     let logged = durable.log.len();
-    Some(recovered(mode, &crash_image, durable).and_then(|mut stored| {
-        stored.apply(&all[logged..]);
+    Some(recovered(mode, &crash_image, durable).and_then(|mut engine| {
+        engine.apply(&all[logged..]);
         let mut expected = MemoryRows::new();
         Engine::apply(&mut expected, &all);
-        if dump(&stored) == dump(&expected) { Ok(()) } else { Err("the recovered rows differ".to_owned()) }
+        if dump(&engine) == dump(&expected) { Ok(()) } else { Err("the recovered rows differ".to_owned()) }
     }))
 }
 
@@ -142,7 +142,7 @@ fn interrupt(mode: PathIndexMode, fault: Option<Fault>, steps: usize) -> Option<
 fn crash_between_any_two_steps_loses_nothing() {
     for mode in PathIndexMode::ALL {
         let steps = (0..).map_while(|steps| interrupt(mode, None, steps));
-        let results: Vec<_> = steps.inspect(|end| assert_eq!(*end, Ok(()), "{mode}")).collect();
+        let results: Vec<_> = steps.inspect(|result| assert_eq!(*result, Ok(()), "{mode}")).collect();
         assert!(results.len() >= 16, "{}", results.len());
     }
 }
@@ -150,7 +150,8 @@ fn crash_between_any_two_steps_loses_nothing() {
 #[test]
 fn each_ordering_violation_is_detected() {
     for (mode, fault) in PathIndexMode::ALL.into_iter().flat_map(|mode| FAULTS.map(|fault| (mode, fault))) {
-        let found = (0..).map_while(|steps| interrupt(mode, Some(fault), steps)).any(|end| end.is_err());
+        let found =
+            (0..).map_while(|steps| interrupt(mode, Some(fault), steps)).any(|result| result.is_err());
         assert!(found, "{fault:?} in {mode}");
     }
 }
@@ -178,22 +179,22 @@ fn missing_database_is_rebuilt() {
 fn check_rebuild(mode: PathIndexMode, damage: impl FnOnce(&Path)) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("filer");
-    let mut stored = TestStore::open_in(mode, &path);
+    let mut engine = TestStore::open_in(mode, &path);
     let all = commands(100);
-    stored.apply(&all[..60]);
+    engine.apply(&all[..60]);
     let snapshot = dir.path().join("snapshot");
     std::fs::create_dir(&snapshot).unwrap();
-    stored.machine().snapshot(&snapshot).unwrap();
-    stored.apply(&all[60..]);
-    let (all_rows, log) = (dump(&stored), stored.log.clone());
-    drop(stored);
+    engine.machine().snapshot(&snapshot).unwrap();
+    engine.apply(&all[60..]);
+    let (all_rows, log) = (dump(&engine), engine.log.clone());
+    drop(engine);
     damage(&path.join("state-1"));
     assert!(open_store(mode, &path).is_err(), "{mode}: a rebuild needs a log");
     std::fs::create_dir(path.join("raft")).unwrap();
     let durable = DurableState { log, purged: 55, snapshot: Some((60, snapshot)) };
-    let again = recovered(mode, &path, durable).unwrap();
-    assert_eq!(dump(&again), all_rows, "{mode}");
-    drop(again);
+    let rebuilt = recovered(mode, &path, durable).unwrap();
+    assert_eq!(dump(&rebuilt), all_rows, "{mode}");
+    drop(rebuilt);
     assert!(path.join("unused-state-1-0").exists(), "{mode}: the corrupt database is quarantined");
     assert!(TestStore::open_in(mode, &path).applied() > 0);
 }

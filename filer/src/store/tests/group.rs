@@ -24,7 +24,7 @@ struct Member {
 struct TestGroup {
     runtime: Runtime,
     dir: tempfile::TempDir,
-    board: MemoryNetwork,
+    network: MemoryNetwork,
     members: Vec<Option<Member>>,
     /// The member whose rows are read. `None` selects the leader.
     read_from: Option<usize>,
@@ -38,7 +38,7 @@ impl TestGroup {
         let mut cluster = Self {
             runtime: runtime.unwrap(),
             dir: tempfile::tempdir().unwrap(),
-            board: MemoryNetwork::new(SeededRandom::shared(seed)),
+            network: MemoryNetwork::new(SeededRandom::shared(seed)),
             members: Vec::new(),
             read_from: None,
             applied: 0,
@@ -68,11 +68,11 @@ impl TestGroup {
             disk: RealDisk::shared(),
             random: SeededRandom::shared(index as u64 + 10 + self.restarts as u64),
             clock: SystemClock::shared(),
-            transport: self.board.from(address),
+            transport: self.network.from(address),
         };
         let config = config.with_slot(index);
         let group = self.runtime.block_on(Group::open(config, Box::new(machine), deps)).unwrap();
-        self.board.attach(address, group.clone());
+        self.network.attach(address, group.clone());
         Member { group, reader }
     }
 
@@ -83,8 +83,8 @@ impl TestGroup {
     /// Waits for a leader and returns its index.
     fn leader(&self) -> usize {
         for _ in 0..2_400 {
-            let leader_index = |index: &usize| self.member(*index).group.leading().borrow().is_some();
-            if let Some(index) = (0..ADDRESSES.len()).find(leader_index) {
+            let is_leader = |index: &usize| self.member(*index).group.leading().borrow().is_some();
+            if let Some(index) = (0..ADDRESSES.len()).find(is_leader) {
                 return index;
             }
             std::thread::sleep(Duration::from_millis(25));
@@ -101,7 +101,7 @@ impl TestGroup {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("{proposal:?} is never applied");
+        panic!("{proposal:?} was not applied after 20 attempts");
     }
 }
 
@@ -131,7 +131,7 @@ impl Engine for TestGroup {
             false => (leader_index + 1 + self.restarts % 2) % ADDRESSES.len(),
         };
         let Member { group, reader } = self.members[index].take().unwrap();
-        self.board.detach(ADDRESSES[index]);
+        self.network.detach(ADDRESSES[index]);
         self.runtime.block_on(group.shutdown()).unwrap();
         // These are the last handles on the database.
         drop((group, reader));

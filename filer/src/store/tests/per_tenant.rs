@@ -8,14 +8,14 @@ use super::*;
 #[test]
 fn deleted_tenant_loses_its_column_family() {
     let dir = tempfile::tempdir().unwrap();
-    let mut stored = TestStore::open_in(PathIndexMode::RocksDbPerTenant, &dir.path().join("filer"));
-    stored.apply(&commands(0));
+    let mut engine = TestStore::open_in(PathIndexMode::RocksDbPerTenant, &dir.path().join("filer"));
+    engine.apply(&commands(0));
     let families = || {
         let inside = std::fs::read_dir(dir.path().join("filer")).unwrap().map(|entry| entry.unwrap().path());
         let mut databases = inside.filter(|path| path.join("CURRENT").is_file());
         rocksdb::DB::list_cf(&rocksdb::Options::default(), databases.next().unwrap()).unwrap().len()
     };
-    let mut apply = |op| stored.apply(&[Proposal { wall_ms: START_MS, op }]).remove(0);
+    let mut apply = |op| engine.apply(&[Proposal { wall_ms: START_MS, op }]).remove(0);
     let administer = |sequence, change| {
         let action = Action::Administer(Administer { change, idempotency: None });
         Op::Client(ClientCommand { token: TOKEN, session: SessionId::from_random(9), sequence, action })

@@ -16,29 +16,30 @@ const WRITERS: u8 = 3;
 const CONTENTS: u64 = 3;
 
 /// Applies a background command exclusively, as the lease holder would.
-async fn work(filer: &Arc<Postgres>, op: Op) -> Reply {
+async fn apply_background(filer: &Arc<Postgres>, op: Op) -> Reply {
     let request = [TenantProposal { proposal: Proposal { wall_ms: START_MS, op }, tenant: None }].into();
     filer.apply(request, LockMode::Exclusive, None).await.unwrap().remove(0).unwrap()
 }
 
 /// Merges two copies of the first content that has several. Returns true if a tenant's references were moved.
-async fn join(filer: &Arc<Postgres>) -> bool {
+async fn merge_first_duplicates(filer: &Arc<Postgres>) -> bool {
     let page = filer.query(|rows| Ok(duplicates(rows, None, 1_000)?)).await.unwrap();
     let Some(found) = page.found else { return false };
     let (winner, loser) = (found.copies[0].id, found.copies[1].id);
-    let merged = work(filer, Op::Merge(Merge { hash: found.chunk.hash, winner, loser, max: 100 })).await;
+    let merged =
+        apply_background(filer, Op::Merge(Merge { hash: found.chunk.hash, winner, loser, max: 100 })).await;
     matches!(merged, Reply::Progress { done: 1.., .. })
 }
 
 /// Marks unreferenced copies and returns those whose needles would be deleted. Without `removes_rows`,
 /// simulates a crash before their rows are removed.
 async fn collect(filer: &Arc<Postgres>, removes_rows: bool) -> Vec<CopyId> {
-    work(filer, Op::MarkGarbage { grace_ms: 0, max: 5 }).await;
+    apply_background(filer, Op::MarkGarbage { grace_ms: 0, max: 5 }).await;
     let found = filer.query(|rows| Ok(marked_copies(rows, &Cursor::start(), 100)?)).await.unwrap();
     let Some((copies, _)) = found else { return Vec::new() };
     let deleted = copies.iter().map(|copy| copy.copy).collect();
     if removes_rows {
-        work(filer, Op::RemoveCopies { copies }).await;
+        apply_background(filer, Op::RemoveCopies { copies }).await;
     }
     deleted
 }
@@ -73,7 +74,7 @@ fn merge_and_gc_races_lose_and_leak_no_needle() {
             let (mut deleted, mut random) = (BTreeSet::new(), StdRng::seed_from_u64(9));
             let mut has_merged = false;
             while !is_done.load(Ordering::Relaxed) {
-                has_merged |= join(&filers[0]).await;
+                has_merged |= merge_first_duplicates(&filers[0]).await;
                 deleted.extend(collect(&filers[0], random.random()).await);
             }
             assert!(has_merged, "no merge happened during the race");
@@ -89,9 +90,9 @@ fn merge_and_gc_races_lose_and_leak_no_needle() {
     assert!(!deleted.is_empty());
     verify_counters(&filers[1], &url);
     let mode = RunMode { is_distributed: false, concurrent: true, batched: true };
-    let stored = TestEngine { url: url.clone(), mode, postgres: filers[1].clone(), applied: 0 };
-    for (_, own) in rows_of::<ContentRefRow>(&dump(&stored), Family::ContentRef) {
-        assert!(!deleted.contains(&own.copy), "copy {} was deleted while referenced", own.copy);
+    let engine = TestEngine { url: url.clone(), mode, postgres: filers[1].clone(), applied: 0 };
+    for (_, reference) in rows_of::<ContentRefRow>(&dump(&engine), Family::ContentRef) {
+        assert!(!deleted.contains(&reference.copy), "copy {} was deleted while referenced", reference.copy);
     }
     runtime().block_on(async {
         for (tenant, content) in (0..WRITERS).flat_map(|tenant| (0..CONTENTS).map(move |c| (tenant, c))) {
@@ -100,5 +101,5 @@ fn merge_and_gc_races_lose_and_leak_no_needle() {
         }
         while !collect(&filers[0], true).await.is_empty() {}
     });
-    assert_eq!(verify_counters(&filers[1], &url).copies, 0, "nothing leaks");
+    assert_eq!(verify_counters(&filers[1], &url).copies, 0, "every copy must be collected");
 }

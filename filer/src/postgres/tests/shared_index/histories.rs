@@ -188,7 +188,7 @@ impl History<'_> {
         let (mut found, wall_ms) = (BTreeSet::new(), self.driver.wall_ms);
         for tree in (1..=TENANTS).chain([NAMESPACE]) {
             for (path, entry) in entries(rows, tree) {
-                let reads = |token| {
+                let can_read = |token| {
                     let caller = Caller { token, tree: Some(tenant_id(tree)) };
                     code(resolve(
                         &ClockedRows { rows, clock_ms: wall_ms },
@@ -202,8 +202,8 @@ impl History<'_> {
                     (0..).zip(&self.shares).find(|(share, _)| Some(share_id(*share)) == entry.source_share());
                 let owner = tenant_id(from.map_or(tree, |(_, owner)| *owner));
                 // A tenant's own files do not count, nor do imports from a deleted tenant.
-                let counts = (tree != n || from.is_some()) && rows.contains_key(&keys::tenant(owner));
-                if counts && (reads(token(n)) || reads(second_key(n).0)) {
+                let is_shared = (tree != n || from.is_some()) && rows.contains_key(&keys::tenant(owner));
+                if is_shared && (can_read(token(n)) || can_read(second_key(n).0)) {
                     found.extend(entry.content.hash().map(|hash| (hash.to_string(), owner)));
                 }
             }
@@ -243,11 +243,11 @@ impl History<'_> {
                 .is_some_and(|row| row.suspended_ms.is_none())
         };
         for n in (1..=OUTSIDER).filter(is_active) {
-            let given = indexed.iter().filter(|((_, owner), (share_type, tenants))| {
+            let shared_with_tenant = indexed.iter().filter(|((_, owner), (share_type, tenants))| {
                 *owner != tenant_id(n) && (share_type == "public" || tenants.contains(&tenant_id(n)))
             });
             assert_eq!(
-                given.map(|(key, _)| key.clone()).collect::<BTreeSet<_>>(),
+                shared_with_tenant.map(|(key, _)| key.clone()).collect::<BTreeSet<_>>(),
                 self.reachable(&rows, n),
                 "t{n}"
             );
@@ -263,7 +263,7 @@ impl History<'_> {
 /// Runs one history, and returns the share types that occurred.
 fn run(seed: u64) -> BTreeSet<String> {
     let (mut engine, index) = database(seed % 3 == 2);
-    let (mut driver, mut seen) = (MultiTenant::open(&mut engine, OUTSIDER), BTreeSet::new());
+    let (mut driver, mut share_types) = (MultiTenant::open(&mut engine, OUTSIDER), BTreeSet::new());
     for n in 1..=TENANTS {
         let ((token, principal), name) = (second_key(n), "second".to_owned());
         driver
@@ -283,7 +283,7 @@ fn run(seed: u64) -> BTreeSet<String> {
     for step in 1..=200 {
         history.act(step);
         if step == enabled_at {
-            runtime().block_on(index.take_steps());
+            runtime().block_on(index.enable());
         }
         // Jobs are often still unfinished when the next command arrives.
         if step < enabled_at || history.random.random_ratio(3, 4) {
@@ -292,15 +292,15 @@ fn run(seed: u64) -> BTreeSet<String> {
         }
         while !matches!(history.driver.op(Op::ClearTenants), Reply::Progress { done: 0, .. }) {}
         index.finish_jobs(history.driver.wall_ms);
-        seen.extend(history.check(&index));
+        share_types.extend(history.check(&index));
     }
-    seen
+    share_types
 }
 
 #[test]
 fn index_matches_the_permission_model() {
     let seeds = 0..hay_simulated_disk::seed_count(12);
     let run = |seed| std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| panic!("seed {seed}"));
-    let seen: BTreeSet<String> = seeds.flat_map(run).collect();
-    assert_eq!(Vec::from_iter(seen), ["consortium", "explicit", "public"]);
+    let share_types: BTreeSet<String> = seeds.flat_map(run).collect();
+    assert_eq!(Vec::from_iter(share_types), ["consortium", "explicit", "public"]);
 }
