@@ -24,7 +24,7 @@ const CHANGES: [&str; 12] = [
     ".write_all_at(",
     ".write_synced_at(",
     ".sync_data(",
-    ".zero_ahead(",
+    ".preallocate_zeros(",
     ".set_len(",
     ".rename(",
     ".remove_file(",
