@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use hay_common::chunking::Chunking;
-use hay_common::encryption::SealWith;
+use hay_common::encryption::RequiredEncryption;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ContentHash, ManifestId, SessionId, ShareId, TenantId};
 use hay_common::limits::{LIST_PAGE_DEFAULT, LIST_PAGE_MAX, PATH_BYTES_MAX, REFS_PER_ROW_MAX};
@@ -76,7 +76,7 @@ pub struct PutCheck {
     /// The put needs no upload, because the file is empty or the tenant already has the content.
     pub needs_no_upload: bool,
     /// The mode and secret with which to encrypt uploaded bytes.
-    pub seal: Option<SealWith>,
+    pub seal: Option<RequiredEncryption>,
     /// The chunking policy. Looked up only if the content is not yet known.
     pub chunking: Chunking,
     /// A request with this `Idempotency-Key` was already answered. It is not yet known whether it was this

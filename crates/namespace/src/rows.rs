@@ -24,7 +24,7 @@ pub enum RowsError {
     /// The active state-machine version is newer than this program supports.
     #[error(
         "the metadata uses state-machine version {active}, but this program supports only up \
-         to {supported}; use the newer program"
+         to {supported}; use a newer release"
     )]
     Newer {
         /// The active version.

@@ -3,7 +3,7 @@
 //!
 //! [`hay_common::audit`] defines the records and their hash chains.
 
-use hay_common::audit::{Chain, Event, Sealed, Stream};
+use hay_common::audit::{Chain, ChainedRecord, Event, Stream};
 use hay_common::ids::{EntryId, TenantId};
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +22,9 @@ pub use denials::{
     Attempt, Denial, DenialGroup, DenialLog, OWNER_DENIALS_SINCE, PendingDenials, Target, denied_owner,
 };
 pub(super) use events::{
-    administrator_event, backup_event, change_event, foreign_caller_tenant, permission_event, record_denials,
-    record_legacy_denials, record_read, record_reads, record_write, share_event,
+    administrator_event, attribute_to, backup_event, foreign_caller_tenant, in_permissions_stream, new_event,
+    permission_event, record_denials, record_legacy_denials, record_read, record_reads, record_write,
+    share_event,
 };
 
 /// First state-machine version with an audit log.
@@ -71,8 +72,8 @@ pub(super) fn record(context: &mut Context<'_, '_>, (chain, event): (Chain, Even
         row.oldest_ms = ms;
         context.batch.put(keys::audit_expiry(ms, chain), &Mark);
     }
-    let sealed = row.head.seal(chain, ms, event);
-    context.batch.put(keys::audit_record(chain, row.head.number), &AuditRow { ms, sealed });
+    let chained = row.head.append(chain, ms, event);
+    context.batch.put(keys::audit_record(chain, row.head.number), &AuditRow { ms, chained });
     row.last_ms = ms;
     context.batch.put(key, &row);
     Ok(())
@@ -122,8 +123,10 @@ pub(super) fn expire(context: &mut Context<'_, '_>, kept_ms: u64, max: u32) -> R
 /// Decodes a stored record. A corrupt one expires in order like any other. The remaining chain then links to
 /// the wrong hash, which verification reports.
 fn decode_record(value: &[u8]) -> AuditRow {
-    let unreadable =
-        |_| AuditRow { ms: 0, sealed: Sealed { before: [0; 32], hash: [0; 32], record: value.to_vec() } };
+    let unreadable = |_| AuditRow {
+        ms: 0,
+        chained: ChainedRecord { before: [0; 32], hash: [0; 32], record: value.to_vec() },
+    };
     AuditRow::decode(value).unwrap_or_else(unreadable)
 }
 
@@ -141,14 +144,14 @@ fn drop_oldest(
     let all =
         keys::audit_record(chain, row.dropped.number.saturating_add(1))..keys::audit_record(chain, u64::MAX);
     context.batch.walk(&all, Order::Forward, &mut |key, value| {
-        let AuditRow { ms, sealed } = decode_record(value);
+        let AuditRow { ms, chained } = decode_record(value);
         if ms > until_ms || expired.len() == max {
             next_ms = Some(ms);
             return Ok(Walk::Stop);
         }
         row.dropped.number =
             keys::audit_number(key).ok_or_else(|| RowsError::truncated_key(Family::AuditRecord))?;
-        row.dropped.hash = sealed.hash;
+        row.dropped.hash = chained.hash;
         expired.push(key.to_vec());
         Ok(Walk::Continue)
     })?;

@@ -1,6 +1,6 @@
 //! Paged reads of the audit log.
 
-use hay_common::audit::{Chain, Part, Record};
+use hay_common::audit::{Chain, ChainPage, Record};
 use hay_common::error::ErrorCode;
 use hay_common::limits::{AUDIT_PAGE_DEFAULT, LIST_PAGE_MAX};
 
@@ -27,7 +27,7 @@ fn matches_query(query: &AuditQuery, row: &AuditRow) -> bool {
         return true;
     }
     // A corrupt record is always returned, because it might have matched the filter.
-    let Ok(Record { event, .. }) = Record::decode(&row.sealed.record) else { return true };
+    let Ok(Record { event, .. }) = Record::decode(&row.chained.record) else { return true };
     query.principal.is_none_or(|id| event.principal == Some(id)) && event.object.starts_with(&query.prefix)
 }
 
@@ -117,7 +117,7 @@ struct Page<'q> {
     limit: usize,
     scanned: usize,
     bytes: usize,
-    parts: Vec<Part>,
+    parts: Vec<ChainPage>,
     next: Option<(Chain, u64)>,
 }
 
@@ -146,7 +146,7 @@ impl Page<'_> {
                 let row = decode_record(value);
                 if matches_query(self.query, &row) {
                     self.bytes += value.len() + 16;
-                    records.push(row.sealed);
+                    records.push(row.chained);
                 }
                 Ok(Walk::Continue)
             })?;
@@ -155,7 +155,7 @@ impl Page<'_> {
             self.next = Some((chain, at));
         }
         self.bytes += 128;
-        self.parts.push(Part { chain, dropped: row.dropped, head: row.head, records, is_end });
+        self.parts.push(ChainPage { chain, dropped: row.dropped, head: row.head, records, is_end });
         Ok(())
     }
 }

@@ -49,13 +49,13 @@ pub fn content(rows: &dyn Rows, token: &TokenHash, hash: &ContentHash) -> OpResu
     for (tenant, bytes) in paid {
         let Some((_, reference)) = tenant_refs.iter().find(|(owner, _)| *owner == tenant) else { continue };
         let multiplier = if charging == Charging::Full { reference.references } else { 1 };
-        let (name, pays) = (name_of(rows, tenant)?, bytes.saturating_mul(multiplier));
+        let (name, charged_bytes) = (name_of(rows, tenant)?, bytes.saturating_mul(multiplier));
         tenants.push(ReferencingTenant {
             tenant,
             name,
             references: reference.references,
             copy: reference.copy,
-            pays,
+            charged_bytes,
         });
     }
     Ok(ContentReport { size, charging, tenants, copies })

@@ -6,7 +6,7 @@
 //! without policies pay nothing for this: a flag in the tenant's row shows whether there is anything to look
 //! up.
 
-use hay_common::encryption::{Encryption, Lock, SealWith, WrappedKey};
+use hay_common::encryption::{Encryption, KeyMaterial, RequiredEncryption, WrappedKey};
 use hay_common::error::ErrorCode;
 use hay_common::ids::{ContentHash, DomainKeyId, TenantId};
 use hay_common::model::Copy;
@@ -115,13 +115,13 @@ pub(super) fn seal_with(
     rows: &dyn Rows,
     tenant: TenantId,
     encryption: Encryption,
-) -> Result<Option<SealWith>, RowsError> {
+) -> Result<Option<RequiredEncryption>, RowsError> {
     if encryption == Encryption::None {
         return Ok(None);
     }
     let key = secret_for(rows, tenant, encryption)?;
     let key = key.ok_or_else(|| missing_secret(format_args!("the data of tenant {tenant}")))?;
-    Ok(Some(SealWith { encryption, key }))
+    Ok(Some(RequiredEncryption { encryption, key }))
 }
 
 /// Returns the wrapped keys that `tenant` needs to decrypt a copy, or `None` for plaintext.
@@ -130,17 +130,17 @@ pub(super) fn lock(
     tenant: TenantId,
     hash: &ContentHash,
     copy: &Copy,
-) -> Result<Option<Box<Lock>>, RowsError> {
+) -> Result<Option<Box<KeyMaterial>>, RowsError> {
     let Some(seal) = copy.codec.seal() else { return Ok(None) };
     let missing_secret = || missing_secret(format_args!("content {hash}"));
     let is_own = |row: &DomainKeyRow| row.owner.is_none_or(|owner| owner == tenant);
     if let Some(row) = read::<DomainKeyRow>(rows, &domain_key(seal.key))?.filter(is_own) {
-        return Ok(Some(Box::new(Lock { key: row.wrapped(seal.key), content_key: Vec::new() })));
+        return Ok(Some(Box::new(KeyMaterial { key: row.wrapped(seal.key), content_key: Vec::new() })));
     }
     // The secret belongs to another tenant.
     let row: ImportedKeyRow = read(rows, &imported_key(tenant, hash))?.ok_or_else(missing_secret)?;
     let key = secret(rows, row.secret)?.ok_or_else(missing_secret)?;
-    Ok(Some(Box::new(Lock { key, content_key: row.content_key.0 })))
+    Ok(Some(Box::new(KeyMaterial { key, content_key: row.content_key.0 })))
 }
 
 /// Whether a new copy is plaintext or uses the current secret for its mode.

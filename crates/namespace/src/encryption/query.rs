@@ -1,6 +1,6 @@
 //! Queries for encryption policies, and for the pending key maintenance that gateways perform.
 
-use hay_common::encryption::{Encryption, SealWith, WrappedKey};
+use hay_common::encryption::{Encryption, RequiredEncryption, WrappedKey};
 use hay_common::ids::{ContentHash, TenantId};
 use hay_common::model::{Codec, CopyState};
 
@@ -41,7 +41,7 @@ pub fn prepare_write(
     tenant: TenantId,
     path: Option<&str>,
     known: Option<(&ContentHash, u32)>,
-) -> Result<(bool, Option<SealWith>), RowsError> {
+) -> Result<(bool, Option<RequiredEncryption>), RowsError> {
     let required = required_mode(rows, tenant, path)?;
     let own = match known {
         Some((hash, size)) => content_status(rows, tenant, hash)?.filter(|(own, ..)| own.size == size),
@@ -63,7 +63,7 @@ pub fn filter_by_encryption(
     caller: Caller,
     path: Option<&str>,
     mut found: Vec<(ContentHash, bool)>,
-) -> OpResult<(Vec<bool>, Option<SealWith>)> {
+) -> OpResult<(Vec<bool>, Option<RequiredEncryption>)> {
     let tenant = identify(rows, caller)?.auth.tenant;
     if tree_row(rows, tenant)?.is_none() {
         return Ok((found.into_iter().map(|(_, exists)| exists).collect(), None));
@@ -142,8 +142,8 @@ pub fn cluster_encryption(rows: &dyn Rows, token: &TokenHash) -> OpResult<Cluste
     let mut found = ClusterEncryption::default();
     rows.walk(&keys::all(Family::DomainKey), Order::Forward, &mut |_, value| {
         let row = DomainKeyRow::decode(value)?;
-        found.retired += u64::from(row.is_retired);
-        *found.masters.entry(row.master).or_default() += 1;
+        found.retired_secrets += u64::from(row.is_retired);
+        *found.secrets_by_master_key.entry(row.master).or_default() += 1;
         Ok(Walk::Continue)
     })?;
     rows.walk(&keys::all(Family::Encryption), Order::Forward, &mut |key, value| {
@@ -249,7 +249,7 @@ fn load_dependency(
         hash,
         copy: own.copy,
         original_secret: seal.key,
-        lock: *lock,
+        key_material: *lock,
         own_secret: key,
     }))
 }

@@ -171,9 +171,9 @@ pub(crate) fn apply_key_maintenance(
     for item in &results.content_keys {
         count += u64::from(store_content_key(context, item)?);
     }
-    for RewrappedSecret { old_master, key } in &results.rewrapped {
+    for RewrappedSecret { old_master_key, key } in &results.rewrapped {
         let row = context.read::<DomainKeyRow>(&domain_key(key.id))?;
-        if let Some(row) = row.filter(|row| row.master == *old_master) {
+        if let Some(row) = row.filter(|row| row.master == *old_master_key) {
             let row = DomainKeyRow { master: key.master.clone(), secret: to_stored(&key.secret), ..row };
             context.batch.put(domain_key(key.id), &row);
             count += 1;

@@ -127,19 +127,20 @@ pub fn check_charging(engine: &mut dyn Engine) {
     }
     driver.put(3, "again", without_copy(7));
     driver.put(3, "own", with_copy(8, 200));
-    let pays = |driver: &mut MultiTenant<'_>| {
+    let charged_bytes = |driver: &mut MultiTenant<'_>| {
         run_metering(driver, 2);
         let paid = paid(driver);
         [1, 2, 3].map(|n| paid[&tenant_id(n)])
     };
-    assert_eq!(pays(&mut driver), [None; 3], "a tenant cannot query other tenants' contents");
+    assert_eq!(charged_bytes(&mut driver), [None; 3], "a tenant cannot query other tenants' contents");
     charge(&mut driver, Charging::FirstOwner);
     assert_eq!(paid(&driver)[&tenant_id(1)], None, "charges are unchanged until a round completes");
-    assert_eq!(pays(&mut driver), [Some(107), Some(0), Some(108)]);
+    assert_eq!(charged_bytes(&mut driver), [Some(107), Some(0), Some(108)]);
 
     // Only an administrator can see who has a content.
     let auth = view(driver.engine, |rows| code(content(rows, &TOKEN, &chunk(7).hash))).unwrap();
-    let refs: Vec<_> = auth.tenants.iter().map(|t| (t.name.clone().unwrap(), t.references, t.pays)).collect();
+    let refs: Vec<_> =
+        auth.tenants.iter().map(|t| (t.name.clone().unwrap(), t.references, t.charged_bytes)).collect();
     assert_eq!(refs, [("t1".into(), 1, 107), ("t2".into(), 1, 0), ("t3".into(), 2, 0)]);
     assert_eq!((auth.size, auth.copies.len()), (107, 3));
     let refused = view(driver.engine, |rows| code(content(rows, &token(1), &chunk(7).hash)));
@@ -151,14 +152,14 @@ pub fn check_charging(engine: &mut dyn Engine) {
     let merge = Merge { hash: chunk(7).hash, winner: copy(102).id, loser: copy(101).id, max: 9 };
     assert_eq!(swept(driver.op(Op::Merge(merge))), 1);
     driver.engine.restart(true);
-    assert_eq!(pays(&mut driver), [Some(107), Some(0), Some(108)]);
+    assert_eq!(charged_bytes(&mut driver), [Some(107), Some(0), Some(108)]);
     driver.act(1, delete("same", false)).unwrap();
-    assert_eq!(pays(&mut driver), [Some(0), Some(107), Some(108)], "the next holder pays");
+    assert_eq!(charged_bytes(&mut driver), [Some(0), Some(107), Some(108)], "the next holder pays");
     driver.wall_ms += 10;
     driver.put(1, "same", with_copy(7, 300));
-    assert_eq!(pays(&mut driver), [Some(0), Some(107), Some(108)], "a returning holder sorts last");
+    assert_eq!(charged_bytes(&mut driver), [Some(0), Some(107), Some(108)], "a returning holder sorts last");
     charge(&mut driver, Charging::Split);
-    assert_eq!(pays(&mut driver), [Some(35), Some(36), Some(36 + 108)]);
+    assert_eq!(charged_bytes(&mut driver), [Some(35), Some(36), Some(36 + 108)]);
 
     // Metering is exact to the millisecond across midnight.
     tick(&mut driver, 0);

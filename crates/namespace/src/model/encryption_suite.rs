@@ -1,7 +1,7 @@
 //! Engine conformance tests for encryption: policy enforcement, and decryption keys before and after a tenant
 //! is deleted.
 
-use hay_common::encryption::{Encryption, Lock, Seal, WrappedKey};
+use hay_common::encryption::{Encryption, EncryptionParams, KeyMaterial, WrappedKey};
 use hay_common::ids::{DomainKeyId, NeedleKey, UploadId};
 use hay_common::limits::CHUNK_BYTES_MAX;
 
@@ -31,7 +31,7 @@ pub fn key(n: u8) -> WrappedKey {
 
 /// A copy encrypted with the secret `key(n)`.
 fn encrypted_copy(id: u128, encryption: Encryption, n: u8) -> Copy {
-    let seal = Seal { key: key(n).id, needle: NeedleKey((u128::from(n) << 100) | (id / 100)) };
+    let seal = EncryptionParams { key: key(n).id, needle: NeedleKey((u128::from(n) << 100) | (id / 100)) };
     Copy { codec: Codec::PLAIN.sealed(encryption, seal), ..copy(id) }
 }
 
@@ -122,7 +122,7 @@ impl MultiTenant<'_> {
     }
 
     /// The copy of a file of tenant `n`, and the keys that decrypt it.
-    fn copy_and_lock(&self, n: u8, path: &str) -> (CopyId, Option<Lock>) {
+    fn copy_and_lock(&self, n: u8, path: &str) -> (CopyId, Option<KeyMaterial>) {
         let request = ChunkRange { count: 9, ..ChunkRange::default() };
         let (_, chunks) =
             view(self.engine, |rows| code(query::resolve(rows, &token(n), path, request))).unwrap();
@@ -138,8 +138,8 @@ impl MultiTenant<'_> {
     }
 }
 
-fn with(key: WrappedKey) -> Option<Lock> {
-    Some(Lock { key, content_key: Vec::new() })
+fn with(key: WrappedKey) -> Option<KeyMaterial> {
+    Some(KeyMaterial { key, content_key: Vec::new() })
 }
 
 /// Runs the encryption conformance tests on an engine.
@@ -388,7 +388,7 @@ fn check_secret_destroyed_with_tenant(driver: &mut MultiTenant<'_>) {
     };
     assert_eq!(driver.maintain_keys(done.clone()), 2);
     assert_eq!(driver.maintain_keys(done), 0, "already applied");
-    assert_eq!(driver.copy_and_lock(2, "got/it").1, Some(Lock { key: key(7), content_key: vec![2] }));
+    assert_eq!(driver.copy_and_lock(2, "got/it").1, Some(KeyMaterial { key: key(7), content_key: vec![2] }));
     assert_eq!(left(driver).len(), 1);
     let known = |driver: &MultiTenant<'_>| {
         let (keys, next) = view(driver.engine, |rows| all_keys(rows, &[]).unwrap());
@@ -408,7 +408,7 @@ fn check_secret_destroyed_with_tenant(driver: &mut MultiTenant<'_>) {
     // A tenant that imports from an importer uses that importer's secret, which stays as long as it is
     // needed.
     driver.import(4, 2, "third").unwrap();
-    let as_third = Some(Lock { key: key(8), content_key: vec![3] });
+    let as_third = Some(KeyMaterial { key: key(8), content_key: vec![3] });
     assert_eq!(driver.copy_and_lock(4, "third/it").1, as_third);
     driver.administer(Change::DeleteTenant { tenant: tenant_id(3) }).unwrap();
     driver.sweep();
@@ -418,11 +418,11 @@ fn check_secret_destroyed_with_tenant(driver: &mut MultiTenant<'_>) {
 
     // Rotate the master key.
     let new = WrappedKey { master: "new".to_owned(), secret: vec![1], ..key(7) };
-    let rewrap = |before: &str| RewrappedSecret { old_master: before.to_owned(), key: new.clone() };
+    let rewrap = |before: &str| RewrappedSecret { old_master_key: before.to_owned(), key: new.clone() };
     let done = KeyMaintenance { rewrapped: vec![rewrap("other")], ..nothing.clone() };
     assert_eq!(driver.maintain_keys(done), 0);
     assert_eq!(driver.maintain_keys(KeyMaintenance { rewrapped: vec![rewrap("old")], ..nothing }), 1);
-    assert_eq!(driver.copy_and_lock(2, "got/it").1, Some(Lock { key: new, content_key: vec![2] }));
+    assert_eq!(driver.copy_and_lock(2, "got/it").1, Some(KeyMaterial { key: new, content_key: vec![2] }));
     driver.act(2, delete("got/", true)).unwrap();
     driver.sweep();
     driver.counters();

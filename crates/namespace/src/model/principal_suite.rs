@@ -68,7 +68,7 @@ pub fn add_identity(user: &str, subject: &str) -> Change {
 /// Secret `n`, whose token is `user_token(n)`.
 pub fn secret(n: u8) -> NewSecret {
     let id = KeyId::from_random(u128::from(n) << 64);
-    NewSecret { id, token: user_token(n), sealed: EncryptedSecret(vec![n; 3]) }
+    NewSecret { id, token: user_token(n), encrypted: EncryptedSecret(vec![n; 3]) }
 }
 
 /// A key with the token `user_token(n)`, for a user or for the tenant itself.

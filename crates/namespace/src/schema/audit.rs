@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use hay_common::audit::{Chain, Head, Sealed, Stream};
+use hay_common::audit::{Chain, ChainedRecord, Head, Stream};
 use hay_common::ids::TenantId;
 use serde::{Deserialize, Serialize};
 
@@ -74,7 +74,7 @@ pub struct AuditRow {
     /// When the record was written, in ms. Its retention period starts then.
     pub ms: u64,
     /// The encoded record with its chain hashes.
-    pub sealed: Sealed,
+    pub chained: ChainedRecord,
 }
 
 impl Row for AuditChainRow {

@@ -188,7 +188,7 @@ pub fn access_key(id: KeyId) -> Key {
 pub struct AccessKeyRow {
     /// Identifies the token row, which holds the principal and the expiry.
     pub token: TokenHash,
-    pub sealed: EncryptedSecret,
+    pub encrypted: EncryptedSecret,
 }
 
 /// A deleted tenant whose data is still being removed.

@@ -78,8 +78,8 @@ pub enum DecodeRowError {
     },
     /// Written by a later version of this program.
     #[error(
-        "{row} row has version {found}, but this program supports only up to {known}; use the \
-         newer program"
+        "{row} row has version {found}, but this program supports only up to {known}; use a \
+         newer release"
     )]
     NewerVersion {
         /// The kind of row.

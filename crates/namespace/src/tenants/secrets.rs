@@ -86,7 +86,7 @@ fn store_encrypted(context: &mut Context<'_, '_>, secret: &NewSecret) -> OpResul
     if context.exists(&key)? {
         return refuse(ErrorCode::AlreadyExists, "the access key id is already in use; generate a new one");
     }
-    context.batch.put(key, &AccessKeyRow { token: secret.token, sealed: secret.sealed.clone() });
+    context.batch.put(key, &AccessKeyRow { token: secret.token, encrypted: secret.encrypted.clone() });
     Ok(())
 }
 

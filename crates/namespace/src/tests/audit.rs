@@ -69,7 +69,7 @@ fn tenants_read_only_their_own_log() {
     let (rows, chain) = rows();
     let seen = |token: &TokenHash, request: AuditQuery| match log_of(&rows, token, &request) {
         Ok(page) => {
-            let part = |part: hay_common::audit::Part| (part.chain.tenant, part.records.len());
+            let part = |part: hay_common::audit::ChainPage| (part.chain.tenant, part.records.len());
             Ok(page.parts.into_iter().map(part).filter(|(_, records)| *records > 0).collect::<Vec<_>>())
         }
         Err(Refusal::Failure(failure)) => Err(failure.code),

@@ -389,7 +389,7 @@ fn with_user<'r>(rows: &'r mut MemoryRows) -> MultiTenant<'r> {
     let secret = NewSecret {
         id: hay_common::ids::KeyId::from_random(1 << 80),
         token: user_token(1),
-        sealed: EncryptedSecret(vec![1]),
+        encrypted: EncryptedSecret(vec![1]),
     };
     let key = NewKey {
         tenant: tenant_id(2),

@@ -99,7 +99,7 @@ fn golden_commands() {
     );
     let secret = || {
         let (id, token) = (bits(KeyId::from_random), TokenHash([0xab; 32]));
-        NewSecret { id, token, sealed: EncryptedSecret(vec![1, 2]) }
+        NewSecret { id, token, encrypted: EncryptedSecret(vec![1, 2]) }
     };
     let key = NewKey {
         tenant: tenant(),

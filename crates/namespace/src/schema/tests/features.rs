@@ -218,8 +218,8 @@ fn golden_audit_log() {
     let (h, hash) = ("ab".repeat(32), [0xab; 32]);
     let (head, dropped) = (Head { number: 300, hash }, Head { number: 7, hash });
     check(AuditChainRow { head, dropped, last_ms: 5, oldest_ms: 2 }, &format!("01ac02{h}07{h}0502"));
-    let sealed = Sealed { before: hash, hash, record: vec![1, 2] };
-    check(AuditRow { ms: 5, sealed }, &format!("0105{h}{h}020102"));
+    let sealed = ChainedRecord { before: hash, hash, record: vec![1, 2] };
+    check(AuditRow { ms: 5, chained: sealed }, &format!("0105{h}{h}020102"));
     let proposal_of = |op| Proposal { wall_ms: 5, op };
     let token = TokenHash(hash);
     let audited = Audited { token: token, request: Some(300), op: Box::new(Op::Tick) };

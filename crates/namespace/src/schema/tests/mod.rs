@@ -1,6 +1,6 @@
 //! Golden bytes. These encodings exist on users' disks and must not change.
 
-use hay_common::audit::{Action as AuditAction, Chain, Denied, Head, Outcome, Sealed, Stream};
+use hay_common::audit::{Action as AuditAction, Chain, ChainedRecord, Denied, Head, Outcome, Stream};
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
 use hay_common::identity::Identity;

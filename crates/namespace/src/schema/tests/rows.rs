@@ -80,8 +80,8 @@ fn golden_values() {
     let before = vec![OldSecret { token: TokenHash([0xab; 32]), id, ends_ms: 300 }];
     let row = KeyRow { id, ends_ms: Some(7), previous: before, ..row };
     check(row, &format!("02{h}10{M}0000050110{M}010701{h}0110{M}ac02"));
-    let sealed = EncryptedSecret(vec![1, 2]);
-    check(AccessKeyRow { token: TokenHash([0xab; 32]), sealed }, &format!("01{h}020102"));
+    let encrypted = EncryptedSecret(vec![1, 2]);
+    check(AccessKeyRow { token: TokenHash([0xab; 32]), encrypted }, &format!("01{h}020102"));
     check(Answer::Secret { id: bits(KeyId::from_random) }, &format!("010b10{M}"));
     check(DeletedTenantRow { name: "a".into(), created_ms: 5, deleted_ms: 300 }, "01016105ac02");
     check(
