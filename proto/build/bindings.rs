@@ -267,12 +267,12 @@ fn write_dispatcher(out: &mut String, service: &Service) -> std::fmt::Result {
 
 fn write_constructors(out: &mut String, service: &Service) -> std::fmt::Result {
     let Service { name, module, .. } = service;
-    let fixed = service.object_safe_trait();
+    let service_trait = service.object_safe_trait();
     writeln!(
         out,
         "/// Returns an in-process `{name}` client that calls as `peer`. Calls pass through the client
         /// layer and `guard` to `core` without serialization.
-        pub fn direct_{module}<S: {fixed} + ?Sized>(core: Arc<S>, guard: Arc<Guard>, peer: Peer) -> Dyn{name} {{
+        pub fn direct_{module}<S: {service_trait} + ?Sized>(core: Arc<S>, guard: Arc<Guard>, peer: Peer) -> Dyn{name} {{
             Arc::new(Layered {{ inner: core, layer: Stack(ClientLayer::in_process(peer), guard) }})
         }}
         /// Returns a network client for the `{name}` service that authenticates with `credentials`.
@@ -281,7 +281,7 @@ fn write_constructors(out: &mut String, service: &Service) -> std::fmt::Result {
             Arc::new(Layered {{ inner: remote, layer: ClientLayer::remote(credentials) }})
         }}
         /// Wraps the `{name}` service in `guard`, ready to be added to a tonic server.
-        pub fn serve_{module}<S: {fixed} + ?Sized>(
+        pub fn serve_{module}<S: {service_trait} + ?Sized>(
             core: Arc<S>, guard: Arc<Guard>,
         ) -> Gate<v1::{module}_server::{name}Server<Layered<S, Arc<Guard>>>> {{
             let layered = Arc::new(Layered {{ inner: core, layer: guard.clone() }});

@@ -3,6 +3,9 @@
 //!
 //! Incoming messages are validated here, once: id lengths, required fields and enum values. Errors name the
 //! field.
+//!
+//! Released wire names cannot change, so some differ from the domain names. Each file explains those that it
+//! uses.
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
@@ -171,6 +174,7 @@ impl From<model::Copy> for v1::Copy {
             codec: copy.codec.number().into(),
             seal: copy.codec.seal().map(Into::into),
             stored_bytes: copy.stored_bytes,
+            // On the wire, `condemned` means marked for deletion.
             condemned: copy.state == model::CopyState::PendingDeletion,
             damaged: copy.state == model::CopyState::Damaged,
         }
@@ -230,7 +234,7 @@ impl From<model::LocatedChunk> for v1::LocatedChunk {
             chunk: Some(located.chunk.into()),
             copy: Some(located.copy.into()),
             staged: located.staged.map(Into::into),
-            lock: located.lock.map(|lock| (*lock).into()),
+            lock: located.key_material.map(|material| (*material).into()),
         }
     }
 }
@@ -245,7 +249,7 @@ impl TryFrom<v1::LocatedChunk> for model::LocatedChunk {
             chunk: required("located_chunk.chunk", located.chunk)?.try_into()?,
             copy: required("located_chunk.copy", located.copy)?.try_into()?,
             staged: located.staged.map(Into::into),
-            lock: located.lock.map(|lock| lock.try_into().map(Box::new)).transpose()?,
+            key_material: located.lock.map(|material| material.try_into().map(Box::new)).transpose()?,
         })
     }
 }

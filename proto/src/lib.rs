@@ -1,5 +1,5 @@
-//! Messages of the internal services, their two bindings (in-process calls and gRPC), and the wrapper that
-//! calls pass through in both.
+//! Messages of the internal services, their two bindings (in-process calls and gRPC), and the middleware that
+//! every call passes through.
 
 pub mod api;
 pub mod convert;

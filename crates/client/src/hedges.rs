@@ -1,5 +1,5 @@
-//! Limits hedged requests to a fraction of all calls, so that hedging cannot double the load on a cluster
-//! that is slow everywhere.
+//! A hedge is a duplicate of a slow request, sent to another server. This module limits hedges to a fraction
+//! of all calls, so that they cannot double the load on a cluster that is slow everywhere.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -11,11 +11,11 @@ use crate::limits::{HEDGE_BURST_MAX, HEDGE_PER_CALLS};
 /// [`HEDGE_PER_CALLS`] times as many.
 pub(crate) struct HedgeBudget(AtomicU32);
 
-const FULL: u32 = HEDGE_BURST_MAX * HEDGE_PER_CALLS;
+const TOKENS_MAX: u32 = HEDGE_BURST_MAX * HEDGE_PER_CALLS;
 
 impl Default for HedgeBudget {
     fn default() -> Self {
-        Self(AtomicU32::new(FULL))
+        Self(AtomicU32::new(TOKENS_MAX))
     }
 }
 
@@ -41,16 +41,17 @@ impl HedgeBudget {
 
     fn add_tokens(&self, earned: u32) {
         // The bucket is usually full. Skip the write then, because all cores read this value.
-        if self.0.load(Ordering::Relaxed) < FULL {
-            let more = |tokens: u32| (tokens < FULL).then_some(tokens.saturating_add(earned).min(FULL));
-            let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
+        if self.0.load(Ordering::Relaxed) < TOKENS_MAX {
+            let add =
+                |tokens: u32| (tokens < TOKENS_MAX).then_some(tokens.saturating_add(earned).min(TOKENS_MAX));
+            let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
         }
     }
 
     /// Pays for hedging a call of this size. Returns false if the budget is too low.
     pub(crate) fn spend(&self, bytes: usize) -> bool {
-        let paid = |tokens: u32| tokens.checked_sub(cost(bytes));
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, paid).is_ok()
+        let subtract = |tokens: u32| tokens.checked_sub(cost(bytes));
+        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract).is_ok()
     }
 }
 
@@ -65,8 +66,8 @@ mod tests {
     fn empty_budget_limits_hedge_rate() {
         let budget = HedgeBudget::default();
         budget.record_call(0);
-        let tokens = (0..10_000).take_while(|_| budget.spend(100)).count();
-        assert_eq!(tokens, HEDGE_BURST_MAX as usize);
+        let burst = (0..10_000).take_while(|_| budget.spend(100)).count();
+        assert_eq!(burst, HEDGE_BURST_MAX as usize);
         let mut hedges = 0;
         for _ in 0..1_000 {
             budget.record_call(100);
@@ -78,7 +79,7 @@ mod tests {
     #[test]
     fn full_budget_covers_all_chunks_in_flight() {
         let budget = HedgeBudget::default();
-        // Chunks in flight: those in slots and those buffered outside them.
+        // The number of full-size chunks that fit in a gateway's memory budget.
         let in_flight = CHUNK_BUDGET_BYTES / 100 * (100 - CHUNK_BUDGET_SMALL_PERCENT) / CHUNK_BYTES_MAX;
         assert!((0..in_flight * HEDGES_PER_APPEND_MAX).all(|_| budget.spend(CHUNK_BYTES_MAX)));
     }
@@ -86,11 +87,11 @@ mod tests {
     #[test]
     fn cost_scales_with_size_and_is_refunded() {
         let budget = HedgeBudget::default();
-        let tokens = (0..10_000).take_while(|_| budget.spend(8 * MIB)).count();
-        assert_eq!(tokens, HEDGE_BURST_MAX as usize / 9);
+        let burst = (0..10_000).take_while(|_| budget.spend(8 * MIB)).count();
+        assert_eq!(burst, HEDGE_BURST_MAX as usize / 9);
         budget.refund(8 * MIB);
         assert!(budget.spend(8 * MIB) && !budget.spend(8 * MIB));
         budget.refund(usize::MAX);
-        assert_eq!(budget.0.load(Ordering::Relaxed), FULL, "the budget is capped");
+        assert_eq!(budget.0.load(Ordering::Relaxed), TOKENS_MAX, "the budget is capped");
     }
 }

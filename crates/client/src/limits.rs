@@ -48,8 +48,7 @@ pub const HEDGE_AFTER: Duration = Duration::from_millis(700);
 pub const HEDGE_BYTES_PER_S: u64 = 8 * MIB as u64;
 /// Interval between attempts to hedge an append when the last attempt could not start one.
 pub const HEDGE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// A lease in which every volume has a full disk is trusted only up to this age. An older one is renewed
-/// first.
+/// If every leased volume is on a full disk, a lease older than this is renewed before a write fails.
 pub const FULL_LEASE_AGE_MAX: Duration = Duration::from_millis(100);
 /// If the lease has no alternative volume for a hedge, it is renewed once it is this old.
 pub const LEASE_REFRESH_AGE: Duration = Duration::from_secs(1);
@@ -78,10 +77,10 @@ pub const GROUP_LEARNED_MAX: usize = 4;
 
 // ---- tiers ----
 
-/// How long a write waits for demotion to free space.
+/// How long a write waits for demotion (moving volumes to a colder tier) to free space.
 pub const DEMOTION_WAIT: Duration = Duration::from_secs(120);
 /// Interval between the attempts of a write that waits for demotion.
 pub const DEMOTION_RETRY: Duration = Duration::from_millis(200);
 /// The time that the masters need to learn that a server is full. A lease that is requested later and still
-/// prefers the server means that it has space again.
+/// lists the server among its main volumes shows that the server has space again.
 pub const FULL_REPORT_DELAY: Duration = Duration::from_secs(1);

@@ -23,17 +23,17 @@ struct Peer {
     volume: DynVolume,
     /// A remote server, which can be evicted and dialled again. False for the in-process server.
     is_dialled: bool,
-    /// The value of `dialled` when this peer was last used.
-    used: AtomicU64,
+    /// The value of `dial_count` when this peer was last used.
+    last_used: AtomicU64,
 }
 
 struct Inner {
     /// Read on every call and rarely changed.
-    known: ArcSwap<HashMap<String, Arc<Peer>>>,
-    /// Serialises changes to `known`.
+    by_address: ArcSwap<HashMap<String, Arc<Peer>>>,
+    /// Serialises changes to `by_address`.
     write_lock: Mutex<()>,
     /// Number of servers dialled so far. Serves as the logical clock for LRU eviction.
-    dialled: AtomicU64,
+    dial_count: AtomicU64,
     peers_max: usize,
     credentials: Option<Credentials>,
     /// Servers that recently failed a call, which are tried last.
@@ -51,9 +51,9 @@ impl Peers {
 
     fn with_capacity(peers_max: usize, credentials: Option<Credentials>) -> Self {
         Self(Arc::new(Inner {
-            known: ArcSwap::default(),
+            by_address: ArcSwap::default(),
             write_lock: Mutex::new(()),
-            dialled: AtomicU64::new(0),
+            dial_count: AtomicU64::new(0),
             peers_max,
             credentials,
             avoided: Mutex::default(),
@@ -64,7 +64,7 @@ impl Peers {
     /// Registers `volume` as the server at `address`.
     pub fn register(&self, address: &str, volume: DynVolume) {
         let _write_lock = self.0.write_lock.lock();
-        self.0.insert(address, Peer { volume, is_dialled: false, used: AtomicU64::new(0) });
+        self.0.insert(address, Peer { volume, is_dialled: false, last_used: AtomicU64::new(0) });
     }
 
     /// Records a failed call, so that `address` is tried last for `SERVER_PENALTY_TIME`.
@@ -75,7 +75,7 @@ impl Peers {
     /// Like `avoid`, but for the given time.
     pub(crate) fn avoid_for(&self, address: &str, time: Duration) {
         let mut avoided = self.0.avoided.lock();
-        if avoided.len() >= PEERS_MAX || avoided.iter().any(|known| known == address) {
+        if avoided.len() >= PEERS_MAX || avoided.iter().any(|other| other == address) {
             return;
         }
         avoided.push(address.to_owned());
@@ -85,7 +85,7 @@ impl Peers {
             tokio::time::sleep(time).await;
             if let Some(inner) = inner.upgrade() {
                 let mut avoided = inner.avoided.lock();
-                avoided.retain(|known| *known != address);
+                avoided.retain(|other| *other != address);
                 inner.avoided_count.store(avoided.len(), Ordering::Relaxed);
             }
         });
@@ -111,8 +111,8 @@ impl Peers {
 
     /// Returns the client for `address`. The connection opens on the first call.
     pub fn volume(&self, address: &str) -> Result<DynVolume, Failure> {
-        match self.0.known.load().get(address) {
-            Some(peer) => Ok(self.0.used(peer)),
+        match self.0.by_address.load().get(address) {
+            Some(peer) => Ok(self.0.mark_used(peer)),
             None => self.dial(address),
         }
     }
@@ -127,49 +127,53 @@ impl Peers {
         let channels = Channels::lazy(address).map_err(|error| unavailable(error.to_string()))?;
         let _write_lock = self.0.write_lock.lock();
         // Another caller may have added it in the meantime.
-        if let Some(peer) = self.0.known.load().get(address) {
-            return Ok(self.0.used(peer));
+        if let Some(peer) = self.0.by_address.load().get(address) {
+            return Ok(self.0.mark_used(peer));
         }
         self.0.evict_if_full();
-        let now = self.0.dialled.fetch_add(1, Ordering::Relaxed) + 1;
+        let now = self.0.dial_count.fetch_add(1, Ordering::Relaxed) + 1;
         let volume = remote_volume(channels, credentials);
-        self.0.insert(address, Peer { volume: volume.clone(), is_dialled: true, used: AtomicU64::new(now) });
+        self.0.insert(
+            address,
+            Peer { volume: volume.clone(), is_dialled: true, last_used: AtomicU64::new(now) },
+        );
         Ok(volume)
     }
 }
 
 impl Inner {
-    fn used(&self, peer: &Peer) -> DynVolume {
-        let now = self.dialled.load(Ordering::Relaxed);
+    fn mark_used(&self, peer: &Peer) -> DynVolume {
+        let now = self.dial_count.load(Ordering::Relaxed);
         // Write only on a change, because all cores read this value.
-        if peer.used.load(Ordering::Relaxed) != now {
-            peer.used.store(now, Ordering::Relaxed);
+        if peer.last_used.load(Ordering::Relaxed) != now {
+            peer.last_used.store(now, Ordering::Relaxed);
         }
         peer.volume.clone()
     }
 
     fn insert(&self, address: &str, peer: Peer) {
-        let mut known = HashMap::clone(&self.known.load());
-        known.insert(address.to_owned(), Arc::new(peer));
-        self.known.store(Arc::new(known));
+        let mut by_address = HashMap::clone(&self.by_address.load());
+        by_address.insert(address.to_owned(), Arc::new(peer));
+        self.by_address.store(Arc::new(by_address));
     }
 
     /// If the map is full, evicts the least recently used half of the remote servers. Servers restart at new
     /// addresses, and the old ones would otherwise accumulate.
     fn evict_if_full(&self) {
-        let mut known = HashMap::clone(&self.known.load());
-        if known.len() < self.peers_max {
+        let mut by_address = HashMap::clone(&self.by_address.load());
+        if by_address.len() < self.peers_max {
             return;
         }
-        let dialled = known.iter().filter(|(_, peer)| peer.is_dialled);
-        let mut by_use: Vec<(u64, String)> =
-            dialled.map(|(address, peer)| (peer.used.load(Ordering::Relaxed), address.clone())).collect();
+        let dialled = by_address.iter().filter(|(_, peer)| peer.is_dialled);
+        let mut by_use: Vec<(u64, String)> = dialled
+            .map(|(address, peer)| (peer.last_used.load(Ordering::Relaxed), address.clone()))
+            .collect();
         by_use.sort_unstable();
         let half = by_use.len().div_ceil(2);
         for (_, address) in by_use.into_iter().take(half) {
-            known.remove(&address);
+            by_address.remove(&address);
         }
-        self.known.store(Arc::new(known));
+        self.by_address.store(Arc::new(by_address));
     }
 }
 
@@ -182,7 +186,7 @@ mod tests {
     use super::*;
     use crate::testing::{FakeVolume, gateway};
 
-    fn dialling(peers_max: usize) -> Peers {
+    fn peers_with_credentials(peers_max: usize) -> Peers {
         let key = Arc::new(ClusterKey::from_seed(ClusterId::from_random(1), &[1; 32]).unwrap());
         Peers::with_capacity(peers_max, Some(Credentials::new(key, gateway(), ManualClock::at(1))))
     }
@@ -193,16 +197,16 @@ mod tests {
 
     #[tokio::test]
     async fn least_recently_used_peers_are_evicted() {
-        let peers = dialling(8);
+        let peers = peers_with_credentials(8);
         peers.register("here:1", Arc::new(FakeVolume::default()).served());
         // One server keeps changing its address while another keeps the same one.
         for n in 1..1000 {
             peers.volume(&address(0)).unwrap();
             peers.volume(&address(n)).unwrap();
         }
-        let known = peers.0.known.load();
-        assert!(known.len() <= 8 && known.contains_key("here:1"), "{:?}", known.keys());
-        assert!(known.contains_key(&address(0)), "recently used peers are kept");
+        let by_address = peers.0.by_address.load();
+        assert!(by_address.len() <= 8 && by_address.contains_key("here:1"), "{:?}", by_address.keys());
+        assert!(by_address.contains_key(&address(0)), "recently used peers are kept");
     }
 
     #[tokio::test]

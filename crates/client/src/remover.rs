@@ -24,8 +24,8 @@ impl Remover {
         Self { master, peers }
     }
 
-    /// Deletes needles of one volume. Returns a result for each of `names`, which is `Ok` if the needle is
-    /// permanently gone. Idempotent.
+    /// Deletes needles of one volume. Returns a result for each (key, cookie) pair in `names`, which is `Ok`
+    /// if the needle is permanently gone. Idempotent.
     ///
     /// # Errors
     /// Fails as a whole if a member is down or under repair, or if the masters cannot confirm the membership.
@@ -51,8 +51,8 @@ impl Remover {
             .iter()
             .zip(join_all(before.members.iter().map(|member| delete_on(&member.address))).await)
         {
-            for (results, reply) in results.iter_mut().zip(replies?) {
-                *results = std::mem::replace(results, Ok(()))
+            for (result, reply) in results.iter_mut().zip(replies?) {
+                *result = std::mem::replace(result, Ok(()))
                     .and(reply.map_err(|failure| with_address(&member.address, failure)));
             }
         }
@@ -150,12 +150,12 @@ mod tests {
         async fn remove(&self, volume: VolumeId) -> Result<Vec<Result<(), ErrorCode>>, ErrorCode> {
             let results = self.remover.remove(volume, &[name(1), name(9)]).await;
             let codes = |results: Vec<Result<(), Failure>>| {
-                results.into_iter().map(|g| g.map_err(|f| f.code)).collect()
+                results.into_iter().map(|result| result.map_err(|f| f.code)).collect()
             };
             results.map(codes).map_err(|failure| failure.code)
         }
 
-        fn left(&self) -> [usize; 2] {
+        fn needle_counts(&self) -> [usize; 2] {
             [0, 1].map(|n| self.servers[n].needles.lock().len())
         }
     }
@@ -166,14 +166,14 @@ mod tests {
         *fixture.servers[1].delete_failure.lock() = Some(ErrorCode::VolumeNotWritable);
         let refused = Err(ErrorCode::VolumeNotWritable);
         assert_eq!(fixture.remove(VOLUME).await, Ok(vec![refused, refused]));
-        assert_eq!(fixture.left(), [1, 2]);
+        assert_eq!(fixture.needle_counts(), [1, 2]);
         *fixture.servers[1].delete_failure.lock() = None;
         assert_eq!(
             fixture.remove(VOLUME).await,
             Ok(vec![Ok(()), Ok(())]),
             "deletes are idempotent, even for an unknown needle"
         );
-        assert_eq!(fixture.left(), [1, 1]);
+        assert_eq!(fixture.needle_counts(), [1, 1]);
     }
 
     #[tokio::test]
@@ -182,7 +182,7 @@ mod tests {
         // The fake master now adds a dead member and one that is still being copied.
         fixture.master.omits_extra_members.store(false, Ordering::SeqCst);
         assert_eq!(fixture.remove(VOLUME).await, Err(ErrorCode::Unavailable));
-        assert_eq!(fixture.left(), [2, 2]);
+        assert_eq!(fixture.needle_counts(), [2, 2]);
         fixture.master.omits_extra_members.store(true, Ordering::SeqCst);
         fixture.master.volumes.lock().insert(VOLUME.0, "a:1,unknown:1".to_owned());
         assert_eq!(fixture.remove(VOLUME).await, Err(ErrorCode::Unavailable));
@@ -195,7 +195,7 @@ mod tests {
         let fixture = fixture();
         let (master, slow) = (fixture.master.clone(), fixture.servers[0].clone());
         slow.hangs.store(true, Ordering::SeqCst);
-        let joins = async {
+        let change_membership = async {
             crate::testing::until("the other server's delete", || {
                 fixture.servers[1].needles.lock().len() == 1
             })
@@ -203,7 +203,7 @@ mod tests {
             master.epoch.fetch_add(1, Ordering::SeqCst);
             slow.hangs.store(false, Ordering::SeqCst);
         };
-        let (results, ()) = tokio::join!(fixture.remove(VOLUME), joins);
+        let (results, ()) = tokio::join!(fixture.remove(VOLUME), change_membership);
         assert_eq!(results, Err(ErrorCode::Unavailable));
         assert_eq!(fixture.remove(VOLUME).await, Ok(vec![Ok(()), Ok(())]));
     }
@@ -212,7 +212,7 @@ mod tests {
     async fn dropped_volume_succeeds_and_unknown_volume_fails() {
         let fixture = fixture();
         assert_eq!(fixture.remove(VolumeId(crate::testing::LAST_ASSIGNED)).await, Ok(vec![Ok(()), Ok(())]));
-        let never = VolumeId(crate::testing::LAST_ASSIGNED + 1);
-        assert_eq!(fixture.remove(never).await, Err(ErrorCode::VolumeNotFound));
+        let unassigned = VolumeId(crate::testing::LAST_ASSIGNED + 1);
+        assert_eq!(fixture.remove(unassigned).await, Err(ErrorCode::VolumeNotFound));
     }
 }

@@ -16,7 +16,7 @@ use crate::volume::{Data, NeedleRange, VolumeClient};
 /// A needle as a server lists it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListedNeedle {
-    /// With `cookie`, the needle's name.
+    /// Together with `cookie`, identifies the needle.
     pub key: NeedleKey,
     pub cookie: Cookie,
     /// Data length in bytes.
@@ -29,7 +29,8 @@ pub struct ListedNeedle {
 /// A cursor in a listing of needles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListCursor {
-    /// Identifies the volume's file. Offsets are not valid across incarnations.
+    /// Identifies the volume's file, and changes when the file is rewritten. `offset` is valid only in that
+    /// file.
     pub incarnation: Incarnation,
     /// File offset in bytes.
     pub offset: u64,
@@ -96,8 +97,8 @@ impl ReplicaReader {
         self.list_from(address, volume, from, false).await
     }
 
-    /// Like `list`, but also accepts a writable volume or an unconfirmed replica. The caller must not
-    /// conclude anything from a needle's absence.
+    /// Like `list`, but also accepts a writable volume or a replica whose membership the masters have not
+    /// confirmed. The caller must not conclude anything from a needle's absence.
     pub async fn list_allowing_stale(
         &self,
         address: &str,
@@ -124,8 +125,8 @@ impl ReplicaReader {
 
     /// Reads a range of a needle from the server at `address` only.
     pub async fn read(&self, address: &str, range: NeedleRange) -> Result<Bytes, Failure> {
-        let only = ReplicaAddresses::new(vec![address.to_owned()], Vec::new());
-        let mut parts = match self.volumes.read(only, range).await? {
+        let single_replica = ReplicaAddresses::new(vec![address.to_owned()], Vec::new());
+        let mut parts = match self.volumes.read(single_replica, range).await? {
             Data::Whole(data) => return Ok(data),
             Data::Parts(parts) => parts,
         };

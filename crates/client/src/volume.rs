@@ -84,7 +84,7 @@ pub struct VolumeClient {
     peers: Peers,
     /// The hedge budget for reads.
     hedges: Arc<HedgeBudget>,
-    /// How many times each read counts towards the heat of its content.
+    /// How many times each read counts towards its content's heat, the read frequency that decides its tier.
     weight: u32,
 }
 
@@ -93,7 +93,7 @@ impl VolumeClient {
         Self { peers, hedges: Arc::default(), weight: 1 }
     }
 
-    /// Returns a client whose reads count `weight` times towards the heat of their content.
+    /// Returns a client whose reads count `weight` times in tiering decisions.
     pub fn with_weight(&self, weight: u32) -> Self {
         Self { weight, ..self.clone() }
     }

@@ -3,7 +3,8 @@
 //! A failed append is retried on another volume. A slow append is hedged on another volume, and the first
 //! success wins. A losing append may leave an orphan needle, as any lost reply can.
 //!
-//! When all disks are full but demotion is freeing space, a write waits instead of failing.
+//! When all disks are full but demotion (moving volumes to a colder tier) is freeing space, a write waits
+//! instead of failing.
 
 use std::pin::Pin;
 use std::pin::pin;
@@ -206,7 +207,7 @@ impl Writer {
         }
     }
 
-    /// Races the slow attempt `first_attempt` against hedges on other volumes. Returns the first success or, if all
+    /// Races the slow `first_attempt` against hedges on other volumes. Returns the first success or, if all
     /// fail, the most significant failure.
     async fn hedge<'a>(
         &'a self,
@@ -215,10 +216,10 @@ impl Writer {
         content: &'a Content,
         hedge_delay: Duration,
     ) -> Result<Stored, Failure> {
-        let at = pending.volume.volume;
+        let volume_id = pending.volume.volume;
         let mut pending = vec![pending];
         let mut attempts =
-            FuturesUnordered::from_iter([first_attempt.map(move |result| (at, result)).boxed()]);
+            FuturesUnordered::from_iter([first_attempt.map(move |result| (volume_id, result)).boxed()]);
         let mut hedges_started = 0;
         let mut failure: Option<Failure> = None;
         loop {
@@ -228,11 +229,11 @@ impl Writer {
             let mut pause = HEDGE_RETRY_INTERVAL;
             if let Some(other) = may_hedge.then(|| self.next_hedge(&pending, content)).flatten() {
                 pause = hedge_delay;
-                let at = other.volume.volume;
-                tracing::debug!(volume = %at, "hedging slow append");
+                let volume_id = other.volume.volume;
+                tracing::debug!(volume = %volume_id, "hedging slow append");
                 hedges_started += 1;
                 pending.push(other.clone());
-                attempts.push(self.append_to(other, content).map(move |result| (at, result)).boxed());
+                attempts.push(self.append_to(other, content).map(move |result| (volume_id, result)).boxed());
             }
             let outcome = if may_hedge {
                 tokio::time::timeout(pause, attempts.next()).await
@@ -242,15 +243,15 @@ impl Writer {
             match outcome {
                 // No volume has answered yet.
                 Err(_) => {}
-                Ok(Some((at, Ok(stored)))) => {
-                    self.record_success(&pending, at, content, hedges_started);
+                Ok(Some((volume_id, Ok(stored)))) => {
+                    self.record_success(&pending, volume_id, content, hedges_started);
                     return Ok(Stored { hedges: hedges_started as u32, ..stored });
                 }
-                Ok(Some((at, Err(next)))) => {
+                Ok(Some((volume_id, Err(next)))) => {
                     // This volume has answered. A non-retryable failure takes precedence over a retryable
                     // one.
-                    pending.retain(|target| target.volume.volume != at);
-                    failure = failure.filter(|before| !is_retryable(before.code)).or(Some(next));
+                    pending.retain(|target| target.volume.volume != volume_id);
+                    failure = failure.filter(|earlier| !is_retryable(earlier.code)).or(Some(next));
                 }
                 Ok(None) => {
                     let no_attempt = || Failure::new(ErrorCode::Internal, "no append is in flight");
@@ -260,14 +261,20 @@ impl Writer {
         }
     }
 
-    /// Handles a success on volume `at`. If volumes tried earlier still have not answered, deprioritises
-    /// their servers and refunds all `hedges_started` hedges. That includes a losing hedge, since the faulty server
-    /// could not be known in advance.
-    fn record_success(&self, pending: &[Writable], at: VolumeId, content: &Content, hedges_started: usize) {
-        let Some(index) = pending.iter().position(|target| target.volume.volume == at) else { return };
-        let (before, rest) = pending.split_at(index);
-        if let (false, Some(found)) = (before.is_empty(), rest.first()) {
-            before.iter().for_each(|target| self.0.master.record_hedge_win(&target.volume, &found.volume));
+    /// Handles a success on the volume `volume_id`. If volumes tried earlier still have not answered,
+    /// deprioritises their servers and refunds all `hedges_started` hedges. That includes a losing hedge,
+    /// since the faulty server could not be known in advance.
+    fn record_success(
+        &self,
+        pending: &[Writable],
+        volume_id: VolumeId,
+        content: &Content,
+        hedges_started: usize,
+    ) {
+        let Some(index) = pending.iter().position(|target| target.volume.volume == volume_id) else { return };
+        let (earlier, rest) = pending.split_at(index);
+        if let (false, Some(winner)) = (earlier.is_empty(), rest.first()) {
+            earlier.iter().for_each(|target| self.0.master.record_hedge_win(&target.volume, &winner.volume));
             (0..hedges_started).for_each(|_| self.0.hedges.refund(content.data.len()));
         }
     }

@@ -14,7 +14,7 @@ use crate::shares::{ImportProgress, Sharing, SharingChange};
 use crate::tenants::Administer;
 use crate::uploads::{AddChunks, ChunkSource, CompleteRechunked, UploadOp};
 
-/// An action with the caller and the ticket under which it is applied at most once.
+/// An action and its caller. The session and sequence number ensure that it is applied at most once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
     pub caller: Caller,
@@ -77,7 +77,7 @@ impl Action {
             | Self::ReportDamaged { .. }
             | Self::Discard(_) => false,
             Self::Upload(request) => !matches!(request, UploadOp::Abort { .. }),
-            Self::SetPermission(permit) => matches!(permit.change, PermissionChange::Grant { .. }),
+            Self::SetPermission(set) => matches!(set.change, PermissionChange::Grant { .. }),
             Self::Administer(request) => request.change.grows(),
         }
     }
@@ -113,11 +113,11 @@ impl Action {
         match self {
             Self::PutFile(put) | Self::PutStaged(PutStaged { file: put, .. }) => put.idempotency.as_ref(),
             Self::Compose(compose) => compose.file.idempotency.as_ref(),
-            Self::MakeDirectory(make) => make.idempotency.as_ref(),
+            Self::MakeDirectory(mkdir) => mkdir.idempotency.as_ref(),
             Self::Delete(delete) | Self::ContinueDelete(_, delete) => delete.idempotency.as_ref(),
             Self::Administer(request) => request.idempotency.as_ref(),
             Self::Rename(rename) => rename.idempotency.as_ref(),
-            Self::SetPermission(permit) => permit.idempotency.as_ref(),
+            Self::SetPermission(set) => set.idempotency.as_ref(),
             Self::Sharing(request) => request.idempotency.as_ref(),
             Self::Upload(UploadOp::Begin(begin)) => begin.file.idempotency.as_ref(),
             Self::Upload(_) => None,
@@ -129,16 +129,16 @@ impl Action {
     }
 }
 
-/// The result of a committed [`Action`]. Each field applies only to some actions, and has its default value for
-/// the others.
+/// The result of a committed [`Action`]. Each field applies only to some actions, and has its default value
+/// for the others.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Outcome {
     /// The entry after a put or mkdir.
     pub entry: Option<EntryInfo>,
     /// For a put or mkdir, whether the path was new.
     pub created: bool,
-    /// Id of the tenant, share, user, group, upload or key secret that was created or changed. A retry with the
-    /// same `Idempotency-Key` returns the original id, not the requested one.
+    /// Id of the tenant, share, user, group, upload or key secret that was created or changed. A retry with
+    /// the same `Idempotency-Key` returns the original id, not the requested one.
     pub id: Option<[u8; 16]>,
     /// For a rename, whether an entry at the destination was replaced.
     pub replaced: bool,

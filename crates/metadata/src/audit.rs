@@ -1,4 +1,4 @@
-//! Queries of the audit log.
+//! Queries of the audit log. Its records form hash chains, one for each tenant and stream.
 
 use hay_common::audit::{Chain, ChainPage, Stream};
 use hay_common::error::{ErrorCode, Failure};

@@ -1,4 +1,4 @@
-//! Metadata backups.
+//! Metadata backups. A backup's *export* is the file of metadata rows that a filer writes for download.
 
 use std::time::Duration;
 
@@ -28,10 +28,11 @@ pub struct Backup {
 /// A change to the set of backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BackupsChange {
-    /// Starts a backup of the current state, which pins its contents for the given time.
+    /// Starts a backup of the current state, which protects its contents from garbage collection for the
+    /// given time.
     Begin(BackupId, Duration),
     /// Releases a backup.
     Release(BackupId),
-    /// Records that the part with this number is stored in a volume.
+    /// Records that the part of the export with this number is stored in a volume, as this copy.
     Stored(BackupId, u32, Copy),
 }

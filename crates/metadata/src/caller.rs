@@ -20,7 +20,8 @@ impl fmt::Debug for TokenHash {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Caller {
     pub token: TokenHash,
-    /// The tree to use instead of that of the token's own tenant. Requires a grant or an administrator.
+    /// The tenant whose tree is addressed, if it is not the token's own. Requires a grant or an
+    /// administrator.
     pub tree: Option<TenantId>,
 }
 

@@ -60,7 +60,8 @@ pub struct PutFile {
     pub user_metadata: Vec<(String, String)>,
     /// The id of the entry, if it is new.
     pub entry_id: EntryId,
-    /// Random. Missing parents get this value plus 0, 1, … as their ids, from the innermost outwards.
+    /// A random base for the ids of missing parent directories, which get this value plus 0, 1, …, from the
+    /// innermost outwards.
     pub directory_seed: u128,
     pub content: NewContent,
     pub idempotency: Option<Idempotency>,
@@ -106,7 +107,7 @@ pub struct Attributes {
 pub struct NewIds {
     /// Id of the entry itself.
     pub entry: EntryId,
-    /// Seed for the ids of missing parent directories.
+    /// Base for the ids of missing parent directories. See [`PutFile::directory_seed`].
     pub directories: u128,
 }
 
@@ -117,10 +118,11 @@ impl NewIds {
     }
 }
 
-/// Creates or replaces a single-chunk file whose bytes are included in the command.
+/// Creates or replaces a single-chunk file whose bytes are included in the command. The bytes are *staged*:
+/// kept in the metadata until the filer moves them to a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutStaged {
-    /// The put. Its content must be a chunk without a new copy.
+    /// The file to create. Its content must be a chunk without a new copy.
     pub file: PutFile,
     /// The id for the staged copy, if one is needed.
     pub copy: CopyId,
@@ -128,7 +130,7 @@ pub struct PutStaged {
     pub codec: Codec,
     /// The bytes that the copy's needle will hold.
     pub data: StagedData,
-    /// If staging `data` would exceed this total, the command proceeds as if it had no data.
+    /// Limit on the total size of staged contents. If `data` would exceed it, the command ignores `data`.
     /// The filer sets this; a client leaves it 0.
     pub staged_bytes_max: u64,
 }
@@ -137,7 +139,7 @@ impl PutStaged {
     /// An upper bound on the bytes and objects that the put adds.
     pub fn max_usage(&self) -> (u64, u64) {
         let bytes = match &self.file.content {
-            NewContent::Chunk(request) => u64::from(request.chunk.size),
+            NewContent::Chunk(reference) => u64::from(reference.chunk.size),
             _ => 0,
         };
         (bytes, 1 + self.file.path.matches('/').count() as u64)
@@ -168,7 +170,8 @@ pub struct SourceFile {
     pub modified_ms: u64,
 }
 
-/// Adds chunks to an unpublished manifest, creating it if necessary.
+/// Adds chunks to an unpublished manifest, creating it if necessary. A manifest is the list of a large file's
+/// chunks, and is unpublished until a put makes it part of a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddReferences {
     pub manifest: ManifestId,
@@ -232,7 +235,7 @@ pub struct Rename {
     pub idempotency: Option<Idempotency>,
 }
 
-/// A request to check a put before any bytes are stored, and to commit it if it needs none.
+/// A request to check a put before any bytes are stored, and to commit it if no bytes need to be sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BeginPut {
     pub caller: Caller,
@@ -258,17 +261,17 @@ pub enum BeginResult {
         /// The tenant that owns the tree.
         tenant: TenantId,
         /// How the gateway must encrypt the bytes before sending them.
-        seal: Option<RequiredEncryption>,
+        required_encryption: Option<RequiredEncryption>,
         /// Maximum stored size of a content that may be staged with the put. 0 if staging is disabled.
         stage_bytes_max: u32,
         /// The file's chunking mode. Meaningful only if the request named no content.
         chunking: Chunking,
-        /// The `Idempotency-Key` was sent [without a fingerprint](Idempotency::without_fingerprint) and has already been
-        /// answered, so this may be a retry.
+        /// The `Idempotency-Key` was sent [without a fingerprint](Idempotency::without_fingerprint) and has
+        /// already been answered, so this may be a retry.
         is_key_used: bool,
         /// The tenant owns the content in a copy encrypted with this secret. If the gateway can unwrap the
         /// secret, the put needs no bytes. Otherwise it must fail.
-        opener: Option<WrappedKey>,
+        required_secret: Option<WrappedKey>,
     },
 }
 

@@ -16,7 +16,7 @@ pub enum Access {
     Write,
 }
 
-/// A new key.
+/// A new API key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewKey {
     pub tenant: TenantId,
@@ -29,11 +29,11 @@ pub struct NewKey {
     /// Limits the access that the key's user or tenant has.
     pub access: Access,
     pub secret: NewSecret,
-    /// The key is invalid from this time on, in ms.
+    /// When the key expires, in ms since the Unix epoch.
     pub ends_ms: Option<u64>,
 }
 
-/// A new secret of a key.
+/// A new secret of an API key. The secret is the bearer token that clients present.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSecret {
     /// The access key id: random, but not secret.
@@ -41,7 +41,7 @@ pub struct NewSecret {
     /// SHA-256 of the secret.
     pub token: TokenHash,
     /// The secret itself, encrypted by the gateway.
-    pub sealed: EncryptedSecret,
+    pub encrypted: EncryptedSecret,
 }
 
 /// A secret encrypted with a key that is stored elsewhere.
@@ -72,13 +72,13 @@ pub struct KeyInfo {
     /// Whether the key is a cluster administrator's.
     pub administrator: bool,
     pub access: Access,
-    /// The creation time, in ms.
+    /// Creation time, in ms since the Unix epoch.
     pub created_ms: u64,
     /// The name of the key's user, or `None` for one of the tenant's own keys.
     pub user: Option<String>,
     /// The access key id of the current secret.
     pub id: Option<KeyId>,
-    /// The key is invalid from this time on, in ms.
+    /// When the key expires, in ms since the Unix epoch.
     pub ends_ms: Option<u64>,
     /// The access key id and expiry of each replaced secret.
     pub previous: Vec<(Option<KeyId>, u64)>,

@@ -69,12 +69,12 @@ pub struct Page {
     pub more: bool,
 }
 
-/// A query for which of some contents the tenant already owns.
+/// Asks which of the given contents the tenant already stores, so that they need not be uploaded again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnedQuery {
     pub hashes: Vec<ContentHash>,
-    /// The destination, whose encryption policy a copy must satisfy. If `None`, the tree's strictest policy
-    /// applies.
+    /// The destination path. A copy counts only if it satisfies that path's encryption policy or, if `None`,
+    /// the tree's strictest policy.
     pub path: Option<String>,
     /// If set, the query fails if these bytes would exceed the quota.
     pub incoming: Option<IncomingBytes>,
@@ -95,7 +95,7 @@ pub struct OwnedContents {
     /// One flag per requested content.
     pub owned: Vec<bool>,
     /// How the contents that are not owned must be encrypted.
-    pub seal: Option<RequiredEncryption>,
+    pub required_encryption: Option<RequiredEncryption>,
     /// The secrets needed to read the owned contents. Set only if the request included [`IncomingBytes`].
-    pub openers: Vec<WrappedKey>,
+    pub required_secrets: Vec<WrappedKey>,
 }

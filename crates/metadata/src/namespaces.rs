@@ -24,7 +24,7 @@ pub enum NamespaceOp {
     /// Adds or invites a tenant, or changes a member's relation.
     AddMember {
         member: NewMember,
-        /// A random seed for the ids of new entries.
+        /// A random base for the ids of the entries that mount the namespace in a member's tree.
         seed: u128,
     },
     /// Removes a member or withdraws an invitation.
@@ -34,7 +34,7 @@ pub enum NamespaceOp {
     },
     /// The caller's tenant accepts an invitation.
     Join {
-        /// As in `AddMember`.
+        /// A random base for the ids of the entries that mount the namespace in the tenant's tree.
         seed: u128,
     },
     /// The caller's tenant declines an invitation, or leaves.
@@ -61,9 +61,9 @@ pub struct NewNamespace {
     pub members: Vec<NewMember>,
     /// The relation of members that are added without one.
     pub default: Relation,
-    /// As in [`NamespaceOp::AddMember`].
+    /// A random base for the ids of the entries that mount the namespace in the members' trees.
     pub seed: u128,
-    /// A new secret, used if the namespace is to be encrypted and none exists yet.
+    /// A new encryption secret, used if the namespace is to be encrypted and has no secret yet.
     pub key: Option<WrappedKey>,
 }
 

@@ -46,7 +46,7 @@ pub struct SetPermission {
 pub enum Grantee {
     /// Every authenticated caller.
     Everybody,
-    /// A tenant's own keys and its managers.
+    /// A tenant: its managers, and the API keys that belong to the tenant rather than to a user.
     Tenant {
         /// The tenant's name or id.
         name: String,
@@ -67,7 +67,7 @@ impl fmt::Display for Grantee {
             Self::Everybody => f.write_str("everybody"),
             Self::Tenant { name } => write!(f, "tenant {name}"),
             Self::Key { tenant, principal } => write!(f, "principal {principal} of tenant {tenant}"),
-            Self::Named(named) => fmt::Display::fmt(named, f),
+            Self::Named(principal) => fmt::Display::fmt(principal, f),
         }
     }
 }
@@ -77,7 +77,7 @@ impl fmt::Display for Grantee {
 pub enum PermissionChange {
     Grant {
         relation: Relation,
-        /// The grant is valid only before this time, in ms.
+        /// When the grant expires, in ms since the Unix epoch.
         expires_ms: Option<u64>,
     },
     Revoke {

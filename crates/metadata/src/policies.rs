@@ -1,4 +1,15 @@
 //! Per-directory encryption and chunking policies, and the maintenance of encryption keys.
+//!
+//! There are three levels of keys (see `docs/design/encryption.md`):
+//!
+//! - A *content key* encrypts one content.
+//! - An *encryption secret*, or *secret* in this module, belongs to a tenant or to the cluster. Content keys
+//!   are derived from it. A `DomainKeyId` identifies it.
+//! - A *master key* wraps (encrypts) secrets. Only gateways hold it; it is unrelated to the master servers.
+//!
+//! An *importer* is a tenant that imported files from another tenant's share. It decrypts them with that
+//! tenant's secret. If that tenant is deleted, a gateway wraps the content keys with the importer's own
+//! secret, so that the old secret can be destroyed.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +38,7 @@ pub struct SetEncryption {
     pub path: String,
     /// `None` inherits the parent directory's policy.
     pub encryption: Option<Encryption>,
-    /// A new secret, used only if the tenant or the cluster has none yet.
+    /// A new encryption secret, used only if the tenant or the cluster has none yet.
     pub key: Option<WrappedKey>,
 }
 
@@ -84,25 +95,27 @@ pub struct TreeEncryption {
     pub directories: Vec<DirectoryPolicy<Encryption>>,
 }
 
-/// The cluster's encryption policies and a summary of its secrets.
+/// The cluster's encryption policies, and counts of the encryption secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ClusterEncryption {
     /// The trees that have policies.
     pub trees: Vec<TreeEncryption>,
     /// Whether `trees` was truncated.
     pub more: bool,
-    /// Number of secrets wrapped by each master key.
-    pub masters: BTreeMap<String, u64>,
-    /// Number of deleted tenants' secrets that importers still depend on.
-    pub retired: u64,
+    /// Number of encryption secrets wrapped by each master key, by its name.
+    pub secrets_by_master_key: BTreeMap<String, u64>,
+    /// Number of deleted tenants' secrets that are kept because other tenants imported files encrypted with
+    /// them.
+    pub retired_secrets: u64,
 }
 
-/// The results of a gateway's key maintenance. Outdated items are skipped.
+/// Keys that a gateway has created or rewrapped, for the filer to store. The filer skips an item if the
+/// stored key has changed since the gateway read it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct KeyMaintenance {
-    /// New secrets for tenants that had none.
+    /// New encryption secrets for tenants that had none.
     pub new_secrets: Vec<(TenantId, WrappedKey)>,
-    /// Content keys that are now wrapped with the importer's own secret.
+    /// Content keys of imported files, now wrapped with the importing tenant's own secret.
     pub content_keys: Vec<RewrappedContentKey>,
     /// Secrets that are now wrapped with another master key.
     pub rewrapped: Vec<RewrappedSecret>,
@@ -111,14 +124,14 @@ pub struct KeyMaintenance {
 /// A content key that was rewrapped with another secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RewrappedContentKey {
-    /// The importing tenant.
+    /// The tenant that imported the content from a share.
     pub tenant: TenantId,
     pub hash: ContentHash,
     /// The copy that the tenant used when the gateway read it.
     pub copy: CopyId,
-    /// The previous secret.
+    /// The encryption secret that the tenant has needed so far.
     pub old_secret: DomainKeyId,
-    /// The new secret.
+    /// The importing tenant's own encryption secret.
     pub new_secret: DomainKeyId,
     /// The content key, wrapped with `new_secret`.
     pub content_key: Vec<u8>,
@@ -128,20 +141,20 @@ pub struct RewrappedContentKey {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RewrappedSecret {
     /// The name of the previous master key.
-    pub old_master: String,
+    pub old_master_key: String,
     /// The newly wrapped secret.
     pub key: WrappedKey,
 }
 
-/// A request for key maintenance work.
+/// Selects the encryption secrets or contents that a gateway wants to inspect for rewrapping.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum KeysQuery {
     #[default]
     Nothing,
     /// A page of all secrets after this cursor, which is empty for the first page.
     All(Vec<u8>),
-    /// A page of the contents that tenants still read with the secrets of deleted tenants, with the same kind of
-    /// cursor.
+    /// A page of the contents that tenants still read with the secrets of deleted tenants, with the same kind
+    /// of cursor.
     Dependencies(Vec<u8>),
 }
 
@@ -157,7 +170,7 @@ pub struct KeysPage {
 /// A content that a tenant decrypts with a deleted tenant's secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SecretDependency {
-    /// The importing tenant.
+    /// The tenant that imported the content from a share.
     pub tenant: TenantId,
     pub hash: ContentHash,
     /// The copy that the tenant reads.
@@ -165,7 +178,7 @@ pub struct SecretDependency {
     /// The secret with which the copy was originally encrypted.
     pub original_secret: DomainKeyId,
     /// The keys that currently decrypt the copy.
-    pub lock: KeyMaterial,
-    /// The importer's own secret, if it has one.
+    pub key_material: KeyMaterial,
+    /// The importing tenant's own encryption secret, if it has one.
     pub own_secret: Option<WrappedKey>,
 }

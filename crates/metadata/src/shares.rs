@@ -1,4 +1,7 @@
 //! Shares, imports and links between tenants.
+//!
+//! A *share* offers a file or directory to other tenants, who present its secret token, the *share
+//! reference*. An *import* adds the offered files to the recipient's tree without copying their data.
 
 use std::fmt;
 
@@ -27,7 +30,7 @@ pub enum SharingChange {
     /// Continues an import.
     ContinueImport {
         import: ImportId,
-        /// Maximum number of files, directories and chunks in this step. As in [`ImportShared::batch_size`].
+        /// As in [`ImportShared::batch_size`].
         batch_size: u32,
     },
     /// Creates a link into another tenant's tree.
@@ -41,15 +44,15 @@ pub struct CreateShare {
     pub share: ShareId,
     /// The file or directory to share.
     pub path: String,
-    /// SHA-256 of the reference.
+    /// SHA-256 of the share reference, the secret token that allows importing.
     pub reference: SecretHash,
-    /// No imports are accepted from this time on, in ms.
+    /// When the share stops accepting imports, in ms since the Unix epoch.
     pub expires_ms: Option<u64>,
     /// Names or ids of the tenants that may import. If empty, any holder of the reference may.
     pub allowed: Vec<String>,
     /// Maximum number of imports.
     pub max_imports: Option<u64>,
-    /// The slow hash of the password.
+    /// The hash of the password, derived by the gateway with a slow key derivation function.
     pub password: Option<SecretHash>,
     /// Whether imported files stay readable after the share is revoked.
     pub keep: bool,
@@ -60,7 +63,7 @@ pub struct CreateShare {
 pub struct ImportShared {
     /// A random id, from which the ids of the new entries are derived.
     pub import: ImportId,
-    /// SHA-256 of the reference.
+    /// SHA-256 of the share reference, the secret token that allows importing.
     pub reference: SecretHash,
     /// As in [`CreateShare::password`].
     pub password: Option<SecretHash>,
@@ -80,7 +83,8 @@ pub struct CreateLink {
     pub source: String,
     /// The path of the link itself. A trailing slash is ignored.
     pub target: String,
-    /// The minimum access to the source for all keys of the receiving tenant.
+    /// The permission that the link's tenant must have on the source. It is granted if it is missing and the
+    /// caller may grant it.
     pub relation: Relation,
     /// The id of the link's entry.
     pub entry_id: EntryId,
@@ -101,7 +105,7 @@ impl fmt::Debug for SecretHash {
 impl SecretHash {
     /// Compares in constant time.
     pub fn ct_eq(&self, other: &Self) -> bool {
-        let differences = self.0.iter().zip(&other.0).fold(0, |all, (one, other)| all | (one ^ other));
+        let differences = self.0.iter().zip(&other.0).fold(0, |bits, (a, b)| bits | (a ^ b));
         std::hint::black_box(differences) == 0
     }
 }

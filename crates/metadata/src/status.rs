@@ -61,13 +61,13 @@ pub struct MergerStatus {
 /// Totals of the comparisons of volumes and metadata since the filer started. Repeated checks count again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ReconcilerTotals {
-    /// Needles scanned up in the metadata.
+    /// Needles looked up in the metadata.
     pub needles: u64,
     /// Orphan needles found.
     pub orphans: u64,
     /// Orphan needles deleted.
     pub removed: u64,
-    /// Copies scanned up in the volumes.
+    /// Copies looked up in the volumes.
     pub copies: u64,
     /// Copies that no server has.
     pub lost: u64,
@@ -75,7 +75,7 @@ pub struct ReconcilerTotals {
     pub last_ms: Option<u64>,
 }
 
-/// Small contents that were sent with their commands and wait to be packed into volumes.
+/// Status of staging: small contents are kept in the metadata until a background job packs them into volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StagingStatus {
     /// Current size limit for staging. 0 if staging is disabled.

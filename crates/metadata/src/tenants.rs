@@ -27,8 +27,8 @@ pub enum Change {
         /// The id of the root directory.
         root: EntryId,
     },
-    /// Deletes a tenant. Its tokens become invalid and its name free with this command. Its data is removed
-    /// in the background.
+    /// Deletes a tenant. The command invalidates its tokens and frees its name. Its data is removed in the
+    /// background.
     DeleteTenant {
         /// Given by id, because another tenant may have taken the name before a retry.
         tenant: TenantId,
@@ -123,7 +123,7 @@ impl Quota {
 /// Selects the tenants to list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TenantSelector {
-    /// The caller's own tenant. Requires one of its own keys or a manager.
+    /// The caller's own tenant. Requires a manager, or an API key of the tenant itself.
     Own,
     /// The tenant with this name or id.
     Named(String),

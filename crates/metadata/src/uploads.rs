@@ -1,4 +1,8 @@
 //! Resumable uploads, which span several requests.
+//!
+//! A *piece* is the fixed-size unit that a client sends in an unordered upload. A *chunk* is the unit of
+//! storage, and a piece is stored as one or more chunks. A *part* is a whole upload without a path, which is
+//! later concatenated with others.
 
 use hay_common::ids::{ContentHash, ManifestId, PrincipalId, UploadId};
 use hay_common::model::Chunk;
@@ -38,8 +42,8 @@ pub enum UploadOp {
 pub struct BeginUpload {
     /// A random id.
     pub upload: UploadId,
-    /// The put that completes the upload, without its content. Without a path, the upload is a part to be
-    /// concatenated with others.
+    /// The request that creates the file when the upload completes; its `content` is ignored. Without a path,
+    /// the upload is a part to be concatenated with others.
     pub file: PutFile,
     /// The total size in bytes, if known.
     pub size: Option<u64>,
@@ -108,14 +112,14 @@ pub struct CompleteUpload {
     pub root: ContentHash,
 }
 
-/// Completes an upload with different chunks that hold the same bytes. The gateway that reread and stored
-/// them vouches for that, as it does for the original chunks.
+/// Completes an upload with different chunks that hold the same bytes. The filer cannot verify that the
+/// bytes are the same, and trusts the gateway that reread and stored them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompleteRechunked {
     pub upload: UploadId,
     /// As in [`CompleteUpload::path`].
     pub path: String,
-    /// The upload's state when it was reread.
+    /// The upload's state when the gateway read it for rechunking.
     pub progress: UploadProgress,
     /// The rechunked content.
     pub content: NewContent,
@@ -128,7 +132,7 @@ pub struct CompleteRechunked {
 pub struct JoinUploads {
     /// A random id under which the result is stored.
     pub upload: UploadId,
-    /// The put, without its content.
+    /// The request that creates the file. Its content comes from `parts`.
     pub file: PutFile,
     /// As in [`Upload::client_metadata`].
     pub client_metadata: String,
@@ -153,7 +157,7 @@ pub struct UploadProgress {
     pub chunks: u32,
     /// Their total size.
     pub bytes: u64,
-    /// How often received data was replaced.
+    /// Number of times that data already received was overwritten.
     pub replaced: u64,
 }
 

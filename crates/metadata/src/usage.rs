@@ -1,4 +1,4 @@
-//! Usage reports, charging, the holders of a content, and contents imported through shares.
+//! Usage reports, charging, the tenants that reference a content, and contents imported through shares.
 
 use hay_common::charging::Charging;
 use hay_common::ids::{ContentHash, CopyId, TenantId};
@@ -11,7 +11,7 @@ pub enum UsageQuery {
     Report(Period),
     /// The [`ChargingState`]. For administrators.
     Charging,
-    /// The tenants that hold this content. For administrators.
+    /// The tenants that reference this content. For administrators.
     Content(ContentHash),
     Shared(SharedQuery),
 }
@@ -63,7 +63,7 @@ pub struct ChargingState {
     pub mode: Charging,
     /// The mode that applies until the next computation of charges finishes.
     pub effective_mode: Charging,
-    /// When charges were last computed, in ms of log time. `None` if never.
+    /// When charges were last computed, in ms by the filers' replicated clock. `None` if never.
     pub since_ms: Option<u64>,
     /// Whether charges are being computed now.
     pub is_computing: bool,
@@ -91,8 +91,7 @@ pub struct ReferencingTenant {
     pub references: u64,
     /// The copy that the tenant reads.
     pub copy: CopyId,
-    /// Bytes charged to the tenant.
-    pub pays: u64,
+    pub charged_bytes: u64,
 }
 
 /// A query for contents imported through shares.

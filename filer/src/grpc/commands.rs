@@ -1,4 +1,5 @@
-//! Prepares received commands for the log, and builds their replies from the stored answers.
+//! Prepares received commands for the Raft log, and builds their replies. An `Answer` is the compact result
+//! that the state machine stores for a command, so that a retry gets the same reply.
 
 use hay_common::audit::Action as AuditAction;
 use hay_common::error::{ErrorCode, Failure};
@@ -30,7 +31,7 @@ pub(super) fn decode_command(command: v1::Command) -> Result<AddressedCommand, F
 }
 
 /// Sets the limits that are stored with an action, so that every replica applies the same ones. Rejects an
-/// oversized secret.
+/// oversized API key secret.
 fn apply_limits(action: &mut Action) -> Result<(), Failure> {
     match action {
         Action::PutStaged(put) => put.staged_bytes_max = STAGED_BYTES_MAX,
@@ -43,7 +44,7 @@ fn apply_limits(action: &mut Action) -> Result<(), Failure> {
         Action::Administer(administer) => {
             if let Change::MakeKey(NewKey { secret, .. }) | Change::RotateKey { secret, .. } =
                 &administer.change
-                && secret.sealed.0.len() > ENCRYPTED_SECRET_BYTES_MAX
+                && secret.encrypted.0.len() > ENCRYPTED_SECRET_BYTES_MAX
             {
                 let text =
                     format!("encrypted key secret exceeds the limit of {ENCRYPTED_SECRET_BYTES_MAX} bytes");
@@ -55,8 +56,8 @@ fn apply_limits(action: &mut Action) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The request fields needed to build a command's reply and to audit its denial. The stored answer omits what the
-/// command itself contains.
+/// The request fields needed to build a command's reply and to audit its denial. The stored answer omits what
+/// the command itself contains.
 pub(super) enum ReplyContext {
     Put {
         path: String,
@@ -71,7 +72,8 @@ pub(super) enum ReplyContext {
         attempt: Attempt,
         path: String,
     },
-    /// A command that only cleans up, for example after a denial that is already counted.
+    /// A command that cleans up after a failed upload. Its denial is not audited, because the upload's own
+    /// denial has been.
     Unaudited,
 }
 

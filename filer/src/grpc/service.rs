@@ -32,9 +32,9 @@ use crate::server::uploads::UploadReply;
 #[tonic::async_trait]
 impl v1::filer_server::Filer for Filer {
     async fn whoami(&self, request: Request<v1::WhoamiRequest>) -> Result<Response<v1::WhoamiReply>, Status> {
-        let v1::WhoamiRequest { caller, wants: action, managers } = request.into_inner();
+        let v1::WhoamiRequest { caller, wants: action, managers: allow_managers } = request.into_inner();
         let token = decode_caller(caller).map_err(to_status)?.token;
-        self.reply(self.core.whoami(token, (action.as_deref(), managers)).await.map(replies::whoami))
+        self.reply(self.core.whoami(token, (action.as_deref(), allow_managers)).await.map(replies::whoami))
     }
 
     async fn begin(&self, request: Request<v1::BeginRequest>) -> Result<Response<v1::BeginReply>, Status> {
@@ -56,7 +56,7 @@ impl v1::filer_server::Filer for Filer {
         // If every command failed as `not_leader` or `unavailable`, the problem is this filer. Fail the whole
         // call, so that the gateway tries another.
         if let Some(failure) = failover_cause(&answers) {
-            return Err(self.refuse(failure));
+            return Err(self.error_status(failure));
         }
         let outcome = |(context, answer): (Option<(Caller, ReplyContext)>, Result<Answer, Failure>)| {
             // Without a context, the command could not be decoded and `answer` is that error.
@@ -76,7 +76,7 @@ impl v1::filer_server::Filer for Filer {
         request: Request<v1::ResolveBatchRequest>,
     ) -> Result<Response<v1::ResolveBatchReply>, Status> {
         let items = request.into_inner().items.into_iter().map(TryInto::try_into).collect();
-        let results = self.core.resolve_all(items).await.map_err(|failure| self.refuse(failure))?;
+        let results = self.core.resolve_all(items).await.map_err(|failure| self.error_status(failure))?;
         let resolved = |(entry, chunks, tree)| (Resolved { entry, chunks }, tree);
         let items = results.into_iter().map(|result| result.map(resolved).into()).collect();
         Ok(Response::new(v1::ResolveBatchReply { items }))
@@ -90,6 +90,7 @@ impl v1::filer_server::Filer for Filer {
         self.reply(self.core.read_manifest(caller, manifest, first_number, count).await)
     }
 
+    /// Reports which of the given contents the tenant already stores.
     async fn find_own(
         &self,
         request: Request<v1::FindOwnRequest>,
@@ -161,7 +162,7 @@ impl v1::filer_server::Filer for Filer {
     ) -> Result<Response<v1::FilerStatusReply>, Status> {
         if self.core.backend.redirects_status() {
             let text = "this filer is not the leader; only the leader reports the status";
-            return Err(self.refuse(Failure::new(ErrorCode::NotLeader, text)));
+            return Err(self.error_status(Failure::new(ErrorCode::NotLeader, text)));
         }
         self.reply(self.core.totals().await.map(|totals| self.status(totals)))
     }
@@ -175,7 +176,7 @@ impl v1::filer_server::Filer for Filer {
         let Some(group) = self.group() else {
             let text =
                 "these filers share a database and have no Raft membership; start or stop a filer instead";
-            return Err(self.refuse(Failure::new(ErrorCode::PreconditionFailed, text)));
+            return Err(self.error_status(Failure::new(ErrorCode::PreconditionFailed, text)));
         };
         let changed = group.change_members(&request.member, change, request.dry_run).await;
         self.reply(changed.map(encode_members_changed).map_err(Failure::from))
@@ -187,8 +188,8 @@ impl v1::filer_server::Filer for Filer {
     ) -> Result<Response<v1::BootstrapReply>, Status> {
         let v1::BootstrapRequest { tenant_name, token_hash, renew } = request.into_inner();
         let token = array("bootstrap.token_hash", &token_hash).map_err(Failure::from).map_err(to_status)?;
-        let known = self.bootstrap_once(&tenant_name, TokenHash(token), renew).await;
-        self.reply(known.map(|known| v1::BootstrapReply { known }))
+        let registered = self.bootstrap_once(&tenant_name, TokenHash(token), renew).await;
+        self.reply(registered.map(|is_administrator| v1::BootstrapReply { known: is_administrator }))
     }
 
     async fn list_tenants(
@@ -245,6 +246,7 @@ impl v1::filer_server::Filer for Filer {
         }
     }
 
+    /// Stores the results of encryption key maintenance, and returns the next page of work.
     async fn keep_keys(
         &self,
         request: Request<v1::KeepKeysRequest>,
@@ -261,6 +263,7 @@ impl v1::filer_server::Filer for Filer {
         self.reply(self.core.tenant_keys(caller.token, query).await)
     }
 
+    /// Lists users and groups.
     async fn list_people(
         &self,
         request: Request<v1::ListPeopleRequest>,
@@ -275,7 +278,8 @@ impl v1::filer_server::Filer for Filer {
         request: Request<v1::PermissionsRequest>,
     ) -> Result<Response<v1::PermissionsReply>, Status> {
         let (caller, query) = decode(request)?;
-        let reply = self.core.permissions(caller, query).await.map_err(|failure| self.refuse(failure))?;
+        let reply =
+            self.core.permissions(caller, query).await.map_err(|failure| self.error_status(failure))?;
         Ok(Response::new(match reply {
             PermissionReply::Location(location) => location.into(),
             PermissionReply::Check(result) => result.into(),
@@ -299,11 +303,11 @@ fn failover_cause<T>(answers: &[Result<T, Failure>]) -> Option<Failure> {
 
 impl Filer {
     fn reply<T>(&self, result: Result<impl Into<T>, Failure>) -> Result<Response<T>, Status> {
-        result.map(|reply| Response::new(reply.into())).map_err(|failure| self.refuse(failure))
+        result.map(|reply| Response::new(reply.into())).map_err(|failure| self.error_status(failure))
     }
 
     /// Converts a failure to a gRPC status. A `not_leader` status includes the leader's address, if known.
-    fn refuse(&self, failure: Failure) -> Status {
+    fn error_status(&self, failure: Failure) -> Status {
         let leader =
             (failure.code == ErrorCode::NotLeader).then(|| self.core.backend.leader_address()).flatten();
         let status = to_status(failure);
@@ -321,14 +325,16 @@ impl Filer {
                     "the path requires encryption, which this gateway does not support; upgrade the gateway";
                 Err(Failure::new(ErrorCode::KeyUnavailable, text))
             }
-            BeginOutcome::SendBytes(check, opener) => Ok(v1::BeginReply::from(BeginResult::Proceed {
-                tenant: check.tenant,
-                seal: check.seal,
-                stage_bytes_max: self.core.staging.bytes_max(),
-                chunking: check.chunking,
-                is_key_used: check.is_key_used,
-                opener,
-            })),
+            BeginOutcome::SendBytes(check, required_secret) => {
+                Ok(v1::BeginReply::from(BeginResult::Proceed {
+                    tenant: check.tenant,
+                    required_encryption: check.seal,
+                    stage_bytes_max: self.core.staging.bytes_max(),
+                    chunking: check.chunking,
+                    is_key_used: check.is_key_used,
+                    required_secret,
+                }))
+            }
             BeginOutcome::Done(check, answer) => {
                 let finished = BeginResult::Finished(context.put_result(answer)?);
                 Ok(v1::BeginReply { tenant: check.tenant.to_wire(), ..finished.into() })

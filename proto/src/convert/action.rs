@@ -1,4 +1,9 @@
 //! Conversions of the types in `hay_metadata::action`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `Permit` grants or revokes a permission.
+//! - `made` is the id of the object that a command created.
 
 use hay_common::error::Failure;
 use hay_common::ids::{ContentHash, CopyId, ManifestId, SessionId};

@@ -1,4 +1,9 @@
 //! Conversions of the types in `hay_metadata::backups`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `rows` is the export, and `is_coming` means that it is being written.
+//! - `keep_ms` is the retention, and `left_ms` the time until the backup expires.
 
 use std::time::Duration;
 

@@ -1,4 +1,10 @@
 //! Wire conversions for encryption keys and parameters, and for chunking modes.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `Seal` holds the encryption parameters of a copy, and `SealWith` the encryption that a path requires.
+//! - `DomainKey` is an encryption secret, wrapped with the master key named in `master`.
+//! - `Lock` is the key material that decrypts a copy.
 
 use hay_common::chunking::Chunking;
 use hay_common::encryption::{Encryption, EncryptionParams, KeyMaterial, RequiredEncryption, WrappedKey};
@@ -65,28 +71,28 @@ impl TryFrom<v1::Lock> for KeyMaterial {
 }
 
 impl From<RequiredEncryption> for v1::SealWith {
-    fn from(with: RequiredEncryption) -> Self {
-        Self { encryption: with.encryption.to_string(), key: Some(with.key.into()) }
+    fn from(requirement: RequiredEncryption) -> Self {
+        Self { encryption: requirement.encryption.to_string(), key: Some(requirement.key.into()) }
     }
 }
 
 impl TryFrom<v1::SealWith> for RequiredEncryption {
     type Error = ConvertError;
 
-    fn try_from(with: v1::SealWith) -> Result<Self, ConvertError> {
-        let encryption = encryption("seal_with.encryption", &with.encryption)?;
-        Ok(Self { encryption, key: required("seal_with.key", with.key)?.try_into()? })
+    fn try_from(requirement: v1::SealWith) -> Result<Self, ConvertError> {
+        let encryption = encryption("seal_with.encryption", &requirement.encryption)?;
+        Ok(Self { encryption, key: required("seal_with.key", requirement.key)?.try_into()? })
     }
 }
 
 /// Parses the name of an encryption mode.
 pub fn encryption(field: &'static str, name: &str) -> Result<Encryption, ConvertError> {
-    name.parse().map_err(|_| ConvertError::Unknown { field, value: 0 })
+    name.parse().map_err(|_| ConvertError::UnknownName { field })
 }
 
 /// Parses the name of a chunking mode.
 pub fn chunking(field: &'static str, name: &str) -> Result<Chunking, ConvertError> {
-    name.parse().map_err(|_| ConvertError::Unknown { field, value: 0 })
+    name.parse().map_err(|_| ConvertError::UnknownName { field })
 }
 
 #[cfg(test)]
@@ -98,8 +104,8 @@ mod tests {
         let key = WrappedKey { id: DomainKeyId::from_random(5), master: "m".into(), secret: vec![1, 2] };
         let lock = KeyMaterial { key: key.clone(), content_key: vec![3] };
         assert_eq!(KeyMaterial::try_from(v1::Lock::from(lock.clone())), Ok(lock));
-        let with = RequiredEncryption { encryption: Encryption::Tenant, key };
-        assert_eq!(RequiredEncryption::try_from(v1::SealWith::from(with.clone())), Ok(with));
+        let requirement = RequiredEncryption { encryption: Encryption::Tenant, key };
+        assert_eq!(RequiredEncryption::try_from(v1::SealWith::from(requirement.clone())), Ok(requirement));
         let seal = EncryptionParams { key: DomainKeyId::from_random(6), needle: NeedleKey(7) };
         assert_eq!(codec("c", 0x41, Some(seal.into())).map(Codec::seal), Ok(Some(seal)));
         assert!(codec("c", 1, Some(seal.into())).is_err() && codec("c", 0x41, None).is_err());

@@ -1,4 +1,11 @@
 //! Conversions of the types in `hay_metadata::files`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `seal` holds encryption parameters, and `opener` the secret needed to read an existing copy.
+//! - `was_asked` means that the idempotency key has been used.
+//! - `by_content` selects content-defined chunking.
+//! - `Original` is a source file, and `of` lists the sources of a composed file.
 
 use bytes::Bytes;
 use hay_common::chunking::Chunking;
@@ -142,7 +149,8 @@ pub(super) fn encode_put(put: PutFile, content: Option<NewContent>) -> v1::PutFi
     }
 }
 
-/// Decodes a put whose content is optional, and also returns that content. Without one, the put's is empty.
+/// Decodes a put whose content is optional, and also returns that content. Without one, the put creates an
+/// empty file.
 pub(super) fn decode_put(put: v1::PutFile) -> Result<(PutFile, Option<NewContent>), Failure> {
     let content = put.content.map(NewContent::try_from).transpose()?;
     let Attributes { content_type, user_metadata } = put.attributes.unwrap_or_default().into();
@@ -231,14 +239,21 @@ impl From<BeginResult> for v1::BeginReply {
     fn from(result: BeginResult) -> Self {
         match result {
             BeginResult::Finished(put) => Self { finished: Some(put.into()), ..Self::default() },
-            BeginResult::Proceed { tenant, seal, stage_bytes_max, chunking, is_key_used, opener } => Self {
+            BeginResult::Proceed {
+                tenant,
+                required_encryption,
+                stage_bytes_max,
+                chunking,
+                is_key_used,
+                required_secret,
+            } => Self {
                 tenant: tenant.to_wire(),
                 finished: None,
-                seal: seal.map(Into::into),
+                seal: required_encryption.map(Into::into),
                 stage_bytes_max,
                 by_content: chunking == Chunking::Content,
                 was_asked: is_key_used,
-                opener: opener.map(Into::into),
+                opener: required_secret.map(Into::into),
             },
         }
     }
@@ -253,11 +268,11 @@ impl TryFrom<v1::BeginReply> for BeginResult {
         }
         Ok(Self::Proceed {
             tenant: TenantId::from_wire("begin.tenant", &reply.tenant)?,
-            seal: reply.seal.map(TryInto::try_into).transpose()?,
+            required_encryption: reply.seal.map(TryInto::try_into).transpose()?,
             stage_bytes_max: reply.stage_bytes_max,
             chunking: if reply.by_content { Chunking::Content } else { Chunking::Fixed },
             is_key_used: reply.was_asked,
-            opener: reply.opener.map(TryInto::try_into).transpose()?,
+            required_secret: reply.opener.map(TryInto::try_into).transpose()?,
         })
     }
 }

@@ -1,4 +1,8 @@
 //! Conversions of the types in `hay_metadata::keys`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `sealed` is the encrypted secret of an API key.
 
 use bytes::Bytes;
 use hay_common::error::Failure;
@@ -19,14 +23,17 @@ pub(super) fn decode_access(read_only: bool) -> Access {
 
 /// Returns the fields `token_hash` and `secret`.
 pub(super) fn encode_secret(secret: NewSecret) -> (Bytes, Option<v1::KeySecret>) {
-    (secret.token.to_wire(), Some(v1::KeySecret { id: secret.id.to_wire(), sealed: secret.sealed.0.into() }))
+    (
+        secret.token.to_wire(),
+        Some(v1::KeySecret { id: secret.id.to_wire(), sealed: secret.encrypted.0.into() }),
+    )
 }
 
 pub(super) fn decode_secret(token_hash: &[u8], secret: v1::KeySecret) -> Result<NewSecret, ConvertError> {
     Ok(NewSecret {
         id: KeyId::from_wire("key_secret.id", &secret.id)?,
         token: TokenHash::from_wire("key.token_hash", token_hash)?,
-        sealed: EncryptedSecret(secret.sealed.into()),
+        encrypted: EncryptedSecret(secret.sealed.into()),
     })
 }
 

@@ -1,4 +1,10 @@
 //! Conversions of the types in `hay_metadata::lookup`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `FindOwn` finds the contents that a tenant already stores.
+//! - `Coming` describes the bytes that a gateway is about to store.
+//! - `seal` is the required encryption, and `openers` are the secrets needed to read the existing copies.
 
 use hay_common::error::Failure;
 use hay_common::ids::{ManifestId, TenantId};
@@ -42,7 +48,7 @@ impl TryFrom<v1::ResolveItem> for ResolveItem {
     }
 }
 
-/// The id is that of [`ResolveItem::tenant`], if it is not the caller's own.
+/// The tenant id is set if [`ResolveItem::tenant`] named a tenant other than the caller's.
 impl From<Result<(Resolved, Option<TenantId>), Failure>> for v1::Resolved {
     fn from(result: Result<(Resolved, Option<TenantId>), Failure>) -> Self {
         match result {
@@ -170,8 +176,8 @@ impl From<OwnedContents> for v1::FindOwnReply {
     fn from(contents: OwnedContents) -> Self {
         Self {
             owned: contents.owned,
-            seal: contents.seal.map(Into::into),
-            openers: encode_all(contents.openers),
+            seal: contents.required_encryption.map(Into::into),
+            openers: encode_all(contents.required_secrets),
         }
     }
 }
@@ -182,8 +188,8 @@ impl TryFrom<v1::FindOwnReply> for OwnedContents {
     fn try_from(reply: v1::FindOwnReply) -> Result<Self, ConvertError> {
         Ok(Self {
             owned: reply.owned,
-            seal: reply.seal.map(TryInto::try_into).transpose()?,
-            openers: decode_all(reply.openers)?,
+            required_encryption: reply.seal.map(TryInto::try_into).transpose()?,
+            required_secrets: decode_all(reply.openers)?,
         })
     }
 }

@@ -1,4 +1,9 @@
 //! Conversions of the types in `hay_metadata::namespaces`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `deed` is the operation.
+//! - `ids` is the random base for the ids of new entries.
 
 use hay_common::error::Failure;
 use hay_common::ids::{EntryId, TenantId};

@@ -1,4 +1,10 @@
 //! Conversions of the types in `hay_metadata::permissions`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `Permit` grants or revokes a permission.
+//! - `ask` is the query, and `of` the subject to check.
+//! - `made_ms` and `by` tell when a grant was made and by which principal.
 
 use hay_common::error::Failure;
 use hay_common::ids::PrincipalId;

@@ -1,4 +1,13 @@
 //! Conversions of the types in `hay_metadata::policies`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `KeepKeys` is key maintenance, and `ask` the query.
+//! - `said_of` is the directory on which a policy is set.
+//! - `made` lists new tenant secrets, and `before` names the old master key.
+//! - `Reopened` is a rewrapped content key. `from` and `by` are the ids of its old and new secret.
+//! - `Borrowed` is a content that depends on a deleted tenant's secret. `sealed_with` is the secret that
+//!   encrypted it, and `lock` the key material that decrypts it.
 
 use hay_common::chunking::Chunking;
 use hay_common::encryption::{Encryption, WrappedKey};
@@ -91,6 +100,7 @@ impl TryFrom<v1::EncryptionRequest> for (Caller, PolicyQuery) {
     }
 }
 
+/// On the wire, `said_of` is the directory on which the policy is set.
 impl From<EffectiveEncryption> for v1::EncryptionReply {
     fn from(policy: EffectiveEncryption) -> Self {
         Self {
@@ -144,8 +154,8 @@ impl From<ClusterEncryption> for v1::EncryptionReply {
         Self {
             trees: encode_all(cluster.trees),
             more: cluster.more,
-            masters: cluster.masters.into_iter().map(usage).collect(),
-            retired: cluster.retired,
+            masters: cluster.secrets_by_master_key.into_iter().map(usage).collect(),
+            retired: cluster.retired_secrets,
             ..Self::default()
         }
     }
@@ -158,8 +168,12 @@ impl TryFrom<v1::EncryptionReply> for ClusterEncryption {
         Ok(Self {
             trees: decode_all(reply.trees)?,
             more: reply.more,
-            masters: reply.masters.into_iter().map(|usage| (usage.master, usage.secrets)).collect(),
-            retired: reply.retired,
+            secrets_by_master_key: reply
+                .masters
+                .into_iter()
+                .map(|usage| (usage.master, usage.secrets))
+                .collect(),
+            retired_secrets: reply.retired,
         })
     }
 }
@@ -218,6 +232,8 @@ impl TryFrom<v1::ChunkedDirectory> for DirectoryPolicy<Chunking> {
     }
 }
 
+/// Encodes a key maintenance request. `made` carries the new secrets, `reopened` the rewrapped content keys,
+/// and `ask` the query.
 impl From<(KeyMaintenance, KeysQuery)> for v1::KeepKeysRequest {
     fn from((changes, query): (KeyMaintenance, KeysQuery)) -> Self {
         let new_secret = |(tenant, key): (TenantId, WrappedKey)| v1::TenantKey {
@@ -225,7 +241,7 @@ impl From<(KeyMaintenance, KeysQuery)> for v1::KeepKeysRequest {
             key: Some(key.into()),
         };
         let rewrapped = |secret: RewrappedSecret| v1::Rewrapped {
-            before: secret.old_master,
+            before: secret.old_master_key,
             key: Some(secret.key.into()),
         };
         Self {
@@ -251,7 +267,7 @@ impl TryFrom<v1::KeepKeysRequest> for (KeyMaintenance, KeysQuery) {
         };
         let rewrapped = |secret: v1::Rewrapped| -> Result<_, ConvertError> {
             let key = required("rewrapped.key", secret.key)?.try_into()?;
-            Ok(RewrappedSecret { old_master: secret.before, key })
+            Ok(RewrappedSecret { old_master_key: secret.before, key })
         };
         let changes = KeyMaintenance {
             new_secrets: request.made.into_iter().map(new_secret).collect::<Result<_, _>>()?,
@@ -267,6 +283,7 @@ impl TryFrom<v1::KeepKeysRequest> for (KeyMaintenance, KeysQuery) {
     }
 }
 
+/// On the wire, a rewrapped content key is `Reopened`, and `from` and `by` are its old and new secret.
 impl From<RewrappedContentKey> for v1::Reopened {
     fn from(key: RewrappedContentKey) -> Self {
         Self {
@@ -317,13 +334,14 @@ impl TryFrom<v1::KeepKeysReply> for KeysPage {
     }
 }
 
+/// On the wire, a content that depends on a deleted tenant's secret is `Borrowed`.
 impl From<SecretDependency> for v1::Borrowed {
     fn from(dependency: SecretDependency) -> Self {
         Self {
             tenant: dependency.tenant.to_wire(),
             hash: dependency.hash.to_wire(),
             copy: dependency.copy.to_wire(),
-            lock: Some(dependency.lock.into()),
+            lock: Some(dependency.key_material.into()),
             own: dependency.own_secret.map(Into::into),
             sealed_with: dependency.original_secret.to_wire(),
         }
@@ -339,7 +357,7 @@ impl TryFrom<v1::Borrowed> for SecretDependency {
             hash: ContentHash::from_wire("borrowed.hash", &dependency.hash)?,
             copy: CopyId::from_wire("borrowed.copy", &dependency.copy)?,
             original_secret: DomainKeyId::from_wire("borrowed.sealed_with", &dependency.sealed_with)?,
-            lock: required("borrowed.lock", dependency.lock)?.try_into()?,
+            key_material: required("borrowed.lock", dependency.lock)?.try_into()?,
             own_secret: dependency.own.map(TryInto::try_into).transpose()?,
         })
     }

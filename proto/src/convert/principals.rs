@@ -1,4 +1,9 @@
 //! Conversions of the types in `hay_metadata::principals`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `People` are users and groups.
+//! - `named` is the name of a user or group, and `which` the selector of a listing.
 
 use hay_common::error::Failure;
 use hay_common::identity::Identity;

@@ -1,4 +1,9 @@
 //! Conversions of the types in `hay_metadata::shares`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `GoOn` continues an import.
+//! - `left_out` counts skipped files.
 
 use bytes::Bytes;
 use hay_common::error::Failure;

@@ -1,4 +1,11 @@
 //! Conversions of the types in `hay_metadata::status`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `strays` are orphan needles, and `young` counts those too recent to be orphans.
+//! - `unread` lists unreadable copies.
+//! - `condemned`, `gone` and `hindered` count copies that are marked for deletion, deleted and blocked.
+//! - `looked` and `joined` count copies that were scanned and merged.
 
 use hay_common::ids::{ContentHash, VolumeId};
 use hay_metadata::status::{

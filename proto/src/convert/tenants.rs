@@ -1,4 +1,9 @@
 //! Conversions of the types in `hay_metadata::tenants`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `People` changes users and groups.
+//! - `which` is the selector of a listing.
 
 use hay_common::charging::UnknownCharging;
 use hay_common::error::{ErrorCode, Failure};
@@ -116,7 +121,8 @@ impl TryFrom<WireChange> for Change {
                 tenant: TenantId::from_wire("set_quota.tenant", &set.tenant)?,
                 quota: set.quota.unwrap_or_default().into(),
             },
-            // Older gateways send no secret. They do not support users, so the key belongs to the tenant itself.
+            // Older gateways send no secret. They do not support users, so the key belongs to the tenant
+            // itself.
             WireChange::CreateKey(create) if create.secret.is_none() => Self::CreateKey {
                 tenant: TenantId::from_wire("create_key.tenant", &create.tenant)?,
                 name: create.name,

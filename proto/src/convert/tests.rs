@@ -29,7 +29,7 @@ fn located(bits: u128, location: Location, codec: u16, state: CopyState, size: u
         copy: Copy { id: id(bits), location, codec, stored_bytes: size, state },
         staged: matches!(location, Location::Staged { .. })
             .then(|| StagedData::received(Bytes::copy_from_slice(&hash), size)),
-        lock: sealed.map(|_| Box::new(KeyMaterial { key: key(), content_key: vec![2] })),
+        key_material: sealed.map(|_| Box::new(KeyMaterial { key: key(), content_key: vec![2] })),
     }
 }
 

@@ -1,4 +1,11 @@
 //! Conversions of the types in `hay_metadata::uploads`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `Take` adds chunks, and `behind` is the number of bytes expected to precede them.
+//! - `seen` is the progress of an upload, `note` its client metadata, and `life_ms` its time to live.
+//! - `CompleteCut` completes a rechunked upload.
+//! - `came_of_it` is the result of a completed upload, and `ask` the query.
 
 use bytes::Bytes;
 use hay_common::error::{ErrorCode, Failure};
@@ -216,6 +223,7 @@ impl TryFrom<v1::UploadsRequest> for (Caller, UploadQuery) {
     }
 }
 
+/// On the wire, `came_of_it` is the result of a completed upload, and `note` its client metadata.
 impl From<UploadStatus> for v1::UploadsReply {
     fn from(status: UploadStatus) -> Self {
         match status {

@@ -1,4 +1,10 @@
 //! Conversions of the types in `hay_metadata::usage`.
+//!
+//! Wire names that differ from the domain names:
+//!
+//! - `ask` is the query.
+//! - `in_force` is the effective charging mode, and `is_reckoning` means that charges are being computed.
+//! - `pays` is the number of bytes charged to a tenant.
 
 use bytes::Bytes;
 use hay_common::charging::Charging;
@@ -177,7 +183,7 @@ impl From<ReferencingTenant> for v1::ContentTenant {
             name: holder.name.unwrap_or_default(),
             references: holder.references,
             copy: holder.copy.to_wire(),
-            pays: holder.pays,
+            pays: holder.charged_bytes,
         }
     }
 }
@@ -191,7 +197,7 @@ impl TryFrom<v1::ContentTenant> for ReferencingTenant {
             name: non_empty(holder.name),
             references: holder.references,
             copy: CopyId::from_wire("content_tenant.copy", &holder.copy)?,
-            pays: holder.pays,
+            charged_bytes: holder.pays,
         })
     }
 }

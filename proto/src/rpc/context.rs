@@ -95,7 +95,8 @@ pub fn with_request_id<F: Future>(id: RequestId, future: F) -> impl Future<Outpu
     RequestContext::new(id).scope(future)
 }
 
-/// Returns the current task's request id. It is also available in handlers, with either binding.
+/// Returns the current task's request id. It is also available in handlers, whether the call was in process
+/// or remote.
 pub fn request_id() -> Option<RequestId> {
     CURRENT.try_with(|context| context.id).ok()
 }

@@ -98,23 +98,23 @@ impl Credential {
 pub struct CredentialVerifier {
     cluster: ClusterId,
     public: PublicKey,
-    known: TokenCache<Credential>,
+    cache: TokenCache<Credential>,
 }
 
 impl CredentialVerifier {
     /// Creates a verifier for `cluster`, whose public key is `public`.
     pub fn new(cluster: ClusterId, public: PublicKey) -> Self {
-        Self { cluster, public, known: TokenCache::default() }
+        Self { cluster, public, cache: TokenCache::default() }
     }
 
     /// Verifies `token` at wall-clock time `now_ms` and returns its holder.
     pub fn verify(&self, token: &[u8], now_ms: u64) -> Result<Peer, CredentialError> {
-        self.known(token)?.holder(now_ms)
+        self.verify_signature(token)?.holder(now_ms)
     }
 
     /// Checks the signature and cluster of `token`, but not its expiry.
-    pub(crate) fn known(&self, token: &[u8]) -> Result<Arc<Credential>, CredentialError> {
-        let credential = self.known.get(token, |token| self.decode(token))?;
+    pub(crate) fn verify_signature(&self, token: &[u8]) -> Result<Arc<Credential>, CredentialError> {
+        let credential = self.cache.get(token, |token| self.decode(token))?;
         if credential.cluster != self.cluster { Err(CredentialError::OtherCluster) } else { Ok(credential) }
     }
 
@@ -206,8 +206,8 @@ mod tests {
         assert_eq!(verifier.verify(&ahead, NOW_MS), Ok(peer(Role::Gateway)));
         let too_far = key.mint(peer(Role::Gateway), NOW_MS + skew_ms + 1);
         assert_eq!(verifier.verify(&too_far, NOW_MS), Err(CredentialError::TooEarly));
-        let years = key.mint(peer(Role::Gateway), u64::MAX);
-        assert_eq!(verifier.verify(&years, NOW_MS), Err(CredentialError::TooEarly));
+        let far_future = key.mint(peer(Role::Gateway), u64::MAX);
+        assert_eq!(verifier.verify(&far_future, NOW_MS), Err(CredentialError::TooEarly));
     }
 
     #[test]
@@ -237,8 +237,8 @@ mod tests {
             verifier.verify(&theirs.mint(peer(Role::Admin), NOW_MS), NOW_MS),
             Err(CredentialError::Forged)
         );
-        let renamed = ClusterKey::from_seed(ClusterId::from_random(78), &[1; 32]).unwrap();
-        let token = renamed.mint(peer(Role::Admin), NOW_MS);
+        let other_cluster = ClusterKey::from_seed(ClusterId::from_random(78), &[1; 32]).unwrap();
+        let token = other_cluster.mint(peer(Role::Admin), NOW_MS);
         assert_eq!(verifier.verify(&token, NOW_MS), Err(CredentialError::OtherCluster));
     }
 

@@ -1,5 +1,6 @@
-//! Checks a remote caller's credential before any of its message is read or buffered. The guard runs too late
-//! for that, because tonic reads the whole message into memory before it calls a handler.
+//! Checks a remote caller's credential before any of its message is read or buffered. [`Guard`], the
+//! middleware that checks each call, runs too late for that, because tonic reads the whole message into
+//! memory before it calls a handler.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -16,7 +17,7 @@ use super::multiplex::{self, Dispatcher};
 use super::{Guard, Peer};
 
 /// The multiplexing method, which every service has and the gate handles itself
-/// (`haystore/v1/task.proto`).
+/// (`haystore/v1/carried.proto`).
 const MULTIPLEX_PATH: &str = "/Carry";
 
 /// Request extension that holds the authenticated caller.

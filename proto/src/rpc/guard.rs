@@ -20,7 +20,7 @@ use super::sign::{CREDENTIAL_KEY, REQUEST_ID_KEY, timeout};
 use super::{Peer, RequestContext, RequestId, Rpc, to_failure, to_status};
 use crate::limits::RPC_CALLS_MAX;
 
-/// Authenticates, authorises, limits, times and traces calls, with either binding.
+/// Authenticates, authorises, limits, times and traces calls, whether in process or remote.
 pub struct Guard {
     verifier: CredentialVerifier,
     clock: SharedClock,
@@ -83,7 +83,7 @@ impl Guard {
         let peer = match request.extensions().get::<Verified>() {
             Some(Verified(peer)) => *peer,
             None => {
-                let credential = self.known(metadata)?;
+                let credential = self.verify_signature(metadata)?;
                 self.holder(&credential)?
             }
         };
@@ -99,7 +99,7 @@ impl Guard {
         if let Some(value) = headers.get(CREDENTIAL_KEY) {
             metadata.as_mut().insert(CREDENTIAL_KEY, value.clone());
         }
-        let credential = self.known(&metadata).inspect_err(|_| count_auth_failure())?;
+        let credential = self.verify_signature(&metadata).inspect_err(|_| count_auth_failure())?;
         Ok((self.holder(&credential)?, credential))
     }
 
@@ -109,10 +109,10 @@ impl Guard {
         credential.holder(self.clock.wall_ms()).inspect_err(|_| count_auth_failure()).map_err(refused)
     }
 
-    fn known(&self, metadata: &MetadataMap) -> Result<Arc<Credential>, Status> {
+    fn verify_signature(&self, metadata: &MetadataMap) -> Result<Arc<Credential>, Status> {
         let token = metadata.get_bin(CREDENTIAL_KEY).and_then(|value| value.to_bytes().ok());
         let token = token.ok_or_else(|| refused(CredentialError::Missing))?;
-        self.verifier.known(&token).map_err(refused)
+        self.verifier.verify_signature(&token).map_err(refused)
     }
 
     /// Performs all checks that precede the handler, and takes a permit.
@@ -271,7 +271,7 @@ mod tests {
     use crate::rpc::Role;
     use crate::v1;
 
-    fn from<T>(role: Role, message: T) -> Request<T> {
+    fn request_from<T>(role: Role, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.extensions_mut().insert(Peer { role, node: NodeId::from_random(1) });
         request
@@ -298,11 +298,15 @@ mod tests {
             let bad =
                 [changed.mint(peer, now_ms), other.mint(peer, now_ms), own.mint(peer, 1), b"?".to_vec()];
             for rpc in Rpc::ALL {
-                let is_allowed = if roles(*rpc).contains(&role) { Ok(()) } else { Err(ErrorCode::Forbidden) };
-                assert_eq!(call(*rpc, Some(&good)), is_allowed, "{rpc:?} by a {role}");
+                let expected = if roles(*rpc).contains(&role) { Ok(()) } else { Err(ErrorCode::Forbidden) };
+                assert_eq!(call(*rpc, Some(&good)), expected, "{rpc:?} by a {role}");
                 for (at, credential) in bad.iter().enumerate() {
                     let refused = call(*rpc, Some(credential));
-                    assert_eq!(refused, Err(ErrorCode::CredentialRefused), "{rpc:?} by a {role}, {at}");
+                    assert_eq!(
+                        refused,
+                        Err(ErrorCode::CredentialRefused),
+                        "{rpc:?} by a {role}, bad credential {at}"
+                    );
                 }
                 assert_eq!(
                     call(*rpc, None),
@@ -317,14 +321,14 @@ mod tests {
     fn concurrency_limit_is_per_service() {
         let key = ClusterKey::from_seed(ClusterId::from_random(1), &[1; 32]).unwrap();
         let guard = Guard::new(&key, ManualClock::at(1)).with_calls_max(1);
-        let read = || from(Role::Gateway, v1::ReadBatchRequest::default());
-        let attach_scope = guard.admit(Rpc::VolumeReadBatch, &mut read()).unwrap();
+        let read = || request_from(Role::Gateway, v1::ReadBatchRequest::default());
+        let volume = guard.admit(Rpc::VolumeReadBatch, &mut read()).unwrap();
         assert!(guard.admit(Rpc::VolumeReadBatch, &mut read()).is_err());
-        let mut whoami = from(Role::Gateway, v1::WhoamiRequest::default());
+        let mut whoami = request_from(Role::Gateway, v1::WhoamiRequest::default());
         let filer = guard.admit(Rpc::FilerWhoami, &mut whoami).unwrap();
-        let mut lease = from(Role::Gateway, v1::LeaseWriteRequest::default());
+        let mut lease = request_from(Role::Gateway, v1::LeaseWriteRequest::default());
         let master = guard.admit(Rpc::MasterLeaseWrite, &mut lease).unwrap();
-        drop((attach_scope, filer, master));
+        drop((volume, filer, master));
         assert!(guard.admit(Rpc::VolumeReadBatch, &mut read()).is_ok());
     }
 }

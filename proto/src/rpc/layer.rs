@@ -1,4 +1,4 @@
-//! Middleware for services, generic over all methods and both bindings.
+//! Middleware for services, generic over all methods and over in-process and remote calls.
 
 use std::future::Future;
 use std::pin::Pin;

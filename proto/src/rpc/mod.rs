@@ -1,8 +1,9 @@
-//! Transport, authentication and limits for internal calls, with either binding.
+//! Transport, authentication and limits for internal calls. A *binding* is the way a call reaches its
+//! service: in process, or over gRPC. Both pass through the same middleware.
 //!
 //! An in-process call runs on the caller's task, so dropping the caller drops the handler at its next await.
 //! A handler must therefore never hold a partial commit in its own future. Work that must be atomic belongs
-//! to an owner task of the service, and the handler only awaits the result.
+//! to a task that the service owns, and the handler only awaits the result.
 
 mod bindings;
 mod call_metrics;

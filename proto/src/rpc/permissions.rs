@@ -18,7 +18,7 @@ use Role::{Admin, Filer, Gateway, Master, VolumeServer};
 /// The roles that may call `rpc`.
 pub fn roles(rpc: Rpc) -> &'static [Role] {
     match rpc {
-        // The filer packs staged contents into volumes.
+        // The filer moves small contents from the metadata into volumes.
         Rpc::VolumeAppendBatch => &[Gateway, Filer],
         Rpc::VolumeAppend => &[Gateway],
         // Volume servers replicate appends to each other and copy needles for repair.
@@ -27,7 +27,8 @@ pub fn roles(rpc: Rpc) -> &'static [Role] {
         Rpc::VolumeListNeedles => &[VolumeServer, Filer],
         Rpc::VolumeReadBatch | Rpc::VolumeRead => &[Gateway, VolumeServer, Filer],
         Rpc::VolumeVolumeStatus => &[Gateway, VolumeServer, Filer, Admin],
-        // Requested by an operator. These jobs cost disk time but never remove a live needle.
+        // Verification and compaction jobs that an operator requests. They cost disk time but never remove a
+        // live needle.
         Rpc::VolumeChore => &[Gateway, Admin],
         // Only the metadata shows which needles are unreferenced.
         Rpc::VolumeDeleteBatch => &[Filer],
@@ -202,8 +203,8 @@ mod tests {
 
     #[test]
     fn only_gateways_act_for_principals() {
-        let without = [Rpc::FilerFilerStatus, Rpc::FilerChangeFilers, Rpc::FilerBootstrap];
-        for rpc in Rpc::ALL.iter().filter(|rpc| rpc.service() == "filer" && !without.contains(rpc)) {
+        let other_methods = [Rpc::FilerFilerStatus, Rpc::FilerChangeFilers, Rpc::FilerBootstrap];
+        for rpc in Rpc::ALL.iter().filter(|rpc| rpc.service() == "filer" && !other_methods.contains(rpc)) {
             assert_eq!(roles(*rpc), [Gateway], "{rpc:?}");
         }
         assert_eq!(roles(Rpc::MasterHeartbeat), [VolumeServer]);

@@ -31,14 +31,14 @@ impl SecretCipher {
         random.fill(&mut nonce);
         let mut ciphertext = secret.to_vec();
         let key = self.0.as_ref();
-        let done = key.map(|key| {
+        let result = key.map(|key| {
             key.seal_in_place_append_tag(
                 Nonce::assume_unique_for_key(nonce),
                 Aad::from(owner),
                 &mut ciphertext,
             )
         });
-        match done {
+        match result {
             Some(Ok(())) => [&[VERSION][..], &nonce, &ciphertext].concat(),
             // AES-GCM fails only for inputs of many gigabytes. Return nothing rather than the plaintext.
             Some(Err(_)) | None => Vec::new(),
@@ -71,27 +71,27 @@ mod tests {
 
     #[test]
     fn secret_decrypts_only_for_its_owner() {
-        let (seals, random) = (cipher(1, "a"), SeededRandom::shared(1));
-        let ciphertext = seals.encrypt(b"owner", b"secret", random.as_ref());
-        assert_eq!(seals.decrypt(b"owner", &ciphertext).as_deref(), Some(&b"secret"[..]));
+        let (cipher, random) = (cipher(1, "a"), SeededRandom::shared(1));
+        let ciphertext = cipher.encrypt(b"owner", b"secret", random.as_ref());
+        assert_eq!(cipher.decrypt(b"owner", &ciphertext).as_deref(), Some(&b"secret"[..]));
         assert_eq!(ciphertext.len(), 1 + 12 + 6 + 16);
         assert!(!ciphertext.windows(6).any(|part| part == b"secret"));
         assert_ne!(
-            seals.encrypt(b"owner", b"secret", random.as_ref()),
+            cipher.encrypt(b"owner", b"secret", random.as_ref()),
             ciphertext,
             "equal secrets have different ciphertexts"
         );
-        assert_eq!(seals.decrypt(b"other", &ciphertext), None);
+        assert_eq!(cipher.decrypt(b"other", &ciphertext), None);
         for (seed, purpose) in [(2, "a"), (1, "b")] {
             assert_eq!(self::cipher(seed, purpose).decrypt(b"owner", &ciphertext), None);
         }
         for bit in 0..ciphertext.len() * 8 {
             let mut changed = ciphertext.clone();
             changed[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(seals.decrypt(b"owner", &changed), None, "bit {bit}");
+            assert_eq!(cipher.decrypt(b"owner", &changed), None, "bit {bit}");
         }
         for length in 0..ciphertext.len() {
-            assert_eq!(seals.decrypt(b"owner", &ciphertext[..length]), None, "truncated at {length}");
+            assert_eq!(cipher.decrypt(b"owner", &ciphertext[..length]), None, "truncated at {length}");
         }
     }
 }

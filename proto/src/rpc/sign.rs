@@ -216,9 +216,9 @@ mod tests {
             assert!(failure.message.contains(part), "{part}: {}", failure.message);
         }
         // A user's authentication error is passed through unchanged.
-        let users = Failure::new(ErrorCode::Unauthenticated, "the bearer token is not known here");
-        let status = explain_rejection(Rpc::FilerBegin, Role::Gateway, to_status(users.clone()));
-        assert_eq!(to_failure(&status), users);
+        let user_error = Failure::new(ErrorCode::Unauthenticated, "the bearer token is unknown");
+        let status = explain_rejection(Rpc::FilerBegin, Role::Gateway, to_status(user_error.clone()));
+        assert_eq!(to_failure(&status), user_error);
     }
 
     #[test]

@@ -102,7 +102,7 @@ impl UnaryChannel {
         match opening.clone().await?.ready().await {
             Ok(ready) => Ok(ready),
             // The connection has closed since the last call. Nothing was sent, so reconnecting is safe.
-            Err(_) => self.current(Some(&opening)).await?.ready().await.map_err(broken),
+            Err(_) => self.current(Some(&opening)).await?.ready().await.map_err(connection_error),
         }
     }
 
@@ -136,7 +136,7 @@ impl UnaryChannel {
         // it.
         let mut part = next(&mut body).await?;
         let sent = self.ready().await?.requests.send_request(Request::from_parts(head, ()), false);
-        let (reply, mut stream) = sent.map_err(broken)?;
+        let (reply, mut stream) = sent.map_err(connection_error)?;
         loop {
             let following = next(&mut body).await?;
             let (data, is_last) = (part.unwrap_or_default(), following.is_none());
@@ -149,7 +149,7 @@ impl UnaryChannel {
             }
             part = following;
         }
-        Ok(reply.await.map_err(broken)?.map(Reply))
+        Ok(reply.await.map_err(connection_error)?.map(Reply))
     }
 }
 
@@ -158,7 +158,7 @@ async fn wait_for_capacity(stream: &mut SendStream<Bytes>) -> Result<bool, Statu
     stream.reserve_capacity(1);
     while stream.capacity() == 0 {
         match poll_fn(|cx| stream.poll_capacity(cx)).await {
-            Some(capacity) => drop(capacity.map_err(broken)?),
+            Some(capacity) => drop(capacity.map_err(connection_error)?),
             None => return Ok(false),
         }
     }
@@ -180,7 +180,7 @@ async fn open<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
         let mut builder = h2::client::Builder::new();
         builder.enable_push(false).initial_window_size(RPC_STREAM_WINDOW_BYTES);
         builder.initial_connection_window_size(RPC_CONNECTION_WINDOW_BYTES).max_frame_size(RPC_FRAME_BYTES);
-        let (requests, mut connection) = builder.handshake(socket).await.map_err(broken)?;
+        let (requests, mut connection) = builder.handshake(socket).await.map_err(connection_error)?;
         let pings = connection.ping_pong();
         let (drivers, new_streams) = mpsc::channel(RPC_STREAM_DEPTH);
         let task = tokio::spawn(async move {
@@ -208,7 +208,7 @@ async fn close_on_missed_ping(mut pings: PingPong, keepalive: Duration, connecti
 }
 
 /// Converts a connection error. It is unknown whether the call reached the server.
-pub(super) fn broken(error: h2::Error) -> Status {
+pub(super) fn connection_error(error: h2::Error) -> Status {
     Status::unavailable(format!("connection lost: {error}"))
 }
 
@@ -244,7 +244,7 @@ impl http_body::Body for Reply {
             }),
             None => ready!(self.0.poll_trailers(cx)).map(|trailers| trailers.map(Frame::trailers)),
         };
-        Poll::Ready(frame.map_err(broken).transpose())
+        Poll::Ready(frame.map_err(connection_error).transpose())
     }
 
     fn is_end_stream(&self) -> bool {

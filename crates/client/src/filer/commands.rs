@@ -1,4 +1,5 @@
-//! The filer's operations that change metadata on behalf of a caller.
+//! The filer's operations that change metadata on behalf of a caller. Each command is sent with a [`Ticket`],
+//! a sequence number in a session, which the filer applies at most once.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,7 +25,7 @@ use hay_proto::v1;
 use tonic::Request;
 
 use super::{FilerClient, Session, Ticket, is_unanswered};
-use crate::grpc::{into_reply, only};
+use crate::grpc::{into_reply, single_result};
 
 impl FilerClient {
     /// Commits an action that references no new copy, and can therefore use any live session.
@@ -45,12 +46,12 @@ impl FilerClient {
         }
     }
 
-    /// Commits `action` under `ticket`, at most once. An action that references new copies needs a ticket of the
-    /// session in which they were appended.
+    /// Commits `action` under `ticket`, at most once. An action that references new copies needs a ticket of
+    /// the session in which they were appended.
     ///
     /// After `copy_gone`, the caller must store the chunks again and retry with the same ticket. After
-    /// `session_expired`, it must do so with a ticket from another session. Other transient failures have already
-    /// been retried.
+    /// `session_expired`, it must do so with a ticket from another session. Other transient failures have
+    /// already been retried.
     pub async fn commit_with(
         &self,
         caller: Caller,
@@ -62,11 +63,11 @@ impl FilerClient {
         self.retire_if_expired(ticket.session(), result)
     }
 
-    /// Sends a command and records the staging limit from the reply.
+    /// Sends a command once, and updates [`FilerClient::stage_bytes_max`] from the reply.
     async fn send(&self, command: v1::Command) -> Result<Outcome, Failure> {
         let request = Request::new(v1::CommitBatchRequest { commands: vec![command] });
         let reply = into_reply(self.0.filer.commit_batch(request).await)?;
-        let outcome = only(reply.outcomes, "commit_batch")?;
+        let outcome = single_result(reply.outcomes, "commit_batch")?;
         self.0.stage_bytes_max.store(reply.stage_bytes_max, Ordering::Relaxed);
         outcome.try_into()
     }
@@ -80,7 +81,8 @@ impl FilerClient {
         result
     }
 
-    /// Checks a put before any bytes are stored, and finishes it if it needs none. See [`BeginPut`].
+    /// Checks a put before any bytes are stored, and commits it if no bytes need to be sent. See
+    /// [`BeginPut`].
     pub async fn begin(
         &self,
         caller: Caller,
@@ -115,8 +117,8 @@ impl FilerClient {
 
     /// Puts a single-chunk file whose bytes are staged in the command.
     ///
-    /// `copy_gone` means that staging is disabled and the tenant does not own the content. Nothing was done, and
-    /// the caller must continue the put with the same ticket. Other failures are as for
+    /// `copy_gone` means that staging is disabled and the tenant does not own the content. Nothing was done,
+    /// and the caller must continue the put with the same ticket. Other failures are as for
     /// [`FilerClient::commit_with`].
     pub async fn put_staged(&self, caller: Caller, ticket: &Ticket, put: PutStaged) -> Result<Put, Failure> {
         put_result(self.commit_with(caller, ticket, Action::PutStaged(put)).await?)
@@ -157,7 +159,8 @@ impl FilerClient {
         self.commit_with(caller, &session.ticket(), Action::AbandonManifest { manifest }).await.map(drop)
     }
 
-    /// Discards the data stored for a failed upload. No command that references this data may be sent afterwards.
+    /// Discards the data stored for a failed upload. No command that references this data may be sent
+    /// afterwards.
     pub async fn discard(
         &self,
         caller: Caller,
@@ -172,8 +175,8 @@ impl FilerClient {
         put_result(self.commit(caller, Action::MakeDirectory(mkdir)).await?)
     }
 
-    /// Removes a file or directory with one command. While the result has `more` set, repeat the call with the
-    /// result's `directory`.
+    /// Removes a file or directory with one command. While the result has `more` set, repeat the call with
+    /// the result's `directory`.
     pub async fn delete(
         &self,
         caller: Caller,
@@ -193,8 +196,9 @@ impl FilerClient {
         Ok(self.commit(caller, Action::Rename(rename)).await?.replaced)
     }
 
-    /// Reports that `copy` was found corrupt or missing. Writes stop deduplicating against it, so the next put of
-    /// the content stores a new copy. Has no effect if the tenant owns the content through another copy.
+    /// Reports that `copy` was found corrupt or missing. Writes stop deduplicating against it, so the next
+    /// put of the content stores a new copy. Has no effect if the tenant owns the content through another
+    /// copy.
     pub async fn report_damaged(
         &self,
         caller: Caller,
@@ -260,8 +264,8 @@ impl FilerClient {
         Ok(outcome.id.and_then(|id| UploadId::from_slice(&id)))
     }
 
-    /// Adds chunks to an upload. Fails with `upload_conflict` if the upload is complete or another request has
-    /// advanced it. Other failures are as for [`FilerClient::commit_with`].
+    /// Adds chunks to an upload. Fails with `upload_conflict` if the upload is complete or another request
+    /// has advanced it. Other failures are as for [`FilerClient::commit_with`].
     pub async fn add_chunks(
         &self,
         caller: Caller,

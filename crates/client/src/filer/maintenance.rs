@@ -40,7 +40,7 @@ pub struct FilerStatus {
     pub delete_queue: u64,
     /// Manifests that do not belong to a file yet.
     pub manifests_unpublished: u64,
-    /// Manifests whose references are being released.
+    /// Deleted manifests whose chunk references are still being released.
     pub manifests_draining: u64,
     /// Number of live ingest sessions.
     pub sessions: u64,
@@ -52,13 +52,13 @@ pub struct FilerStatus {
     pub not_ready: Option<String>,
     /// Members of the filers' Raft group.
     pub filers: Vec<GroupMember>,
-    /// Why the responding filer cannot work, if it cannot.
+    /// The problem that keeps the responding filer from working, if any.
     pub filers_problem: Option<String>,
     pub garbage: GarbageStatus,
     pub staging: StagingStatus,
     /// Status of the job that merges duplicate copies.
     pub merger: MergerStatus,
-    /// Totals of the comparisons of volumes and metadata.
+    /// Totals of the consistency checks between volumes and metadata.
     pub reconciler: ReconcilerTotals,
     /// Uploads are deduplicated across tenants, which reveals what other tenants store.
     pub dedup_across_tenants: bool,
@@ -104,8 +104,8 @@ impl FilerClient {
         Ok(into_reply(reply)?.try_into()?)
     }
 
-    /// Compares a page of a sealed volume's needles with the metadata, and deletes orphans if `remove` is set.
-    /// `from` is the previous page's cursor. Safe to repeat.
+    /// Compares a page of a sealed volume's needles with the metadata, and deletes orphans if `remove` is
+    /// set. `from` is the previous page's cursor. Safe to repeat.
     pub async fn check_volume(
         &self,
         volume: VolumeId,
@@ -123,8 +123,8 @@ impl FilerClient {
         Ok(into_reply(self.0.filer.check_contents(Request::new(request)).await)?.try_into()?)
     }
 
-    /// Applies `change`, if any, at most once, and returns the retained backups. `caller` is used only for the
-    /// audit log and must be authorised beforehand.
+    /// Applies `change`, if any, at most once, and returns the retained backups. `caller` is used only for
+    /// the audit log and must be authorised beforehand.
     pub async fn backups(
         &self,
         caller: Caller,
@@ -133,29 +133,36 @@ impl FilerClient {
         self.call((Some(caller), change).into(), |filer, request| filer.backups(request)).await
     }
 
-    /// Reads as much of a backup's export from `offset` as fits in one reply. Reading past the end shows that the
-    /// download is complete, and removes the export.
+    /// Reads as much of a backup's export from `offset` as fits in one reply. Reading past the end shows that
+    /// the download is complete, and removes the export.
     pub async fn read_backup(&self, id: BackupId, offset: u64) -> Result<Bytes, Failure> {
         let request = v1::ReadBackupRequest { id: id.to_wire(), offset };
         Ok(self.call_raw(request, |filer, request| filer.read_backup(request)).await?.data)
     }
 
-    /// Stores the results of key maintenance and requests more work. Idempotent.
-    pub async fn keep_keys(&self, changes: KeyMaintenance, query: KeysQuery) -> Result<KeysPage, Failure> {
+    /// Stores the encryption keys that a gateway has created or rewrapped, and returns the page that `query`
+    /// selects. Idempotent.
+    pub async fn maintain_keys(
+        &self,
+        changes: KeyMaintenance,
+        query: KeysQuery,
+    ) -> Result<KeysPage, Failure> {
         self.call((changes, query).into(), |filer, request| filer.keep_keys(request)).await
     }
 
-    /// Creates `tenant` if needed, with the token as its administrator. For an existing tenant, the token is added
-    /// only if `renew` is set. Returns whether the token now belongs to an administrator. Only filers may call
-    /// this.
+    /// Creates `tenant` if needed, with the token as its administrator. For an existing tenant, the token is
+    /// added only if `renew` is set. Returns whether the token now belongs to an administrator. Only filers
+    /// may call this.
     pub async fn bootstrap(&self, tenant: &str, token_hash: [u8; 32], renew: bool) -> Result<bool, Failure> {
         let token_hash = Bytes::copy_from_slice(&token_hash);
         let request = v1::BootstrapRequest { tenant_name: tenant.to_owned(), token_hash, renew };
-        Ok(self.call_raw(request, |filer, request| filer.bootstrap(request)).await?.known)
+        let v1::BootstrapReply { known: is_administrator } =
+            self.call_raw(request, |filer, request| filer.bootstrap(request)).await?;
+        Ok(is_administrator)
     }
 
-    /// Promotes a learner to voter, or removes a filer from the Raft group. `name` is an id or an address. With
-    /// `dry_run`, only reports the effect.
+    /// Promotes a learner to voter, or removes a filer from the Raft group. `name` is an id or an address.
+    /// With `dry_run`, only reports the effect.
     pub async fn change_filers(
         &self,
         name: &str,

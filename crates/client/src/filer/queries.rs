@@ -30,7 +30,7 @@ use hay_proto::v1;
 use tonic::Request;
 
 use super::FilerClient;
-use crate::grpc::{into_reply, only};
+use crate::grpc::{into_reply, single_result};
 
 impl FilerClient {
     /// Returns the principal that the caller's token authenticates.
@@ -53,9 +53,10 @@ impl FilerClient {
         &self,
         caller: Caller,
         action: Option<String>,
-        managers: bool,
+        allow_managers: bool,
     ) -> Result<Whoami, Failure> {
-        let request = v1::WhoamiRequest { caller: Some(caller.into()), wants: action, managers };
+        let request =
+            v1::WhoamiRequest { caller: Some(caller.into()), wants: action, managers: allow_managers };
         self.call(request, |filer, request| filer.whoami(request)).await
     }
 
@@ -77,7 +78,7 @@ impl FilerClient {
         // The item's own failure may also call for a retry.
         self.with_retries(request, |request| async move {
             let reply = into_reply(self.0.filer.resolve_batch(Request::new(request)).await)?;
-            only(reply.items, "resolve_batch")?.try_into()
+            single_result(reply.items, "resolve_batch")?.try_into()
         })
         .await
     }
@@ -95,7 +96,7 @@ impl FilerClient {
     }
 
     /// Reports which of these contents the tenant owns through a live copy. See [`OwnedQuery`].
-    pub async fn find_own(
+    pub async fn find_owned(
         &self,
         caller: Caller,
         hashes: &[ContentHash],
@@ -163,8 +164,8 @@ impl FilerClient {
         self.call((caller, query).into(), |filer, request| filer.list_shares(request)).await
     }
 
-    /// Returns the id of `tenant` if the caller may view `path` in its tree. Otherwise fails with `not_found`,
-    /// whether or not the tenant and path exist.
+    /// Returns the id of `tenant` if the caller may view `path` in its tree. Otherwise fails with
+    /// `not_found`, whether or not the tenant and path exist.
     pub async fn open_tree(
         &self,
         caller: Caller,
@@ -177,8 +178,8 @@ impl FilerClient {
         Ok(required("permissions.tree", location.tree)?)
     }
 
-    /// Resolves a path that contains a link to the tree and path where a write should go. Returns `not_found` if
-    /// the caller may not see the target.
+    /// Resolves a path that contains a link to the tree and path where a write should go. Returns `not_found`
+    /// if the caller may not see the target.
     pub async fn follow_link(&self, caller: Caller, path: &str) -> Result<(TenantId, String), Failure> {
         let query = PermissionQuery::FollowLink(path.to_owned());
         let location: TreeLocation = self.query_permissions(caller, query).await?;
@@ -305,13 +306,13 @@ impl FilerClient {
         self.call((caller, UsageQuery::Charging).into(), |filer, request| filer.usage(request)).await
     }
 
-    /// Returns the tenants that hold a content. For administrators.
+    /// Returns the tenants that reference a content. For administrators.
     pub async fn content(&self, caller: Caller, hash: ContentHash) -> Result<ContentReport, Failure> {
         self.call((caller, UsageQuery::Content(hash)).into(), |filer, request| filer.usage(request)).await
     }
 
-    /// Returns a page of the contents that the caller's tenant has in common with others through imports, and the
-    /// next page's cursor.
+    /// Returns a page of the contents that the caller's tenant has in common with others through imports, and
+    /// the next page's cursor.
     pub async fn shared_contents(
         &self,
         caller: Caller,

@@ -1,11 +1,12 @@
-//! A pool of ingest sessions. It starts with one, grows when many uploads share it, and replaces sessions
-//! long before they expire.
+//! A pool of ingest sessions. A session is a series of numbered commands whose replies the filer stores, so
+//! that a retry is not applied twice. The pool starts with one session, grows when many uploads share it, and
+//! replaces sessions long before they expire.
 //!
 //! The filer keeps a limited number of sessions, each until it expires, even if its client has exited. A
 //! client therefore opens no more than it uses.
 //!
-//! A session protects the copies that were appended in it. A commit that names an expired session is
-//! rejected, because the reconciler may by then have deleted its needles as orphans.
+//! While a session is live, the needles that were appended in it are not treated as orphans. A commit that
+//! names an expired session is rejected, because a consistency check may by then have deleted those needles.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -27,8 +28,8 @@ use tonic::Request;
 use crate::grpc::into_reply;
 use crate::limits::SESSIONS_PER_CLIENT;
 
-/// The pool tries to open another session when one has more holders than this. The filer keeps the replies to
-/// a session's last [`SESSION_WINDOW`] commands, and a command in flight must stay within that window.
+/// The pool tries to open another session when more uploads than this share one. The filer keeps the replies
+/// to a session's last [`SESSION_WINDOW`] commands, and a command in flight must stay within that window.
 const HOLDERS_MAX: usize = SESSION_WINDOW as usize / 8;
 
 /// An ingest session, held for the duration of an upload. The upload must finish within half of a session's
@@ -36,12 +37,12 @@ const HOLDERS_MAX: usize = SESSION_WINDOW as usize / 8;
 #[derive(Debug)]
 pub struct Session {
     id: SessionId,
-    used: AtomicU64,
+    last_sequence: AtomicU64,
 }
 
 impl Session {
     fn new(id: SessionId) -> Self {
-        Self { id, used: AtomicU64::new(0) }
+        Self { id, last_sequence: AtomicU64::new(0) }
     }
 
     pub fn id(&self) -> SessionId {
@@ -51,15 +52,15 @@ impl Session {
     /// Takes the next sequence number. Call this just before a command is first sent, because an old ticket
     /// may fall out of the filer's reply window.
     pub fn ticket(self: &Arc<Self>) -> Ticket {
-        Ticket { session: self.clone(), sequence: self.used.fetch_add(1, Ordering::Relaxed) + 1 }
+        Ticket { session: self.clone(), sequence: self.last_sequence.fetch_add(1, Ordering::Relaxed) + 1 }
     }
 }
 
 /// A sequence number in a session. At most one command takes effect per ticket.
 ///
 /// A caller that is rejected and retries the same operation in another form must reuse the ticket. An
-/// unanswered earlier attempt may still arrive, and then gets its successor's reply. With a different ticket
-/// it would be applied, and could resurrect a file that was since replaced or removed.
+/// unanswered earlier attempt may still arrive, and then gets the stored reply of the later attempt. With a
+/// different ticket it would be applied, and could resurrect a file that was since replaced or removed.
 #[derive(Debug, Clone)]
 pub struct Ticket {
     session: Arc<Session>,
@@ -69,7 +70,7 @@ pub struct Ticket {
 impl Ticket {
     /// Takes a new ticket in the same session. Use it after `sequence_passed`, when the old ticket can no
     /// longer take effect.
-    pub fn another(&self) -> Self {
+    pub fn next_in_session(&self) -> Self {
         self.session.ticket()
     }
 
@@ -134,7 +135,7 @@ impl SessionPool {
             return Ok(session);
         }
         let renewed = match opening.as_ref() {
-            Some((when, failure)) if *when > requested_at => Err(failure.clone()),
+            Some((failed_at, failure)) if *failed_at > requested_at => Err(failure.clone()),
             _ => self.renew().await,
         };
         *opening = renewed.as_ref().err().map(|failure| (self.clock.monotonic(), failure.clone()));
@@ -153,15 +154,15 @@ impl SessionPool {
     /// sessions are assumed to be gone too.
     pub(crate) fn retire(&self, session: SessionId) {
         self.current.rcu(|current| {
-            let is_known = current.sessions.iter().any(|known| known.id == session);
-            if is_known { Arc::new(SessionSet::default()) } else { current.clone() }
+            let is_pooled = current.sessions.iter().any(|pooled| pooled.id == session);
+            if is_pooled { Arc::new(SessionSet::default()) } else { current.clone() }
         });
     }
 
-    /// Returns the session with the fewest holders, unless the time given by `until` has passed.
-    fn pick(&self, until: impl Fn(&SessionSet) -> Duration) -> Option<Arc<Session>> {
+    /// Returns the session with the fewest holders, unless the time given by `deadline` has passed.
+    fn pick(&self, deadline: impl Fn(&SessionSet) -> Duration) -> Option<Arc<Session>> {
         let current = self.current.load();
-        if self.clock.monotonic() >= until(&current) {
+        if self.clock.monotonic() >= deadline(&current) {
             return None;
         }
         current.sessions.iter().min_by_key(|session| Arc::strong_count(session)).cloned()
@@ -176,21 +177,21 @@ impl SessionPool {
     /// Opens one more session for later callers, unless the pool is full or one is already being opened.
     async fn grow(&self) {
         let Ok(opening) = self.opening.try_lock() else { return };
-        let before = self.current.load_full();
-        if before.sessions.is_empty() || before.sessions.len() >= SESSIONS_PER_CLIENT {
+        let old_set = self.current.load_full();
+        if old_set.sessions.is_empty() || old_set.sessions.len() >= SESSIONS_PER_CLIENT {
             return;
         }
         match self.open().await {
             Ok(opened) => {
-                let sessions = before.sessions.iter().chain(&opened.sessions).cloned().collect();
+                let sessions = old_set.sessions.iter().chain(&opened.sessions).cloned().collect();
                 // The sessions are replaced together, when the oldest is due.
                 let grown = SessionSet {
                     sessions,
-                    renew_at: before.renew_at.min(opened.renew_at),
-                    expires_at: before.expires_at.min(opened.expires_at),
+                    renew_at: old_set.renew_at.min(opened.renew_at),
+                    expires_at: old_set.expires_at.min(opened.expires_at),
                 };
                 // If the set was retired in the meantime, leave it. The next caller opens a new session.
-                self.current.compare_and_swap(&before, Arc::new(grown));
+                self.current.compare_and_swap(&old_set, Arc::new(grown));
             }
             Err(failure) => {
                 tracing::debug!(code = %failure.code, "failed to open an additional ingest session")

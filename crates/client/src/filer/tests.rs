@@ -28,15 +28,15 @@ fn delete(path: &str) -> Delete {
     Delete { path: path.to_owned(), condition: Condition::default(), recursive: false, idempotency: None }
 }
 
-fn number(ticket: &Ticket) -> (SessionId, u64) {
+fn ticket_id(ticket: &Ticket) -> (SessionId, u64) {
     (ticket.session(), ticket.sequence())
 }
 
-fn faults(filer: &FakeFiler, faults: &[Fault]) {
+fn inject_faults(filer: &FakeFiler, faults: &[Fault]) {
     filer.faults.lock().extend(faults);
 }
 
-fn expired(filer: &FakeFiler) {
+fn expire_sessions(filer: &FakeFiler) {
     filer.sessions.lock().clear();
 }
 
@@ -45,8 +45,8 @@ async fn waiters_share_session_and_get_unique_tickets() {
     let (filer, _, client) = fixture();
     let sessions = futures::future::join_all((0..64).map(|_| client.session())).await;
     let mut tickets: Vec<_> =
-        sessions.into_iter().map(|session| number(&session.unwrap().ticket())).collect();
-    assert_eq!(filer.grants.load(Ordering::SeqCst), 1);
+        sessions.into_iter().map(|session| ticket_id(&session.unwrap().ticket())).collect();
+    assert_eq!(filer.session_opens.load(Ordering::SeqCst), 1);
     assert_eq!(filer.sessions.lock().len(), 1, "only one session is opened");
     tickets.sort();
     tickets.dedup();
@@ -70,7 +70,7 @@ async fn session_pool_grows_with_holders() {
         held.push(client.session().await.unwrap());
     }
     assert_eq!(filer.sessions.lock().len(), SESSIONS_PER_CLIENT);
-    let mut tickets: Vec<_> = held.drain(..).map(|session| number(&session.ticket())).collect();
+    let mut tickets: Vec<_> = held.drain(..).map(|session| ticket_id(&session.ticket())).collect();
     tickets.sort();
     tickets.dedup();
     assert_eq!(tickets.len(), 513 + 4096);
@@ -84,10 +84,10 @@ async fn sessions_renew_at_half_life_and_survive_outage() {
     let first = client.session().await.unwrap().id();
     clock.advance(Duration::from_secs(29));
     client.session().await.unwrap();
-    assert_eq!(filer.grants.load(Ordering::SeqCst), 1);
+    assert_eq!(filer.session_opens.load(Ordering::SeqCst), 1);
     clock.advance(Duration::from_secs(1));
     let second = client.session().await.unwrap().id();
-    assert_eq!(filer.grants.load(Ordering::SeqCst), 2);
+    assert_eq!(filer.session_opens.load(Ordering::SeqCst), 2);
     assert_ne!(first, second);
 
     clock.advance(Duration::from_secs(40));
@@ -105,10 +105,10 @@ async fn sessions_renew_at_half_life_and_survive_outage() {
 async fn command_applies_once_despite_lost_replies() {
     let (filer, _, client) = fixture();
     let session = client.session().await.unwrap();
-    faults(&filer, &[Fault::ReplyLost, Fault::Lost, Fault::ReplyLost]);
+    inject_faults(&filer, &[Fault::ReplyLost, Fault::Lost, Fault::ReplyLost]);
     let put = client.put(TOKEN, &session.ticket(), put_file("a"), NewContent::Empty).await.unwrap();
     assert!(put.created);
-    faults(&filer, &[Fault::ReplyLost]);
+    inject_faults(&filer, &[Fault::ReplyLost]);
     let deleted = Deleted { removed: 1, more: false, directory: None };
     assert_eq!(client.delete(TOKEN, delete("b"), None).await.unwrap(), deleted);
     assert_eq!(*filer.applied.lock(), ["a", "b"]);
@@ -117,17 +117,17 @@ async fn command_applies_once_despite_lost_replies() {
 #[tokio::test]
 async fn damage_report_applies_once() {
     let (filer, _, client) = fixture();
-    faults(&filer, &[Fault::ReplyLost]);
+    inject_faults(&filer, &[Fault::ReplyLost]);
     client.report_damaged(TOKEN, ContentHash([3; 32]), CopyId::from_random(9)).await.unwrap();
-    let named = [&[3; 32][..], &CopyId::from_random(9).to_wire()].concat();
-    assert_eq!(*filer.applied.lock(), [named]);
+    let expected = [&[3; 32][..], &CopyId::from_random(9).to_wire()].concat();
+    assert_eq!(*filer.applied.lock(), [expected]);
 }
 
 #[tokio::test]
 async fn retries_are_bounded() {
     let (filer, _, client) = fixture();
     let session = client.session().await.unwrap();
-    faults(&filer, &[Fault::Lost; 100]);
+    inject_faults(&filer, &[Fault::Lost; 100]);
     let failure = client.put(TOKEN, &session.ticket(), put_file("a"), NewContent::Empty).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::Unavailable);
     assert_eq!(filer.faults.lock().len(), 96);
@@ -137,7 +137,7 @@ async fn retries_are_bounded() {
 async fn rejection_after_lost_reply_reports_unknown_outcome() {
     let (filer, _, client) = fixture();
     for code in [ErrorCode::SequencePassed, ErrorCode::SessionExpired] {
-        faults(&filer, &[Fault::ReplyLost, Fault::Refused(code)]);
+        inject_faults(&filer, &[Fault::ReplyLost, Fault::Refused(code)]);
         let failure = client.delete(TOKEN, delete("a"), None).await.unwrap_err();
         assert_eq!(failure.code, ErrorCode::Unavailable, "{code}");
     }
@@ -148,7 +148,7 @@ async fn rejection_after_lost_reply_reports_unknown_outcome() {
 async fn command_without_copies_switches_session() {
     let (filer, _, client) = fixture();
     client.session().await.unwrap();
-    expired(&filer);
+    expire_sessions(&filer);
     client.delete(TOKEN, delete("a"), None).await.unwrap();
     assert_eq!(*filer.applied.lock(), ["a"]);
 }
@@ -157,13 +157,13 @@ async fn command_without_copies_switches_session() {
 async fn command_with_copies_reports_expired_session() {
     let (filer, _, client) = fixture();
     let session = client.session().await.unwrap();
-    expired(&filer);
+    expire_sessions(&filer);
     let failure = client.put(TOKEN, &session.ticket(), put_file("a"), NewContent::Empty).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::SessionExpired);
     let failure = client.begin(TOKEN, &session.ticket(), &put_file("a"), None, None).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::SessionExpired);
     assert!(filer.applied.lock().is_empty());
-    // Sessions from the same grant as the expired one are no longer handed out.
+    // The sessions that were pooled with the expired one are no longer handed out.
     let session = client.session().await.unwrap();
     client.put(TOKEN, &session.ticket(), put_file("b"), NewContent::Empty).await.unwrap();
 }
@@ -173,9 +173,9 @@ async fn reads_are_retried_and_replies_validated() {
     let (filer, _, client) = fixture();
     assert!(client.whoami(TOKEN).await.unwrap().principal.administrator);
     let hash = ContentHash([1; 32]);
-    assert_eq!(client.find_own(TOKEN, &[hash], (None, None)).await.unwrap().owned, [true]);
+    assert_eq!(client.find_owned(TOKEN, &[hash], (None, None)).await.unwrap().owned, [true]);
     assert_eq!(
-        client.find_own(TOKEN, &[hash, hash], (None, None)).await.unwrap_err().code,
+        client.find_owned(TOKEN, &[hash, hash], (None, None)).await.unwrap_err().code,
         ErrorCode::Internal
     );
     let range = ChunkRange { offset: 0, suffix: None, count: 1 };
@@ -207,7 +207,7 @@ fn futures_are_send(client: &FilerClient, ticket: &Ticket, put: &PutFile, range:
     assert_send(&client.whoami(TOKEN));
     assert_send(&client.begin(TOKEN, ticket, put, None, None));
     assert_send(&client.put(TOKEN, ticket, put.clone(), NewContent::Empty));
-    assert_send(&client.find_own(TOKEN, &[], (None, None)));
+    assert_send(&client.find_owned(TOKEN, &[], (None, None)));
     assert_send(&client.read_manifest(TOKEN, ManifestId::from_random(1), 0, 1));
     assert_send(&client.resolve(TOKEN, "a".into(), range));
 }
@@ -228,11 +228,11 @@ async fn staging_limit_follows_every_reply() {
         data: hay_common::staged::StagedData::new("abc".into()),
     };
     // The command applies once, however often it is sent.
-    faults(&filer, &[Fault::ReplyLost]);
+    inject_faults(&filer, &[Fault::ReplyLost]);
     client.put_staged(TOKEN, &session.ticket(), staged("a")).await.unwrap();
     assert_eq!(*filer.applied.lock(), ["a"]);
     filer.stage_bytes_max.store(0, Ordering::SeqCst);
-    faults(&filer, &[Fault::Refused(ErrorCode::CopyGone)]);
+    inject_faults(&filer, &[Fault::Refused(ErrorCode::CopyGone)]);
     let refused = client.put_staged(TOKEN, &session.ticket(), staged("b")).await;
     assert_eq!(refused.unwrap_err().code, ErrorCode::CopyGone);
     assert_eq!(client.stage_bytes_max(), 0);

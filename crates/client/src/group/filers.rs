@@ -24,8 +24,8 @@ pub fn filers(
     random: SharedRandom,
 ) -> DynFiler {
     let credentials = credentials.clone();
-    let serve = move |channels| -> Arc<dyn Filer> { remote_filer(channels, credentials.clone()) };
-    Arc::new(Filers(members.into_group(serve, clock, random)))
+    let make_client = move |channels| -> Arc<dyn Filer> { remote_filer(channels, credentials.clone()) };
+    Arc::new(Filers(members.into_group(make_client, clock, random)))
 }
 
 struct Filers(Group<dyn Filer>);
@@ -52,8 +52,8 @@ macro_rules! calls {
                 self.0.call_round(|filer| filer.filer_status(next_request())).await
             }
 
-            // These two read a page of data from volumes, which takes longer than the usual timeout for a
-            // leader.
+            // The two consistency checks read a page of data from volumes, so they need more than the default
+            // timeout.
             async fn check_volume(
                 &self,
                 request: Request<v1::CheckVolumeRequest>,

@@ -28,8 +28,8 @@ pub fn masters(
     random: SharedRandom,
 ) -> DynMaster {
     let credentials = credentials.clone();
-    let serve = move |channels| -> Arc<AnyMaster> { remote_master(channels, credentials.clone()) };
-    Arc::new(Masters(members.into_group(serve, clock, random)))
+    let make_client = move |channels| -> Arc<AnyMaster> { remote_master(channels, credentials.clone()) };
+    Arc::new(Masters(members.into_group(make_client, clock, random)))
 }
 
 pub(super) struct Masters(pub(super) Group<AnyMaster>);
@@ -43,10 +43,10 @@ impl Master for Masters {
         &self,
         request: Request<Streaming<HeartbeatReport>>,
     ) -> Result<Response<Self::HeartbeatStream>, Status> {
-        // The report stream can be passed to only one master, and a rejected server pauses before it tries
-        // the next. So find the leader first, with a call that only a leader accepts.
-        let changes = || Request::new(WatchVolumeMapRequest::default());
-        drop(self.0.call_round(|master| master.watch_volume_map(changes())).await?);
+        // The report stream can be passed to only one master, and a volume server that is rejected pauses
+        // before it tries the next. So find the leader first, with a call that only a leader accepts.
+        let probe = || Request::new(WatchVolumeMapRequest::default());
+        drop(self.0.call_round(|master| master.watch_volume_map(probe())).await?);
         self.0.call_once(|master| master.heartbeat(request)).await
     }
 

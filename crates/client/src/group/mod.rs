@@ -50,9 +50,9 @@ pub enum GroupError {
 /// The addresses of a group's members. Never empty.
 #[derive(Debug, Clone)]
 pub struct Members {
-    listed: Vec<(String, Channels)>,
+    configured: Vec<(String, Channels)>,
     /// Whether to connect to leaders outside the list.
-    dials: bool,
+    may_dial: bool,
 }
 
 impl Members {
@@ -60,35 +60,39 @@ impl Members {
     ///
     /// # Errors
     /// See [`GroupError`].
-    pub fn at(addresses: &[String]) -> Result<Self, GroupError> {
+    pub fn from_addresses(addresses: &[String]) -> Result<Self, GroupError> {
         if addresses.is_empty() {
             return Err(GroupError::Empty);
         }
         let member = |address: &String| Ok((address.clone(), Channels::lazy(address)?));
-        let listed = addresses.iter().map(member).collect::<Result<_, AddressError>>()?;
-        Ok(Self { listed, dials: true })
+        let configured = addresses.iter().map(member).collect::<Result<_, AddressError>>()?;
+        Ok(Self { configured, may_dial: true })
     }
 
     /// Creates members from existing connections and their addresses. No other address is ever dialled.
     ///
     /// # Errors
     /// Returns `Empty` if `members` is empty.
-    pub fn over(members: Vec<(String, Channels)>) -> Result<Self, GroupError> {
-        if members.is_empty() { Err(GroupError::Empty) } else { Ok(Self { listed: members, dials: false }) }
+    pub fn from_channels(members: Vec<(String, Channels)>) -> Result<Self, GroupError> {
+        if members.is_empty() {
+            Err(GroupError::Empty)
+        } else {
+            Ok(Self { configured: members, may_dial: false })
+        }
     }
 
-    /// Builds a group, using `serve` to create each member's client from its connections.
+    /// Builds a group, using `make_client` to create each member's client from its connections.
     fn into_group<S: ?Sized + Send + Sync>(
         self,
-        serve: impl Fn(Channels) -> Arc<S> + Send + Sync + 'static,
+        make_client: impl Fn(Channels) -> Arc<S> + Send + Sync + 'static,
         clock: SharedClock,
         random: SharedRandom,
     ) -> Group<S> {
-        let Self { listed, dials } = self;
-        let member = |(address, channels)| Member::new(address, serve(channels));
-        let members = listed.into_iter().map(member).collect();
-        let dial = move |address: &str| Channels::lazy(address).ok().map(&serve);
-        Group { dial: dials.then(|| Box::new(dial) as Dial<S>), ..Group::new(members, clock, random) }
+        let Self { configured, may_dial } = self;
+        let member = |(address, channels)| Member::new(address, make_client(channels));
+        let members = configured.into_iter().map(member).collect();
+        let dial = move |address: &str| Channels::lazy(address).ok().map(&make_client);
+        Group { dial: may_dial.then(|| Box::new(dial) as Dial<S>), ..Group::new(members, clock, random) }
     }
 }
 
@@ -130,7 +134,8 @@ type Dial<S> = Box<dyn Fn(&str) -> Option<Arc<S>> + Send + Sync>;
 struct Group<S: ?Sized> {
     /// The configured members, followed by leaders learned from redirects.
     members: ArcSwap<Vec<Arc<Member<S>>>>,
-    listed: usize,
+    /// Number of configured members.
+    configured_count: usize,
     dial: Option<Dial<S>>,
     /// Index of the member that answered last. It is only a hint, so any value is valid.
     current: AtomicUsize,
@@ -142,11 +147,11 @@ struct Group<S: ?Sized> {
 
 impl<S: ?Sized + Send + Sync> Group<S> {
     fn new(members: Vec<Arc<Member<S>>>, clock: SharedClock, random: SharedRandom) -> Self {
-        let listed = members.len();
+        let configured_count = members.len();
         let members = ArcSwap::from_pointee(members);
         Self {
             members,
-            listed,
+            configured_count,
             dial: None,
             current: AtomicUsize::new(0),
             attempt_timeout: GROUP_ATTEMPT_TIMEOUT,
@@ -163,9 +168,9 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         self.members.load().iter().position(|member| member.address == address)
     }
 
-    /// Records the outcome of a call to `member`, at index `at`. `failover_cause` is the error that requires a
-    /// failover, if any.
-    fn record_outcome(&self, at: usize, member: &Member<S>, failover_cause: Option<&Status>) {
+    /// Records the outcome of a call to `member`, at index `index`. `failover_cause` is the error that
+    /// requires a failover, if any.
+    fn record_outcome(&self, index: usize, member: &Member<S>, failover_cause: Option<&Status>) {
         let is_unresponsive =
             failover_cause.is_some_and(|status| to_failure(status).code == ErrorCode::Unavailable);
         // Write only on a change, because all cores read this flag.
@@ -173,25 +178,26 @@ impl<S: ?Sized + Send + Sync> Group<S> {
             member.is_unresponsive.store(is_unresponsive, Ordering::Relaxed);
         }
         match failover_cause {
-            Some(status) => self.fail_over(at, status),
+            Some(status) => self.fail_over(index, status),
             None => self.drop_unresponsive(&member.address),
         }
     }
 
-    /// Fails over from the member at `at`, unless another call already has. Prefers the leader named in
+    /// Fails over from the member at `index`, unless another call already has. Prefers the leader named in
     /// `status` if that is not known to be unresponsive, and otherwise takes the next member.
-    fn fail_over(&self, at: usize, status: &Status) {
+    fn fail_over(&self, index: usize, status: &Status) {
         let redirect =
             leader_of(status).and_then(|leader| self.index_of(&leader).or_else(|| self.learn(&leader)));
         let is_unresponsive =
-            |at: usize| self.members.load().get(at).is_none_or(|member| member.is_unresponsive());
-        let redirect = redirect.filter(|redirect| *redirect != at && !is_unresponsive(*redirect));
-        let next = redirect.unwrap_or((at + 1) % self.count().max(1));
-        let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+            |index: usize| self.members.load().get(index).is_none_or(|member| member.is_unresponsive());
+        let redirect = redirect.filter(|redirect| *redirect != index && !is_unresponsive(*redirect));
+        let next = redirect.unwrap_or((index + 1) % self.count().max(1));
+        let _ = self.current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    /// Adds a leader that is not in the configured list, and returns its index. It is remembered until
-    /// [`GROUP_LEARNED_MAX`] others follow it, or it is unresponsive while another member leads.
+    /// Adds a leader that a redirect named but the configured list lacks, and returns its index. It is
+    /// remembered until [`GROUP_LEARNED_MAX`] others follow it, or it is unresponsive while another member
+    /// leads.
     fn learn(&self, address: &str) -> Option<usize> {
         let dial = self.dial.as_ref()?;
         let learned = Member::new(address.to_owned(), dial(address)?);
@@ -199,8 +205,8 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         self.members.rcu(|members| {
             let mut members = Vec::clone(members);
             if members.iter().all(|member| member.address != address) {
-                if members.len() >= self.listed + GROUP_LEARNED_MAX {
-                    members.remove(self.listed);
+                if members.len() >= self.configured_count + GROUP_LEARNED_MAX {
+                    members.remove(self.configured_count);
                 }
                 members.push(learned.clone());
             }
@@ -209,23 +215,24 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         self.index_of(address)
     }
 
-    /// Drops unresponsive learned members after the member at `address` has served a call. If one of them
-    /// leads again, a redirect adds it back.
+    /// Drops unresponsive members that were learned from redirects, after the member at `address` has served
+    /// a call. If one of them leads again, a redirect adds it back.
     fn drop_unresponsive(&self, address: &str) {
-        if !self.members.load().iter().skip(self.listed).any(|learned| learned.is_unresponsive()) {
+        if !self.members.load().iter().skip(self.configured_count).any(|learned| learned.is_unresponsive()) {
             return;
         }
-        let is_kept =
-            |(at, member): &(usize, &Arc<Member<S>>)| *at < self.listed || !member.is_unresponsive();
+        let is_kept = |(index, member): &(usize, &Arc<Member<S>>)| {
+            *index < self.configured_count || !member.is_unresponsive()
+        };
         self.members.rcu(|members| {
-            let kept = members.iter().enumerate().filter(is_kept);
-            kept.map(|(_, member)| member.clone()).collect::<Vec<_>>()
+            let remaining = members.iter().enumerate().filter(is_kept);
+            remaining.map(|(_, member)| member.clone()).collect::<Vec<_>>()
         });
         self.current.store(self.index_of(address).unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// Tries the members in rounds until one serves the call, for up to [`GROUP_CALL_TIMEOUT`]. The call must be
-    /// idempotent, because a broken connection leaves its outcome unknown.
+    /// Tries the members in rounds until one serves the call, for up to [`GROUP_CALL_TIMEOUT`]. The call must
+    /// be idempotent, because a broken connection leaves its outcome unknown.
     async fn call_until_served<R>(&self, call: impl Call<S, R>) -> Reply<R> {
         let started = self.clock.monotonic();
         for round in 1.. {
@@ -242,24 +249,24 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         Err(unavailable())
     }
 
-    /// Makes one round of attempts until a member serves the call. For callers that retry by themselves or
+    /// Tries each member at most once, until one serves the call. For callers that retry by themselves or
     /// want the current state.
     async fn call_round<R>(&self, call: impl Call<S, R>) -> Reply<R> {
         self.call_round_within(Duration::ZERO, call).await
     }
 
-    /// Like `call_round`, for a call that needs up to `time` in addition to the usual timeout.
-    async fn call_round_within<R>(&self, time: Duration, call: impl Call<S, R>) -> Reply<R> {
-        let (mut last, mut tries) = (unavailable(), 0);
+    /// Like `call_round`, for a call that needs up to `extra_time` in addition to the default timeout.
+    async fn call_round_within<R>(&self, extra_time: Duration, call: impl Call<S, R>) -> Reply<R> {
+        let (mut last_error, mut tries) = (unavailable(), 0);
         // A leader learned during the round is tried too.
         while tries < self.count() {
             tries += 1;
-            match self.call_current(self.attempt_timeout + time, &call).await {
-                Err(status) if should_fail_over(&status) => last = status,
+            match self.call_current(self.attempt_timeout + extra_time, &call).await {
+                Err(status) if should_fail_over(&status) => last_error = status,
                 reply => return reply,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// Makes one attempt, for calls that must not be retried here. After a failure, the next call goes to
@@ -277,8 +284,8 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         call: impl for<'m> FnOnce(&'m S) -> BoxFuture<'m, Reply<R>> + Send,
     ) -> Reply<R> {
         let members = self.members.load_full();
-        let at = self.current.load(Ordering::Relaxed) % members.len().max(1);
-        let member = members.get(at).ok_or_else(unavailable)?;
+        let index = self.current.load(Ordering::Relaxed) % members.len().max(1);
+        let member = members.get(index).ok_or_else(unavailable)?;
         let call = call(member.service.as_ref());
         let reply = match members.len() {
             // A sole member gets no failover timeout, since there is no alternative.
@@ -288,7 +295,7 @@ impl<S: ?Sized + Send + Sync> Group<S> {
                 Err(_) => Err(Status::unavailable("a member of the Raft group did not reply in time")),
             },
         };
-        self.record_outcome(at, member, reply.as_ref().err().filter(|status| should_fail_over(status)));
+        self.record_outcome(index, member, reply.as_ref().err().filter(|status| should_fail_over(status)));
         reply
     }
 
@@ -303,15 +310,15 @@ impl<S: ?Sized + Send + Sync> Group<S> {
         let members = self.members.load_full();
         let mut replies: FuturesUnordered<_> =
             members.iter().map(|member| call(member.service.as_ref())).collect();
-        let mut last = unavailable();
+        let mut last_error = unavailable();
         let first_good = async {
             while let Some(reply) = replies.next().await {
                 match reply {
                     Ok(reply) => return Ok(reply),
-                    Err(status) => last = status,
+                    Err(status) => last_error = status,
                 }
             }
-            Err(last)
+            Err(last_error)
         };
         let first = tokio::time::timeout(self.attempt_timeout, first_good).await;
         let mut newest = first.unwrap_or_else(|_| Err(unavailable()))?;
@@ -324,7 +331,7 @@ impl<S: ?Sized + Send + Sync> Group<S> {
                 }
             }
         };
-        // Some may never answer.
+        // Some members may never answer.
         let _ = tokio::time::timeout(GROUP_NEWER_WAIT, others).await;
         Ok(newest)
     }

@@ -18,8 +18,9 @@ fn group(members: &[Arc<FakeMaster>]) -> (Masters, Arc<ManualClock>) {
 /// Returns a group of `members` that is called as `caller`.
 fn group_of(members: &[Arc<FakeMaster>], caller: Peer) -> (Masters, Arc<ManualClock>) {
     let clock = ManualClock::at(1000);
-    let member =
-        |(at, master): (_, &Arc<FakeMaster>)| Member::new(format!("master-{at}:1"), master.served_to(caller));
+    let member = |(index, master): (_, &Arc<FakeMaster>)| {
+        Member::new(format!("master-{index}:1"), master.served_to(caller))
+    };
     let served = members.iter().enumerate().map(member).collect();
     (Masters(Group::new(served, clock.clone(), SeededRandom::shared(7))), clock)
 }
@@ -48,7 +49,7 @@ async fn streams_reach_leader_on_first_attempt() {
     for leader in 0..3 {
         let members = [1, 2, 3].map(|id| FakeMaster::new([id]));
         let refusals = [ErrorCode::Unavailable, ErrorCode::NotLeader];
-        let others = members.iter().enumerate().filter(|(at, _)| *at != leader);
+        let others = members.iter().enumerate().filter(|(index, _)| *index != leader);
         others.zip(refusals).for_each(|((_, other), code)| *other.failure.lock() = Some(code));
         let server = Peer { role: Role::VolumeServer, node: NodeId::from_random(5) };
         let reports = in_process(futures::stream::pending());
@@ -113,12 +114,12 @@ async fn unresponsive_member_is_skipped() {
 #[tokio::test]
 async fn malformed_addresses_are_rejected() {
     for bad in ["10.0.0.1", "http://10.0.0.1:9", "host:7001/path", "a@b:1", ":7001", "host:", "host:99999"] {
-        assert!(Members::at(&[bad.to_owned()]).is_err(), "{bad}");
+        assert!(Members::from_addresses(&[bad.to_owned()]).is_err(), "{bad}");
     }
-    assert!(Members::at(&["host:7001".to_owned(), "[::1]:7001".to_owned()]).is_ok());
-    assert!(matches!(Members::at(&[]), Err(GroupError::Empty)));
-    let wrong = Members::at(&["127.0.0.1:1".to_owned(), "no address".to_owned()]).unwrap_err();
-    assert!(wrong.to_string().contains("no address"), "{wrong}");
+    assert!(Members::from_addresses(&["host:7001".to_owned(), "[::1]:7001".to_owned()]).is_ok());
+    assert!(matches!(Members::from_addresses(&[]), Err(GroupError::Empty)));
+    let error = Members::from_addresses(&["127.0.0.1:1".to_owned(), "no address".to_owned()]).unwrap_err();
+    assert!(error.to_string().contains("no address"), "{error}");
 }
 
 fn not_leader(leader: &str) -> Status {
@@ -145,7 +146,7 @@ async fn redirect_is_followed_unless_target_is_down() {
 }
 
 /// Returns a group that lists only the first master but can dial all of them.
-fn dialling(members: &[Arc<FakeMaster>]) -> Masters {
+fn group_with_dialler(members: &[Arc<FakeMaster>]) -> Masters {
     let (mut masters, _) = group(&members[..1]);
     let served: Vec<_> = members.iter().map(FakeMaster::served).collect();
     masters.0.dial = Some(Box::new(move |address| {
@@ -160,7 +161,7 @@ async fn unlisted_leader_is_learned() {
     let members = [1, 2, 3].map(|id| FakeMaster::new([id]));
     *members[0].failure.lock() = Some(ErrorCode::NotLeader);
     *members[0].leader.lock() = Some("master-1:1".into());
-    let masters = dialling(&members);
+    let masters = group_with_dialler(&members);
     // `lease_write` makes only one round, so the redirect must be followed within it.
     let lease = masters.lease_write(Request::new(v1::LeaseWriteRequest::default())).await.unwrap();
     assert_eq!(lease.into_inner().volumes[0].volume, 2);
@@ -177,25 +178,25 @@ async fn unresponsive_learned_leader_is_dropped() {
     let members = [1, 2, 3].map(|id| FakeMaster::new([id]));
     *members[0].failure.lock() = Some(ErrorCode::NotLeader);
     *members[0].leader.lock() = Some("master-1:1".into());
-    let masters = dialling(&members);
-    let known =
+    let masters = group_with_dialler(&members);
+    let addresses =
         || -> Vec<String> { masters.0.members.load().iter().map(|member| member.address.clone()).collect() };
     assert_eq!(first_volume(&masters).await.unwrap(), 2);
     // While no other member leads, the learned one is kept: it may be all that remains of the group.
     *members[1].failure.lock() = Some(ErrorCode::Unavailable);
     let lease = || masters.lease_write(Request::new(v1::LeaseWriteRequest::default()));
     assert!(lease().await.is_err());
-    assert_eq!(known(), ["master-0:1", "master-1:1"]);
+    assert_eq!(addresses(), ["master-0:1", "master-1:1"]);
     // Another unlisted leader replaces it, and stays current although its index changes.
     *members[0].leader.lock() = Some("master-2:1".into());
     assert_eq!(first_volume(&masters).await.unwrap(), 3);
-    assert_eq!(known(), ["master-0:1", "master-2:1"]);
+    assert_eq!(addresses(), ["master-0:1", "master-2:1"]);
     assert_eq!(masters.0.current.load(Ordering::SeqCst), 1);
     // A listed member is never dropped.
     *members[0].failure.lock() = Some(ErrorCode::Unavailable);
     masters.0.current.store(0, Ordering::SeqCst);
     assert_eq!(first_volume(&masters).await.unwrap(), 3);
-    assert_eq!(known(), ["master-0:1", "master-2:1"]);
+    assert_eq!(addresses(), ["master-0:1", "master-2:1"]);
 }
 
 #[tokio::test]
@@ -208,10 +209,11 @@ async fn learned_leaders_are_bounded() {
         masters.0.fail_over(0, &not_leader(&format!("new-{n}:1")));
         masters.0.current.store(0, Ordering::SeqCst);
     }
-    let known: Vec<String> = masters.0.members.load().iter().map(|member| member.address.clone()).collect();
-    assert_eq!(known.len(), 2 + GROUP_LEARNED_MAX);
-    assert_eq!(known[..2], ["master-0:1", "master-1:1"], "configured members are kept");
-    assert_eq!(known.last().unwrap(), "new-99:1");
+    let addresses: Vec<String> =
+        masters.0.members.load().iter().map(|member| member.address.clone()).collect();
+    assert_eq!(addresses.len(), 2 + GROUP_LEARNED_MAX);
+    assert_eq!(addresses[..2], ["master-0:1", "master-1:1"], "configured members are kept");
+    assert_eq!(addresses.last().unwrap(), "new-99:1");
     masters.0.fail_over(0, &not_leader("no address"));
     assert_eq!(masters.0.current.load(Ordering::SeqCst), 1, "a malformed address is ignored");
 }
@@ -222,22 +224,22 @@ async fn stale_map_is_read_from_any_member() {
     *members[0].failure.lock() = Some(ErrorCode::Unavailable);
     members[1].hangs.store(true, Ordering::SeqCst);
     let (masters, _) = group(&members);
-    let call_until_served = || {
+    let read_stale_map = || {
         let request = v1::VolumeMapRequest { limit: 10, as_it_stands: true, ..Default::default() };
         masters.volume_map(Request::new(request))
     };
-    assert_eq!(call_until_served().await.unwrap().into_inner().volumes[0].id, 3);
+    assert_eq!(read_stale_map().await.unwrap().into_inner().volumes[0].id, 3);
     // The newest map wins, whichever arrives first. A master that has just restarted may not know the newest
     // volumes.
     *members[0].failure.lock() = None;
-    for (at, id) in [(0, 1), (2, 3)] {
-        members[at].version.fetch_add(id.into(), Ordering::SeqCst);
-        assert_eq!(call_until_served().await.unwrap().into_inner().volumes[0].id, id);
+    for (index, id) in [(0, 1), (2, 3)] {
+        members[index].version.fetch_add(id.into(), Ordering::SeqCst);
+        assert_eq!(read_stale_map().await.unwrap().into_inner().volumes[0].id, id);
     }
     *members[0].failure.lock() = Some(ErrorCode::Unavailable);
     *members[2].failure.lock() = Some(ErrorCode::NotLeader);
-    let unavailable = tokio::time::timeout(2 * GROUP_ATTEMPT_TIMEOUT, call_until_served())
+    let unavailable = tokio::time::timeout(2 * GROUP_ATTEMPT_TIMEOUT, read_stale_map())
         .await
-        .expect("the number of learned leaders is bounded");
+        .expect("a hanging member must not block the call");
     assert_eq!(to_failure(&unavailable.unwrap_err()).code, ErrorCode::Unavailable);
 }

@@ -1,4 +1,5 @@
-//! Master calls and the conversions of their messages.
+//! Master calls and the conversions of their messages. Released wire names cannot change, so some differ from
+//! the domain names; `master.proto` describes them.
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -21,10 +22,10 @@ pub(crate) async fn lease_write(master: &DynMaster, avoid: Vec<VolumeId>) -> Res
     let request = v1::LeaseWriteRequest { avoid: avoid.into_iter().map(|volume| volume.0).collect() };
     let lease =
         master.lease_write(Request::new(request)).await.map_err(|status| to_failure(&status))?.into_inner();
-    let leased = |volumes: Vec<v1::LeasedVolume>| {
+    let decode = |volumes: Vec<v1::LeasedVolume>| {
         volumes.into_iter().map(TryInto::try_into).collect::<Result<_, ConvertError>>()
     };
-    let (volumes, fallback) = (leased(lease.volumes)?, leased(lease.fallback)?);
+    let (volumes, fallback) = (decode(lease.volumes)?, decode(lease.fallback)?);
     Ok(WriteLease { volumes, fallback, demoting: lease.demoting, token: lease.token, ttl_ms: lease.ttl_ms })
 }
 

@@ -16,7 +16,7 @@ pub(crate) fn into_reply<R>(result: Result<Response<R>, Status>) -> Result<R, Fa
 }
 
 /// Extracts the result of a batch with one item.
-pub(crate) fn only<T>(results: Vec<T>, method: &str) -> Result<T, Failure> {
+pub(crate) fn single_result<T>(results: Vec<T>, method: &str) -> Result<T, Failure> {
     let count = results.len();
     let mut results = results.into_iter();
     match (results.next(), count) {

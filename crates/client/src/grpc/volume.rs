@@ -1,4 +1,5 @@
-//! Volume server calls and the conversions of their messages.
+//! Volume server calls and the conversions of their messages. Released wire names cannot change, so some
+//! differ from the domain names; `volume.proto` describes them.
 
 use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
@@ -13,7 +14,7 @@ use hay_proto::rpc::{BoxStream, DynVolume, in_process, to_failure, use_own_strea
 use hay_proto::v1::{self, append_part::Part};
 use tonic::Request;
 
-use super::only;
+use super::single_result;
 use crate::limits::APPEND_COPIED_BYTES_MAX;
 use crate::replicas::{ListCursor, ListedNeedle, ListedPage};
 use crate::volume::{
@@ -36,7 +37,7 @@ pub(crate) async fn append_unary(
 ) -> Result<(), Failure> {
     let request = v1::AppendBatchRequest { lease: lease.clone(), items: vec![append_item(target, needle)] };
     let reply = server.append_batch(Request::new(request)).await.map_err(|status| to_failure(&status))?;
-    let result = only(reply.into_inner().results, "append_batch")?;
+    let result = single_result(reply.into_inner().results, "append_batch")?;
     result.failure.map_or(Ok(()), |failure| Err(failure.into()))
 }
 
@@ -112,26 +113,26 @@ fn parts(
     let (mut crc32c, mut has_ended) = (0, false);
     let rest = std::iter::from_fn(move || {
         if data.is_empty() {
-            let is_first = !std::mem::replace(&mut has_ended, true);
-            return is_first.then_some(Part::End(v1::AppendEnd { length, crc32c }));
+            let needs_end = !std::mem::replace(&mut has_ended, true);
+            return needs_end.then_some(Part::End(v1::AppendEnd { length, crc32c }));
         }
         let part = data.split_to(data.len().min(APPEND_COPIED_BYTES_MAX));
-        // Checksum each part just before it is copied or checksummed again, so that it is still in the CPU
-        // cache then.
+        // Checksum each part just before it is sent, so that it is still in the CPU cache when the transport
+        // or the server reads it.
         crc32c = crc32c_append(crc32c, &part);
         Some(Part::Data(part))
     });
     std::iter::once(head).chain(rest).map(|part| v1::AppendPart { part: Some(part) })
 }
 
-fn item(range: NeedleRange, weight: u32) -> v1::ReadItem {
+fn read_item(range: NeedleRange, weight: u32) -> v1::ReadItem {
     v1::ReadItem {
         volume: range.volume.0,
         key: range.key.to_wire(),
         cookie: range.cookie.0,
         offset: range.offset,
         length: range.length,
-        // A missing weight means 1, which keeps the usual request short.
+        // A missing weight means 1, which keeps most requests short.
         weight: (weight != 1).then_some(weight),
         ..Default::default()
     }
@@ -142,12 +143,12 @@ pub(crate) async fn read_batch(
     range: NeedleRange,
     weight: u32,
 ) -> Result<Bytes, Failure> {
-    let mut request = Request::new(v1::ReadBatchRequest { items: vec![item(range, weight)] });
+    let mut request = Request::new(v1::ReadBatchRequest { items: vec![read_item(range, weight)] });
     if range.length as usize > RPC_MULTIPLEXED_BYTES_MAX {
         use_own_stream(&mut request);
     }
     let reply = server.read_batch(request).await.map_err(|status| to_failure(&status))?;
-    let result = only(reply.into_inner().results, "read_batch")?;
+    let result = single_result(reply.into_inner().results, "read_batch")?;
     match result.failure {
         Some(failure) => Err(failure.into()),
         None if result.data.len() != range.length as usize => {
@@ -160,10 +161,10 @@ pub(crate) async fn read_batch(
 /// Returns the tier from which the server would read the needle. An older server reads one byte instead, and
 /// names no tier.
 pub(crate) async fn locate(server: &DynVolume, range: NeedleRange) -> Result<Option<Tier>, Failure> {
-    let item = v1::ReadItem { locate: true, ..item(NeedleRange { offset: 0, length: 1, ..range }, 0) };
+    let item = v1::ReadItem { locate: true, ..read_item(NeedleRange { offset: 0, length: 1, ..range }, 0) };
     let request = Request::new(v1::ReadBatchRequest { items: vec![item] });
     let reply = server.read_batch(request).await.map_err(|status| to_failure(&status))?;
-    let result = only(reply.into_inner().results, "read_batch")?;
+    let result = single_result(reply.into_inner().results, "read_batch")?;
     result.failure.map_or(Ok(Tier::from_label(&result.tier)), |failure| Err(failure.into()))
 }
 
@@ -172,7 +173,8 @@ pub(crate) async fn read_stream(
     range: NeedleRange,
     weight: u32,
 ) -> Result<Parts, Failure> {
-    let reply = server.read(Request::new(item(range, weight))).await.map_err(|status| to_failure(&status))?;
+    let reply =
+        server.read(Request::new(read_item(range, weight))).await.map_err(|status| to_failure(&status))?;
     let mut parts = reply.into_inner();
     // The server sends the first part after verifying the needle. Waiting for it lets the caller retry
     // earlier failures on another replica.
@@ -212,9 +214,9 @@ fn check_length(
     })
 }
 
-fn short_read(range: NeedleRange, got: u64) -> Failure {
+fn short_read(range: NeedleRange, received: u64) -> Failure {
     let NeedleRange { volume, key, length, .. } = range;
-    let text = format!("read of needle {key} in volume {volume} returned {got} of {length} bytes");
+    let text = format!("read of needle {key} in volume {volume} returned {received} of {length} bytes");
     Failure::new(ErrorCode::Unavailable, text)
 }
 
@@ -266,6 +268,7 @@ pub(crate) async fn status(server: &DynVolume) -> Result<VolumeServerStatus, Fai
     Ok(server_status(reply.into_inner())?)
 }
 
+/// Starts or polls a background job, which the wire format calls a chore.
 pub(crate) async fn job(
     server: &DynVolume,
     volume: VolumeId,

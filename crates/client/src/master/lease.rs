@@ -3,8 +3,9 @@
 //! A background task renews the lease, so the write path makes no master call. Without a master the old lease
 //! stays in use, which is safe because replicas reject stale epochs.
 //!
-//! A lease may list fallback volumes of the next tier. They are chosen only if they rank better than every
-//! main volume of their class.
+//! A volume's *rank* is the highest penalty among its servers, and lower ranks are preferred. Besides its
+//! main volumes, a lease may list fallback volumes of the next colder tier. They are chosen only if they rank
+//! better than every main volume of their size class.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -47,8 +48,8 @@ pub(crate) struct Leases {
     /// masters may not grant another and the failure may be temporary.
     avoided: ArcSwap<Vec<(VolumeId, Duration)>>,
     /// Deprioritised servers, and until when.
-    last: ArcSwap<Vec<(Penalty, Duration)>>,
-    /// The masters last reported that demotion will free space.
+    penalties: ArcSwap<Vec<(Penalty, Duration)>>,
+    /// The masters last reported that demotion (moving volumes to a colder tier) will free space.
     is_demoting: AtomicBool,
     /// Wakes the renewal task early.
     renew_now: Notify,
@@ -62,7 +63,7 @@ pub(super) enum Penalty {
     /// Its disk is full, so none of its volumes accepts appends.
     Full(String),
     /// A write to it failed.
-    Server(String),
+    WriteFailed(String),
     /// It may have been unresponsive while others answered. This has the smallest penalty.
     Unresponsive(String),
 }
@@ -76,18 +77,18 @@ impl Penalty {
     fn rank(&self, volume: &LeasedVolume) -> u8 {
         let (address, rank) = match self {
             Self::Full(address) => (address, RANK_FULL),
-            Self::Server(address) => (address, 2),
+            Self::WriteFailed(address) => (address, 2),
             Self::Unresponsive(address) => (address, 1),
         };
         if volume.replicas.contains(address) { rank } else { 0 }
     }
 
-    /// Whether a successful append to `winner` clears this suspicion.
+    /// Whether a successful append to `winner` clears this penalty.
     fn is_cleared_by(&self, winner: &LeasedVolume) -> bool {
         match self {
             // Space for one content does not imply space for the next.
             Self::Full(_) => false,
-            Self::Server(address) | Self::Unresponsive(address) => winner.replicas.contains(address),
+            Self::WriteFailed(address) | Self::Unresponsive(address) => winner.replicas.contains(address),
         }
     }
 }
@@ -120,19 +121,24 @@ struct Current {
     main: Volumes,
     fallback: Volumes,
     /// Monotonic time at which the lease was received.
-    since: Duration,
+    received_at: Duration,
 }
 
 impl Current {
-    fn from_lease(lease: WriteLease, since: Duration) -> Self {
+    fn from_lease(lease: WriteLease, received_at: Duration) -> Self {
         let WriteLease { volumes, fallback, token, .. } = lease;
-        Self { main: Volumes::new(volumes, &token), fallback: Volumes::new(fallback, &token), since }
+        Self { main: Volumes::new(volumes, &token), fallback: Volumes::new(fallback, &token), received_at }
     }
 }
 
 /// See [`Penalty::rank`].
-fn rank(last: &[(Penalty, Duration)], volume: &LeasedVolume, now: Duration) -> u8 {
-    last.iter().filter(|(_, until)| now < *until).map(|(penalty, _)| penalty.rank(volume)).max().unwrap_or(0)
+fn rank(penalties: &[(Penalty, Duration)], volume: &LeasedVolume, now: Duration) -> u8 {
+    penalties
+        .iter()
+        .filter(|(_, until)| now < *until)
+        .map(|(penalty, _)| penalty.rank(volume))
+        .max()
+        .unwrap_or(0)
 }
 
 impl Leases {
@@ -142,7 +148,7 @@ impl Leases {
             current: ArcSwap::default(),
             round_robin: AtomicUsize::default(),
             avoided: ArcSwap::default(),
-            last: ArcSwap::default(),
+            penalties: ArcSwap::default(),
             is_demoting: AtomicBool::new(false),
             renew_now: Notify::new(),
             replies: watch::Sender::new((0, None)),
@@ -221,22 +227,22 @@ impl Leases {
 
     /// Returns the best (lowest) rank and the volumes that have it.
     fn best_ranked<'a>(&self, volumes: &'a [Writable]) -> (u8, Cow<'a, [Writable]>) {
-        let last = self.last.load();
-        if last.is_empty() && !volumes.is_empty() {
+        let penalties = self.penalties.load();
+        if penalties.is_empty() && !volumes.is_empty() {
             return (0, Cow::Borrowed(volumes));
         }
         let now = self.clock.monotonic();
-        let best = volumes.iter().map(|w| rank(&last, &w.volume, now)).min().unwrap_or(RANK_NO_VOLUME);
-        let first = volumes.iter().filter(|w| rank(&last, &w.volume, now) == best);
-        (best, Cow::Owned(first.cloned().collect()))
+        let best = volumes.iter().map(|w| rank(&penalties, &w.volume, now)).min().unwrap_or(RANK_NO_VOLUME);
+        let best_volumes = volumes.iter().filter(|w| rank(&penalties, &w.volume, now) == best);
+        (best, Cow::Owned(best_volumes.cloned().collect()))
     }
 
     /// Deprioritises a server for `SERVER_PENALTY_TIME`.
     pub(super) fn penalise(&self, penalty: Penalty) {
         let now = self.clock.monotonic();
         let until = now + SERVER_PENALTY_TIME;
-        self.last.rcu(|last| {
-            let others = last.iter().filter(|(known, until)| *until > now && *known != penalty);
+        self.penalties.rcu(|penalties| {
+            let others = penalties.iter().filter(|(other, until)| *until > now && *other != penalty);
             let others = others.take(VOLUMES_AVOIDED_MAX - 1).cloned();
             others.chain([(penalty.clone(), until)]).collect::<Vec<_>>()
         });
@@ -250,10 +256,10 @@ impl Leases {
 
     /// See [`super::MasterClient::record_hedge_win`].
     pub(crate) fn record_hedge_win(&self, slow: &LeasedVolume, winner: &LeasedVolume) {
-        // Clear the suspicion of the servers that just succeeded. Otherwise, with two of three servers
-        // suspected, every volume would have a suspect and none would rank above the unresponsive ones.
-        self.last.rcu(|last| {
-            let others = last.iter().filter(|(penalty, _)| !penalty.is_cleared_by(winner));
+        // Clear the penalties of the servers that just succeeded. Otherwise, with two of three servers
+        // penalised, every volume would have the same rank as those on the unresponsive server.
+        self.penalties.rcu(|penalties| {
+            let others = penalties.iter().filter(|(penalty, _)| !penalty.is_cleared_by(winner));
             others.cloned().collect::<Vec<_>>()
         });
         let suspects = slow.replicas.iter().filter(|address| !winner.replicas.contains(address));
@@ -268,20 +274,21 @@ impl Leases {
         random_start: u32,
     ) -> Option<Writable> {
         // Each unresponsive volume has at least one faulty server, so a volume that has all its servers would
-        // hang too. Among the others, prefer the one with the fewest suspects.
+        // hang too. Among the others, prefer the one that shares the fewest servers with them.
         let is_candidate = |other: &&Writable| {
             pending.iter().all(|slow| {
-                let has = |address| other.volume.replicas.contains(address);
-                slow.volume.volume != other.volume.volume && !slow.volume.replicas.iter().all(has)
+                let has_server = |address| other.volume.replicas.contains(address);
+                slow.volume.volume != other.volume.volume && !slow.volume.replicas.iter().all(has_server)
             })
         };
-        let suspects = |other: &Writable| {
+        let shared_servers = |other: &Writable| {
             let slow = pending.iter().flat_map(|slow| &slow.volume.replicas);
             slow.filter(|address| other.volume.replicas.contains(address)).count()
         };
-        let (current, last, now) = (self.current.load(), self.last.load(), self.clock.monotonic());
+        let (current, penalties, now) = (self.current.load(), self.penalties.load(), self.clock.monotonic());
         let mut volumes = self.usable(&current.main, class);
-        // A slow append is no reason to leave its tier, so only one that already has may use the fallback.
+        // A slow append is no reason to leave its tier, so fallback volumes are candidates only if the append
+        // is already using one.
         let is_pending = |other: &Writable| pending.iter().any(|w| w.volume.volume == other.volume.volume);
         if current.fallback.of(class).iter().any(is_pending) {
             volumes.to_mut().extend_from_slice(&self.usable(&current.fallback, class));
@@ -290,10 +297,12 @@ impl Leases {
         // one.
         let from = random_start as usize % volumes.len().max(1);
         let rotated = volumes.iter().cycle().skip(from).take(volumes.len());
-        let other =
-            rotated.filter(is_candidate).min_by_key(|w| (rank(&last, &w.volume, now), suspects(w))).cloned();
+        let other = rotated
+            .filter(is_candidate)
+            .min_by_key(|w| (rank(&penalties, &w.volume, now), shared_servers(w)))
+            .cloned();
         // The lease may predate new volumes or servers.
-        if other.is_none() && now.saturating_sub(current.since) >= LEASE_REFRESH_AGE {
+        if other.is_none() && now.saturating_sub(current.received_at) >= LEASE_REFRESH_AGE {
             self.renew_now.notify_one();
         }
         other
@@ -305,8 +314,8 @@ impl Leases {
         if self.has_space(class) {
             return true;
         }
-        let since = self.current.load().since;
-        if self.clock.monotonic().saturating_sub(since) < FULL_LEASE_AGE_MAX {
+        let received_at = self.current.load().received_at;
+        if self.clock.monotonic().saturating_sub(received_at) < FULL_LEASE_AGE_MAX {
             return false;
         }
         let mut replies = self.replies.subscribe();
@@ -319,9 +328,9 @@ impl Leases {
     /// Whether the lease has a volume of `class` with no server known to be full. Skipped volumes count,
     /// because they may recover before space is freed.
     fn has_space(&self, class: SizeClass) -> bool {
-        let (current, last, now) = (self.current.load(), self.last.load(), self.clock.monotonic());
+        let (current, penalties, now) = (self.current.load(), self.penalties.load(), self.clock.monotonic());
         let mut volumes = current.main.of(class).iter().chain(current.fallback.of(class));
-        volumes.any(|w| rank(&last, &w.volume, now) < RANK_FULL)
+        volumes.any(|w| rank(&penalties, &w.volume, now) < RANK_FULL)
     }
 
     pub(crate) fn is_demoting(&self) -> bool {
@@ -333,21 +342,22 @@ impl Leases {
         self.renew_now.notify_one();
     }
 
-    /// Clears the full marks of the servers that `lease` prefers, because demotion frees space long before a
-    /// mark expires. Returns whether a mark was kept because the masters may not have known of it at the time
-    /// `requested`.
-    fn clear_full_marks(&self, lease: &WriteLease, requested: Duration) -> bool {
+    /// Clears the `Full` penalties of the servers that hold the main volumes of `lease`, because demotion
+    /// frees space long before a penalty expires. A penalty stays if the masters may not have known about the
+    /// full disk at `requested_at`. Returns whether one stayed.
+    fn clear_full_penalties(&self, lease: &WriteLease, requested_at: Duration) -> bool {
         if lease.fallback.is_empty() && !lease.demoting {
             return false;
         }
         let is_preferred =
             |penalty: &Penalty| lease.volumes.iter().any(|volume| penalty.rank(volume) == RANK_FULL);
-        let is_reported = |until: Duration| until + FULL_REPORT_DELAY <= requested + SERVER_PENALTY_TIME;
-        self.last.rcu(|last| {
-            let kept = last.iter().filter(|(penalty, until)| !(is_preferred(penalty) && is_reported(*until)));
-            kept.cloned().collect::<Vec<_>>()
+        let is_reported = |until: Duration| until + FULL_REPORT_DELAY <= requested_at + SERVER_PENALTY_TIME;
+        self.penalties.rcu(|penalties| {
+            let remaining =
+                penalties.iter().filter(|(penalty, until)| !(is_preferred(penalty) && is_reported(*until)));
+            remaining.cloned().collect::<Vec<_>>()
         });
-        self.last.load().iter().any(|(penalty, _)| is_preferred(penalty))
+        self.penalties.load().iter().any(|(penalty, _)| is_preferred(penalty))
     }
 
     /// Skips `volume` for `VOLUME_AVOID_PERIOD` and requests a new lease.
@@ -355,7 +365,7 @@ impl Leases {
         let now = self.clock.monotonic();
         let until = now + VOLUME_AVOID_PERIOD;
         self.avoided.rcu(|avoided| {
-            let others = avoided.iter().filter(|(known, until)| now < *until && *known != volume);
+            let others = avoided.iter().filter(|(id, until)| now < *until && *id != volume);
             let others: Vec<_> = others.copied().collect();
             // If the list is full, keep the newest entries.
             let skipped = (others.len() + 1).saturating_sub(VOLUMES_AVOIDED_MAX);
@@ -381,8 +391,8 @@ impl Leases {
         if self.covers_both_classes(&[&current.main, &current.fallback]) {
             return Ok(());
         }
-        let last = self.replies.borrow().1.as_ref().map(|failure| failure.message.clone());
-        Err(last
+        let last_error = self.replies.borrow().1.as_ref().map(|failure| failure.message.clone());
+        Err(last_error
             .unwrap_or_else(|| "waiting for a write lease that has volumes of both size classes".to_owned()))
     }
 
@@ -419,12 +429,12 @@ impl Leases {
     /// Requests a lease. Returns the time until its renewal, or `None` if the request must be retried soon.
     async fn renew(&self, master: &DynMaster, locations: &Locations) -> Option<Duration> {
         let avoided = self.avoided();
-        let requested = self.clock.monotonic();
+        let requested_at = self.clock.monotonic();
         let reply = grpc::lease_write(master, avoided).await;
         let (failure, pause) = match reply {
             Ok(lease) => {
                 let mut pause = Duration::from_millis(lease.ttl_ms / 2);
-                if self.clear_full_marks(&lease, requested) {
+                if self.clear_full_penalties(&lease, requested_at) {
                     pause = pause.min(FULL_REPORT_DELAY);
                 }
                 lease.volumes.iter().chain(&lease.fallback).for_each(|volume| locations.learn_leased(volume));
@@ -448,9 +458,9 @@ impl Leases {
                 (Some(failure), None)
             }
         };
-        self.replies.send_modify(|(count, last)| {
+        self.replies.send_modify(|(count, last_failure)| {
             *count += 1;
-            *last = failure;
+            *last_failure = failure;
         });
         pause
     }

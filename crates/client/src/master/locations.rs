@@ -2,8 +2,8 @@
 //! They are kept until something newer is known.
 //!
 //! A stale location is harmless. Needles are immutable, so any server that has one has the right data, and a
-//! server that no longer has it reports that. Without a master quorum, readers therefore use the cache or any
-//! master's local map.
+//! server that no longer has it reports that. A location is *confirmed* if it was read through a quorum of
+//! the masters. Without a quorum, readers use the cache or any master's local map.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ struct Entry {
     /// Version of the map that the entry came from.
     version: u64,
     /// Monotonic time at which the entry was received.
-    since: Duration,
+    received_at: Duration,
     /// The entry may be stale.
     maybe_stale: bool,
 }
@@ -72,7 +72,7 @@ pub(crate) struct Locations {
     cache: RwLock<Cache>,
     /// Monotonic time from which confirmed locations are requested. It is `Duration::MAX` while the change
     /// stream is down, and is pushed back after a confirmation fails.
-    pub(super) confirms_from: parking_lot::Mutex<Duration>,
+    pub(super) confirm_not_before: parking_lot::Mutex<Duration>,
     /// Held during a fetch, so that concurrent misses share one call. Stores the last failure and its time,
     /// so that callers who were already waiting share that too.
     fetching: Mutex<Option<(Duration, Failure)>>,
@@ -84,7 +84,7 @@ impl Locations {
         Self {
             clock,
             cache: RwLock::default(),
-            confirms_from: parking_lot::Mutex::new(Duration::MAX),
+            confirm_not_before: parking_lot::Mutex::new(Duration::MAX),
             fetching: Mutex::new(None),
             is_refreshing: AtomicBool::new(false),
         }
@@ -96,7 +96,7 @@ impl Locations {
         master: &DynMaster,
         volume: VolumeId,
     ) -> Result<ReplicaAddresses, Failure> {
-        match self.known(volume) {
+        match self.lookup(volume) {
             Lookup::Fresh(addresses) => return Ok(addresses),
             Lookup::DueForRefresh(addresses) => {
                 self.refresh(master, volume);
@@ -117,8 +117,8 @@ impl Locations {
         })
     }
 
-    /// Fetches `volume`, unless another caller has done so since the time `requested_at`. Falls back to the cached
-    /// entry if the fetch fails.
+    /// Fetches `volume`, unless another caller has done so since the time `requested_at`. Falls back to the
+    /// cached entry if the fetch fails.
     async fn fetch_once(
         &self,
         master: &DynMaster,
@@ -126,16 +126,16 @@ impl Locations {
         requested_at: Duration,
     ) -> Result<Option<ReplicaAddresses>, Failure> {
         let mut fetching = self.fetching.lock().await;
-        if let Lookup::Fresh(addresses) | Lookup::DueForRefresh(addresses) = self.known(volume) {
+        if let Lookup::Fresh(addresses) | Lookup::DueForRefresh(addresses) = self.lookup(volume) {
             return Ok(Some(addresses));
         }
         let fetched = match &*fetching {
-            Some((when, failure)) if *when > requested_at => Err(failure.clone()),
+            Some((failed_at, failure)) if *failed_at > requested_at => Err(failure.clone()),
             _ => self.fetch(master, volume).await,
         };
         *fetching = fetched.as_ref().err().map(|failure| (self.clock.monotonic(), failure.clone()));
         drop(fetching);
-        match self.known(volume) {
+        match self.lookup(volume) {
             Lookup::Fresh(addresses) | Lookup::DueForRefresh(addresses) | Lookup::MaybeStale(addresses) => {
                 Ok(Some(addresses))
             }
@@ -143,13 +143,13 @@ impl Locations {
         }
     }
 
-    fn known(&self, volume: VolumeId) -> Lookup {
+    fn lookup(&self, volume: VolumeId) -> Lookup {
         let cache = self.cache.read();
         let Some(entry) = cache.entries.get(&volume) else { return Lookup::Missing };
         let addresses = entry.addresses.clone();
         if entry.maybe_stale {
             Lookup::MaybeStale(addresses)
-        } else if self.clock.monotonic().saturating_sub(entry.since) > LOCATION_REFRESH_AGE
+        } else if self.clock.monotonic().saturating_sub(entry.received_at) > LOCATION_REFRESH_AGE
             && self.may_confirm()
         {
             Lookup::DueForRefresh(addresses)
@@ -159,14 +159,14 @@ impl Locations {
     }
 
     pub(super) fn may_confirm(&self) -> bool {
-        self.clock.monotonic() >= *self.confirms_from.lock()
+        self.clock.monotonic() >= *self.confirm_not_before.lock()
     }
 
     /// Fetches the locations of `volume` and the volumes after it. Uses a confirmed map if one arrives in
     /// time, and otherwise any master's local map. Returns `None` for an unknown volume.
     async fn fetch(&self, master: &DynMaster, volume: VolumeId) -> Result<Option<ReplicaAddresses>, Failure> {
         if self.may_confirm() {
-            match self.confirmed(master, volume).await {
+            match self.fetch_confirmed(master, volume).await {
                 Ok(found) => return Ok(found),
                 Err(failure) => {
                     tracing::debug!(message = failure.message, "volume location not confirmed by a quorum");
@@ -176,19 +176,19 @@ impl Locations {
         self.fetch_page(master, volume, true).await
     }
 
-    async fn confirmed(
+    async fn fetch_confirmed(
         &self,
         master: &DynMaster,
         volume: VolumeId,
     ) -> Result<Option<ReplicaAddresses>, Failure> {
-        let requested_at =
+        let reply =
             tokio::time::timeout(LOCATE_CONFIRM_TIMEOUT, self.fetch_page(master, volume, false)).await;
-        let result = requested_at.unwrap_or_else(|_| {
+        let result = reply.unwrap_or_else(|_| {
             let text = "timed out waiting for the masters to confirm a volume's location";
             Err(Failure::new(ErrorCode::Unavailable, text))
         });
         if result.is_err() {
-            let mut from = self.confirms_from.lock();
+            let mut from = self.confirm_not_before.lock();
             *from = (*from).max(self.clock.monotonic() + LOCATE_CONFIRM_BACKOFF);
         }
         result
@@ -202,10 +202,10 @@ impl Locations {
     ) -> Result<Option<ReplicaAddresses>, Failure> {
         let changes = self.cache.read().changes;
         // Prefetch the following volumes, since volumes that were written together are read together.
-        let before = VolumeId(volume.0.saturating_sub(1));
-        let page = grpc::volume_map_page(master, before, LOCATIONS_PER_FETCH, allow_stale).await?;
+        let after = VolumeId(volume.0.saturating_sub(1));
+        let page = grpc::volume_map_page(master, after, LOCATIONS_PER_FETCH, allow_stale).await?;
         let found = page.volumes.iter().find(|info| info.id == volume).map(VolumeInfo::addresses);
-        let since = self.clock.monotonic();
+        let received_at = self.clock.monotonic();
         let mut cache = self.cache.write();
         // A possibly stale reply does not replace newer entries, and is marked to be fetched again.
         let is_newest = !allow_stale && cache.changes == changes;
@@ -213,10 +213,10 @@ impl Locations {
             cache.entries.remove(&volume);
         }
         for info in page.volumes {
-            let known = cache.entries.get(&info.id);
-            if is_newest || known.is_none_or(|known| known.version <= page.version) {
+            let cached = cache.entries.get(&info.id);
+            if is_newest || cached.is_none_or(|cached| cached.version <= page.version) {
                 let (addresses, maybe_stale) = (info.addresses(), !is_newest);
-                cache.insert(info.id, Entry { addresses, version: page.version, since, maybe_stale });
+                cache.insert(info.id, Entry { addresses, version: page.version, received_at, maybe_stale });
             }
         }
         Ok(found)
@@ -229,7 +229,7 @@ impl Locations {
         }
         let (this, master) = (self.clone(), master.clone());
         tokio::spawn(async move {
-            if let Err(failure) = this.confirmed(&master, volume).await {
+            if let Err(failure) = this.fetch_confirmed(&master, volume).await {
                 tracing::debug!(message = failure.message, "volume location refresh failed");
             }
             this.is_refreshing.store(false, Ordering::Release);
@@ -238,37 +238,40 @@ impl Locations {
 
     /// Caches the replica addresses from a lease.
     pub(crate) fn learn_leased(&self, leased: &LeasedVolume) {
-        let since = self.clock.monotonic();
+        let received_at = self.clock.monotonic();
         let mut cache = self.cache.write();
         // A lease has no map version. Its addresses are current, because members change only when the volume
         // is no longer leased.
-        let version = cache.entries.get(&leased.volume).map_or(0, |known| known.version);
+        let version = cache.entries.get(&leased.volume).map_or(0, |cached| cached.version);
         let addresses = ReplicaAddresses::from(&leased.replicas);
-        cache.insert(leased.volume, Entry { addresses, version, since, maybe_stale: false });
+        cache.insert(leased.volume, Entry { addresses, version, received_at, maybe_stale: false });
     }
 
     /// Marks `volume` to be fetched again on next use. The entry stays until something newer is known.
-    pub(crate) fn forget(&self, volume: VolumeId) {
-        if let Some(known) = self.cache.write().entries.get_mut(&volume) {
-            known.maybe_stale = true;
+    pub(crate) fn mark_stale(&self, volume: VolumeId) {
+        if let Some(cached) = self.cache.write().entries.get_mut(&volume) {
+            cached.maybe_stale = true;
         }
     }
 
     fn mark_all_stale(&self) {
         let mut cache = self.cache.write();
-        cache.entries.values_mut().for_each(|known| known.maybe_stale = true);
+        cache.entries.values_mut().for_each(|cached| cached.maybe_stale = true);
         cache.changes += 1;
     }
 
     /// Applies changes to cached entries. Other volumes are fetched on demand.
-    fn change(&self, page: VolumePage) {
-        let since = self.clock.monotonic();
+    fn apply_changes(&self, page: VolumePage) {
+        let received_at = self.clock.monotonic();
         let mut cache = self.cache.write();
         cache.changes += 1;
         for info in page.volumes {
             if cache.entries.contains_key(&info.id) {
                 let addresses = info.addresses();
-                cache.insert(info.id, Entry { addresses, version: page.version, since, maybe_stale: false });
+                cache.insert(
+                    info.id,
+                    Entry { addresses, version: page.version, received_at, maybe_stale: false },
+                );
             }
         }
     }
@@ -283,12 +286,12 @@ impl Locations {
                 Ok(mut changes) => {
                     attempt = 0;
                     self.mark_all_stale();
-                    *self.confirms_from.lock() = Duration::ZERO;
+                    *self.confirm_not_before.lock() = Duration::ZERO;
                     while let Some(change) = changes.next().await {
                         match change {
                             Ok(page) => {
                                 version = page.version;
-                                self.change(page);
+                                self.apply_changes(page);
                             }
                             Err(failure) => {
                                 tracing::debug!(message = failure.message, "volume map watch interrupted");
@@ -297,7 +300,7 @@ impl Locations {
                         }
                     }
                     // The master that sent the changes is down or no longer leads.
-                    *self.confirms_from.lock() = Duration::MAX;
+                    *self.confirm_not_before.lock() = Duration::MAX;
                 }
                 Err(failure) => tracing::debug!(message = failure.message, "volume map watch failed"),
             }
@@ -307,9 +310,9 @@ impl Locations {
     }
 
     #[cfg(test)]
-    pub(crate) fn is_at(&self, volume: VolumeId, address: &str) -> bool {
+    pub(crate) fn has_first_address(&self, volume: VolumeId, address: &str) -> bool {
         let cache = self.cache.read();
-        let first = cache.entries.get(&volume).and_then(|known| known.addresses.all().first());
+        let first = cache.entries.get(&volume).and_then(|cached| cached.addresses.all().first());
         first.is_some_and(|first| first == address)
     }
 }

@@ -59,7 +59,7 @@ impl MasterClient {
     }
 
     /// Picks a volume for hedging an append that the volumes in `pending` have not answered. It shares as few
-    /// servers with them as possible, and the random `random_start` breaks ties. Returns `None` if the lease has no
+    /// servers with them as possible, and `random_start` breaks ties. Returns `None` if the lease has no
     /// better candidate, and then requests a newer lease. Never waits.
     pub fn hedge_target(
         &self,
@@ -71,7 +71,7 @@ impl MasterClient {
     }
 
     /// Records that a hedge on `winner` succeeded while `slow` had not answered. Servers that only `slow`
-    /// has are deprioritised for a while, and the servers of `winner` are cleared.
+    /// has are deprioritised for a while, and the penalties of the servers of `winner` are cleared.
     pub fn record_hedge_win(&self, slow: &LeasedVolume, winner: &LeasedVolume) {
         self.0.leases.record_hedge_win(slow, winner);
     }
@@ -83,7 +83,7 @@ impl MasterClient {
 
     /// Records a failed write to the server at `address`. Volumes without it are preferred for a while.
     pub fn avoid_server(&self, address: &str) {
-        self.0.leases.avoid_server(Penalty::Server(address.to_owned()));
+        self.0.leases.avoid_server(Penalty::WriteFailed(address.to_owned()));
     }
 
     /// Records that the server at `address` has a full disk. Volumes without it are preferred for a while,
@@ -169,10 +169,10 @@ impl MasterClient {
         self.0.locations.locate(&self.0.master, volume).await
     }
 
-    /// Marks the cached locations of `volume` as suspect, so that the next use fetches them again. They are
-    /// kept if that fetch fails.
-    pub fn forget(&self, volume: VolumeId) {
-        self.0.locations.forget(volume);
+    /// Marks the cached locations of `volume` as possibly stale, so that the next use fetches them again.
+    /// They are kept if that fetch fails.
+    pub fn mark_location_stale(&self, volume: VolumeId) {
+        self.0.locations.mark_stale(volume);
     }
 
     /// Returns the cluster's status.

@@ -14,7 +14,7 @@ fn start(master: &Arc<FakeMaster>) -> (MasterClient, Arc<ManualClock>) {
     (MasterClient::start(master.served(), clock.clone(), SeededRandom::shared(3)), clock)
 }
 
-async fn watched(master: &FakeMaster, times: usize) {
+async fn wait_for_watch(master: &FakeMaster, times: usize) {
     until("the watch", || master.watchers.load(Ordering::SeqCst) >= times).await;
     // The stream is open. Give the client's task time to start following it.
     tokio::time::sleep(Duration::from_millis(20)).await;
@@ -110,11 +110,11 @@ async fn avoided_volume_returns_after_delay() {
     clock.advance(VOLUME_AVOID_PERIOD);
     // Trigger a lease renewal.
     client.avoid(VolumeId(6));
-    let mut given = Vec::new();
+    let mut picked_ids = Vec::new();
     for _ in 0..20 {
-        given.push(id(&client, SizeClass::Small).await);
+        picked_ids.push(id(&client, SizeClass::Small).await);
     }
-    assert!(given.iter().all(|id| [2, 4].contains(id)), "{given:?}");
+    assert!(picked_ids.iter().all(|id| [2, 4].contains(id)), "{picked_ids:?}");
 }
 
 #[tokio::test]
@@ -122,10 +122,10 @@ async fn location_fetch_is_shared_and_prefetches() {
     let master = FakeMaster::new(10..20);
     let (client, _) = start(&master);
     id(&client, SizeClass::Small).await;
-    watched(&master, 1).await;
-    client.forget(VolumeId(12));
-    let requests = futures::future::join_all((0..50).map(|_| client.locate(VolumeId(12)))).await;
-    assert!(requests.iter().all(|addresses| addresses.as_ref().unwrap().all() == ["here:1", "silent:1"]));
+    wait_for_watch(&master, 1).await;
+    client.mark_location_stale(VolumeId(12));
+    let lookups = futures::future::join_all((0..50).map(|_| client.locate(VolumeId(12)))).await;
+    assert!(lookups.iter().all(|addresses| addresses.as_ref().unwrap().all() == ["here:1", "dead:1"]));
     client.locate(VolumeId(19)).await.unwrap();
     assert_eq!(master.fetches.load(Ordering::SeqCst), 1);
     let unknown = client.locate(VolumeId(99)).await.unwrap_err();
@@ -138,38 +138,38 @@ async fn stalled_lookup_does_not_block_others() {
     let master = FakeMaster::new(10..20);
     let (client, _) = start(&master);
     id(&client, SizeClass::Small).await;
-    watched(&master, 1).await;
-    client.forget(VolumeId(12));
+    wait_for_watch(&master, 1).await;
+    client.mark_location_stale(VolumeId(12));
     // One lookup starts a fetch and another queues behind it. Neither is polled again.
     let mut stalled = [(); 2].map(|()| Box::pin(client.locate(VolumeId(12))));
-    for lookups in &mut stalled {
-        assert!(futures::poll!(lookups).is_pending());
+    for lookup in &mut stalled {
+        assert!(futures::poll!(lookup).is_pending());
     }
     let found = tokio::time::timeout(Duration::from_secs(30), client.locate(VolumeId(12))).await;
-    assert!(found.expect("the remaining tasks").is_ok());
+    assert!(found.expect("the stalled lookups must not block this one").is_ok());
 }
 
 #[tokio::test]
 async fn watch_updates_cache_and_reconnect_invalidates_it() {
     let master = FakeMaster::new([2, 3]);
     let (client, _) = start(&master);
-    watched(&master, 1).await;
+    wait_for_watch(&master, 1).await;
     assert_eq!(first_address(&client, 3).await, "here:1");
     let fetches = master.fetches.load(Ordering::SeqCst);
     master.move_away(3);
     let locations = client.0.locations.clone();
-    until("the change", || locations.is_at(VolumeId(3), "moved-3:1")).await;
+    until("the change", || locations.has_first_address(VolumeId(3), "moved-3:1")).await;
     assert_eq!(first_address(&client, 3).await, "moved-3:1");
     assert_eq!(master.fetches.load(Ordering::SeqCst), fetches);
 
     // The volume moves while the watch is down.
     master.close_watches();
     master.volumes.lock().insert(3, "elsewhere:1".to_owned());
-    watched(&master, 2).await;
+    wait_for_watch(&master, 2).await;
     assert_eq!(first_address(&client, 3).await, "elsewhere:1");
 
     master.volumes.lock().insert(3, "again:1".to_owned());
-    client.forget(VolumeId(3));
+    client.mark_location_stale(VolumeId(3));
     assert_eq!(first_address(&client, 3).await, "again:1");
 }
 
@@ -200,7 +200,7 @@ async fn writers_avoid_failed_server() {
         assert_eq!(id(&client, SizeClass::Large).await, 5);
     }
     client.avoid_server("here:1");
-    assert_eq!(id(&client, SizeClass::Small).await, 2, "a suspect volume is used if there is no other");
+    assert_eq!(id(&client, SizeClass::Small).await, 2, "a penalised volume is used if there is no other");
     clock.advance(crate::limits::SERVER_PENALTY_TIME);
     assert_eq!(id(&client, SizeClass::Small).await, 2);
 }
@@ -273,7 +273,7 @@ async fn client_without_quorum_uses_stale_map() {
     // The quorum is restored.
     master.volumes.lock().insert(12, "elsewhere:1".to_owned());
     master.has_no_quorum.store(false, Ordering::SeqCst);
-    watched(&master, 1).await;
+    wait_for_watch(&master, 1).await;
     assert_eq!(first_address(&client, 12).await, "elsewhere:1");
 }
 
@@ -281,12 +281,12 @@ async fn client_without_quorum_uses_stale_map() {
 async fn cached_location_survives_failed_fetch() {
     let master = FakeMaster::new([3, 40]);
     let (client, _) = start(&master);
-    watched(&master, 1).await;
-    client.forget(VolumeId(3));
+    wait_for_watch(&master, 1).await;
+    client.mark_location_stale(VolumeId(3));
     assert_eq!(first_address(&client, 3).await, "here:1");
     // A leader change marks all entries as possibly stale.
     master.close_watches();
-    watched(&master, 2).await;
+    wait_for_watch(&master, 2).await;
     master.has_no_quorum.store(true, Ordering::SeqCst);
     master.close_watches();
     let locations = client.0.locations.clone();
@@ -295,7 +295,7 @@ async fn cached_location_survives_failed_fetch() {
     for _ in 0..3 {
         assert_eq!(first_address(&client, 3).await, "here:1");
         // A failed read must not make the volume unreadable.
-        client.forget(VolumeId(3));
+        client.mark_location_stale(VolumeId(3));
     }
     assert_eq!(master.fetches.load(Ordering::SeqCst), fetches);
 }
@@ -304,11 +304,11 @@ async fn cached_location_survives_failed_fetch() {
 async fn failed_confirmation_is_not_retried_immediately() {
     let master = FakeMaster::new([3]);
     let (client, clock) = start(&master);
-    watched(&master, 1).await;
+    wait_for_watch(&master, 1).await;
     // The leader is paused, but its change stream is still open.
     master.has_no_quorum.store(true, Ordering::SeqCst);
     for _ in 0..100 {
-        client.forget(VolumeId(3));
+        client.mark_location_stale(VolumeId(3));
         assert_eq!(first_address(&client, 3).await, "here:1");
     }
     assert_eq!(master.fetches.load(Ordering::SeqCst), 2, "one confirmed fetch and one stale fetch");
@@ -322,16 +322,16 @@ async fn failed_confirmation_is_not_retried_immediately() {
 async fn stale_map_does_not_replace_newer_entry() {
     let master = FakeMaster::new([3]);
     let (client, _) = start(&master);
-    watched(&master, 1).await;
+    wait_for_watch(&master, 1).await;
     master.version.store(5, Ordering::SeqCst);
-    client.forget(VolumeId(3));
+    client.mark_location_stale(VolumeId(3));
     assert_eq!(first_address(&client, 3).await, "here:1");
     master.has_no_quorum.store(true, Ordering::SeqCst);
     for (version, expected) in [(4, "here:1"), (6, "newer:1")] {
         master.version.store(version, Ordering::SeqCst);
         master.volumes.lock().insert(3, if version < 5 { "older:1" } else { "newer:1" }.to_owned());
-        client.forget(VolumeId(3));
-        *client.0.locations.confirms_from.lock() = Duration::ZERO;
+        client.mark_location_stale(VolumeId(3));
+        *client.0.locations.confirm_not_before.lock() = Duration::ZERO;
         assert_eq!(first_address(&client, 3).await, expected, "version {version}");
     }
 }
@@ -340,12 +340,12 @@ async fn stale_map_does_not_replace_newer_entry() {
 async fn old_location_is_refreshed_in_background() {
     let master = FakeMaster::new([3]);
     let (client, clock) = start(&master);
-    watched(&master, 1).await;
+    wait_for_watch(&master, 1).await;
     assert_eq!(first_address(&client, 3).await, "here:1");
     // No change is sent, as when a server fails or returns, which does not change the map.
     master.volumes.lock().insert(3, "elsewhere:1".to_owned());
     clock.advance(LOCATION_REFRESH_AGE + Duration::from_millis(1));
     assert_eq!(first_address(&client, 3).await, "here:1", "the refresh does not block readers");
     let locations = client.0.locations.clone();
-    until("the new location", || locations.is_at(VolumeId(3), "elsewhere:1")).await;
+    until("the new location", || locations.has_first_address(VolumeId(3), "elsewhere:1")).await;
 }

@@ -24,7 +24,7 @@ pub struct WriteLease {
     pub volumes: Vec<LeasedVolume>,
     /// Volumes of the next tier, for when those in `volumes` are full or failing.
     pub fallback: Vec<LeasedVolume>,
-    /// Demotion will free space, so a write to full disks should wait.
+    /// Moving volumes to a colder tier will free space, so a write to full disks should wait.
     pub demoting: bool,
     /// Signed token that covers all the volumes and their epochs.
     pub token: Bytes,
@@ -43,7 +43,7 @@ pub struct VolumeMember {
     pub alive: bool,
     /// The replica may be missing needles.
     pub incomplete: bool,
-    /// The replica is being completed or rebuilt in place. It still serves reads.
+    /// The replica is fetching its missing needles, or is being rebuilt in place. It still serves reads.
     pub completing: bool,
     /// Human-readable problem with the replica. Empty if it is healthy.
     pub problem: String,
@@ -96,7 +96,7 @@ pub struct RepairStep {
     pub replaces: Option<NodeId>,
     /// The step was already running.
     pub running: bool,
-    /// The target is already a member, and its replica is completed or rebuilt.
+    /// The target is already a member, and its replica gets its missing needles or is rebuilt.
     pub in_place: bool,
     /// Why the step has not finished. Empty if there was no error.
     pub problem: String,
@@ -202,11 +202,11 @@ pub struct ClusterStatus {
     pub raft_applied: u64,
     /// `sync` or `async`.
     pub durability: String,
-    /// Why no write lease can be granted, if that is so.
+    /// The reason why no write lease can be granted, if any.
     pub not_ready: Option<String>,
     /// The responding master is not the leader, so it knows only the identities of the volume servers.
     pub servers_unknown: bool,
-    /// Why the responding master cannot work, if it cannot.
+    /// The problem that keeps the responding master from working, if any.
     pub masters_problem: Option<String>,
     /// Replica count of new volumes.
     pub replicas: u32,

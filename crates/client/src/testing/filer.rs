@@ -33,8 +33,9 @@ pub(crate) enum Fault {
 pub(crate) struct FakeFiler {
     pub ttl_ms: AtomicU64,
     pub sessions: Mutex<HashSet<Bytes>>,
-    pub grants: AtomicUsize,
-    answers: Mutex<HashMap<(Bytes, u64), Outcome>>,
+    /// Number of `open_sessions` calls that succeeded.
+    pub session_opens: AtomicUsize,
+    outcomes: Mutex<HashMap<(Bytes, u64), Outcome>>,
     /// The paths of the applied commands, in order.
     pub applied: Mutex<Vec<Bytes>>,
     /// Faults for the next commits, in order.
@@ -50,8 +51,8 @@ impl FakeFiler {
         Arc::new(Self {
             ttl_ms: AtomicU64::new(60_000),
             sessions: Mutex::default(),
-            grants: AtomicUsize::new(0),
-            answers: Mutex::default(),
+            session_opens: AtomicUsize::new(0),
+            outcomes: Mutex::default(),
             applied: Mutex::default(),
             faults: Mutex::default(),
             failure: Mutex::default(),
@@ -64,7 +65,7 @@ impl FakeFiler {
         direct_filer(self.clone(), super::guard(ManualClock::at(1)), super::gateway())
     }
 
-    fn called(&self) -> Result<(), Status> {
+    fn record_call(&self) -> Result<(), Status> {
         self.calls.fetch_add(1, Ordering::SeqCst);
         self.failure.lock().map_or(Ok(()), |code| Err(to_status(Failure::new(code, "injected failure"))))
     }
@@ -74,12 +75,12 @@ impl FakeFiler {
             return failed(ErrorCode::SessionExpired);
         }
         let name = (command.session.clone(), command.sequence);
-        if let Some(before) = self.answers.lock().get(&name) {
-            return before.clone();
+        if let Some(stored) = self.outcomes.lock().get(&name) {
+            return stored.clone();
         }
         let path = match command.op {
             Some(Op::PutFile(put)) => put.path,
-            Some(Op::MakeDirectory(make)) => make.path,
+            Some(Op::MakeDirectory(mkdir)) => mkdir.path,
             Some(Op::Delete(delete)) => delete.path,
             Some(Op::Rename(rename)) => rename.from,
             Some(Op::ReportDamaged(report)) => [report.hash, report.copy].concat().into(),
@@ -96,9 +97,11 @@ impl FakeFiler {
             | None => Bytes::new(),
         };
         self.applied.lock().push(path.clone());
+        // A damage report is recorded by its binary ids, but an entry's path must be text.
+        let path = String::from_utf8_lossy(&path).into_owned().into();
         let entry = Entry { id: vec![1; 16].into(), path, kind: EntryKind::File.into(), ..Entry::default() };
         let outcome = Outcome { entry: Some(entry), created: true, removed: 1, ..Outcome::default() };
-        self.answers.lock().insert(name, outcome.clone());
+        self.outcomes.lock().insert(name, outcome.clone());
         outcome
     }
 }
@@ -110,7 +113,7 @@ fn failed(code: ErrorCode) -> Outcome {
 #[tonic::async_trait]
 impl Filer for FakeFiler {
     async fn whoami(&self, _: Request<WhoamiRequest>) -> Result<Response<WhoamiReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         let id = Bytes::from(vec![2; 16]);
         let reply = WhoamiReply {
             principal: id.clone(),
@@ -123,7 +126,7 @@ impl Filer for FakeFiler {
     }
 
     async fn begin(&self, request: Request<BeginRequest>) -> Result<Response<BeginReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         if !self.sessions.lock().contains(&request.get_ref().session) {
             return Err(to_status(Failure::new(ErrorCode::SessionExpired, "injected failure")));
         }
@@ -158,7 +161,7 @@ impl Filer for FakeFiler {
         &self,
         _: Request<ResolveBatchRequest>,
     ) -> Result<Response<ResolveBatchReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         Ok(Response::new(ResolveBatchReply::default()))
     }
 
@@ -166,17 +169,17 @@ impl Filer for FakeFiler {
         &self,
         _: Request<ReadManifestRequest>,
     ) -> Result<Response<ReadManifestReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         Ok(Response::new(ReadManifestReply::default()))
     }
 
     async fn find_own(&self, _: Request<FindOwnRequest>) -> Result<Response<FindOwnReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         Ok(Response::new(FindOwnReply { owned: vec![true], ..Default::default() }))
     }
 
     async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         assert_eq!(request.get_ref().after, "b");
         Ok(Response::new(ListReply { entries: Vec::new(), more: true }))
     }
@@ -185,7 +188,7 @@ impl Filer for FakeFiler {
         &self,
         request: Request<hay_proto::v1::ChangesRequest>,
     ) -> Result<Response<hay_proto::v1::ChangesReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         let next = match request.into_inner().since {
             Some(hay_proto::v1::changes_request::Since::Cursor(cursor)) => cursor,
             _ => Bytes::from_static(b"now"),
@@ -197,10 +200,10 @@ impl Filer for FakeFiler {
         &self,
         request: Request<OpenSessionsRequest>,
     ) -> Result<Response<OpenSessionsReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         // Let concurrent callers interleave.
         tokio::task::yield_now().await;
-        self.grants.fetch_add(1, Ordering::SeqCst);
+        self.session_opens.fetch_add(1, Ordering::SeqCst);
         self.sessions.lock().extend(request.into_inner().sessions);
         let ttl_ms = self.ttl_ms.load(Ordering::SeqCst);
         let stage_bytes_max = self.stage_bytes_max.load(Ordering::SeqCst);
@@ -239,7 +242,7 @@ impl Filer for FakeFiler {
         &self,
         _: Request<FilerStatusRequest>,
     ) -> Result<Response<FilerStatusReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         Ok(Response::new(FilerStatusReply::default()))
     }
 
@@ -247,7 +250,7 @@ impl Filer for FakeFiler {
         &self,
         _: Request<ListTenantsRequest>,
     ) -> Result<Response<ListTenantsReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         Ok(Response::new(ListTenantsReply::default()))
     }
 
@@ -255,7 +258,7 @@ impl Filer for FakeFiler {
         &self,
         _: Request<hay_proto::v1::AuditRequest>,
     ) -> Result<Response<hay_proto::v1::AuditReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         Ok(Response::new(hay_proto::v1::AuditReply::default()))
     }
 
@@ -263,7 +266,7 @@ impl Filer for FakeFiler {
         &self,
         _: Request<hay_proto::v1::ListSharesRequest>,
     ) -> Result<Response<hay_proto::v1::ListSharesReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         Ok(Response::new(hay_proto::v1::ListSharesReply::default()))
     }
 
@@ -296,7 +299,7 @@ impl Filer for FakeFiler {
     }
 
     async fn list_keys(&self, _: Request<ListKeysRequest>) -> Result<Response<ListKeysReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         Ok(Response::new(ListKeysReply::default()))
     }
 
@@ -318,12 +321,12 @@ impl Filer for FakeFiler {
         &self,
         _: Request<ChangeMembersRequest>,
     ) -> Result<Response<ChangeMembersReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         Ok(Response::new(ChangeMembersReply::default()))
     }
 
     async fn bootstrap(&self, _: Request<BootstrapRequest>) -> Result<Response<BootstrapReply>, Status> {
-        self.called()?;
+        self.record_call()?;
         Ok(Response::new(BootstrapReply { known: true }))
     }
 }

@@ -39,7 +39,8 @@ pub(crate) struct FakeMaster {
     pub version: AtomicU64,
     /// The epoch of all volumes.
     pub epoch: AtomicU64,
-    /// Volumes have only the listed servers, without the extra dead and filling members.
+    /// Volumes have only the listed servers, without the extra dead member and the one that is still being
+    /// copied.
     pub omits_extra_members: AtomicBool,
     changes: Mutex<broadcast::Sender<u32>>,
 }
@@ -84,7 +85,7 @@ impl FakeMaster {
         *self.changes.lock() = broadcast::Sender::new(16);
     }
 
-    fn may(&self) -> Result<(), Status> {
+    fn injected_failure(&self) -> Result<(), Status> {
         let Some(code) = *self.failure.lock() else { return Ok(()) };
         let status = to_status(Failure::new(code, "injected failure"));
         Err(match &*self.leader.lock() {
@@ -93,8 +94,8 @@ impl FakeMaster {
         })
     }
 
-    fn leads(&self) -> Result<(), Status> {
-        self.may()?;
+    fn require_leader(&self) -> Result<(), Status> {
+        self.injected_failure()?;
         match self.has_no_quorum.load(Ordering::SeqCst) {
             true => Err(to_status(Failure::new(ErrorCode::NotLeader, "no quorum"))),
             false => Ok(()),
@@ -113,8 +114,8 @@ impl FakeMaster {
         record.epoch = self.epoch.load(Ordering::SeqCst);
         if self.omits_extra_members.load(Ordering::SeqCst) {
             let member = record.members.pop().unwrap_or_default();
-            let named = |address: &str| VolumeMember { address: address.to_owned(), ..member.clone() };
-            record.members = addresses.split(',').map(named).collect();
+            let member_at = |address: &str| VolumeMember { address: address.to_owned(), ..member.clone() };
+            record.members = addresses.split(',').map(member_at).collect();
         }
         record
     }
@@ -139,12 +140,12 @@ fn record(id: u32, address: &str) -> VolumeRecord {
         ..VolumeMember::default()
     };
     let filling = VolumeMember { address: "filling:1".into(), filling: true, ..member.clone() };
-    let silent = VolumeMember { address: "silent:1".into(), alive: false, ..member.clone() };
+    let dead = VolumeMember { address: "dead:1".into(), alive: false, ..member.clone() };
     VolumeRecord {
         id,
         class: class(id).into(),
         state: VolumeState::Writable.into(),
-        members: vec![silent, filling, member],
+        members: vec![dead, filling, member],
         ..VolumeRecord::default()
     }
 }
@@ -157,13 +158,13 @@ impl Master for FakeMaster {
         &self,
         _: Request<Streaming<HeartbeatReport>>,
     ) -> Result<Response<BoxStream<HeartbeatCommand>>, Status> {
-        self.leads()?;
+        self.require_leader()?;
         Ok(Response::new(stream::empty().boxed()))
     }
 
     async fn lease_write(&self, request: Request<LeaseWriteRequest>) -> Result<Response<WriteLease>, Status> {
         self.leases.fetch_add(1, Ordering::SeqCst);
-        self.leads()?;
+        self.require_leader()?;
         let avoid = &request.get_ref().avoid;
         assert!(avoid.len() <= VOLUMES_AVOIDED_MAX);
         let volumes = self.volumes.lock();
@@ -189,11 +190,11 @@ impl Master for FakeMaster {
         request: Request<VolumeMapRequest>,
     ) -> Result<Response<VolumeMapReply>, Status> {
         self.fetches.fetch_add(1, Ordering::SeqCst);
-        self.may()?;
+        self.injected_failure()?;
         tokio::task::yield_now().await;
         let request = request.into_inner();
-        let waits_for_others = self.has_no_quorum.load(Ordering::SeqCst) && !request.as_it_stands;
-        if waits_for_others || self.hangs.load(Ordering::SeqCst) {
+        let waits_for_quorum = self.has_no_quorum.load(Ordering::SeqCst) && !request.as_it_stands;
+        if waits_for_quorum || self.hangs.load(Ordering::SeqCst) {
             std::future::pending::<()>().await;
         }
         if request.volumes.is_empty() {
@@ -210,7 +211,7 @@ impl Master for FakeMaster {
         &self,
         _: Request<WatchVolumeMapRequest>,
     ) -> Result<Response<BoxStream<VolumeMapReply>>, Status> {
-        self.leads()?;
+        self.require_leader()?;
         let changes = self.changes.lock().subscribe();
         self.watchers.fetch_add(1, Ordering::SeqCst);
         let changes = stream::unfold(changes, |mut changes| async move {
@@ -229,7 +230,7 @@ impl Master for FakeMaster {
         &self,
         _: Request<ClusterStatusRequest>,
     ) -> Result<Response<ClusterStatusReply>, Status> {
-        self.may()?;
+        self.injected_failure()?;
         let reply =
             ClusterStatusReply { cluster: vec![1; 16].into(), ready: true, ..ClusterStatusReply::default() };
         Ok(Response::new(reply))

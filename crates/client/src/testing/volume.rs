@@ -57,7 +57,7 @@ impl FakeVolume {
         direct_volume(self.clone(), super::guard(ManualClock::at(1)), peer)
     }
 
-    async fn answers(&self) {
+    async fn wait_while_hanging(&self) {
         while self.hangs.load(Ordering::SeqCst) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -92,7 +92,7 @@ impl Volume for FakeVolume {
         request: Request<AppendBatchRequest>,
     ) -> Result<Response<AppendBatchReply>, Status> {
         self.unary.fetch_add(1, Ordering::SeqCst);
-        self.answers().await;
+        self.wait_while_hanging().await;
         let request = request.into_inner();
         assert_eq!(request.lease, "lease");
         let results = request.items.into_iter().map(|item| AppendResult {
@@ -122,7 +122,7 @@ impl Volume for FakeVolume {
                     let failure = self.store((head.volume, head.key, head.cookie), data.freeze());
                     return failure.map_or(Ok(Response::new(AppendReply {})), |f| Err(to_status(f)));
                 }
-                Some(Part::Head(_)) | None => return Err(Status::aborted("cut")),
+                Some(Part::Head(_)) | None => return Err(Status::aborted("the stream was interrupted")),
             }
         }
     }
@@ -132,10 +132,11 @@ impl Volume for FakeVolume {
         request: Request<ReadBatchRequest>,
     ) -> Result<Response<ReadBatchReply>, Status> {
         self.unary.fetch_add(1, Ordering::SeqCst);
-        self.answers().await;
+        self.wait_while_hanging().await;
         // A real server allows a full message minus its own overhead, but clients must not rely on that.
-        let long = request.get_ref().items.iter().any(|item| item.length as usize > RPC_BULK_PART_BYTES);
-        if long {
+        let is_too_long =
+            request.get_ref().items.iter().any(|item| item.length as usize > RPC_BULK_PART_BYTES);
+        if is_too_long {
             return Err(to_status(Failure::new(ErrorCode::TooLarge, "use Read for this size")));
         }
         let tier = *self.tier.lock();
@@ -153,7 +154,7 @@ impl Volume for FakeVolume {
 
     async fn read(&self, request: Request<ReadItem>) -> Result<Response<BoxStream<ReadPart>>, Status> {
         self.streamed.fetch_add(1, Ordering::SeqCst);
-        self.answers().await;
+        self.wait_while_hanging().await;
         let mut data = self.find(request.get_ref()).map_err(to_status)?;
         let breaks_after = self.breaks_after.load(Ordering::SeqCst);
         let parts = std::iter::from_fn(move || {
@@ -205,7 +206,7 @@ impl Volume for FakeVolume {
         &self,
         request: Request<DeleteBatchRequest>,
     ) -> Result<Response<DeleteBatchReply>, Status> {
-        self.answers().await;
+        self.wait_while_hanging().await;
         let DeleteBatchRequest { volume, needles } = request.into_inner();
         let delete = |name: NeedleName| {
             let failure =
@@ -222,7 +223,7 @@ impl Volume for FakeVolume {
         &self,
         request: Request<hay_proto::v1::ChoreRequest>,
     ) -> Result<Response<hay_proto::v1::ChoreReply>, Status> {
-        self.answers().await;
+        self.wait_while_hanging().await;
         let request = request.get_ref();
         let state = if request.only_look { ChoreState::Running } else { ChoreState::Waiting };
         Ok(Response::new(hay_proto::v1::ChoreReply {

@@ -60,8 +60,8 @@ impl VolumeClient {
         status_only: bool,
     ) -> Result<VolumeJobStatus, Failure> {
         let server = self.peers.volume(address)?;
-        let tried = grpc::volume::job(&server, volume, job, status_only);
-        tokio::time::timeout(VOLUME_JOB_REQUEST_TIMEOUT, tried)
+        let call = grpc::volume::job(&server, volume, job, status_only);
+        tokio::time::timeout(VOLUME_JOB_REQUEST_TIMEOUT, call)
             .await
             .unwrap_or_else(|_| Err(timed_out(address)))
     }

@@ -35,8 +35,8 @@ impl VolumeClient {
         self.record_outcome(address, outcome)
     }
 
-    /// Reads a range from the first replica in `addresses` that serves it. Ranges up to [`RPC_BULK_PART_BYTES`]
-    /// are returned in one buffer, and longer ones as a stream.
+    /// Reads a range from the first replica in `addresses` that serves it. Ranges up to
+    /// [`RPC_BULK_PART_BYTES`] are returned in one buffer, and longer ones as a stream.
     pub async fn read(
         &self,
         addresses: impl Into<ReplicaAddresses>,
@@ -81,8 +81,10 @@ impl VolumeClient {
         self.hedges.record_call(range.length as usize);
         match tokio::time::timeout(READ_HEDGE_AFTER, call.as_mut()).await {
             Ok(Ok(data)) => Ok(data),
-            Ok(failed) => self.read_rest(self.record_outcome(first, failed).err(), None, others, range).await,
-            Err(_) => self.read_rest(None, Some((first, call.boxed())), others, range).await,
+            Ok(failed) => {
+                self.read_from_others(self.record_outcome(first, failed).err(), None, others, range).await
+            }
+            Err(_) => self.read_from_others(None, Some((first, call.boxed())), others, range).await,
         }
     }
 
@@ -90,7 +92,7 @@ impl VolumeClient {
         grpc::volume::read_batch(&self.peers.volume(address)?, range, self.weight).await
     }
 
-    /// Returns the tier that a read of the needle would touch now, without reading it or adding to its heat.
+    /// Returns the tier that a read of the needle would touch now, without reading it or counting as a read.
     /// Asks the replicas in the order of a read. Returns `None` if the server predates tiers.
     ///
     /// # Errors
@@ -115,7 +117,7 @@ impl VolumeClient {
 
     /// Tries the `others` after the first replica has failed or is slow. A failed call is replaced, and a
     /// slow one is hedged. The first successful reply wins.
-    async fn read_rest<'a>(
+    async fn read_from_others<'a>(
         &'a self,
         mut failure: Option<Failure>,
         slow_call: Option<(&'a String, BoxFuture<'a, Result<Bytes, Failure>>)>,
@@ -131,10 +133,11 @@ impl VolumeClient {
                 self.with_failover_timeout(address, false, call).map(move |read| (address, read)).boxed(),
             );
         }
-        let mut replaces = calls.is_empty();
+        let mut needs_replacement = calls.is_empty();
         loop {
-            let should_start = others.len() > 0 && (replaces || self.hedges.spend(range.length as usize));
-            replaces = false;
+            let should_start =
+                others.len() > 0 && (needs_replacement || self.hedges.spend(range.length as usize));
+            needs_replacement = false;
             if let Some(&address) = should_start.then(|| others.next()).flatten() {
                 tried.push(address);
                 let call =
@@ -149,14 +152,14 @@ impl VolumeClient {
                 Ok(Some((address, Ok(data)))) => {
                     // Deprioritise the earlier replicas that have not answered, but only briefly: the delay
                     // may be a one-off.
-                    let before = tried.iter().take_while(|known| **known != address);
-                    before.for_each(|known| self.peers.avoid_for(known, SLOW_READ_PENALTY_TIME));
+                    let slower = tried.iter().take_while(|other| **other != address);
+                    slower.for_each(|slow| self.peers.avoid_for(slow, SLOW_READ_PENALTY_TIME));
                     return Ok(data);
                 }
                 Ok(Some((address, Err(next)))) => {
-                    tried.retain(|known| *known != address);
+                    tried.retain(|other| *other != address);
                     failure = Some(more_significant(failure.take(), next));
-                    replaces = true;
+                    needs_replacement = true;
                 }
                 Ok(None) => return Err(failure.unwrap_or_else(|| no_replica(range.volume))),
                 // No replica has answered yet.
@@ -272,18 +275,19 @@ fn no_replica(volume: VolumeId) -> Failure {
 /// Picks the failure to report when several replicas have failed. A replica that could not answer may hold an
 /// intact needle, so its error takes precedence. `corrupt` comes next, and `not_found` is reported only if
 /// all agree.
-fn more_significant(before: Option<Failure>, next: Failure) -> Failure {
-    let weight = |failure: &Failure| match failure.code {
+fn more_significant(previous: Option<Failure>, next: Failure) -> Failure {
+    let priority = |failure: &Failure| match failure.code {
         ErrorCode::NotFound => 0,
         ErrorCode::Corrupt => 1,
         _ => 2,
     };
-    match before {
-        // A slow bucket makes the first replica time out. The last one has time to report the cause.
+    match previous {
+        // If the cold tier's object store is slow, the first replica times out. The last replica has no such
+        // timeout, so it reports the actual cause.
         Some(Failure { code: ErrorCode::DeadlineExceeded, .. }) if next.code == ErrorCode::Unavailable => {
             next
         }
-        Some(before) if weight(&before) >= weight(&next) => before,
+        Some(previous) if priority(&previous) >= priority(&next) => previous,
         Some(_) | None => next,
     }
 }

@@ -66,14 +66,14 @@ async fn small_needle_uses_unary_calls_without_copying() {
     let fixture = fixture(1);
     let data = content(4096);
     let context = RequestContext::new(RequestId(1));
-    let both = async {
+    let append_and_read = async {
         fixture.append(&data).await.unwrap();
         let read = fixture.read(0, 4096).await.unwrap();
         assert_eq!(read, data);
         assert_eq!(read.as_ptr(), data.as_ptr());
         assert_eq!(fixture.read(100, 50).await.unwrap(), data.slice(100..150));
     };
-    context.clone().scope(both).await;
+    context.clone().scope(append_and_read).await;
     assert_eq!(context.calls(), 3);
     assert_eq!(fixture.servers[0].streamed.load(Ordering::SeqCst), 0);
     assert_eq!(fixture.append(&data).await.unwrap_err().code, ErrorCode::NeedleExists);
@@ -141,12 +141,13 @@ async fn read_fails_over_to_next_replica() {
     assert!(fixture.client.read_whole(&ReplicaAddresses::default(), range(0, 1)).await.is_err());
 }
 
-/// A `corrupt` result gets the copy marked as damaged, so no replica may remain that could have it intact.
+/// A `corrupt` result gets the copy marked as damaged, so it is reported only if no replica can have an
+/// intact needle.
 #[tokio::test]
 async fn corruption_is_reported_only_if_all_replicas_agree() {
     use ErrorCode::{Corrupt, CredentialRefused, NotFound, Unavailable, VolumeNotFound};
     let fixture = fixture(2);
-    let answers = [
+    let cases = [
         (Corrupt, Corrupt, Corrupt),
         (Corrupt, NotFound, Corrupt),
         (NotFound, NotFound, NotFound),
@@ -156,7 +157,7 @@ async fn corruption_is_reported_only_if_all_replicas_agree() {
         (Corrupt, VolumeNotFound, VolumeNotFound),
         (Corrupt, CredentialRefused, CredentialRefused),
     ];
-    for (first, second, expected) in answers {
+    for (first, second, expected) in cases {
         for (one, other) in [(0, 1), (1, 0)] {
             *fixture.servers[one].read_failure.lock() = Some(first);
             *fixture.servers[other].read_failure.lock() = Some(second);
@@ -197,8 +198,8 @@ async fn interrupted_stream_resumes_on_next_replica() {
         // Needle 77 is read from server 2 first, then 0, then 1.
         fixture.servers[2].breaks_after.store(first, Ordering::SeqCst);
         fixture.servers[0].breaks_after.store(second, Ordering::SeqCst);
-        let expected = range(7, data.len() as u32 - 7);
-        let parts = fixture.client.read_parts(&fixture.addresses, expected).await.unwrap();
+        let requested = range(7, data.len() as u32 - 7);
+        let parts = fixture.client.read_parts(&fixture.addresses, requested).await.unwrap();
         let read = parts.try_collect::<Vec<_>>().await.unwrap().concat();
         assert!(read == data.slice(7..), "broken after {first} and {second} parts");
     }
@@ -219,19 +220,19 @@ async fn slow_read_is_hedged_and_server_deprioritised() {
     let data = content(3 << 20);
     fixture.store_on_all_replicas(&data);
     // Needle 77 is read from server 1 first.
-    let tried = || {
+    let call_counts = || {
         let server = &fixture.servers[1];
         server.unary.load(Ordering::SeqCst) + server.streamed.load(Ordering::SeqCst)
     };
     fixture.servers[1].hangs.store(true, Ordering::SeqCst);
     assert_eq!(fixture.read(0, 100).await.unwrap(), data.slice(..100));
-    assert_eq!(tried(), 1);
+    assert_eq!(call_counts(), 1);
     for _ in 0..5 {
         assert_eq!(fixture.read(0, 100).await.unwrap(), data.slice(..100));
     }
     let parts = fixture.client.read_parts(&fixture.addresses, range(0, 3 << 20)).await.unwrap();
     assert_eq!(parts.try_collect::<Vec<_>>().await.unwrap().concat(), data);
-    assert_eq!(tried(), 1);
+    assert_eq!(call_counts(), 1);
 }
 
 #[tokio::test]
@@ -242,11 +243,11 @@ async fn all_unresponsive_servers_are_deprioritised() {
     // Needle 77 is read from server 2 first, then 0, then 1.
     fixture.servers[2].hangs.store(true, Ordering::SeqCst);
     fixture.servers[0].hangs.store(true, Ordering::SeqCst);
-    let tried = || [0, 1, 2].map(|n| fixture.servers[n].unary.load(Ordering::SeqCst));
+    let call_counts = || [0, 1, 2].map(|n| fixture.servers[n].unary.load(Ordering::SeqCst));
     assert_eq!(fixture.read(0, 100).await.unwrap(), data);
-    assert_eq!(tried(), [1, 1, 1]);
+    assert_eq!(call_counts(), [1, 1, 1]);
     assert_eq!(fixture.read(0, 100).await.unwrap(), data);
-    assert_eq!(tried(), [1, 2, 1]);
+    assert_eq!(call_counts(), [1, 2, 1]);
 }
 
 #[tokio::test]
@@ -288,12 +289,12 @@ async fn keys_map_evenly_and_stably_to_replicas() {
 async fn volume_job_is_started_or_polled() {
     let fixture = fixture(2);
     for (status_only, state) in [(false, VolumeJobState::Waiting), (true, VolumeJobState::Running)] {
-        let tried = fixture
+        let status = fixture
             .client
             .job(&fixture.addresses[1], VolumeId(7), VolumeJob::Verify, status_only)
             .await
             .unwrap();
-        assert_eq!((tried.state, tried.total_bytes, tried.ended_ms), (state, 7, None));
+        assert_eq!((status.state, status.total_bytes, status.ended_ms), (state, 7, None));
     }
     let unknown = fixture.client.job("elsewhere:1", VolumeId(7), VolumeJob::Verify, true).await.unwrap_err();
     assert!(unknown.message.contains("elsewhere:1"), "{unknown}");

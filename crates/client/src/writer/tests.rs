@@ -14,7 +14,7 @@ struct Fixture {
     writer: Writer,
     master: MasterClient,
     /// The fake master, whose volumes make up the next lease.
-    leased: Arc<FakeMaster>,
+    fake_master: Arc<FakeMaster>,
     clock: Arc<ManualClock>,
     /// The servers at `a:1`, `b:1` and `c:1`.
     servers: [Arc<FakeVolume>; 3],
@@ -36,7 +36,7 @@ fn seeded_fixture(volumes: &[(u32, &str)], seed: u64) -> Fixture {
         peers.register(address, server.served());
     }
     let writer = Writer::new(master.clone(), VolumeClient::new(peers), random);
-    Fixture { writer, master, leased: fake, clock, servers }
+    Fixture { writer, master, fake_master: fake, clock, servers }
 }
 
 impl Fixture {
@@ -88,11 +88,11 @@ async fn slow_append_is_hedged_and_server_deprioritised() {
 async fn successful_hedge_clears_suspected_servers() {
     let fixture = fixture(&[(2, "a:1"), (4, "b:1"), (3, "c:1")]);
     // The two servers hang in turn, each while the other is still deprioritised.
-    for (pending, (key, found)) in [0, 1, 0].into_iter().zip([(1, 4), (2, 2), (3, 4)]) {
-        fixture.hang(pending, true);
-        fixture.hang(1 - pending, false);
+    for (hanging, (key, expected)) in [0, 1, 0].into_iter().zip([(1, 4), (2, 2), (3, 4)]) {
+        fixture.hang(hanging, true);
+        fixture.hang(1 - hanging, false);
         let stored = fixture.store(key).await.unwrap();
-        assert_eq!((stored.volume, stored.hedges), (VolumeId(found), 1));
+        assert_eq!((stored.volume, stored.hedges), (VolumeId(expected), 1));
     }
     let next = fixture.store(4).await.unwrap();
     assert_eq!((next.volume, next.hedges), (VolumeId(4), 0));
@@ -140,7 +140,7 @@ async fn lease_without_hedge_candidate_is_renewed() {
     let fixture = fixture(&[(2, "a:1,b:1"), (3, "a:1,b:1")]);
     fixture.master.writable(SizeClass::Small).await.unwrap();
     // This volume was created after the lease was granted.
-    fixture.leased.volumes.lock().insert(4, "b:1,c:1".to_owned());
+    fixture.fake_master.volumes.lock().insert(4, "b:1,c:1".to_owned());
     fixture.clock.advance(LEASE_REFRESH_AGE);
     fixture.hang(0, true);
     let stored = fixture.store(1).await.unwrap();
@@ -172,12 +172,12 @@ async fn successful_hedges_are_refunded() {
         (0..2).for_each(|_| fixture.writer.0.hedges.refund(0));
         fixture.hang(0, true);
         let stored = fixture.store(1).await.unwrap();
-        let left = (0..10).take_while(|_| fixture.writer.0.hedges.spend(0)).count();
-        assert_eq!(left, 2, "seed {seed}");
+        let remaining_hedges = (0..10).take_while(|_| fixture.writer.0.hedges.spend(0)).count();
+        assert_eq!(remaining_hedges, 2, "seed {seed}");
         stored.hedges
     });
-    let most = futures::future::join_all(stored).await.into_iter().max();
-    assert_eq!(most, Some(2), "at least one write needed a second hedge");
+    let hedges_max = futures::future::join_all(stored).await.into_iter().max();
+    assert_eq!(hedges_max, Some(2), "at least one write needed a second hedge");
 }
 
 #[tokio::test]

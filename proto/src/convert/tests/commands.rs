@@ -23,7 +23,7 @@ use hay_metadata::uploads::*;
 use super::id;
 use crate::v1;
 
-/// Has different high and low halves.
+/// An id seed whose high and low halves differ, so that swapping them fails the round trip.
 const SEED: u128 = 3 << 64 | 4;
 const HASH: ContentHash = ContentHash([7; 32]);
 const CHUNK: ChunkRef = ChunkRef { chunk: Chunk { hash: HASH, size: 3 }, new_copy: None };
@@ -112,7 +112,7 @@ fn file_commands_round_trip() {
 fn administrative_changes_round_trip() {
     let (tenant, name) = (id(1), || "name".to_owned());
     let token = TokenHash([2; 32]);
-    let secret = || NewSecret { id: id(3), token, sealed: EncryptedSecret(vec![4]) };
+    let secret = || NewSecret { id: id(3), token, encrypted: EncryptedSecret(vec![4]) };
     let principals = |change| Change::Principals { tenant, change };
     let identity = || Identity { issuer: "issuer".into(), subject: "subject".into() };
     let namespace = |op| Change::Namespace(ChangeNamespace { name: name(), op });

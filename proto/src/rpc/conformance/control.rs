@@ -55,7 +55,10 @@ impl Control {
         *self.seen.lock() = peer.map(|peer| (peer, request_id()));
         self.entered.fetch_add(1, Ordering::SeqCst);
         let mut hanging = self.hanging.subscribe();
-        hanging.wait_for(|hanging| !hanging).await.map_err(|_| Status::internal("no handler"))?;
+        hanging
+            .wait_for(|hanging| !hanging)
+            .await
+            .map_err(|_| Status::internal("the test control was dropped"))?;
         match self.failure.lock().take() {
             Some(failure) => Err(to_status(failure)),
             None => Ok(()),

@@ -29,9 +29,9 @@ use crate::v1::{AppendBatchRequest, AppendItem, ReadBatchRequest, ReadItem};
 const KEY: Bytes = Bytes::from_static(b"a needle of 4 KiB");
 
 /// Simulates group commit: a separate thread releases all waiting calls at once.
-struct Group(Option<mpsc::Sender<oneshot::Sender<()>>>);
+struct GroupCommit(Option<mpsc::Sender<oneshot::Sender<()>>>);
 
-impl Group {
+impl GroupCommit {
     fn new() -> Self {
         let (sender, waiting) = mpsc::channel::<oneshot::Sender<()>>();
         std::thread::spawn(move || {
@@ -47,7 +47,7 @@ impl Group {
     }
 }
 
-impl Layer for Group {
+impl Layer for GroupCommit {
     async fn around<Q, R, F, Fut>(&self, _: Rpc, request: Request<Q>, next: F) -> Result<Response<R>, Status>
     where
         Q: Payload,
@@ -71,13 +71,13 @@ struct Cost {
 }
 
 /// A server and its client, each on its own runtime.
-struct Pair {
+struct ClientAndServer {
     client: Runtime,
     volume: DynVolume,
 }
 
-impl Pair {
-    fn new(threads: usize, shares: bool, groups: bool) -> Self {
+impl ClientAndServer {
+    fn new(threads: usize, is_multiplexed: bool, batches_replies: bool) -> Self {
         let runtime = || match threads {
             0 => Builder::new_current_thread().enable_all().build().unwrap(),
             _ => Builder::new_multi_thread().worker_threads(threads).enable_all().build().unwrap(),
@@ -86,12 +86,12 @@ impl Pair {
         let key = Arc::new(ClusterKey::from_seed(ClusterId::from_random(1), &[1; 32]).unwrap());
         let clock = SystemClock::shared();
         let guard = Arc::new(Guard::new(&key, clock.clone()));
-        let layer = if groups { Group::new() } else { Group(None) };
+        let layer = if batches_replies { GroupCommit::new() } else { GroupCommit(None) };
         let core = Arc::new(Layered { inner: Arc::new(FakeService::default()), layer });
         let (incoming, address) = server.block_on(listen());
         let served = async move {
             let mut server = transport::server();
-            let router = if shares {
+            let router = if is_multiplexed {
                 server.add_service(serve_volume(core, guard))
             } else {
                 server.add_service(VolumeServer::new(Layered { inner: core, layer: guard }))
@@ -129,14 +129,14 @@ impl Pair {
             };
             join_all((0..callers).map(caller)).await.into_iter().for_each(|done| done.unwrap());
         });
-        let (took, cpu) = (clock.monotonic() - started, cpu() - cpu_before);
-        Cost { per_s: calls as f64 / took.as_secs_f64(), cpu_us: cpu.as_secs_f64() * 1e6 / calls as f64 }
+        let (elapsed, cpu) = (clock.monotonic() - started, cpu() - cpu_before);
+        Cost { per_s: calls as f64 / elapsed.as_secs_f64(), cpu_us: cpu.as_secs_f64() * 1e6 / calls as f64 }
     }
 }
 
-fn median(mut of: Vec<f64>) -> f64 {
-    of.sort_by(f64::total_cmp);
-    of[of.len() / 2]
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
 }
 
 #[test]
@@ -145,22 +145,22 @@ fn measure_small_call_cost() {
     let calls = if rounds.is_some() { 20_000 } else { 160 };
     println!("4 KiB replies over loopback; CPU time of client and server; medians of interleaved rounds");
     for (threads, kind) in [(1, "one worker thread each"), (2, "two workers each"), (0, "current-thread")] {
-        for (callers, groups) in [(16, false), (1, false), (16, true)] {
-            let pairs = [true, false].map(|shares| Pair::new(threads, shares, groups));
+        for (callers, batches_replies) in [(16, false), (1, false), (16, true)] {
+            let pairs = [true, false]
+                .map(|is_multiplexed| ClientAndServer::new(threads, is_multiplexed, batches_replies));
             let calls = if callers == 1 { calls / 8 } else { calls };
             let costs =
                 (0..rounds.unwrap_or(1)).map(|_| pairs.each_ref().map(|pair| pair.run(callers, calls)));
             let costs: Vec<_> = costs.collect();
-            let of = |at: usize, description: fn(&Cost) -> f64| {
-                median(costs.iter().map(|c| description(&c[at])).collect())
-            };
-            let (shared, own) = (of(0, |c| c.cpu_us), of(1, |c| c.cpu_us));
+            let median_of =
+                |at: usize, metric: fn(&Cost) -> f64| median(costs.iter().map(|c| metric(&c[at])).collect());
+            let (shared, own_stream) = (median_of(0, |c| c.cpu_us), median_of(1, |c| c.cpu_us));
             println!(
-                "{kind}, {callers} callers, {}: shared stream {:.0}/s {shared:.1} µs, own streams {:.0}/s {own:.1} µs, saved {:.0} %",
-                if groups { "batched replies" } else { "immediate replies" },
-                of(0, |c| c.per_s),
-                of(1, |c| c.per_s),
-                100.0 * (1.0 - shared / own),
+                "{kind}, {callers} callers, {}: multiplexed {:.0}/s {shared:.1} µs, own streams {:.0}/s {own_stream:.1} µs, saved {:.0} %",
+                if batches_replies { "batched replies" } else { "immediate replies" },
+                median_of(0, |c| c.per_s),
+                median_of(1, |c| c.per_s),
+                100.0 * (1.0 - shared / own_stream),
             );
         }
     }

@@ -1,4 +1,5 @@
-//! Tests of multiplexed calls: how they differ from plain calls, and where they must not.
+//! Tests of multiplexed calls: how they differ from plain calls, and where they must not. On the wire, the
+//! multiplexing method is named `Carry` and its messages `Carried…`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -152,10 +153,10 @@ async fn dropped_call_is_cancelled_on_server() {
 /// Proxies one connection at a time, each until `interrupted` changes.
 async fn relay(listener: TcpListener, to: String, mut interrupted: watch::Receiver<()>) {
     loop {
-        let (mut near, _) = listener.accept().await.unwrap();
+        let (mut downstream, _) = listener.accept().await.unwrap();
         let mut upstream = TcpStream::connect(&to).await.unwrap();
         tokio::select! {
-            _ = tokio::io::copy_bidirectional(&mut near, &mut upstream) => {}
+            _ = tokio::io::copy_bidirectional(&mut downstream, &mut upstream) => {}
             _ = interrupted.changed() => {}
         }
     }
@@ -214,7 +215,7 @@ async fn handler_panic_fails_only_its_call() {
     let mut hanging = Box::pin(ping(&client, None));
     let entered = async || server.core.control.entered.load(Ordering::SeqCst) == 1;
     tokio::select! {
-        _ = &mut hanging => panic!("it hangs"),
+        _ = &mut hanging => panic!("the call should hang"),
         () = until("the call", entered) => {}
     }
     let broken = client.read_batch(Request::new(ReadBatchRequest::default())).await.unwrap_err();
@@ -232,7 +233,7 @@ async fn shutdown_finishes_in_flight_calls_only() {
     let mut last = Box::pin(ping(&busy, None));
     let entered = async || server.core.control.entered.load(Ordering::SeqCst) == 2;
     tokio::select! {
-        _ = &mut last => panic!("it hangs"),
+        _ = &mut last => panic!("the call should hang"),
         () = until("the call", entered) => {}
     }
     drop(server.stop);
@@ -240,7 +241,7 @@ async fn shutdown_finishes_in_flight_calls_only() {
     server.core.control.release();
     last.await.unwrap();
     // The server exits although both clients still exist, because they have closed their streams.
-    tokio::time::timeout(Duration::from_secs(60), server.task).await.expect("the task to end").unwrap();
+    tokio::time::timeout(Duration::from_secs(60), server.task).await.expect("the server must exit").unwrap();
     assert_eq!(ping(&busy, None).await, Err(ErrorCode::Unavailable));
 }
 
@@ -259,11 +260,11 @@ async fn credential_is_checked_for_each_call() {
     calls.send(status_call(8)).await.unwrap();
     calls.send(CarriedCall { method: Bytes::from_static(b"ReadBatch"), ..status_call(9) }).await.unwrap();
     let mut seen = BTreeMap::<u64, (BytesMut, u64)>::new();
-    while seen.len() < 2 || seen.values().any(|(_, left)| *left > 0) {
+    while seen.len() < 2 || seen.values().any(|(_, remaining_bytes)| *remaining_bytes > 0) {
         let answer = answers.message().await.unwrap().unwrap();
-        let (body, left) = seen.entry(answer.id).or_default();
+        let (body, remaining_bytes) = seen.entry(answer.id).or_default();
         body.extend_from_slice(&answer.message);
-        *left = answer.left;
+        *remaining_bytes = answer.left;
     }
     let large = VolumeStatusReply::decode(seen.remove(&8).unwrap().0).unwrap();
     assert_eq!(large.node.len(), bytes);
@@ -272,13 +273,13 @@ async fn credential_is_checked_for_each_call() {
     let mut refused = async |call: CarriedCall| {
         calls.send(call).await.unwrap();
         let trailers = answers.message().await.unwrap().unwrap().trailers;
-        let named = |name| trailers.iter().find(|t| t.name == name).map(|t| t.value.clone());
-        (named("grpc-status").unwrap(), named("hay-code").unwrap_or_default())
+        let trailer = |name| trailers.iter().find(|t| t.name == name).map(|t| t.value.clone());
+        (trailer("grpc-status").unwrap(), trailer("hay-code").unwrap_or_default())
     };
     let unknown = CarriedCall { method: Bytes::from_static(b"Nothing"), ..status_call(10) };
     assert_eq!(refused(unknown).await, ("12".into(), "".into()));
-    let others = CarriedCall { method: Bytes::from_static(b"DeleteBatch"), ..status_call(11) };
-    assert_eq!(refused(others).await, ("7".into(), "forbidden".into()));
+    let forbidden = CarriedCall { method: Bytes::from_static(b"DeleteBatch"), ..status_call(11) };
+    assert_eq!(refused(forbidden).await, ("7".into(), "forbidden".into()));
     let malformed = CarriedCall { message: Bytes::from_static(b"\xff"), ..status_call(12) };
     assert_eq!(refused(malformed).await.0, "13");
     // The credential expires while the stream stays open.
@@ -303,7 +304,7 @@ async fn unread_replies_apply_backpressure() {
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(
         control.entered.load(Ordering::SeqCst) <= 20,
-        "{} answers",
+        "{} calls were started",
         control.entered.load(Ordering::SeqCst)
     );
     for _ in 0..CALLS {
@@ -338,7 +339,7 @@ async fn stalled_server(
     }
 }
 
-/// Returns a client of a [`stalled_server`] server and the list of methods called on it.
+/// Returns a client of a [`stalled_server`] and the list of methods called on it.
 async fn stalled_server_client(
     older: bool,
     calls_max: usize,
@@ -372,10 +373,10 @@ async fn send_queue_is_bounded() {
         client.append_batch(Request::new(append)).await.map(drop)
     };
     let all = futures::future::join_all((0..CALLS).map(append));
-    // The connection's own buffers hold at most as much again.
+    // The connection's own buffers hold at most as much as the queue.
     let multiplexed_max = 2 * RPC_MULTIPLEX_QUEUE_BYTES_MAX / BYTES;
     tokio::select! {
-        _ = all => panic!("most are never answered"),
+        _ = all => panic!("the calls should not all complete"),
         () = until("calls on their own streams", async || called.lock().len() > CALLS - multiplexed_max) => {}
     }
 }

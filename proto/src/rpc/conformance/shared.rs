@@ -62,19 +62,19 @@ pub async fn check<S: ServiceUnderTest>(subject: Arc<S>) {
 async fn authenticates<S: ServiceUnderTest>(subject: &S) {
     let key = &subject.cluster().key;
     let peer = Cluster::peer(S::ALLOWED_ROLE);
-    let reached = || subject.control().entered.load(Ordering::SeqCst);
-    let before = reached();
+    let handler_calls = || subject.control().entered.load(Ordering::SeqCst);
+    let before = handler_calls();
     assert_eq!(code(subject.ping(Caller::Role(S::DENIED_ROLE), None).await), ErrorCode::Forbidden);
     assert_eq!(code(subject.ping(Caller::Anonymous, None).await), ErrorCode::CredentialRefused);
     let skew_ms = CLOCK_SKEW_MAX.as_millis() as u64;
-    let good_ms = CREDENTIAL_TTL.as_millis() as u64 + skew_ms;
+    let valid_ms = CREDENTIAL_TTL.as_millis() as u64 + skew_ms;
     let mut changed = key.mint(peer, NOW_MS);
     // Byte 1 is the role.
     changed[1] ^= 6;
     let other_key = ClusterKey::from_seed(key.cluster(), &[2; 32]).unwrap();
     let other_cluster = ClusterKey::from_seed(ClusterId::from_random(9), &[1; 32]).unwrap();
     for (reason, token) in [
-        ("expired", key.mint(peer, NOW_MS - good_ms)),
+        ("expired", key.mint(peer, NOW_MS - valid_ms)),
         ("from the future", key.mint(peer, NOW_MS + skew_ms + 1)),
         ("tampered role", changed),
         ("another key", other_key.mint(peer, NOW_MS)),
@@ -86,11 +86,11 @@ async fn authenticates<S: ServiceUnderTest>(subject: &S) {
     }
     let denied = key.mint(Cluster::peer(S::DENIED_ROLE), NOW_MS);
     assert_eq!(code(subject.ping(Caller::Token(denied), None).await), ErrorCode::Forbidden);
-    assert_eq!(reached(), before, "no handler ran for any of these");
+    assert_eq!(handler_calls(), before, "no handler ran for any of these");
 
     subject.ping(Caller::Role(S::ALLOWED_ROLE), None).await.unwrap();
     subject.ping(Caller::Token(key.mint(peer, NOW_MS)), None).await.unwrap();
-    assert_eq!(reached(), before + 2);
+    assert_eq!(handler_calls(), before + 2);
 }
 
 async fn identifies_caller<S: ServiceUnderTest>(subject: &S) {
@@ -106,7 +106,7 @@ async fn propagates_failures<S: ServiceUnderTest>(subject: &S) {
     for code in
         [ErrorCode::StaleEpoch, ErrorCode::PreconditionFailed, ErrorCode::StorageFull, ErrorCode::Internal]
     {
-        let failure = Failure::new(code, "volume 7: because “so”");
+        let failure = Failure::new(code, "volume 7: “non-ASCII” message");
         *subject.control().failure.lock() = Some(failure.clone());
         let status = subject.ping(Caller::Role(S::ALLOWED_ROLE), None).await.unwrap_err();
         assert_eq!(to_failure(&status), failure);

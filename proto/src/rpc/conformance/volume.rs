@@ -110,7 +110,7 @@ impl Volume for FakeService {
         self.control.enter(&request).await?;
         let hangs = request.get_ref().key.as_ref() == b"hang";
         let mut data = if hangs {
-            Bytes::from_static(b"begun")
+            Bytes::from_static(b"first part")
         } else {
             self.find(request.get_ref()).map_err(to_status)?
         };
@@ -303,7 +303,7 @@ async fn interrupted_streams(fixture: &Fixture) {
     let client = fixture.gateway();
     let before = fixture.stored();
     let bytes = Bytes::from(vec![1; 1 << 20]);
-    let begun = || stream::iter(vec![Ok(head(b"cut")), Ok(data(bytes.clone()))]);
+    let partial_stream = || stream::iter(vec![Ok(head(b"interrupted")), Ok(data(bytes.clone()))]);
     let interrupted = |count: usize| async move {
         until("the interruption", async || fixture.core.control.interrupted.load(Ordering::SeqCst) == count)
             .await;
@@ -311,32 +311,33 @@ async fn interrupted_streams(fixture: &Fixture) {
     };
 
     assert_eq!(
-        send(&client, begun()).await,
+        send(&client, partial_stream()).await,
         Err(ErrorCode::IncompleteBody),
         "the stream closes without an end message"
     );
     interrupted(1).await;
-    let wrong = begun().chain(stream::iter([Ok(end(b"something else"))]));
+    let wrong = partial_stream().chain(stream::iter([Ok(end(b"something else"))]));
     assert_eq!(
         send(&client, wrong).await,
         Err(ErrorCode::IncompleteBody),
         "the end message does not match the data"
     );
     interrupted(2).await;
-    let broken = begun().chain(stream::iter([Err(Status::unavailable("the client went away"))]));
+    let broken = partial_stream().chain(stream::iter([Err(Status::unavailable("the client went away"))]));
     assert_eq!(send(&client, broken).await, Err(ErrorCode::Unavailable), "the sender's own stream fails");
     interrupted(3).await;
-    let cancelled = begun().chain(stream::iter([Err(Status::cancelled("the client went away"))]));
+    let cancelled = partial_stream().chain(stream::iter([Err(Status::cancelled("the client went away"))]));
     assert!(send(&client, cancelled).await.is_err(), "the sender's own stream is cancelled");
     interrupted(4).await;
-    let oversized = begun().chain(stream::iter([Ok(data(vec![0; MESSAGE_BYTES_MAX].into())), Ok(end(b""))]));
+    let oversized =
+        partial_stream().chain(stream::iter([Ok(data(vec![0; MESSAGE_BYTES_MAX].into())), Ok(end(b""))]));
     assert_eq!(send(&client, oversized).await, Err(ErrorCode::TooLarge), "a part exceeds the limit");
     interrupted(5).await;
 
     // Drop the sender midway. A remote handler sees an interrupted stream; an in-process handler is dropped
     // with the sender.
     let entered = fixture.core.control.entered.load(Ordering::SeqCst);
-    let endless = begun().chain(stream::pending());
+    let endless = partial_stream().chain(stream::pending());
     let sender = {
         let client = client.clone();
         tokio::spawn(async move { send(&client, endless).await })
@@ -354,7 +355,7 @@ async fn hanging_streams(fixture: &Fixture) {
     let client = fixture.gateway();
     let short = Some(Duration::from_millis(100));
     let mut parts = client.read(request(read_item(b"hang"), short)).await.unwrap().into_inner();
-    assert_eq!(parts.next().await.unwrap().unwrap().data, "begun");
+    assert_eq!(parts.next().await.unwrap().unwrap().data, "first part");
     assert_eq!(to_failure(&parts.next().await.unwrap().unwrap_err()).code, ErrorCode::DeadlineExceeded);
     assert!(parts.next().await.is_none());
 

@@ -1,5 +1,5 @@
-//! Client side of call multiplexing. A caller appends its call to the send buffer and waits for the stream driver
-//! to deliver the reply.
+//! Client side of call multiplexing. A caller appends its call to the send buffer and waits for the stream
+//! driver to deliver the reply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,13 +17,12 @@ use tonic::codegen::http::header::{CONTENT_TYPE, HeaderValue, TE};
 use tonic::codegen::http::{self, StatusCode, Uri};
 use tonic::{Code, Request, Response, Status};
 
-use super::frames::{put, put_with};
-use super::{BUFFER_BYTES, CONTENT_TYPE_GRPC, StreamDriver};
+use super::frames::{put, put_nested};
+use super::{BUFFER_BYTES, CONTENT_TYPE_GRPC, MultiplexedCall, StreamDriver};
 use crate::limits::{RPC_CONNECT_TIMEOUT, RPC_MULTIPLEX_QUEUE_BYTES_MAX};
 use crate::rpc::request_id;
 use crate::rpc::sign::{CREDENTIAL_KEY, timeout_ms};
-use crate::rpc::unary::{Connected, UnaryChannel, broken};
-use crate::v1::CarriedCall;
+use crate::rpc::unary::{Connected, UnaryChannel, connection_error};
 
 /// The outcome of trying to multiplex a call.
 pub(in crate::rpc) enum Dispatch<Q, R> {
@@ -46,7 +45,7 @@ pub fn use_own_stream<T>(request: &mut Request<T>) {
 /// Multiplexes one service's calls over a connection.
 pub(in crate::rpc) struct Multiplexer {
     channel: UnaryChannel,
-    /// Path of the service's `Carry` method.
+    /// Path of the service's multiplexing method, `Carry`.
     path: &'static str,
     current: Mutex<Option<Current>>,
 }
@@ -62,7 +61,7 @@ type Opening = Shared<BoxFuture<'static, Result<OpenResult, Status>>>;
 #[derive(Clone)]
 enum OpenResult {
     Stream(Arc<Stream>),
-    /// The server is too old to support `Carry`. This is remembered until the connection closes.
+    /// The server is too old to support multiplexing. This is remembered until the connection closes.
     Unsupported(SendRequest<Bytes>),
 }
 
@@ -102,7 +101,7 @@ impl Multiplexer {
         };
         let Some(call) = call else { return Dispatch::OwnStream(request) };
         drop(request);
-        let reply = call.answer().await.and_then(|reply| {
+        let reply = call.reply().await.and_then(|reply| {
             R::decode(reply).map_err(|error| Status::internal(format!("invalid reply to {method}: {error}")))
         });
         Dispatch::Multiplexed(reply.map(Response::new))
@@ -115,7 +114,7 @@ impl Multiplexer {
                 && existing
                     .opening
                     .peek()
-                    .is_none_or(|found| found.as_ref().is_ok_and(|found| !found.has_ended()))
+                    .is_none_or(|result| result.as_ref().is_ok_and(|opened| !opened.has_ended()))
         };
         if let Some(existing) = current.as_ref().filter(is_usable) {
             return existing.opening.clone();
@@ -143,21 +142,21 @@ async fn open(
         if let Some(credential) = credential {
             headers.insert(CREDENTIAL_KEY, credential);
         }
-        let (answer, calls) = requests.send_request(request, false).map_err(broken)?;
-        let answer = answer.await.map_err(broken)?;
-        match Status::from_header_map(answer.headers()) {
+        let (response, calls) = requests.send_request(request, false).map_err(connection_error)?;
+        let response = response.await.map_err(connection_error)?;
+        match Status::from_header_map(response.headers()) {
             Some(status) if status.code() == Code::Unimplemented => {
                 return Ok(OpenResult::Unsupported(requests));
             }
             Some(status) => return Err(status),
-            None if answer.status() != StatusCode::OK => {
-                return Err(Status::unavailable(format!("HTTP status {}", answer.status())));
+            None if response.status() != StatusCode::OK => {
+                return Err(Status::unavailable(format!("HTTP status {}", response.status())));
             }
             None => {}
         }
         let out = BytesMut::with_capacity(BUFFER_BYTES);
         let state = Arc::new(Mutex::new(StreamState { out, ..StreamState::default() }));
-        let driver = StreamDriver::new(state.clone(), requests, calls, answer.into_body());
+        let driver = StreamDriver::new(state.clone(), requests, calls, response.into_body());
         drivers.send(driver).await.map_err(|_| connection_lost())?;
         // A driver queued just as the connection closes would never run, and its callers would never be
         // notified.
@@ -194,7 +193,7 @@ pub(super) struct StreamState {
 
 /// A caller that is waiting for a reply.
 pub(super) struct Caller {
-    pub(super) answer: oneshot::Sender<Result<Bytes, Status>>,
+    pub(super) reply: oneshot::Sender<Result<Bytes, Status>>,
     /// The pieces of a large reply received so far.
     pub(super) pieces: BytesMut,
 }
@@ -222,7 +221,7 @@ impl Drop for Stream {
 struct Call {
     stream: Arc<Stream>,
     id: u64,
-    answer: oneshot::Receiver<Result<Bytes, Status>>,
+    reply: oneshot::Receiver<Result<Bytes, Status>>,
 }
 
 impl Call {
@@ -234,22 +233,22 @@ impl Call {
         }
         state.last_id += 1;
         let id = state.last_id;
-        let envelope = CarriedCall {
+        let envelope = MultiplexedCall {
             id,
             message: Bytes::new(),
             method: Bytes::from_static(method.as_bytes()),
             request_id: request_id().map(|id| id.0),
             timeout_ms: timeout_ms(request.metadata()),
         };
-        put_with(&mut state.out, &envelope, request.get_ref());
-        let (sender, answer) = oneshot::channel();
-        state.callers.insert(id, Caller { answer: sender, pieces: BytesMut::new() });
+        put_nested(&mut state.out, &envelope, request.get_ref());
+        let (sender, reply) = oneshot::channel();
+        state.callers.insert(id, Caller { reply: sender, pieces: BytesMut::new() });
         wake(state);
-        Some(Self { stream, id, answer })
+        Some(Self { stream, id, reply })
     }
 
-    async fn answer(mut self) -> Result<Bytes, Status> {
-        (&mut self.answer).await.unwrap_or_else(|_| Err(connection_lost()))
+    async fn reply(mut self) -> Result<Bytes, Status> {
+        (&mut self.reply).await.unwrap_or_else(|_| Err(connection_lost()))
     }
 }
 
@@ -257,7 +256,7 @@ impl Drop for Call {
     fn drop(&mut self) {
         let mut state = self.stream.0.lock();
         if state.callers.remove(&self.id).is_some() {
-            put(&mut state.out, &CarriedCall { id: self.id, ..CarriedCall::default() });
+            put(&mut state.out, &MultiplexedCall { id: self.id, ..MultiplexedCall::default() });
             wake(state);
         }
     }

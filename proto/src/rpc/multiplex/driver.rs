@@ -18,9 +18,9 @@ use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::client::StreamState;
 use super::frames::Frames;
+use super::{MultiplexedReply, ReplyTrailer};
 use crate::rpc::MESSAGE_BYTES_MAX;
-use crate::rpc::unary::broken;
-use crate::v1::{CarriedAnswer, CarriedTrailer};
+use crate::rpc::unary::connection_error;
 
 /// Drives a connection and its multiplexed streams.
 pub(in crate::rpc) struct ConnectionDriver<S> {
@@ -47,7 +47,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Future for ConnectionDriver<S> {
             this.drivers.push(driver);
         }
         loop {
-            // Received data is delivered below. Data sent there is written in the next iteration.
+            // Polling the connection does the socket I/O. The stream drivers then deliver what it has read,
+            // and queue data that it writes in the next iteration.
             let connection = this.connection.poll_unpin(cx);
             let mut has_sent = false;
             this.drivers.retain_mut(|driver| match driver.poll(cx) {
@@ -74,7 +75,7 @@ pub(in crate::rpc) struct StreamDriver {
     /// Used to detect that the connection accepts no new streams, which means that the peer is shutting down.
     requests: SendRequest<Bytes>,
     calls: SendStream<Bytes>,
-    answers: RecvStream,
+    replies: RecvStream,
     frames: Frames,
     /// Set after yielding once, so that other callers can join the next write.
     has_yielded: bool,
@@ -85,9 +86,9 @@ impl StreamDriver {
         state: Arc<Mutex<StreamState>>,
         requests: SendRequest<Bytes>,
         calls: SendStream<Bytes>,
-        answers: RecvStream,
+        replies: RecvStream,
     ) -> Self {
-        Self { state, requests, calls, answers, frames: Frames::default(), has_yielded: false }
+        Self { state, requests, calls, replies, frames: Frames::default(), has_yielded: false }
     }
 
     /// Returns `Ready(Ok)` after sending data, or `Ready(Err)` with the reason why the stream ended.
@@ -99,36 +100,38 @@ impl StreamDriver {
     }
 
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
-        while let Poll::Ready(data) = self.answers.poll_data(cx) {
-            let data =
-                data.ok_or_else(|| Status::unavailable("the peer closed the stream"))?.map_err(broken)?;
-            self.answers.flow_control().release_capacity(data.len()).map_err(broken)?;
+        while let Poll::Ready(data) = self.replies.poll_data(cx) {
+            let data = data
+                .ok_or_else(|| Status::unavailable("the peer closed the stream"))?
+                .map_err(connection_error)?;
+            self.replies.flow_control().release_capacity(data.len()).map_err(connection_error)?;
             self.frames.add(data);
             while let Some(message) = self.frames.next()? {
-                let answer = CarriedAnswer::decode(message).map_err(|e| Status::internal(e.to_string()))?;
-                self.deliver(answer);
+                let reply = MultiplexedReply::decode(message).map_err(|e| Status::internal(e.to_string()))?;
+                self.deliver(reply);
             }
         }
         Ok(())
     }
 
     /// Delivers a reply to its caller. Replies to cancelled calls are discarded.
-    fn deliver(&self, answer: CarriedAnswer) {
-        let CarriedAnswer { id, message, left, trailers } = answer;
+    fn deliver(&self, reply: MultiplexedReply) {
+        let MultiplexedReply { id, message, left: remaining_bytes, trailers } = reply;
         let mut state = self.state.lock();
         let Some(caller) = state.callers.get_mut(&id) else { return };
         let outcome = if !trailers.is_empty() {
             Err(status(trailers))
-        } else if left == 0 && caller.pieces.is_empty() {
+        } else if remaining_bytes == 0 && caller.pieces.is_empty() {
             Ok(message)
         } else {
-            let missing = message.len().saturating_add(usize::try_from(left).unwrap_or(usize::MAX));
+            let missing =
+                message.len().saturating_add(usize::try_from(remaining_bytes).unwrap_or(usize::MAX));
             if caller.pieces.len().saturating_add(missing) > MESSAGE_BYTES_MAX {
                 Err(Status::out_of_range(format!("reply exceeds the limit of {MESSAGE_BYTES_MAX} bytes")))
             } else {
                 caller.pieces.reserve(missing);
                 caller.pieces.extend_from_slice(&message);
-                if left > 0 {
+                if remaining_bytes > 0 {
                     return;
                 }
                 Ok(std::mem::take(&mut caller.pieces).freeze())
@@ -137,7 +140,7 @@ impl StreamDriver {
         let caller = state.callers.remove(&id);
         drop(state);
         // The caller may have been dropped in the meantime.
-        let _ = caller.map(|caller| caller.answer.send(outcome));
+        let _ = caller.map(|caller| caller.reply.send(outcome));
     }
 
     fn send(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
@@ -160,12 +163,14 @@ impl StreamDriver {
         self.calls.reserve_capacity(state.out.len());
         while self.calls.capacity() == 0 {
             let capacity = ready!(self.calls.poll_capacity(cx));
-            capacity.ok_or_else(|| Status::unavailable("the peer accepts no more data"))?.map_err(broken)?;
+            capacity
+                .ok_or_else(|| Status::unavailable("the peer accepts no more data"))?
+                .map_err(connection_error)?;
         }
         let length = state.out.len().min(self.calls.capacity());
         let data = state.out.split_to(length).freeze();
         drop(state);
-        Poll::Ready(self.calls.send_data(data, false).map_err(broken))
+        Poll::Ready(self.calls.send_data(data, false).map_err(connection_error))
     }
 }
 
@@ -182,9 +187,9 @@ impl Drop for StreamDriver {
 }
 
 /// Builds the status that a plain call would have returned in its trailers.
-fn status(trailers: Vec<CarriedTrailer>) -> Status {
+fn status(trailers: Vec<ReplyTrailer>) -> Status {
     let mut headers = HeaderMap::new();
-    for CarriedTrailer { name, value } in trailers {
+    for ReplyTrailer { name, value } in trailers {
         if let (Ok(name), Ok(value)) = (HeaderName::from_bytes(&name), HeaderValue::from_maybe_shared(value))
         {
             // Trailers beyond the map's capacity are not needed.

@@ -35,7 +35,7 @@ pub(super) fn put(out: &mut BytesMut, message: &impl Message) {
 }
 
 /// Appends `envelope` with `message` as its field 2, which is encoded directly into `out`.
-pub(super) fn put_with(out: &mut BytesMut, envelope: &impl Message, message: &(impl Encoded + ?Sized)) {
+pub(super) fn put_nested(out: &mut BytesMut, envelope: &impl Message, message: &(impl Encoded + ?Sized)) {
     let length = message.length();
     put_head(out, envelope.encoded_len() + 1 + prost::length_delimiter_len(length) + length);
     envelope.append_to(out);
@@ -92,15 +92,15 @@ impl Frames {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::v1::CarriedCall;
+    use crate::rpc::multiplex::MultiplexedCall;
 
-    fn call(id: u64, bytes: usize) -> CarriedCall {
-        CarriedCall { id, message: vec![id as u8; bytes].into(), ..CarriedCall::default() }
+    fn call(id: u64, bytes: usize) -> MultiplexedCall {
+        MultiplexedCall { id, message: vec![id as u8; bytes].into(), ..MultiplexedCall::default() }
     }
 
     #[test]
     fn messages_decode_at_any_split() {
-        let calls = [call(1, 0), call(2, 300), call(3, 1), CarriedCall::default(), call(300, 5000)];
+        let calls = [call(1, 0), call(2, 300), call(3, 1), MultiplexedCall::default(), call(300, 5000)];
         let mut stream = BytesMut::new();
         calls.iter().for_each(|call| put(&mut stream, call));
         let stream = stream.freeze();
@@ -109,7 +109,7 @@ mod tests {
             for start in (0..stream.len()).step_by(piece) {
                 frames.add(stream.slice(start..stream.len().min(start + piece)));
                 while let Some(message) = frames.next().unwrap() {
-                    received.push(CarriedCall::decode(message).unwrap());
+                    received.push(MultiplexedCall::decode(message).unwrap());
                 }
             }
             assert_eq!(received, calls, "in pieces of {piece}");
@@ -119,13 +119,13 @@ mod tests {
     #[test]
     fn nested_message_is_encoded_as_field() {
         let (outer, inner) =
-            (CarriedCall { id: 7, timeout_ms: Some(0), ..CarriedCall::default() }, call(8, 200));
+            (MultiplexedCall { id: 7, timeout_ms: Some(0), ..MultiplexedCall::default() }, call(8, 200));
         let mut stream = BytesMut::new();
-        put_with(&mut stream, &outer, &inner);
+        put_nested(&mut stream, &outer, &inner);
         let mut frames = Frames::default();
         frames.add(stream.freeze());
-        let received = CarriedCall::decode(frames.next().unwrap().unwrap()).unwrap();
-        assert_eq!(received, CarriedCall { message: inner.encode_to_vec().into(), ..outer });
+        let received = MultiplexedCall::decode(frames.next().unwrap().unwrap()).unwrap();
+        assert_eq!(received, MultiplexedCall { message: inner.encode_to_vec().into(), ..outer });
         assert!(frames.next().unwrap().is_none());
     }
 

@@ -1,4 +1,5 @@
-//! Multiplexes small unary calls on one stream, as specified in `haystore/v1/task.proto`.
+//! Multiplexes small unary calls on one stream, as specified in `haystore/v1/carried.proto`. On the wire,
+//! the multiplexing method is named `Carry` and its messages `Carried…`.
 //!
 //! On its own stream, a small call spends several times its actual work on headers, tasks and serial
 //! wake-ups. Concurrent multiplexed calls share that overhead, including the system calls.
@@ -9,6 +10,10 @@ mod frames;
 mod server;
 
 use hay_common::limits::KIB;
+
+use crate::v1::{
+    CarriedAnswer as MultiplexedReply, CarriedCall as MultiplexedCall, CarriedTrailer as ReplyTrailer,
+};
 
 pub use client::use_own_stream;
 pub(super) use client::{Dispatch, Multiplexer};

@@ -1,4 +1,4 @@
-//! Server side of call multiplexing. The response body of `Carry` reads calls whenever it is polled for
+//! Server side of call multiplexing. The stream's response body reads calls whenever it is polled for
 //! replies. The server therefore stops reading from a peer that accepts no replies, and calls that arrive
 //! together are answered together.
 
@@ -21,21 +21,20 @@ use tonic::codegen::http::header::{CONTENT_TYPE, HeaderValue};
 use tonic::codegen::http::{HeaderMap, Response};
 use tonic::{Code, Request, Status};
 
-use super::frames::{Encoded, Frames, put, put_with};
-use super::{BUFFER_BYTES, CONTENT_TYPE_GRPC};
+use super::frames::{Encoded, Frames, put, put_nested};
+use super::{BUFFER_BYTES, CONTENT_TYPE_GRPC, MultiplexedCall, MultiplexedReply, ReplyTrailer};
 use crate::limits::{RPC_MULTIPLEX_CALLS_PER_YIELD, RPC_MULTIPLEX_INLINE_CALLS_MAX};
 use crate::rpc::credential::Credential;
 use crate::rpc::{Guard, Peer, RequestId, set_timeout, with_request_id};
-use crate::v1::{CarriedAnswer, CarriedCall, CarriedTrailer};
 
 /// Starts a call to the named method. Returns `None` if the service has no such method.
 pub(in crate::rpc) type Dispatcher = Arc<dyn Fn(&[u8], IncomingCall) -> Option<CallFuture> + Send + Sync>;
 
 /// A call in flight.
-pub(in crate::rpc) type CallFuture = BoxFuture<'static, Answer>;
+pub(in crate::rpc) type CallFuture = BoxFuture<'static, FinishedCall>;
 
 /// The result of a call.
-pub(in crate::rpc) struct Answer {
+pub(in crate::rpc) struct FinishedCall {
     id: u64,
     /// Encoded only when the send buffer has space.
     outcome: Result<Box<dyn Encoded>, Status>,
@@ -43,7 +42,7 @@ pub(in crate::rpc) struct Answer {
 
 /// An authenticated call.
 pub(in crate::rpc) struct IncomingCall {
-    call: CarriedCall,
+    call: MultiplexedCall,
     peer: Peer,
 }
 
@@ -59,7 +58,7 @@ impl IncomingCall {
         R: Message + 'static,
         F: Future<Output = Result<tonic::Response<R>, Status>> + Send + 'static,
     {
-        let Self { call: CarriedCall { id, message, request_id, timeout_ms, .. }, peer } = self;
+        let Self { call: MultiplexedCall { id, message, request_id, timeout_ms, .. }, peer } = self;
         let reply = async move {
             let message = Q::decode(message).map_err(|error| Status::internal(error.to_string()))?;
             let mut request = Request::new(message);
@@ -75,9 +74,11 @@ impl IncomingCall {
         };
         // A panicking handler fails only its own call, as it would on a separate stream.
         let caught = AssertUnwindSafe(reply).catch_unwind();
-        let broken =
+        let panicked =
             || Err(Status::unavailable("the request handler panicked; the outcome of the call is unknown"));
-        Box::pin(caught.map(move |outcome| Answer { id, outcome: outcome.unwrap_or_else(|_| broken()) }))
+        Box::pin(
+            caught.map(move |outcome| FinishedCall { id, outcome: outcome.unwrap_or_else(|_| panicked()) }),
+        )
     }
 }
 
@@ -86,15 +87,15 @@ pub(in crate::rpc) fn serve(
     calls: Body,
     credential: Arc<Credential>,
     guard: Arc<Guard>,
-    begin: Dispatcher,
+    dispatcher: Dispatcher,
 ) -> Response<Body> {
     let mut response = Response::new(Body::new(ReplyBody {
         calls: Some(calls),
         frames: Frames::default(),
         credential,
         guard,
-        begin,
-        work: JoinSet::new(),
+        dispatcher,
+        tasks: JoinSet::new(),
         handles: BTreeMap::new(),
         large: VecDeque::new(),
         remainder: None,
@@ -112,11 +113,11 @@ struct ReplyBody {
     frames: Frames,
     credential: Arc<Credential>,
     guard: Arc<Guard>,
-    begin: Dispatcher,
+    dispatcher: Dispatcher,
     /// Calls that did not complete inline.
-    work: JoinSet<Answer>,
+    tasks: JoinSet<FinishedCall>,
     handles: BTreeMap<u64, AbortHandle>,
-    /// Large replies, sent in pieces one reply at a time. `remainder` is the remainder of the current one.
+    /// Large replies, sent in pieces one reply at a time. `remainder` is the unsent part of the current one.
     large: VecDeque<(u64, Box<dyn Encoded>)>,
     remainder: Option<(u64, Bytes)>,
     out: BytesMut,
@@ -134,26 +135,27 @@ impl http_body::Body for ReplyBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let had_finished = self.collect(cx);
-        if let Err(status) = self.take(cx) {
+        let had_finished = self.collect_finished(cx);
+        if let Err(status) = self.read_calls(cx) {
             return Poll::Ready(Some(trailers(&status)));
         }
         // Collect again: tasks spawned just now wake this body only if the set has been polled since.
-        let has_finished = self.collect(cx) || had_finished;
+        let has_finished = self.collect_finished(cx) || had_finished;
         self.add_piece();
         // Calls that waited for the same event finish together. Yield once so that their replies share a
         // write.
-        let waits = has_finished && !self.work.is_empty() && !std::mem::replace(&mut self.has_yielded, true);
-        if !waits && !self.out.is_empty() {
+        let should_yield =
+            has_finished && !self.tasks.is_empty() && !std::mem::replace(&mut self.has_yielded, true);
+        if !should_yield && !self.out.is_empty() {
             self.has_yielded = false;
             return Poll::Ready(Some(Ok(Frame::data(self.out.split().freeze()))));
         }
         self.calls_read = 0;
-        if waits {
+        if should_yield {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        if self.calls.is_none() && self.work.is_empty() {
+        if self.calls.is_none() && self.tasks.is_empty() {
             return Poll::Ready(Some(trailers(&Status::new(Code::Ok, ""))));
         }
         Poll::Pending
@@ -162,23 +164,23 @@ impl http_body::Body for ReplyBody {
 
 impl ReplyBody {
     /// Queues the replies of finished tasks. Returns whether there were any.
-    fn collect(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut any = false;
+    fn collect_finished(&mut self, cx: &mut Context<'_>) -> bool {
+        let mut has_finished = false;
         while self.out.len() < RPC_MULTIPLEXED_BYTES_MAX
-            && let Poll::Ready(Some(done)) = self.work.poll_join_next(cx)
+            && let Poll::Ready(Some(done)) = self.tasks.poll_join_next(cx)
         {
             // An error means that the call was cancelled.
-            if let Ok(answer) = done {
-                self.handles.remove(&answer.id);
-                self.answer(answer);
-                any = true;
+            if let Ok(finished) = done {
+                self.handles.remove(&finished.id);
+                self.queue_reply(finished);
+                has_finished = true;
             }
         }
-        any
+        has_finished
     }
 
     /// Starts incoming calls while the send buffer has space for replies.
-    fn take(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
+    fn read_calls(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
         while self.out.len() < RPC_MULTIPLEXED_BYTES_MAX {
             if self.calls_read >= RPC_MULTIPLEX_CALLS_PER_YIELD {
                 cx.waker().wake_by_ref();
@@ -186,7 +188,9 @@ impl ReplyBody {
             }
             if let Some(call) = self.frames.next()? {
                 self.calls_read += 1;
-                self.begin(CarriedCall::decode(call).map_err(|error| Status::internal(error.to_string()))?);
+                self.start_call(
+                    MultiplexedCall::decode(call).map_err(|error| Status::internal(error.to_string()))?,
+                );
                 continue;
             }
             let Some(calls) = &mut self.calls else { break };
@@ -203,11 +207,11 @@ impl ReplyBody {
         Ok(())
     }
 
-    fn begin(&mut self, call: CarriedCall) {
+    fn start_call(&mut self, call: MultiplexedCall) {
         let (id, method) = (call.id, call.method.clone());
         if method.is_empty() {
-            if let Some(work) = self.handles.remove(&id) {
-                work.abort();
+            if let Some(task) = self.handles.remove(&id) {
+                task.abort();
             }
             self.large.retain(|(reply_id, _)| *reply_id != id);
             self.remainder.take_if(|(reply_id, _)| *reply_id == id);
@@ -215,28 +219,28 @@ impl ReplyBody {
         }
         let peer = match self.guard.holder(&self.credential) {
             Ok(peer) => peer,
-            Err(status) => return self.answer(Answer { id, outcome: Err(status) }),
+            Err(status) => return self.queue_reply(FinishedCall { id, outcome: Err(status) }),
         };
-        let Some(mut work) = (self.begin)(&method, IncomingCall { call, peer }) else {
-            return self.answer(Answer { id, outcome: Err(Status::unimplemented("")) });
+        let Some(mut future) = (self.dispatcher)(&method, IncomingCall { call, peer }) else {
+            return self.queue_reply(FinishedCall { id, outcome: Err(Status::unimplemented("")) });
         };
         // Most reads complete on the first poll and need no task. The no-op waker is safe because a pending
         // call is polled again by its own task.
         if self.calls_read <= RPC_MULTIPLEX_INLINE_CALLS_MAX
-            && let Poll::Ready(answer) = work.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+            && let Poll::Ready(finished) = future.as_mut().poll(&mut Context::from_waker(Waker::noop()))
         {
-            return self.answer(answer);
+            return self.queue_reply(finished);
         }
-        self.handles.insert(id, self.work.spawn(work));
+        self.handles.insert(id, self.tasks.spawn(future));
     }
 
-    fn answer(&mut self, Answer { id, outcome }: Answer) {
-        let envelope = CarriedAnswer { id, ..CarriedAnswer::default() };
+    fn queue_reply(&mut self, FinishedCall { id, outcome }: FinishedCall) {
+        let envelope = MultiplexedReply { id, ..MultiplexedReply::default() };
         match outcome {
             Ok(reply) if reply.length() > RPC_MULTIPLEXED_BYTES_MAX => self.large.push_back((id, reply)),
-            Ok(reply) => put_with(&mut self.out, &envelope, &*reply),
+            Ok(reply) => put_nested(&mut self.out, &envelope, &*reply),
             Err(status) => {
-                put(&mut self.out, &CarriedAnswer { trailers: trailer_fields(&status), ..envelope })
+                put(&mut self.out, &MultiplexedReply { trailers: trailer_fields(&status), ..envelope })
             }
         }
     }
@@ -252,9 +256,12 @@ impl ReplyBody {
         }
         if let Some((id, mut remainder)) = self.remainder.take() {
             let message = remainder.split_to(remainder.len().min(RPC_MULTIPLEXED_BYTES_MAX));
-            let left = remainder.len() as u64;
-            put(&mut self.out, &CarriedAnswer { id, message, left, trailers: Vec::new() });
-            self.remainder = (left > 0).then_some((id, remainder));
+            let remaining_bytes = remainder.len() as u64;
+            put(
+                &mut self.out,
+                &MultiplexedReply { id, message, left: remaining_bytes, trailers: Vec::new() },
+            );
+            self.remainder = (remaining_bytes > 0).then_some((id, remainder));
         }
     }
 }
@@ -266,9 +273,9 @@ fn headers(status: &Status) -> HeaderMap {
     headers
 }
 
-fn trailer_fields(status: &Status) -> Vec<CarriedTrailer> {
+fn trailer_fields(status: &Status) -> Vec<ReplyTrailer> {
     let trailers = headers(status);
-    let trailer_fields = trailers.iter().map(|(name, value)| CarriedTrailer {
+    let trailer_fields = trailers.iter().map(|(name, value)| ReplyTrailer {
         name: Bytes::copy_from_slice(name.as_ref()),
         value: Bytes::copy_from_slice(value.as_bytes()),
     });

@@ -103,9 +103,11 @@ async fn refused_connection_fails_fast_and_is_retried() {
 
 #[tokio::test]
 async fn missed_ping_closes_connection() {
-    let (near, _far) = tokio::io::duplex(1 << 20);
-    let mut opened = open(std::future::ready(Ok(near)), Duration::from_millis(20)).await.unwrap();
+    let (socket, _silent_peer) = tokio::io::duplex(1 << 20);
+    let mut opened = open(std::future::ready(Ok(socket)), Duration::from_millis(20)).await.unwrap();
     let (reply, _stream) = opened.requests.send_request(Request::new(()), true).unwrap();
-    let ended = tokio::time::timeout(Duration::from_secs(60), reply).await.expect("the task to end");
+    let ended = tokio::time::timeout(Duration::from_secs(60), reply)
+        .await
+        .expect("the missed ping must close the connection");
     assert!(ended.is_err());
 }

@@ -4,17 +4,17 @@ use super::*;
 use crate::limits::FULL_REPORT_DELAY;
 use crate::testing::until;
 
-/// Creates a world whose leases list the volumes with ids from 10 as the fallback.
+/// Creates a fixture whose leases list the volumes with ids from 10 as the fallback.
 fn tiered(volumes: &[(u32, &str)]) -> Fixture {
     let fixture = fixture(volumes);
-    fixture.leased.fallback.lock().extend(volumes.iter().map(|(id, _)| *id).filter(|id| *id >= 10));
+    fixture.fake_master.fallback.lock().extend(volumes.iter().map(|(id, _)| *id).filter(|id| *id >= 10));
     fixture
 }
 
-/// Creates a world whose only server is full, and whose masters report demotion.
+/// Creates a fixture whose only server is full, and whose masters report demotion.
 async fn full_and_demoting() -> Fixture {
     let fixture = fixture(&[(2, "a:1"), (3, "a:1")]);
-    fixture.leased.demoting.store(true, Ordering::SeqCst);
+    fixture.fake_master.demoting.store(true, Ordering::SeqCst);
     fixture.store(0).await.unwrap();
     fixture.fail(0, Some(ErrorCode::StorageFull));
     fixture
@@ -26,7 +26,7 @@ impl Fixture {
     }
 
     fn leases(&self) -> usize {
-        self.leased.leases.load(Ordering::SeqCst)
+        self.fake_master.leases.load(Ordering::SeqCst)
     }
 
     async fn volume_of(&self, key: u128) -> u32 {
@@ -54,7 +54,11 @@ async fn fallback_is_used_only_if_it_ranks_better() {
     assert_eq!(picked().await, 11);
     until("a renewal", || fixture.leases() > 1).await;
     assert_eq!(fixture.master.locate(VolumeId(11)).await.unwrap().all(), ["b:1"]);
-    assert_eq!(fixture.leased.fetches.load(Ordering::SeqCst), 0, "the lease names the fallback's servers");
+    assert_eq!(
+        fixture.fake_master.fetches.load(Ordering::SeqCst),
+        0,
+        "the lease names the fallback's servers"
+    );
     fixture.master.avoid_server("b:1");
     assert_eq!(picked().await, 3, "the main volume wins a tie");
     fixture.master.avoid(VolumeId(3));
@@ -66,7 +70,7 @@ async fn fallback_is_used_only_if_it_ranks_better() {
 async fn writes_spill_to_the_fallback_without_a_master() {
     let fixture = tiered(&HOT_AND_WARM);
     assert_eq!(fixture.volume_of(1).await, 2);
-    fixture.leased.has_no_quorum.store(true, Ordering::SeqCst);
+    fixture.fake_master.has_no_quorum.store(true, Ordering::SeqCst);
     fixture.fail(0, Some(ErrorCode::StorageFull));
     assert_eq!([fixture.volume_of(2).await, fixture.volume_of(3).await], [10, 10]);
     assert_eq!(fixture.append_counts(), [2, 2, 0]);
@@ -129,11 +133,12 @@ async fn write_fails_if_demotion_is_too_slow() {
 #[tokio::test(start_paused = true)]
 async fn write_stops_waiting_when_demotion_stops() {
     let fixture = full_and_demoting().await;
-    let stored = fixture.store_with(|| fixture.leased.demoting.store(false, Ordering::SeqCst)).await;
+    let stored = fixture.store_with(|| fixture.fake_master.demoting.store(false, Ordering::SeqCst)).await;
     assert_eq!(stored.unwrap_err().code, ErrorCode::StorageFull);
 
     let fixture = full_and_demoting().await;
-    let stored = fixture.store_with(|| *fixture.leased.failure.lock() = Some(ErrorCode::StorageFull)).await;
+    let stored =
+        fixture.store_with(|| *fixture.fake_master.failure.lock() = Some(ErrorCode::StorageFull)).await;
     assert_eq!(stored.unwrap_err().code, ErrorCode::StorageFull);
 }
 
@@ -142,10 +147,10 @@ async fn write_waits_while_no_volume_is_leased() {
     for refusal in [ErrorCode::Unavailable, ErrorCode::NotLeader] {
         let fixture = full_and_demoting().await;
         fixture.fail(0, Some(ErrorCode::VolumeNotWritable));
-        *fixture.leased.failure.lock() = Some(refusal);
+        *fixture.fake_master.failure.lock() = Some(refusal);
         let stored = fixture.store_with(|| {
-            fixture.leased.volumes.lock().insert(4, "b:1".to_owned());
-            *fixture.leased.failure.lock() = None;
+            fixture.fake_master.volumes.lock().insert(4, "b:1".to_owned());
+            *fixture.fake_master.failure.lock() = None;
         });
         assert_eq!(stored.await.unwrap().volume, VolumeId(4), "{refusal}");
     }
