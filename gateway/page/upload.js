@@ -89,7 +89,7 @@ async function apiRequest(path, options = {}, bearer = token) {
 
 /* Text formatting. */
 
-function bytes(count) {
+function formatBytes(count) {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
   let unit = 0;
   while (count >= 1024 && unit + 1 < units.length) {
@@ -99,15 +99,15 @@ function bytes(count) {
   return `${unit ? count.toFixed(1) : Math.round(count)} ${units[unit]}`;
 }
 
-function time(seconds) {
+function formatDuration(seconds) {
   if (seconds < 60) return `${Math.ceil(seconds)} s`;
   const minutes = Math.ceil(seconds / 60);
   return minutes < 60 ? `${minutes} min` : `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
 }
 
 /** Formats the transfer rate and the estimated time remaining. */
-function formatRate(speed, left) {
-  return speed > 100 && left > 0 ? ` · ${bytes(speed)}/s · ${time(left / speed)} left` : '';
+function formatRate(speed, remainingBytes) {
+  return speed > 100 && remainingBytes > 0 ? ` · ${formatBytes(speed)}/s · ${formatDuration(remainingBytes / speed)} left` : '';
 }
 
 /** Turns a server error message into a sentence: capitalized, with final punctuation. */
@@ -118,7 +118,7 @@ const encoded = (path) => path.split('/').map(encodeURIComponent).join('/');
 const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 
 /** Announces text to screen readers. */
-const announce = (text) => Object.assign($('news'), { textContent: text });
+const announce = (text) => Object.assign($('announcement'), { textContent: text });
 
 /* Single-file transfers. */
 
@@ -204,29 +204,29 @@ class Transfer {
 
   draw() {
     const { state, sent, note, speed, path, file: { size } } = this;
-    const part = `${bytes(sent)} of ${bytes(size)}`;
+    const part = `${formatBytes(sent)} of ${formatBytes(size)}`;
     const label = {
-      waiting: bytes(size),
+      waiting: formatBytes(size),
       running: sent < size ? part + formatRate(speed, size - sent) : 'Sent; waiting for the server to finish',
       paused: `Paused at ${part}`,
-      stored: `Stored · ${bytes(size)}`,
+      stored: `Stored · ${formatBytes(size)}`,
     };
     if (size > DOWNLOAD_BYTES_MAX) label.stored += ` · hay get ${quoted(`/${path}`)}`;
     this.element('progress').value = size ? sent / size : 0;
     this.element('.state').textContent = note || label[state];
-    this.row.className = state === 'running' && note ? 'running held' : state;
-    if (this.drawn !== state) this.drawActions();
+    this.row.className = state === 'running' && note ? 'running retrying' : state;
+    if (this.drawnState !== state) this.drawActions();
     if (!this.row.isConnected) $('list').append(this.row);
   }
 
   /** Renders the action buttons for the current state. */
   drawActions() {
-    this.drawn = this.state;
+    this.drawnState = this.state;
     const actions = this.element('.actions');
     const hadFocus = actions.contains(document.activeElement);
     const isTooLarge = this.state === 'stored' && this.file.size > DOWNLOAD_BYTES_MAX;
-    const offered = isTooLarge ? {} : ACTIONS[this.state];
-    actions.replaceChildren(...Object.entries(offered).map(([label, method]) => {
+    const available = isTooLarge ? {} : ACTIONS[this.state];
+    actions.replaceChildren(...Object.entries(available).map(([label, method]) => {
       const button = document.createElement('button');
       Object.assign(button, { type: 'button', textContent: label, ariaLabel: `${label} ${this.path}` });
       button.addEventListener('click', () => {
@@ -303,7 +303,7 @@ class Transfer {
   stored() {
     this.sent = this.file.size;
     this.setState('stored');
-    next();
+    startWaiting();
   }
 
   failed(problem) {
@@ -317,7 +317,7 @@ class Transfer {
       this.isOffline = problem.isTransient;
       announce(`${this.path}: ${problem.message}`);
     }
-    next();
+    startWaiting();
   }
 
   /** Handles an existing file at the destination: applies the conflict policy or asks the user. */
@@ -326,16 +326,16 @@ class Transfer {
     try {
       const { headers } = await apiRequest(FILES + encoded(this.path), { method: 'HEAD' });
       // A compressing proxy makes the ETag weak, and a weak ETag never satisfies `If-Match`.
-      this.found = headers.get('ETag')?.replace(/^W\//, '');
+      this.existingEtag = headers.get('ETag')?.replace(/^W\//, '');
       const [size, when] = [headers.get('Content-Length'), new Date(headers.get('Last-Modified'))];
-      label += `: ${bytes(Number(size))}, of ${when.toLocaleString()}`;
+      label += `: ${formatBytes(Number(size))}, of ${when.toLocaleString()}`;
     } catch {
-      this.found = null;
+      this.existingEtag = null;
     }
     if (this.state !== 'running') return;
     this.setState('asking', `${label}.`);
     if (!this.applyConflictPolicy()) announce(`${this.path}: ${label}. Replace or skip?`);
-    next();
+    startWaiting();
   }
 
   /** Applies the page-wide conflict policy. Returns false if the policy is to ask. */
@@ -348,25 +348,25 @@ class Transfer {
   async replace() {
     await this.abortUpload();
     // Replace only the version that was shown to the user, not a later one.
-    Object.assign(this, { replacedEtag: this.found, replaces: true });
+    Object.assign(this, { replacedEtag: this.existingEtag, replaces: true });
     this.resume();
   }
 
   async skip() {
     this.setState('skipped', 'Skipped: there is a file of this name already.');
     await this.abortUpload();
-    next();
+    startWaiting();
   }
 
   pause() {
     this.upload?.abort();
     this.setState('paused');
-    next();
+    startWaiting();
   }
 
   resume() {
     this.setState('waiting');
-    next();
+    startWaiting();
   }
 
   async cancel() {
@@ -376,7 +376,7 @@ class Transfer {
     this.row.remove();
     drawTotals();
     await this.abortUpload();
-    next();
+    startWaiting();
   }
 
   /** Aborts the upload and deletes its partial data from the server. */
@@ -408,36 +408,36 @@ class Transfer {
 
 /* Scheduling and overall progress. */
 
-const all = (...states) => [...transfers.values()].filter(({ state }) => states.includes(state));
+const inStates = (...states) => [...transfers.values()].filter(({ state }) => states.includes(state));
 
 /** Starts waiting transfers, up to the concurrency limit. */
-function next() {
-  const freeSlots = token ? CONCURRENCY - all('running').length : 0;
-  all('waiting').slice(0, Math.max(freeSlots, 0)).forEach((transfer) => transfer.start());
+function startWaiting() {
+  const freeSlots = token ? CONCURRENCY - inStates('running').length : 0;
+  inStates('waiting').slice(0, Math.max(freeSlots, 0)).forEach((transfer) => transfer.start());
 }
 
 function drawTotals() {
   const included = [...transfers.values()].filter(({ state }) => state !== 'skipped');
   const sum = (valueOf) => included.reduce((sum, transfer) => sum + valueOf(transfer), 0);
   const [size, sent] = [sum(({ file }) => file.size), sum(({ sent }) => sent)];
-  const [stored, asking, failed] = ['stored', 'asking', 'failed'].map((state) => all(state).length);
+  const [stored, asking, failed] = ['stored', 'asking', 'failed'].map((state) => inStates(state).length);
   const label = [`${stored} of ${files(included.length)} stored`];
   if (asking) label.push(`${asking} awaiting a decision`);
   if (failed) label.push(`${failed} failed`);
   $('transfers').hidden = !transfers.size;
   $('summary').textContent = label.join(' · ');
-  $('sums').textContent = `${bytes(sent)} of ${bytes(size)}${formatRate(sum(({ speed }) => speed), size - sent)}`;
-  $('whole').value = size ? sent / size : Number(stored === included.length);
-  $('pause-all').hidden = !all('waiting', 'running').length;
-  $('resume-all').hidden = !all('paused', 'failed').length;
-  $('clear').hidden = !all('stored', 'skipped').length;
+  $('total-bytes').textContent = `${formatBytes(sent)} of ${formatBytes(size)}${formatRate(sum(({ speed }) => speed), size - sent)}`;
+  $('total-progress').value = size ? sent / size : Number(stored === included.length);
+  $('pause-all').hidden = !inStates('waiting', 'running').length;
+  $('resume-all').hidden = !inStates('paused', 'failed').length;
+  $('clear').hidden = !inStates('stored', 'skipped').length;
 }
 
 let drawnAt = 0;
 
 /** Redraws the changed and running transfers, and the totals. */
 function draw() {
-  const running = all('running');
+  const running = inStates('running');
   const seconds = (performance.now() - drawnAt) / 1000;
   if (seconds >= DRAW_MS / 1000) {
     drawnAt = performance.now();
@@ -453,8 +453,8 @@ function draw() {
   changed.clear();
   for (const transfer of stale) if (transfers.get(transfer.path) === transfer) transfer.draw();
   drawTotals();
-  if (all(...ACTIVE_STATES).length) return;
-  const [stored, rest] = [all('stored').length, all('paused', 'failed')];
+  if (inStates(...ACTIVE_STATES).length) return;
+  const [stored, rest] = [inStates('stored').length, inStates('paused', 'failed')];
   announce(`${files(stored)} stored${rest.length ? `, ${rest.length} not` : ''}. ${rest.at(-1)?.note ?? ''}`);
   showUnfinished();
 }
@@ -484,7 +484,7 @@ async function add(found) {
     $('add-problem').textContent = problem.message;
   }
   showUnfinished();
-  next();
+  startWaiting();
 }
 
 /** Yields `[file, path]` for a dropped file, or recursively for every file in a dropped folder. */
@@ -527,34 +527,34 @@ const hasFiles = ({ dataTransfer }) => dataTransfer.types.includes('Files');
 addEventListener('dragover', (event) => {
   if (!hasFiles(event)) return;
   event.preventDefault();
-  $('zone').classList.add('over');
+  $('drop-zone').classList.add('over');
 });
 addEventListener('dragleave', ({ relatedTarget }) => {
-  if (!relatedTarget) $('zone').classList.remove('over');
+  if (!relatedTarget) $('drop-zone').classList.remove('over');
 });
 addEventListener('drop', (event) => {
   if (!hasFiles(event)) return;
   event.preventDefault();
-  $('zone').classList.remove('over');
+  $('drop-zone').classList.remove('over');
   // Dropped items are accessible only during the event handler.
   const items = [...event.dataTransfer.items].filter(({ kind }) => kind === 'file');
   const found = items.map((item) => ({ entry: item.webkitGetAsEntry?.(), file: item.getAsFile() }));
-  if (!$('room').hidden) add(dropped(found));
+  if (!$('uploader').hidden) add(dropped(found));
 });
 
 $('folder').addEventListener('change', ({ target }) => tabStorage.setItem('folder', target.value));
 $('folder').addEventListener('input', () => {
-  $('whose').textContent = describeOwner($('folder').value, identity);
+  $('destination-owner').textContent = describeOwner($('folder').value, identity);
 });
-$('policy').addEventListener('change', () => all('asking').forEach((transfer) => transfer.applyConflictPolicy()));
+$('policy').addEventListener('change', () => inStates('asking').forEach((transfer) => transfer.applyConflictPolicy()));
 function pauseAll() {
   // Pause waiting transfers first, or they would start as the running ones are paused.
-  [...all('waiting'), ...all('running')].forEach((transfer) => transfer.pause());
+  [...inStates('waiting'), ...inStates('running')].forEach((transfer) => transfer.pause());
 }
 $('pause-all').addEventListener('click', pauseAll);
-$('resume-all').addEventListener('click', () => all('paused', 'failed').forEach((transfer) => transfer.resume()));
+$('resume-all').addEventListener('click', () => inStates('paused', 'failed').forEach((transfer) => transfer.resume()));
 $('clear').addEventListener('click', () => {
-  for (const { path, row } of all('stored', 'skipped')) {
+  for (const { path, row } of inStates('stored', 'skipped')) {
     transfers.delete(path);
     row.remove();
   }
@@ -562,9 +562,9 @@ $('clear').addEventListener('click', () => {
   $('choose-files').focus();
 });
 
-addEventListener('online', () => all('failed').filter(({ isOffline }) => isOffline).forEach((item) => item.resume()));
+addEventListener('online', () => inStates('failed').filter(({ isOffline }) => isOffline).forEach((item) => item.resume()));
 addEventListener('beforeunload', (event) => {
-  if (all(...ACTIVE_STATES).length) event.preventDefault();
+  if (inStates(...ACTIVE_STATES).length) event.preventDefault();
 });
 
 /* Unfinished uploads from earlier visits, as stored by tus-js-client. */
@@ -581,15 +581,15 @@ async function unfinished() {
 }
 
 async function showUnfinished() {
-  const left = await unfinished();
-  $('before').hidden = !left.length;
-  const shown = left.slice(0, 10).map(({ metadata }) => `/${metadata.path}`);
-  if (left.length > shown.length) shown.push(`and ${files(left.length - shown.length)} more`);
+  const uploads = await unfinished();
+  $('unfinished').hidden = !uploads.length;
+  const shown = uploads.slice(0, 10).map(({ metadata }) => `/${metadata.path}`);
+  if (uploads.length > shown.length) shown.push(`and ${files(uploads.length - shown.length)} more`);
   const line = (text) => Object.assign(document.createElement('li'), { textContent: text });
-  $('before-list').replaceChildren(...shown.map(line));
+  $('unfinished-list').replaceChildren(...shown.map(line));
 }
 
-$('forget').addEventListener('click', async () => {
+$('discard-unfinished').addEventListener('click', async () => {
   for (const { uploadUrl, urlStorageKey } of await unfinished()) {
     const headers = { Authorization: `Bearer ${token}` };
     // If the upload no longer exists or belongs to another user, only the local record is removed.
@@ -616,40 +616,40 @@ function describeOwner(folder, { tenant_name: tenant }) {
 }
 
 async function signIn(candidate) {
-  const problem = $('door-problem');
+  const problem = $('sign-in-problem');
   problem.textContent = '';
   try {
-    const last = identity.tenant;
+    const previousTenant = identity.tenant;
     identity = await fetchIdentity(candidate);
     // Files queued for one tenant must not go to another, either now or by an automatic retry when the
     // browser comes back online.
-    if (last && last !== identity.tenant) {
+    if (previousTenant && previousTenant !== identity.tenant) {
       pauseAll();
-      all('asking').forEach((transfer) => transfer.pause());
-      all('failed').forEach((transfer) => Object.assign(transfer, { isOffline: false }));
+      inStates('asking').forEach((transfer) => transfer.pause());
+      inStates('failed').forEach((transfer) => Object.assign(transfer, { isOffline: false }));
     }
     token = candidate;
     tabStorage.setItem('token', token);
     $('token').value = '';
-    $('who').textContent = identity.user ? `${identity.user} of ${identity.tenant_name}` : `Tenant ${identity.tenant_name}`;
-    $('whose').textContent = describeOwner($('folder').value, identity);
-    for (const [id, hidden] of [['door', true], ['account', false], ['room', false]]) $(id).hidden = hidden;
+    $('identity').textContent = identity.user ? `${identity.user} of ${identity.tenant_name}` : `Tenant ${identity.tenant_name}`;
+    $('destination-owner').textContent = describeOwner($('folder').value, identity);
+    for (const [id, hidden] of [['sign-in', true], ['account', false], ['uploader', false]]) $(id).hidden = hidden;
     $('choose-files').focus();
     await showUnfinished();
-    next();
+    startWaiting();
   } catch ({ status, message }) {
     signOut(message);
     if (status !== 401) $('token').value = candidate;
   }
 }
 
-/** Signs out and prompts for another token, showing `reason` as the reason. */
+/** Signs out and prompts for another token, showing `reason`. */
 function signOut(reason = '') {
   token = '';
   tabStorage.setItem('token', '');
-  $('door').hidden = false;
+  $('sign-in').hidden = false;
   $('account').hidden = true;
-  $('door-problem').textContent = reason;
+  $('sign-in-problem').textContent = reason;
   $('token').focus();
 }
 
@@ -658,7 +658,7 @@ function applySettings(candidate, path) {
   if (path) {
     $('folder').value = path;
     tabStorage.setItem('folder', path);
-    $('whose').textContent = describeOwner(path, identity);
+    $('destination-owner').textContent = describeOwner(path, identity);
   }
   if (!candidate) signOut();
   else if (candidate !== token) signIn(candidate);
@@ -687,8 +687,8 @@ async function confirmLink(link) {
     owner = describeOwner(folder, await fetchIdentity(link.candidate));
   } catch { /* Keep the default description. */ }
   if (pendingLink !== link) return;
-  $('offered').textContent = `${owner}, into the folder ${folder}`;
-  $('offer').hidden = false;
+  $('link-destination').textContent = `${owner}, into the folder ${folder}`;
+  $('link-prompt').hidden = false;
   $('decline').focus();
 }
 
@@ -696,17 +696,17 @@ for (const id of ['accept', 'decline']) {
   $(id).addEventListener('click', () => {
     const { candidate, path } = pendingLink;
     pendingLink = undefined;
-    $('offer').hidden = true;
+    $('link-prompt').hidden = true;
     if (id === 'accept') applySettings(candidate, path);
     $('choose-files').focus();
   });
 }
 
-$('door').addEventListener('submit', (event) => {
+$('sign-in').addEventListener('submit', (event) => {
   event.preventDefault();
   signIn($('token').value.trim());
 });
-$('leave').addEventListener('click', () => {
+$('sign-out').addEventListener('click', () => {
   pauseAll();
   signOut();
 });

@@ -60,7 +60,7 @@ pub(crate) struct App {
     /// Secrets for content encryption.
     pub(crate) secrets: Secrets,
     /// Keyed table for content-defined chunk boundaries.
-    pub(crate) boundaries: Arc<GearTable>,
+    pub(crate) gear_table: Arc<GearTable>,
     pub(crate) buffers: BufferGauge,
     pub(crate) meters: Meters,
     /// Bytes of partially received request headers.
@@ -75,9 +75,9 @@ pub(crate) struct App {
     /// Each caller's share of the three limits above.
     pub(crate) fair_limits: FairLimits,
     pub(crate) tenant_cache: TenantCache,
-    /// The weights with which callers' reads count towards heat.
+    /// How much each tenant's reads count towards promoting a content to a faster tier.
     pub(crate) weights: Weights,
-    /// Resumable uploads whose digests are being verified.
+    /// Resumable uploads that are being reread, to verify a digest or to rechunk them.
     pub(crate) rereads: Rereads,
     /// Per-file locks for PATCH.
     pub(crate) patch_locks: PathLocks,
@@ -87,7 +87,7 @@ pub(crate) struct App {
     /// Verifies tokens from external issuers.
     pub(crate) issuers: Issuers,
     /// Encrypts API key secrets for storage in the filer.
-    pub(crate) seals: SecretCipher,
+    pub(crate) key_secret_cipher: SecretCipher,
     /// The cached result of the last readiness check.
     pub(crate) readiness: tokio::sync::Mutex<Option<Readiness>>,
     /// Cancelled when shutdown begins.
@@ -105,7 +105,7 @@ impl App {
     ) -> Arc<Self> {
         let buffers = BufferGauge::default();
         let limits = [config.requests_max, config.bodies_max, CHANGES_LONG_POLLS_MAX];
-        let [requests, bodies, watchers] = limits.map(|limits| Arc::new(Semaphore::new(limits)));
+        let [requests, bodies, watchers] = limits.map(|limit| Arc::new(Semaphore::new(limit)));
         let fair_limits = FairLimits {
             requests: FairLimit::new(&requests, config.requests_max),
             bodies: FairLimit::new(&bodies, config.bodies_max),
@@ -117,7 +117,7 @@ impl App {
             archives: ArchiveMemory::default(),
             response_memory: ResponseMemory::new(buffers.clone()),
             chunk_codec: ChunkCodec::new(&config, buffers.clone()),
-            secrets: Secrets::new(config.masters.clone(), deps.clock.clone()),
+            secrets: Secrets::new(config.master_keys.clone(), deps.clock.clone()),
             writer: Writer::new(deps.master.clone(), deps.volumes.clone(), deps.random.clone()),
             buffers,
             meters: Meters::new(),
@@ -133,8 +133,9 @@ impl App {
             passwords: Passwords::default(),
             tokens: Tokens::new(&deps.key),
             issuers: Issuers::new(&config.oidc, &deps.clock),
-            seals: deps.key.cipher("secrets of keys"),
-            boundaries: Arc::new(GearTable::new(&deps.key.derive("boundaries of chunks"))),
+            // These two key derivation labels must never change.
+            key_secret_cipher: deps.key.cipher("secrets of keys"),
+            gear_table: Arc::new(GearTable::new(&deps.key.derive("boundaries of chunks"))),
             readiness: tokio::sync::Mutex::new(None),
             stopping,
             tasks: TaskTracker::new(),
@@ -150,15 +151,15 @@ impl App {
     /// Returns `key_unavailable` if that secret cannot be unwrapped.
     pub(crate) async fn boundary_finder(
         &self,
-        seal: Option<&RequiredEncryption>,
+        required: Option<&RequiredEncryption>,
     ) -> Result<BoundaryFinder, Failure> {
-        let boundaries = match seal.filter(|seal| seal.encryption == Encryption::Tenant) {
-            Some(seal) => {
-                Arc::new(GearTable::new(&self.secrets.unwrap_cached(&seal.key).await?.boundary_key()))
+        let gear_table = match required.filter(|required| required.encryption == Encryption::Tenant) {
+            Some(required) => {
+                Arc::new(GearTable::new(&self.secrets.unwrap_cached(&required.key).await?.boundary_key()))
             }
-            None => Arc::clone(&self.boundaries),
+            None => Arc::clone(&self.gear_table),
         };
-        Ok(BoundaryFinder::new(boundaries))
+        Ok(BoundaryFinder::new(gear_table))
     }
 
     /// Whether shutdown has begun.
@@ -219,7 +220,7 @@ fn explain_filer_outage(failure: Failure) -> Failure {
     }
 }
 
-/// Converts the caller to the form used in internal calls.
+/// Returns the credentials for a filer call: the caller's token hash and the tree that it operates on.
 pub(crate) fn token(caller: &Authenticated) -> Caller {
     Caller { token: TokenHash(caller.token_hash()), tree: caller.tree() }
 }

@@ -186,13 +186,15 @@ mod tests {
     fn temporary_token_acts_as_its_key_until_expiry() {
         let random = SeededRandom::shared(1);
         let issue = |seed, expires_ms| tokens(seed).issue([0xab; 32], expires_ms, random.as_ref());
-        let present = |token: &str| read(&[format!("Bearer {token}").as_bytes()]);
-        let good = present(&issue(1, 1_001)).unwrap();
+        let authenticate = |token: &str| read(&[format!("Bearer {token}").as_bytes()]);
+        let good = authenticate(&issue(1, 1_001)).unwrap();
         assert_eq!(good.token_hash(), [0xab; 32]);
         let is_valid_at = |ms| good.check_not_expired(ManualClock::at(ms).as_ref()).is_ok();
         assert!(is_valid_at(1_000) && !is_valid_at(1_001), "a running request does not outlive its token");
-        assert!(good.require_api_key().is_err() && present("hay_secret").unwrap().require_api_key().is_ok());
-        let error_code = |token: &str| present(token).err().map(|failure| failure.code);
+        assert!(
+            good.require_api_key().is_err() && authenticate("hay_secret").unwrap().require_api_key().is_ok()
+        );
+        let error_code = |token: &str| authenticate(token).err().map(|failure| failure.code);
         for bad in [issue(1, 1_000), issue(2, 2_000), issue(1, 2_000) + "0", "hayt_".to_owned()] {
             assert_eq!(error_code(&bad), Some(ErrorCode::Unauthenticated), "{bad}");
         }
@@ -202,7 +204,7 @@ mod tests {
             let mut changed = token.clone().into_bytes();
             changed[at] = if changed[at] == b'0' { b'1' } else { b'0' };
             assert!(error_code(std::str::from_utf8(&changed).unwrap()).is_some(), "digit {at}");
-            assert!(error_code(&token[..at]).is_some(), "cut at {at}");
+            assert!(error_code(&token[..at]).is_some(), "truncated at {at}");
         }
     }
 

@@ -1,6 +1,6 @@
 //! Per-caller accounting: the caller's tenant, its share of each limit and the weight of its reads.
 //!
-//! The tenant is looked up only when needed, such as when permits are scarce. That of an API key is cached.
+//! The tenant is looked up only when needed, such as when permits are scarce. An API key's tenant is cached.
 //! An external identity can be reassigned, so it is looked up every time.
 
 use hay_client::filer::{Caller, TokenHash};
@@ -75,8 +75,8 @@ impl App {
         limit.take((caller.token_hash(), tenant), permits)
     }
 
-    /// Takes a request permit, to be held until the file is written even if the client disconnects. Otherwise a
-    /// client could start unlimited work without waiting for it.
+    /// Takes a request permit, to be held until the file is written even if the client disconnects. Otherwise
+    /// a client could start unlimited work without waiting for it.
     ///
     /// # Errors
     /// Returns `overloaded` if no permit is available.
@@ -123,8 +123,9 @@ impl App {
         Ok(())
     }
 
-    /// Returns the weight of the caller's own tenant, whichever tree the caller reads. A failed lookup
-    /// yields 0, because the tenant may have that weight for privacy.
+    /// Returns how much the caller's reads count towards tier promotion: the weight of its own tenant,
+    /// whichever tree it reads. A failed lookup yields 0, because the operator may have set 0 so that this
+    /// tenant's reads leave no trace.
     pub(crate) async fn read_weight(&self, caller: &Authenticated) -> u32 {
         let weights = &self.weights;
         if let Some(weight) = weights.uniform() {

@@ -17,15 +17,15 @@ use crate::config::GatewayConfig;
 use crate::encryption::format::ciphertext_bytes;
 use crate::ingest::chunk::BufferedChunk;
 use crate::limits::{CODEC_CONTEXTS_MAX, SMALL_BODY_BYTES_MAX};
-use crate::memory::gauge::{BufferGauge, Held};
-use crate::memory::uploads::Lease;
+use crate::memory::gauge::{BufferGauge, GaugeGuard};
+use crate::memory::uploads::MemoryGuard;
 
-/// Larger contents are coded on the blocking pool. This size takes about 100 µs, and the handoff about half
-/// of that.
+/// Larger contents are encoded or decoded on the blocking pool. This size takes about 100 µs, and the handoff
+/// about half of that.
 const INLINE_BYTES_MAX: usize = SMALL_BODY_BYTES_MAX;
 
 /// Memory reservations for a chunk's input and output.
-type Reservations = (Option<Arc<Lease>>, Held, OwnedSemaphorePermit);
+type Reservations = (Option<Arc<MemoryGuard>>, GaugeGuard, OwnedSemaphorePermit);
 
 /// Compresses, encrypts, decrypts and decompresses a gateway's chunks.
 pub(crate) struct ChunkCodec {
@@ -41,7 +41,7 @@ pub(crate) struct ChunkCodec {
 impl ChunkCodec {
     /// Sizes the output budget from `config`, with at least enough for one chunk.
     pub(crate) fn new(config: &GatewayConfig, gauge: BufferGauge) -> Arc<Self> {
-        let output_budget = config.coding_bytes().max(ciphertext_bytes(CHUNK_BYTES_MAX));
+        let output_budget = config.codec_output_bytes().max(ciphertext_bytes(CHUNK_BYTES_MAX));
         Arc::new(Self {
             compression_enabled: config.compress,
             encoders: ContextPool::default(),
@@ -65,7 +65,7 @@ impl ChunkCodec {
         let encode = move |plain: &[u8]| this.encoders.with_context(|e| e.encode(plain));
         // If the thread failed, the chunk is stored uncompressed.
         if let Ok((Some(data), _reservations)) =
-            self.work(chunk, stored_bytes_max(chunk.data.len()), encode).await
+            self.transform(chunk, stored_bytes_max(chunk.data.len()), encode).await
         {
             chunk.recode(Codec::ZSTD, data.into());
         }
@@ -73,7 +73,7 @@ impl ChunkCodec {
 
     /// Runs `work` on a chunk's data, on the blocking pool if it is large. `bytes` is the maximum output
     /// size.
-    async fn work<T: Send + 'static>(
+    async fn transform<T: Send + 'static>(
         self: &Arc<Self>,
         chunk: &BufferedChunk,
         bytes: usize,
@@ -89,7 +89,7 @@ impl ChunkCodec {
         let data = chunk.data.clone();
         // Aborting an upload does not stop the thread, so input and output stay charged until it finishes.
         // The permit is dropped last, so its next holder finds them already uncharged.
-        let reservations = (chunk.lease(), self.gauge.hold(bytes), output_budget);
+        let reservations = (chunk.memory_guard(), self.gauge.hold(bytes), output_budget);
         let work = move || {
             let _thread_permit = thread_permit;
             (work(&data), Some(reservations))
@@ -117,28 +117,28 @@ impl ChunkCodec {
     }
 }
 
-/// A pool of idle codec contexts, since creating one costs more than coding a small content. Also limits the
-/// number of coding threads: more threads than cores are no faster, and each holds a context, a stack and its
-/// data.
+/// A pool of idle codec contexts, since creating one costs more than compressing a small content. Also limits
+/// the number of codec threads: more threads than cores are no faster, and each holds a context, a stack and
+/// its data.
 struct ContextPool<T> {
-    spare: Mutex<Vec<T>>,
+    idle_contexts: Mutex<Vec<T>>,
     threads: Arc<Semaphore>,
 }
 
 impl<T> Default for ContextPool<T> {
     fn default() -> Self {
-        Self { spare: Mutex::new(Vec::new()), threads: Arc::new(Semaphore::new(CODEC_CONTEXTS_MAX)) }
+        Self { idle_contexts: Mutex::new(Vec::new()), threads: Arc::new(Semaphore::new(CODEC_CONTEXTS_MAX)) }
     }
 }
 
 impl<T: Default> ContextPool<T> {
     fn with_context<R>(&self, work: impl FnOnce(&mut T) -> R) -> R {
-        let spare = self.spare.lock().pop();
-        let mut context = spare.unwrap_or_default();
+        let idle_contexts = self.idle_contexts.lock().pop();
+        let mut context = idle_contexts.unwrap_or_default();
         let result = work(&mut context);
-        let mut spare = self.spare.lock();
-        if spare.len() < CODEC_CONTEXTS_MAX {
-            spare.push(context);
+        let mut idle_contexts = self.idle_contexts.lock();
+        if idle_contexts.len() < CODEC_CONTEXTS_MAX {
+            idle_contexts.push(context);
         }
         result
     }
@@ -171,16 +171,16 @@ mod tests {
             let chunk_codec = ChunkCodec::new(&config, gauge.clone());
             let memory = UploadMemory::new(config.ledger(), SystemClock::shared(), gauge.clone(), None);
             let plain = vec![7_u8; 1_000_000];
-            let mut share = memory.share();
-            share.grow(plain.len()).await.unwrap();
-            let mut chunk = BufferedChunk::new(plain.into(), Some(share), None);
+            let mut allocation = memory.new_allocation();
+            allocation.grow(plain.len()).await.unwrap();
+            let mut chunk = BufferedChunk::new(plain.into(), Some(allocation), None);
             assert!(chunk_codec.compress(&mut chunk).now_or_never().is_none());
             drop(chunk);
             assert_eq!(gauge.held(), 1_000_000 + stored_bytes_max(1_000_000) as u64);
             assert_eq!(chunk_codec.encoders.threads.available_permits(), CODEC_CONTEXTS_MAX - 1);
             resume.send(()).unwrap();
             gauge.emptied().await;
-            let all = chunk_codec.output_budget.acquire_many(config.coding_bytes() as u32).await;
+            let all = chunk_codec.output_budget.acquire_many(config.codec_output_bytes() as u32).await;
             assert!(all.is_ok(), "the budget is released");
         });
     }

@@ -19,10 +19,10 @@ use metrics_exporter_prometheus::PrometheusHandle;
 
 use crate::encryption::MasterKeys;
 use crate::limits::{
-    BODY_BYTES_PER_S_MIN, BODY_MEMORY_TIMEOUT, BODY_PARK_IDLE, BODY_PRESSURE_BYTES_PER_S, BODY_PRESSURE_IDLE,
-    BODY_PRESSURE_WINDOW, BODY_RATE_WINDOW, CHUNK_BUDGET_CODING_PERCENT, CHUNK_BUDGET_GROWING_PERCENT,
-    HTTP_BODIES_MAX, HTTP_IDLE_TIMEOUT, SHUTDOWN_GRACE, SMALL_BODY_BYTES_MAX, SPILL_BYTES_MAX,
-    SPILL_PREFERRED_BYTES_MIN, SPILL_RETRY_PAUSE, SPILL_WRITES_MAX,
+    BODY_BYTES_PER_S_MIN, BODY_EVICT_AFTER_IDLE, BODY_MEMORY_TIMEOUT, BODY_PRESSURE_BYTES_PER_S,
+    BODY_PRESSURE_WINDOW, BODY_RATE_WINDOW, BODY_SPILL_AFTER_IDLE, CHUNK_BUDGET_CODEC_PERCENT,
+    CHUNK_BUDGET_GROWING_PERCENT, HTTP_BODIES_MAX, HTTP_IDLE_TIMEOUT, SHUTDOWN_GRACE, SMALL_BODY_BYTES_MAX,
+    SPILL_BYTES_MAX, SPILL_PREFERRED_BYTES_MIN, SPILL_RETRY_PAUSE, SPILL_WRITES_MAX,
 };
 use crate::memory::ledger::{LedgerLimits, SpillLimits};
 use crate::memory::rate::RateLimits;
@@ -34,7 +34,7 @@ pub struct GatewayConfig {
     /// Whether `/metrics` is served without a token.
     pub metrics_open: bool,
     /// Whether the gateway may listen on non-loopback addresses despite having no TLS.
-    pub allow_plain_beyond_loopback: bool,
+    pub allow_insecure_http: bool,
     /// External issuers whose tokens are accepted.
     pub oidc: OidcConfig,
     /// Maximum requests in flight. Further requests get 503.
@@ -47,13 +47,13 @@ pub struct GatewayConfig {
     pub compress: bool,
     /// Master keys that wrap the encryption secrets. Without them, this gateway cannot store or read
     /// encrypted contents.
-    pub masters: Option<Arc<dyn MasterKeys>>,
+    pub master_keys: Option<Arc<dyn MasterKeys>>,
     /// Names of master keys that are permanently lost, and therefore not reported as unusable.
     pub lost_master_keys: Vec<String>,
     /// Directory to which partial chunks spill under memory pressure. It is created if missing, and leftover
-    /// `aside-N` files are removed. It must be owned by the server's user and must not be a symbolic link.
-    /// Avoid a tmpfs, where up to `spill_bytes_max` would still occupy memory. With `None`, slow bodies are
-    /// evicted instead of spilled.
+    /// spill files (named `aside-N`) are removed. It must be owned by the server's user and must not be a
+    /// symbolic link. Avoid a tmpfs, where up to `spill_bytes_max` would still occupy memory. With `None`,
+    /// slow bodies are evicted instead of spilled.
     pub spill_dir: Option<PathBuf>,
     /// Maximum bytes spilled to disk.
     pub spill_bytes_max: usize,
@@ -73,7 +73,8 @@ pub struct GatewayConfig {
     pub idle_timeout: Duration,
     /// How long shutdown waits for requests in flight.
     pub shutdown_grace: Duration,
-    /// How many times a tenant's reads count towards the heat of a content, by tenant name or ID.
+    /// How many times each read by a tenant counts towards promoting the content to a faster tier, by tenant
+    /// name or ID.
     pub tenant_weights: Vec<(String, u32)>,
     /// The weight of tenants that `tenant_weights` does not list.
     pub default_weight: u32,
@@ -83,13 +84,13 @@ impl Default for GatewayConfig {
     fn default() -> Self {
         Self {
             metrics_open: false,
-            allow_plain_beyond_loopback: false,
+            allow_insecure_http: false,
             oidc: OidcConfig::default(),
             requests_max: HTTP_REQUESTS_MAX,
             connections_max: HTTP_CONNECTIONS_MAX,
             chunk_budget_bytes: CHUNK_BUDGET_BYTES,
             compress: true,
-            masters: None,
+            master_keys: None,
             lost_master_keys: Vec::new(),
             spill_dir: None,
             spill_bytes_max: SPILL_BYTES_MAX,
@@ -120,18 +121,22 @@ impl GatewayConfig {
     }
 
     /// Budget for compression and encryption output, in bytes.
-    pub(crate) fn coding_bytes(&self) -> usize {
-        if self.compress || self.masters.is_some() { self.share(CHUNK_BUDGET_CODING_PERCENT) } else { 0 }
+    pub(crate) fn codec_output_bytes(&self) -> usize {
+        if self.compress || self.master_keys.is_some() {
+            self.percent_of_budget(CHUNK_BUDGET_CODEC_PERCENT)
+        } else {
+            0
+        }
     }
 
-    fn share(&self, percent: usize) -> usize {
+    fn percent_of_budget(&self, percent: usize) -> usize {
         self.chunk_budget_bytes / 100 * percent
     }
 
     pub(crate) fn ledger(&self) -> LedgerLimits {
-        let small_bytes = self.share(CHUNK_BUDGET_SMALL_PERCENT);
-        let growing_bytes = self.share(CHUNK_BUDGET_GROWING_PERCENT);
-        let reserved = small_bytes + growing_bytes + self.coding_bytes();
+        let small_bytes = self.percent_of_budget(CHUNK_BUDGET_SMALL_PERCENT);
+        let growing_bytes = self.percent_of_budget(CHUNK_BUDGET_GROWING_PERCENT);
+        let reserved = small_bytes + growing_bytes + self.codec_output_bytes();
         let slots = self.chunk_budget_bytes.saturating_sub(reserved) / CHUNK_BYTES_MAX;
         LedgerLimits {
             small_bytes,
@@ -139,8 +144,8 @@ impl GatewayConfig {
             growing_bytes,
             // Without a slot, partial chunks could deadlock.
             slots: slots.max(1),
-            park_idle: BODY_PARK_IDLE,
-            pressure_idle: BODY_PRESSURE_IDLE.min(self.body_rate_window),
+            spill_after_idle: BODY_SPILL_AFTER_IDLE,
+            evict_after_idle: BODY_EVICT_AFTER_IDLE.min(self.body_rate_window),
             wait_max: BODY_MEMORY_TIMEOUT,
             spill: SpillLimits {
                 bytes: self.spill_bytes_max,

@@ -119,23 +119,23 @@ mod tests {
     #[test]
     fn more_tokens_do_not_raise_a_tenants_share() {
         let all = Arc::new(Semaphore::new(64));
-        let shared = FairLimit::new(&all, 64);
+        let limit = FairLimit::new(&all, 64);
         let tenant = |n| Some(TenantId::from_random(n));
-        let take = |token: u8, tenant| shared.take(([token; 32], tenant), 1).ok();
+        let take = |token: u8, tenant| limit.take(([token; 32], tenant), 1).ok();
         let first: Vec<_> = std::iter::from_fn(|| take(1, tenant(1))).collect();
         assert_eq!(first.len(), 36, "a token leaves permits for the tenant's other tokens");
         let others: Vec<_> = (2..100).filter_map(|token| take(token, tenant(1))).collect();
         assert_eq!(first.len() + others.len(), 48);
-        let error = shared.take(([100; 32], tenant(1)), 1).err().map(|failure| failure.code);
+        let error = limit.take(([100; 32], tenant(1)), 1).err().map(|failure| failure.code);
         assert_eq!(error, Some(ErrorCode::Overloaded));
         assert!(take(101, tenant(2)).is_some(), "another tenant is admitted");
         drop(first);
         assert!(take(100, tenant(1)).is_some());
         drop(others);
-        assert!(shared.tenants.held.lock().is_empty() && shared.tokens.held.lock().is_empty());
-        assert!(!shared.is_scarce());
+        assert!(limit.tenants.held.lock().is_empty() && limit.tokens.held.lock().is_empty());
+        assert!(!limit.is_scarce());
         let _held = all.try_acquire_many(9).unwrap();
-        assert!(shared.is_scarce());
+        assert!(limit.is_scarce());
     }
 
     #[test]

@@ -52,7 +52,7 @@ use memory::spill::SpillDir;
 
 pub use config::{GatewayConfig, GatewayDeps, ReadyCheck};
 pub use encryption::{
-    BackupOpener, LocalKeys, LocalKeysError, MasterKeys, VaultConfig, VaultError, VaultKeys,
+    BackupDecryptor, LocalKeys, LocalKeysError, MasterKeys, VaultConfig, VaultError, VaultKeys,
 };
 pub use oidc::{Algorithm, OidcConfig, OidcConfigError, ParseAlgorithmError};
 pub use openapi::openapi;
@@ -74,7 +74,7 @@ pub enum StartError {
     #[error(
         "{0} is reachable from other machines and the gateway has no TLS; listen on 127.0.0.1, or pass --insecure-no-tls"
     )]
-    BeyondLoopback(SocketAddr),
+    InsecureAddress(SocketAddr),
 }
 
 /// A running gateway.
@@ -110,8 +110,8 @@ impl Gateway {
     ) -> Result<Self, StartError> {
         let address = listener.local_addr()?;
         if !address.ip().is_loopback() {
-            if !config.allow_plain_beyond_loopback {
-                return Err(StartError::BeyondLoopback(address));
+            if !config.allow_insecure_http {
+                return Err(StartError::InsecureAddress(address));
             }
             tracing::warn!(
                 %address,

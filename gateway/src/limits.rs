@@ -12,7 +12,7 @@ pub const HTTP_HEADER_BYTES_MAX: usize = 32 * KIB;
 pub const HTTP_HEADERS_MAX: usize = 100;
 /// Size of a JSON body.
 pub const HTTP_JSON_BYTES_MAX: usize = 64 * KIB;
-/// Largest small body, which needs no chunk slot.
+/// Largest body that counts as small. It is received before any filer call, in a memory pool of its own.
 pub const SMALL_BODY_BYTES_MAX: usize = 64 * KIB;
 /// Chunks in flight per upload.
 pub const UPLOAD_CHUNKS_IN_FLIGHT: usize = 4;
@@ -39,23 +39,25 @@ pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(30);
 
 // ---- gateway buffers ----
 
-/// Percentage of the chunk budget for growing buffers, which need no slot. Slots get what the pools leave.
+/// Percentage of the chunk budget for buffers that grow as data arrives. What no pool takes is divided into
+/// slots, each of which fits one whole chunk.
 pub const CHUNK_BUDGET_GROWING_PERCENT: usize = 25;
 /// Percentage of the chunk budget for compression and encryption output. It is taken from the slots.
-pub const CHUNK_BUDGET_CODING_PERCENT: usize = 12;
+pub const CHUNK_BUDGET_CODEC_PERCENT: usize = 12;
 /// Full-size chunk buffers kept for reuse, within the budget.
 pub const CHUNK_BUFFERS_SPARE_MAX: usize = 2;
 /// Spare buffers are freed after being unused for this long.
 pub const CHUNK_BUFFERS_SPARE_TTL: Duration = Duration::from_secs(1);
-/// Chunks encoded on threads at once; as many can be decoded. Each needs a context of about 200 KiB besides
-/// its data. Also the number of contexts kept for reuse.
+/// Maximum concurrent encoding threads, and also decoding threads. Each needs a context of about 200 KiB
+/// besides its data. Also the number of contexts kept for reuse.
 pub const CODEC_CONTEXTS_MAX: usize = 8;
-/// Under memory pressure, a body that has been idle for this long may lose its buffer.
-pub const BODY_PRESSURE_IDLE: Duration = Duration::from_secs(1);
-/// When slots are scarce, a body that has been idle for this long gives up its slot but keeps its data.
-pub const BODY_PARK_IDLE: Duration = Duration::from_millis(10);
-/// Size of the piece that any download may hold regardless of the budget. Shorter ranges are read in one
-/// piece.
+/// Under memory pressure, a body that has been idle for this long may be evicted if it cannot be spilled.
+pub const BODY_EVICT_AFTER_IDLE: Duration = Duration::from_secs(1);
+/// Under memory pressure, a body that has been idle for this long may be spilled or moved out of its slot. It
+/// keeps its data.
+pub const BODY_SPILL_AFTER_IDLE: Duration = Duration::from_millis(10);
+/// Size of the one buffer that any download may hold regardless of the budget. Shorter ranges are read at
+/// once.
 pub const DOWNLOAD_PIECE_BYTES: usize = 64 * KIB;
 /// Manifest entries that all downloads together may prefetch, so that a large file can be read to its end
 /// even if it is deleted meanwhile. Covers 512 GiB of data in about 9 MiB.
@@ -166,16 +168,16 @@ pub const CHANGES_REQUEST_BYTES_MAX: usize = 8 * KIB;
 
 // ---- metadata backups ----
 
-/// Default retention of the data that a backup references, in log time.
+/// Default retention of the data that a backup references, by the filer's replicated clock.
 pub const BACKUP_RETENTION_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 // ---- resumable uploads ----
 
-/// Default lifetime of an upload after it last received data, in log time.
+/// Default lifetime of an upload after it last received data, by the filer's replicated clock.
 pub const UPLOAD_TTL_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Ranges of received chunks per response.
 pub const UPLOAD_RANGES_MAX: usize = 1_000;
-/// How often completion starts over because the upload changed meanwhile.
+/// How many times completion starts over because the upload changed meanwhile.
 pub const UPLOAD_COMPLETION_ATTEMPTS_MAX: usize = 8;
 
 // ---- content-defined chunking ----
@@ -193,7 +195,8 @@ pub const RECHUNK_CONCURRENCY: usize = 2;
 
 // ---- server-side copy, concatenation and patching ----
 
-/// A smaller chunk at a seam is merged with its neighbour, so that many small appends do not fragment a file.
+/// A smaller chunk where two sources meet is merged with its neighbour, so that many small appends do not
+/// fragment a file.
 pub const COMPOSED_CHUNK_BYTES_MIN: usize = MIB;
 /// Manifest pages read at once, and concurrent commands that reference their chunks.
 pub const COMPOSE_PAGE_CONCURRENCY: u64 = 8;
@@ -228,9 +231,9 @@ pub const VAULT_RESPONSE_BYTES_MAX: usize = 16 * KIB;
 pub const WEIGHT_CACHE_TTL: Duration = Duration::from_secs(60);
 /// How long a read waits for the lookup of its tenant, and how long weight 0 applies if that fails.
 pub const WEIGHT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// Concurrent calls of one request for the tier of a file.
+/// Concurrent internal calls while looking up the tiers of one file.
 pub const FILE_TIER_CALLS_MAX: usize = 16;
-/// Volume IDs listed with the tier of a file.
+/// Volume IDs listed in the response about a file's tiers.
 pub const FILE_TIER_VOLUMES_MAX: usize = 256;
 /// Volume servers that one listing of background jobs queries concurrently.
 pub const JOB_STATUS_CALLS_MAX: usize = 32;

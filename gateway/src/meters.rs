@@ -14,7 +14,9 @@ pub(crate) enum RouteLabel {
     Delete,
     List,
     Admin,
+    /// Health checks, metrics and other endpoints for operators.
     Operations,
+    /// Requests that match no route.
     Refused,
 }
 

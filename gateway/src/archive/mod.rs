@@ -38,8 +38,8 @@ impl ArchiveEntry<'_> {
     }
 }
 
-/// An archive being written. For each entry, send its `head`, then what `data` returns for each piece of its
-/// data, then its `tail`.
+/// An archive being written. For each entry, send the output of `entry_header`, of `data` for each buffer of
+/// its contents, and of `entry_footer`.
 pub(crate) enum Archive {
     /// Holds the size of the current file.
     Tar(u64),
@@ -55,13 +55,13 @@ impl Archive {
     }
 
     /// Returns the header of a file or directory.
-    pub(crate) fn head(&mut self, entry: ArchiveEntry<'_>) -> Vec<u8> {
+    pub(crate) fn entry_header(&mut self, entry: ArchiveEntry<'_>) -> Vec<u8> {
         match self {
             Self::Tar(size) => {
                 *size = entry.size;
-                tar::head(entry)
+                tar::entry_header(entry)
             }
-            Self::Zip(zip) => zip.head(entry),
+            Self::Zip(zip) => zip.entry_header(entry),
         }
     }
 
@@ -74,10 +74,10 @@ impl Archive {
     }
 
     /// Returns the bytes that follow the current file's data.
-    pub(crate) fn tail(&mut self) -> Bytes {
+    pub(crate) fn entry_footer(&mut self) -> Bytes {
         match self {
             Self::Tar(size) => tar::padding(*size),
-            Self::Zip(zip) => zip.tail().into(),
+            Self::Zip(zip) => zip.entry_footer().into(),
         }
     }
 

@@ -13,8 +13,9 @@ pub(crate) fn entry_name(path: &str) -> Cow<'_, str> {
     if !path.split('/').any(needs_encoding) {
         return Cow::Borrowed(path);
     }
-    let safe = |segment: &str| if needs_encoding(segment) { encode(segment) } else { segment.to_owned() };
-    Cow::Owned(path.split('/').map(safe).collect::<Vec<_>>().join("/"))
+    let make_safe =
+        |segment: &str| if needs_encoding(segment) { encode(segment) } else { segment.to_owned() };
+    Cow::Owned(path.split('/').map(make_safe).collect::<Vec<_>>().join("/"))
 }
 
 /// A segment that looks like the encoding of another is encoded too, so that the two cannot collide.

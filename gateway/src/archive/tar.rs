@@ -12,7 +12,7 @@ const USTAR_SIZE_LIMIT: u64 = 8 << 30;
 const USTAR_NAME_BYTES: usize = 100;
 
 /// Returns the header blocks of an entry.
-pub(super) fn head(entry: ArchiveEntry<'_>) -> Vec<u8> {
+pub(super) fn entry_header(entry: ArchiveEntry<'_>) -> Vec<u8> {
     let mut records = Vec::new();
     if entry.name.len() > USTAR_NAME_BYTES || !entry.name.is_ascii() {
         records.extend(record("path", entry.name));
@@ -20,16 +20,16 @@ pub(super) fn head(entry: ArchiveEntry<'_>) -> Vec<u8> {
     if entry.size >= USTAR_SIZE_LIMIT {
         records.extend(record("size", &entry.size.to_string()));
     }
-    let mut head = Vec::with_capacity(BLOCK_BYTES);
+    let mut entry_header = Vec::with_capacity(BLOCK_BYTES);
     if !records.is_empty() {
         let size = records.len() as u64;
-        head.extend(block(EntryType::XHeader, ArchiveEntry { name: "PaxHeader", size, ..entry }));
-        head.extend(records);
-        head.extend(padding(size));
+        entry_header.extend(block(EntryType::XHeader, ArchiveEntry { name: "PaxHeader", size, ..entry }));
+        entry_header.extend(records);
+        entry_header.extend(padding(size));
     }
     let kind = if entry.is_directory() { EntryType::Directory } else { EntryType::Regular };
-    head.extend(block(kind, entry));
-    head
+    entry_header.extend(block(kind, entry));
+    entry_header
 }
 
 fn block(kind: EntryType, entry: ArchiveEntry<'_>) -> [u8; BLOCK_BYTES] {

@@ -27,8 +27,12 @@ fn write(format: ArchiveFormat, to: &Path, entries: &[(&str, Content<'_>)]) {
             Text(bytes) => bytes.len() as u64,
             Zeros(size) => *size,
         };
-        file.write_all(&archive.head(ArchiveEntry { name, size, modified_ms: MODIFIED_S * 1_000 + 999 }))
-            .unwrap();
+        file.write_all(&archive.entry_header(ArchiveEntry {
+            name,
+            size,
+            modified_ms: MODIFIED_S * 1_000 + 999,
+        }))
+        .unwrap();
         match content {
             Text(bytes) => {
                 // Feed the data in pieces, as a stream would.
@@ -43,7 +47,7 @@ fn write(format: ArchiveFormat, to: &Path, entries: &[(&str, Content<'_>)]) {
             }
         }
         if !name.ends_with('/') {
-            file.write_all(&archive.tail()).unwrap();
+            file.write_all(&archive.entry_footer()).unwrap();
         }
     }
     file.write_all(&archive.end()).unwrap();
@@ -176,10 +180,14 @@ fn zip_index_stays_within_its_estimate() {
     let mut zip = Zip::default();
     let (name, size) = ("x".repeat(1_000), 9 << 30);
     for _ in 0..2 {
-        zip.head(ArchiveEntry { name: &name, size, modified_ms: 0 });
-        zip.tail();
+        zip.entry_header(ArchiveEntry { name: &name, size, modified_ms: 0 });
+        zip.entry_footer();
     }
-    let two = zip.end().len();
+    let index_length = zip.end().len();
     // The zip64 end records take 98 bytes.
-    assert_eq!(two, 98 + 2 * index_bytes(ArchiveFormat::Zip, &name) - 8, "the first entry is at offset 0");
+    assert_eq!(
+        index_length,
+        98 + 2 * index_bytes(ArchiveFormat::Zip, &name) - 8,
+        "the first entry is at offset 0"
+    );
 }

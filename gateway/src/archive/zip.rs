@@ -38,7 +38,7 @@ const BLOCK_HEADER_BYTES: u64 = 5;
 #[derive(Default)]
 pub(crate) struct Zip {
     /// Current offset in the archive.
-    at: u64,
+    offset: u64,
     /// The central directory so far.
     index: Vec<u8>,
     count: u64,
@@ -114,38 +114,38 @@ impl File {
 impl Zip {
     /// Returns an entry's local header (4.3.7) and the header of its first block. An entry without data is
     /// added to the index immediately.
-    pub(super) fn head(&mut self, entry: ArchiveEntry<'_>) -> Vec<u8> {
+    pub(super) fn entry_header(&mut self, entry: ArchiveEntry<'_>) -> Vec<u8> {
         let file = File {
             name: entry.name.to_owned(),
             size: entry.size,
             modified_s: entry.modified_s(),
-            header_offset: self.at,
+            header_offset: self.offset,
             checksum: Hasher::new(),
             written: 0,
         };
-        let mut head = Vec::with_capacity(INDEX_ENTRY_BYTES_MAX + file.name.len());
-        head.put_u32_le(0x0403_4b50);
-        file.write_common_fields(0, [0; 2], &mut head);
-        head.put_u16_le(TIME_BYTES + if file.needs_zip64() { 20 } else { 0 });
-        head.extend_from_slice(file.name.as_bytes());
-        file.write_timestamp(&mut head);
+        let mut entry_header = Vec::with_capacity(INDEX_ENTRY_BYTES_MAX + file.name.len());
+        entry_header.put_u32_le(0x0403_4b50);
+        file.write_common_fields(0, [0; 2], &mut entry_header);
+        entry_header.put_u16_le(TIME_BYTES + if file.needs_zip64() { 20 } else { 0 });
+        entry_header.extend_from_slice(file.name.as_bytes());
+        file.write_timestamp(&mut entry_header);
         if file.needs_zip64() {
             // The presence of the zip64 field signals that the data descriptor has 64-bit sizes.
-            head.put_u16_le(1);
-            head.put_u16_le(16);
-            head.put_bytes(0, 16);
+            entry_header.put_u16_le(1);
+            entry_header.put_u16_le(16);
+            entry_header.put_bytes(0, 16);
         }
-        self.at += head.len() as u64;
+        self.offset += entry_header.len() as u64;
         if file.size == 0 {
             self.add_to_index(&file, 0);
         } else {
             if file.is_padded() {
-                head.extend(block_header(0, false));
+                entry_header.extend(block_header(0, false));
             }
-            head.extend(file.next_block());
+            entry_header.extend(file.next_block());
             self.file = Some(file);
         }
-        head
+        entry_header
     }
 
     /// Adds the next bytes of the current file to its checksum, and returns them with block headers.
@@ -165,41 +165,41 @@ impl Zip {
     }
 
     /// Returns the data descriptor (4.3.9) and adds the file to the index.
-    pub(super) fn tail(&mut self) -> Vec<u8> {
+    pub(super) fn entry_footer(&mut self) -> Vec<u8> {
         let Some(file) = self.file.take() else { return Vec::new() };
         let checksum = file.checksum.clone().finalize();
-        let mut tail = Vec::with_capacity(24);
-        tail.put_u32_le(0x0807_4b50);
-        tail.put_u32_le(checksum);
+        let mut entry_footer = Vec::with_capacity(24);
+        entry_footer.put_u32_le(0x0807_4b50);
+        entry_footer.put_u32_le(checksum);
         for size in [file.deflated_size(), file.size] {
-            tail.put_uint_le(size, if file.needs_zip64() { 8 } else { 4 });
+            entry_footer.put_uint_le(size, if file.needs_zip64() { 8 } else { 4 });
         }
-        self.at += file.deflated_size() + tail.len() as u64;
+        self.offset += file.deflated_size() + entry_footer.len() as u64;
         self.add_to_index(&file, checksum);
-        tail
+        entry_footer
     }
 
     /// Adds an entry to the index (4.3.12).
     fn add_to_index(&mut self, file: &File, checksum: u32) {
-        let short = |number: u64| u32::try_from(number).unwrap_or(ZIP64_MARKER);
+        let clamp_to_u32 = |number: u64| u32::try_from(number).unwrap_or(ZIP64_MARKER);
         let mut zip64_fields = Vec::with_capacity(24);
         if file.needs_zip64() {
             [file.size, file.deflated_size()].into_iter().for_each(|size| zip64_fields.put_u64_le(size));
         }
-        if short(file.header_offset) == ZIP64_MARKER {
+        if clamp_to_u32(file.header_offset) == ZIP64_MARKER {
             zip64_fields.put_u64_le(file.header_offset);
         }
         let index = &mut self.index;
         index.put_u32_le(0x0201_4b50);
         index.put_u16_le(VERSION_MADE_BY);
         file.write_common_fields(checksum, [file.deflated_size(), file.size], index);
-        let extra = if zip64_fields.is_empty() { 0 } else { 4 + zip64_fields.len() as u16 };
-        index.put_u16_le(TIME_BYTES + extra);
+        let zip64_bytes = if zip64_fields.is_empty() { 0 } else { 4 + zip64_fields.len() as u16 };
+        index.put_u16_le(TIME_BYTES + zip64_bytes);
         // No comment, first disk, binary data.
         index.put_bytes(0, 6);
         // The Unix mode and the DOS directory attribute.
         index.put_u32_le(if file.is_directory() { 0o040_755 << 16 | 0x10 } else { 0o100_644 << 16 });
-        index.put_u32_le(short(file.header_offset));
+        index.put_u32_le(clamp_to_u32(file.header_offset));
         index.extend_from_slice(file.name.as_bytes());
         file.write_timestamp(index);
         if !zip64_fields.is_empty() {
@@ -212,30 +212,30 @@ impl Zip {
 
     /// Returns the index and the end records that point to it.
     pub(super) fn end(self) -> Vec<u8> {
-        let Self { at, mut index, count, .. } = self;
+        let Self { offset, mut index, count, .. } = self;
         let length = index.len() as u64;
-        let short = u16::try_from(count).unwrap_or(u16::MAX);
-        if short == u16::MAX || at + length >= u64::from(ZIP64_MARKER) {
+        let clamped_count = u16::try_from(count).unwrap_or(u16::MAX);
+        if clamped_count == u16::MAX || offset + length >= u64::from(ZIP64_MARKER) {
             // 4.3.14
             index.put_u32_le(0x0606_4b50);
             index.put_u64_le(44);
             index.put_u16_le(VERSION_MADE_BY);
             index.put_u16_le(VERSION_NEEDED_ZIP64);
             index.put_u64_le(0);
-            [count, count, length, at].into_iter().for_each(|number| index.put_u64_le(number));
+            [count, count, length, offset].into_iter().for_each(|number| index.put_u64_le(number));
             // 4.3.15
             index.put_u32_le(0x0706_4b50);
             index.put_u32_le(0);
-            index.put_u64_le(at + length);
+            index.put_u64_le(offset + length);
             index.put_u32_le(1);
         }
         // 4.3.16
         index.put_u32_le(0x0605_4b50);
         index.put_u32_le(0);
-        index.put_u16_le(short);
-        index.put_u16_le(short);
+        index.put_u16_le(clamped_count);
+        index.put_u16_le(clamped_count);
         index.put_u32_le(u32::try_from(length).unwrap_or(ZIP64_MARKER));
-        index.put_u32_le(u32::try_from(at).unwrap_or(ZIP64_MARKER));
+        index.put_u32_le(u32::try_from(offset).unwrap_or(ZIP64_MARKER));
         index.put_u16_le(0);
         index
     }
@@ -256,14 +256,16 @@ fn block_header(length: u16, is_last: bool) -> Vec<u8> {
 /// Returns the DOS time and date in UTC (4.4.6), clamped to the years 1980 to 2107.
 fn dos_time(seconds: u64) -> (u16, u16) {
     let timestamp = i64::try_from(seconds).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
-    let at = timestamp.unwrap_or(Timestamp::MAX).to_zoned(TimeZone::UTC).datetime();
+    let datetime = timestamp.unwrap_or(Timestamp::MAX).to_zoned(TimeZone::UTC).datetime();
     // These components are never negative.
     let unsigned = |number: i8| u16::from(number.unsigned_abs());
-    match at.year() {
+    match datetime.year() {
         ..1980 => (0, 1 << 5 | 1),
         year @ 1980..=2107 => (
-            unsigned(at.hour()) << 11 | unsigned(at.minute()) << 5 | (unsigned(at.second()) / 2),
-            (year - 1980).unsigned_abs() << 9 | unsigned(at.month()) << 5 | unsigned(at.day()),
+            unsigned(datetime.hour()) << 11
+                | unsigned(datetime.minute()) << 5
+                | (unsigned(datetime.second()) / 2),
+            (year - 1980).unsigned_abs() << 9 | unsigned(datetime.month()) << 5 | unsigned(datetime.day()),
         ),
         _ => (23 << 11 | 59 << 5 | 29, 127 << 9 | 12 << 5 | 31),
     }

@@ -21,32 +21,34 @@ impl ChunkCodec {
     ///
     /// # Errors
     /// Returns `key_unavailable` if the secret cannot be unwrapped. There is no fallback to plaintext.
-    pub(crate) async fn seal(
+    pub(crate) async fn encrypt(
         self: &Arc<Self>,
         secrets: &Secrets,
         hash: &ContentHash,
         chunk: &mut BufferedChunk,
     ) -> Result<(), Failure> {
-        let current = chunk.codec.seal().map(|seal| (seal.key, chunk.codec.encryption()));
-        if current == chunk.seal_with.as_ref().map(|policy| (policy.key.id, policy.encryption)) {
+        let current_key = chunk.codec.seal().map(|params| (params.key, chunk.codec.encryption()));
+        if current_key == chunk.required_encryption.as_ref().map(|policy| (policy.key.id, policy.encryption))
+        {
             return Ok(());
         }
         // The policy has changed since the chunk was encrypted, so decrypt it first.
-        if let Some((seal, key)) = chunk.codec.seal().zip(chunk.key.take()) {
+        if let Some((params, key)) = chunk.codec.seal().zip(chunk.key.take()) {
             let needle_bytes = chunk.data.len() as u32;
             let span =
                 FrameSpan::new(0..plaintext_bytes(needle_bytes).map_err(encryption_failed)?, needle_bytes);
-            let open = move |stored: &[u8]| key.open(seal, &span, stored);
-            let (plaintext, _reservations) = self.work(chunk, needle_bytes as usize, open).await?;
+            let decrypt = move |stored: &[u8]| key.decrypt(params, &span, stored);
+            let (plaintext, _reservations) = self.transform(chunk, needle_bytes as usize, decrypt).await?;
             chunk.recode(chunk.codec.inner(), plaintext.map_err(encryption_failed)?.into());
         }
-        let Some(policy) = chunk.seal_with.clone() else { return Ok(()) };
+        let Some(policy) = chunk.required_encryption.clone() else { return Ok(()) };
         let key = secrets.unwrap_cached(&policy.key).await?.content_key(hash);
         let (codec, secret, task_key) = (chunk.codec, policy.key.id, key.clone());
-        let seal = move |data: &[u8]| task_key.seal(secret, codec, data);
-        let (sealed, _reservations) = self.work(chunk, ciphertext_bytes(chunk.data.len()), seal).await?;
-        let (seal, data) = sealed.map_err(encryption_failed)?;
-        chunk.recode(codec.sealed(policy.encryption, seal), data.into());
+        let encrypt = move |data: &[u8]| task_key.encrypt(secret, codec, data);
+        let (encrypted, _reservations) =
+            self.transform(chunk, ciphertext_bytes(chunk.data.len()), encrypt).await?;
+        let (params, data) = encrypted.map_err(encryption_failed)?;
+        chunk.recode(codec.sealed(policy.encryption, params), data.into());
         chunk.key = Some(key);
         Ok(())
     }
@@ -55,19 +57,19 @@ impl ChunkCodec {
     ///
     /// # Errors
     /// Returns `corrupt` if decryption fails.
-    pub(crate) async fn open(
+    pub(crate) async fn decrypt(
         self: &Arc<Self>,
         key: ContentKey,
-        (seal, span): (EncryptionParams, FrameSpan),
+        (params, span): (EncryptionParams, FrameSpan),
         stored: Bytes,
     ) -> Result<Bytes, Failure> {
         let plaintext = if stored.len() <= INLINE_BYTES_MAX {
-            key.open(seal, &span, &stored)
+            key.decrypt(params, &span, &stored)
         } else {
             let thread_permit = self.decoders.thread_permit().await;
             let work = tokio::task::spawn_blocking(move || {
                 let _thread_permit = thread_permit;
-                key.open(seal, &span, &stored)
+                key.decrypt(params, &span, &stored)
             });
             work.await
                 .map_err(|_| Failure::new(ErrorCode::Internal, "the task that decrypts a chunk failed"))?

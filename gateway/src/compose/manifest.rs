@@ -14,7 +14,7 @@ use hay_common::manifest::RootBuilder;
 use hay_common::model::{Chunk, LocatedChunk};
 use tokio::task::JoinHandle;
 
-use super::source::{ChunkIterator, Origin, Part, Piece, read_into};
+use super::source::{ByteSource, ChunkIterator, Segment, SourceRange, read_into};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::download::plan::{ChunkSlice, end_of};
@@ -38,8 +38,8 @@ pub(crate) struct Target {
     pub(crate) put: PutFile,
 }
 
-/// Whether a source chunk is reused unchanged. A small chunk at a seam is merged with its neighbour, so that
-/// repeated small appends do not fragment the file.
+/// Whether a source chunk is reused unchanged. A small chunk at a seam, where two segments meet, is merged
+/// with its neighbour, so that repeated small appends do not fragment the file.
 fn is_reusable(size: u32, (is_whole, is_at_seam): (bool, bool)) -> bool {
     is_whole && (!is_at_seam || size as usize >= COMPOSED_CHUNK_BYTES_MIN)
 }
@@ -68,7 +68,7 @@ pub(super) struct ManifestBuilder {
     /// Final size of the file in bytes.
     size: u64,
     root: RootBuilder,
-    first: Option<Chunk>,
+    first_chunk: Option<Chunk>,
     /// Buffered bytes that do not form a chunk yet.
     buffer: Option<ChunkBuffer>,
     /// Reused chunks that still need references, and the position of the first.
@@ -90,7 +90,7 @@ impl ManifestBuilder {
             writer: Arc::new(writer),
             size,
             root: RootBuilder::new(),
-            first: None,
+            first_chunk: None,
             buffer: None,
             pending: (Position::default(), Vec::new()),
             store_task: None,
@@ -98,8 +98,12 @@ impl ManifestBuilder {
     }
 
     /// Builds and publishes the file. The manifest is abandoned if it is not published.
-    pub(super) async fn build(mut self, pieces: &[Piece], versions: &[SourceFile]) -> Result<Put, Failure> {
-        let put = match self.fill(pieces).await {
+    pub(super) async fn build(
+        mut self,
+        segments: &[Segment],
+        versions: &[SourceFile],
+    ) -> Result<Put, Failure> {
+        let put = match self.add_segments(segments).await {
             Ok(()) => self.publish(versions).await,
             Err(failure) => Err(failure),
         };
@@ -107,7 +111,7 @@ impl ManifestBuilder {
         let _ = self.wait_for_store().await;
         let FileWriter { app, target, session, manifest, stored_bytes, .. } = self.writer.as_ref();
         let is_published = put.as_ref().is_ok_and(|put| put.entry.manifest == Some(*manifest));
-        if self.first.is_some() && !is_published {
+        if self.first_chunk.is_some() && !is_published {
             let (filer, caller) = (&app.deps.filer, token(&target.caller));
             let mut abandoned = Err(());
             if let Err(error) = &put {
@@ -125,39 +129,41 @@ impl ManifestBuilder {
         put
     }
 
-    async fn fill(&mut self, pieces: &[Piece]) -> Result<(), Failure> {
-        for (index, piece) in pieces.iter().enumerate() {
-            match piece {
-                Piece::Part(part) => self.add_part(part, index + 1 == pieces.len()).await?,
-                Piece::Bytes(bytes) => self.add_bytes(bytes.clone()).await?,
+    async fn add_segments(&mut self, segments: &[Segment]) -> Result<(), Failure> {
+        for (index, segment) in segments.iter().enumerate() {
+            match segment {
+                Segment::SourceRange(source_range) => {
+                    self.add_source_range(source_range, index + 1 == segments.len()).await?
+                }
+                Segment::Bytes(bytes) => self.add_bytes(bytes.clone()).await?,
             }
         }
         Ok(())
     }
 
-    async fn add_part(&mut self, part: &Part, is_last: bool) -> Result<(), Failure> {
+    async fn add_source_range(&mut self, source_range: &SourceRange, is_last: bool) -> Result<(), Failure> {
         let writer = Arc::clone(&self.writer);
         // A file that fits one small chunk needs no manifest.
         let may_reuse = self.size > COMPOSED_CHUNK_BYTES_MIN as u64
-            && part.origin.is_in_tree_of(&writer.app, &writer.target.caller).await?;
-        let mut chunk_iter = ChunkIterator::begin(&writer.app, part).await?;
+            && source_range.source.is_in_tree_of(&writer.app, &writer.target.caller).await?;
+        let mut chunk_iter = ChunkIterator::begin(&writer.app, source_range).await?;
         while let Some(located) = chunk_iter.next().await? {
-            let is_last_chunk = end_of(&located) >= part.end;
-            let range = part.within(located);
-            let size = range.located.chunk.size;
+            let is_last_chunk = end_of(&located) >= source_range.end;
+            let chunk_slice = source_range.within(located);
+            let size = chunk_slice.located.chunk.size;
             let is_at_seam = self.buffer.is_some() || (is_last_chunk && !is_last);
-            if may_reuse && is_reusable(size, (range.end - range.start == size, is_at_seam)) {
-                self.reuse(&part.origin, range.located).await?;
+            if may_reuse && is_reusable(size, (chunk_slice.end - chunk_slice.start == size, is_at_seam)) {
+                self.reuse(&source_range.source, chunk_slice.located).await?;
             } else {
-                self.flush_references(&part.origin).await?;
-                self.copy(&part.origin, range).await?;
+                self.flush_references(&source_range.source).await?;
+                self.copy(&source_range.source, chunk_slice).await?;
             }
         }
-        self.flush_references(&part.origin).await
+        self.flush_references(&source_range.source).await
     }
 
     /// Appends an existing chunk to the manifest.
-    async fn reuse(&mut self, origin: &Origin, located: LocatedChunk) -> Result<(), Failure> {
+    async fn reuse(&mut self, source: &ByteSource, located: LocatedChunk) -> Result<(), Failure> {
         if let Some(buffer) = self.buffer.take() {
             self.store(buffer).await?;
         }
@@ -167,17 +173,17 @@ impl ManifestBuilder {
             *first_position = position;
         }
         pending.push(located);
-        if pending.len() == REFERENCE_BATCH { self.flush_references(origin).await } else { Ok(()) }
+        if pending.len() == REFERENCE_BATCH { self.flush_references(source).await } else { Ok(()) }
     }
 
     /// Adds references to all pending chunks. Each batch states its position, so batches may commit in any
     /// order.
-    async fn flush_references(&mut self, origin: &Origin) -> Result<(), Failure> {
+    async fn flush_references(&mut self, source: &ByteSource) -> Result<(), Failure> {
         let (mut position, pending) = std::mem::take(&mut self.pending);
         let writer = &self.writer;
         let mut batches = Vec::new();
         for batch in pending.chunks(REFS_PER_ROW_MAX) {
-            batches.push(writer.add_references(origin, batch, position));
+            batches.push(writer.add_references(source, batch, position));
             position.number += batch.len() as u32;
             position.offset += batch.iter().map(|located| u64::from(located.chunk.size)).sum::<u64>();
         }
@@ -186,16 +192,16 @@ impl ManifestBuilder {
     }
 
     /// Copies bytes from a chunk that is not reused.
-    async fn copy(&mut self, origin: &Origin, range: ChunkSlice) -> Result<(), Failure> {
+    async fn copy(&mut self, source: &ByteSource, range: ChunkSlice) -> Result<(), Failure> {
         let ChunkSlice { located, mut start, end } = range;
         while start < end {
             let mut buffer = self.take_buffer().await?;
             let capacity = u32::try_from(CHUNK_BYTES_MAX.saturating_sub(buffer.len())).unwrap_or(u32::MAX);
-            let until = end.min(start.saturating_add(capacity));
-            let part = ChunkSlice { located: located.clone(), start, end: until };
-            read_into(&self.writer.app, origin, part, &mut buffer).await?;
+            let slice_end = end.min(start.saturating_add(capacity));
+            let chunk_slice = ChunkSlice { located: located.clone(), start, end: slice_end };
+            read_into(&self.writer.app, source, chunk_slice, &mut buffer).await?;
             self.return_buffer(buffer).await?;
-            start = until;
+            start = slice_end;
         }
         Ok(())
     }
@@ -203,7 +209,7 @@ impl ManifestBuilder {
     async fn add_bytes(&mut self, mut bytes: Bytes) -> Result<(), Failure> {
         while !bytes.is_empty() {
             let mut buffer = self.take_buffer().await?;
-            buffer.take(&mut bytes, CHUNK_BYTES_MAX, None).await.map_err(buffer_failure)?;
+            buffer.fill_from(&mut bytes, CHUNK_BYTES_MAX, None).await.map_err(buffer_failure)?;
             self.return_buffer(buffer).await?;
         }
         Ok(())
@@ -231,9 +237,9 @@ impl ManifestBuilder {
     /// Stores a buffer as a chunk in the background, while the following data is read.
     async fn store(&mut self, buffer: ChunkBuffer) -> Result<(), Failure> {
         self.wait_for_store().await?;
-        let (chunk, full) = into_chunk(buffer).await?;
+        let (chunk, buffered) = into_chunk(buffer).await?;
         let (writer, position) = (Arc::clone(&self.writer), self.assign_position(chunk)?);
-        let work = async move { writer.store(position, chunk, full).await };
+        let work = async move { writer.store(position, chunk, buffered).await };
         self.store_task = Some(spawn_detached(&self.writer.app, work));
         Ok(())
     }
@@ -256,13 +262,13 @@ impl ManifestBuilder {
         }
         let position = Position { number, offset: self.root.size() };
         self.root.push(chunk);
-        self.first.get_or_insert(chunk);
+        self.first_chunk.get_or_insert(chunk);
         Ok(position)
     }
 
     async fn publish(&mut self, versions: &[SourceFile]) -> Result<Put, Failure> {
         let buffer = self.buffer.take();
-        let Some(first) = self.first else {
+        let Some(first) = self.first_chunk else {
             return self.writer.publish_small(buffer, versions).await;
         };
         if let Some(buffer) = buffer {
@@ -288,13 +294,13 @@ impl ManifestBuilder {
 
 /// Hashes a buffer and turns it into a chunk ready to be stored.
 async fn into_chunk(buffer: ChunkBuffer) -> Result<(Chunk, BufferedChunk), Failure> {
-    let (data, share) = buffer.finish().await.map_err(buffer_failure)?;
-    let full = BufferedChunk::new(data.into(), Some(share), None);
-    Ok((chunk_of(hash_of(&full.data).await?, &full.data)?, full))
+    let (data, allocation) = buffer.finish().await.map_err(buffer_failure)?;
+    let buffered = BufferedChunk::new(data.into(), Some(allocation), None);
+    Ok((chunk_of(hash_of(&buffered.data).await?, &buffered.data)?, buffered))
 }
 
 impl FileWriter {
-    async fn add(&self, position: Position, chunks: Vec<ChunkRef>) -> Result<(), Failure> {
+    async fn add_at(&self, position: Position, chunks: Vec<ChunkRef>) -> Result<(), Failure> {
         let Position { number: first_number, offset: first_offset } = position;
         let add = AddReferences { manifest: self.manifest, first_number, first_offset, chunks };
         self.app.deps.filer.add_references(token(&self.target.caller), &self.session, add).await
@@ -304,7 +310,7 @@ impl FileWriter {
     /// encryption is stored again.
     async fn add_references(
         &self,
-        origin: &Origin,
+        source: &ByteSource,
         batch: &[LocatedChunk],
         position: Position,
     ) -> Result<(), Failure> {
@@ -312,7 +318,7 @@ impl FileWriter {
         let mut usable =
             if self.is_encrypted { self.usable_copies(batch).await? } else { vec![true; batch.len()] };
         if usable.iter().all(|is_usable| *is_usable) {
-            match self.add(position, batch.iter().map(reference_to).collect()).await {
+            match self.add_at(position, batch.iter().map(reference_to).collect()).await {
                 Err(missing_copy) if missing_copy.code == ErrorCode::CopyGone => {
                     usable = self.usable_copies(batch).await?
                 }
@@ -323,14 +329,14 @@ impl FileWriter {
         for (located, is_usable) in batch.iter().zip(usable) {
             let size = located.chunk.size;
             if is_usable {
-                self.add(position, vec![reference_to(located)]).await?;
+                self.add_at(position, vec![reference_to(located)]).await?;
             } else {
                 let mut buffer = ChunkBuffer::new(&self.app.uploads);
                 buffer.reserve(size as usize).await.map_err(buffer_failure)?;
                 let whole_chunk = ChunkSlice { located: located.clone(), start: 0, end: size };
-                read_into(&self.app, origin, whole_chunk, &mut buffer).await?;
-                let (chunk, full) = into_chunk(buffer).await?;
-                self.store(position, chunk, full).await?;
+                read_into(&self.app, source, whole_chunk, &mut buffer).await?;
+                let (chunk, buffered) = into_chunk(buffer).await?;
+                self.store(position, chunk, buffered).await?;
             }
             position = Position { number: position.number + 1, offset: position.offset + u64::from(size) };
         }
@@ -341,16 +347,23 @@ impl FileWriter {
     async fn usable_copies(&self, batch: &[LocatedChunk]) -> Result<Vec<bool>, Failure> {
         let hashes: Vec<ContentHash> = batch.iter().map(|located| located.chunk.hash).collect();
         let Target { caller, put } = &self.target;
-        Ok(self.app.deps.filer.find_own(token(caller), &hashes, (Some(&put.path), None)).await?.owned)
+        Ok(self.app.deps.filer.find_owned(token(caller), &hashes, (Some(&put.path), None)).await?.owned)
     }
 
-    async fn store(&self, position: Position, chunk: Chunk, mut full: BufferedChunk) -> Result<(), Failure> {
+    async fn store(
+        &self,
+        position: Position,
+        chunk: Chunk,
+        mut buffered: BufferedChunk,
+    ) -> Result<(), Failure> {
         let Target { caller, put } = &self.target;
         let destination = Destination::adding(Some(&put.path), chunk.size.into());
-        let reference = reuse_or_append(&self.app, caller, (chunk, destination), &mut full).await?;
+        let reference = reuse_or_append(&self.app, caller, (chunk, destination), &mut buffered).await?;
         let new_bytes = reference.new_copy.map_or(0, |copy| copy.stored_bytes.into());
-        commit_reference(&self.app, (reference, &mut full), |reference| self.add(position, vec![reference]))
-            .await?;
+        commit_reference(&self.app, (reference, &mut buffered), |reference| {
+            self.add_at(position, vec![reference])
+        })
+        .await?;
         self.stored_bytes.fetch_add(new_bytes, Ordering::Relaxed);
         Ok(())
     }
@@ -362,12 +375,12 @@ impl FileWriter {
         versions: &[SourceFile],
     ) -> Result<Put, Failure> {
         let Some(buffer) = buffer else { return self.commit_file(NewContent::Empty, versions).await };
-        let (chunk, mut full) = into_chunk(buffer).await?;
+        let (chunk, mut buffered) = into_chunk(buffer).await?;
         let Target { caller, put } = &self.target;
         let destination = Destination::replacing(Some(&put.path), &chunk);
-        let reference = reuse_or_append(&self.app, caller, (chunk, destination), &mut full).await?;
+        let reference = reuse_or_append(&self.app, caller, (chunk, destination), &mut buffered).await?;
         let commit_file = |reference| self.commit_file(NewContent::Chunk(reference), versions);
-        commit_reference(&self.app, (reference, &mut full), commit_file).await
+        commit_reference(&self.app, (reference, &mut buffered), commit_file).await
     }
 
     async fn commit_file(&self, content: NewContent, versions: &[SourceFile]) -> Result<Put, Failure> {

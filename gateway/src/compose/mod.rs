@@ -16,7 +16,7 @@ use hay_common::limits::FILE_BYTES_MAX;
 use hay_common::retry::RetryPolicy;
 
 pub(crate) use self::manifest::Target;
-pub(crate) use self::source::{Origin, Piece};
+pub(crate) use self::source::{ByteSource, Segment};
 use crate::app::{App, token};
 use crate::ingest::links::follow_link;
 use crate::limits::COMPOSED_CHUNK_BYTES_MIN;
@@ -74,22 +74,22 @@ fn is_retryable(code: ErrorCode) -> bool {
     )
 }
 
-/// Builds a file from `pieces`, which come from the files in `versions`. A link in the destination path is
-/// followed.
+/// Builds a file from `segments`. `versions` identifies the source files as they were read, and the commit
+/// fails if one has changed. A link in the destination path is followed.
 ///
 /// # Errors
 /// Returns `source_changed` if a source has changed, or any error from the volume servers or the filer.
 pub(crate) async fn build_file(
     app: &Arc<App>,
     target: &Target,
-    pieces: &[Piece],
+    segments: &[Segment],
     versions: &[SourceFile],
 ) -> Result<Put, Failure> {
-    match build_at(app, target, pieces, versions).await {
+    match build_at(app, target, segments, versions).await {
         Err(error) if error.code == ErrorCode::IsLink => {
             let (path, caller) = follow_link(app, &target.caller, &target.put.path, error).await?;
             let target = Target { caller, put: PutFile { path, ..target.put.clone() } };
-            build_at(app, &target, pieces, versions).await
+            build_at(app, &target, segments, versions).await
         }
         result => result,
     }
@@ -98,10 +98,10 @@ pub(crate) async fn build_file(
 async fn build_at(
     app: &Arc<App>,
     target: &Target,
-    pieces: &[Piece],
+    segments: &[Segment],
     versions: &[SourceFile],
 ) -> Result<Put, Failure> {
-    let size = pieces.iter().fold(0, |total: u64, piece| total.saturating_add(piece.size()));
+    let size = segments.iter().fold(0, |total: u64, segment| total.saturating_add(segment.size()));
     if size > FILE_BYTES_MAX {
         return Err(Failure::new(
             ErrorCode::TooLarge,
@@ -110,9 +110,9 @@ async fn build_at(
     }
     let (filer, caller) = (&app.deps.filer, token(&target.caller));
     let session = filer.session().await?;
-    if let [Piece::Part(part)] = pieces
-        && let Some(content) = part.content()
-        && part.origin.is_in_tree_of(app, &target.caller).await?
+    if let [Segment::SourceRange(source_range)] = segments
+        && let Some(content) = source_range.content()
+        && source_range.source.is_in_tree_of(app, &target.caller).await?
     {
         match filer.compose(caller, &session.ticket(), (target.put.clone(), content), versions.to_vec()).await
         {
@@ -127,8 +127,10 @@ async fn build_at(
         // Check the write before any data is copied.
         match filer.begin(caller, &session.ticket(), &target.put, None, Some(size)).await? {
             BeginResult::Finished(put) => return Ok(put),
-            BeginResult::Proceed { seal, .. } => is_encrypted = seal.is_some(),
+            BeginResult::Proceed { required_encryption: required, .. } => is_encrypted = required.is_some(),
         }
     }
-    manifest::ManifestBuilder::new(app, (target, session), (size, is_encrypted)).build(pieces, versions).await
+    manifest::ManifestBuilder::new(app, (target, session), (size, is_encrypted))
+        .build(segments, versions)
+        .await
 }

@@ -24,9 +24,9 @@ const PAGE_CHUNKS: u32 = REFS_PER_ROW_MAX as u32;
 const PAGE_BYTES: u64 = REFS_PER_ROW_MAX as u64 * CHUNK_BYTES_MAX as u64;
 
 /// A source of bytes: a file or an upload.
-pub(crate) struct Origin {
-    source: FileRef,
-    /// The reader, switched to the source's tree.
+pub(crate) struct ByteSource {
+    file: FileRef,
+    /// The caller that reads the source, switched to the source's tree.
     caller: Authenticated,
     size: u64,
     /// The whole content, in a form that another file in the same tree can share.
@@ -35,17 +35,17 @@ pub(crate) struct Origin {
 
 /// A byte range of a source.
 #[derive(Clone)]
-pub(crate) struct Part {
-    pub(super) origin: Arc<Origin>,
+pub(crate) struct SourceRange {
+    pub(super) source: Arc<ByteSource>,
     pub(super) start: u64,
     /// Exclusive.
     pub(super) end: u64,
 }
 
-/// One of the consecutive pieces of a new file.
+/// One of the consecutive segments that make up a new file.
 #[derive(Clone)]
-pub(crate) enum Piece {
-    Part(Part),
+pub(crate) enum Segment {
+    SourceRange(SourceRange),
     Bytes(Bytes),
 }
 
@@ -64,7 +64,7 @@ fn content_of(entry: &EntryInfo) -> Option<NewContent> {
     })
 }
 
-impl Origin {
+impl ByteSource {
     /// Uses a file as a source. Also returns the version that the filer checks when it commits the new file.
     ///
     /// # Errors
@@ -78,27 +78,27 @@ impl Origin {
             return Err(Failure::new(ErrorCode::IsDirectory, format!("{path:?} is not a file")));
         };
         let modified_ms = entry.modified_ms;
-        let original =
+        let version =
             SourceFile { tree: caller.tree(), path: path.clone(), entry: entry.id, hash, modified_ms };
-        let source = FileRef { path, content_hash: Some(hash), manifest: entry.manifest };
-        Ok((Arc::new(Self { source, caller, size: entry.size, content: content_of(entry) }), original))
+        let file = FileRef { path, content_hash: Some(hash), manifest: entry.manifest };
+        Ok((Arc::new(Self { file, caller, size: entry.size, content: content_of(entry) }), version))
     }
 
     /// Uses the received data of an upload as a source.
-    pub(crate) fn upload(position: &UploadHandle, upload: &Upload) -> Arc<Self> {
-        let (source, size) = (source_of(upload), upload.progress.bytes);
-        Arc::new(Self { source, caller: position.caller, size, content: None })
+    pub(crate) fn upload(handle: &UploadHandle, upload: &Upload) -> Arc<Self> {
+        let (file, size) = (source_of(upload), upload.progress.bytes);
+        Arc::new(Self { file, caller: handle.caller, size, content: None })
     }
 
     /// Returns the range `start..end`, clamped to the source's size.
-    pub(crate) fn part(self: &Arc<Self>, start: u64, end: u64) -> Piece {
+    pub(crate) fn slice(self: &Arc<Self>, start: u64, end: u64) -> Segment {
         let end = end.min(self.size);
-        Piece::Part(Part { origin: Arc::clone(self), start: start.min(end), end })
+        Segment::SourceRange(SourceRange { source: Arc::clone(self), start: start.min(end), end })
     }
 
-    /// Returns the whole source as a piece.
-    pub(crate) fn whole(self: &Arc<Self>) -> Piece {
-        self.part(0, self.size)
+    /// Returns the whole source as a segment.
+    pub(crate) fn whole(self: &Arc<Self>) -> Segment {
+        self.slice(0, self.size)
     }
 
     /// Whether the source is in the tree that `caller` operates on, so that its chunks can be shared.
@@ -106,18 +106,18 @@ impl Origin {
         match (self.caller.tree(), caller.tree()) {
             (one, other) if one == other => Ok(true),
             // One side is the caller's own tree, which the other may name explicitly.
-            (None, Some(named)) | (Some(named), None) => {
-                Ok(app.whoami(caller).await?.principal.tenant == named)
+            (None, Some(explicit_tree)) | (Some(explicit_tree), None) => {
+                Ok(app.whoami(caller).await?.principal.tenant == explicit_tree)
             }
             _ => Ok(false),
         }
     }
 }
 
-impl Part {
+impl SourceRange {
     /// Returns the source's content if this range covers all of it.
     pub(super) fn content(&self) -> Option<NewContent> {
-        self.origin.content.filter(|_| self.start == 0 && self.end == self.origin.size)
+        self.source.content.filter(|_| self.start == 0 && self.end == self.source.size)
     }
 
     /// Returns the overlap of a chunk with this range.
@@ -129,14 +129,14 @@ impl Part {
     }
 }
 
-impl Piece {
+impl Segment {
     pub(crate) fn is_empty(&self) -> bool {
         self.size() == 0
     }
 
     pub(super) fn size(&self) -> u64 {
         match self {
-            Self::Part(part) => part.end - part.start,
+            Self::SourceRange(source_range) => source_range.end - source_range.start,
             Self::Bytes(bytes) => bytes.len() as u64,
         }
     }
@@ -156,7 +156,7 @@ pub(super) fn as_source_changed(failure: Failure) -> Failure {
 /// Iterates over the chunks of a range, in order.
 pub(super) struct ChunkIterator<'a> {
     app: &'a App,
-    part: &'a Part,
+    source_range: &'a SourceRange,
     fetched: VecDeque<LocatedChunk>,
     /// Number of the first chunk not fetched yet. `position` is its offset.
     next: Option<u32>,
@@ -164,18 +164,22 @@ pub(super) struct ChunkIterator<'a> {
 }
 
 impl<'a> ChunkIterator<'a> {
-    pub(super) async fn begin(app: &'a App, part: &'a Part) -> Result<Self, Failure> {
-        let mut chunk_iter = Self { app, part, fetched: VecDeque::new(), next: None, position: part.start };
-        let FileRef { path, content_hash, manifest } = &part.origin.source;
-        if part.start == 0 && manifest.is_some() {
+    pub(super) async fn begin(app: &'a App, source_range: &'a SourceRange) -> Result<Self, Failure> {
+        let mut chunk_iter =
+            Self { app, source_range, fetched: VecDeque::new(), next: None, position: source_range.start };
+        let FileRef { path, content_hash, manifest } = &source_range.source.file;
+        if source_range.start == 0 && manifest.is_some() {
             chunk_iter.next = Some(0);
-        } else if part.start < part.end {
-            let range =
-                hay_client::filer::ChunkRange { offset: part.start, suffix: None, count: PAGE_CHUNKS };
+        } else if source_range.start < source_range.end {
+            let range = hay_client::filer::ChunkRange {
+                offset: source_range.start,
+                suffix: None,
+                count: PAGE_CHUNKS,
+            };
             let found = app
                 .deps
                 .filer
-                .resolve(token(&part.origin.caller), path.clone(), range)
+                .resolve(token(&source_range.source.caller), path.clone(), range)
                 .await
                 .map_err(as_source_changed)?;
             if found.entry.content_hash != *content_hash {
@@ -187,7 +191,7 @@ impl<'a> ChunkIterator<'a> {
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<LocatedChunk>, Failure> {
-        if self.fetched.is_empty() && self.position < self.part.end {
+        if self.fetched.is_empty() && self.position < self.source_range.end {
             self.fetch_pages().await?;
         }
         Ok(self.fetched.pop_front())
@@ -195,20 +199,21 @@ impl<'a> ChunkIterator<'a> {
 
     /// Fetches several manifest pages concurrently, but only as many as the range is certain to span.
     async fn fetch_pages(&mut self) -> Result<(), Failure> {
-        let (Some(manifest), Some(next)) = (self.part.origin.source.manifest, self.next) else {
+        let (Some(manifest), Some(next)) = (self.source_range.source.file.manifest, self.next) else {
             return Err(gap(self.position));
         };
-        let pages = (self.part.end - self.position).div_ceil(PAGE_BYTES).min(COMPOSE_PAGE_CONCURRENCY);
-        let caller = token(&self.part.origin.caller);
+        let pages =
+            (self.source_range.end - self.position).div_ceil(PAGE_BYTES).min(COMPOSE_PAGE_CONCURRENCY);
+        let caller = token(&self.source_range.source.caller);
         let page = |index: u64| {
             let first = next.saturating_add(PAGE_CHUNKS.saturating_mul(index as u32));
             self.app.deps.filer.read_manifest(caller, manifest, first, PAGE_CHUNKS)
         };
-        let before = self.position;
+        let start_position = self.position;
         for page in try_join_all((0..pages).map(page)).await.map_err(as_source_changed)? {
             self.extend(page)?;
         }
-        if self.position == before { Err(gap(before)) } else { Ok(()) }
+        if self.position == start_position { Err(gap(start_position)) } else { Ok(()) }
     }
 
     fn extend(&mut self, chunks: Vec<LocatedChunk>) -> Result<(), Failure> {
@@ -217,7 +222,7 @@ impl<'a> ChunkIterator<'a> {
             if !follows || located.offset > self.position || end_of(&located) <= self.position {
                 return Err(gap(self.position));
             }
-            if located.offset >= self.part.end {
+            if located.offset >= self.source_range.end {
                 break;
             }
             (self.next, self.position) = (located.number.checked_add(1), end_of(&located));
@@ -238,14 +243,14 @@ fn gap(position: u64) -> Failure {
 /// holds download memory must never wait for more.
 pub(super) async fn read_into(
     app: &App,
-    origin: &Origin,
-    range: ChunkSlice,
+    source: &ByteSource,
+    chunk_slice: ChunkSlice,
     buffer: &mut ChunkBuffer,
 ) -> Result<(), Failure> {
-    let expected_length = buffer.len() + range.end.saturating_sub(range.start) as usize;
-    let mut reader = Reader::new(app, &origin.caller, &origin.source, range);
+    let expected_length = buffer.len() + chunk_slice.end.saturating_sub(chunk_slice.start) as usize;
+    let mut reader = Reader::new(app, &source.caller, &source.file, chunk_slice);
     while let Some(mut bytes) = next_part(app, &mut reader).await? {
-        buffer.take(&mut bytes, expected_length, None).await.map_err(buffer_failure)?;
+        buffer.fill_from(&mut bytes, expected_length, None).await.map_err(buffer_failure)?;
     }
     match buffer.len() == expected_length {
         true => Ok(()),

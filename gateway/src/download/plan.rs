@@ -116,7 +116,7 @@ mod tests {
                 state: CopyState::Live,
             },
             staged: None,
-            lock: None,
+            key_material: None,
         }
     }
 

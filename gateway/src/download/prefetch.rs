@@ -41,7 +41,7 @@ impl PrefetchedPages {
     }
 
     /// Stores a page together with the permits that account for it.
-    pub(crate) fn keep(&mut self, chunks: Vec<LocatedChunk>, permits: OwnedSemaphorePermit) {
+    pub(crate) fn push(&mut self, chunks: Vec<LocatedChunk>, permits: OwnedSemaphorePermit) {
         self.pages.push_back(Page { chunks, _permits: permits });
     }
 
@@ -70,8 +70,11 @@ mod tests {
     #[test]
     fn deleted_file_is_readable_for_the_grace_period() {
         let mut prefetch = PrefetchedPages::default();
-        let failure = Duration::from_secs(5);
-        let later = [Duration::ZERO, GC_GRACE / 2, GC_GRACE];
-        assert_eq!(later.map(|later| prefetch.is_within_grace_period(failure + later)), [true, true, false]);
+        let deleted_at = Duration::from_secs(5);
+        let delays = [Duration::ZERO, GC_GRACE / 2, GC_GRACE];
+        assert_eq!(
+            delays.map(|delay| prefetch.is_within_grace_period(deleted_at + delay)),
+            [true, true, false]
+        );
     }
 }

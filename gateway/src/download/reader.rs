@@ -69,7 +69,7 @@ pub(crate) struct Reader<'a> {
     caller: &'a Authenticated,
     source: &'a FileRef,
     range: ChunkSlice,
-    /// How many times the read counts towards the heat of the chunk.
+    /// How many times the read counts towards the chunk's heat, the read frequency that decides its tier.
     weight: u32,
     /// Whether the range is larger than one RPC part.
     is_bulk: bool,
@@ -86,7 +86,7 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Creates a reader that leaves no heat, as suits the gateway's own reads.
+    /// Creates a reader whose reads do not affect tiering, as suits the gateway's own reads.
     pub(crate) fn new(
         app: &'a App,
         caller: &'a Authenticated,
@@ -109,7 +109,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Makes the read count `weight` times towards the heat of the chunk.
+    /// Makes the read count `weight` times towards promoting the chunk to a faster tier.
     pub(crate) fn with_weight(self, weight: u32) -> Self {
         Self { weight, ..self }
     }
@@ -188,7 +188,7 @@ impl<'a> Reader<'a> {
         if self.is_encoded()? {
             return self.next_decoded().await;
         }
-        if let Some(bytes) = self.staged(self.range.start..self.range.end)? {
+        if let Some(bytes) = self.staged_bytes(self.range.start..self.range.end)? {
             return Ok(bytes);
         }
         if self.fetch_by_part {
@@ -220,7 +220,7 @@ impl<'a> Reader<'a> {
             let bytes = self.next_decoded().await?;
             return self.check_length(bytes);
         }
-        if let Some(bytes) = self.staged(self.range.start..self.range.end)? {
+        if let Some(bytes) = self.staged_bytes(self.range.start..self.range.end)? {
             return self.check_length(bytes);
         }
         let range = self.needle_range(self.range.start..self.range.end)?;
@@ -252,9 +252,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns this range of the stored data if the content is staged. The filer sends staged bytes with the
-    /// chunk.
-    fn staged(&self, stored: Range<u32>) -> Result<Option<Bytes>, Failure> {
+    /// Returns this range of the stored data if the content is staged, that is, still held in the metadata
+    /// store. The filer sends such bytes with the chunk.
+    fn staged_bytes(&self, stored: Range<u32>) -> Result<Option<Bytes>, Failure> {
         let Some(staged) = &self.range.located.staged else { return Ok(None) };
         let data =
             staged.verified().filter(|data| stored.start <= stored.end && stored.end as usize <= data.len());
@@ -313,13 +313,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the delay before the next attempt, or `None` if retrying will not help.
-    fn pause(&mut self, code: ErrorCode) -> Option<Duration> {
+    fn retry_delay(&mut self, code: ErrorCode) -> Option<Duration> {
         let now = self.app.deps.clock.monotonic();
-        let failing = now.saturating_sub(*self.failing_since.get_or_insert(now));
+        let failing_for = now.saturating_sub(*self.failing_since.get_or_insert(now));
         let is_retryable = match code {
             ErrorCode::NotFound | ErrorCode::Corrupt => self.attempt < DAMAGED_ATTEMPTS_MAX,
             code => {
-                matches!(code.remedy(), Remedy::Refresh | Remedy::RetryLater) && failing < READ_RETRY_TIMEOUT
+                matches!(code.remedy(), Remedy::Refresh | Remedy::RetryLater)
+                    && failing_for < READ_RETRY_TIMEOUT
             }
         };
         READ_RETRY.pause(self.attempt, self.app.deps.random.as_ref()).filter(|_| is_retryable)
@@ -328,9 +329,9 @@ impl<'a> Reader<'a> {
     /// Prepares the next attempt, or gives up and returns the error.
     async fn recover(&mut self, failure: Failure) -> Result<(), Failure> {
         self.attempt += 1;
-        let Some(pause) = self.pause(failure.code) else { return Err(self.final_error(failure).await) };
+        let Some(pause) = self.retry_delay(failure.code) else { return Err(self.final_error(failure).await) };
         if let Location::Volume { volume, .. } = self.range.located.copy.location {
-            self.app.deps.master.forget(volume);
+            self.app.deps.master.mark_location_stale(volume);
         }
         // The first retry only refreshes the volume's location. Later ones also check whether the copy has
         // moved.

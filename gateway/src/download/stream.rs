@@ -1,8 +1,9 @@
-//! Streams a download of more than one piece. A task reads ahead while the connection sends.
+//! Streams a download that is too large for one small buffer. A task reads ahead while the connection sends.
 //!
-//! Each part is charged to the shared budget until the connection has written it, and is requested only after
-//! the client has consumed an earlier one. A volume server accounts for a needle's memory only while the read
-//! stream is open, so the stream stays open until its last part is written.
+//! Each part (the data of one RPC message) is charged to the shared budget until the connection has written
+//! it, and is requested only after the client has consumed an earlier one. A volume server accounts for a
+//! needle's memory only while the read stream is open, so the stream stays open until its last part is
+//! written.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,8 +25,8 @@ use crate::auth::Authenticated;
 use crate::limits::{DOWNLOAD_PIECE_BYTES, DOWNLOAD_PREFETCH_BYTES};
 use crate::memory::downloads::{PartMemory, attach_guard};
 
-/// How long a client has to consume a part held in transit memory. The remainder is dropped and read again
-/// later.
+/// How long a client has to consume a part in transit memory, the short-term pool that is used when the
+/// read-ahead pool is full. The remainder is dropped and read again later.
 const TRANSIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a read stream stays open for a stalled client.
@@ -113,7 +114,7 @@ impl Download {
         if let Ok(chunks) = self.page(manifest, number).await
             && chunks.first().is_some_and(|c| c.number == number)
         {
-            prefetch.keep(chunks, permits);
+            prefetch.push(chunks, permits);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Finds the tiers that a download of a file would touch, without reading it or adding to its heat.
+//! Finds the tiers that a download of a file would touch, without reading it or counting as a read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ pub(crate) struct FileTiers {
     volumes: BTreeMap<VolumeId, Volume>,
 }
 
-/// A volume as the masters' map describes it.
+/// A volume as the master's volume map describes it.
 struct Volume {
     /// `None` for a label that is not one of the tiers.
     tier: Option<Tier>,
@@ -41,18 +41,21 @@ impl FileTiers {
         (size, manifest): (u64, Option<ManifestId>),
         mut page: Vec<LocatedChunk>,
     ) -> Result<Self, Failure> {
-        let mut found = Self::default();
+        let mut file_tiers = Self::default();
         loop {
-            let (end, next) =
+            let (end, next_number) =
                 page.last().map_or((0, 0), |last| (end_of(last), last.number.saturating_add(1)));
-            found.add(app, &page).await?;
+            file_tiers.add(app, &page).await?;
             if end >= size {
-                return Ok(found);
+                return Ok(file_tiers);
             }
             let truncated = || Failure::new(ErrorCode::Corrupt, "the file's chunks do not cover its size");
             let manifest = manifest.ok_or_else(truncated)?;
-            let read =
-                app.deps.filer.read_manifest(token(caller), manifest, next, REFS_PER_ROW_MAX as u32).await;
+            let read = app
+                .deps
+                .filer
+                .read_manifest(token(caller), manifest, next_number, REFS_PER_ROW_MAX as u32)
+                .await;
             page = read.map_err(|failure| match failure.code {
                 ErrorCode::NotFound => Failure::new(
                     ErrorCode::Unavailable,
@@ -60,7 +63,7 @@ impl FileTiers {
                 ),
                 _ => failure,
             })?;
-            if page.first().is_none_or(|first| first.number != next) {
+            if page.first().is_none_or(|first| first.number != next_number) {
                 return Err(truncated());
             }
         }

@@ -1,4 +1,5 @@
-//! Tenant weights: how many times a download counts towards the heat of its content.
+//! Tenant weights: how many times a download counts towards its content's heat, the read frequency by which
+//! contents are promoted to a faster tier.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -21,11 +22,13 @@ pub(crate) struct Weights {
 
 impl Weights {
     pub(crate) fn new(config: &GatewayConfig) -> Self {
-        let listed =
+        let configured_weights =
             || config.tenant_weights.iter().map(|(tenant, weight)| (tenant, TENANT_WEIGHT_MAX.min(*weight)));
         Self {
-            by_id: listed().filter_map(|(tenant, weight)| Some((tenant.parse().ok()?, weight))).collect(),
-            by_name: listed().map(|(tenant, weight)| (tenant.clone(), weight)).collect(),
+            by_id: configured_weights()
+                .filter_map(|(tenant, weight)| Some((tenant.parse().ok()?, weight)))
+                .collect(),
+            by_name: configured_weights().map(|(tenant, weight)| (tenant.clone(), weight)).collect(),
             default: config.default_weight.min(TENANT_WEIGHT_MAX),
             by_token: RwLock::default(),
         }
@@ -60,11 +63,12 @@ mod tests {
 
     #[test]
     fn id_overrides_name_and_weights_are_capped() {
-        let (listed, other) = (TenantId::from_random(1), TenantId::from_random(2));
-        let tenant_weights = vec![("acme".to_owned(), 4), (listed.to_string(), 0), ("huge".to_owned(), 1000)];
+        let (configured_by_id, other) = (TenantId::from_random(1), TenantId::from_random(2));
+        let tenant_weights =
+            vec![("acme".to_owned(), 4), (configured_by_id.to_string(), 0), ("huge".to_owned(), 1000)];
         let weights =
             Weights::new(&GatewayConfig { tenant_weights, default_weight: 2, ..Default::default() });
-        assert_eq!(weights.for_tenant(listed, "acme"), 0);
+        assert_eq!(weights.for_tenant(configured_by_id, "acme"), 0);
         assert_eq!(weights.for_tenant(other, "acme"), 4);
         assert_eq!(weights.for_tenant(other, "huge"), TENANT_WEIGHT_MAX);
         assert_eq!(weights.for_tenant(other, "globex"), 2);

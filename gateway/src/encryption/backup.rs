@@ -30,7 +30,7 @@ const VERSION: u8 = 1;
 impl Secrets {
     /// Returns the secret that this gateway uses for a backup's parts, if it has generated one.
     pub(crate) fn cached_backup_secret(&self, id: BackupId) -> Option<WrappedKey> {
-        self.backup.lock().as_ref().filter(|(known, _)| *known == id).map(|(_, key)| key.clone())
+        self.backup.lock().as_ref().filter(|(cached_id, _)| *cached_id == id).map(|(_, key)| key.clone())
     }
 
     /// Generates the secret for the parts that this gateway stores. Other gateways generate their own; each
@@ -59,21 +59,21 @@ impl Secrets {
         data: Bytes,
     ) -> Result<Bytes, Failure> {
         let secret = self.unwrap_cached(&key).await?;
-        let task = tokio::task::spawn_blocking(move || seal(&secret, &key, part, &data));
-        let sealed = task.await.unwrap_or(Err(CipherError));
+        let task = tokio::task::spawn_blocking(move || encrypt(&secret, &key, part, &data));
+        let ciphertext = task.await.unwrap_or(Err(CipherError));
         let failed = |_| Failure::new(ErrorCode::Internal, "cannot encrypt a backup part");
-        sealed.map(Bytes::from).map_err(failed)
+        ciphertext.map(Bytes::from).map_err(failed)
     }
 }
 
-fn seal(secret: &Secret, key: &WrappedKey, part: BackupPart, data: &[u8]) -> Result<Vec<u8>, CipherError> {
-    let (_, sealed) = secret.content_key(&part.hash()).seal(key.id, Codec::PLAIN, data)?;
+fn encrypt(secret: &Secret, key: &WrappedKey, part: BackupPart, data: &[u8]) -> Result<Vec<u8>, CipherError> {
+    let (_, ciphertext) = secret.content_key(&part.hash()).encrypt(key.id, Codec::PLAIN, data)?;
     let mut stored = vec![VERSION];
     for field in [key.master.as_bytes(), &key.secret] {
         stored.extend_from_slice(&u16::try_from(field.len()).map_err(|_| CipherError)?.to_be_bytes());
         stored.extend_from_slice(field);
     }
-    stored.extend_from_slice(&sealed);
+    stored.extend_from_slice(&ciphertext);
     Ok(stored)
 }
 
@@ -85,25 +85,25 @@ fn field(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Splits a stored part into its wrapped secret and its ciphertext.
 fn split_part(stored: &[u8]) -> Option<(WrappedKey, &[u8])> {
-    let (master, rest) = field(stored.strip_prefix(&[VERSION])?)?;
-    let (secret, sealed) = field(rest)?;
-    let master = String::from_utf8(master.to_vec()).ok()?;
-    Some((WrappedKey { id: parse_header(sealed)?.key, master, secret: secret.to_vec() }, sealed))
+    let (key_name, rest) = field(stored.strip_prefix(&[VERSION])?)?;
+    let (secret, ciphertext) = field(rest)?;
+    let master = String::from_utf8(key_name.to_vec()).ok()?;
+    Some((WrappedKey { id: parse_header(ciphertext)?.key, master, secret: secret.to_vec() }, ciphertext))
 }
 
-fn open(secret: &Secret, part: BackupPart, sealed: &[u8]) -> Result<Vec<u8>, CipherError> {
-    let needle_bytes = u32::try_from(sealed.len()).map_err(|_| CipherError)?;
+fn decrypt(secret: &Secret, part: BackupPart, ciphertext: &[u8]) -> Result<Vec<u8>, CipherError> {
+    let needle_bytes = u32::try_from(ciphertext.len()).map_err(|_| CipherError)?;
     let span = FrameSpan::new(0..plaintext_bytes(needle_bytes)?, needle_bytes);
-    secret.content_key(&part.hash()).open(parse_header(sealed).ok_or(CipherError)?, &span, sealed)
+    secret.content_key(&part.hash()).decrypt(parse_header(ciphertext).ok_or(CipherError)?, &span, ciphertext)
 }
 
 /// Decrypts backup parts using only the master keys.
-pub struct BackupOpener(Secrets);
+pub struct BackupDecryptor(Secrets);
 
-impl BackupOpener {
-    /// Creates an opener. Without master keys, it can decrypt nothing.
-    pub fn new(masters: Option<Arc<dyn MasterKeys>>, clock: SharedClock) -> Self {
-        Self(Secrets::new(masters, clock))
+impl BackupDecryptor {
+    /// Creates a decryptor. Without master keys, it can decrypt nothing.
+    pub fn new(master_keys: Option<Arc<dyn MasterKeys>>, clock: SharedClock) -> Self {
+        Self(Secrets::new(master_keys, clock))
     }
 
     /// Decrypts a stored part.
@@ -111,15 +111,15 @@ impl BackupOpener {
     /// # Errors
     /// Returns `key_unavailable` without the required master key, and `corrupt` if the data is modified or is
     /// not this part.
-    pub async fn open(&self, part: BackupPart, stored: &[u8]) -> Result<Bytes, Failure> {
+    pub async fn decrypt(&self, part: BackupPart, stored: &[u8]) -> Result<Bytes, Failure> {
         let corrupt = || {
             let message =
                 format!("cannot decrypt part {} of the backup: it is corrupt or was modified", part.number);
             Failure::new(ErrorCode::Corrupt, message)
         };
-        let (key, sealed) = split_part(stored).ok_or_else(corrupt)?;
+        let (key, ciphertext) = split_part(stored).ok_or_else(corrupt)?;
         let secret = self.0.unwrap_cached(&key).await?;
-        open(&secret, part, sealed).map(Bytes::from).map_err(|_| corrupt())
+        decrypt(&secret, part, ciphertext).map(Bytes::from).map_err(|_| corrupt())
     }
 }
 
@@ -131,18 +131,18 @@ mod tests {
     use super::*;
     use crate::encryption::LocalKeys;
 
-    fn masters(seeds: &[u64]) -> Option<Arc<dyn MasterKeys>> {
+    fn master_keys(seeds: &[u64]) -> Option<Arc<dyn MasterKeys>> {
         let lines = seeds.iter().map(|seed| LocalKeys::generate(SeededRandom::shared(*seed).as_ref()));
         Some(Arc::new(LocalKeys::parse(&lines.collect::<Vec<_>>().join("\n")).unwrap()))
     }
 
-    fn opener(seeds: &[u64]) -> BackupOpener {
-        BackupOpener::new(masters(seeds), SystemClock::shared())
+    fn decryptor(seeds: &[u64]) -> BackupDecryptor {
+        BackupDecryptor::new(master_keys(seeds), SystemClock::shared())
     }
 
     #[tokio::test]
     async fn part_needs_only_the_master_key_and_is_bound_to_its_number() {
-        let secrets = Secrets::new(masters(&[1]), SystemClock::shared());
+        let secrets = Secrets::new(master_keys(&[1]), SystemClock::shared());
         let (id, random) = (BackupId::from_random(7), SeededRandom::shared(9));
         assert_eq!(secrets.cached_backup_secret(id), None);
         let key = secrets.generate_backup_secret(id, random.as_ref()).await.unwrap();
@@ -154,21 +154,21 @@ mod tests {
 
         // Decryption needs no state from the original gateway, and works with an old key among newer ones.
         for keys in [&[1][..], &[1, 2]] {
-            assert_eq!(opener(keys).open(part, &stored).await, Ok(data.clone()));
+            assert_eq!(decryptor(keys).decrypt(part, &stored).await, Ok(data.clone()));
         }
-        let error = opener(&[2]).open(part, &stored).await.unwrap_err();
+        let error = decryptor(&[2]).decrypt(part, &stored).await.unwrap_err();
         assert_eq!(error.code, ErrorCode::KeyUnavailable);
         assert!(error.message.contains("local:"), "{error}");
-        let none = BackupOpener::new(None, SystemClock::shared());
-        assert_eq!(none.open(part, &stored).await.unwrap_err().code, ErrorCode::KeyUnavailable);
+        let without_keys = BackupDecryptor::new(None, SystemClock::shared());
+        assert_eq!(without_keys.decrypt(part, &stored).await.unwrap_err().code, ErrorCode::KeyUnavailable);
 
-        let moved = BackupPart::new(id, 4);
-        assert_eq!(opener(&[1]).open(moved, &stored).await.unwrap_err().code, ErrorCode::Corrupt);
+        let other_part = BackupPart::new(id, 4);
+        assert_eq!(decryptor(&[1]).decrypt(other_part, &stored).await.unwrap_err().code, ErrorCode::Corrupt);
         for at in (0..stored.len()).step_by(997).chain(0..200) {
             let mut changed = stored.to_vec();
             changed[at] ^= 1;
-            assert!(opener(&[1]).open(part, &changed).await.is_err(), "byte {at}");
-            assert!(opener(&[1]).open(part, &stored[..at]).await.is_err(), "cut at {at}");
+            assert!(decryptor(&[1]).decrypt(part, &changed).await.is_err(), "byte {at}");
+            assert!(decryptor(&[1]).decrypt(part, &stored[..at]).await.is_err(), "truncated at {at}");
         }
     }
 

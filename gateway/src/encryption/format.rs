@@ -38,8 +38,8 @@ pub(crate) struct CipherError;
 
 /// Returns the ciphertext size for `plaintext_bytes` of plaintext.
 pub(crate) const fn ciphertext_bytes(plaintext_bytes: usize) -> usize {
-    let whole = HEADER_BYTES + plaintext_bytes;
-    whole + whole.div_ceil(FRAME_BYTES) * TAG_BYTES
+    let untagged_bytes = HEADER_BYTES + plaintext_bytes;
+    untagged_bytes + untagged_bytes.div_ceil(FRAME_BYTES) * TAG_BYTES
 }
 
 const _: () = assert!(ciphertext_bytes(CHUNK_BYTES_MAX) <= NEEDLE_BYTES_MAX);
@@ -48,10 +48,14 @@ const _: () = assert!(ciphertext_bytes(CHUNK_BYTES_MAX) <= NEEDLE_BYTES_MAX);
 ///
 /// # Errors
 /// Fails if no plaintext encrypts to this size.
-pub(crate) fn plaintext_bytes(sealed: u32) -> Result<u32, CipherError> {
-    let tags = (sealed as usize).div_ceil(FRAME_STORED_BYTES) * TAG_BYTES;
-    let data = (sealed as usize).checked_sub(HEADER_BYTES + tags).ok_or(CipherError)?;
-    if data == 0 || ciphertext_bytes(data) != sealed as usize { Err(CipherError) } else { Ok(data as u32) }
+pub(crate) fn plaintext_bytes(needle_bytes: u32) -> Result<u32, CipherError> {
+    let tag_bytes = (needle_bytes as usize).div_ceil(FRAME_STORED_BYTES) * TAG_BYTES;
+    let data_bytes = (needle_bytes as usize).checked_sub(HEADER_BYTES + tag_bytes).ok_or(CipherError)?;
+    if data_bytes == 0 || ciphertext_bytes(data_bytes) != needle_bytes as usize {
+        Err(CipherError)
+    } else {
+        Ok(data_bytes as u32)
+    }
 }
 
 /// The frames that cover a plaintext range.
@@ -87,8 +91,8 @@ impl FrameSpan {
 /// Returns the end of `range`, rounded down to a frame boundary if possible, so that consecutive reads do not
 /// fetch a frame twice.
 pub(crate) fn frame_aligned_end(range: Range<u32>) -> u32 {
-    let whole = (HEADER_BYTES + range.end as usize) / FRAME_BYTES * FRAME_BYTES;
-    let end = whole.saturating_sub(HEADER_BYTES) as u32;
+    let frame_boundary = (HEADER_BYTES + range.end as usize) / FRAME_BYTES * FRAME_BYTES;
+    let end = frame_boundary.saturating_sub(HEADER_BYTES) as u32;
     if end > range.start { end } else { range.end }
 }
 
@@ -126,19 +130,20 @@ impl Secret {
 
     /// Derives the cipher that wraps the key of a content encrypted under another secret. It only ever wraps
     /// that one key.
-    fn wrapping_cipher(&self, hash: &ContentHash, sealed_with: DomainKeyId) -> Option<LessSafeKey> {
-        cipher(&derive(&self.0, "haystore lent 1: ", &[&hash.0, sealed_with.as_bytes()]))
+    fn wrapping_cipher(&self, hash: &ContentHash, original_secret: DomainKeyId) -> Option<LessSafeKey> {
+        // The label is part of the stored format.
+        cipher(&derive(&self.0, "haystore lent 1: ", &[&hash.0, original_secret.as_bytes()]))
     }
 
-    /// Wraps the key of a content that was encrypted under another secret.
+    /// Wraps the key of a content that was encrypted under another tenant's secret, `original_secret`.
     pub(crate) fn wrap(
         &self,
-        (hash, sealed_with): (&ContentHash, DomainKeyId),
+        (hash, original_secret): (&ContentHash, DomainKeyId),
         key: &ContentKey,
     ) -> Option<Vec<u8>> {
         let mut wrapped = key.0.to_vec();
         let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
-        let wrapping_cipher = self.wrapping_cipher(hash, sealed_with)?;
+        let wrapping_cipher = self.wrapping_cipher(hash, original_secret)?;
         wrapping_cipher.seal_in_place_append_tag(nonce, Aad::empty(), &mut wrapped).ok()?;
         Some(wrapped)
     }
@@ -146,19 +151,19 @@ impl Secret {
     /// The inverse of [`Secret::wrap`].
     pub(crate) fn unwrap(
         &self,
-        (hash, sealed_with): (&ContentHash, DomainKeyId),
+        (hash, original_secret): (&ContentHash, DomainKeyId),
         wrapped: &[u8],
     ) -> Result<ContentKey, CipherError> {
         let mut key = wrapped.to_vec();
         let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
-        let wrapping_cipher = self.wrapping_cipher(hash, sealed_with).ok_or(CipherError)?;
+        let wrapping_cipher = self.wrapping_cipher(hash, original_secret).ok_or(CipherError)?;
         let key = wrapping_cipher.open_in_place(nonce, Aad::empty(), &mut key).map_err(|_| CipherError)?;
         Ok(ContentKey((&*key).try_into().map_err(|_| CipherError)?))
     }
 }
 
-fn header(seal: EncryptionParams) -> [u8; HEADER_BYTES] {
-    let parts = [VERSION].into_iter().chain(*seal.key.as_bytes()).chain(seal.needle.0.to_be_bytes());
+fn header(params: EncryptionParams) -> [u8; HEADER_BYTES] {
+    let parts = [VERSION].into_iter().chain(*params.key.as_bytes()).chain(params.needle.0.to_be_bytes());
     let mut header = [0; HEADER_BYTES];
     header.iter_mut().zip(parts).for_each(|(to, byte)| *to = byte);
     header
@@ -181,13 +186,13 @@ fn nonce(frame: u32, is_last: bool) -> Nonce {
 }
 
 impl ContentKey {
-    fn frames(&self, header: &[u8; HEADER_BYTES]) -> Option<LessSafeKey> {
+    fn frame_cipher(&self, header: &[u8; HEADER_BYTES]) -> Option<LessSafeKey> {
         cipher(&derive(&self.0, "haystore frames 1: ", &[header]))
     }
 
     /// Encrypts data that is encoded with `codec`. `secret` is the ID of the secret from which this key was
     /// derived.
-    pub(crate) fn seal(
+    pub(crate) fn encrypt(
         &self,
         secret: DomainKeyId,
         codec: Codec,
@@ -195,37 +200,37 @@ impl ContentKey {
     ) -> Result<(EncryptionParams, Vec<u8>), CipherError> {
         let salt = derive(&self.0, "haystore salt 1: ", &[&codec.number().to_le_bytes(), data]);
         let salt = salt.first_chunk::<16>().map_or(0, |salt| u128::from_be_bytes(*salt));
-        let seal = EncryptionParams { key: secret, needle: NeedleKey(salt) };
-        let header = header(seal);
-        let cipher = self.frames(&header).ok_or(CipherError)?;
-        let mut sealed = Vec::with_capacity(ciphertext_bytes(data.len()));
-        sealed.extend_from_slice(&header);
+        let params = EncryptionParams { key: secret, needle: NeedleKey(salt) };
+        let header = header(params);
+        let cipher = self.frame_cipher(&header).ok_or(CipherError)?;
+        let mut ciphertext = Vec::with_capacity(ciphertext_bytes(data.len()));
+        ciphertext.extend_from_slice(&header);
         let (mut rest, mut capacity) = (data, FRAME_BYTES - HEADER_BYTES);
         for frame in 0.. {
             let (part, remainder) = rest.split_at(capacity.min(rest.len()));
-            let begin = sealed.len();
-            sealed.extend_from_slice(part);
-            let data = sealed.get_mut(begin..).unwrap_or_default();
+            let begin = ciphertext.len();
+            ciphertext.extend_from_slice(part);
+            let data = ciphertext.get_mut(begin..).unwrap_or_default();
             let tag =
                 cipher.seal_in_place_separate_tag(nonce(frame, remainder.is_empty()), Aad::empty(), data);
-            sealed.extend_from_slice(tag.map_err(|_| CipherError)?.as_ref());
+            ciphertext.extend_from_slice(tag.map_err(|_| CipherError)?.as_ref());
             if remainder.is_empty() {
                 break;
             }
             (rest, capacity) = (remainder, FRAME_BYTES);
         }
-        Ok((seal, sealed))
+        Ok((params, ciphertext))
     }
 
     /// Decrypts the range that `span` describes, given the needle bytes `span.stored`.
-    pub(crate) fn open(
+    pub(crate) fn decrypt(
         &self,
-        seal: EncryptionParams,
+        params: EncryptionParams,
         span: &FrameSpan,
         stored: &[u8],
     ) -> Result<Vec<u8>, CipherError> {
-        let header = header(seal);
-        let cipher = self.frames(&header).ok_or(CipherError)?;
+        let header = header(params);
+        let cipher = self.frame_cipher(&header).ok_or(CipherError)?;
         let mut plaintext = Vec::with_capacity(stored.len());
         for (frame, stored) in (span.first..).zip(stored.chunks(FRAME_STORED_BYTES)) {
             let stored = if frame == 0 { stored.strip_prefix(&header).ok_or(CipherError)? } else { stored };

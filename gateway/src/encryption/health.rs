@@ -33,12 +33,12 @@ pub(crate) async fn unusable_keys(app: &App) -> UnusableKeys {
         |secret| async move { Some((secret.master.clone(), app.secrets.probe(secret).await.err()?.message)) },
     );
     let unusable: UnusableKeys = join_all(probes).await.into_iter().flatten().collect();
-    let before = std::mem::replace(&mut *app.secrets.unusable.lock(), unusable.clone());
+    let previous = std::mem::replace(&mut *app.secrets.unusable.lock(), unusable.clone());
     gauge!("hay_gateway_master_keys_unusable").set(unusable.len() as f64);
-    for (master_key, cause) in unusable.iter().filter(|(name, cause)| before.get(*name) != Some(cause)) {
+    for (master_key, cause) in unusable.iter().filter(|(name, cause)| previous.get(*name) != Some(cause)) {
         tracing::error!(master_key, cause, "master key unusable, encrypted files cannot be read");
     }
-    for master_key in before.keys().filter(|name| !unusable.contains_key(*name)) {
+    for master_key in previous.keys().filter(|name| !unusable.contains_key(*name)) {
         tracing::info!(master_key, "master key problem resolved");
     }
     unusable
@@ -47,7 +47,7 @@ pub(crate) async fn unusable_keys(app: &App) -> UnusableKeys {
 async fn one_secret_per_master_key(app: &App) -> Result<BTreeMap<String, WrappedKey>, Failure> {
     let (mut samples, mut cursor) = (BTreeMap::new(), Some(Vec::new()));
     while let Some(after) = cursor {
-        let page = app.deps.filer.keep_keys(KeyMaintenance::default(), KeysQuery::All(after)).await?;
+        let page = app.deps.filer.maintain_keys(KeyMaintenance::default(), KeysQuery::All(after)).await?;
         samples.extend(page.keys.into_iter().map(|secret| (secret.master.clone(), secret)));
         cursor = page.next;
     }

@@ -29,7 +29,7 @@ pub enum LocalKeysError {
 struct LocalKey {
     name: String,
     /// HMAC key for deriving nonces; see [`LocalKeys`].
-    secret: hmac::Key,
+    nonce_key: hmac::Key,
     cipher: LessSafeKey,
 }
 
@@ -47,11 +47,11 @@ impl fmt::Debug for LocalKeys {
 
 fn parse_key(digits: &str) -> Option<LocalKey> {
     let bytes: [u8; 32] = hex::decode(digits).ok()?.try_into().ok()?;
-    let secret = hmac::Key::new(hmac::HMAC_SHA256, &bytes);
-    let mac = hmac::sign(&secret, b"haystore master key 1");
+    let nonce_key = hmac::Key::new(hmac::HMAC_SHA256, &bytes);
+    let mac = hmac::sign(&nonce_key, b"haystore master key 1");
     let mac = hex::encode(mac.as_ref().first_chunk::<8>()?);
     let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &bytes).ok()?);
-    Some(LocalKey { name: format!("local:{mac}"), secret, cipher })
+    Some(LocalKey { name: format!("local:{mac}"), nonce_key, cipher })
 }
 
 impl LocalKeys {
@@ -85,31 +85,31 @@ impl LocalKeys {
 
     fn wrap_secret(&self, id: DomainKeyId, secret: [u8; 32]) -> Option<WrappedKey> {
         let key = self.0.last()?;
-        let mac = hmac::sign(&key.secret, &[b"haystore nonce 1: ", &id.as_bytes()[..], &secret].concat());
+        let mac = hmac::sign(&key.nonce_key, &[b"haystore nonce 1: ", &id.as_bytes()[..], &secret].concat());
         let nonce = *mac.as_ref().first_chunk::<NONCE_LEN>()?;
-        let mut sealed = secret.to_vec();
-        let (unique, aad) = (Nonce::assume_unique_for_key(nonce), Aad::from(id.as_bytes()));
-        key.cipher.seal_in_place_append_tag(unique, aad, &mut sealed).ok()?;
-        Some(WrappedKey { id, master: key.name.clone(), secret: [&nonce[..], &sealed].concat() })
+        let mut ciphertext = secret.to_vec();
+        let (unique_nonce, aad) = (Nonce::assume_unique_for_key(nonce), Aad::from(id.as_bytes()));
+        key.cipher.seal_in_place_append_tag(unique_nonce, aad, &mut ciphertext).ok()?;
+        Some(WrappedKey { id, master: key.name.clone(), secret: [&nonce[..], &ciphertext].concat() })
     }
 
     fn unwrap_secret(&self, wrapped: &WrappedKey) -> Result<[u8; 32], Failure> {
         let Some(key) = self.0.iter().find(|key| key.name == wrapped.master) else {
-            let known = self.names().collect::<Vec<_>>().join(", ");
+            let available_keys = self.names().collect::<Vec<_>>().join(", ");
             let text = format!(
-                "master key {} is required, but the gateway has only {known}; add it to --master-key-file or \
+                "master key {} is required, but the gateway has only {available_keys}; add it to --master-key-file or \
                  HAY_MASTER_KEY and restart",
                 wrapped.master
             );
             return Err(Failure::new(ErrorCode::KeyUnavailable, text));
         };
-        let opened = || -> Option<[u8; 32]> {
-            let (nonce, sealed) = wrapped.secret.split_first_chunk::<NONCE_LEN>()?;
-            let (nonce, mut sealed) = (Nonce::assume_unique_for_key(*nonce), sealed.to_vec());
+        let decrypt = || -> Option<[u8; 32]> {
+            let (nonce, ciphertext) = wrapped.secret.split_first_chunk::<NONCE_LEN>()?;
+            let (nonce, mut ciphertext) = (Nonce::assume_unique_for_key(*nonce), ciphertext.to_vec());
             let aad = Aad::from(wrapped.id.as_bytes());
-            (&*key.cipher.open_in_place(nonce, aad, &mut sealed).ok()?).try_into().ok()
+            (&*key.cipher.open_in_place(nonce, aad, &mut ciphertext).ok()?).try_into().ok()
         };
-        opened().ok_or_else(|| {
+        decrypt().ok_or_else(|| {
             let message = format!("cannot unwrap secret {} with the master key that wrapped it", wrapped.id);
             Failure::new(ErrorCode::KeyUnavailable, message)
         })
@@ -152,8 +152,8 @@ mod tests {
         let error = new.unwrap(&first).await.unwrap_err();
         assert_eq!(error.code, ErrorCode::KeyUnavailable);
         assert!(error.message.contains(&first.master), "{error}");
-        let moved = WrappedKey { id: DomainKeyId::from_random(6), ..first.clone() };
-        assert!(old.unwrap(&moved).await.is_err(), "a secret is bound to its ID");
+        let with_other_id = WrappedKey { id: DomainKeyId::from_random(6), ..first.clone() };
+        assert!(old.unwrap(&with_other_id).await.is_err(), "a secret is bound to its ID");
         for bit in 0..first.secret.len() * 8 {
             let mut changed = first.clone();
             changed.secret[bit / 8] ^= 1 << (bit % 8);

@@ -1,5 +1,8 @@
-//! Key maintenance that needs the master key: rewrapping the content keys of deleted tenants for their
-//! importers, and master key rotation.
+//! Key maintenance that needs the master key: master key rotation, and rewrapping content keys.
+//!
+//! An *importer* is a tenant that imported files from another tenant's share. Those contents stay encrypted
+//! under the other tenant's secret. When that tenant is deleted, their content keys are wrapped with the
+//! importer's own secret, so that the old secret is no longer needed.
 //!
 //! Every gateway with a master key runs this. If two do the same work concurrently, the filer applies it
 //! once.
@@ -43,30 +46,33 @@ pub(crate) async fn rewrap_periodically(app: &Arc<App>) {
 async fn rewrap_content_keys(app: &App) -> Result<(), Failure> {
     let (mut after, mut last_error) = (Vec::new(), None);
     loop {
-        let found =
-            app.deps.filer.keep_keys(KeyMaintenance::default(), KeysQuery::Dependencies(after)).await?;
-        let (mut done, mut new_secrets) = (KeyMaintenance::default(), HashMap::new());
-        for dependency in &found.dependencies {
+        let page =
+            app.deps.filer.maintain_keys(KeyMaintenance::default(), KeysQuery::Dependencies(after)).await?;
+        let (mut maintenance, mut new_secrets) = (KeyMaintenance::default(), HashMap::new());
+        for dependency in &page.dependencies {
             match rewrap_content_key(app, dependency, &mut new_secrets).await {
-                Ok(key) => done.content_keys.push(key),
+                Ok(key) => maintenance.content_keys.push(key),
                 Err(failure) => last_error = Some(failure),
             }
         }
-        done.new_secrets = new_secrets.into_iter().collect();
-        if !done.content_keys.is_empty() {
-            let count = done.content_keys.len();
+        maintenance.new_secrets = new_secrets.into_iter().collect();
+        if !maintenance.content_keys.is_empty() {
+            let count = maintenance.content_keys.len();
             // Use two calls, because both lists together may exceed the filer's limit.
-            let content_keys = std::mem::take(&mut done.content_keys);
-            if !done.new_secrets.is_empty() {
-                app.deps.filer.keep_keys(done, KeysQuery::Nothing).await?;
+            let content_keys = std::mem::take(&mut maintenance.content_keys);
+            if !maintenance.new_secrets.is_empty() {
+                app.deps.filer.maintain_keys(maintenance, KeysQuery::Nothing).await?;
             }
             app.deps
                 .filer
-                .keep_keys(KeyMaintenance { content_keys, ..KeyMaintenance::default() }, KeysQuery::Nothing)
+                .maintain_keys(
+                    KeyMaintenance { content_keys, ..KeyMaintenance::default() },
+                    KeysQuery::Nothing,
+                )
                 .await?;
             tracing::info!(contents = count, "content keys of deleted tenants rewrapped for importers");
         }
-        match found.next {
+        match page.next {
             Some(next) => after = next,
             None => return last_error.map_or(Ok(()), Err),
         }
@@ -78,26 +84,32 @@ async fn rewrap_content_key(
     dependency: &SecretDependency,
     new_secrets: &mut HashMap<TenantId, WrappedKey>,
 ) -> Result<RewrappedContentKey, Failure> {
-    let known = dependency.own_secret.clone().or_else(|| new_secrets.get(&dependency.tenant).cloned());
-    let own = match known {
-        Some(own) => own,
+    let existing_secret =
+        dependency.own_secret.clone().or_else(|| new_secrets.get(&dependency.tenant).cloned());
+    let importer_secret = match existing_secret {
+        Some(importer_secret) => importer_secret,
         None => {
-            let new = app.secrets.generate(app.deps.random.as_ref()).await?;
-            new_secrets.insert(dependency.tenant, new.clone());
-            new
+            let generated = app.secrets.generate(app.deps.random.as_ref()).await?;
+            new_secrets.insert(dependency.tenant, generated.clone());
+            generated
         }
     };
     let content = (&dependency.hash, dependency.original_secret);
-    let key = app.secrets.content_key(&dependency.lock, content).await?;
+    let key = app.secrets.content_key(&dependency.key_material, content).await?;
     let failed = |_: CipherError| Failure::new(ErrorCode::Internal, "cannot wrap a content key");
-    let content_key =
-        app.secrets.unwrap_cached(&own).await?.wrap(content, &key).ok_or(CipherError).map_err(failed)?;
+    let content_key = app
+        .secrets
+        .unwrap_cached(&importer_secret)
+        .await?
+        .wrap(content, &key)
+        .ok_or(CipherError)
+        .map_err(failed)?;
     Ok(RewrappedContentKey {
         tenant: dependency.tenant,
         hash: dependency.hash,
         copy: dependency.copy,
-        old_secret: dependency.lock.key.id,
-        new_secret: own.id,
+        old_secret: dependency.key_material.key.id,
+        new_secret: importer_secret.id,
         content_key,
     })
 }
@@ -106,7 +118,7 @@ async fn rewrap_content_key(
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct RotationSummary {
     /// The name of the newest master key.
-    pub(crate) master: String,
+    pub(crate) master_key: String,
     /// Secrets rewrapped with the newest master key.
     pub(crate) rewrapped: u64,
     /// Secrets that already used it.
@@ -121,52 +133,55 @@ pub(crate) struct RotationSummary {
 /// error stops the rotation but keeps its progress, and running it again resumes it.
 pub(crate) async fn rotate(app: &App) -> Result<RotationSummary, Failure> {
     let newest = app.secrets.generate(app.deps.random.as_ref()).await?.master;
-    rotate_to(newest, &app.secrets, |done, query| app.deps.filer.keep_keys(done, query)).await
+    rotate_to(newest, &app.secrets, |maintenance, query| app.deps.filer.maintain_keys(maintenance, query))
+        .await
 }
 
 async fn rotate_to<F>(
     newest: String,
     secrets: &Secrets,
-    keep_keys: impl Fn(KeyMaintenance, KeysQuery) -> F,
+    maintain_keys: impl Fn(KeyMaintenance, KeysQuery) -> F,
 ) -> Result<RotationSummary, Failure>
 where
     F: Future<Output = Result<KeysPage, Failure>>,
 {
-    let (mut rotated, mut after) =
-        (RotationSummary { master: newest, ..RotationSummary::default() }, Vec::new());
-    let mut lost_key = None;
+    let (mut summary, mut after) =
+        (RotationSummary { master_key: newest, ..RotationSummary::default() }, Vec::new());
+    let mut lost_key_error = None;
     loop {
-        let found = keep_keys(KeyMaintenance::default(), KeysQuery::All(after)).await?;
-        let (mut done, mut fatal) = (KeyMaintenance::default(), None);
-        for key in &found.keys {
-            if key.master == rotated.master {
-                rotated.unchanged += 1;
+        let page = maintain_keys(KeyMaintenance::default(), KeysQuery::All(after)).await?;
+        let (mut maintenance, mut fatal_error) = (KeyMaintenance::default(), None);
+        for key in &page.keys {
+            if key.master == summary.master_key {
+                summary.unchanged += 1;
                 continue;
             }
             match secrets.rewrap(key).await {
-                Ok(new) => done.rewrapped.push(RewrappedSecret { old_master: key.master.clone(), key: new }),
+                Ok(rewrapped_key) => maintenance
+                    .rewrapped
+                    .push(RewrappedSecret { old_master_key: key.master.clone(), key: rewrapped_key }),
                 // This secret's master key may be permanently lost, which must not block the rotation of the
                 // others.
                 Err(failure) if failure.code == ErrorCode::KeyUnavailable => {
-                    lost_key = lost_key.or(Some(failure))
+                    lost_key_error = lost_key_error.or(Some(failure))
                 }
                 Err(failure) => {
-                    fatal = Some(failure);
+                    fatal_error = Some(failure);
                     break;
                 }
             }
         }
-        let count = done.rewrapped.len() as u64;
+        let count = maintenance.rewrapped.len() as u64;
         if count > 0 {
-            keep_keys(done, KeysQuery::Nothing).await?;
-            rotated.rewrapped += count;
+            maintain_keys(maintenance, KeysQuery::Nothing).await?;
+            summary.rewrapped += count;
         }
-        if let Some(failure) = fatal {
+        if let Some(failure) = fatal_error {
             return Err(failure);
         }
-        match found.next {
+        match page.next {
             Some(next) => after = next,
-            None => return lost_key.map_or(Ok(rotated), Err),
+            None => return lost_key_error.map_or(Ok(summary), Err),
         }
     }
 }
@@ -190,13 +205,13 @@ mod tests {
     const OLD: u8 = 3;
     const NEW: u8 = 4;
 
-    fn masters(bytes: &[u8]) -> LocalKeys {
+    fn master_keys(bytes: &[u8]) -> LocalKeys {
         let lines: Vec<_> = bytes.iter().map(|byte| hex::encode([*byte; 32])).collect();
         LocalKeys::parse(&lines.join("\n")).unwrap()
     }
 
     fn name(master: u8) -> String {
-        masters(&[master]).names().next().unwrap().to_owned()
+        master_keys(&[master]).names().next().unwrap().to_owned()
     }
 
     fn id(number: usize) -> DomainKeyId {
@@ -221,10 +236,10 @@ mod tests {
     }
 
     /// A fake filer that holds these secrets and returns two per page.
-    fn serve(stored: &mut [WrappedKey], done: KeyMaintenance, query: KeysQuery) -> KeysPage {
-        for RewrappedSecret { old_master: before, key } in done.rewrapped {
+    fn serve(stored: &mut [WrappedKey], maintenance: KeyMaintenance, query: KeysQuery) -> KeysPage {
+        for RewrappedSecret { old_master_key: old_key_name, key } in maintenance.rewrapped {
             let row = stored.iter_mut().find(|row| row.id == key.id).unwrap();
-            assert_eq!(row.master, before);
+            assert_eq!(row.master, old_key_name);
             *row = key;
         }
         let KeysQuery::All(after) = query else { return KeysPage::default() };
@@ -234,37 +249,37 @@ mod tests {
     }
 
     /// Rotates secrets wrapped with these master keys. Also returns each secret's master key afterwards.
-    async fn rotated(
+    async fn run_rotation(
         wrapped: [u8; 6],
         unreachable: Option<usize>,
     ) -> (Result<RotationSummary, Failure>, Vec<String>) {
         let mut stored = Vec::new();
         for (number, master) in wrapped.into_iter().enumerate() {
-            stored.push(masters(&[master]).wrap(id(number), [number as u8; 32]).await.unwrap());
+            stored.push(master_keys(&[master]).wrap(id(number), [number as u8; 32]).await.unwrap());
         }
-        let available = Unreachable(masters(&[OLD, NEW]), unreachable.map(id));
+        let available = Unreachable(master_keys(&[OLD, NEW]), unreachable.map(id));
         let secrets = Secrets::new(Some(Arc::new(available)), ManualClock::at(0));
         let stored = Mutex::new(stored);
-        let filer = |done, query| ready(Ok(serve(&mut stored.lock(), done, query)));
-        let rotation_error = rotate_to(name(NEW), &secrets, filer).await;
-        (rotation_error, stored.into_inner().into_iter().map(|key| key.master).collect())
+        let filer = |maintenance, query| ready(Ok(serve(&mut stored.lock(), maintenance, query)));
+        let result = rotate_to(name(NEW), &secrets, filer).await;
+        (result, stored.into_inner().into_iter().map(|key| key.master).collect())
     }
 
     #[tokio::test]
     async fn lost_master_key_does_not_block_rotation() {
-        let (rotation_error, masters) = rotated([OLD, LOST, LOST_TOO, OLD, NEW, OLD], None).await;
-        assert_eq!(masters, [NEW, LOST, LOST_TOO, NEW, NEW, NEW].map(name));
-        let rotation_error = rotation_error.unwrap_err();
-        assert_eq!(rotation_error.code, ErrorCode::KeyUnavailable);
-        assert!(rotation_error.message.contains(&name(LOST)), "{rotation_error}");
-        let (rotation_error, _) = rotated([OLD, OLD, NEW, OLD, NEW, OLD], None).await;
-        assert_eq!(rotation_error, Ok(RotationSummary { master: name(NEW), rewrapped: 4, unchanged: 2 }));
+        let (result, master_keys) = run_rotation([OLD, LOST, LOST_TOO, OLD, NEW, OLD], None).await;
+        assert_eq!(master_keys, [NEW, LOST, LOST_TOO, NEW, NEW, NEW].map(name));
+        let error = result.unwrap_err();
+        assert_eq!(error.code, ErrorCode::KeyUnavailable);
+        assert!(error.message.contains(&name(LOST)), "{error}");
+        let (result, _) = run_rotation([OLD, OLD, NEW, OLD, NEW, OLD], None).await;
+        assert_eq!(result, Ok(RotationSummary { master_key: name(NEW), rewrapped: 4, unchanged: 2 }));
     }
 
     #[tokio::test]
     async fn interrupted_rotation_keeps_its_progress() {
-        let (rotation_error, masters) = rotated([OLD; 6], Some(3)).await;
-        assert_eq!(rotation_error.unwrap_err().code, ErrorCode::Unavailable);
-        assert_eq!(masters, [NEW, NEW, NEW, OLD, OLD, OLD].map(name));
+        let (result, master_keys) = run_rotation([OLD; 6], Some(3)).await;
+        assert_eq!(result.unwrap_err().code, ErrorCode::Unavailable);
+        assert_eq!(master_keys, [NEW, NEW, NEW, OLD, OLD, OLD].map(name));
     }
 }

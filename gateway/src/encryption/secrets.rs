@@ -1,4 +1,5 @@
-//! Unwraps and caches the secrets from which content keys are derived.
+//! Unwraps and caches secrets. A secret is the key of a tenant or of the cluster from which content keys are
+//! derived. It is stored only in wrapped form, encrypted with a master key.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ pub(crate) type UnusableKeys = BTreeMap<String, String>;
 /// A gateway's master keys and its cache of unwrapped secrets.
 pub(crate) struct Secrets {
     /// With `None`, this gateway can neither encrypt nor decrypt.
-    masters: Option<Arc<dyn MasterKeys>>,
+    master_keys: Option<Arc<dyn MasterKeys>>,
     /// Cached secrets with their expiry on the monotonic clock.
     cache: Mutex<HashMap<DomainKeyId, (Arc<Secret>, Duration)>>,
     /// The secret of the last backup whose parts this gateway stored; see [`super::backup`].
@@ -37,30 +38,36 @@ fn no_master_key() -> Failure {
 }
 
 impl Secrets {
-    pub(crate) fn new(masters: Option<Arc<dyn MasterKeys>>, clock: SharedClock) -> Self {
-        Self { masters, cache: Mutex::default(), backup: Mutex::default(), unusable: Mutex::default(), clock }
+    pub(crate) fn new(master_keys: Option<Arc<dyn MasterKeys>>, clock: SharedClock) -> Self {
+        Self {
+            master_keys,
+            cache: Mutex::default(),
+            backup: Mutex::default(),
+            unusable: Mutex::default(),
+            clock,
+        }
     }
 
     /// Whether there is a master key.
     pub(crate) fn has_master_key(&self) -> bool {
-        self.masters.is_some()
+        self.master_keys.is_some()
     }
 
-    fn masters(&self) -> Result<&dyn MasterKeys, Failure> {
-        self.masters.as_deref().ok_or_else(no_master_key)
+    fn master_keys(&self) -> Result<&dyn MasterKeys, Failure> {
+        self.master_keys.as_deref().ok_or_else(no_master_key)
     }
 
     /// See [`MasterKeys::renew_credentials`].
     pub(crate) async fn renew_credentials(&self) {
-        match &self.masters {
-            Some(masters) => masters.renew_credentials().await,
+        match &self.master_keys {
+            Some(master_keys) => master_keys.renew_credentials().await,
             None => std::future::pending().await,
         }
     }
 
     /// Checks that a secret can be unwrapped, bypassing the cache.
     pub(super) async fn probe(&self, key: &WrappedKey) -> Result<(), Failure> {
-        self.masters()?.unwrap(key).await.map(drop)
+        self.master_keys()?.unwrap(key).await.map(drop)
     }
 
     /// Unwraps a secret, using the cache.
@@ -74,7 +81,7 @@ impl Secrets {
         {
             return Ok(Arc::clone(secret));
         }
-        let secret = Arc::new(Secret(self.masters()?.unwrap(key).await?));
+        let secret = Arc::new(Secret(self.master_keys()?.unwrap(key).await?));
         let mut cache = self.cache.lock();
         if cache.len() >= SECRET_CACHE_ENTRIES_MAX {
             // Secrets in use are cached again on their next lookup.
@@ -84,22 +91,22 @@ impl Secrets {
         Ok(secret)
     }
 
-    /// Returns the key of a content encrypted under the secret `sealed_with`, using the `lock` that the filer
-    /// returned.
+    /// Returns the key of a content encrypted under the secret `original_secret`, using the key material that
+    /// the filer returned.
     ///
     /// # Errors
     /// See [`Secrets::unwrap_cached`]. Also fails if a rewrapped content key cannot be unwrapped.
     pub(crate) async fn content_key(
         &self,
-        lock: &KeyMaterial,
-        (hash, sealed_with): (&ContentHash, DomainKeyId),
+        key_material: &KeyMaterial,
+        (hash, original_secret): (&ContentHash, DomainKeyId),
     ) -> Result<ContentKey, Failure> {
-        let secret = self.unwrap_cached(&lock.key).await?;
-        if lock.content_key.is_empty() {
+        let secret = self.unwrap_cached(&key_material.key).await?;
+        if key_material.content_key.is_empty() {
             return Ok(secret.content_key(hash));
         }
-        let opened = secret.unwrap((hash, sealed_with), &lock.content_key);
-        opened.map_err(|_| {
+        let unwrapped = secret.unwrap((hash, original_secret), &key_material.content_key);
+        unwrapped.map_err(|_| {
             Failure::new(ErrorCode::KeyUnavailable, format!("cannot unwrap the key of content {hash}"))
         })
     }
@@ -113,15 +120,15 @@ impl Secrets {
 
     /// Rewraps a secret with the newest master key.
     pub(crate) async fn rewrap(&self, key: &WrappedKey) -> Result<WrappedKey, Failure> {
-        let secret = self.masters()?.unwrap(key).await?;
+        let secret = self.master_keys()?.unwrap(key).await?;
         self.wrap_secret(key.id, secret).await
     }
 
     async fn wrap_secret(&self, id: DomainKeyId, secret: [u8; 32]) -> Result<WrappedKey, Failure> {
-        let masters = self.masters()?;
-        let wrapped = masters.wrap(id, secret).await?;
+        let master_keys = self.master_keys()?;
+        let wrapped = master_keys.wrap(id, secret).await?;
         // A secret that cannot be unwrapped would lose all data encrypted under it.
-        match masters.unwrap(&wrapped).await? == secret {
+        match master_keys.unwrap(&wrapped).await? == secret {
             true => Ok(wrapped),
             false => Err(Failure::new(
                 ErrorCode::KeyUnavailable,

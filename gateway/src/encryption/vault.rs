@@ -96,12 +96,16 @@ impl VaultKeys {
     async fn wrap_secret(&self, id: DomainKeyId, secret: [u8; 32]) -> Result<WrappedKey, Failure> {
         // Include the ID, so that one secret cannot be substituted for another.
         let plain = STANDARD.encode([&secret[..], id.as_bytes()].concat());
-        let sealed = self.transit("encrypt", json!({ "plaintext": plain }), "ciphertext").await?;
-        let version = sealed.strip_prefix("vault:").and_then(|rest| rest.split_once(':'));
+        let ciphertext = self.transit("encrypt", json!({ "plaintext": plain }), "ciphertext").await?;
+        let version = ciphertext.strip_prefix("vault:").and_then(|rest| rest.split_once(':'));
         let Some((version, _)) = version else {
             return Err(unavailable("Vault returned a ciphertext without the prefix `vault:VERSION:`"));
         };
-        Ok(WrappedKey { id, master: format!("vault:{}:{version}", self.key), secret: sealed.into_bytes() })
+        Ok(WrappedKey {
+            id,
+            master: format!("vault:{}:{version}", self.key),
+            secret: ciphertext.into_bytes(),
+        })
     }
 
     async fn unwrap_secret(&self, key: &WrappedKey) -> Result<[u8; 32], Failure> {
@@ -111,10 +115,10 @@ impl VaultKeys {
                 key.master, self.key
             )));
         }
-        let sealed = String::from_utf8_lossy(&key.secret);
-        let plain = self.transit("decrypt", json!({ "ciphertext": sealed }), "plaintext").await?;
-        let opened = STANDARD.decode(plain).ok();
-        let secret = opened.as_deref().and_then(|opened| opened.strip_suffix(key.id.as_bytes()));
+        let ciphertext = String::from_utf8_lossy(&key.secret);
+        let plain = self.transit("decrypt", json!({ "ciphertext": ciphertext }), "plaintext").await?;
+        let decoded = STANDARD.decode(plain).ok();
+        let secret = decoded.as_deref().and_then(|decoded| decoded.strip_suffix(key.id.as_bytes()));
         let secret = secret.and_then(|secret| secret.try_into().ok());
         secret.ok_or_else(|| {
             unavailable(format!("cannot unwrap secret {} with the master key that wrapped it", key.id))

@@ -103,5 +103,5 @@ async fn grpc_streams_changes_until_shutdown() {
             assert!(reply.changes.is_empty());
         }
     };
-    tokio::time::timeout(TEST_TIMEOUT, ended).await.expect("it ends");
+    tokio::time::timeout(TEST_TIMEOUT, ended).await.expect("the stream ends at shutdown");
 }

@@ -27,15 +27,15 @@ pub(super) fn located(references: Vec<v1::ChunkRef>) -> Vec<LocatedChunk> {
         let copy = reference.new_copy.unwrap().try_into().unwrap();
         offset += u64::from(chunk.size);
         let offset = offset - u64::from(chunk.size);
-        LocatedChunk { number: number as u32, offset, chunk, copy, staged: None, lock: None }
+        LocatedChunk { number: number as u32, offset, chunk, copy, staged: None, key_material: None }
     };
     references.into_iter().enumerate().map(located).collect()
 }
 
 /// Stores a small file and returns its chunk's location.
 async fn put_and_locate(app: &Arc<App>, services: &FakeServices, bytes: &Bytes) -> LocatedChunk {
-    let put = put_small(app, &caller(), &put_params(app), small(bytes)).await.unwrap();
-    assert_eq!((put.entry.size, put.entry.content_hash), (bytes.len() as u64, Some(sha(bytes))));
+    let put = put_small(app, &caller(), &put_params(app), small_body(bytes)).await.unwrap();
+    assert_eq!((put.entry.size, put.entry.content_hash), (bytes.len() as u64, Some(sha256(bytes))));
     let Some(Content::Chunk(reference)) = services.0.lock().files.get(b"a/file".as_slice()).cloned() else {
         panic!("no file")
     };
@@ -73,7 +73,7 @@ async fn compressed_download_returns_the_range_within_budget() {
     let services = FakeServices::default();
     let app = app_with(&services, GatewayConfig::default());
     let bytes = text(5 * CHUNK - 1000);
-    upload(&app, &bytes, bytes.len(), Some(sha(&bytes).0)).await.unwrap();
+    upload(&app, &bytes, bytes.len(), Some(sha256(&bytes).0)).await.unwrap();
     let stored: usize = services.0.lock().needles.values().map(Bytes::len).sum();
     assert!(stored < bytes.len() / 2, "{stored} bytes are stored");
     let references = services.0.lock().manifests.values().next().unwrap().clone();
@@ -111,11 +111,11 @@ async fn large_reads_are_streamed_with_any_codec() {
         state: CopyState::Live,
     };
     services.0.lock().needles.insert((1, 9), stored.into());
-    let chunk = Chunk { hash: sha(&bytes), size: bytes.len() as u32 };
+    let chunk = Chunk { hash: sha256(&bytes), size: bytes.len() as u32 };
     let plan = Plan::new(
         0,
         bytes.len() as u64,
-        vec![LocatedChunk { number: 0, offset: 0, chunk, copy, staged: None, lock: None }],
+        vec![LocatedChunk { number: 0, offset: 0, chunk, copy, staged: None, key_material: None }],
     );
     let mut stream =
         Download { app: app.clone(), caller: caller(), source: source(), plan }.start().await.unwrap();

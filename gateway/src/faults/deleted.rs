@@ -10,7 +10,7 @@ const CHUNKS: u32 = 3 * REFS_PER_ROW_MAX as u32 + 5;
 const CHUNK_BYTES: usize = 1000;
 
 /// Returns a download whose manifest has several pages, of which the first is known.
-fn long(app: &Arc<App>, services: &FakeServices) -> Download {
+fn multi_page_download(app: &Arc<App>, services: &FakeServices) -> Download {
     let located = |number: u32| {
         services.0.lock().needles.insert((1, number), vec![number as u8; CHUNK_BYTES].into());
         let location = Location::Volume { volume: VolumeId(1), cookie: Cookie(number) };
@@ -23,31 +23,38 @@ fn long(app: &Arc<App>, services: &FakeServices) -> Download {
             state: CopyState::Live,
         };
         let chunk = Chunk { hash: ContentHash([number as u8; 32]), size };
-        LocatedChunk { number, offset: u64::from(number * size), chunk, copy, staged: None, lock: None }
+        LocatedChunk {
+            number,
+            offset: u64::from(number * size),
+            chunk,
+            copy,
+            staged: None,
+            key_material: None,
+        }
     };
     let all: Vec<LocatedChunk> = (0..CHUNKS).map(located).collect();
-    services.0.lock().listed = all.iter().cloned().map(Into::into).collect();
+    services.0.lock().manifest_chunks = all.iter().cloned().map(Into::into).collect();
     let plan = Plan::new(0, (CHUNKS as usize * CHUNK_BYTES) as u64, all[..REFS_PER_ROW_MAX].to_vec());
     let manifest = Some(ManifestId::from_random(1));
     let source = FileRef { path: "a/file".into(), content_hash: None, manifest };
     Download { app: app.clone(), caller: caller(), source, plan }
 }
 
-/// Reads a few chunks, makes manifest reads fail with `response`, and reads the rest. Returns the bytes
+/// Reads a few chunks, makes manifest reads fail with `code`, and reads the rest. Returns the bytes
 /// received and whether the download completed.
 async fn read_with_manifest_failure(
     app: &Arc<App>,
     services: &FakeServices,
-    response: ErrorCode,
+    code: ErrorCode,
 ) -> (usize, bool) {
-    let mut stream = long(app, services).start().await.unwrap();
+    let mut stream = multi_page_download(app, services).start().await.unwrap();
     let mut received = 0;
     while let Some(piece) = stream.next().await {
         let Ok(piece) = piece else { return (received, false) };
         assert!(piece.iter().all(|b| *b == (received / CHUNK_BYTES) as u8), "at {received}");
         received += piece.len();
         if received == 8 * CHUNK_BYTES {
-            services.0.lock().list_failure = Some(response);
+            services.0.lock().manifest_read_failure = Some(code);
         }
     }
     (received, true)
@@ -60,7 +67,7 @@ async fn download_survives_deletion_of_the_file() {
     let all = CHUNKS as usize * CHUNK_BYTES;
     assert_eq!(read_with_manifest_failure(&app, &services, ErrorCode::NotFound).await, (all, true));
     // When the prefetch budget is exhausted, no further pages are known in advance.
-    services.0.lock().list_failure = None;
+    services.0.lock().manifest_read_failure = None;
     let consumed =
         app.downloads.try_reserve_chunks(DOWNLOAD_PREFETCH_CHUNKS_MAX).expect("all permits are released");
     let first_page = REFS_PER_ROW_MAX * CHUNK_BYTES;

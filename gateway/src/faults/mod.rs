@@ -118,7 +118,7 @@ fn put_params(app: &App) -> PutParams {
 }
 
 /// A small body as received.
-fn small(bytes: &Bytes) -> BufferedChunk {
+fn small_body(bytes: &Bytes) -> BufferedChunk {
     BufferedChunk::new(bytes.clone(), None, None)
 }
 
@@ -127,12 +127,12 @@ async fn put_small(
     app: &Arc<App>,
     caller: &Authenticated,
     params: &PutParams,
-    full: BufferedChunk,
+    buffered: BufferedChunk,
 ) -> Result<hay_client::filer::Put, hay_common::error::Failure> {
-    crate::ingest::small::put_small(app, *caller, params.clone(), full, ()).await
+    crate::ingest::small::put_small(app, *caller, params.clone(), buffered, ()).await
 }
 
-fn sha(bytes: &[u8]) -> ContentHash {
+fn sha256(bytes: &[u8]) -> ContentHash {
     ContentHash(Sha256::digest(bytes).into())
 }
 
@@ -171,9 +171,9 @@ async fn failed_append_is_retried_on_another_volume() {
     ]);
     let app = app(&services);
     let bytes = Bytes::from_static(b"small content");
-    let put = put_small(&app, &caller(), &put_params(&app), small(&bytes)).await.unwrap();
+    let put = put_small(&app, &caller(), &put_params(&app), small_body(&bytes)).await.unwrap();
     assert!(put.created);
-    assert_eq!(put.entry.content_hash, Some(sha(&bytes)));
+    assert_eq!(put.entry.content_hash, Some(sha256(&bytes)));
     let fake_state = services.0.lock();
     assert_eq!(fake_state.needles.values().collect::<Vec<_>>(), [&bytes]);
     assert_eq!(fake_state.calls.iter().filter(|c| **c == "append").count(), 6);
@@ -185,8 +185,9 @@ async fn full_storage_fails_fast_and_creates_no_file() {
     let services = FakeServices::default();
     services.0.lock().append_failures.extend([ErrorCode::StorageFull; 20]);
     let app = app(&services);
-    let failure =
-        put_small(&app, &caller(), &put_params(&app), small(&Bytes::from_static(b"x"))).await.unwrap_err();
+    let failure = put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"x")))
+        .await
+        .unwrap_err();
     assert_eq!(failure.code, ErrorCode::StorageFull);
     let fake_state = services.0.lock();
     assert!(fake_state.files.is_empty());
@@ -199,7 +200,9 @@ async fn copy_lost_before_commit_is_stored_again() {
         let services = FakeServices::default();
         services.0.lock().commit_failures.push_back(code);
         let app = app(&services);
-        put_small(&app, &caller(), &put_params(&app), small(&Bytes::from_static(b"again"))).await.unwrap();
+        put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"again")))
+            .await
+            .unwrap();
         let fake_state = services.0.lock();
         assert_eq!(fake_state.needles.len(), 2, "{code}");
         let Some(Content::Chunk(chunk)) = fake_state.files.get(b"a/file".as_slice()) else {
@@ -214,9 +217,9 @@ async fn large_file_is_referenced_in_order_and_published_once() {
     let services = FakeServices::default();
     let app = app(&services);
     let bytes = body(9);
-    let put = upload(&app, &bytes, bytes.len(), Some(sha(&bytes).0)).await.unwrap();
+    let put = upload(&app, &bytes, bytes.len(), Some(sha256(&bytes).0)).await.unwrap();
     let chunks: Vec<Chunk> =
-        bytes.chunks(CHUNK).map(|c| Chunk { hash: sha(c), size: c.len() as u32 }).collect();
+        bytes.chunks(CHUNK).map(|c| Chunk { hash: sha256(c), size: c.len() as u32 }).collect();
     assert_eq!(put.entry.content_hash, Some(content_hash(&chunks)));
     assert_eq!((put.entry.chunk_count, put.entry.size), (9, bytes.len() as u64));
     {
@@ -233,7 +236,7 @@ async fn large_file_is_referenced_in_order_and_published_once() {
 async fn existing_chunks_are_appended_only_if_their_copy_is_gone() {
     let services = FakeServices::default();
     let bytes = body(3);
-    services.0.lock().owned = bytes.chunks(CHUNK).map(|c| sha(c).0.to_vec()).collect();
+    services.0.lock().owned_hashes = bytes.chunks(CHUNK).map(|c| sha256(c).0.to_vec()).collect();
     let app = app(&services);
     upload(&app, &bytes, bytes.len(), None).await.unwrap();
     assert!(services.0.lock().needles.is_empty());
@@ -271,7 +274,7 @@ async fn interrupted_body_leaves_no_manifest_or_file() {
 }
 
 #[tokio::test]
-async fn permanent_append_failure_abandons_the_upload() {
+async fn rejected_commit_abandons_the_upload() {
     let services = FakeServices::default();
     let bytes = body(6);
     let app = app(&services);
@@ -282,7 +285,11 @@ async fn permanent_append_failure_abandons_the_upload() {
         let fake_state = services.0.lock();
         assert!(fake_state.files.is_empty());
         assert_eq!(fake_state.abandoned.len(), 1);
-        assert_eq!(fake_state.named, fake_state.needles.len(), "every stored copy is reported to the filer");
+        assert_eq!(
+            fake_state.reported_copies,
+            fake_state.needles.len(),
+            "every stored copy is reported to the filer"
+        );
     }
     assert_buffers_released(&app, "after a rejected commit").await;
 }
@@ -294,12 +301,12 @@ async fn failed_upload_reports_all_copies_to_the_filer() {
     services.0.lock().add_references_delay = Duration::from_secs(3);
     let bytes = body(3);
     let (first, rest) = bytes.split_at(CHUNK);
-    let (fake_state, rest) = (services.clone(), data(rest));
+    let (task_services, rest) = (services.clone(), data(rest));
     // The paused clock advances only when all tasks are idle, so the first chunk's reference is in flight by
     // then.
     let rest = async move {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        fake_state.0.lock().append_failures.push_back(ErrorCode::Internal);
+        task_services.0.lock().append_failures.push_back(ErrorCode::Internal);
         rest
     };
     let sent = futures::stream::iter([data(first)]).chain(futures::stream::once(rest));
@@ -312,7 +319,7 @@ async fn failed_upload_reports_all_copies_to_the_filer() {
     assert_eq!(upload.run(&mut chunker).await.unwrap_err().code, ErrorCode::Internal);
     let fake_state = services.0.lock();
     assert!(!fake_state.needles.is_empty() && !fake_state.calls.contains(&"put"));
-    assert_eq!(fake_state.named, fake_state.needles.len(), "unreported copies are never collected");
+    assert_eq!(fake_state.reported_copies, fake_state.needles.len(), "unreported copies are never collected");
     assert_eq!(fake_state.abandoned, fake_state.manifests.keys().cloned().collect::<Vec<_>>());
 }
 
@@ -327,8 +334,8 @@ async fn buffers_are_released_before_the_manifest_is_abandoned() {
     services.0.lock().commit_failures.push_back(ErrorCode::QuotaExceeded);
     let bytes = body(3);
     let sent: Vec<_> = bytes[..CHUNK * 2 + 100_000].chunks(50_000).map(data).collect();
-    let stalls = StreamBody::new(futures::stream::iter(sent).chain(futures::stream::pending()));
-    let reader = BodyReader::new(stalls, Some(bytes.len() as u64), rules(), ManualClock::at(0));
+    let stalling_body = StreamBody::new(futures::stream::iter(sent).chain(futures::stream::pending()));
+    let reader = BodyReader::new(stalling_body, Some(bytes.len() as u64), rules(), ManualClock::at(0));
     let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK);
     assert!(matches!(chunker.start().await.unwrap(), Start::Large));
     let session = app.deps.filer.session().await.unwrap();
@@ -343,7 +350,7 @@ async fn failed_read_is_retried() {
     let services = FakeServices::default();
     let app = app(&services);
     let bytes = Bytes::from_static(b"0123456789");
-    put_small(&app, &caller(), &put_params(&app), small(&bytes)).await.unwrap();
+    put_small(&app, &caller(), &put_params(&app), small_body(&bytes)).await.unwrap();
     let Some(Content::Chunk(reference)) = services.0.lock().files.get(b"a/file".as_slice()).cloned() else {
         panic!("no file")
     };
@@ -353,7 +360,7 @@ async fn failed_read_is_retried() {
         chunk: reference.chunk.unwrap().try_into().unwrap(),
         copy: reference.new_copy.unwrap().try_into().unwrap(),
         staged: None,
-        lock: None,
+        key_material: None,
     };
     let source = FileRef { path: "a/file".into(), content_hash: None, manifest: None };
     let range = ChunkSlice { located, start: 2, end: 5 };
@@ -404,7 +411,7 @@ fn download(app: &Arc<App>, services: &FakeServices) -> Download {
             chunk,
             copy,
             staged: None,
-            lock: None,
+            key_material: None,
         }
     };
     let plan = Plan::new(0, 4 * chunk_bytes as u64, (0..4).map(located).collect());
@@ -436,7 +443,7 @@ async fn stalled_downloads_do_not_block_others() {
     assert_eq!(received, 32 << 20);
     // Each chunk is read once, and not in small pieces. Parts in transit may have been reread meanwhile.
     let reads = services.0.lock().calls.iter().filter(|c| **c == "read").count();
-    assert!(reads < 4 + 40, "{reads} readings");
+    assert!(reads < 4 + 40, "{reads} reads");
     // The stalled downloads also receive all their bytes.
     stalled.drain(3..37);
     for mut stream in stalled {
@@ -452,11 +459,11 @@ async fn stalled_downloads_do_not_block_others() {
 async fn stalled_download_closes_its_read_stream() {
     let services = FakeServices::default();
     let app = app(&services);
-    let open = || Arc::strong_count(&services.0.lock().open_reads) - 1;
+    let open_streams = || Arc::strong_count(&services.0.lock().open_reads) - 1;
     let mut stream = download(&app, &services).start().await.unwrap();
-    assert_eq!(open(), 1, "its first chunk");
+    assert_eq!(open_streams(), 1, "the first chunk is being read");
     let ended = async {
-        while open() > 0 {
+        while open_streams() > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };

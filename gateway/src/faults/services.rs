@@ -39,21 +39,21 @@ pub(super) struct FakeState {
     pub(super) manifests: BTreeMap<Vec<u8>, Vec<v1::ChunkRef>>,
     pub(super) abandoned: Vec<Vec<u8>>,
     /// Number of new copies reported to the filer, in manifests or discards.
-    pub(super) named: usize,
+    pub(super) reported_copies: usize,
     /// The gateway's buffered bytes each time a manifest was abandoned. Recorded only if `buffers` is set.
     pub(super) held_at_abandon: Vec<u64>,
     pub(super) buffers: Option<BufferGauge>,
     /// Hashes that the filer reports as owned by the tenant.
-    pub(super) owned: Vec<Vec<u8>>,
+    pub(super) owned_hashes: Vec<Vec<u8>>,
     pub(super) append_failures: VecDeque<ErrorCode>,
     pub(super) commit_failures: VecDeque<ErrorCode>,
     /// How long the filer takes to add references to a manifest.
     pub(super) add_references_delay: Duration,
     pub(super) read_failures: VecDeque<ErrorCode>,
-    /// The manifest of a large file.
-    pub(super) listed: Vec<v1::LocatedChunk>,
+    /// The chunks that manifest reads return: those of a large file, or of the upload in progress.
+    pub(super) manifest_chunks: Vec<v1::LocatedChunk>,
     /// If set, manifest reads fail with this code.
-    pub(super) list_failure: Option<ErrorCode>,
+    pub(super) manifest_read_failure: Option<ErrorCode>,
     /// If set, path lookups fail with this code.
     pub(super) resolve_failure: Option<ErrorCode>,
     /// Each open read stream holds a clone.
@@ -68,7 +68,7 @@ pub(super) struct FakeState {
     pub(super) needle_tiers: BTreeMap<u32, &'static str>,
     pub(super) calls: Vec<&'static str>,
     /// Session and sequence number of each call that could publish a file.
-    pub(super) numbers: Vec<(Bytes, u64)>,
+    pub(super) tickets: Vec<(Bytes, u64)>,
     /// An optional second volume server with the same volumes.
     pub(super) replica: Option<FakeServices>,
     /// Whether the caller is the administrator.
@@ -80,11 +80,11 @@ pub(super) struct FakeState {
     /// Maximum size of a staged content.
     pub(super) stage_bytes_max: u32,
     /// The same limit, as returned by `Begin`.
-    pub(super) begun_stage_bytes_max: u32,
+    pub(super) begin_stage_bytes_max: u32,
     /// The encryption that the filer requires.
-    pub(super) seal: Option<v1::SealWith>,
+    pub(super) required_encryption: Option<v1::SealWith>,
     /// The secret of all the tenant's existing copies.
-    pub(super) opener: Option<v1::DomainKey>,
+    pub(super) existing_copy_secret: Option<v1::DomainKey>,
     /// The filer's status. With `None`, the call fails.
     pub(super) filer_status: Option<v1::FilerStatusReply>,
 }
@@ -100,7 +100,7 @@ fn unimplemented_call<T>() -> RpcResult<T> {
     Err(Status::unimplemented("not implemented by the fake"))
 }
 
-fn good_token() -> Bytes {
+fn valid_token_hash() -> Bytes {
     Bytes::copy_from_slice(&Sha256::digest(b"t"))
 }
 
@@ -126,13 +126,13 @@ impl FakeServices {
             Op::Discard(discard) => &discard.chunks,
             _ => &[],
         };
-        fake_state.named += chunks.iter().filter(|chunk| chunk.new_copy.is_some()).count();
-        let is_abandoned = match &op {
+        fake_state.reported_copies += chunks.iter().filter(|chunk| chunk.new_copy.is_some()).count();
+        let abandoned_manifest = match &op {
             Op::AbandonManifest(abandon) => Some(&abandon.manifest),
             Op::Discard(discard) => Some(&discard.manifest),
             _ => None,
         };
-        if let Some(manifest) = is_abandoned {
+        if let Some(manifest) = abandoned_manifest {
             fake_state.abandoned.extend((!manifest.is_empty()).then(|| manifest.to_vec()));
             let held = fake_state.buffers.as_ref().map(BufferGauge::held);
             fake_state.held_at_abandon.extend(held);
@@ -166,8 +166,9 @@ impl FakeServices {
                 _ if delete.directory == DELETED_DIRECTORY_ID => v1::Outcome::default(),
                 _ => v1::Outcome { removed: 300, ..Default::default() },
             },
-            Op::Upload(v1::Uploading { change: Some(Change::Take(take)) }) => {
-                super::uploads::take(&mut fake_state.listed, take);
+            // `Take` is the wire name of the command that adds chunks to an upload.
+            Op::Upload(v1::Uploading { change: Some(Change::Take(command)) }) => {
+                super::uploads::add_chunks(&mut fake_state.manifest_chunks, command);
                 v1::Outcome::default()
             }
             _ => v1::Outcome::default(),
@@ -201,7 +202,7 @@ fn entry(put: &v1::PutFile, content: &Content) -> v1::Entry {
 impl Filer for FakeServices {
     async fn whoami(&self, request: Request<v1::WhoamiRequest>) -> RpcResult<v1::WhoamiReply> {
         self.0.lock().calls.push("whoami");
-        if request.get_ref().caller.as_ref().is_none_or(|c| c.token_hash != good_token()) {
+        if request.get_ref().caller.as_ref().is_none_or(|c| c.token_hash != valid_token_hash()) {
             return Err(to_status(failure(ErrorCode::Unauthenticated)));
         }
         let id = Bytes::from_static(&[2; 16]);
@@ -216,16 +217,19 @@ impl Filer for FakeServices {
     }
     async fn begin(&self, request: Request<v1::BeginRequest>) -> RpcResult<v1::BeginReply> {
         let v1::BeginRequest { session, sequence, .. } = request.into_inner();
-        self.0.lock().numbers.push((session, sequence));
+        self.0.lock().tickets.push((session, sequence));
         self.0.lock().calls.push("begin");
         let fake_state = self.0.lock();
+        // Wire names: `seal` is the required encryption, `by_content` selects content-defined chunking,
+        // `was_asked` means that the idempotency key was already used, and `opener` is the secret of the
+        // tenant's existing copy.
         Ok(Response::new(v1::BeginReply {
             tenant: Bytes::from_static(&[1; 16]),
-            seal: fake_state.seal.clone(),
-            stage_bytes_max: fake_state.begun_stage_bytes_max,
+            seal: fake_state.required_encryption.clone(),
+            stage_bytes_max: fake_state.begin_stage_bytes_max,
             by_content: false,
             was_asked: false,
-            opener: fake_state.opener.clone(),
+            opener: fake_state.existing_copy_secret.clone(),
             finished: None,
         }))
     }
@@ -235,7 +239,7 @@ impl Filer for FakeServices {
     ) -> RpcResult<v1::CommitBatchReply> {
         let commands = request.into_inner().commands;
         let puts = commands.iter().filter(|command| matches!(command.op, Some(Op::PutFile(_))));
-        self.0.lock().numbers.extend(puts.map(|put| (put.session.clone(), put.sequence)));
+        self.0.lock().tickets.extend(puts.map(|put| (put.session.clone(), put.sequence)));
         let add_references_delay = self.0.lock().add_references_delay;
         let is_adding = commands.iter().any(|command| matches!(command.op, Some(Op::AddReferences(_))));
         if is_adding && !add_references_delay.is_zero() {
@@ -257,18 +261,23 @@ impl Filer for FakeServices {
     ) -> RpcResult<v1::ReadManifestReply> {
         let (from, count) = (request.get_ref().first_number as usize, request.get_ref().count as usize);
         let fake_state = self.0.lock();
-        if let Some(code) = fake_state.list_failure {
+        if let Some(code) = fake_state.manifest_read_failure {
             return Err(to_status(failure(code)));
         }
-        let chunks = fake_state.listed.iter().skip(from).take(count).cloned().collect();
+        let chunks = fake_state.manifest_chunks.iter().skip(from).take(count).cloned().collect();
         Ok(Response::new(v1::ReadManifestReply { chunks }))
     }
     async fn find_own(&self, request: Request<v1::FindOwnRequest>) -> RpcResult<v1::FindOwnReply> {
         let fake_state = self.0.lock();
-        let owned =
-            request.into_inner().hashes.iter().map(|h| fake_state.owned.contains(&h.to_vec())).collect();
-        let openers = fake_state.opener.iter().cloned().collect();
-        Ok(Response::new(v1::FindOwnReply { owned, seal: fake_state.seal.clone(), openers }))
+        let owned = request
+            .into_inner()
+            .hashes
+            .iter()
+            .map(|h| fake_state.owned_hashes.contains(&h.to_vec()))
+            .collect();
+        // `openers` are the secrets of the existing copies, and `seal` is the required encryption.
+        let openers = fake_state.existing_copy_secret.iter().cloned().collect();
+        Ok(Response::new(v1::FindOwnReply { owned, seal: fake_state.required_encryption.clone(), openers }))
     }
     async fn list(&self, _: Request<v1::ListRequest>) -> RpcResult<v1::ListReply> {
         unimplemented_call()
@@ -320,12 +329,14 @@ impl Filer for FakeServices {
     async fn encryption(&self, _: Request<v1::EncryptionRequest>) -> RpcResult<v1::EncryptionReply> {
         unimplemented_call()
     }
+    /// Maintenance of encryption keys.
     async fn keep_keys(&self, _: Request<v1::KeepKeysRequest>) -> RpcResult<v1::KeepKeysReply> {
         unimplemented_call()
     }
     async fn list_keys(&self, _: Request<v1::ListKeysRequest>) -> RpcResult<v1::ListKeysReply> {
         unimplemented_call()
     }
+    /// Lists users and groups.
     async fn list_people(&self, _: Request<v1::ListPeopleRequest>) -> RpcResult<v1::ListPeopleReply> {
         unimplemented_call()
     }
@@ -410,9 +421,9 @@ impl Volume for FakeServices {
             .chunks(MIB)
             .map(|p| Ok(v1::ReadPart { data: data.slice_ref(p), ..Default::default() }))
             .collect();
-        let reading = fake_state.open_reads.clone();
+        let open_read = fake_state.open_reads.clone();
         let parts = stream::iter(parts).map(move |part| {
-            let _open = &reading;
+            let _open = &open_read;
             part
         });
         Ok(Response::new(Box::pin(parts)))
@@ -442,6 +453,7 @@ impl Volume for FakeServices {
         Err(Status::unimplemented("not implemented by the fake"))
     }
 
+    /// Runs a maintenance task.
     async fn chore(&self, _: Request<v1::ChoreRequest>) -> Result<Response<v1::ChoreReply>, Status> {
         Err(Status::unimplemented("not implemented by the fake"))
     }

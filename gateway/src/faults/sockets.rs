@@ -41,7 +41,7 @@ impl TestServer {
     async fn request(&self, head: &str, body: &[u8]) -> String {
         let head = format!("{head}\r\nConnection: close\r\n\r\n");
         let mut stream = self.open(&[head.as_bytes(), body].concat()).await;
-        rest(&mut stream).await
+        read_until_closed(&mut stream).await
     }
 
     async fn status(&self, head: &str, body: &[u8]) -> u16 {
@@ -54,14 +54,14 @@ impl TestServer {
     }
 }
 
-async fn rest(stream: &mut TcpStream) -> String {
+async fn read_until_closed(stream: &mut TcpStream) -> String {
     let mut response = Vec::new();
     // A reset also ends the response.
     let _ = tokio::time::timeout(TEST_TIMEOUT, stream.read_to_end(&mut response)).await.expect("still open");
     String::from_utf8_lossy(&response).into_owned()
 }
 
-async fn until(condition: impl Fn() -> bool) {
+async fn wait_until(condition: impl Fn() -> bool) {
     let polling = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -71,7 +71,8 @@ async fn until(condition: impl Fn() -> bool) {
 }
 
 const PUT: &str = "PUT /api/nfs/files/a/file HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer t";
-const BAD: &str = "PUT /api/nfs/files/a/file HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer unknown";
+const PUT_WITH_BAD_TOKEN: &str =
+    "PUT /api/nfs/files/a/file HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer unknown";
 
 fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     let length = payload.len() as u32;
@@ -88,7 +89,7 @@ fn h2_put(path: &str) -> Vec<u8> {
 }
 
 /// Like `h2_put`, on any stream and with extra header fields.
-fn h2_put_with(stream: u8, path: &str, more: &[u8]) -> Vec<u8> {
+fn h2_put_with(stream: u8, path: &str, extra_headers: &[u8]) -> Vec<u8> {
     let fields = [
         (":method", "PUT"),
         (":scheme", "http"),
@@ -97,7 +98,7 @@ fn h2_put_with(stream: u8, path: &str, more: &[u8]) -> Vec<u8> {
         ("authorization", "Bearer t"),
     ];
     let fields = fields.map(|(name, value)| h2_field(name, value)).concat();
-    frame(1, 4, stream, &[fields.as_slice(), more].concat())
+    frame(1, 4, stream, &[fields.as_slice(), extra_headers].concat())
 }
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -106,31 +107,31 @@ const NO_ERROR: [u8; 4] = [0; 4];
 #[tokio::test]
 async fn reset_stream_never_creates_a_file() {
     let server = server(GatewayConfig::default()).await;
-    for (data, at_once) in [(0, false), (10, false), (10, true), (60_000, false), (60_000, true)] {
-        let mut sent = [PREFACE, &h2_put("/api/nfs/files/cut")].concat();
+    for (data, reset_at_once) in [(0, false), (10, false), (10, true), (60_000, false), (60_000, true)] {
+        let mut sent = [PREFACE, &h2_put("/api/nfs/files/reset")].concat();
         for part in vec![b'x'; data].chunks(16_000) {
             sent.extend(frame(0, 0, 1, part));
         }
         let reset = frame(3, 0, 1, &NO_ERROR);
         // A later successful stream on the same connection proves that the reset was processed.
-        let mut after = h2_put("/api/nfs/files/whole");
-        after[8] = 3;
-        after.extend(frame(0, 1, 3, b"abc"));
-        if at_once {
+        let mut next_request = h2_put("/api/nfs/files/whole");
+        next_request[8] = 3;
+        next_request.extend(frame(0, 1, 3, b"abc"));
+        if reset_at_once {
             sent.extend(&reset);
         }
         let mut stream = server.open(&sent).await;
-        if !at_once {
+        if !reset_at_once {
             tokio::time::sleep(Duration::from_millis(50)).await;
             stream.write_all(&reset).await.unwrap();
         }
-        stream.write_all(&after).await.unwrap();
-        let whole = async {
+        stream.write_all(&next_request).await.unwrap();
+        let wait_for_file = async {
             while server.files() == 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(TEST_TIMEOUT, whole).await.unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, wait_for_file).await.unwrap();
         let names: Vec<_> = server.services.0.lock().files.keys().cloned().collect();
         assert_eq!(names, [b"whole".to_vec()], "{data} bytes");
         server.services.0.lock().files.clear();
@@ -143,20 +144,20 @@ async fn reset_uploads_hold_permits_until_their_tasks_end() {
     let chunk_budget_bytes = 5 * SMALL_BODY_BYTES_MAX;
     let server =
         server(GatewayConfig { bodies_max: 4, chunk_budget_bytes, ..GatewayConfig::default() }).await;
-    let mut other = server.app.uploads.share();
+    let mut other = server.app.uploads.new_allocation();
     other.grow(SMALL_BODY_BYTES_MAX).await.unwrap();
     let length = h2_field("content-length", "100000");
-    let upload = |n| [h2_put_with(n, "/api/nfs/files/left", &length), frame(0, 0, n, b"abc")].concat();
+    let upload = |n| [h2_put_with(n, "/api/nfs/files/abandoned", &length), frame(0, 0, n, b"abc")].concat();
     // The most that one caller may have in flight.
     let streams = [1, 3, 5];
     let mut stream = server.open(&[PREFACE, &streams.map(upload).concat()].concat()).await;
     // Everything sent has arrived and is waiting for memory.
     let waiting = SMALL_BODY_BYTES_MAX + streams.len() * b"abc".len();
-    until(|| server.app.buffers.held() == waiting as u64).await;
+    wait_until(|| server.app.buffers.held() == waiting as u64).await;
     // Each handler holds an `Arc` of the gateway, so the count shows when the handlers are dropped.
-    let responding = Arc::strong_count(&server.app);
+    let count_with_handlers = Arc::strong_count(&server.app);
     stream.write_all(&streams.map(|n| frame(3, 0, n, &NO_ERROR)).concat()).await.unwrap();
-    until(|| Arc::strong_count(&server.app) <= responding - streams.len()).await;
+    wait_until(|| Arc::strong_count(&server.app) <= count_with_handlers - streams.len()).await;
     assert_eq!(server.app.bodies.available_permits(), 1);
     let next = format!("{PUT}\r\nContent-Length: 3");
     assert_eq!(
@@ -165,7 +166,7 @@ async fn reset_uploads_hold_permits_until_their_tasks_end() {
         "the caller has used its share, although permits are free"
     );
     drop(other);
-    until(|| server.app.bodies.available_permits() == 4).await;
+    wait_until(|| server.app.bodies.available_permits() == 4).await;
     assert_eq!(server.status(&next, b"abc").await, 201);
 }
 
@@ -208,7 +209,7 @@ async fn invalid_host_and_unsupported_codings_are_rejected() {
 #[tokio::test]
 async fn unauthenticated_caller_gets_no_validation_errors() {
     let server = server(GatewayConfig::default()).await;
-    for (request, more, status) in [
+    for (request, extra_headers, status) in [
         ("PUT /api/nfs/files/a//b", "Content-Length: 0", 400),
         ("PUT /api/nfs/files/%ff", "Content-Length: 0", 400),
         ("PUT /api/nfs/files/a", "Content-Length: 0\r\nIdempotency-Key:", 400),
@@ -232,16 +233,17 @@ async fn unauthenticated_caller_gets_no_validation_errors() {
         // An invalid token must not cause a filer command either.
         ("DELETE /api/nfs/shares/01234567-89ab-4cde-8f01-23456789abcd", "", 204),
     ] {
-        let more = if more.is_empty() { String::new() } else { format!("\r\n{more}") };
-        let requested =
-            |token| format!("{request} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}{more}");
-        assert_eq!(server.status(&requested("unknown"), b"").await, 401, "{request} {more}");
-        assert_eq!(server.status(&requested("t"), b"").await, status, "{request} {more}");
+        let extra_headers =
+            if extra_headers.is_empty() { String::new() } else { format!("\r\n{extra_headers}") };
+        let request_head =
+            |token| format!("{request} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}{extra_headers}");
+        assert_eq!(server.status(&request_head("unknown"), b"").await, 401, "{request} {extra_headers}");
+        assert_eq!(server.status(&request_head("t"), b"").await, status, "{request} {extra_headers}");
     }
     // The same holds for a body that does not match its digest.
     let digest =
         "Content-Length: 3\r\nContent-Digest: sha-256=:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=:";
-    assert_eq!(server.status(&format!("{BAD}\r\n{digest}"), b"abc").await, 401);
+    assert_eq!(server.status(&format!("{PUT_WITH_BAD_TOKEN}\r\n{digest}"), b"abc").await, 401);
     assert_eq!(server.status(&format!("{PUT}\r\n{digest}"), b"abc").await, 400);
 }
 
@@ -257,51 +259,56 @@ async fn recursive_delete_spares_a_recreated_directory() {
 async fn stalled_and_unauthenticated_uploads_do_not_block_requests() {
     let server = server(GatewayConfig { requests_max: 1, bodies_max: 3, ..GatewayConfig::default() }).await;
     let stalled = |head: &str| format!("{head}\r\nContent-Length: 10\r\n\r\nabc").into_bytes();
-    let mut unknown = Vec::new();
+    let mut unauthenticated = Vec::new();
     for _ in 0..3 {
-        unknown.push(server.open(&stalled(BAD)).await);
+        unauthenticated.push(server.open(&stalled(PUT_WITH_BAD_TOKEN)).await);
     }
-    for stream in &mut unknown {
+    for stream in &mut unauthenticated {
         let mut status = [0; 12];
         tokio::time::timeout(TEST_TIMEOUT, stream.read_exact(&mut status)).await.unwrap().unwrap();
         assert_eq!(&status[9..], b"401");
     }
-    let mut known = Vec::new();
+    let mut authenticated = Vec::new();
     for _ in 0..2 {
-        known.push(server.open(&stalled(PUT)).await);
+        authenticated.push(server.open(&stalled(PUT)).await);
     }
     while server.services.0.lock().calls.iter().filter(|c| **c == "whoami").count() < 5 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     // Uploads that are waiting for their bodies hold no request permit, so one permit serves everyone else.
     assert_eq!(server.status(&format!("{PUT}\r\nContent-Length: 3"), b"abc").await, 201);
-    drop(known);
+    drop(authenticated);
 }
 
 #[tokio::test]
 async fn one_caller_cannot_take_all_permits() {
     let server = server(GatewayConfig { requests_max: 4, ..GatewayConfig::default() }).await;
-    let requested = |path: &str, token: &str| {
+    let request_head = |path: &str, token: &str| {
         format!("GET /api/nfs/{path} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}")
     };
     let mut waiting = Vec::new();
     for _ in 0..3 {
-        waiting.push(server.open(format!("{}\r\n\r\n", requested("changes?wait=60", "t")).as_bytes()).await);
+        waiting
+            .push(server.open(format!("{}\r\n\r\n", request_head("changes?wait=60", "t")).as_bytes()).await);
     }
-    let in_flight_is = async {
+    let wait_for_requests = async {
         while server.app.requests.available_permits() > 1 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(TEST_TIMEOUT, in_flight_is).await.unwrap();
-    assert_eq!(server.status(&requested("whoami", "t"), b"").await, 503);
+    tokio::time::timeout(TEST_TIMEOUT, wait_for_requests).await.unwrap();
+    assert_eq!(server.status(&request_head("whoami", "t"), b"").await, 503);
     assert_eq!(server.status(&format!("{PUT}\r\nContent-Length: 3"), b"abc").await, 503);
-    let call = requested("x", "t").replace("GET", "POST");
+    let call = request_head("x", "t").replace("GET", "POST");
     let call =
         format!("{call}\r\nContent-Type: application/grpc\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
-    let error = rest(&mut server.open(call.as_bytes()).await).await;
+    let error = read_until_closed(&mut server.open(call.as_bytes()).await).await;
     assert!(error.contains("this%20caller%20has%20too%20many%20requests"), "{error}");
-    assert_eq!(server.status(&requested("whoami", "unknown"), b"").await, 401, "another caller is admitted");
+    assert_eq!(
+        server.status(&request_head("whoami", "unknown"), b"").await,
+        401,
+        "another caller is admitted"
+    );
     drop(waiting);
 }
 
@@ -309,14 +316,14 @@ async fn one_caller_cannot_take_all_permits() {
 async fn token_is_verified_before_100_continue() {
     let server = server(GatewayConfig::default()).await;
     let expect = "Content-Length: 3\r\nExpect: 100-continue";
-    let response = server.request(&format!("{BAD}\r\n{expect}"), b"").await;
+    let response = server.request(&format!("{PUT_WITH_BAD_TOKEN}\r\n{expect}"), b"").await;
     assert!(response.starts_with("HTTP/1.1 401"), "{response}");
     let mut stream = server.open(format!("{PUT}\r\n{expect}\r\nConnection: close\r\n\r\n").as_bytes()).await;
-    let mut resume_signal = [0; 25];
-    tokio::time::timeout(TEST_TIMEOUT, stream.read_exact(&mut resume_signal)).await.unwrap().unwrap();
-    assert!(resume_signal.starts_with(b"HTTP/1.1 100"));
+    let mut continue_response = [0; 25];
+    tokio::time::timeout(TEST_TIMEOUT, stream.read_exact(&mut continue_response)).await.unwrap().unwrap();
+    assert!(continue_response.starts_with(b"HTTP/1.1 100"));
     stream.write_all(b"abc").await.unwrap();
-    assert!(rest(&mut stream).await.starts_with("HTTP/1.1 201"));
+    assert!(read_until_closed(&mut stream).await.starts_with("HTTP/1.1 201"));
 }
 
 #[tokio::test]
@@ -334,12 +341,12 @@ async fn unused_connections_are_closed() {
             .await;
     let silent: [&[u8]; 5] = [b"", b"PRI * HT", b"G", b"GET / HTTP/1.1\r\nHo", PREFACE];
     for sent in silent {
-        rest(&mut server.open(sent).await).await;
+        read_until_closed(&mut server.open(sent).await).await;
     }
-    rest(&mut server.open(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").await).await;
-    let mut health = h2_put("/api/nfs/files/h2");
-    health[4] |= 1;
-    rest(&mut server.open(&[PREFACE, &health].concat()).await).await;
+    read_until_closed(&mut server.open(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").await).await;
+    let mut empty_put = h2_put("/api/nfs/files/h2");
+    empty_put[4] |= 1;
+    read_until_closed(&mut server.open(&[PREFACE, &empty_put].concat()).await).await;
 }
 
 #[tokio::test]
@@ -348,10 +355,10 @@ async fn used_connection_outlives_the_header_timeout() {
     let server = server(GatewayConfig { header_timeout, idle_timeout, ..GatewayConfig::default() }).await;
     let mut used = server.open(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").await;
     used.read_u8().await.unwrap();
-    // The header timeout has passed once a later, unfinished request has been cut off.
-    rest(&mut server.open(b"GET / HTTP/1.1\r\nHo").await).await;
+    // The header timeout has passed once a later, unfinished request has been closed.
+    read_until_closed(&mut server.open(b"GET / HTTP/1.1\r\nHo").await).await;
     used.write_all(b"GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.unwrap();
-    assert_eq!(rest(&mut used).await.matches("200 OK").count(), 2);
+    assert_eq!(read_until_closed(&mut used).await.matches("200 OK").count(), 2);
 }
 
 #[tokio::test]
@@ -365,9 +372,9 @@ async fn idle_connections_are_evicted_and_busy_ones_kept() {
         let put = PUT.replace("a/file", &format!("other/{n}"));
         assert_eq!(server.status(&format!("{put}\r\nContent-Length: 3"), b"abc").await, 201);
     }
-    rest(&mut idle).await;
+    read_until_closed(&mut idle).await;
     busy.write_all(b"bc").await.unwrap();
-    assert!(rest(&mut busy).await.starts_with("HTTP/1.1 201"));
+    assert!(read_until_closed(&mut busy).await.starts_with("HTTP/1.1 201"));
     assert_eq!(server.files(), 5);
 }
 
@@ -393,24 +400,24 @@ async fn shutdown_aborts_stalled_uploads_and_finishes_active_ones() {
     let bytes = body(1);
     let head = format!("{PUT}\r\nContent-Length: {}\r\n\r\n", bytes.len());
     let mut stalled = server.open(&[head.as_bytes(), b"abc"].concat()).await;
-    let mut moving =
-        server.open(&[head.replace("a/file", "moving").as_bytes(), &bytes[..100_000]].concat()).await;
-    let in_progress_is = async {
+    let mut active =
+        server.open(&[head.replace("a/file", "active").as_bytes(), &bytes[..100_000]].concat()).await;
+    let wait_for_uploads = async {
         while server.services.0.lock().calls.iter().filter(|c| **c == "begin").count() < 2 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    with_stepped_clock(in_progress_is).await;
+    with_stepped_clock(wait_for_uploads).await;
     server.app.stopping.cancel();
     let send = async {
         for part in bytes[100_000..].chunks(20_000) {
-            moving.write_all(part).await.unwrap();
+            active.write_all(part).await.unwrap();
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        rest(&mut moving).await
+        read_until_closed(&mut active).await
     };
     assert!(with_stepped_clock(send).await.starts_with("HTTP/1.1 201"));
-    assert!(rest(&mut stalled).await.starts_with("HTTP/1.1 503"));
+    assert!(read_until_closed(&mut stalled).await.starts_with("HTTP/1.1 503"));
     tokio::time::timeout(TEST_TIMEOUT, server.served).await.unwrap().unwrap();
-    assert_eq!(server.services.0.lock().files.keys().collect::<Vec<_>>(), [b"moving".as_slice()]);
+    assert_eq!(server.services.0.lock().files.keys().collect::<Vec<_>>(), [b"active".as_slice()]);
 }

@@ -19,7 +19,7 @@ fn staging_up_to(bytes: u32) -> FakeServices {
 async fn small_content_is_staged_and_larger_is_appended() {
     let services = staging_up_to(10);
     let app = app(&services);
-    let put = put_small(&app, &caller(), &put_params(&app), small(&Bytes::from_static(b"0123456789")))
+    let put = put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"0123456789")))
         .await
         .unwrap();
     assert_eq!((put.created, put.entry.size), (true, 10));
@@ -31,7 +31,9 @@ async fn small_content_is_staged_and_larger_is_appended() {
         assert_eq!(data.verified().unwrap(), "0123456789");
         assert!(fake_state.needles.is_empty());
     }
-    put_small(&app, &caller(), &put_params(&app), small(&Bytes::from_static(b"0123456789+"))).await.unwrap();
+    put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"0123456789+")))
+        .await
+        .unwrap();
     let fake_state = services.0.lock();
     assert_eq!(fake_state.calls, ["begin", "append", "put"]);
     assert!(fake_state.staged.is_empty());
@@ -43,20 +45,28 @@ async fn rejected_staging_falls_back_to_a_volume() {
         let services = staging_up_to(100);
         services.0.lock().commit_failures.push_back(code);
         let app = app(&services);
-        put_small(&app, &caller(), &put_params(&app), small(&Bytes::from_static(b"again"))).await.unwrap();
+        put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"again")))
+            .await
+            .unwrap();
         let fake_state = services.0.lock();
         assert_eq!(fake_state.calls, ["put", "begin", "append", "put"], "{code}");
         // All attempts share a sequence number, so a delayed first attempt gets the stored reply and cannot
         // restore old data. An expired session accepts no delayed commands.
-        let [first, begun, last] = &fake_state.numbers[..] else { panic!("{:?}", fake_state.numbers) };
-        assert_eq!((begun, first == begun), (last, code == ErrorCode::CopyGone), "{code}");
+        let [first_ticket, begin_ticket, last_ticket] = &fake_state.tickets[..] else {
+            panic!("{:?}", fake_state.tickets)
+        };
+        assert_eq!(
+            (begin_ticket, first_ticket == begin_ticket),
+            (last_ticket, code == ErrorCode::CopyGone),
+            "{code}"
+        );
         assert_eq!(fake_state.needles.values().collect::<Vec<_>>(), [b"again".as_slice()]);
     }
     // Other errors are passed on to the client.
     let services = staging_up_to(100);
     services.0.lock().commit_failures.push_back(ErrorCode::QuotaExceeded);
     let app = app(&services);
-    let error = put_small(&app, &caller(), &put_params(&app), small(&Bytes::from_static(b"x"))).await;
+    let error = put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"x"))).await;
     assert_eq!(error.unwrap_err().code, ErrorCode::QuotaExceeded);
     assert_eq!(services.0.lock().calls, ["put"]);
 }
@@ -72,16 +82,16 @@ async fn appended_copy_is_committed_after_a_disconnect() {
     services.0.lock().commit_failures.extend([ErrorCode::CopyGone, ErrorCode::SequencePassed]);
     let path = "/api/nfs/files/a/file";
     let (head, ()) = Request::put(path).header("content-length", "5").body(()).unwrap().into_parts();
-    let params = HttpRequest { head, body: RequestBody::from_bytes(Bytes::from_static(b"small")) };
-    let is_stored = async {
+    let request = HttpRequest { head, body: RequestBody::from_bytes(Bytes::from_static(b"small")) };
+    let wait_until_stored = async {
         while services.0.lock().needles.is_empty() {
             tokio::task::yield_now().await;
         }
     };
     tokio::select! {
         biased;
-        _ = dispatch_authenticated(&app, caller(), TABLE.find(path), params) => panic!("the write finished too early"),
-        () = is_stored => {}
+        _ = dispatch_authenticated(&app, caller(), TABLE.find(path), request) => panic!("the write finished too early"),
+        () = wait_until_stored => {}
     }
     assert!(services.0.lock().files.is_empty(), "the commit happened too early");
     assert_eq!(app.requests.available_permits(), app.config.requests_max - 1, "the permit is still held");
@@ -89,22 +99,29 @@ async fn appended_copy_is_committed_after_a_disconnect() {
     app.tasks.wait().await;
     assert_eq!(app.requests.available_permits(), app.config.requests_max);
     let fake_state = services.0.lock();
-    let Some(Content::Chunk(named)) = fake_state.files.get(b"a/file".as_slice()) else { panic!("no file") };
-    let copy: Copy = named.new_copy.clone().unwrap().try_into().unwrap();
+    let Some(Content::Chunk(reference)) = fake_state.files.get(b"a/file".as_slice()) else {
+        panic!("no file")
+    };
+    let copy: Copy = reference.new_copy.clone().unwrap().try_into().unwrap();
     let Location::Volume { volume, cookie } = copy.location else { panic!("expected a volume location") };
     assert_eq!(fake_state.needles.keys().collect::<Vec<_>>(), [&(volume.0, cookie.0)]);
 }
 
 #[tokio::test]
-async fn passed_sequence_number_causes_no_second_append() {
+async fn outdated_sequence_number_causes_no_second_append() {
     let services = FakeServices::default();
     services.0.lock().commit_failures.push_back(ErrorCode::SequencePassed);
     let app = app(&services);
-    put_small(&app, &caller(), &put_params(&app), small(&Bytes::from_static(b"slow"))).await.unwrap();
+    put_small(&app, &caller(), &put_params(&app), small_body(&Bytes::from_static(b"slow"))).await.unwrap();
     let fake_state = services.0.lock();
     assert_eq!(fake_state.calls, ["begin", "append", "put", "put"]);
-    let [begun, passed, last] = &fake_state.numbers[..] else { panic!("{:?}", fake_state.numbers) };
-    assert_eq!((begun, begun.0 == last.0, begun.1 < last.1), (passed, true, true));
+    let [begin_ticket, passed_ticket, last_ticket] = &fake_state.tickets[..] else {
+        panic!("{:?}", fake_state.tickets)
+    };
+    assert_eq!(
+        (begin_ticket, begin_ticket.0 == last_ticket.0, begin_ticket.1 < last_ticket.1),
+        (passed_ticket, true, true)
+    );
 }
 
 /// A staged chunk as the filer returns it with its file.
@@ -116,8 +133,8 @@ fn located(bytes: &Bytes, codec: Codec, data: StagedData) -> LocatedChunk {
         stored_bytes: data.length(),
         state: CopyState::Live,
     };
-    let chunk = Chunk { hash: sha(bytes), size: bytes.len() as u32 };
-    LocatedChunk { number: 0, offset: 0, chunk, copy, staged: Some(data), lock: None }
+    let chunk = Chunk { hash: sha256(bytes), size: bytes.len() as u32 };
+    LocatedChunk { number: 0, offset: 0, chunk, copy, staged: Some(data), key_material: None }
 }
 
 #[tokio::test]

@@ -23,7 +23,14 @@ fn chunk(services: &FakeServices, number: u32, volume: u32) -> LocatedChunk {
         state: CopyState::Live,
     };
     let chunk = Chunk { hash: ContentHash([7; 32]), size: CHUNK_BYTES };
-    LocatedChunk { number, offset: u64::from(number * CHUNK_BYTES), chunk, copy, staged: None, lock: None }
+    LocatedChunk {
+        number,
+        offset: u64::from(number * CHUNK_BYTES),
+        chunk,
+        copy,
+        staged: None,
+        key_material: None,
+    }
 }
 
 fn chunk_range(services: &FakeServices) -> ChunkSlice {
@@ -36,7 +43,7 @@ fn weighted(services: &FakeServices, tenant: &str, default_weight: u32) -> Arc<A
 }
 
 fn count(services: &FakeServices, call: &str) -> usize {
-    services.0.lock().calls.iter().filter(|made| **made == call).count()
+    services.0.lock().calls.iter().filter(|name| **name == call).count()
 }
 
 #[tokio::test]
@@ -76,7 +83,7 @@ async fn unlisted_tenant_gets_default_weight_and_failed_lookup_zero() {
 }
 
 #[tokio::test]
-async fn internal_reads_add_no_heat() {
+async fn internal_reads_have_weight_zero() {
     let services = FakeServices::default();
     let app = weighted(&services, "acme", 1);
     Reader::new(&app, &caller(), &source(), chunk_range(&services)).next().await.unwrap();
@@ -119,7 +126,7 @@ async fn file_tier_is_the_coldest_chunk_tier() {
         (0..=last).map(|number| chunk(&services, number, volume(number))).collect();
     {
         let mut fake_state = services.0.lock();
-        fake_state.listed = chunks.iter().cloned().map(Into::into).collect();
+        fake_state.manifest_chunks = chunks.iter().cloned().map(Into::into).collect();
         fake_state.volume_tiers.extend([(2, "warm"), (3, "cold")]);
         // The server names no tier for chunk 1, like an older release. One cold chunk is promoted.
         fake_state.needle_tiers.extend([(0, "warm"), (last - 1, "hot"), (last, "cold")]);
@@ -131,11 +138,11 @@ async fn file_tier_is_the_coldest_chunk_tier() {
     let bytes = [Tier::Hot, Tier::Warm, Tier::Cold].map(|tier| tiers.bytes_in(tier));
     assert_eq!(bytes, [file.0 - 300, 200, 100]);
     assert_eq!(tiers.volumes().collect::<Vec<_>>(), [1, 2, 3].map(VolumeId));
-    assert_eq!(services.0.lock().read_weights, [Some(0); 4], "hot volumes are not asked");
+    assert_eq!(services.0.lock().read_weights, [Some(0); 4], "only chunks outside the hot tier are queried");
 
     services.0.lock().read_failures.push_back(ErrorCode::NotFound);
     assert_eq!(find().await.err().unwrap().code, ErrorCode::Corrupt);
-    services.0.lock().list_failure = Some(ErrorCode::NotFound);
+    services.0.lock().manifest_read_failure = Some(ErrorCode::NotFound);
     assert_eq!(find().await.err().unwrap().code, ErrorCode::Unavailable);
 }
 

@@ -10,20 +10,31 @@ use crate::ingest::digest::Digest as DeclaredDigest;
 use crate::resumable::UploadHandle;
 use crate::resumable::append::{Appended, append, append_atomically};
 
-fn end(listed: &[v1::LocatedChunk]) -> u64 {
-    listed.last().map_or(0, |last| last.offset + u64::from(last.chunk.as_ref().unwrap().size))
+fn end_offset(manifest_chunks: &[v1::LocatedChunk]) -> u64 {
+    manifest_chunks.last().map_or(0, |last| last.offset + u64::from(last.chunk.as_ref().unwrap().size))
 }
 
-/// Simulates the filer adding pieces to an upload that is shorter than one chunk.
-pub(super) fn take(listed: &mut Vec<v1::LocatedChunk>, take: v1::TakeChunks) {
-    assert_eq!(take.behind, Some(end(listed)), "a piece starts at the end of the upload");
-    if take.offset == 0 {
-        listed.clear();
+/// Simulates the filer adding fragments to an upload that is shorter than one chunk.
+pub(super) fn add_chunks(manifest_chunks: &mut Vec<v1::LocatedChunk>, command: v1::TakeChunks) {
+    // `behind` is the wire name of the size that the upload must currently have.
+    assert_eq!(
+        command.behind,
+        Some(end_offset(manifest_chunks)),
+        "a fragment starts at the end of the upload"
+    );
+    if command.offset == 0 {
+        manifest_chunks.clear();
     }
-    assert_eq!(take.offset, end(listed));
-    for v1::ChunkRef { chunk, new_copy } in take.chunks {
-        let (number, offset) = (listed.len() as u32, end(listed));
-        listed.push(v1::LocatedChunk { number, offset, chunk, copy: new_copy, ..Default::default() });
+    assert_eq!(command.offset, end_offset(manifest_chunks));
+    for v1::ChunkRef { chunk, new_copy } in command.chunks {
+        let (number, offset) = (manifest_chunks.len() as u32, end_offset(manifest_chunks));
+        manifest_chunks.push(v1::LocatedChunk {
+            number,
+            offset,
+            chunk,
+            copy: new_copy,
+            ..Default::default()
+        });
     }
 }
 
@@ -44,9 +55,9 @@ impl SequentialUpload {
     fn upload(&self) -> (UploadHandle, Upload) {
         let id = UploadId::from_random(9);
         let fake_state = self.services.0.lock();
-        let seen = UploadProgress {
-            chunks: fake_state.listed.len() as u32,
-            bytes: end(&fake_state.listed),
+        let progress = UploadProgress {
+            chunks: fake_state.manifest_chunks.len() as u32,
+            bytes: end_offset(&fake_state.manifest_chunks),
             replaced: 0,
         };
         let upload = Upload {
@@ -59,7 +70,7 @@ impl SequentialUpload {
             client_metadata: String::new(),
             started_ms: 0,
             expires_ms: u64::MAX,
-            progress: seen,
+            progress,
             started_by: PrincipalId::from_random(7),
         };
         (UploadHandle { id, caller: caller(), started_by: None }, upload)
@@ -83,7 +94,7 @@ impl SequentialUpload {
             Some(digest) => append_atomically(&self.app, &handle, &upload, digest, chunker).await,
         };
         let appended =
-            appended.unwrap_or_else(|failure| Appended { end: self.sent.len() as u64, fault: Some(failure) });
+            appended.unwrap_or_else(|failure| Appended { end: self.sent.len() as u64, error: Some(failure) });
         self.sent.extend(&bytes[..appended.end as usize - self.sent.len()]);
         assert!(self.stored() == self.sent, "{} bytes received", self.sent.len());
         assert_buffers_released(&self.app, "after a body").await;
@@ -100,7 +111,7 @@ impl SequentialUpload {
             };
             fake_state.needles.get(&(volume.0, cookie.0)).unwrap().to_vec()
         };
-        fake_state.listed.iter().flat_map(needle).collect()
+        fake_state.manifest_chunks.iter().flat_map(needle).collect()
     }
 }
 
@@ -108,28 +119,33 @@ impl SequentialUpload {
 async fn truncated_bodies_keep_all_received_bytes() {
     for seed in 0..6 {
         let (random, mut sequential) = (SeededRandom::shared(seed), SequentialUpload::new());
-        // Send enough pieces to force a merge.
+        // Send enough fragments to force a merge.
         for step in 0..150 {
-            let of = format!("seed {seed}, body {step}");
+            let context = format!("seed {seed}, body {step}");
             let declared_length = 1 + random.u32() as usize % 20_000;
-            let at_boundary = random.u32().is_multiple_of(2);
+            let is_truncated = random.u32().is_multiple_of(2);
             let mut bytes =
-                vec![0; if at_boundary { random.u32() as usize % declared_length } else { declared_length }];
+                vec![0; if is_truncated { random.u32() as usize % declared_length } else { declared_length }];
             random.fill(&mut bytes);
             if random.u32().is_multiple_of(16) {
                 sequential.services.0.lock().commit_failures.push_back(ErrorCode::CopyGone);
             }
             let received_bytes = sequential.sent.len();
             let appended = sequential.send(&bytes, declared_length, None).await;
-            assert_eq!(appended.end as usize, received_bytes + bytes.len(), "{of}: {:?}", appended.fault);
             assert_eq!(
-                appended.fault.map(|f| f.code),
-                at_boundary.then_some(ErrorCode::IncompleteBody),
-                "{of}"
+                appended.end as usize,
+                received_bytes + bytes.len(),
+                "{context}: {:?}",
+                appended.error
+            );
+            assert_eq!(
+                appended.error.map(|f| f.code),
+                is_truncated.then_some(ErrorCode::IncompleteBody),
+                "{context}"
             );
         }
         sequential.services.0.lock().commit_failures.clear();
-        assert!(sequential.services.0.lock().listed.len() < 64);
+        assert!(sequential.services.0.lock().manifest_chunks.len() < 64);
     }
 }
 
@@ -137,17 +153,17 @@ async fn truncated_bodies_keep_all_received_bytes() {
 async fn body_with_checksum_is_appended_atomically() {
     let mut sequential = SequentialUpload::new();
     let (first, second) = (vec![1; 70_000], vec![2; 70_000]);
-    let right = |bytes: &[u8]| Some(DeclaredDigest::Sha256(sha(bytes).0));
-    sequential.send(&first, first.len(), right(&first)).await;
+    let digest_of = |bytes: &[u8]| Some(DeclaredDigest::Sha256(sha256(bytes).0));
+    sequential.send(&first, first.len(), digest_of(&first)).await;
     for (sent, digest, code) in [
-        (&second[..], right(&first), ErrorCode::DigestMismatch),
-        (&second[..9_000], right(&second), ErrorCode::IncompleteBody),
+        (&second[..], digest_of(&first), ErrorCode::DigestMismatch),
+        (&second[..9_000], digest_of(&second), ErrorCode::IncompleteBody),
     ] {
         let appended = sequential.send(sent, second.len(), digest).await;
-        assert_eq!((appended.end, appended.fault.map(|f| f.code)), (70_000, Some(code)));
+        assert_eq!((appended.end, appended.error.map(|f| f.code)), (70_000, Some(code)));
     }
-    let appended = sequential.send(&second, second.len(), right(&second)).await;
-    assert_eq!((appended.end, appended.fault), (140_000, None));
+    let appended = sequential.send(&second, second.len(), digest_of(&second)).await;
+    assert_eq!((appended.end, appended.error), (140_000, None));
 }
 
 #[tokio::test]
@@ -157,9 +173,9 @@ async fn failed_append_reports_the_offset_reached() {
     for code in [ErrorCode::QuotaExceeded, ErrorCode::UploadConflict] {
         sequential.services.0.lock().commit_failures.push_back(code);
         let appended = sequential.send(&[2; 10_000], 10_000, None).await;
-        assert_eq!((appended.end, appended.fault.map(|f| f.code)), (10_000, Some(code)));
+        assert_eq!((appended.end, appended.error.map(|f| f.code)), (10_000, Some(code)));
     }
     sequential.services.0.lock().append_failures.extend([ErrorCode::StorageFull; 20]);
     let appended = sequential.send(&[2; 10_000], 10_000, None).await;
-    assert_eq!((appended.end, appended.fault.map(|f| f.code)), (10_000, Some(ErrorCode::StorageFull)));
+    assert_eq!((appended.end, appended.error.map(|f| f.code)), (10_000, Some(ErrorCode::StorageFull)));
 }

@@ -22,12 +22,12 @@ pub(crate) enum BodyError {
     #[error("the body arrived too slowly; send it again at more than {0} bytes per second")]
     TooSlow(u64),
     /// The connection closed or violated HTTP.
-    #[error("the body ended after {received} bytes{of}; nothing was stored")]
+    #[error("the body ended after {received} bytes{length_suffix}; nothing was stored")]
     Incomplete {
         /// Bytes received.
         received: u64,
         /// " of N" if the length N is known, otherwise empty.
-        of: String,
+        length_suffix: String,
     },
     /// The body exceeds the maximum file size.
     #[error("the file exceeds the limit of {FILE_BYTES_MAX} bytes")]
@@ -109,12 +109,12 @@ where
 
     /// Bytes remaining, if the length is known.
     pub(crate) fn remaining(&self) -> Option<u64> {
-        self.declared_length.map(|a| a.saturating_sub(self.received))
+        self.declared_length.map(|length| length.saturating_sub(self.received))
     }
 
     /// Whether the body is known to be complete.
     pub(crate) fn is_finished(&self) -> bool {
-        self.body.is_end_stream() && self.declared_length.is_none_or(|a| a == self.received)
+        self.body.is_end_stream() && self.declared_length.is_none_or(|length| length == self.received)
     }
 
     /// Returns the next bytes, or `None` at the end of a complete body. `buffer` is the memory that this
@@ -133,7 +133,7 @@ where
                 Poll::Ready(ready) => {
                     // The buffer is still marked idle if the data arrived during a spill.
                     let is_slow = self.pressure.is_exhausted();
-                    let outcome = buffer.as_deref_mut().map_or(Ok(()), |buffer| buffer.active(is_slow));
+                    let outcome = buffer.as_deref_mut().map_or(Ok(()), |buffer| buffer.mark_active(is_slow));
                     outcome.map_err(|_| self.buffer_error(BufferError::Evicted))?;
                     ready
                 }
@@ -172,7 +172,7 @@ where
         let started = self.clock.monotonic();
         let time_left = self.floor.time_left();
         if let Some(buffer) = buffer.as_deref_mut() {
-            buffer.idle();
+            buffer.mark_idle();
         }
         let reclaim_request = async {
             match buffer.as_deref() {
@@ -184,16 +184,16 @@ where
             self.rules.stopping.cancelled().await;
             tokio::time::sleep(self.rules.shutdown_stall_timeout).await;
         };
-        let (mut arrived, mut reclaim, mut in_time) = (None, None, true);
+        let (mut next_frame, mut reclaim, mut in_time) = (None, None, true);
         tokio::select! {
             next = tokio::time::timeout(time_left, self.body.frame()) => match next {
-                Ok(next) => arrived = Some(next),
+                Ok(next) => next_frame = Some(next),
                 Err(_) => in_time = false,
             },
-            reclaim_request = reclaim_request => reclaim = Some(reclaim_request),
+            request = reclaim_request => reclaim = Some(request),
             () = stopping => return Err(BodyError::Stopping),
         }
-        let bytes = match &arrived {
+        let bytes = match &next_frame {
             Some(Some(Ok(frame))) => frame.data_ref().map_or(0, Bytes::len),
             _ => 0,
         };
@@ -208,12 +208,12 @@ where
                 Some(Reclaim::Evicted) => Err(BufferError::Evicted),
                 // Time spent spilling does not count against the client.
                 Some(Reclaim::Spill) => buffer.spill().await,
-                None => buffer.active(is_slow).map_err(|_| BufferError::Evicted),
+                None => buffer.mark_active(is_slow).map_err(|_| BufferError::Evicted),
             };
             outcome.map_err(|cause| self.buffer_error(cause))?;
         }
         self.floor.record(bytes, waited).map_err(|_| self.buffer_error(BufferError::Evicted))?;
-        Ok(arrived)
+        Ok(next_frame)
     }
 
     /// Converts the loss of a buffer into the client's error.
@@ -233,8 +233,8 @@ where
     }
 
     fn incomplete(&self) -> BodyError {
-        let of = self.declared_length.map(|a| format!(" of {a}")).unwrap_or_default();
-        BodyError::Incomplete { received: self.received, of }
+        let length_suffix = self.declared_length.map(|length| format!(" of {length}")).unwrap_or_default();
+        BodyError::Incomplete { received: self.received, length_suffix }
     }
 }
 
@@ -310,7 +310,7 @@ pub(crate) mod tests {
     async fn truncated_body_is_an_error() {
         let truncated = || vec![(Duration::ZERO, data(b"ab"))];
         let error = read_all(truncated(), Some(3)).await.unwrap_err();
-        assert_eq!(error, BodyError::Incomplete { received: 2, of: " of 3".into() });
+        assert_eq!(error, BodyError::Incomplete { received: 2, length_suffix: " of 3".into() });
         let mut broken = truncated();
         broken.push((Duration::ZERO, Err("reset")));
         assert!(matches!(read_all(broken, None).await, Err(BodyError::Incomplete { received: 2, .. })));
@@ -351,15 +351,15 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn http2_body_needs_end_stream() {
-        let flagged = || BodyRules { end: EndDetection::EndStreamFlag, ..rules() };
+        let http2_rules = || BodyRules { end: EndDetection::EndStreamFlag, ..rules() };
         for declared_length in [None, Some(3)] {
             let clock = ManualClock::at(0);
             let reset = scripted(vec![(Duration::ZERO, data(b"abc"))], clock.clone());
-            let mut reader = BodyReader::new(reset, declared_length, flagged(), clock.clone());
+            let mut reader = BodyReader::new(reset, declared_length, http2_rules(), clock.clone());
             reader.next(None).await.unwrap().unwrap();
             assert!(matches!(reader.next(None).await, Err(BodyError::Incomplete { received: 3, .. })));
             let whole = http_body_util::Full::<Bytes>::new(Bytes::from_static(b"abc"));
-            let mut reader = BodyReader::new(whole, declared_length, flagged(), clock);
+            let mut reader = BodyReader::new(whole, declared_length, http2_rules(), clock);
             reader.next(None).await.unwrap().unwrap();
             assert_eq!(reader.next(None).await, Ok(None));
         }

@@ -46,21 +46,21 @@ impl GearTable {
 
 /// Finds the chunk boundaries of one file.
 pub(crate) struct BoundaryFinder {
-    boundaries: Arc<GearTable>,
+    gear_table: Arc<GearTable>,
     hash: u64,
     /// File offset of the current chunk.
-    before: u64,
+    chunk_offset: u64,
 }
 
 impl BoundaryFinder {
-    pub(crate) fn new(boundaries: Arc<GearTable>) -> Self {
-        Self { boundaries, hash: 0, before: 0 }
+    pub(crate) fn new(gear_table: Arc<GearTable>) -> Self {
+        Self { gear_table, hash: 0, chunk_offset: 0 }
     }
 
     /// Returns how many of `bytes` belong to a chunk that already has `buffered` bytes, and whether they
     /// complete it.
     pub(crate) fn take(&mut self, buffered: usize, bytes: &[u8]) -> (usize, bool) {
-        let (taken, is_end) = match self.before < CDC_FILE_BYTES_MAX {
+        let (taken, is_end) = match self.chunk_offset < CDC_FILE_BYTES_MAX {
             true => self.find(buffered, bytes),
             // Fall back to fixed chunks, to stay within the limit on chunks per file.
             false => {
@@ -69,7 +69,7 @@ impl BoundaryFinder {
             }
         };
         if is_end {
-            self.before += (buffered + taken) as u64;
+            self.chunk_offset += (buffered + taken) as u64;
         }
         (taken, is_end)
     }
@@ -77,12 +77,12 @@ impl BoundaryFinder {
     fn find(&mut self, buffered: usize, bytes: &[u8]) -> (usize, bool) {
         // Skip to the last window before the minimum chunk size.
         let mut taken = (CDC_CHUNK_BYTES_MIN - WINDOW).saturating_sub(buffered).min(bytes.len());
-        let (boundaries, mut hash) = (&self.boundaries, self.hash);
+        let (gear_table, mut hash) = (&self.gear_table, self.hash);
         for (end, threshold) in ZONES {
-            let left = bytes.get(taken..).unwrap_or_default();
-            let zone = left.get(..end.saturating_sub(buffered + taken)).unwrap_or(left);
+            let unscanned = bytes.get(taken..).unwrap_or_default();
+            let zone = unscanned.get(..end.saturating_sub(buffered + taken)).unwrap_or(unscanned);
             let found = zone.iter().position(|byte| {
-                hash = (hash << 1).wrapping_add(boundaries.value_of(*byte));
+                hash = (hash << 1).wrapping_add(gear_table.value_of(*byte));
                 hash < threshold
             });
             taken += found.map_or(zone.len(), |at| at + 1);
@@ -195,27 +195,27 @@ pub(crate) mod tests {
     fn boundaries_resynchronise_after_an_edit() {
         let random = SeededRandom::shared(5);
         let bytes = noise(4, 16 << 20);
-        let before = ends(&lengths(finder(1), [&bytes]));
-        let mut more = 0;
+        let old_ends = ends(&lengths(finder(1), [&bytes]));
+        let mut total_moved = 0;
         for nth in 0..20 {
             let at = if nth == 0 { 0 } else { random.u32() as usize % bytes.len() };
             let (front, back) = bytes.split_at(at);
-            let after = ends(&lengths(finder(1), [front, b"x", back]));
+            let new_ends = ends(&lengths(finder(1), [front, b"x", back]));
             let unchanged = |end: &usize| match *end > at {
-                true => before.contains(&(end - 1)),
-                false => before.contains(end),
+                true => old_ends.contains(&(end - 1)),
+                false => old_ends.contains(end),
             };
-            let new = after.iter().filter(|end| !unchanged(end)).count();
+            let moved = new_ends.iter().filter(|end| !unchanged(end)).count();
             // The chunk with the inserted byte keeps its boundary, or shifts the next few as well.
-            assert!(new <= 3, "a byte at {at}: {new} other boundaries");
-            more += new;
+            assert!(moved <= 3, "inserting a byte at {at} moved {moved} boundaries");
+            total_moved += moved;
         }
-        assert!(more <= 10, "{more} boundaries have moved by 20 bytes");
+        assert!(total_moved <= 10, "20 insertions moved {total_moved} boundaries");
     }
 
     #[test]
     fn huge_file_stays_within_the_chunk_limit() {
-        let mut finder = BoundaryFinder { before: CDC_FILE_BYTES_MAX, ..finder(1) };
+        let mut finder = BoundaryFinder { chunk_offset: CDC_FILE_BYTES_MAX, ..finder(1) };
         let bytes = noise(6, CHUNK_BYTES_MAX + 5);
         assert_eq!(finder.take(0, &bytes), (CHUNK_BYTES_MAX, true));
         assert_eq!(finder.take(10, &bytes[..5]), (5, false));

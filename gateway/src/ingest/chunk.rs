@@ -13,8 +13,8 @@ use super::boundaries::BoundaryFinder;
 use crate::encryption::format::ContentKey;
 use crate::limits::SMALL_BODY_BYTES_MAX;
 use crate::memory::buffer::ChunkBuffer;
-use crate::memory::gauge::Held;
-use crate::memory::uploads::{Allocation, Lease, UploadMemory};
+use crate::memory::gauge::GaugeGuard;
+use crate::memory::uploads::{Allocation, MemoryGuard, UploadMemory};
 
 /// Bytes scanned for a chunk boundary before yielding the thread. This takes about 50 µs.
 const SCAN_BYTES_PER_YIELD: usize = 64 << 10;
@@ -27,35 +27,35 @@ pub(crate) struct BufferedChunk {
     pub(crate) codec: Codec,
     /// The encryption that the filer requires before the data leaves the gateway. Set by the code that
     /// queried the filer.
-    pub(crate) seal_with: Option<Box<RequiredEncryption>>,
+    pub(crate) required_encryption: Option<Box<RequiredEncryption>>,
     /// The key that decrypts `data`, if it is encrypted.
     pub(crate) key: Option<ContentKey>,
     /// Whether the chunk ended at a boundary or the size limit, so that more chunks may follow.
     pub(crate) at_boundary: bool,
     /// Released once the chunk is stored and referenced. `None` if it arrived as one frame in the
     /// connection's buffer.
-    share: Option<Allocation>,
-    /// Accounts for memory that `share` does not cover.
-    _charge: Option<Held>,
+    allocation: Option<Allocation>,
+    /// Accounts for memory that `allocation` does not cover.
+    _charge: Option<GaugeGuard>,
 }
 
 impl BufferedChunk {
     /// Wraps unencoded bytes.
-    pub(crate) fn new(data: Bytes, share: Option<Allocation>, charge: Option<Held>) -> Self {
+    pub(crate) fn new(data: Bytes, allocation: Option<Allocation>, charge: Option<GaugeGuard>) -> Self {
         Self {
             data,
             codec: Codec::PLAIN,
-            seal_with: None,
+            required_encryption: None,
             key: None,
             at_boundary: false,
-            share,
+            allocation,
             _charge: charge,
         }
     }
 
     /// Keeps the memory charged even after the chunk is dropped. For threads that work on its bytes.
-    pub(crate) fn lease(&self) -> Option<Arc<Lease>> {
-        self.share.as_ref().map(Allocation::lease)
+    pub(crate) fn memory_guard(&self) -> Option<Arc<MemoryGuard>> {
+        self.allocation.as_ref().map(Allocation::memory_guard)
     }
 
     /// Replaces the data with another encoding of the same content.
@@ -64,11 +64,11 @@ impl BufferedChunk {
     }
 }
 
-/// The result of reading the start of a body.
+/// The result of reading the start of a body, which shows whether it is small.
 pub(crate) enum Start {
     /// The whole body.
     Small(BufferedChunk),
-    /// The body is too large to be a small one. Continue with [`Chunker::next`].
+    /// The body exceeds [`SMALL_BODY_BYTES_MAX`]. Continue with [`Chunker::next`].
     Large,
 }
 
@@ -78,13 +78,13 @@ pub(crate) struct Chunker<B> {
     memory: UploadMemory,
     /// Bytes received but not yet copied into a chunk.
     pending: Bytes,
-    pending_charge: Held,
+    pending_charge: GaugeGuard,
     /// The chunk that is being filled.
     current: Option<ChunkBuffer>,
     chunk_bytes: usize,
     /// Finds content-defined boundaries. With `None`, chunks have a fixed size.
     finder: Option<BoundaryFinder>,
-    /// Whether the open chunk is complete.
+    /// Whether the current chunk is complete.
     at_boundary: bool,
 }
 
@@ -94,7 +94,7 @@ where
 {
     /// Creates a chunker for fixed chunks of `chunk_bytes`.
     pub(crate) fn new(reader: BodyReader<B>, memory: UploadMemory, chunk_bytes: usize) -> Self {
-        let pending_charge = memory.count(0);
+        let pending_charge = memory.track(0);
         let (pending, current, finder) = (Bytes::new(), None, None);
         Self { reader, memory, pending, pending_charge, current, chunk_bytes, finder, at_boundary: false }
     }
@@ -114,7 +114,7 @@ where
             return Ok(Start::Small(BufferedChunk::new(Bytes::new(), None, None)));
         };
         if first.len() <= limit && self.reader.is_finished() {
-            let charge = Some(self.memory.count(first.len()));
+            let charge = Some(self.memory.track(first.len()));
             return Ok(Start::Small(BufferedChunk::new(first, None, charge)));
         }
         self.set_pending(first);
@@ -151,7 +151,7 @@ where
         }
     }
 
-    /// Returns how many of the carried bytes go into the open chunk now, and records whether they complete
+    /// Returns how many of the pending bytes go into the current chunk now, and records whether they complete
     /// it.
     fn scan(&mut self) -> usize {
         let buffered = self.buffered();
@@ -206,25 +206,26 @@ where
         self.pending = bytes;
     }
 
-    /// Moves the first `bytes` of `pending` into the open chunk. They must fit.
+    /// Moves the first `bytes` of `pending` into the current chunk. They must fit.
     async fn buffer_pending(&mut self, bytes: usize) -> Result<(), BodyError> {
         let mut part = self.pending.split_to(bytes);
         let pending_bytes = self.pending.len();
-        let expected = self.reader.remaining().and_then(|r| usize::try_from(r).ok());
-        let expected = expected.map(|r| r.saturating_add(pending_bytes));
+        let expected_bytes = self.reader.remaining().and_then(|r| usize::try_from(r).ok());
+        let expected_bytes = expected_bytes.map(|r| r.saturating_add(pending_bytes));
         let current = self.current.get_or_insert_with(|| ChunkBuffer::new(&self.memory));
-        let taken = current.take(&mut part, self.chunk_bytes, expected).await;
+        let appended = current.fill_from(&mut part, self.chunk_bytes, expected_bytes).await;
         self.pending_charge.resize(self.pending.len());
-        taken.map_err(|cause| self.reader.buffer_error(cause))
+        appended.map_err(|cause| self.reader.buffer_error(cause))
     }
 
     async fn finish(&mut self) -> Result<BufferedChunk, BodyError> {
         let current = self.current.take().unwrap_or_else(|| ChunkBuffer::new(&self.memory));
-        let (data, share) = current.finish().await.map_err(|cause| self.reader.buffer_error(cause))?;
-        Ok(BufferedChunk::new(share.bytes(data), Some(share), None))
+        let (data, allocation) = current.finish().await.map_err(|cause| self.reader.buffer_error(cause))?;
+        Ok(BufferedChunk::new(allocation.to_recyclable_bytes(data), Some(allocation), None))
     }
 
-    /// Releases the open chunk when it is no longer needed, since nothing would poll it for spill requests.
+    /// Releases the current chunk when it is no longer needed, since nothing would poll it for spill
+    /// requests.
     pub(crate) fn release_buffer(&mut self) {
         self.current = None;
         self.set_pending(Bytes::new());
@@ -255,8 +256,8 @@ mod tests {
             small_buffer_max: SMALL_BODY_BYTES_MAX,
             growing_bytes: 16 * MIB,
             slots: 1,
-            park_idle: Duration::from_millis(10),
-            pressure_idle: Duration::from_secs(3),
+            spill_after_idle: Duration::from_millis(10),
+            evict_after_idle: Duration::from_secs(3),
             wait_max: Duration::from_secs(60),
             spill: SpillLimits {
                 bytes: 0,
@@ -272,7 +273,7 @@ mod tests {
         (Chunker::new(reader, memory, chunk_bytes), gauge)
     }
 
-    fn cut(bytes: &[u8], random: &dyn Random) -> Vec<Vec<u8>> {
+    fn random_frames(bytes: &[u8], random: &dyn Random) -> Vec<Vec<u8>> {
         let mut rest = bytes;
         let mut frames = Vec::new();
         while !rest.is_empty() {
@@ -292,7 +293,8 @@ mod tests {
             let mut bytes = vec![0; edges[seed as usize % edges.len()]];
             random.fill(&mut bytes);
             let declared_length = (seed % 2 == 0).then_some(bytes.len() as u64);
-            let (mut chunker, gauge) = chunker(cut(&bytes, random.as_ref()), declared_length, chunk_bytes);
+            let (mut chunker, gauge) =
+                chunker(random_frames(&bytes, random.as_ref()), declared_length, chunk_bytes);
             let mut chunks = Vec::new();
             match chunker.start().await.unwrap() {
                 Start::Small(chunk) => {
@@ -323,13 +325,13 @@ mod tests {
             let (mut whole_input, mut rest, mut expected) = (finder(1), &bytes[..], Vec::new());
             while !rest.is_empty() {
                 let (taken, at_boundary) = whole_input.take(0, rest);
-                let (chunk, pending_bytes) = rest.split_at(taken);
+                let (chunk, remainder) = rest.split_at(taken);
                 expected.push((chunk.to_vec(), at_boundary));
-                rest = pending_bytes;
+                rest = remainder;
             }
             let declared_length = (seed % 2 == 0).then_some(bytes.len() as u64);
             let (mut chunker, gauge) =
-                chunker(cut(&bytes, random.as_ref()), declared_length, CHUNK_BYTES_MAX);
+                chunker(random_frames(&bytes, random.as_ref()), declared_length, CHUNK_BYTES_MAX);
             assert!(matches!(chunker.start().await.unwrap(), Start::Large));
             chunker.use_content_defined_chunks(finder(1));
             let mut chunks = Vec::new();
@@ -347,7 +349,7 @@ mod tests {
         let (mut chunker, gauge) = chunker(vec![vec![1; 100_000]], Some(8 << 20), CHUNK_BYTES_MAX);
         drop(clock);
         assert!(matches!(chunker.start().await.unwrap(), Start::Large));
-        assert!(chunker.next().await.is_err(), "cut short");
+        assert!(chunker.next().await.is_err(), "the body is truncated");
         assert_eq!(gauge.peak(), (256 << 10) + 100_000, "the peak is the buffer plus one frame");
     }
 

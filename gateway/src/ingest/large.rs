@@ -30,50 +30,50 @@ use crate::auth::Authenticated;
 use crate::limits::UPLOAD_CHUNKS_IN_FLIGHT;
 
 /// A received chunk with its in-flight permit.
-pub(crate) struct Arrived {
+pub(crate) struct ReceivedChunk {
     pub(crate) chunk: BufferedChunk,
     _permit: OwnedSemaphorePermit,
 }
 
 /// A chunk that was appended to a volume or that the tenant already owns. Its bytes are kept until the
 /// reference is committed, because the copy may disappear before then.
-pub(crate) struct Stored {
+pub(crate) struct StoredChunk {
     pub(crate) reference: ChunkRef,
-    pub(crate) arrived: Arrived,
+    pub(crate) received_chunk: ReceivedChunk,
 }
 
 /// The result of storing a whole body.
-pub(crate) struct Outcome {
+pub(crate) struct IngestedBody {
     root: RootBuilder,
     /// The only chunk of a body that needs no manifest.
-    pub(crate) single: Option<Stored>,
-    first: Option<Chunk>,
+    pub(crate) single_chunk: Option<StoredChunk>,
+    first_chunk: Option<Chunk>,
     /// Number of chunks in the manifest.
-    pub(crate) referenced: u32,
+    pub(crate) referenced_chunks: u32,
     /// Bytes newly stored for those chunks.
     pub(crate) stored_bytes: u64,
     /// The result of [`Digest::FixedChunkHash`].
     fixed_chunk_hash: Option<ContentHash>,
 }
 
-impl Outcome {
+impl IngestedBody {
     /// Returns the hash and content of the file made of these chunks. `manifest` is the manifest that holds
     /// them.
     ///
     /// # Errors
     /// Returns `internal` if the chunks do not form a valid file.
     pub(crate) fn content(&mut self, manifest: ManifestId) -> Result<(ContentHash, NewContent), Failure> {
-        let only = match (&self.single, self.referenced, self.first) {
-            (Some(single), ..) => Some(single.reference),
+        let only_chunk = match (&self.single_chunk, self.referenced_chunks, self.first_chunk) {
+            (Some(single_chunk), ..) => Some(single_chunk.reference),
             // The first chunk was full and not known to be the only one. The manifest holds its reference
             // until the file has its own, and is abandoned afterwards.
             (None, 1, Some(chunk)) => Some(ChunkRef { chunk, new_copy: None }),
             _ => None,
         };
-        if let Some(only) = only {
-            return Ok((only.chunk.hash, NewContent::Chunk(only)));
+        if let Some(only_chunk) = only_chunk {
+            return Ok((only_chunk.chunk.hash, NewContent::Chunk(only_chunk)));
         }
-        if self.referenced == 0 {
+        if self.referenced_chunks == 0 {
             return Ok((ContentHash(Sha256::digest([]).into()), NewContent::Empty));
         }
         let root = std::mem::take(&mut self.root);
@@ -85,7 +85,7 @@ impl Outcome {
 }
 
 /// Chunks being stored, in file order.
-type PendingStores<'s> = FuturesOrdered<BoxFuture<'s, Result<Stored, Failure>>>;
+type PendingStores<'s> = FuturesOrdered<BoxFuture<'s, Result<StoredChunk, Failure>>>;
 
 /// The command in flight that adds references. Yields the bytes newly stored for them.
 type PendingReferences<'s> = Option<BoxFuture<'s, Result<u64, Failure>>>;
@@ -126,7 +126,7 @@ impl BodyIngest {
         &self,
         manifest: ManifestId,
         chunker: &mut Chunker<B>,
-    ) -> Result<Outcome, Failure>
+    ) -> Result<IngestedBody, Failure>
     where
         B: Body<Data = Bytes> + Unpin,
     {
@@ -139,23 +139,29 @@ impl BodyIngest {
             received
         };
         let store = async {
-            let (mut storing, mut waiting, mut referenced_bytes) = (FuturesOrdered::new(), Vec::new(), 0);
-            let mut adding = None;
-            let state = (&mut storing, &mut waiting, &mut adding, &mut referenced_bytes);
+            let (mut pending_stores, mut awaiting_reference, mut referenced_bytes) =
+                (FuturesOrdered::new(), Vec::new(), 0);
+            let mut pending_references = None;
+            let state = (
+                &mut pending_stores,
+                &mut awaiting_reference,
+                &mut pending_references,
+                &mut referenced_bytes,
+            );
             let outcome = self.store(manifest, receiver, state).await;
             let mut unreferenced: Vec<ChunkRef> = Vec::new();
             if outcome.is_err() {
                 failed.cancel();
-                unreferenced.extend(waiting.drain(..).map(|stored| stored.reference));
+                unreferenced.extend(awaiting_reference.drain(..).map(|stored| stored.reference));
                 // Let appends and references in flight finish, so that the filer learns of every stored copy.
                 let stored = async {
-                    while let Some(stored) = storing.next().await {
+                    while let Some(stored) = pending_stores.next().await {
                         unreferenced.extend(stored.ok().map(|stored| stored.reference));
                     }
                 };
                 let added = async {
-                    match adding.take() {
-                        Some(adding) => adding.await.unwrap_or_default(),
+                    match pending_references.take() {
+                        Some(pending_references) => pending_references.await.unwrap_or_default(),
                         None => 0,
                     }
                 };
@@ -165,25 +171,25 @@ impl BodyIngest {
         };
         // Await both even if one fails, so that no reference is in flight when the manifest is abandoned.
         let (received, (stored, referenced_bytes, mut unreferenced)) = tokio::join!(receive, store);
-        let referenced = stored.as_ref().map_or(1, |o| o.referenced);
+        let referenced_chunks = stored.as_ref().map_or(1, |o| o.referenced_chunks);
         let failure = match (received, stored) {
             (Ok(fixed_chunk_hash), Ok(outcome)) => {
-                return Ok(Outcome { fixed_chunk_hash, stored_bytes: referenced_bytes, ..outcome });
+                return Ok(IngestedBody { fixed_chunk_hash, stored_bytes: referenced_bytes, ..outcome });
             }
             (Err(failure), Ok(outcome)) => {
-                unreferenced.extend(outcome.single.map(|single| single.reference));
+                unreferenced.extend(outcome.single_chunk.map(|single_chunk| single_chunk.reference));
                 failure
             }
             (Err(failure), Err(_)) | (Ok(_), Err(failure)) => failure,
         };
-        self.discard((referenced > 0).then_some((manifest, referenced_bytes)), unreferenced).await;
+        self.discard((referenced_chunks > 0).then_some((manifest, referenced_bytes)), unreferenced).await;
         Err(failure)
     }
 
     async fn receive<B>(
         &self,
         chunker: &mut Chunker<B>,
-        sender: mpsc::Sender<Arrived>,
+        sender: mpsc::Sender<ReceivedChunk>,
         failed: &CancellationToken,
     ) -> Result<Option<ContentHash>, Failure>
     where
@@ -218,7 +224,7 @@ impl BodyIngest {
                 permit = Arc::clone(&permits).acquire_owned() => permit,
             };
             let permit = permit.map_err(|_| internal("the upload has already ended"))?;
-            if sender.send(Arrived { chunk, _permit: permit }).await.is_err() {
+            if sender.send(ReceivedChunk { chunk, _permit: permit }).await.is_err() {
                 // The storing side has failed and reports the error.
                 return Ok(None);
             }
@@ -234,47 +240,48 @@ impl BodyIngest {
     async fn store<'s>(
         &'s self,
         manifest: ManifestId,
-        mut receiver: mpsc::Receiver<Arrived>,
-        (storing, waiting, adding, referenced_bytes): (
+        mut receiver: mpsc::Receiver<ReceivedChunk>,
+        (pending_stores, awaiting_reference, pending_references, referenced_bytes): (
             &mut PendingStores<'s>,
-            &mut Vec<Stored>,
+            &mut Vec<StoredChunk>,
             &mut PendingReferences<'s>,
             &mut u64,
         ),
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<IngestedBody, Failure> {
         let (mut root, mut is_first) = (RootBuilder::new(), true);
-        let (mut is_receiving, mut referenced, mut offset) = (true, 0u32, 0u64);
+        let (mut is_receiving, mut referenced_chunks, mut offset) = (true, 0u32, 0u64);
         let mut first = None;
         loop {
-            if adding.is_none() && self.needs_manifest(waiting, root.chunk_count()) {
-                let rest = waiting.split_off(waiting.len().min(REFS_PER_ROW_MAX));
-                let batch = std::mem::replace(waiting, rest);
+            if pending_references.is_none() && self.needs_manifest(awaiting_reference, root.chunk_count()) {
+                let rest = awaiting_reference.split_off(awaiting_reference.len().min(REFS_PER_ROW_MAX));
+                let batch = std::mem::replace(awaiting_reference, rest);
                 let bytes: u64 = batch.iter().map(|s| u64::from(s.reference.chunk.size)).sum();
                 let count =
                     u32::try_from(batch.len()).map_err(|_| internal("a batch has too many chunks"))?;
-                *adding = Some(Box::pin(self.add(manifest, referenced, offset, batch)));
-                referenced += count;
+                *pending_references =
+                    Some(Box::pin(self.add_references(manifest, referenced_chunks, offset, batch)));
+                referenced_chunks += count;
                 offset += bytes;
             }
             tokio::select! {
-                added = async { match adding.as_mut() { Some(a) => a.await, None => std::future::pending().await } },
-                    if adding.is_some() =>
+                added = async { match pending_references.as_mut() { Some(a) => a.await, None => std::future::pending().await } },
+                    if pending_references.is_some() =>
                 {
-                    *adding = None;
+                    *pending_references = None;
                     *referenced_bytes += added?;
                 }
-                Some(stored) = storing.next(), if !storing.is_empty() => {
+                Some(stored) = pending_stores.next(), if !pending_stores.is_empty() => {
                     let stored = stored?;
                     root.push(stored.reference.chunk);
                     first.get_or_insert(stored.reference.chunk);
                     if root.chunk_count() > u64::from(FILE_CHUNKS_MAX) {
                         return Err(Failure::new(ErrorCode::TooLarge, format!("the file exceeds the limit of {FILE_CHUNKS_MAX} chunks")));
                     }
-                    waiting.push(stored);
+                    awaiting_reference.push(stored);
                 }
-                arrived = receiver.recv(), if is_receiving => match arrived {
-                    Some(arrived) => {
-                        storing.push_back(Box::pin(self.store_one(arrived, is_first)));
+                received_chunk = receiver.recv(), if is_receiving => match received_chunk {
+                    Some(received_chunk) => {
+                        pending_stores.push_back(Box::pin(self.store_one(received_chunk, is_first)));
                         is_first = false;
                     }
                     None => is_receiving = false,
@@ -282,22 +289,22 @@ impl BodyIngest {
                 else => break,
             }
         }
-        Ok(Outcome {
+        Ok(IngestedBody {
             root,
-            single: waiting.pop(),
-            first,
-            referenced,
+            single_chunk: awaiting_reference.pop(),
+            first_chunk: first,
+            referenced_chunks,
             stored_bytes: *referenced_bytes,
             fixed_chunk_hash: None,
         })
     }
 
-    /// Whether the waiting chunks should be added to a manifest now. A single-chunk file needs no manifest.
+    /// Whether the stored chunks should be added to a manifest now. A single-chunk file needs no manifest.
     /// But a first chunk that waited for a second would hold the memory that the second needs, and enough
     /// such uploads would deadlock. A chunk therefore waits only if it is known to be the only one.
-    fn needs_manifest(&self, waiting: &[Stored], chunks: u64) -> bool {
-        let Some(first) = waiting.first() else { return false };
-        chunks > 1 || !self.is_only_chunk(first.arrived.chunk.at_boundary, &first.reference.chunk)
+    fn needs_manifest(&self, awaiting_reference: &[StoredChunk], chunks: u64) -> bool {
+        let Some(first) = awaiting_reference.first() else { return false };
+        chunks > 1 || !self.is_only_chunk(first.received_chunk.chunk.at_boundary, &first.reference.chunk)
     }
 
     /// Whether the first chunk is known to be the only one.
@@ -305,29 +312,33 @@ impl BodyIngest {
         !at_boundary || self.declared_length == Some(first.size.into())
     }
 
-    async fn store_one(&self, mut arrived: Arrived, is_first: bool) -> Result<Stored, Failure> {
-        let data = &arrived.chunk.data;
+    async fn store_one(
+        &self,
+        mut received_chunk: ReceivedChunk,
+        is_first: bool,
+    ) -> Result<StoredChunk, Failure> {
+        let data = &received_chunk.chunk.data;
         let chunk = chunk_of(hash_of(data).await?, data)?;
         let path = self.path.as_deref();
-        let destination = match is_first && self.is_only_chunk(arrived.chunk.at_boundary, &chunk) {
+        let destination = match is_first && self.is_only_chunk(received_chunk.chunk.at_boundary, &chunk) {
             false => Destination::adding(path, chunk.size.into()),
             true if self.is_put => Destination::replacing(path, &chunk),
             // This may replace part of an upload, whose size only the filer knows.
             true => Destination::adding(path, 0),
         };
         let reference =
-            reuse_or_append(&self.app, &self.caller, (chunk, destination), &mut arrived.chunk).await?;
-        Ok(Stored { reference, arrived })
+            reuse_or_append(&self.app, &self.caller, (chunk, destination), &mut received_chunk.chunk).await?;
+        Ok(StoredChunk { reference, received_chunk })
     }
 
     /// Adds references for a batch, and returns the bytes newly stored for it. If a copy is gone, appends the
     /// deduplicated chunks again.
-    async fn add(
+    async fn add_references(
         &self,
         manifest: ManifestId,
         first_number: u32,
         first_offset: u64,
-        mut batch: Vec<Stored>,
+        mut batch: Vec<StoredChunk>,
     ) -> Result<u64, Failure> {
         let mut attempt = 0;
         loop {
@@ -344,8 +355,8 @@ impl BodyIngest {
                     tokio::time::sleep(pause).await;
                     // The first retry appends only the deduplicated chunks. Later retries append all.
                     for stored in batch.iter_mut().filter(|s| attempt > 1 || s.reference.new_copy.is_none()) {
-                        let full = &mut stored.arrived.chunk;
-                        stored.reference = append(&self.app, stored.reference.chunk, full).await?;
+                        let buffered = &mut stored.received_chunk.chunk;
+                        stored.reference = append(&self.app, stored.reference.chunk, buffered).await?;
                     }
                 }
                 result => return result.map(|()| newly_stored_bytes(&batch)),
@@ -357,14 +368,14 @@ impl BodyIngest {
     /// chunks in no manifest. Garbage collection removes only copies that the filer knows of.
     pub(crate) async fn discard(
         &self,
-        referenced_bytes: Option<(ManifestId, u64)>,
+        manifest_and_bytes: Option<(ManifestId, u64)>,
         mut chunks: Vec<ChunkRef>,
     ) {
         chunks.retain(|reference| reference.new_copy.is_some());
-        if chunks.is_empty() && referenced_bytes.is_none() {
+        if chunks.is_empty() && manifest_and_bytes.is_none() {
             return;
         }
-        let (manifest, stored_bytes) = referenced_bytes.unzip();
+        let (manifest, stored_bytes) = manifest_and_bytes.unzip();
         let discard = Discard { manifest, stored_bytes: stored_bytes.unwrap_or_default(), chunks };
         let discarded = self.app.deps.filer.discard(token(&self.caller), &self.session, discard).await;
         if let (Err(_), Some(manifest)) = (discarded, manifest) {
@@ -373,15 +384,15 @@ impl BodyIngest {
         }
     }
 
-    /// Abandons the manifest unless the published file uses it. A successful write may not, if an earlier
-    /// request with the same key or another gateway finished first.
+    /// Abandons the manifest unless the published file uses it. Even a successful write may not use it, if
+    /// an earlier request with the same idempotency key, or another gateway, finished first.
     pub(crate) async fn abandon_unless_published(
         &self,
         manifest: ManifestId,
-        outcome: &Outcome,
+        outcome: &IngestedBody,
         put: &Result<Put, Failure>,
     ) {
-        if outcome.referenced == 0 {
+        if outcome.referenced_chunks == 0 {
             return;
         }
         match put {
@@ -441,31 +452,32 @@ impl LargeUpload {
         Ok((put?, outcome.fixed_chunk_hash))
     }
 
-    async fn publish(&self, manifest: ManifestId, outcome: &mut Outcome) -> Result<Put, Failure> {
+    async fn publish(&self, manifest: ManifestId, outcome: &mut IngestedBody) -> Result<Put, Failure> {
         let BodyIngest { app, caller, session, .. } = &self.ingest;
-        if let Some(single) = outcome.single.take() {
+        if let Some(single_chunk) = outcome.single_chunk.take() {
             // The chunk is already stored or deduplicated. The commit names the new copy, if there is one.
-            return self.publish_single(single).await;
+            return self.publish_single(single_chunk).await;
         }
         let (hash, content) = outcome.content(manifest)?;
         app.deps.filer.put(token(caller), &session.ticket(), self.params.commit_command(hash), content).await
     }
 
-    async fn publish_single(&self, mut single: Stored) -> Result<Put, Failure> {
-        let (chunk, full) = (single.reference.chunk, &mut single.arrived.chunk);
+    async fn publish_single(&self, mut single_chunk: StoredChunk) -> Result<Put, Failure> {
+        let (chunk, buffered) = (single_chunk.reference.chunk, &mut single_chunk.received_chunk.chunk);
         let BodyIngest { app, caller, session, .. } = &self.ingest;
-        commit(app, caller, &self.params, chunk, full, session.ticket(), Some(single.reference)).await
+        commit(app, caller, &self.params, chunk, buffered, session.ticket(), Some(single_chunk.reference))
+            .await
     }
 }
 
-/// Returns how many of `bytes` count as a rejected upload: all if the request was at fault, otherwise none,
-/// since it will be retried or may have succeeded.
+/// Returns how many of `bytes` to report to the filer as stored for a rejected upload: all if the request was
+/// at fault, otherwise none, since it will be retried or may have succeeded.
 pub(crate) fn rejected_bytes(error: &Failure, bytes: u64) -> u64 {
     if error.code.remedy() == Remedy::FixRequest { bytes } else { 0 }
 }
 
 /// Sums the bytes newly stored for these chunks, excluding deduplicated ones.
-fn newly_stored_bytes(chunks: &[Stored]) -> u64 {
+fn newly_stored_bytes(chunks: &[StoredChunk]) -> u64 {
     let copies = chunks.iter().filter_map(|stored| stored.reference.new_copy);
     copies.map(|copy| u64::from(copy.stored_bytes)).sum()
 }

@@ -5,8 +5,8 @@ use hay_common::error::{ErrorCode, Failure};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 
-/// If a write to `path` was `error` because of a link there or in an ancestor, follows the link. Returns
-/// the destination path and the caller in its tree.
+/// Follows the link if `error` says that a write failed because `path` or an ancestor is a link. Returns the
+/// destination path and the caller in its tree.
 ///
 /// # Errors
 /// Returns the original error if there is no link that the caller may follow, or else `link_revoked` or

@@ -35,8 +35,9 @@ impl PutParams {
         }
     }
 
-    /// Builds the request for `Begin`, before the content is known. With an idempotency key, preconditions
-    /// are checked only at commit, so that a retry does not fail on the effect of its first attempt.
+    /// Builds the filer's `Begin` request, which checks the write before its content is known. With an
+    /// idempotency key, preconditions are checked only at commit, so that a retry does not fail on the effect
+    /// of its first attempt.
     pub(crate) fn begin_command(&self) -> PutFile {
         let condition = match self.idempotency_key {
             Some(_) => Condition::default(),

@@ -15,7 +15,7 @@ use crate::app::{App, token};
 use crate::auth::Authenticated;
 
 /// A body that was hashed but not stored.
-pub(crate) struct Hashed {
+pub(crate) struct HashedBody {
     /// The content hash that a file with these chunks would have.
     pub(crate) hash: ContentHash,
     pub(crate) size: u64,
@@ -27,15 +27,18 @@ pub(crate) struct Hashed {
 ///
 /// # Errors
 /// Fails if the body cannot be read, or with `digest_mismatch`.
-pub(crate) async fn hash_body<B>(chunker: &mut Chunker<B>, digest: Option<Digest>) -> Result<Hashed, Failure>
+pub(crate) async fn hash_body<B>(
+    chunker: &mut Chunker<B>,
+    digest: Option<Digest>,
+) -> Result<HashedBody, Failure>
 where
     B: Body<Data = Bytes> + Unpin,
 {
     let (mut root, mut first, mut digest) = (RootBuilder::new(), None, digest.map(StreamingDigest::new));
-    while let Some(full) = chunker.next().await? {
-        let chunk = chunk_of(hash_of(&full.data).await?, &full.data)?;
+    while let Some(buffered) = chunker.next().await? {
+        let chunk = chunk_of(hash_of(&buffered.data).await?, &buffered.data)?;
         if let Some(digest) = &mut digest {
-            digest.update(full.data.clone()).await?;
+            digest.update(buffered.data.clone()).await?;
         }
         root.push(chunk);
         first.get_or_insert(chunk);
@@ -49,7 +52,7 @@ where
         Some(only) if count == 1 => only.hash,
         _ => root.finish().unwrap_or_else(|| content_hash(&[])),
     };
-    Ok(Hashed { hash, size, fixed_chunk_hash })
+    Ok(HashedBody { hash, size, fixed_chunk_hash })
 }
 
 /// Returns the stored response of an identical earlier write.

@@ -1,5 +1,6 @@
 //! Writes empty and single-chunk files: in one internal call if the filer stages the bytes, otherwise in at
-//! most three (begin, append, commit).
+//! most three (begin, append, commit). To *stage* a content is to keep it in the metadata store until a
+//! background job moves it to a volume.
 
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ fn is_retryable(failure: &Failure) -> bool {
 async fn retry_ticket(app: &App, ticket: Ticket, error: &Failure) -> Result<Ticket, Failure> {
     match error.code {
         ErrorCode::SessionExpired => new_ticket(app).await,
-        ErrorCode::SequencePassed => Ok(ticket.another()),
+        ErrorCode::SequencePassed => Ok(ticket.next_in_session()),
         _ => Ok(ticket),
     }
 }
@@ -43,7 +44,7 @@ async fn retry_ticket(app: &App, ticket: Ticket, error: &Failure) -> Result<Tick
 /// others, `Begin` gets the hash, and finishes the write if the tenant already has an unencrypted copy.
 ///
 /// A staged write leaves nothing in a volume, so it runs without a task and may be cancelled with the
-/// request. Other writes run in their own task, which holds the permit `permit` until it ends. An appended
+/// request. Other writes run in their own task, which holds `permit` until it ends. An appended
 /// needle must be reported to the filer even if the client disconnects.
 ///
 /// # Errors
@@ -52,28 +53,28 @@ pub(crate) async fn put_small(
     app: &Arc<App>,
     caller: Authenticated,
     params: PutParams,
-    mut full: BufferedChunk,
+    mut buffered: BufferedChunk,
     permit: impl Send + 'static,
 ) -> Result<Put, Failure> {
-    let hash = hash_of(&full.data).await?;
+    let hash = hash_of(&buffered.data).await?;
     check_digest(params.digest, hash.0)?;
-    let chunk = chunk_of(hash, &full.data)?;
-    let attempted = match try_staged(app, &caller, &params, chunk, &mut full).await? {
+    let chunk = chunk_of(hash, &buffered.data)?;
+    let stage_attempt = match try_staged(app, &caller, &params, chunk, &mut buffered).await? {
         (_, Some(put)) if is_final(&put) => return put,
-        attempted => attempted,
+        stage_attempt => stage_attempt,
     };
     let task_app = Arc::clone(app);
     // Boxed, so that writes that have already finished do not pay for this future's size.
     let work = Box::pin(async move {
         let _permit = permit;
-        match put_chunk(&task_app, &caller, &params, chunk, &mut full, attempted).await {
+        match put_chunk(&task_app, &caller, &params, chunk, &mut buffered, stage_attempt).await {
             Err(error) if error.code == ErrorCode::IsLink => {
                 let (target_path, caller) = follow_link(&task_app, &caller, &params.path, error).await?;
                 let params = PutParams { link_target: Some(target_path), ..params };
                 // The link's destination may have a different encryption policy.
-                full.seal_with = None;
-                let attempted = try_staged(&task_app, &caller, &params, chunk, &mut full).await?;
-                put_chunk(&task_app, &caller, &params, chunk, &mut full, attempted).await
+                buffered.required_encryption = None;
+                let stage_attempt = try_staged(&task_app, &caller, &params, chunk, &mut buffered).await?;
+                put_chunk(&task_app, &caller, &params, chunk, &mut buffered, stage_attempt).await
             }
             put => put,
         }
@@ -95,13 +96,14 @@ async fn try_staged(
     caller: &Authenticated,
     params: &PutParams,
     chunk: Chunk,
-    full: &mut BufferedChunk,
+    buffered: &mut BufferedChunk,
 ) -> Result<StageAttempt, Failure> {
     let ticket = new_ticket(app).await?;
-    // The first session reports the limit. If encryption may be required, `Begin` must be called first.
+    // The gateway learns the staging limit when it opens a session. If encryption may be required, `Begin`
+    // must be called first.
     let fits = chunk.size > 0 && chunk.size <= app.deps.filer.stage_bytes_max();
     let stage_result = match fits {
-        true => Some(stage(app, caller, params, chunk, full, &ticket).await),
+        true => Some(stage(app, caller, params, chunk, buffered, &ticket).await),
         false => None,
     };
     Ok((ticket, stage_result))
@@ -113,7 +115,7 @@ async fn put_chunk(
     caller: &Authenticated,
     params: &PutParams,
     chunk: Chunk,
-    full: &mut BufferedChunk,
+    buffered: &mut BufferedChunk,
     (mut ticket, stage_result): StageAttempt,
 ) -> Result<Put, Failure> {
     let may_stage = stage_result.is_none();
@@ -122,11 +124,11 @@ async fn put_chunk(
         Some(put) => return put,
         None => {}
     }
-    match begin_with_hash(app, caller, params, (chunk, may_stage), full, ticket.clone()).await {
+    match begin_with_hash(app, caller, params, (chunk, may_stage), buffered, ticket.clone()).await {
         // The session or sequence number expired before anything was done.
         Err(error) if is_retryable(&error) && error.code != ErrorCode::CopyGone => {
             let ticket = retry_ticket(app, ticket, &error).await?;
-            begin_with_hash(app, caller, params, (chunk, may_stage), full, ticket).await
+            begin_with_hash(app, caller, params, (chunk, may_stage), buffered, ticket).await
         }
         put => put,
     }
@@ -138,17 +140,17 @@ async fn stage(
     caller: &Authenticated,
     params: &PutParams,
     chunk: Chunk,
-    full: &mut BufferedChunk,
+    buffered: &mut BufferedChunk,
     ticket: &Ticket,
 ) -> Result<Put, Failure> {
-    encode(app, &chunk, full).await?;
+    encode(app, &chunk, buffered).await?;
     let content = NewContent::Chunk(ChunkRef { chunk, new_copy: None });
     let staged = PutStaged {
         file: PutFile { content, ..params.commit_command(chunk.hash) },
         staged_bytes_max: 0,
         copy: CopyId::from_random(app.deps.random.u128()),
-        codec: full.codec,
-        data: StagedData::new(full.data.clone()),
+        codec: buffered.codec,
+        data: StagedData::new(buffered.data.clone()),
     };
     let put = app.deps.filer.put_staged(token(caller), ticket, staged).await?;
     app.meters.staged_chunks.increment(1);
@@ -156,9 +158,9 @@ async fn stage(
 }
 
 /// Upper bound on a chunk's encoded size.
-fn encoded_bytes_max(chunk: &Chunk, full: &BufferedChunk) -> usize {
+fn encoded_bytes_max(chunk: &Chunk, buffered: &BufferedChunk) -> usize {
     let bytes = chunk.size as usize;
-    if full.seal_with.is_some() { ciphertext_bytes(bytes) } else { bytes }
+    if buffered.required_encryption.is_some() { ciphertext_bytes(bytes) } else { bytes }
 }
 
 /// Calls `Begin` with the hash and finishes the write. With `may_stage`, the bytes may still be staged if the
@@ -168,7 +170,7 @@ async fn begin_with_hash(
     caller: &Authenticated,
     params: &PutParams,
     (chunk, may_stage): (Chunk, bool),
-    full: &mut BufferedChunk,
+    buffered: &mut BufferedChunk,
     mut ticket: Ticket,
 ) -> Result<Put, Failure> {
     let is_empty = chunk.size == 0;
@@ -187,30 +189,34 @@ async fn begin_with_hash(
             app.meters.deduplicated_chunks.increment(u64::from(!is_empty));
             Ok(put)
         }
-        BeginResult::Proceed { seal, opener: Some(opener), .. } => {
-            // The tenant already has this content. Verify that it can be decrypted, because the client may
-            // delete its last readable copy.
-            app.secrets.unwrap_cached(&opener).await?;
+        BeginResult::Proceed {
+            required_encryption: required,
+            required_secret: Some(existing_secret),
+            ..
+        } => {
+            // The tenant already has this content. Verify that the stored copy can be decrypted, because the
+            // client may delete its own copy once this write succeeds.
+            app.secrets.unwrap_cached(&existing_secret).await?;
             app.meters.deduplicated_chunks.increment(1);
-            full.seal_with = seal.map(Box::new);
+            buffered.required_encryption = required.map(Box::new);
             let existing = ChunkRef { chunk, new_copy: None };
-            commit(app, caller, params, chunk, full, ticket, Some(existing)).await
+            commit(app, caller, params, chunk, buffered, ticket, Some(existing)).await
         }
         BeginResult::Proceed { .. } if is_empty => {
             app.deps.filer.put(token(caller), &ticket, command, NewContent::Empty).await
         }
-        BeginResult::Proceed { seal, stage_bytes_max, .. } => {
-            full.seal_with = seal.map(Box::new);
+        BeginResult::Proceed { required_encryption: required, stage_bytes_max, .. } => {
+            buffered.required_encryption = required.map(Box::new);
             // Encryption makes the data longer.
-            if may_stage && encoded_bytes_max(&chunk, full) <= stage_bytes_max as usize {
-                match stage(app, caller, params, chunk, full, &ticket).await {
+            if may_stage && encoded_bytes_max(&chunk, buffered) <= stage_bytes_max as usize {
+                match stage(app, caller, params, chunk, buffered, &ticket).await {
                     Err(error) if is_retryable(&error) => {
                         ticket = retry_ticket(app, ticket, &error).await?;
                     }
                     put => return put,
                 }
             }
-            commit(app, caller, params, chunk, full, ticket, None).await
+            commit(app, caller, params, chunk, buffered, ticket, None).await
         }
     }
 }
@@ -225,7 +231,7 @@ pub(crate) async fn commit(
     caller: &Authenticated,
     params: &PutParams,
     chunk: Chunk,
-    full: &mut BufferedChunk,
+    buffered: &mut BufferedChunk,
     mut ticket: Ticket,
     mut stored: Option<ChunkRef>,
 ) -> Result<Put, Failure> {
@@ -234,7 +240,7 @@ pub(crate) async fn commit(
         attempt += 1;
         let reference = match stored {
             Some(stored) => stored,
-            None => append(app, chunk, full).await?,
+            None => append(app, chunk, buffered).await?,
         };
         let content = NewContent::Chunk(reference);
         let put =

@@ -46,18 +46,18 @@ pub(crate) struct Destination<'p> {
     /// The destination path. Without one, the tree's strictest encryption policy applies.
     pub(crate) path: Option<&'p str>,
     /// How the chunk will count against the quota.
-    pub(crate) coming: IncomingBytes,
+    pub(crate) incoming: IncomingBytes,
 }
 
 impl<'p> Destination<'p> {
     /// For a chunk that adds `bytes` to the tenant's usage.
     pub(crate) fn adding(path: Option<&'p str>, bytes: u64) -> Self {
-        Self { path, coming: IncomingBytes { bytes, replaces: false } }
+        Self { path, incoming: IncomingBytes { bytes, replaces: false } }
     }
 
     /// For a chunk that is a whole file and replaces any existing one.
     pub(crate) fn replacing(path: Option<&'p str>, chunk: &Chunk) -> Self {
-        Self { path, coming: IncomingBytes { bytes: chunk.size.into(), replaces: true } }
+        Self { path, incoming: IncomingBytes { bytes: chunk.size.into(), replaces: true } }
     }
 }
 
@@ -70,35 +70,40 @@ pub(crate) async fn reuse_or_append(
     app: &App,
     caller: &Authenticated,
     (chunk, destination): (Chunk, Destination<'_>),
-    full: &mut BufferedChunk,
+    buffered: &mut BufferedChunk,
 ) -> Result<ChunkRef, Failure> {
     // Only the tenant's own rows are consulted, so neither responses nor timing reveal what other tenants
     // store.
     let found = app
         .deps
         .filer
-        .find_own(token(caller), &[chunk.hash], (destination.path, Some(destination.coming)))
+        .find_owned(token(caller), &[chunk.hash], (destination.path, Some(destination.incoming)))
         .await?;
-    full.seal_with = found.seal.map(Box::new);
+    buffered.required_encryption = found.required_encryption.map(Box::new);
     if found.owned.first() == Some(&true) {
-        // Verify that the copy can be decrypted, because the client may delete its last readable one.
-        for opener in &found.openers {
-            app.secrets.unwrap_cached(opener).await?;
+        // Verify that the stored copy can be decrypted, because the client may delete its own copy once this
+        // write succeeds.
+        for existing_secret in &found.required_secrets {
+            app.secrets.unwrap_cached(existing_secret).await?;
         }
         app.meters.deduplicated_chunks.increment(1);
         return Ok(ChunkRef { chunk, new_copy: None });
     }
-    append(app, chunk, full).await
+    append(app, chunk, buffered).await
 }
 
 /// Compresses and encrypts a chunk as needed, and appends it to a writable volume.
 ///
 /// # Errors
 /// Returns the error of the last attempt.
-pub(crate) async fn append(app: &App, chunk: Chunk, full: &mut BufferedChunk) -> Result<ChunkRef, Failure> {
-    encode(app, &chunk, full).await?;
-    let (codec, stored_bytes) = (full.codec, full.data.len() as u32);
-    let stored = app.writer.store(codec.needle_key(&chunk.hash), codec, full.data.clone()).await?;
+pub(crate) async fn append(
+    app: &App,
+    chunk: Chunk,
+    buffered: &mut BufferedChunk,
+) -> Result<ChunkRef, Failure> {
+    encode(app, &chunk, buffered).await?;
+    let (codec, stored_bytes) = (buffered.codec, buffered.data.len() as u32);
+    let stored = app.writer.store(codec.needle_key(&chunk.hash), codec, buffered.data.clone()).await?;
     app.meters.appended_chunks.increment(1);
     app.meters.content_bytes.increment(u64::from(chunk.size));
     app.meters.stored_bytes.increment(u64::from(stored_bytes));
@@ -120,7 +125,7 @@ pub(crate) async fn append(app: &App, chunk: Chunk, full: &mut BufferedChunk) ->
 /// Returns the error of the last attempt.
 pub(crate) async fn commit_reference<T, F>(
     app: &App,
-    (mut reference, full): (ChunkRef, &mut BufferedChunk),
+    (mut reference, buffered): (ChunkRef, &mut BufferedChunk),
     commit: impl Fn(ChunkRef) -> F,
 ) -> Result<T, Failure>
 where
@@ -137,7 +142,7 @@ where
             return Err(missing_copy);
         };
         tokio::time::sleep(pause).await;
-        reference = append(app, reference.chunk, full).await?;
+        reference = append(app, reference.chunk, buffered).await?;
     }
 }
 
@@ -145,7 +150,7 @@ where
 ///
 /// # Errors
 /// Returns `key_unavailable` if encryption is required and the gateway has no master key.
-pub(crate) async fn encode(app: &App, chunk: &Chunk, full: &mut BufferedChunk) -> Result<(), Failure> {
-    app.chunk_codec.compress(full).await;
-    app.chunk_codec.seal(&app.secrets, &chunk.hash, full).await
+pub(crate) async fn encode(app: &App, chunk: &Chunk, buffered: &mut BufferedChunk) -> Result<(), Failure> {
+    app.chunk_codec.compress(buffered).await;
+    app.chunk_codec.encrypt(&app.secrets, &chunk.hash, buffered).await
 }

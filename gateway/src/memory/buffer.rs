@@ -34,14 +34,14 @@ impl From<GrowError> for BufferError {
 
 /// A growing chunk.
 pub(crate) struct ChunkBuffer {
-    share: Allocation,
+    allocation: Allocation,
     spilled: Option<SpillFile>,
     tail: Vec<u8>,
 }
 
 impl ChunkBuffer {
     pub(crate) fn new(memory: &UploadMemory) -> Self {
-        Self { share: memory.share(), spilled: None, tail: Vec::new() }
+        Self { allocation: memory.new_allocation(), spilled: None, tail: Vec::new() }
     }
 
     /// Bytes received so far, including spilled ones.
@@ -55,7 +55,7 @@ impl ChunkBuffer {
     /// Fails if no memory becomes available or the buffer is evicted.
     pub(crate) async fn reserve(&mut self, bytes: usize) -> Result<(), BufferError> {
         if bytes > self.tail.capacity() {
-            self.share.grow(bytes).await?;
+            self.allocation.grow(bytes).await?;
             self.tail.reserve_exact(bytes - self.tail.len());
         }
         Ok(())
@@ -66,7 +66,7 @@ impl ChunkBuffer {
     ///
     /// # Errors
     /// Fails if no memory becomes available or the buffer is evicted.
-    pub(crate) async fn take(
+    pub(crate) async fn fill_from(
         &mut self,
         bytes: &mut Bytes,
         limit: usize,
@@ -75,19 +75,23 @@ impl ChunkBuffer {
         let count = limit.saturating_sub(self.len()).min(bytes.len());
         let needed = self.tail.len() + count;
         if needed > self.tail.capacity() {
-            let first = self.spilled.as_ref().map(|_| SPILL_TAIL_BYTES);
-            let step = first.into_iter().chain(STEPS).find(|s| *s >= needed).unwrap_or(needed);
+            let first_step = self.spilled.as_ref().map(|_| SPILL_TAIL_BYTES);
+            let step = first_step.into_iter().chain(STEPS).find(|s| *s >= needed).unwrap_or(needed);
             // Never exceed the rest of the body or the chunk size.
-            let rest = expected.map_or(usize::MAX, |c| c.saturating_add(self.tail.len() + bytes.len()));
-            let size_max = rest.min(limit.saturating_sub(self.len() - self.tail.len()));
+            let body_remaining =
+                expected.map_or(usize::MAX, |c| c.saturating_add(self.tail.len() + bytes.len()));
+            let size_max = body_remaining.min(limit.saturating_sub(self.len() - self.tail.len()));
             let size = step.min(size_max).max(needed);
-            self.share.grow(size).await?;
-            let is_early = size > SMALL_BODY_BYTES_MAX && self.tail.len() < MIB;
+            self.allocation.grow(size).await?;
+            let is_worth_switching = size > SMALL_BODY_BYTES_MAX && self.tail.len() < MIB;
             // Reuse a spare full-size buffer if the client may send a whole chunk.
-            match (is_early && size_max == CHUNK_BYTES_MAX).then(|| self.share.take_spare()).flatten() {
-                Some(mut spare) => {
-                    spare.extend_from_slice(&self.tail);
-                    self.tail = spare;
+            match (is_worth_switching && size_max == CHUNK_BYTES_MAX)
+                .then(|| self.allocation.take_spare())
+                .flatten()
+            {
+                Some(mut spare_buffer) => {
+                    spare_buffer.extend_from_slice(&self.tail);
+                    self.tail = spare_buffer;
                 }
                 None => self.tail.reserve_exact(size - self.tail.len()),
             }
@@ -97,21 +101,21 @@ impl ChunkBuffer {
     }
 
     /// Marks the buffer as waiting for its client.
-    pub(crate) fn idle(&mut self) {
-        self.share.idle();
+    pub(crate) fn mark_idle(&mut self) {
+        self.allocation.mark_idle();
     }
 
     /// Records that data arrived. `is_slow` means below the minimum rate under memory pressure.
     ///
     /// # Errors
     /// Fails if the buffer was evicted meanwhile.
-    pub(crate) fn active(&mut self, is_slow: bool) -> Result<(), Evicted> {
-        self.share.active(is_slow)
+    pub(crate) fn mark_active(&mut self, is_slow: bool) -> Result<(), Evicted> {
+        self.allocation.mark_active(is_slow)
     }
 
     /// Resolves when other uploads need this buffer's memory.
     pub(crate) async fn reclaim_request(&self) -> Reclaim {
-        self.share.reclaim_request().await
+        self.allocation.reclaim_request().await
     }
 
     /// Spills the buffer to disk and releases its memory. If the write fails, the buffer is unchanged.
@@ -119,31 +123,31 @@ impl ChunkBuffer {
     /// # Errors
     /// Fails only if the data is lost.
     pub(crate) async fn spill(&mut self) -> Result<(), BufferError> {
-        let Some(spill_dir) = self.share.spill_dir() else {
-            self.share.spill_failed();
+        let Some(spill_dir) = self.allocation.spill_dir() else {
+            self.allocation.spill_failed();
             return Ok(());
         };
         let (tail, mut spilled) = (std::mem::take(&mut self.tail), self.spilled.take());
         // If this future is dropped, the memory stays charged until the thread finishes.
-        let lease = self.share.lease();
+        let memory_guard = self.allocation.memory_guard();
         let written = tokio::task::spawn_blocking(move || {
             let written = spill_dir.append(&mut spilled, &tail);
-            (tail, spilled, written, lease)
+            (tail, spilled, written, memory_guard)
         });
-        let (tail, spilled, written, _lease) = written.await.map_err(|_| BufferError::SpillLost)?;
+        let (tail, spilled, written, _memory_guard) = written.await.map_err(|_| BufferError::SpillLost)?;
         self.spilled = spilled;
         match written {
             Ok(()) => {
                 let bytes = tail.len();
                 drop(tail);
-                self.share.record_spill(bytes);
+                self.allocation.record_spill(bytes);
             }
             Err(error) => {
                 self.tail = tail;
                 if !matches!(error, SpillError::NearlyFull) {
                     tracing::warn!(%error, "cannot spill body to disk; slow bodies will be evicted instead");
                 }
-                self.share.spill_failed();
+                self.allocation.spill_failed();
             }
         }
         Ok(())
@@ -157,25 +161,25 @@ impl ChunkBuffer {
     pub(crate) async fn finish(mut self) -> Result<(Vec<u8>, Allocation), BufferError> {
         if let Some(spilled) = self.spilled.take() {
             let (spilled_bytes, tail_bytes) = (spilled.len(), self.tail.len());
-            self.share.grow(spilled_bytes + tail_bytes).await?;
-            let (mut chunk, lease) = (self.tail, self.share.lease());
+            self.allocation.grow(spilled_bytes + tail_bytes).await?;
+            let (mut chunk, memory_guard) = (self.tail, self.allocation.memory_guard());
             let read = tokio::task::spawn_blocking(move || {
                 chunk.reserve_exact(spilled_bytes);
                 chunk.resize(spilled_bytes + tail_bytes, 0);
                 chunk.copy_within(..tail_bytes, spilled_bytes);
                 let read = chunk.get_mut(..spilled_bytes).map_or(Ok(()), |into| spilled.read(into));
-                (chunk, read, lease)
+                (chunk, read, memory_guard)
             });
-            let (chunk, read, _lease) = read.await.map_err(|_| BufferError::SpillLost)?;
+            let (chunk, read, _memory_guard) = read.await.map_err(|_| BufferError::SpillLost)?;
             if let Err(error) = read {
                 tracing::error!(%error, "cannot read spilled body back");
                 return Err(BufferError::SpillLost);
             }
             self.tail = chunk;
-            self.share.spill_restored();
+            self.allocation.spill_restored();
         }
-        self.share.seal().map_err(|Evicted| BufferError::Evicted)?;
-        Ok((self.tail, self.share))
+        self.allocation.mark_complete().map_err(|Evicted| BufferError::Evicted)?;
+        Ok((self.tail, self.allocation))
     }
 }
 

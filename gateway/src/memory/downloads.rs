@@ -1,6 +1,7 @@
-//! Read-ahead memory for downloads. When stalled clients hold most of it, a download continues in *transit*
-//! memory: one part at a time, copied out in small pieces as the client reads, and dropped if the client
-//! stalls.
+//! Read-ahead memory for downloads, which is reserved for one part (the data of one RPC message) at a time.
+//!
+//! When stalled clients hold most of it, a download continues in a separate *transit* pool. There it holds
+//! only one part, which is copied out in small pieces as the client reads, and dropped if the client stalls.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use hay_common::limits::{KIB, RPC_BULK_PART_BYTES};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::gauge::{BufferGauge, Held};
+use super::gauge::{BufferGauge, GaugeGuard};
 use crate::limits::DOWNLOAD_PREFETCH_CHUNKS_MAX;
 
 /// Granularity of the budget.
@@ -29,7 +30,7 @@ pub(crate) struct DownloadMemory {
 /// A memory reservation, released on drop.
 pub(crate) struct Reservation {
     _units: Option<OwnedSemaphorePermit>,
-    _held: Held,
+    _gauge_guard: GaugeGuard,
 }
 
 /// The reservation for one part.
@@ -46,7 +47,7 @@ impl Reservation {
         if let Some(units) = &mut self._units {
             drop(units.split(units.num_permits().saturating_sub(bytes.div_ceil(UNIT_BYTES))));
         }
-        self._held.resize(bytes);
+        self._gauge_guard.resize(bytes);
     }
 }
 
@@ -69,7 +70,7 @@ impl DownloadMemory {
         let read_ahead = Arc::clone(&self.read_ahead).acquire_many_owned(units);
         let transit = Arc::clone(&self.transit).acquire_many_owned(units);
         let reservation =
-            |permit: Result<_, _>| Reservation { _units: permit.ok(), _held: self.gauge.hold(bytes) };
+            |permit: Result<_, _>| Reservation { _units: permit.ok(), _gauge_guard: self.gauge.hold(bytes) };
         tokio::select! {
             biased;
             permit = read_ahead => PartMemory::ReadAhead(reservation(permit)),
@@ -84,7 +85,7 @@ impl DownloadMemory {
 
     /// Accounts for the small piece that any download may hold. It is counted but not limited.
     pub(crate) fn count_piece(&self, bytes: usize) -> Reservation {
-        Reservation { _units: None, _held: self.gauge.hold(bytes) }
+        Reservation { _units: None, _gauge_guard: self.gauge.hold(bytes) }
     }
 }
 

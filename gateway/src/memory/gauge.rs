@@ -18,9 +18,9 @@ struct Counts {
 
 impl BufferGauge {
     /// Counts `bytes` until the returned guard is dropped.
-    pub(crate) fn hold(&self, bytes: usize) -> Held {
+    pub(crate) fn hold(&self, bytes: usize) -> GaugeGuard {
         self.add(bytes);
-        Held { gauge: self.clone(), bytes }
+        GaugeGuard { gauge: self.clone(), bytes }
     }
 
     fn add(&self, bytes: usize) {
@@ -68,12 +68,12 @@ impl BufferGauge {
 
 /// A guard that keeps its bytes counted until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct GaugeGuard {
     gauge: BufferGauge,
     bytes: usize,
 }
 
-impl Held {
+impl GaugeGuard {
     /// Changes the counted size to `bytes`.
     pub(crate) fn resize(&mut self, bytes: usize) {
         if bytes >= self.bytes {
@@ -85,7 +85,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.gauge.release(self.bytes);
     }

@@ -5,17 +5,17 @@
 //! - **small**: the first `small_buffer_max` bytes of any body. Short bodies never leave it.
 //! - **growing**: buffers that have outgrown the small pool, allocated as data arrives.
 //! - **slots**: used when the growing pool is full. A slot fits a whole chunk, so its holder needs no more
-//! memory to   finish, and partial chunks cannot deadlock.
+//!   memory to finish, and partial chunks cannot deadlock.
 //!
 //! A body that keeps sending never loses its memory. While another body waits, a buffer whose client is
 //! briefly idle or very slow is *spilled*: its data moves to a file without loss, and its memory is released.
 //! Only a few spills run at once.
 //!
 //! Spilling can be unavailable: not configured, out of space, after a failed write, or while a write has been
-//! pending for `pressure_idle`. An idle body in a slot moves back to the growing pool if it fits. As a last
-//! resort, a buffer is evicted: first one that only trickles, which is never idle for long and could hold its
-//! memory forever, and then the one idle longest beyond `pressure_idle`. A *sealed* buffer, a complete chunk
-//! that is being stored, is never spilled or evicted, because it will be released anyway.
+//! pending for `evict_after_idle`. An idle body in a slot moves back to the growing pool if it fits. As a
+//! last resort, a buffer is evicted: first one that only trickles, which is never idle for long and could
+//! hold its memory forever, and then the one idle longest beyond `evict_after_idle`. A *complete* buffer,
+//! which holds a chunk that is being stored, is never spilled or evicted, because it will be released anyway.
 
 mod idle;
 
@@ -36,10 +36,10 @@ pub(crate) struct LedgerLimits {
     /// Number of slots.
     pub(crate) slots: usize,
     /// While others wait, a buffer idle for this long may be spilled or lose its slot.
-    pub(crate) park_idle: Duration,
+    pub(crate) spill_after_idle: Duration,
     /// While others wait and spilling is unavailable, a buffer idle for this long may be evicted. A spill
     /// pending for this long also makes spilling unavailable.
-    pub(crate) pressure_idle: Duration,
+    pub(crate) evict_after_idle: Duration,
     /// Maximum time that a body waits for memory, since the current holders may be slow.
     pub(crate) wait_max: Duration,
     /// Limits on spilling.
@@ -72,6 +72,7 @@ enum Pool {
     Slot,
 }
 
+/// The account of one buffer.
 #[derive(Debug, Clone, Copy)]
 struct Holder {
     pool: Pool,
@@ -81,11 +82,11 @@ struct Holder {
     idle_since: Option<Duration>,
     /// When its client fell below the minimum rate under memory pressure.
     slow_since: Option<Duration>,
-    sealed: bool,
+    is_complete: bool,
     /// When it was chosen for a spill that has not finished yet.
     spilling_since: Option<Duration>,
     /// Bytes in its spill file.
-    spill: usize,
+    spilled_bytes: usize,
 }
 
 impl Holder {
@@ -93,13 +94,13 @@ impl Holder {
     fn reclaimable_since(&self) -> Option<Duration> {
         // A buffer that is waiting for memory is not idle, because the delay is the gateway's.
         let reclaimable =
-            !self.sealed && self.spilling_since.is_none() && self.bytes > 0 && self.requested.is_none();
+            !self.is_complete && self.spilling_since.is_none() && self.bytes > 0 && self.requested.is_none();
         self.idle_since.filter(|_| reclaimable)
     }
 
     /// Its charge against the spill limit: bytes already spilled and about to be.
     fn spill_charge(&self) -> usize {
-        self.spill + if self.spilling_since.is_some() { self.bytes } else { 0 }
+        self.spilled_bytes + if self.spilling_since.is_some() { self.bytes } else { 0 }
     }
 }
 
@@ -155,7 +156,7 @@ impl Ledger {
     }
 
     /// Registers an empty buffer.
-    pub(crate) fn open(&mut self) -> HolderId {
+    pub(crate) fn register(&mut self) -> HolderId {
         let id = HolderId(self.next_id);
         self.next_id += 1;
         let holder = Holder {
@@ -164,18 +165,18 @@ impl Ledger {
             requested: None,
             idle_since: None,
             slow_since: None,
-            sealed: false,
+            is_complete: false,
             spilling_since: None,
-            spill: 0,
+            spilled_bytes: 0,
         };
         self.holders.insert(id, holder);
         id
     }
 
     /// Modifies a holder. All changes go through here, so that the totals and the idle index stay consistent.
-    fn change(&mut self, id: HolderId, change: impl FnOnce(&mut Holder)) {
+    fn update(&mut self, id: HolderId, change: impl FnOnce(&mut Holder)) {
         let Some(mut holder) = self.holders.get(&id).copied() else { return };
-        self.uncount(id, &holder);
+        self.subtract_from_totals(id, &holder);
         change(&mut holder);
         match holder.pool {
             Pool::Small => self.small_used += holder.bytes,
@@ -188,7 +189,7 @@ impl Ledger {
         self.holders.insert(id, holder);
     }
 
-    fn uncount(&mut self, id: HolderId, holder: &Holder) {
+    fn subtract_from_totals(&mut self, id: HolderId, holder: &Holder) {
         match holder.pool {
             Pool::Small => self.small_used -= holder.bytes,
             Pool::Growing => self.growing_used -= holder.bytes,
@@ -206,21 +207,21 @@ impl Ledger {
     pub(crate) fn grow(&mut self, id: HolderId, to: usize) -> bool {
         self.cancel_request(id);
         let Some(holder) = self.holders.get(&id).copied() else { return false };
-        let enough = to <= holder.bytes;
-        self.change(id, |h| {
+        let has_enough = to <= holder.bytes;
+        self.update(id, |h| {
             (h.idle_since, h.spilling_since) = (None, None);
-            h.requested = (!enough).then_some(to);
+            h.requested = (!has_enough).then_some(to);
         });
-        if enough {
+        if has_enough {
             return true;
         }
-        let small = to <= self.limits.small_buffer_max && holder.pool == Pool::Small;
+        let is_small = to <= self.limits.small_buffer_max && holder.pool == Pool::Small;
         // Requests do not overtake waiters, except that a slot already covers a whole chunk.
-        let queue_empty = if small { self.small_queue.is_empty() } else { self.large_queue.is_empty() };
+        let queue_empty = if is_small { self.small_queue.is_empty() } else { self.large_queue.is_empty() };
         if (queue_empty || holder.pool == Pool::Slot) && self.try_grant(id) {
             return true;
         }
-        if small {
+        if is_small {
             self.small_queue.push_back(id)
         } else {
             self.large_queue.push_back(id)
@@ -231,7 +232,7 @@ impl Ledger {
     /// Cancels a pending request. The buffer keeps its current memory.
     pub(crate) fn cancel_request(&mut self, id: HolderId) {
         if self.holders.get(&id).is_some_and(|h| h.requested.is_some()) {
-            self.change(id, |h| h.requested = None);
+            self.update(id, |h| h.requested = None);
             self.small_queue.retain(|q| *q != id);
             self.large_queue.retain(|q| *q != id);
         }
@@ -242,7 +243,7 @@ impl Ledger {
         let Some(holder) = self.holders.get(&id).copied() else { return false };
         let is_allowed = holder.pool == Pool::Slot || self.large_queue.is_empty();
         let Some(pool) = is_allowed.then(|| self.pool_for(&holder, to)).flatten() else { return false };
-        self.change(id, |h| (h.pool, h.bytes) = (pool, to.max(h.bytes)));
+        self.update(id, |h| (h.pool, h.bytes) = (pool, to.max(h.bytes)));
         true
     }
 
@@ -251,7 +252,7 @@ impl Ledger {
         let Some(holder) = self.holders.get(&id).copied() else { return false };
         let Some(requested) = holder.requested else { return true };
         let Some(target) = self.pool_for(&holder, requested) else { return false };
-        self.change(id, |h| (h.pool, h.bytes, h.requested) = (target, requested, None));
+        self.update(id, |h| (h.pool, h.bytes, h.requested) = (target, requested, None));
         true
     }
 
@@ -269,22 +270,22 @@ impl Ledger {
             // Fall through to the other pools: holders of small memory that waited for each other would
             // deadlock.
         }
-        let already = if holder.pool == Pool::Growing { holder.bytes } else { 0 };
-        if self.growing_used - already + requested <= self.limits.growing_bytes {
+        let own_bytes = if holder.pool == Pool::Growing { holder.bytes } else { 0 };
+        if self.growing_used - own_bytes + requested <= self.limits.growing_bytes {
             return Some(Pool::Growing);
         }
         (self.slots_used < self.limits.slots).then_some(Pool::Slot)
     }
 
     /// Records that a buffer is waiting for its client.
-    pub(crate) fn idle(&mut self, id: HolderId, now: Duration) {
-        self.change(id, |h| _ = h.idle_since.get_or_insert(now));
+    pub(crate) fn mark_idle(&mut self, id: HolderId, now: Duration) {
+        self.update(id, |h| _ = h.idle_since.get_or_insert(now));
     }
 
     /// Records that data arrived, which cancels a pending spill. `is_slow` means below the minimum rate under
     /// memory pressure.
-    pub(crate) fn active(&mut self, id: HolderId, is_slow: bool, now: Duration) {
-        self.change(id, |h| {
+    pub(crate) fn mark_active(&mut self, id: HolderId, is_slow: bool, now: Duration) {
+        self.update(id, |h| {
             (h.idle_since, h.spilling_since) = (None, None);
             h.slow_since = is_slow.then(|| h.slow_since.unwrap_or(now));
         });
@@ -292,27 +293,27 @@ impl Ledger {
 
     /// Records a finished spill: the buffer is empty, and its file has grown by `bytes`.
     pub(crate) fn record_spill(&mut self, id: HolderId, bytes: usize) {
-        self.change(id, |h| {
+        self.update(id, |h| {
             (h.pool, h.bytes, h.spilling_since) = (Pool::Small, 0, None);
-            h.spill += bytes;
+            h.spilled_bytes += bytes;
         });
     }
 
     /// Records a failed spill. The next would probably fail too, so spilling is suspended for a while.
     pub(crate) fn spill_failed(&mut self, id: HolderId, now: Duration) {
-        self.change(id, |h| h.spilling_since = None);
+        self.update(id, |h| h.spilling_since = None);
         self.spill_suspended_until = now + self.limits.spill.pause;
     }
 
     /// Records that a buffer's spilled data is back in memory and its file is gone.
     pub(crate) fn spill_restored(&mut self, id: HolderId) {
-        self.change(id, |h| h.spill = 0);
+        self.update(id, |h| h.spilled_bytes = 0);
     }
 
     /// Marks a buffer as a complete chunk, which is never spilled or evicted.
-    pub(crate) fn seal(&mut self, id: HolderId) {
-        self.change(id, |h| {
-            (h.sealed, h.spilling_since, h.idle_since, h.slow_since) = (true, None, None, None);
+    pub(crate) fn mark_complete(&mut self, id: HolderId) {
+        self.update(id, |h| {
+            (h.is_complete, h.spilling_since, h.idle_since, h.slow_since) = (true, None, None, None);
         });
     }
 
@@ -320,7 +321,7 @@ impl Ledger {
     pub(crate) fn release(&mut self, id: HolderId) {
         self.cancel_request(id);
         if let Some(holder) = self.holders.remove(&id) {
-            self.uncount(id, &holder);
+            self.subtract_from_totals(id, &holder);
         }
     }
 
@@ -338,27 +339,27 @@ impl Ledger {
     /// release, and periodically while there are waiters.
     pub(crate) fn rebalance(&mut self, now: Duration) -> Changes {
         let mut changes = Changes::default();
-        for small in [true, false] {
-            self.drain_queue(small, &mut changes);
-            while self.waiting(small) > 0 && self.reclaim(small, now, &mut changes) {
-                self.drain_queue(small, &mut changes);
+        for is_small in [true, false] {
+            self.drain_queue(is_small, &mut changes);
+            while self.waiter_count(is_small) > 0 && self.reclaim(is_small, now, &mut changes) {
+                self.drain_queue(is_small, &mut changes);
             }
         }
         changes
     }
 
-    fn waiting(&self, small: bool) -> usize {
-        if small { self.small_queue.len() } else { self.large_queue.len() }
+    fn waiter_count(&self, is_small: bool) -> usize {
+        if is_small { self.small_queue.len() } else { self.large_queue.len() }
     }
 
-    fn drain_queue(&mut self, small: bool, changes: &mut Changes) {
+    fn drain_queue(&mut self, is_small: bool, changes: &mut Changes) {
         loop {
-            let queue = if small { &self.small_queue } else { &self.large_queue };
+            let queue = if is_small { &self.small_queue } else { &self.large_queue };
             let Some(first) = queue.front().copied() else { return };
             if !self.try_grant(first) {
                 return;
             }
-            if small {
+            if is_small {
                 self.small_queue.pop_front()
             } else {
                 self.large_queue.pop_front()
@@ -368,19 +369,19 @@ impl Ledger {
     }
 
     /// Tries to reclaim memory. Returns true if some was freed immediately.
-    fn reclaim(&mut self, small: bool, now: Duration, changes: &mut Changes) -> bool {
-        let pools: &'static [Pool] = if small { &[Pool::Small] } else { &[Pool::Growing, Pool::Slot] };
-        if !small && self.park(now) {
+    fn reclaim(&mut self, is_small: bool, now: Duration, changes: &mut Changes) -> bool {
+        let pools: &'static [Pool] = if is_small { &[Pool::Small] } else { &[Pool::Growing, Pool::Slot] };
+        if !is_small && self.vacate_idle_slot(now) {
             return true;
         }
         if !self.may_spill(now) {
             return self.evict(now, pools, changes);
         }
         // One spill per waiter is enough. It frees memory soon, and then the next one starts.
-        let concurrency = self.limits.spill.concurrency.min(self.waiting(small));
+        let concurrency = self.limits.spill.concurrency.min(self.waiter_count(is_small));
         while self.pending_spills.len() < concurrency && self.may_spill(now) {
             let Some(id) = self.choose_for_spill(now, pools) else { break };
-            self.change(id, |h| h.spilling_since = Some(now));
+            self.update(id, |h| h.spilling_since = Some(now));
             changes.to_spill.push(id);
         }
         false
@@ -399,34 +400,34 @@ impl Ledger {
     fn is_stuck(&self, now: Duration) -> bool {
         self.pending_spills
             .first()
-            .is_some_and(|(since, _)| now.saturating_sub(*since) >= self.limits.pressure_idle)
+            .is_some_and(|(since, _)| now.saturating_sub(*since) >= self.limits.evict_after_idle)
     }
 
     fn choose_for_spill(&self, now: Duration, pools: &'static [Pool]) -> Option<HolderId> {
-        let until = now.checked_sub(self.limits.park_idle);
+        let idle_cutoff = now.checked_sub(self.limits.spill_after_idle);
         let is_preferred = |id: &HolderId| {
             let holder = self.holders.get(id);
             holder.is_some_and(|h| h.pool == Pool::Slot || h.bytes >= self.limits.spill.preferred_min)
         };
-        let mut reclaimable = self.idle.reclaimable(pools, until);
+        let mut reclaimable = self.idle.reclaimable(pools, idle_cutoff);
         let first = reclaimable.next()?;
         Some(if is_preferred(&first) { first } else { reclaimable.find(is_preferred).unwrap_or(first) })
     }
 
     /// Moves one idle body from its slot to the growing pool.
-    fn park(&mut self, now: Duration) -> bool {
-        let Some(until) = now.checked_sub(self.limits.park_idle) else { return false };
+    fn vacate_idle_slot(&mut self, now: Duration) -> bool {
+        let Some(idle_cutoff) = now.checked_sub(self.limits.spill_after_idle) else { return false };
         let free = self.limits.growing_bytes.saturating_sub(self.growing_used);
         let fits = |id: &HolderId| self.holders.get(id).is_some_and(|h| h.bytes <= free);
-        let Some(id) = self.idle.idle_in(Pool::Slot, until).find(fits) else { return false };
-        self.change(id, |h| h.pool = Pool::Growing);
+        let Some(id) = self.idle.idle_in(Pool::Slot, idle_cutoff).find(fits) else { return false };
+        self.update(id, |h| h.pool = Pool::Growing);
         true
     }
 
     /// Evicts one slow or idle buffer.
     fn evict(&mut self, now: Duration, pools: &'static [Pool], changes: &mut Changes) -> bool {
-        let until = now.checked_sub(self.limits.pressure_idle);
-        let Some(id) = self.idle.reclaimable(pools, until).next() else { return false };
+        let idle_cutoff = now.checked_sub(self.limits.evict_after_idle);
+        let Some(id) = self.idle.reclaimable(pools, idle_cutoff).next() else { return false };
         self.release(id);
         changes.evicted.push(id);
         true

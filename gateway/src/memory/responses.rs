@@ -8,7 +8,7 @@ use hay_common::error::{ErrorCode, Failure};
 use hay_common::limits::KIB;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::gauge::{BufferGauge, Held};
+use super::gauge::{BufferGauge, GaugeGuard};
 use crate::fair_share::{FairLimit, SharePermit};
 use crate::limits::RESPONSE_BUDGET_BYTES;
 
@@ -25,7 +25,7 @@ pub(crate) struct ResponseMemory {
 pub(crate) struct ResponseReservation {
     _permit: OwnedSemaphorePermit,
     _share: SharePermit,
-    _held: Held,
+    _gauge_guard: GaugeGuard,
 }
 
 impl ResponseMemory {
@@ -48,7 +48,7 @@ impl ResponseMemory {
         let permit = Arc::clone(&self.budget).try_acquire_many_owned(Self::permits_for(bytes) as u32);
         let message = "too many responses are waiting for slow clients; try again later";
         let permit = permit.map_err(|_| Failure::new(ErrorCode::Overloaded, message))?;
-        Ok(ResponseReservation { _permit: permit, _share: share, _held: self.gauge.hold(bytes) })
+        Ok(ResponseReservation { _permit: permit, _share: share, _gauge_guard: self.gauge.hold(bytes) })
     }
 }
 

@@ -109,7 +109,8 @@ impl SpillDir {
     }
 }
 
-/// Prefix of a spill file's name, which ends in a number.
+/// Prefix of a spill file's name, which ends in a number. "Aside" is the former term for spilled. It stays,
+/// so that files left by earlier releases are recognised.
 const NAME_PREFIX: &str = "aside-";
 
 fn is_spill_name(name: &Path) -> bool {

@@ -12,7 +12,7 @@ use hay_common::limits::CHUNK_BYTES_MAX;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::gauge::{BufferGauge, Held};
+use super::gauge::{BufferGauge, GaugeGuard};
 use super::ledger::{Changes, HolderId, Ledger, LedgerLimits};
 use super::spill::SpillDir;
 use crate::limits::{CHUNK_BUFFERS_SPARE_MAX, CHUNK_BUFFERS_SPARE_TTL};
@@ -56,10 +56,10 @@ struct Inner {
     wait_max: Duration,
     spill: Option<Arc<SpillDir>>,
     spill_count: AtomicU64,
-    /// Total budget in bytes. `leased` is the part in use.
+    /// Total budget in bytes. `allocated_bytes` is the part in use.
     budget: usize,
-    leased: AtomicUsize,
-    /// Spare full-size chunk buffers. Together with `leased`, they never exceed the budget.
+    allocated_bytes: AtomicUsize,
+    /// Spare full-size chunk buffers. Together with `allocated_bytes`, they never exceed the budget.
     spare_buffers: Buffers,
 }
 
@@ -77,7 +77,8 @@ struct State {
 
 #[derive(Default)]
 struct Signal {
-    reclaim_request: Notify,
+    /// Notified when `decision` changes.
+    decided: Notify,
     // One of the constants below. Written under the state's lock.
     decision: AtomicU8,
 }
@@ -115,25 +116,25 @@ impl UploadMemory {
             spill: spill.map(Arc::new),
             spill_count: AtomicU64::new(0),
             budget: limits.small_bytes + limits.growing_bytes + limits.slots * CHUNK_BYTES_MAX,
-            leased: AtomicUsize::new(0),
+            allocated_bytes: AtomicUsize::new(0),
             spare_buffers: Buffers::new(CHUNK_BYTES_MAX, 0),
         };
         Self { inner: Arc::new(inner) }
     }
 
     /// Returns an empty reservation.
-    pub(crate) fn share(&self) -> Allocation {
+    pub(crate) fn new_allocation(&self) -> Allocation {
         let signal = Arc::new(Signal::default());
         let mut state = self.inner.state.lock();
-        let id = state.ledger.open();
+        let id = state.ledger.register();
         state.wakers.insert(id, Arc::clone(&signal));
         drop(state);
-        let lease = Lease { inner: Arc::clone(&self.inner), id, bytes: AtomicUsize::new(0) };
-        Allocation { lease: Arc::new(lease), signal, idle: false }
+        let memory_guard = MemoryGuard { inner: Arc::clone(&self.inner), id, bytes: AtomicUsize::new(0) };
+        Allocation { memory_guard: Arc::new(memory_guard), signal, idle: false }
     }
 
     /// Accounts for bytes that no allocation covers.
-    pub(crate) fn count(&self, bytes: usize) -> Held {
+    pub(crate) fn track(&self, bytes: usize) -> GaugeGuard {
         self.inner.gauge.hold(bytes)
     }
 
@@ -157,7 +158,7 @@ impl Inner {
         for (ids, decision) in [(granted, GRANTED), (evicted, EVICTED), (to_spill, SPILL)] {
             for signal in ids.iter().filter_map(|id| state.wakers.get(id)) {
                 signal.decision.store(decision, Ordering::Release);
-                signal.reclaim_request.notify_one();
+                signal.decided.notify_one();
             }
         }
     }
@@ -179,15 +180,18 @@ impl Inner {
 
 impl Inner {
     /// Records an allocation's change in size, and frees spare buffers to stay within the budget.
-    fn count(&self, before: usize, now: usize) {
-        self.gauge.charge(now.saturating_sub(before));
-        self.gauge.release(before.saturating_sub(now));
-        let leased = match now.checked_sub(before) {
-            Some(more) => self.leased.fetch_add(more, Ordering::Relaxed) + more,
-            None => self.leased.fetch_sub(before - now, Ordering::Relaxed) - (before - now),
+    fn record_resize(&self, old_bytes: usize, new_bytes: usize) {
+        self.gauge.charge(new_bytes.saturating_sub(old_bytes));
+        self.gauge.release(old_bytes.saturating_sub(new_bytes));
+        let allocated_bytes = match new_bytes.checked_sub(old_bytes) {
+            Some(more) => self.allocated_bytes.fetch_add(more, Ordering::Relaxed) + more,
+            None => {
+                self.allocated_bytes.fetch_sub(old_bytes - new_bytes, Ordering::Relaxed)
+                    - (old_bytes - new_bytes)
+            }
         };
-        let spare = self.budget.saturating_sub(leased) / CHUNK_BYTES_MAX;
-        self.spare_buffers.limit(spare.min(CHUNK_BUFFERS_SPARE_MAX));
+        let spare_buffers_max = self.budget.saturating_sub(allocated_bytes) / CHUNK_BYTES_MAX;
+        self.spare_buffers.limit(spare_buffers_max.min(CHUNK_BUFFERS_SPARE_MAX));
     }
 
     /// Starts the task that frees spare buffers once they go unused.
@@ -215,22 +219,22 @@ impl Inner {
     }
 }
 
-/// An allocation's memory, which is released when its last user drops it.
-pub(crate) struct Lease {
+/// Keeps an allocation's memory charged to the budget until its last user drops it.
+pub(crate) struct MemoryGuard {
     inner: Arc<Inner>,
     id: HolderId,
     bytes: AtomicUsize,
 }
 
-impl Lease {
-    fn count(&self, bytes: usize) {
-        self.inner.count(self.bytes.swap(bytes, Ordering::Relaxed), bytes);
+impl MemoryGuard {
+    fn resize(&self, bytes: usize) {
+        self.inner.record_resize(self.bytes.swap(bytes, Ordering::Relaxed), bytes);
     }
 }
 
-impl Drop for Lease {
+impl Drop for MemoryGuard {
     fn drop(&mut self) {
-        self.count(0);
+        self.resize(0);
         let mut state = self.inner.state.lock();
         state.ledger.release(self.id);
         state.wakers.remove(&self.id);
@@ -240,19 +244,19 @@ impl Drop for Lease {
 
 /// A reservation of upload memory, released on drop.
 pub(crate) struct Allocation {
-    lease: Arc<Lease>,
+    memory_guard: Arc<MemoryGuard>,
     signal: Arc<Signal>,
     idle: bool,
 }
 
 impl Allocation {
     fn inner(&self) -> &Inner {
-        &self.lease.inner
+        &self.memory_guard.inner
     }
 
     /// Keeps the memory charged even after the allocation is dropped. For threads that work on the buffer.
-    pub(crate) fn lease(&self) -> Arc<Lease> {
-        Arc::clone(&self.lease)
+    pub(crate) fn memory_guard(&self) -> Arc<MemoryGuard> {
+        Arc::clone(&self.memory_guard)
     }
 
     /// The spill directory, if there is one.
@@ -272,10 +276,10 @@ impl Allocation {
                 return Err(GrowError::Evicted);
             }
             self.signal.decision.store(UNDECIDED, Ordering::Release);
-            let granted = state.ledger.grow(self.lease.id, to);
+            let granted = state.ledger.grow(self.memory_guard.id, to);
             if !granted && !state.is_rebalancing {
                 state.is_rebalancing = true;
-                tokio::spawn(Inner::rebalance_periodically(Arc::downgrade(&self.lease.inner)));
+                tokio::spawn(Inner::rebalance_periodically(Arc::downgrade(&self.memory_guard.inner)));
             }
             self.inner().rebalance(&mut state);
             granted
@@ -289,28 +293,28 @@ impl Allocation {
             };
             waited.map_err(|Evicted| GrowError::Evicted)?;
         }
-        self.lease.count(to.max(self.lease.bytes.load(Ordering::Relaxed)));
+        self.memory_guard.resize(to.max(self.memory_guard.bytes.load(Ordering::Relaxed)));
         Ok(())
     }
 
     /// Takes a spare full-size chunk buffer, if there is one and no other body is waiting for the memory.
     pub(crate) fn take_spare(&mut self) -> Option<Vec<u8>> {
         let mut buffer = self.inner().spare_buffers.take()?;
-        if !self.inner().state.lock().ledger.try_grow(self.lease.id, CHUNK_BYTES_MAX) {
+        if !self.inner().state.lock().ledger.try_grow(self.memory_guard.id, CHUNK_BYTES_MAX) {
             self.inner().spare_buffers.give(buffer);
             return None;
         }
-        self.lease.count(CHUNK_BYTES_MAX);
+        self.memory_guard.resize(CHUNK_BYTES_MAX);
         buffer.clear();
         Some(buffer)
     }
 
     /// Converts a complete chunk to `Bytes`. A full-size buffer is recycled when they are dropped.
-    pub(crate) fn bytes(&self, chunk: Vec<u8>) -> Bytes {
+    pub(crate) fn to_recyclable_bytes(&self, chunk: Vec<u8>) -> Bytes {
         if chunk.capacity() != CHUNK_BYTES_MAX {
             return chunk.into();
         }
-        self.lease.inner.schedule_trim();
+        self.memory_guard.inner.schedule_trim();
         let all = 0..chunk.len();
         self.inner().spare_buffers.lend(chunk, all)
     }
@@ -320,7 +324,7 @@ impl Allocation {
             match self.decision() {
                 GRANTED => return Ok(()),
                 EVICTED => return Err(Evicted),
-                _ => self.signal.reclaim_request.notified().await,
+                _ => self.signal.decided.notified().await,
             }
         }
     }
@@ -330,11 +334,11 @@ impl Allocation {
     }
 
     /// Marks the buffer as waiting for its client.
-    pub(crate) fn idle(&mut self) {
+    pub(crate) fn mark_idle(&mut self) {
         if !self.idle {
             self.idle = true;
             let now = self.inner().clock.monotonic();
-            self.inner().state.lock().ledger.idle(self.lease.id, now);
+            self.inner().state.lock().ledger.mark_idle(self.memory_guard.id, now);
         }
     }
 
@@ -342,12 +346,12 @@ impl Allocation {
     ///
     /// # Errors
     /// Fails if the buffer was evicted meanwhile.
-    pub(crate) fn active(&mut self, is_slow: bool) -> Result<(), Evicted> {
+    pub(crate) fn mark_active(&mut self, is_slow: bool) -> Result<(), Evicted> {
         if self.idle {
             self.idle = false;
             let now = self.inner().clock.monotonic();
             let mut state = self.inner().state.lock();
-            state.ledger.active(self.lease.id, is_slow, now);
+            state.ledger.mark_active(self.memory_guard.id, is_slow, now);
             // It was just chosen for a spill, so let the ledger choose another.
             if self.decision() == SPILL {
                 self.signal.decision.store(UNDECIDED, Ordering::Release);
@@ -363,7 +367,7 @@ impl Allocation {
             match self.decision() {
                 EVICTED => return Reclaim::Evicted,
                 SPILL => return Reclaim::Spill,
-                _ => self.signal.reclaim_request.notified().await,
+                _ => self.signal.decided.notified().await,
             }
         }
     }
@@ -371,7 +375,7 @@ impl Allocation {
     /// Records that `bytes` were spilled and the buffer is empty.
     pub(crate) fn record_spill(&mut self, bytes: usize) {
         self.inner().spill_count.fetch_add(1, Ordering::Relaxed);
-        self.lease.count(0);
+        self.memory_guard.resize(0);
         self.update_ledger(|ledger, id, _| ledger.record_spill(id, bytes));
     }
 
@@ -391,7 +395,7 @@ impl Allocation {
         if self.decision() == SPILL {
             self.signal.decision.store(UNDECIDED, Ordering::Release);
         }
-        update(&mut state.ledger, self.lease.id, now);
+        update(&mut state.ledger, self.memory_guard.id, now);
         self.inner().rebalance(&mut state);
     }
 
@@ -399,8 +403,8 @@ impl Allocation {
     ///
     /// # Errors
     /// Fails if the buffer was already evicted.
-    pub(crate) fn seal(&mut self) -> Result<(), Evicted> {
-        self.update_ledger(|ledger, id, _| ledger.seal(id));
+    pub(crate) fn mark_complete(&mut self) -> Result<(), Evicted> {
+        self.update_ledger(|ledger, id, _| ledger.mark_complete(id));
         if self.decision() == EVICTED { Err(Evicted) } else { Ok(()) }
     }
 }
@@ -426,8 +430,8 @@ mod tests {
             small_buffer_max: 10,
             growing_bytes,
             slots,
-            park_idle: Duration::from_millis(10),
-            pressure_idle: Duration::from_secs(3),
+            spill_after_idle: Duration::from_millis(10),
+            evict_after_idle: Duration::from_secs(3),
             wait_max,
             spill: SpillLimits {
                 bytes: 0,
@@ -443,9 +447,9 @@ mod tests {
     #[tokio::test]
     async fn dropping_an_allocation_wakes_a_waiter() {
         let (memory, _) = memory(100, 0);
-        let mut first = memory.share();
+        let mut first = memory.new_allocation();
         first.grow(100).await.unwrap();
-        let mut second = memory.share();
+        let mut second = memory.new_allocation();
         let waiting = tokio::spawn(async move { second.grow(50).await.map(|()| second) });
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
@@ -457,23 +461,23 @@ mod tests {
     #[tokio::test]
     async fn stalled_body_is_notified_of_eviction() {
         let (memory, clock) = memory(100, 0);
-        let mut stalled = memory.share();
+        let mut stalled = memory.new_allocation();
         stalled.grow(100).await.unwrap();
-        stalled.idle();
+        stalled.mark_idle();
         clock.advance(Duration::from_secs(4));
-        let mut working = memory.share();
-        working.grow(80).await.unwrap();
+        let mut active = memory.new_allocation();
+        active.grow(80).await.unwrap();
         assert_eq!(stalled.reclaim_request().await, Reclaim::Evicted);
-        assert_eq!(stalled.active(false), Err(Evicted));
+        assert_eq!(stalled.mark_active(false), Err(Evicted));
         assert_eq!(stalled.grow(101).await, Err(GrowError::Evicted));
     }
 
     #[tokio::test]
     async fn cancelled_waiter_is_removed() {
         let (memory, _) = memory(100, 0);
-        let mut first = memory.share();
+        let mut first = memory.new_allocation();
         first.grow(100).await.unwrap();
-        let mut impatient = memory.share();
+        let mut impatient = memory.new_allocation();
         assert!(tokio::time::timeout(Duration::from_millis(50), impatient.grow(50)).await.is_err());
         drop(impatient);
         assert!(!memory.inner.state.lock().ledger.has_waiters());
@@ -483,9 +487,9 @@ mod tests {
     #[tokio::test]
     async fn waiting_for_memory_times_out() {
         let (memory, _) = memory_with_timeout(100, 0, Duration::from_millis(30));
-        let mut first = memory.share();
+        let mut first = memory.new_allocation();
         first.grow(100).await.unwrap();
-        let mut late = memory.share();
+        let mut late = memory.new_allocation();
         assert_eq!(late.grow(50).await, Err(GrowError::OutOfMemory));
         assert!(!memory.inner.state.lock().ledger.has_waiters(), "the timed-out waiter blocks no other");
     }
@@ -493,19 +497,19 @@ mod tests {
     #[tokio::test]
     async fn spare_buffers_are_reused_without_pressure() {
         let (memory, _) = memory(3 * CHUNK_BYTES_MAX, 0);
-        let mut first = memory.share();
+        let mut first = memory.new_allocation();
         first.grow(CHUNK_BYTES_MAX).await.unwrap();
         assert!(first.take_spare().is_none());
         let buffer = Vec::with_capacity(CHUNK_BYTES_MAX);
         let address = buffer.as_ptr();
-        drop((first.bytes(buffer), first));
-        let mut second = memory.share();
+        drop((first.to_recyclable_bytes(buffer), first));
+        let mut second = memory.new_allocation();
         second.grow(1_000).await.unwrap();
-        let again = second.take_spare().unwrap();
-        assert_eq!((again.as_ptr(), again.len()), (address, 0));
+        let reused = second.take_spare().unwrap();
+        assert_eq!((reused.as_ptr(), reused.len()), (address, 0));
         assert_eq!(memory.inner.gauge.held(), CHUNK_BYTES_MAX as u64, "the buffer is charged to the budget");
-        drop(second.bytes(again));
-        let mut greedy = memory.share();
+        drop(second.to_recyclable_bytes(reused));
+        let mut greedy = memory.new_allocation();
         greedy.grow(2 * CHUNK_BYTES_MAX).await.unwrap();
         assert!(second.take_spare().is_none());
     }
@@ -513,13 +517,13 @@ mod tests {
     #[tokio::test]
     async fn trickling_body_is_evicted_although_never_idle() {
         let (memory, _) = memory(100, 0);
-        let mut trickling = memory.share();
+        let mut trickling = memory.new_allocation();
         trickling.grow(100).await.unwrap();
-        trickling.idle();
-        trickling.active(true).unwrap();
-        trickling.idle();
-        let mut working = memory.share();
-        working.grow(80).await.unwrap();
+        trickling.mark_idle();
+        trickling.mark_active(true).unwrap();
+        trickling.mark_idle();
+        let mut active = memory.new_allocation();
+        active.grow(80).await.unwrap();
         assert_eq!(trickling.reclaim_request().await, Reclaim::Evicted);
     }
 }

@@ -64,8 +64,8 @@ impl OidcConfig {
             if trusted(issuer).is_none() {
                 return Err(OidcConfigError::Address(issuer.clone()));
             }
-            match accepted.iter_mut().find(|(known, _)| known == issuer) {
-                Some((_, known)) => known.push(audience.clone()),
+            match accepted.iter_mut().find(|(name, _)| name == issuer) {
+                Some((_, issuer_audiences)) => issuer_audiences.push(audience.clone()),
                 None => accepted.push((issuer.clone(), vec![audience.clone()])),
             }
         }
@@ -87,9 +87,10 @@ impl OidcConfig {
     /// Fails if the issuer is ambiguous, or the file has no usable key.
     pub fn with_key_file(mut self, setting: &str) -> Result<Self, OidcConfigError> {
         let mut names = self.issuers.iter().map(|(name, _)| name);
-        let named = names.find_map(|name| Some((name, setting.strip_prefix(name)?.strip_prefix('=')?)));
-        let (issuer, file) = match (named, self.issuers.as_slice()) {
-            (Some(named), _) => named,
+        let issuer_and_file =
+            names.find_map(|name| Some((name, setting.strip_prefix(name)?.strip_prefix('=')?)));
+        let (issuer, file) = match (issuer_and_file, self.issuers.as_slice()) {
+            (Some(issuer_and_file), _) => issuer_and_file,
             (None, [(only, _)]) if !setting.contains("://") => (only, setting),
             (None, _) => return Err(OidcConfigError::KeyFileIssuer(setting.to_owned())),
         };

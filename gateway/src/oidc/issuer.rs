@@ -74,12 +74,12 @@ impl Issuer {
         let issuer = Self { address, shared: shared.clone(), key, key_id };
         let name = issuer.name();
         std::thread::spawn(move || {
-            let mut silent = Vec::new();
+            let mut held_connections = Vec::new();
             for stream in listener.incoming().map_while(Result::ok) {
                 if shared.lock().unwrap().is_stopped {
                     break;
                 }
-                silent.extend(respond(stream, &name, &shared));
+                held_connections.extend(respond(stream, &name, &shared));
             }
         });
         issuer

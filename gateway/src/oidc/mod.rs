@@ -119,11 +119,11 @@ impl Issuer {
         if let Some(keys) = self.keys_with(id) {
             return Ok(keys);
         }
-        let arrived = self.clock.monotonic();
+        let arrived_at = self.clock.monotonic();
         let _permit = try_acquire(wait_permits)?;
         let mut last_fetch = Arc::clone(&self.last_fetch).lock_owned().await;
-        if self.keys_with(id).is_none() && last_fetch.is_none_or(|before| before < arrived) {
-            let next = last_fetch.map_or(Duration::ZERO, |before| before + OIDC_FETCH_INTERVAL_MIN);
+        if self.keys_with(id).is_none() && last_fetch.is_none_or(|fetched_at| fetched_at < arrived_at) {
+            let next = last_fetch.map_or(Duration::ZERO, |fetched_at| fetched_at + OIDC_FETCH_INTERVAL_MIN);
             let pause = next.saturating_sub(self.clock.monotonic());
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
@@ -193,7 +193,7 @@ impl Issuers {
     /// # Errors
     /// Returns `precondition_failed`, listing the configured issuers.
     pub(crate) fn check(&self, issuer: &str) -> Result<(), Failure> {
-        let names: Vec<_> = self.all.iter().map(|cached| cached.name.as_str()).collect();
+        let names: Vec<_> = self.all.iter().map(|configured| configured.name.as_str()).collect();
         let text = match names.as_slice() {
             names if names.contains(&issuer) => return Ok(()),
             [] => "no external issuer is configured; start the gateways with --oidc-issuer".to_owned(),

@@ -26,7 +26,7 @@ fn issuers(issuer: &Issuer, algorithms: &[Algorithm]) -> (Issuers, Arc<ManualClo
     (Issuers::new(&config, &shared), clock)
 }
 
-async fn code(issuers: &Issuers, token: &str) -> ErrorCode {
+async fn error_code(issuers: &Issuers, token: &str) -> ErrorCode {
     match issuers.verify(token).await {
         Err(failure) => {
             assert!(!failure.message.contains(token), "{failure}");
@@ -37,7 +37,7 @@ async fn code(issuers: &Issuers, token: &str) -> ErrorCode {
 }
 
 /// Returns a copy of `object` with one field set, or removed if `value` is null.
-fn with(object: &Value, name: &str, value: Value) -> Value {
+fn with_field(object: &Value, name: &str, value: Value) -> Value {
     let mut changed = object.clone();
     match value {
         Value::Null => drop(changed.as_object_mut().unwrap().remove(name)),
@@ -51,7 +51,7 @@ async fn only_valid_tokens_yield_an_identity() {
     let issuer = Issuer::start();
     let (issuers, clock) = issuers(&issuer, &Algorithm::ALL);
     let (head, claims) = (issuer.head(), issuer.claims("ann", AUDIENCE));
-    let known = Identity { issuer: issuer.name(), subject: "ann".to_owned() }.token_hash();
+    let identity_hash = Identity { issuer: issuer.name(), subject: "ann".to_owned() }.token_hash();
     let expires_ms = claims["exp"].as_u64().unwrap() * 1_000 + 60_000;
     let now = clock.wall_ms() as f64 / 1_000.0;
     for (name, good) in [
@@ -60,12 +60,12 @@ async fn only_valid_tokens_yield_an_identity() {
         ("iat", Value::Null),
         ("more", json!({ "groups": ["a"] })),
     ] {
-        let token = issuer.sign(&head, &with(&claims, name, good));
-        assert_eq!(issuers.verify(&token).await, Ok(Some((known, expires_ms))), "{name}");
+        let token = issuer.sign(&head, &with_field(&claims, name, good));
+        assert_eq!(issuers.verify(&token).await, Ok(Some((identity_hash, expires_ms))), "{name}");
     }
     for typ in ["at+jwt", "application/at+jwt", "Application/AT+JWT", "application/jwt"] {
-        let token = issuer.sign(&with(&head, "typ", json!(typ)), &claims);
-        assert_eq!(issuers.verify(&token).await, Ok(Some((known, expires_ms))), "{typ}");
+        let token = issuer.sign(&with_field(&head, "typ", json!(typ)), &claims);
+        assert_eq!(issuers.verify(&token).await, Ok(Some((identity_hash, expires_ms))), "{typ}");
     }
     assert_eq!(issuers.verify("hay_0123").await, Ok(None), "an API key is not an external token");
 
@@ -87,8 +87,8 @@ async fn only_valid_tokens_yield_an_identity() {
         ("iat", json!(now + 3_600.0)),
         ("events", json!({ "http://schemas.openid.net/event/backchannel-logout": {} })),
     ] {
-        let token = issuer.sign(&head, &with(&claims, name, bad.clone()));
-        assert_eq!(code(&issuers, &token).await, ErrorCode::Unauthenticated, "{name}: {bad}");
+        let token = issuer.sign(&head, &with_field(&claims, name, bad.clone()));
+        assert_eq!(error_code(&issuers, &token).await, ErrorCode::Unauthenticated, "{name}: {bad}");
     }
     for (name, bad) in [
         ("alg", json!("RS256")),
@@ -103,15 +103,15 @@ async fn only_valid_tokens_yield_an_identity() {
         ("typ", json!("text/at+jwt")),
         ("crit", json!(["exp"])),
     ] {
-        let token = issuer.sign(&with(&head, name, bad.clone()), &claims);
-        assert_eq!(code(&issuers, &token).await, ErrorCode::Unauthenticated, "{name}: {bad}");
+        let token = issuer.sign(&with_field(&head, name, bad.clone()), &claims);
+        assert_eq!(error_code(&issuers, &token).await, ErrorCode::Unauthenticated, "{name}: {bad}");
     }
 
     let good = issuer.token("ann", AUDIENCE);
     let (signed, signature) = good.rsplit_once('.').unwrap();
     let other = message(&head, &issuer.claims("eve", AUDIENCE));
     let padded = format!("{good}=");
-    let long = issuer.sign(&head, &with(&claims, "more", json!("x".repeat(OIDC_TOKEN_BYTES_MAX))));
+    let long = issuer.sign(&head, &with_field(&claims, "more", json!("x".repeat(OIDC_TOKEN_BYTES_MAX))));
     for bad in [
         &format!("{other}.{signature}"),
         &format!("{signed}."),
@@ -123,13 +123,13 @@ async fn only_valid_tokens_yield_an_identity() {
         "..",
         "a.b.c",
     ] {
-        assert_eq!(code(&issuers, bad).await, ErrorCode::Unauthenticated, "{bad}");
+        assert_eq!(error_code(&issuers, bad).await, ErrorCode::Unauthenticated, "{bad}");
     }
     for at in (0..good.len()).step_by(7) {
         let mut changed = good.clone().into_bytes();
         changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
         let changed = String::from_utf8(changed).unwrap();
-        assert_eq!(code(&issuers, &changed).await, ErrorCode::Unauthenticated, "character {at}");
+        assert_eq!(error_code(&issuers, &changed).await, ErrorCode::Unauthenticated, "character {at}");
     }
 }
 
@@ -169,34 +169,34 @@ impl Rsa {
 #[tokio::test]
 async fn token_cannot_choose_its_algorithm() {
     let (issuer, rsa) = (Issuer::start(), Rsa::new());
-    let edwards = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).unwrap();
-    let edwards = Ed25519KeyPair::from_pkcs8(edwards.as_ref()).unwrap();
-    let public = encoded(edwards.public_key());
+    let ed25519_key = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).unwrap();
+    let ed25519_key = Ed25519KeyPair::from_pkcs8(ed25519_key.as_ref()).unwrap();
+    let public = encoded(ed25519_key.public_key());
     issuer.publish(json!({ "kty": "OKP", "crv": "Ed25519", "kid": "edwards", "x": public }));
     issuer.publish(rsa.jwk("rsa"));
-    issuer.publish(with(&rsa.jwk("pss"), "alg", json!("PS256")));
-    issuer.publish(with(&rsa.jwk("encrypts"), "use", json!("enc")));
-    issuer.publish(with(&rsa.jwk("wraps"), "key_ops", json!(["wrapKey"])));
+    issuer.publish(with_field(&rsa.jwk("pss"), "alg", json!("PS256")));
+    issuer.publish(with_field(&rsa.jwk("encrypts"), "use", json!("enc")));
+    issuer.publish(with_field(&rsa.jwk("wraps"), "key_ops", json!(["wrapKey"])));
     // A symmetric key that the issuer publishes by mistake must be ignored.
     issuer.publish(json!({ "kty": "oct", "kid": "secret", "alg": "HS256", "k": encoded("secret") }));
-    let (all, _) = issuers(&issuer, &Algorithm::ALL);
+    let (any_algorithm, _) = issuers(&issuer, &Algorithm::ALL);
     let claims = issuer.claims("ann", AUDIENCE);
     let head = |alg: &str, kid: &str| json!({ "alg": alg, "kid": kid });
-    let by_edwards = message(&head("EdDSA", "edwards"), &claims);
-    let by_edwards = format!("{by_edwards}.{}", encoded(edwards.sign(by_edwards.as_bytes())));
+    let ed25519_token = message(&head("EdDSA", "edwards"), &claims);
+    let ed25519_token = format!("{ed25519_token}.{}", encoded(ed25519_key.sign(ed25519_token.as_bytes())));
     let good = [
-        by_edwards,
+        ed25519_token,
         rsa.sign(&RSA_PKCS1_SHA256, &head("RS256", "rsa"), &claims),
         rsa.sign(&RSA_PSS_SHA256, &head("PS256", "pss"), &claims),
         issuer.token("ann", AUDIENCE),
     ];
     for token in &good {
-        assert!(matches!(all.verify(token).await, Ok(Some(_))), "{token}");
+        assert!(matches!(any_algorithm.verify(token).await, Ok(Some(_))), "{token}");
     }
 
     // Try HMAC with the public keys as the secret.
-    let known = rsa.jwk("rsa")["n"].as_str().unwrap().to_owned();
-    let by_secret = |secret: &[u8], kid: &str| {
+    let modulus = rsa.jwk("rsa")["n"].as_str().unwrap().to_owned();
+    let hmac_token = |secret: &[u8], kid: &str| {
         let message = message(&head("HS256", kid), &claims);
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
         format!("{message}.{}", encoded(hmac::sign(&key, message.as_bytes())))
@@ -204,9 +204,9 @@ async fn token_cannot_choose_its_algorithm() {
     let unsigned = message(&head("none", "rsa"), &claims);
     let hashed = encoded(digest::digest(&digest::SHA256, unsigned.as_bytes()));
     for bad in [
-        by_secret(known.as_bytes(), "rsa"),
-        by_secret(public.as_bytes(), "edwards"),
-        by_secret(b"secret", "secret"),
+        hmac_token(modulus.as_bytes(), "rsa"),
+        hmac_token(public.as_bytes(), "edwards"),
+        hmac_token(b"secret", "secret"),
         format!("{unsigned}."),
         format!("{unsigned}.{hashed}"),
         rsa.sign(&RSA_PKCS1_SHA256, &head("ES256", "rsa"), &claims),
@@ -219,13 +219,13 @@ async fn token_cannot_choose_its_algorithm() {
         issuer.sign(&head("ES256", "rsa"), &claims),
         issuer.sign(&head("RS256", "first"), &claims),
     ] {
-        assert_eq!(code(&all, &bad).await, ErrorCode::Unauthenticated, "{bad}");
+        assert_eq!(error_code(&any_algorithm, &bad).await, ErrorCode::Unauthenticated, "{bad}");
     }
 
     // Algorithms that are not configured are rejected, whatever the issuer publishes.
-    let (one, _) = issuers(&issuer, &[Algorithm::Es256]);
+    let (es256_only, _) = issuers(&issuer, &[Algorithm::Es256]);
     for (n, token) in good.iter().enumerate() {
-        assert_eq!(one.verify(token).await.is_ok(), n == 3, "{token}");
+        assert_eq!(es256_only.verify(token).await.is_ok(), n == 3, "{token}");
     }
 }
 
@@ -242,15 +242,15 @@ async fn unknown_key_fetches_are_rate_limited() {
     let second = issuer.token("ann", AUDIENCE);
     assert!(issuers.verify(&second).await.is_ok());
     // A key that is no longer published is no longer accepted.
-    assert_eq!(code(&issuers, &first).await, ErrorCode::Unauthenticated);
-    let head = with(&issuer.head(), "kid", json!("made up"));
+    assert_eq!(error_code(&issuers, &first).await, ErrorCode::Unauthenticated);
+    let head = with_field(&issuer.head(), "kid", json!("made up"));
     let forged = issuer.sign(&head, &issuer.claims("ann", AUDIENCE));
     for result in join_all((0..20).map(|_| issuers.verify(&forged))).await {
         assert_eq!(result.unwrap_err().code, ErrorCode::Unauthenticated);
     }
     assert_eq!(issuer.key_requests(), 2);
     clock.advance(OIDC_FETCH_INTERVAL_MIN);
-    assert_eq!(code(&issuers, &forged).await, ErrorCode::Unauthenticated);
+    assert_eq!(error_code(&issuers, &forged).await, ErrorCode::Unauthenticated);
     assert_eq!(issuer.key_requests(), 3);
 }
 
@@ -258,8 +258,9 @@ async fn unknown_key_fetches_are_rate_limited() {
 async fn new_key_is_found_after_forged_key_ids() {
     let mut issuer = Issuer::start();
     let (issuers, clock) = issuers(&issuer, &[Algorithm::Es256]);
-    let forged = issuer.sign(&with(&issuer.head(), "kid", json!("made up")), &issuer.claims("eve", AUDIENCE));
-    assert_eq!(code(&issuers, &forged).await, ErrorCode::Unauthenticated);
+    let forged =
+        issuer.sign(&with_field(&issuer.head(), "kid", json!("made up")), &issuer.claims("eve", AUDIENCE));
+    assert_eq!(error_code(&issuers, &forged).await, ErrorCode::Unauthenticated);
     issuer.rotate("second");
     clock.advance(Duration::from_millis(1));
     let new = issuer.token("ann", AUDIENCE);
@@ -274,17 +275,17 @@ async fn new_key_is_found_after_forged_key_ids() {
 async fn cached_keys_survive_an_issuer_outage() {
     let mut issuer = Issuer::start();
     let (issuers, clock) = issuers(&issuer, &[Algorithm::Es256]);
-    let known = issuer.token("ann", AUDIENCE);
-    assert!(issuers.verify(&known).await.is_ok());
+    let cached_key_token = issuer.token("ann", AUDIENCE);
+    assert!(issuers.verify(&cached_key_token).await.is_ok());
     issuer.rotate("second");
-    let unknown = issuer.token("ann", AUDIENCE);
+    let new_key_token = issuer.token("ann", AUDIENCE);
     let ok =
         |body: &str| Behaviour::RawResponse(format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{body}"));
-    let elsewhere = format!("location: {}/keys\r\ncontent-length: 0", issuer.name());
+    let redirect_headers = format!("location: {}/keys\r\ncontent-length: 0", issuer.name());
     let document = |name: &str, keys: &str| ok(&json!({ "issuer": name, "jwks_uri": keys }).to_string());
     for (behaviour, reason) in [
         (Behaviour::Down, "does not answer"),
-        (Behaviour::RawResponse(format!("HTTP/1.1 302 Found\r\n{elsewhere}\r\n\r\n")), "returned 302"),
+        (Behaviour::RawResponse(format!("HTTP/1.1 302 Found\r\n{redirect_headers}\r\n\r\n")), "returned 302"),
         (document("https://id.example", "https://id.example/keys"), "names the issuer"),
         (document(&issuer.name(), "http://id.example/keys"), "must use HTTPS"),
         (ok(&" ".repeat(OIDC_DOCUMENT_BYTES_MAX + 1)), "more than"),
@@ -295,15 +296,15 @@ async fn cached_keys_survive_an_issuer_outage() {
         assert!(error.contains(reason), "{error}");
         clock.advance(OIDC_FETCH_INTERVAL_MIN);
         for _ in 0..2 {
-            assert_eq!(code(&issuers, &unknown).await, ErrorCode::Unavailable, "{reason}");
+            assert_eq!(error_code(&issuers, &new_key_token).await, ErrorCode::Unavailable, "{reason}");
         }
-        assert!(issuers.verify(&known).await.is_ok());
+        assert!(issuers.verify(&cached_key_token).await.is_ok());
     }
     // Cached keys do expire. Otherwise a key's thief could block the issuer to hide its withdrawal.
     let now_ms = clock.wall_ms();
     clock.advance(OIDC_KEYS_TTL);
     clock.set_wall_ms(now_ms);
-    assert_eq!(code(&issuers, &known).await, ErrorCode::Unavailable);
+    assert_eq!(error_code(&issuers, &cached_key_token).await, ErrorCode::Unavailable);
 }
 
 #[tokio::test]
@@ -313,11 +314,13 @@ async fn empty_key_set_withdraws_all_keys() {
     let token = issuer.token("ann", AUDIENCE);
     assert!(issuers.verify(&token).await.is_ok());
     // One body serves as both the discovery document and the key set.
-    let none = json!({ "issuer": issuer.name(), "jwks_uri": format!("{}/keys", issuer.name()), "keys": [] });
-    issuer
-        .set_behaviour(Behaviour::RawResponse(format!("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{none}")));
+    let empty_key_set =
+        json!({ "issuer": issuer.name(), "jwks_uri": format!("{}/keys", issuer.name()), "keys": [] });
+    issuer.set_behaviour(Behaviour::RawResponse(format!(
+        "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n{empty_key_set}"
+    )));
     issuers.all[0].refresh().await;
-    assert_eq!(code(&issuers, &token).await, ErrorCode::Unauthenticated);
+    assert_eq!(error_code(&issuers, &token).await, ErrorCode::Unauthenticated);
 }
 
 /// The paused clock advances automatically when all tasks wait.
@@ -327,7 +330,7 @@ async fn silent_issuer_times_out() {
     issuer.set_behaviour(Behaviour::Silent);
     let (issuers, _) = issuers(&issuer, &[Algorithm::Es256]);
     let token = issuer.token("ann", AUDIENCE);
-    assert_eq!(code(&issuers, &token).await, ErrorCode::Unavailable);
+    assert_eq!(error_code(&issuers, &token).await, ErrorCode::Unavailable);
 }
 
 #[tokio::test]
@@ -349,15 +352,15 @@ fn issuer_configuration_is_validated() {
         OidcConfig::new(&owned(issuers), &owned(audiences), vec![Algorithm::Rs256])
             .map(|config| config.issuers)
     };
-    let named = |issuer: &str, audiences: &[&str]| {
+    let entry = |issuer: &str, audiences: &[&str]| {
         (issuer.to_owned(), audiences.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>())
     };
     let (one, other) = ("https://id.example/realm", "http://127.0.0.1:1");
     assert_eq!(config(&[], &[]), Ok(vec![]));
-    assert_eq!(config(&[one, other], &["a"]), Ok(vec![named(one, &["a"]), named(other, &["a"])]));
+    assert_eq!(config(&[one, other], &["a"]), Ok(vec![entry(one, &["a"]), entry(other, &["a"])]));
     assert_eq!(
         config(&[one, other, one], &["a", "b", "c"]).unwrap(),
-        [named(one, &["a", "c"]), named(other, &["b"])]
+        [entry(one, &["a", "c"]), entry(other, &["b"])]
     );
     let wrong: [(&[&str], &[&str]); 4] =
         [(&[one], &[]), (&[], &["a"]), (&[one], &["a", "b"]), (&[one], &[""])];
@@ -377,15 +380,15 @@ fn issuer_configuration_is_validated() {
 async fn nonstandard_rsa_encodings_are_accepted() {
     let (issuer, rsa) = (Issuer::start(), Rsa::new());
     let RsaPublicKeyComponents::<Vec<u8>> { n, e } = rsa.0.public().into();
-    let signed = |bytes: &[u8]| encoded([&[0], bytes].concat());
+    let with_sign_byte = |bytes: &[u8]| encoded([&[0], bytes].concat());
     let keys = [
-        ("zero before n", "n", signed(&n)),
-        ("zero before e", "e", signed(&e)),
+        ("zero before n", "n", with_sign_byte(&n)),
+        ("zero before e", "e", with_sign_byte(&e)),
         ("standard base64", "n", BASE64_STANDARD.encode(&n)),
         ("1024 bits", "n", encoded(&n[..128])),
     ];
     for (id, field, value) in &keys {
-        issuer.publish(with(&rsa.jwk(id), field, json!(value)));
+        issuer.publish(with_field(&rsa.jwk(id), field, json!(value)));
     }
     let (issuers, _) = issuers(&issuer, &[Algorithm::Rs256]);
     let claims = issuer.claims("ann", AUDIENCE);
@@ -409,21 +412,25 @@ async fn key_file_replaces_discovery_and_is_reread() {
         config.unwrap().with_key_file(&format!("{}={}", issuer.name(), file.path().display())).unwrap();
     let clock = ManualClock::at(SystemClock::shared().wall_ms());
     let issuers = Issuers::new(&config, &(clock.clone() as SharedClock));
-    let token = |id, of: &Issuer| {
-        rsa.sign(&RSA_PKCS1_SHA256, &json!({ "alg": "RS256", "kid": id }), &of.claims("ann", AUDIENCE))
+    let token = |id, claimed_issuer: &Issuer| {
+        rsa.sign(
+            &RSA_PKCS1_SHA256,
+            &json!({ "alg": "RS256", "kid": id }),
+            &claimed_issuer.claims("ann", AUDIENCE),
+        )
     };
     assert!(matches!(issuers.verify(&token("old", &issuer)).await, Ok(Some(_))));
     // The file's keys are not valid for the other issuer, which still uses discovery.
-    assert_eq!(code(&issuers, &token("old", &other)).await, ErrorCode::Unauthenticated);
+    assert_eq!(error_code(&issuers, &token("old", &other)).await, ErrorCode::Unauthenticated);
     assert!(matches!(issuers.verify(&other.token("ann", AUDIENCE)).await, Ok(Some(_))));
     publish("new");
     clock.advance(OIDC_FETCH_INTERVAL_MIN);
     assert!(matches!(issuers.verify(&token("new", &issuer)).await, Ok(Some(_))));
-    assert_eq!(code(&issuers, &token("old", &issuer)).await, ErrorCode::Unauthenticated);
+    assert_eq!(error_code(&issuers, &token("old", &issuer)).await, ErrorCode::Unauthenticated);
     assert_eq!(issuer.key_requests(), 0);
 
-    let bare = file.path().to_str().unwrap();
-    assert!(matches!(config.clone().with_key_file(bare), Err(OidcConfigError::KeyFileIssuer(_))));
-    let twice = config.with_key_file(&format!("{}={bare}", issuer.name()));
+    let file_path = file.path().to_str().unwrap();
+    assert!(matches!(config.clone().with_key_file(file_path), Err(OidcConfigError::KeyFileIssuer(_))));
+    let twice = config.with_key_file(&format!("{}={file_path}", issuer.name()));
     assert!(matches!(twice, Err(OidcConfigError::KeyFileIssuer(_))));
 }

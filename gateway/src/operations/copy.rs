@@ -10,7 +10,7 @@ use hay_common::model::{EntryInfo, EntryKind};
 use super::read::{ChunkPage, FoundEntry, Lookup, look_up};
 use crate::app::App;
 use crate::auth::Authenticated;
-use crate::compose::{Origin, Piece, Target, build_file, retry_on_conflict};
+use crate::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict};
 use crate::fingerprint::Fingerprint;
 use crate::tasks::run_detached;
 
@@ -24,8 +24,8 @@ pub(crate) struct Destination {
 }
 
 impl Destination {
-    /// Starts the fingerprint that identifies an idempotent retry. The handler adds the sources, as its
-    /// protocol spells them.
+    /// Starts the fingerprint that identifies an idempotent retry. The handler adds the sources, as they
+    /// appear in the request.
     pub(crate) fn fingerprint(&self, operation: &str) -> Fingerprint {
         Fingerprint::new(operation)
             .in_tree(self.caller.tree())
@@ -74,7 +74,7 @@ pub(crate) struct CopySource {
 
 impl CopySource {
     /// Looks up the source and checks its content hash and range.
-    async fn resolve(&self, app: &App) -> Result<(EntryInfo, Piece, SourceFile), Failure> {
+    async fn resolve(&self, app: &App) -> Result<(EntryInfo, Segment, SourceFile), Failure> {
         // Requesting a chunk counts as a read, so cross-tenant access is audited.
         let found = look_up(app, self.file.clone(), ChunkPage::at(0).limit(1)).await?;
         let Some(FoundEntry { entry, path, caller, .. }) =
@@ -87,15 +87,15 @@ impl CopySource {
             let message = format!("source {:?} does not have the required ETag", self.file.path);
             return Err(Failure::new(ErrorCode::PreconditionFailed, message));
         }
-        let (origin, version) = Origin::file(caller, path, &entry)?;
-        let piece = match self.range {
-            None => origin.whole(),
+        let (source, version) = ByteSource::file(caller, path, &entry)?;
+        let segment = match self.range {
+            None => source.whole(),
             Some(range) => {
                 let (start, end) = range.within(entry.size)?;
-                origin.part(start, end)
+                source.slice(start, end)
             }
         };
-        Ok((entry, piece, version))
+        Ok((entry, segment, version))
     }
 }
 
@@ -112,7 +112,7 @@ pub(crate) async fn copy_file(
         let (app, overrides) = (&task_app, &target.put.attributes());
         let _permit = app.acquire_request_permit(&caller).await?;
         let attempt = || async {
-            let (entry, piece, version) = source.resolve(app).await?;
+            let (entry, segment, version) = source.resolve(app).await?;
             let attributes = Attributes {
                 content_type: overrides.content_type.clone().or(entry.content_type),
                 user_metadata: match overrides.user_metadata.is_empty() {
@@ -121,7 +121,7 @@ pub(crate) async fn copy_file(
                 },
             };
             let put = target.put.clone().with_attributes(attributes);
-            build_file(app, &Target { put, caller: target.caller }, &[piece], &[version]).await
+            build_file(app, &Target { put, caller: target.caller }, &[segment], &[version]).await
         };
         retry_on_conflict(app, &target, attempt).await
     };
@@ -140,13 +140,13 @@ pub(crate) async fn concatenate_files(
         let app = &task_app;
         let _permit = app.acquire_request_permit(&caller).await?;
         let attempt = || async {
-            let (mut pieces, mut versions) = (Vec::new(), Vec::new());
+            let (mut segments, mut versions) = (Vec::new(), Vec::new());
             for source in &sources {
-                let (_, piece, version) = source.resolve(app).await?;
-                pieces.push(piece);
+                let (_, segment, version) = source.resolve(app).await?;
+                segments.push(segment);
                 versions.push(version);
             }
-            build_file(app, &target, &pieces, &versions).await
+            build_file(app, &target, &segments, &versions).await
         };
         retry_on_conflict(app, &target, attempt).await
     };

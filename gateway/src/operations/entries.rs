@@ -144,14 +144,14 @@ pub(crate) async fn delete_entry(
         Idempotency { key, fingerprint: fingerprint.finish() }
     });
     let delete = Delete { path: path.to_owned(), condition, recursive, idempotency };
-    let (mut removed, mut batch, mut unfinished) = (0, 0u64, None);
+    let (mut removed, mut batch, mut directory_id) = (0, 0u64, None);
     loop {
         let mut command = delete.clone();
         if let Some(idempotency) = &mut command.idempotency {
             idempotency.key = batch_key(&idempotency.key, batch);
         }
         let Deleted { removed: count, more, directory } =
-            app.deps.filer.delete(token(caller), command, unfinished).await?;
+            app.deps.filer.delete(token(caller), command, directory_id).await?;
         removed += u64::from(count);
         if !more {
             return Ok(removed);
@@ -162,7 +162,7 @@ pub(crate) async fn delete_entry(
                 "the recursive delete made no progress; try again",
             ));
         }
-        unfinished = directory;
+        directory_id = directory;
         batch += 1;
     }
 }

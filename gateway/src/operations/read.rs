@@ -92,7 +92,8 @@ impl From<ChunkPage> for ChunkRange {
     }
 }
 
-/// Looks up a path, following a link. Returns `None` for a directory for which the filer returns no entry.
+/// Looks up a path, following a link. Returns `None` for the root, and for a directory named without its
+/// trailing slash.
 ///
 /// # Errors
 /// Returns the filer's error, or `not_directory` for a file path with a trailing slash.

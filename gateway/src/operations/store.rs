@@ -31,7 +31,7 @@ const UNVERIFIED_BODY_TIMEOUT: Duration = Duration::from_millis(100);
 /// Options that do not affect the stored file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StoreOptions {
-    /// Verify the token before the first read, for a client that waits for permission to send.
+    /// Verify the token before the first read, for a client that waits for `100 Continue`.
     pub(crate) verify_token_first: bool,
     /// Compute [`StoredFile::fixed_chunk_hash`].
     pub(crate) wants_fixed_chunk_hash: bool,
@@ -163,24 +163,25 @@ where
             outcome => outcome?,
         }
     };
-    let BeginResult::Proceed { seal, chunking, is_key_used, .. } = outcome else {
+    let BeginResult::Proceed { required_encryption, chunking, is_key_used, .. } = outcome else {
         let message = "the filer committed a write before its content was known";
         return Err(Failure::new(ErrorCode::Internal, message).into());
     };
-    if let Some(seal) = &seal {
+    if let Some(required) = &required_encryption {
         // Fail before reading the body if the encryption key is unavailable.
-        app.secrets.unwrap_cached(&seal.key).await?;
+        app.secrets.unwrap_cached(&required.key).await?;
     }
     let is_content_defined =
         chunking == Chunking::Content && length.is_none_or(|length| length <= CDC_FILE_BYTES_MAX);
     if is_content_defined {
-        chunker.use_content_defined_chunks(app.boundary_finder(seal.as_ref()).await?);
+        chunker.use_content_defined_chunks(app.boundary_finder(required_encryption.as_ref()).await?);
     }
     let wanted_digest =
         (is_content_defined && options.wants_fixed_chunk_hash).then_some(Digest::FixedChunkHash);
     let digest = params.digest.map(Digest::Sha256).or(wanted_digest);
     let while_receiving = |failure| StoreError::while_receiving(app, failure);
     if is_key_used {
+        // This idempotency key has already been answered, so the request is a retry.
         let hashed = hash_body(&mut chunker, digest).await.map_err(while_receiving)?;
         let put = stored_response(app, &caller, &params.commit_command(hashed.hash)).await?;
         return Ok(StoredFile { put, fixed_chunk_hash: hashed.fixed_chunk_hash });
@@ -190,7 +191,7 @@ where
     // Run in a separate task, so that chunk references are released even if the client disconnects.
     let work = async move {
         let result = upload.run(&mut chunker).await;
-        // Hand back the unread part of the body before returning.
+        // Release the body before returning, so that the server can drain its unread remainder.
         drop(chunker);
         result
     };

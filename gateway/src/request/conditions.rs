@@ -100,14 +100,14 @@ impl Conditions {
 
     /// Converts the preconditions to the filer's form.
     pub(crate) fn to_write_condition(&self) -> Condition {
-        let listed = |tags: &Tags| match tags {
+        let hashes_of = |tags: &Tags| match tags {
             Tags::Listed(hashes) => hashes.clone(),
             Tags::Absent | Tags::Any => Vec::new(),
         };
         Condition {
-            if_match: listed(&self.if_match),
+            if_match: hashes_of(&self.if_match),
             if_match_any: self.if_match == Tags::Any,
-            if_none_match: listed(&self.if_none_match),
+            if_none_match: hashes_of(&self.if_none_match),
             if_none_match_any: self.if_none_match == Tags::Any,
         }
     }
@@ -261,7 +261,7 @@ mod tests {
     fn tag_lists_are_parsed() {
         let (a, b) = (entity_tag(A), entity_tag(B));
         let weak = format!("W/{a}");
-        for (text, strong, loose) in [
+        for (text, strong, weak_matches) in [
             (a.clone(), vec![A], vec![A]),
             (format!("{a}, {b}"), vec![A, B], vec![A, B]),
             (format!("{a},{b}"), vec![A, B], vec![A, B]),
@@ -274,7 +274,7 @@ mod tests {
         ] {
             let parsed = Conditions::parse(&headers(&[(IF_MATCH, &text), (IF_NONE_MATCH, &text)])).unwrap();
             assert_eq!(parsed.if_match, Tags::Listed(strong.clone()), "{text}");
-            assert_eq!(parsed.if_none_match, Tags::Listed(loose), "{text}");
+            assert_eq!(parsed.if_none_match, Tags::Listed(weak_matches), "{text}");
             assert_eq!(parsed.is_unsatisfiable(), strong.is_empty(), "{text}");
         }
         let two_lines = headers(&[(IF_MATCH, &a), (IF_MATCH, &b)]);
@@ -329,7 +329,7 @@ mod tests {
     #[test]
     fn if_range_needs_the_strong_tag_or_the_exact_date() {
         let modified_ms = 1_700_000_000_500;
-        for (text, matches_hash) in [
+        for (text, expected) in [
             (entity_tag(A), true),
             (entity_tag(B), false),
             (format!("W/{}", entity_tag(A)), false),
@@ -339,7 +339,7 @@ mod tests {
         ] {
             assert_eq!(
                 if_range_matches(&headers(&[(IF_RANGE, &text)]), Some(A), modified_ms),
-                matches_hash,
+                expected,
                 "{text}"
             );
         }

@@ -1,4 +1,5 @@
-//! Rejects request bodies that wrap a file. The gateway would store the wrapper with it.
+//! Rejects request bodies that wrap a file in a form or a content coding, because the gateway would store the
+//! wrapper as part of the file.
 
 use hay_common::error::ErrorCode;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};

@@ -141,8 +141,8 @@ pub(crate) fn decode(raw: &str) -> Result<Cow<'_, str>, Failure> {
 }
 
 fn split_tenant(decoded: &str) -> Result<(Option<String>, &str), Failure> {
-    let Some(named) = decoded.strip_prefix(TENANT_PREFIX) else { return Ok((None, decoded)) };
-    let (name, rest) = named.split_once('/').unwrap_or((named, ""));
+    let Some(after_prefix) = decoded.strip_prefix(TENANT_PREFIX) else { return Ok((None, decoded)) };
+    let (name, rest) = after_prefix.split_once('/').unwrap_or((after_prefix, ""));
     if name.is_empty() || name.len() > SEGMENT_BYTES_MAX {
         return Err(invalid("the prefix \"tenant:\" is reserved and must be followed by a tenant name"));
     }

@@ -93,9 +93,11 @@ fn merged(parts: impl Iterator<Item = Range<u64>>) -> Vec<Range<u64>> {
     let mut merged: Vec<(usize, Range<u64>)> = Vec::new();
     for (index, part) in sorted {
         match merged.last_mut() {
-            Some((first, before)) if part.start <= before.end.saturating_add(RANGE_MERGE_GAP_BYTES) => {
-                *first = index.min(*first);
-                before.end = part.end.max(before.end);
+            Some((first_index, previous))
+                if part.start <= previous.end.saturating_add(RANGE_MERGE_GAP_BYTES) =>
+            {
+                *first_index = index.min(*first_index);
+                previous.end = part.end.max(previous.end);
             }
             _ => merged.push((index, part)),
         }
@@ -146,7 +148,7 @@ mod tests {
     use http::HeaderValue;
     use proptest::prelude::*;
 
-    fn of(lines: &[&[u8]]) -> Vec<Span> {
+    fn parse_spans(lines: &[&[u8]]) -> Vec<Span> {
         let mut headers = HeaderMap::new();
         for line in lines {
             headers.append(RANGE, HeaderValue::from_bytes(line).unwrap());
@@ -156,14 +158,14 @@ mod tests {
 
     #[test]
     fn repeated_header_is_ignored() {
-        assert_eq!(of(&[b"bytes=0-1"]), [From(0, Some(1))]);
-        assert_eq!(of(&[b"bytes=0-1", b"bytes=4-5"]), []);
-        assert_eq!(of(&[b"bytes=0-1", b"bytes=0-1"]), []);
+        assert_eq!(parse_spans(&[b"bytes=0-1"]), [From(0, Some(1))]);
+        assert_eq!(parse_spans(&[b"bytes=0-1", b"bytes=4-5"]), []);
+        assert_eq!(parse_spans(&[b"bytes=0-1", b"bytes=0-1"]), []);
     }
 
     #[test]
     fn header_is_parsed_as_in_the_rfc() {
-        assert_eq!(of(&[]), []);
+        assert_eq!(parse_spans(&[]), []);
         for (text, expected) in [
             ("bytes=0-0", vec![From(0, Some(0))]),
             ("bytes=0-499", vec![From(0, Some(499))]),
@@ -180,7 +182,7 @@ mod tests {
             ("bytes=0-1,", vec![From(0, Some(1))]),
             ("bytes=,,0-1, ,", vec![From(0, Some(1))]),
         ] {
-            assert_eq!(of(&[text.as_bytes()]), expected, "{text:?}");
+            assert_eq!(parse_spans(&[text.as_bytes()]), expected, "{text:?}");
         }
         for text in [
             "bytes=",
@@ -198,16 +200,16 @@ mod tests {
             "bytes=0-1;4-5",
             "bytes=0-1 4-5",
         ] {
-            assert_eq!(of(&[text.as_bytes()]), [], "{text:?}");
+            assert_eq!(parse_spans(&[text.as_bytes()]), [], "{text:?}");
         }
-        assert_eq!(of(&[b"bytes=0-\xff"]), []);
+        assert_eq!(parse_spans(&[b"bytes=0-\xff"]), []);
     }
 
     #[test]
     fn too_many_ranges_are_ignored() {
         let header = |count: usize| format!("bytes={}", vec!["0-0"; count].join(","));
-        assert_eq!(of(&[header(RANGES_MAX).as_bytes()]).len(), RANGES_MAX);
-        assert_eq!(of(&[header(RANGES_MAX + 1).as_bytes()]), []);
+        assert_eq!(parse_spans(&[header(RANGES_MAX).as_bytes()]).len(), RANGES_MAX);
+        assert_eq!(parse_spans(&[header(RANGES_MAX + 1).as_bytes()]), []);
     }
 
     #[test]
@@ -270,13 +272,13 @@ mod tests {
                 Selection::Unsatisfiable => Vec::new(),
             };
             let requested = |byte: u64| spans.iter().any(|span| is_in(byte, *span, size));
-            let mut others = 0;
+            let mut gap_bytes = 0;
             for byte in 0..size {
                 let times = parts.iter().filter(|part| part.contains(&byte)).count();
                 // Unrequested bytes are sent only in gaps that are cheaper than another part.
-                others = if requested(byte) || times == 0 { 0 } else { others + 1 };
-                prop_assert!(times == usize::from(requested(byte) || others > 0), "byte {byte}: {times} times");
-                prop_assert!(others <= RANGE_MERGE_GAP_BYTES, "byte {byte}");
+                gap_bytes = if requested(byte) || times == 0 { 0 } else { gap_bytes + 1 };
+                prop_assert!(times == usize::from(requested(byte) || gap_bytes > 0), "byte {byte}: {times} times");
+                prop_assert!(gap_bytes <= RANGE_MERGE_GAP_BYTES, "byte {byte}");
             }
             for part in &parts {
                 prop_assert!(part.end <= size && requested(part.start) && requested(part.end - 1), "{part:?}");

@@ -72,7 +72,7 @@ impl<B: Body> RequestBody<B> {
 
     /// Holds these permits until the body is dropped. A task that receives the body can outlive the handler
     /// after a disconnect, so one client could otherwise leave unlimited uploads running.
-    pub(crate) fn keep(&mut self, permits: Permits) {
+    pub(crate) fn hold_permits(&mut self, permits: Permits) {
         self._permits = Some(permits);
     }
 }
@@ -136,7 +136,7 @@ where
     /// and keeps draining in the background, so that a client that is still sending sees the response instead
     /// of a reset. The connection counts as busy meanwhile. A body that is still waiting for `100 Continue`
     /// is not read.
-    pub(crate) async fn settle(self, reply: &mut Reply, tasks: &TaskTracker, in_flight: &InFlight) {
+    pub(crate) async fn drain_or_close(self, reply: &mut Reply, tasks: &TaskTracker, in_flight: &InFlight) {
         let Some((mut body, was_polled)) = self.return_slot.and_then(|return_slot| return_slot.lock().take())
         else {
             return;
@@ -217,7 +217,7 @@ mod tests {
         let in_flight = Activity::new(BufferGauge::default(), ManualClock::at(0)).begin();
         // (parts sent, whether more may follow, expects 100 Continue, received it, response closes the
         // connection)
-        for (parts, open, expect, announces_close, closes) in [
+        for (parts, may_send_more, expects_continue, was_polled, closes) in [
             (3, false, false, false, false),
             (3, true, false, false, true),
             (too_many, false, false, false, true),
@@ -226,23 +226,23 @@ mod tests {
         ] {
             let (sender, frames) = mpsc::unbounded_channel();
             (0..parts).for_each(|_| sender.send(part.clone()).unwrap());
-            let sender = open.then_some(sender);
+            let sender = may_send_more.then_some(sender);
             let mut head = Request::builder().version(Version::HTTP_11);
-            if expect {
+            if expects_continue {
                 head = head.header(EXPECT, "100-continue");
             }
             let (head, ()) = head.body(()).unwrap().into_parts();
             let (mut request, unread) = RequestBody::new(body(frames), &head);
-            if announces_close {
+            if was_polled {
                 request.frame().await.unwrap().unwrap();
             }
             drop(request);
             let (mut reply, tasks) = (refusal(), TaskTracker::new());
-            unread.settle(&mut reply, &tasks, &in_flight).await;
+            unread.drain_or_close(&mut reply, &tasks, &in_flight).await;
             assert_eq!(
                 closes_connection(&reply),
                 closes,
-                "{parts} parts, more to come: {open}, waits: {expect}"
+                "{parts} parts, more to come: {may_send_more}, expects 100 Continue: {expects_continue}"
             );
             drop(sender);
             tasks.close();
@@ -260,7 +260,7 @@ mod tests {
         let (request, unread) = RequestBody::new(body(frames), &head);
         drop(request);
         let (mut reply, tasks) = (refusal(), TaskTracker::new());
-        unread.settle(&mut reply, &tasks, &in_flight).await;
+        unread.drain_or_close(&mut reply, &tasks, &in_flight).await;
         drop((reply, in_flight));
         clock.advance(Duration::from_secs(1));
         activity.record_read(1 << 20).unwrap();
@@ -283,7 +283,7 @@ mod tests {
         assert_eq!(request.collect().await.unwrap().to_bytes(), "all");
         let mut reply = refusal();
         let in_flight = Activity::new(BufferGauge::default(), ManualClock::at(0)).begin();
-        unread.settle(&mut reply, &TaskTracker::new(), &in_flight).await;
+        unread.drain_or_close(&mut reply, &TaskTracker::new(), &in_flight).await;
         assert!(!closes_connection(&reply));
     }
 }

@@ -1,8 +1,8 @@
 //! Appends to a sequential upload. Used by both tus and the IETF draft.
 //!
-//! An upload has the same chunks as any file, so its last chunk is usually partial. That is stored as a small
-//! piece, and later data as further pieces. When the chunk fills, one full chunk replaces them all. Small
-//! requests therefore do not each rewrite the partial chunk.
+//! An upload has the same chunks as any file, so its last chunk is usually partial. Each request's data
+//! for that chunk is stored separately, as a *fragment*. When the chunk fills, one full chunk replaces all
+//! its fragments. Small requests therefore do not each rewrite the partial chunk.
 
 use std::sync::Arc;
 
@@ -14,15 +14,15 @@ use http_body::Body;
 
 use super::data::{Target, add_to_upload, last_chunk};
 use super::piece::receive;
-use super::{CHUNK, UploadHandle, path_of};
+use super::{FULL_CHUNK_BYTES, UploadHandle, path_of};
 use crate::app::App;
 use crate::ingest::chunk::{BufferedChunk, Chunker};
 use crate::ingest::digest::Digest;
 use crate::ingest::large::BodyIngest;
 use crate::ingest::store::{Destination, chunk_of, hash_of, reuse_or_append};
 
-/// Maximum pieces of a partial chunk. One more causes them to be merged.
-const PARTS_MAX: u64 = REFS_PER_ROW_MAX as u64 - 1;
+/// Maximum fragments of a partial chunk. One more causes them to be merged.
+const FRAGMENTS_MAX: u64 = REFS_PER_ROW_MAX as u64 - 1;
 
 /// The result of appending a body.
 #[derive(Debug)]
@@ -30,20 +30,23 @@ pub(crate) struct Appended {
     /// Bytes of the upload that are now stored.
     pub(crate) end: u64,
     /// The error that stopped the body, if any.
-    pub(crate) fault: Option<Failure>,
+    pub(crate) error: Option<Failure>,
 }
 
-/// Returns the offset of the next chunk to store: the end of the upload for another piece, or the start of
+/// Returns the offset of the next chunk to store: the end of the upload for another fragment, or the start of
 /// the partial chunk if that will be replaced.
-fn next_chunk_offset(upload: &Upload, incoming: Option<u64>) -> u64 {
+fn next_chunk_offset(upload: &Upload, body_bytes: Option<u64>) -> u64 {
     let received_bytes = upload.progress.bytes;
-    let full = received_bytes - received_bytes % CHUNK;
-    let parts = u64::from(upload.progress.chunks).saturating_sub(received_bytes / CHUNK);
-    let stays_partial = |incoming: u64| {
-        let end = received_bytes.saturating_add(incoming);
-        incoming == 0 || (parts < PARTS_MAX && end < full + CHUNK && upload.size != Some(end))
+    let last_chunk_start = received_bytes - received_bytes % FULL_CHUNK_BYTES;
+    let fragments = u64::from(upload.progress.chunks).saturating_sub(received_bytes / FULL_CHUNK_BYTES);
+    let stays_partial = |body_bytes: u64| {
+        let end = received_bytes.saturating_add(body_bytes);
+        body_bytes == 0
+            || (fragments < FRAGMENTS_MAX
+                && end < last_chunk_start + FULL_CHUNK_BYTES
+                && upload.size != Some(end))
     };
-    if incoming.is_some_and(stays_partial) { received_bytes } else { full }
+    if body_bytes.is_some_and(stays_partial) { received_bytes } else { last_chunk_start }
 }
 
 /// Appends a body to an upload, keeping the received data if the body is interrupted. Must run in its own
@@ -67,23 +70,23 @@ where
     }
     let session = app.deps.filer.session().await?;
     let mut state = AppendState { app, handle, upload, session, offset, end: received_bytes };
-    let mut waiting = None;
+    let mut unstored_chunk = None;
     loop {
         // Receive the next chunk while the previous one is being stored.
         let incoming = async { Ok::<_, Failure>(chunker.next().await) };
-        let fault = match tokio::try_join!(incoming, state.store(waiting.take())) {
+        let error = match tokio::try_join!(incoming, state.store(unstored_chunk.take())) {
             Ok((Ok(Some(chunk)), ())) => {
-                waiting = Some(chunk);
+                unstored_chunk = Some(chunk);
                 continue;
             }
-            Ok((Ok(None), ())) => return Ok(Appended { end: state.end, fault: None }),
-            Ok((Err(fault), ())) => {
-                let rest = chunker.take_partial().await;
-                state.store(rest).await.err().unwrap_or_else(|| fault.into())
+            Ok((Ok(None), ())) => return Ok(Appended { end: state.end, error: None }),
+            Ok((Err(error), ())) => {
+                let partial_chunk = chunker.take_partial().await;
+                state.store(partial_chunk).await.err().unwrap_or_else(|| error.into())
             }
             Err(failure) => failure,
         };
-        return Ok(Appended { end: state.end, fault: Some(fault) });
+        return Ok(Appended { end: state.end, error: Some(error) });
     }
 }
 
@@ -100,20 +103,21 @@ struct AppendState<'a> {
 }
 
 impl AppendState<'_> {
-    async fn store(&mut self, full: Option<BufferedChunk>) -> Result<(), Failure> {
-        let Some(mut full) = full else { return Ok(()) };
-        let end = self.offset + full.data.len() as u64;
+    async fn store(&mut self, buffered: Option<BufferedChunk>) -> Result<(), Failure> {
+        let Some(mut buffered) = buffered else { return Ok(()) };
+        let end = self.offset + buffered.data.len() as u64;
         // The chunk may contain only bytes that were already stored.
         if end <= self.end {
             return Ok(());
         }
         self.app.meters.received_bytes.increment(end - self.end);
-        let chunk = chunk_of(hash_of(&full.data).await?, &full.data)?;
+        let chunk = chunk_of(hash_of(&buffered.data).await?, &buffered.data)?;
         let destination = Destination::adding(path_of(self.upload), end - self.end);
         let reference =
-            reuse_or_append(self.app, &self.handle.caller, (chunk, destination), &mut full).await?;
+            reuse_or_append(self.app, &self.handle.caller, (chunk, destination), &mut buffered).await?;
         let target = Target { upload: self.handle.id, offset: self.offset, expected_size: Some(self.end) };
-        add_to_upload(self.app, (&self.handle.caller, &self.session), target, (reference, &mut full)).await?;
+        add_to_upload(self.app, (&self.handle.caller, &self.session), target, (reference, &mut buffered))
+            .await?;
         (self.offset, self.end) = (end, end);
         Ok(())
     }
@@ -135,11 +139,13 @@ where
 {
     let (received_bytes, declared_length) = (upload.progress.bytes, chunker.declared_length());
     let offset = next_chunk_offset(upload, declared_length);
-    // One command must be able to adopt all the chunks.
-    let size_max = REFS_PER_ROW_MAX as u64 * CHUNK;
-    if declared_length.is_none_or(|incoming| incoming > size_max - CHUNK) {
-        let message =
-            format!("a body with a checksum needs a Content-Length of at most {} bytes", size_max - CHUNK);
+    // All the chunks must fit one filer command.
+    let size_max = REFS_PER_ROW_MAX as u64 * FULL_CHUNK_BYTES;
+    if declared_length.is_none_or(|incoming| incoming > size_max - FULL_CHUNK_BYTES) {
+        let message = format!(
+            "a body with a checksum needs a Content-Length of at most {} bytes",
+            size_max - FULL_CHUNK_BYTES
+        );
         return Err(Failure::new(ErrorCode::TooLarge, message));
     }
     if offset < received_bytes {
@@ -158,5 +164,5 @@ where
     };
     receive(ingest, &mut chunker, Target { upload: handle.id, offset, expected_size: Some(received_bytes) })
         .await?;
-    Ok(Appended { end: received_bytes + declared_length.unwrap_or_default(), fault: None })
+    Ok(Appended { end: received_bytes + declared_length.unwrap_or_default(), error: None })
 }

@@ -13,7 +13,7 @@ use super::data::{Target, add_to_upload, buffer_failure, last_chunk, verify_uplo
 use super::ranges::incomplete_error;
 use super::rechunk::{Rechunking, is_out_of_space};
 use super::rereads::client_disconnected;
-use super::{CHUNK, UploadHandle, UploadNote, already_complete, path_of};
+use super::{FULL_CHUNK_BYTES, UploadHandle, UploadNote, already_complete, path_of};
 use crate::app::{App, token};
 use crate::ingest::chunk::BufferedChunk;
 use crate::ingest::store::{Destination, chunk_of, hash_of, reuse_or_append};
@@ -56,25 +56,25 @@ pub(crate) async fn complete(
         if upload.size.is_some_and(|size| size != upload.progress.bytes) {
             return Err(incomplete_error(app, handle, &upload).await?);
         }
-        // The last chunk is still in pieces.
+        // The last chunk is still in fragments, one for each request that appended to it.
         if upload.piece_bytes.is_none()
-            && u64::from(upload.progress.chunks) > upload.progress.bytes.div_ceil(CHUNK)
+            && u64::from(upload.progress.chunks) > upload.progress.bytes.div_ceil(FULL_CHUNK_BYTES)
         {
-            let joined = merge_last_chunk(app, handle, &upload).await;
-            if joined.is_err() && !has_changed(app, handle, &upload).await? {
-                joined?;
+            let merged = merge_last_chunk(app, handle, &upload).await;
+            if merged.is_err() && !has_changed(app, handle, &upload).await? {
+                merged?;
             }
             continue;
         }
-        let mut list = ContentHashBuilder::default();
-        let is_gapless = list.add(app, handle, &upload, disconnected).await;
+        let mut hash_builder = ContentHashBuilder::default();
+        let is_gapless = hash_builder.add(app, handle, &upload, disconnected).await;
         if !matches!(is_gapless, Ok(true)) && has_changed(app, handle, &upload).await? {
             continue;
         }
         if !is_gapless? {
             return Err(incomplete_error(app, handle, &upload).await?);
         }
-        let (first, hash) = (list.first, list.content_hash());
+        let (first, hash) = (hash_builder.first, hash_builder.content_hash());
         if let Some(expected) = expected.filter(|expected| *expected != hash) {
             let message = format!(
                 "the uploaded data has content hash {hash}, but {expected} was expected; no file was created"
@@ -100,7 +100,7 @@ pub(crate) async fn complete(
         }
         if let Some(digest) = upload.digest {
             let check = Box::pin(verify_upload_digest(app, handle, (&upload, first), digest));
-            app.rereads.run(handle.id, disconnected, check).await?;
+            app.rereads.verify_digest(handle.id, disconnected, check).await?;
         }
         let completed =
             app.deps.filer.complete_upload(token(&handle.caller), &upload, upload.progress, hash).await;
@@ -124,16 +124,16 @@ pub(crate) async fn complete(
 /// Whether another request has changed or completed the upload since it was read.
 async fn has_changed(app: &App, handle: &UploadHandle, upload: &Upload) -> Result<bool, Failure> {
     Ok(match handle.find(app).await? {
-        UploadStatus::Open(now) => now.progress != upload.progress,
+        UploadStatus::Open(current) => current.progress != upload.progress,
         UploadStatus::Done { .. } => true,
     })
 }
 
 /// Checks that a completed upload has the expected content hash.
-fn check_expected_hash(done: Completed, expected: Option<ContentHash>) -> Result<Completed, Failure> {
-    let hash = done.fixed_chunk_hash.or(done.put.entry.content_hash);
+fn check_expected_hash(completed: Completed, expected: Option<ContentHash>) -> Result<Completed, Failure> {
+    let hash = completed.fixed_chunk_hash.or(completed.put.entry.content_hash);
     match expected.filter(|expected| hash != Some(*expected)) {
-        None => Ok(done),
+        None => Ok(completed),
         Some(expected) => {
             let message =
                 format!("the upload is already complete, and its file does not have content hash {expected}");
@@ -189,8 +189,8 @@ impl ContentHashBuilder {
             chunks.into_iter().for_each(|chunk| root.push(chunk));
             root
         });
-        let lost = |_| Failure::new(ErrorCode::Internal, "the task that hashes the chunk list failed");
-        self.root = pushed.await.map_err(lost)?;
+        let task_failed = |_| Failure::new(ErrorCode::Internal, "the task that hashes the chunk list failed");
+        self.root = pushed.await.map_err(task_failed)?;
         Ok(())
     }
 
@@ -203,23 +203,23 @@ impl ContentHashBuilder {
     }
 }
 
-/// Merges the pieces of the last chunk into one chunk.
+/// Merges the fragments of the last chunk into one chunk.
 async fn merge_last_chunk(app: &App, handle: &UploadHandle, upload: &Upload) -> Result<(), Failure> {
     let buffer = last_chunk(app, &handle.caller, upload).await?;
-    let (data, share) = buffer.finish().await.map_err(buffer_failure)?;
-    let mut full = BufferedChunk::new(data.into(), Some(share), None);
+    let (data, allocation) = buffer.finish().await.map_err(buffer_failure)?;
+    let mut buffered = BufferedChunk::new(data.into(), Some(allocation), None);
     let session = app.deps.filer.session().await?;
-    let chunk = chunk_of(hash_of(&full.data).await?, &full.data)?;
+    let chunk = chunk_of(hash_of(&buffered.data).await?, &buffered.data)?;
     // The chunk replaces bytes that already count against the quota.
     let destination = Destination::adding(path_of(upload), 0);
-    let reference = reuse_or_append(app, &handle.caller, (chunk, destination), &mut full).await?;
+    let reference = reuse_or_append(app, &handle.caller, (chunk, destination), &mut buffered).await?;
     let received_bytes = upload.progress.bytes;
     let target = Target {
         upload: handle.id,
-        offset: received_bytes - received_bytes % CHUNK,
+        offset: received_bytes - received_bytes % FULL_CHUNK_BYTES,
         expected_size: Some(received_bytes),
     };
-    add_to_upload(app, (&handle.caller, &session), target, (reference, &mut full)).await
+    add_to_upload(app, (&handle.caller, &session), target, (reference, &mut buffered)).await
 }
 
 /// Concatenates fully received uploads into one file.
@@ -235,18 +235,18 @@ pub(crate) async fn join(
     let Some(first) = parts.first() else {
         return Err(Failure::new(ErrorCode::InvalidArgument, "a concatenation needs at least one part"));
     };
-    let mut list = ContentHashBuilder::default();
-    let mut seen: Vec<ConcatPart> = Vec::with_capacity(parts.len());
+    let mut hash_builder = ContentHashBuilder::default();
+    let mut concat_parts: Vec<ConcatPart> = Vec::with_capacity(parts.len());
     for part in parts {
         let upload = part.open(app).await?;
         if upload.size != Some(upload.progress.bytes) {
             return Err(incomplete_error(app, part, &upload).await?);
         }
-        if !list.add(app, part, &upload, disconnected).await? {
+        if !hash_builder.add(app, part, &upload, disconnected).await? {
             return Err(Failure::new(ErrorCode::UploadConflict, "a part is still receiving data"));
         }
-        seen.push(ConcatPart { upload: part.id, progress: upload.progress });
+        concat_parts.push(ConcatPart { upload: part.id, progress: upload.progress });
     }
-    let join = JoinUploads { parts: seen, root: list.content_hash(), ..join };
+    let join = JoinUploads { parts: concat_parts, root: hash_builder.content_hash(), ..join };
     app.deps.filer.join_uploads(token(&first.caller), join).await
 }

@@ -11,7 +11,7 @@ use hay_common::model::{Chunk, LocatedChunk};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 
-use super::{CHUNK, UploadHandle, manifest_of};
+use super::{FULL_CHUNK_BYTES, UploadHandle, manifest_of};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
 use crate::download::plan::ChunkSlice;
@@ -117,12 +117,12 @@ pub(super) async fn read_all(
             let mut reader = reader(app, &handle.caller, &source, located);
             let mut digest = for_rechunking.then(|| StreamingDigest::new(Digest::FixedChunkHash));
             while let Some(mut part) = next_part(app, &mut reader).await? {
-                if let Some(mut running) = digest.take() {
+                if let Some(mut chunk_digest) = digest.take() {
                     part = Bytes::copy_from_slice(&part);
-                    running.update(part.clone()).await?;
+                    chunk_digest.update(part.clone()).await?;
                     if reader.remaining() > 0 {
-                        digest = Some(running);
-                    } else if running.check().await? != Some(hash) {
+                        digest = Some(chunk_digest);
+                    } else if chunk_digest.check().await? != Some(hash) {
                         let message = format!(
                             "chunk {hash} failed verification when it was reread; complete the upload again"
                         );
@@ -151,10 +151,10 @@ pub(super) async fn verify_upload_digest(
     if let (1, Some(only)) = (upload.progress.chunks, first) {
         return check_digest(Some(digest), only.hash.0);
     }
-    let (parts, mut waiting) = mpsc::channel::<Bytes>(RPC_STREAM_DEPTH);
+    let (parts, mut receiver) = mpsc::channel::<Bytes>(RPC_STREAM_DEPTH);
     let hashing = tokio::task::spawn_blocking(move || {
         let mut hasher = Sha256::new();
-        while let Some(part) = waiting.blocking_recv() {
+        while let Some(part) = receiver.blocking_recv() {
             hasher.update(&part);
         }
         hasher.finalize().into()
@@ -167,7 +167,7 @@ pub(super) async fn verify_upload_digest(
     check_digest(Some(digest), found)
 }
 
-/// Reads the pieces of a sequential upload's partial last chunk into one buffer.
+/// Reads the fragments of a sequential upload's partial last chunk into one buffer.
 ///
 /// # Errors
 /// Fails if there is no memory for the chunk or it cannot be read.
@@ -176,18 +176,19 @@ pub(super) async fn last_chunk(
     caller: &Authenticated,
     upload: &Upload,
 ) -> Result<ChunkBuffer, Failure> {
-    let (full, bytes) = (upload.progress.bytes / CHUNK, (upload.progress.bytes % CHUNK) as usize);
+    let (full_chunks, bytes) =
+        (upload.progress.bytes / FULL_CHUNK_BYTES, (upload.progress.bytes % FULL_CHUNK_BYTES) as usize);
     let mut buffer = ChunkBuffer::new(&app.uploads);
     // Reserve everything first, because a task that holds download memory must never wait for upload memory.
     buffer.reserve(bytes).await.map_err(buffer_failure)?;
     let count = u32::try_from(REFS_PER_ROW_MAX).unwrap_or(u32::MAX);
-    let first = u32::try_from(full).unwrap_or(u32::MAX);
-    let parts = app.deps.filer.read_manifest(token(caller), manifest_of(upload), first, count).await?;
+    let first = u32::try_from(full_chunks).unwrap_or(u32::MAX);
+    let fragments = app.deps.filer.read_manifest(token(caller), manifest_of(upload), first, count).await?;
     let source = source_of(upload);
-    for located in parts {
+    for located in fragments {
         let mut reader = reader(app, caller, &source, located);
         while let Some(mut part) = next_part(app, &mut reader).await? {
-            buffer.take(&mut part, bytes, None).await.map_err(buffer_failure)?;
+            buffer.fill_from(&mut part, bytes, None).await.map_err(buffer_failure)?;
         }
     }
     match buffer.len() == bytes {

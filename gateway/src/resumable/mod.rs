@@ -1,5 +1,9 @@
 //! Resumable uploads, independent of the protocol. Only the filer holds an upload's state, so any gateway can
 //! continue it.
+//!
+//! An upload is either *sequential*, where each request appends at the current offset (`append`), or consists
+//! of numbered *pieces* that may arrive in any order (`piece`). The HTTP API calls a piece a chunk. Here,
+//! *chunk* means a storage chunk, and a piece is stored as one or more of them.
 
 pub(crate) mod append;
 pub(crate) mod complete;
@@ -20,7 +24,7 @@ use crate::auth::Authenticated;
 use crate::ingest::links::follow_link;
 
 /// Size of a full chunk in bytes.
-pub(crate) const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
+pub(crate) const FULL_CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
 
 /// Gateway data that the filer stores with an upload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +37,7 @@ pub(crate) struct UploadNote {
     /// The tus `Upload-Concat` header.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) concat: String,
-    /// The content hash of the chunks as sent, if the file was rechunked.
+    /// The content hash of the chunks as sent, if the file was rechunked. Stored under the name `sent`.
     #[serde(rename = "sent", default, skip_serializing_if = "String::is_empty")]
     pub(crate) fixed_chunk_hash: String,
 }
@@ -50,7 +54,7 @@ impl UploadNote {
     }
 }
 
-/// A handle to an upload, as identified in a URL.
+/// A handle to an upload, as identified in a URL. Its text form is the upload's *name*.
 #[derive(Clone, Copy)]
 pub(crate) struct UploadHandle {
     pub(crate) id: UploadId,
@@ -68,9 +72,10 @@ impl UploadHandle {
     /// Returns `not_found` for a malformed name.
     pub(crate) fn parse(caller: Authenticated, name: &str) -> Result<Self, Failure> {
         let unknown = || Failure::new(ErrorCode::NotFound, "upload not found");
-        let (name, by) = name.split_once('-').map_or((name, None), |(name, by)| (name, Some(by)));
-        let started_by = by.map(|by| {
-            let bytes = hex::decode(by).unwrap_or_default();
+        let (name, principal) =
+            name.split_once('-').map_or((name, None), |(name, principal)| (name, Some(principal)));
+        let started_by = principal.map(|principal| {
+            let bytes = hex::decode(principal).unwrap_or_default();
             PrincipalId::from_slice(&bytes).ok_or_else(unknown)
         });
         let started_by = started_by.transpose()?;
@@ -88,7 +93,11 @@ impl UploadHandle {
     ///
     /// # Errors
     /// Returns `unauthenticated`. See also [`UploadHandle::parse`].
-    pub(crate) async fn named(app: &App, caller: Authenticated, name: &str) -> Result<Self, Failure> {
+    pub(crate) async fn authenticate_and_parse(
+        app: &App,
+        caller: Authenticated,
+        name: &str,
+    ) -> Result<Self, Failure> {
         app.whoami(&caller).await?;
         Self::parse(caller, name)
     }
@@ -148,14 +157,14 @@ fn path_of(upload: &Upload) -> Option<&str> {
 pub(crate) async fn begin(
     app: &App,
     caller: Authenticated,
-    new: BeginUpload,
+    command: BeginUpload,
 ) -> Result<UploadHandle, Failure> {
-    let id = new.upload;
-    let (existing_id, caller) = match app.deps.filer.begin_upload(token(&caller), new.clone()).await {
+    let id = command.upload;
+    let (existing_id, caller) = match app.deps.filer.begin_upload(token(&caller), command.clone()).await {
         Err(error) if error.code == ErrorCode::IsLink => {
-            let (path, target_caller) = follow_link(app, &caller, &new.file.path, error).await?;
-            let new = BeginUpload { file: PutFile { path, ..new.file }, ..new };
-            (app.deps.filer.begin_upload(token(&target_caller), new).await?, target_caller)
+            let (path, target_caller) = follow_link(app, &caller, &command.file.path, error).await?;
+            let command = BeginUpload { file: PutFile { path, ..command.file }, ..command };
+            (app.deps.filer.begin_upload(token(&target_caller), command).await?, target_caller)
         }
         result => (result?, caller),
     };

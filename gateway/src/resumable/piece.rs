@@ -1,4 +1,5 @@
-//! Receives one numbered chunk (a piece) of an upload.
+//! Receives one piece of an upload. A piece is the numbered body that a client sends. The HTTP API and error
+//! messages call it a chunk, but it may be stored as several storage chunks.
 
 use std::sync::Arc;
 
@@ -22,18 +23,18 @@ use crate::ingest::large::{BodyIngest, rejected_bytes};
 /// # Errors
 /// Returns `invalid_argument` if the number is out of range, and `upload_conflict` for a sequential upload.
 pub(crate) fn piece_bounds(upload: &Upload, number: u64) -> Result<(u64, u64), Failure> {
-    let Some(piece) = upload.piece_bytes.map(u64::from) else {
+    let Some(piece_bytes) = upload.piece_bytes.map(u64::from) else {
         let message = "this upload is sequential and has no numbered chunks; see docs/uploads.md";
         return Err(Failure::new(ErrorCode::UploadConflict, message));
     };
     let size = upload.size.unwrap_or(FILE_BYTES_MAX);
-    match number.checked_mul(piece).filter(|offset| *offset < size) {
-        Some(offset) => Ok((offset, piece.min(size - offset))),
+    match number.checked_mul(piece_bytes).filter(|offset| *offset < size) {
+        Some(offset) => Ok((offset, piece_bytes.min(size - offset))),
         None => Err(Failure::new(
             ErrorCode::InvalidArgument,
             format!(
                 "chunk {number} is out of range: the upload has {} chunks, numbered from 0",
-                size.div_ceil(piece)
+                size.div_ceil(piece_bytes)
             ),
         )),
     }
@@ -63,19 +64,19 @@ where
     let manifest = ManifestId::from_random(ingest.app.deps.random.u128());
     let outcome = ingest.run(manifest, chunker).await?;
     let BodyIngest { app, caller, session, .. } = &ingest;
-    if let Some(mut single) = outcome.single {
-        let chunk = (single.reference, &mut single.arrived.chunk);
+    if let Some(mut single_chunk) = outcome.single_chunk {
+        let chunk = (single_chunk.reference, &mut single_chunk.received_chunk.chunk);
         return add_to_upload(app, (caller, session), target, chunk).await;
     }
-    if outcome.referenced == 0 {
+    if outcome.referenced_chunks == 0 {
         return Err(Failure::new(ErrorCode::InvalidArgument, "a chunk must not be empty"));
     }
     let command = target.command(ChunkSource::Manifest(manifest));
-    let taken = app.deps.filer.add_chunks(token(caller), session, command).await;
-    if let Err(error) = &taken {
+    let added = app.deps.filer.add_chunks(token(caller), session, command).await;
+    if let Err(error) = &added {
         ingest.discard(Some((manifest, rejected_bytes(error, outcome.stored_bytes))), Vec::new()).await;
     }
-    taken
+    added
 }
 
 /// Receives the piece at `offset`, which has at most `size_max` bytes.

@@ -1,4 +1,7 @@
 //! Reports which pieces of an upload have been received.
+//!
+//! A piece is the numbered body that a client sends. The HTTP API and error messages call it a chunk, but it
+//! may be stored as several storage chunks.
 
 use hay_client::filer::{Run, Upload};
 use hay_common::error::{ErrorCode, Failure};
@@ -12,7 +15,7 @@ const LISTED_RANGES_MAX: usize = 16;
 /// An inclusive range of piece numbers.
 pub(crate) type Range = (u64, u64);
 
-/// Returns the pieces that a run of chunks covers.
+/// Returns the pieces that a run of consecutive storage chunks covers.
 fn pieces(run: &Run, piece_bytes: u64) -> Range {
     (run.offset / piece_bytes, (run.offset + run.bytes).saturating_sub(1) / piece_bytes)
 }
@@ -20,13 +23,13 @@ fn pieces(run: &Run, piece_bytes: u64) -> Range {
 /// Appends a range, merging it with the last one if they touch.
 fn push(ranges: &mut Vec<Range>, (first, last): Range) {
     match ranges.last_mut() {
-        Some(before) if before.1 + 1 >= first => before.1 = last,
+        Some(previous) if previous.1 + 1 >= first => previous.1 = last,
         _ => ranges.push((first, last)),
     }
 }
 
-/// Returns up to `max` ranges of received pieces, starting at chunk `from`, and the chunk at which to
-/// continue if there are more.
+/// Returns up to `max` ranges of received pieces, starting at storage chunk `from`, and the storage chunk at
+/// which to continue if there are more.
 pub(crate) async fn received(
     app: &App,
     handle: &UploadHandle,
@@ -39,9 +42,9 @@ pub(crate) async fn received(
     loop {
         let page = app.deps.filer.upload_chunks(token(&handle.caller), handle.id, from, false).await?;
         for run in &page.runs {
-            let before = ranges.len();
+            let old_count = ranges.len();
             push(&mut ranges, pieces(run, piece_bytes));
-            if ranges.len() > max.max(before) {
+            if ranges.len() > max.max(old_count) {
                 ranges.pop();
                 return Ok((ranges, Some(run.first)));
             }
@@ -87,10 +90,10 @@ pub(crate) async fn incomplete_error(
 ) -> Result<Failure, Failure> {
     let bytes = upload.progress.bytes;
     let Some(piece_bytes) = upload.piece_bytes.map(u64::from) else {
-        let of = upload.size.map(|size| format!(" of {size}")).unwrap_or_default();
+        let size_suffix = upload.size.map(|size| format!(" of {size}")).unwrap_or_default();
         return Ok(Failure::new(
             ErrorCode::UploadIncomplete,
-            format!("only {bytes} bytes{of} have been received"),
+            format!("only {bytes} bytes{size_suffix} have been received"),
         ));
     };
     let (received, next) = received(app, handle, upload, 0, usize::MAX).await?;

@@ -55,11 +55,11 @@ impl Rechunking {
             PutFile::new(path.to_owned(), Attributes::default(), NewIds::generate(app.deps.random.as_ref()));
         let session = app.deps.filer.session().await?;
         match app.deps.filer.begin(token(&handle.caller), &session.ticket(), &put, None, Some(bytes)).await {
-            Ok(BeginResult::Proceed { seal, chunking: Chunking::Content, .. }) => {
-                Ok(Some(Self { finder: app.boundary_finder(seal.as_ref()).await?, session }))
+            Ok(BeginResult::Proceed { required_encryption, chunking: Chunking::Content, .. }) => {
+                Ok(Some(Self { finder: app.boundary_finder(required_encryption.as_ref()).await?, session }))
             }
             Ok(_) => Ok(None),
-            Err(full) if is_out_of_space(&full) => Ok(None),
+            Err(failure) if is_out_of_space(&failure) => Ok(None),
             Err(failure) => Err(failure),
         }
     }
@@ -121,7 +121,7 @@ impl Rechunking {
                 let (caller, session) = (token(&handle.caller), &ingest.session);
                 let put =
                     app.deps.filer.complete_rechunked_upload(caller, session, upload, (content, note)).await;
-                put.and_then(|put| with_content(put, hash))
+                put.and_then(|put| check_content_hash(put, hash))
             }
             Err(failure) => Err(failure),
         };
@@ -132,7 +132,7 @@ impl Rechunking {
 
 /// Checks that the file has the expected content. Another gateway may have completed the upload first with
 /// different data.
-fn with_content(put: Put, hash: ContentHash) -> Result<Put, Failure> {
+fn check_content_hash(put: Put, hash: ContentHash) -> Result<Put, Failure> {
     match put.entry.content_hash == Some(hash) {
         true => Ok(put),
         false => Err(Failure::new(

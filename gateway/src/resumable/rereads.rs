@@ -89,7 +89,7 @@ impl Rereads {
     ///
     /// # Errors
     /// Returns `overloaded` while another request is checking the upload, or the error of `check`.
-    pub(super) async fn run(
+    pub(super) async fn verify_digest(
         &self,
         upload: UploadId,
         disconnected: &CancellationToken,
@@ -118,23 +118,27 @@ mod tests {
 
     #[tokio::test]
     async fn digest_check_is_exclusive_and_ends_on_disconnect() {
-        let (rereads, one, disconnected) =
+        let (rereads, upload, disconnected) =
             (Rereads::default(), UploadId::from_random(1), CancellationToken::new());
         let code = |result: Result<(), Failure>| result.map_err(|failure| failure.code);
         let nested = async {
-            let again = rereads.run(one, &disconnected, async { panic!("it is being read") }).await;
+            let again =
+                rereads.verify_digest(upload, &disconnected, async { panic!("it is being read") }).await;
             assert_eq!(code(again), Err(ErrorCode::Overloaded));
-            rereads.run(UploadId::from_random(2), &disconnected, async { Ok(()) }).await
+            rereads.verify_digest(UploadId::from_random(2), &disconnected, async { Ok(()) }).await
         };
-        assert_eq!(code(rereads.run(one, &disconnected, nested).await), Ok(()));
+        assert_eq!(code(rereads.verify_digest(upload, &disconnected, nested).await), Ok(()));
         let disconnect = async {
             disconnected.cancel();
             std::future::pending().await
         };
-        assert_eq!(code(rereads.run(one, &disconnected, disconnect).await), Err(ErrorCode::Unavailable));
+        assert_eq!(
+            code(rereads.verify_digest(upload, &disconnected, disconnect).await),
+            Err(ErrorCode::Unavailable)
+        );
         let next = CancellationToken::new();
         assert_eq!(
-            code(rereads.run(one, &next, async { Ok(()) }).await),
+            code(rereads.verify_digest(upload, &next, async { Ok(()) }).await),
             Ok(()),
             "the upload is unregistered"
         );
@@ -142,14 +146,14 @@ mod tests {
 
     #[tokio::test]
     async fn second_request_waits_for_rechunking() {
-        let (rereads, one) = (Rereads::default(), (TenantId::from_random(1), UploadId::from_random(1)));
-        let (here, disconnected) = (CancellationToken::new(), CancellationToken::new());
+        let (rereads, upload) = (Rereads::default(), (TenantId::from_random(1), UploadId::from_random(1)));
+        let (connected, disconnected) = (CancellationToken::new(), CancellationToken::new());
         let (done, wait) = tokio::sync::oneshot::channel();
-        let mut first = Box::pin(rereads.rechunk(one, &disconnected, wait));
+        let mut first = Box::pin(rereads.rechunk(upload, &disconnected, wait));
         assert!(futures::poll!(&mut first).is_pending());
         let again =
-            |client| Box::pin(rereads.rechunk(one, client, async { panic!("it is being rechunked") }));
-        let (mut second, mut third) = (again(&here), again(&disconnected));
+            |client| Box::pin(rereads.rechunk(upload, client, async { panic!("it is being rechunked") }));
+        let (mut second, mut third) = (again(&connected), again(&disconnected));
         assert!(futures::poll!(&mut second).is_pending() && futures::poll!(&mut third).is_pending());
         disconnected.cancel();
         assert!(third.await.is_err_and(|failure| failure.code == ErrorCode::Unavailable));
@@ -158,7 +162,7 @@ mod tests {
         assert_eq!(first.await.unwrap(), Some(Ok(7)));
         assert_eq!(second.await.unwrap(), None::<()>);
         assert_eq!(
-            rereads.rechunk(one, &here, async { 8 }).await.unwrap(),
+            rereads.rechunk(upload, &connected, async { 8 }).await.unwrap(),
             Some(8),
             "the upload is unregistered"
         );
@@ -166,16 +170,16 @@ mod tests {
 
     #[tokio::test]
     async fn one_tenant_cannot_block_rechunking() {
-        let (rereads, here) = (Rereads::default(), CancellationToken::new());
-        let registration = |tenant, n| (TenantId::from_random(tenant), UploadId::from_random(n));
+        let (rereads, connected) = (Rereads::default(), CancellationToken::new());
+        let upload_of = |tenant, n| (TenantId::from_random(tenant), UploadId::from_random(n));
         let mut many: Vec<_> = (0..2 * RECHUNK_CONCURRENCY as u128)
-            .map(|n| Box::pin(rereads.rechunk(registration(1, n), &here, std::future::pending::<()>())))
+            .map(|n| Box::pin(rereads.rechunk(upload_of(1, n), &connected, std::future::pending::<()>())))
             .collect();
-        for one in &mut many {
-            assert!(futures::poll!(one).is_pending());
+        for rechunking in &mut many {
+            assert!(futures::poll!(rechunking).is_pending());
         }
         let other = rereads
-            .rechunk(registration(2, 100), &here, async { 7 })
+            .rechunk(upload_of(2, 100), &connected, async { 7 })
             .now_or_never()
             .expect("a permit is left");
         assert_eq!(other.unwrap(), Some(7));

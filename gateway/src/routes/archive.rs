@@ -57,15 +57,15 @@ async fn archive(app: &Arc<App>, caller: Authenticated, request: HttpRequest) ->
     let mut permit = app.archives.acquire()?;
     let directory = path.into_directory().as_str().to_owned();
     let source = Arc::new(ArchiveSource { app: Arc::clone(app), caller, directory });
-    let first = source.list(None, LIST_PAGE_INLINE_MAX).await?;
+    let first_page = source.list(None, LIST_PAGE_INLINE_MAX).await?;
     if format == ArchiveFormat::Zip {
-        permit.reserve(source.index_size(format, &first).await?)?;
+        permit.reserve(source.index_size(format, &first_page).await?)?;
     }
     let (trailer_sender, trailers) = oneshot::channel();
     let archive = Archive::new(format);
     let (omitted, renamed) = (Report::default(), Report::default());
-    let work = ArchiveWriter { source, format, archive, permit, index_size: 0, omitted, renamed };
-    let stream = spawn_producer(1, |sender| work.run(first, sender, trailer_sender)).await?;
+    let writer = ArchiveWriter { source, format, archive, permit, index_size: 0, omitted, renamed };
+    let stream = spawn_producer(1, |sender| writer.run(first_page, sender, trailer_sender)).await?;
     let mut reply = Response::new(ReplyBody::chunked(stream, trailers));
     let headers = reply.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(format.media_type()));
@@ -117,20 +117,20 @@ impl ArchiveSource {
     }
 
     /// Returns the cursor for the next page, if there is one.
-    fn next(&self, page: &Page) -> Option<String> {
+    fn next_cursor(&self, page: &Page) -> Option<String> {
         page.entries.last().filter(|_| page.more).map(|last| self.relative(&last.path).to_owned())
     }
 
     /// Computes the size in bytes of the archive's in-memory index. Stops listing once the limit is exceeded.
-    async fn index_size(&self, format: ArchiveFormat, first: &Page) -> Result<usize, Failure> {
+    async fn index_size(&self, format: ArchiveFormat, first_page: &Page) -> Result<usize, Failure> {
         let page_bytes = |page: &Page| -> usize {
             page.entries.iter().map(|entry| index_bytes(format, self.relative(&entry.path))).sum()
         };
-        let (mut bytes, mut after) = (page_bytes(first), self.next(first));
+        let (mut bytes, mut after) = (page_bytes(first_page), self.next_cursor(first_page));
         while after.is_some() && bytes <= ARCHIVE_INDEX_BYTES_MAX {
             let page = self.list(after, LIST_PAGE_DEFAULT).await?;
             bytes += page_bytes(&page);
-            after = self.next(&page);
+            after = self.next_cursor(&page);
         }
         Ok(bytes)
     }
@@ -167,7 +167,7 @@ struct ListedEntry {
 /// Yields entries in order, opening several small files ahead. Each open runs in its own task: buffered
 /// futures are not polled while the client is slow, and could hold resources that other requests need.
 fn prefetch_files<T, F>(
-    listed: Vec<ListedEntry>,
+    entries: Vec<ListedEntry>,
     open: impl Fn(String) -> F + Send,
 ) -> impl Stream<Item = (ListedEntry, Option<Result<T, Failure>>)> + Send + Unpin
 where
@@ -186,7 +186,7 @@ where
         }
         .boxed()
     };
-    futures::stream::iter(listed).map(opening).buffered(ARCHIVE_PREFETCH_FILES)
+    futures::stream::iter(entries).map(opening).buffered(ARCHIVE_PREFETCH_FILES)
 }
 
 /// A list of entries, one per line, that is appended to the archive. Its text is bounded; its count is exact.
@@ -243,7 +243,7 @@ impl ArchiveWriter {
         trailer_sender: oneshot::Sender<HeaderMap>,
     ) -> Result<(), Failure> {
         loop {
-            let after = self.source.next(&page);
+            let after = self.source.next_cursor(&page);
             self.send_page(page, &sender).await?;
             let Some(after) = after else { break };
             page = self.source.list(Some(after), LIST_PAGE_INLINE_MAX).await?;
@@ -267,7 +267,7 @@ impl ArchiveWriter {
 
     async fn send_page(&mut self, page: Page, sender: &mpsc::Sender<StreamItem>) -> Result<(), Failure> {
         // Drop the other fields, so that they do not occupy memory while the client is slow.
-        let listed = page.entries.into_iter().map(|entry| ListedEntry {
+        let entries = page.entries.into_iter().map(|entry| ListedEntry {
             path: entry.path,
             kind: entry.kind,
             size: entry.size,
@@ -275,18 +275,18 @@ impl ArchiveWriter {
             is_unreadable: entry.content_hash.is_none(),
         });
         let source = Arc::clone(&self.source);
-        let reader = Arc::clone(&source);
-        let mut opened = prefetch_files(listed.collect(), move |path| {
-            let reader = Arc::clone(&reader);
-            async move { reader.open(path).await }
+        let task_source = Arc::clone(&source);
+        let mut opened = prefetch_files(entries.collect(), move |path| {
+            let task_source = Arc::clone(&task_source);
+            async move { task_source.open(path).await }
         });
         while let Some((entry, opened)) = opened.next().await {
             let (name, is_unreadable) = (source.relative(&entry.path), entry.is_unreadable);
             match (entry.kind, opened) {
                 (EntryKind::Directory, _) => {
                     let archive_entry = ArchiveEntry { name, size: 0, modified_ms: entry.modified_ms };
-                    let head = self.head(archive_entry)?;
-                    send(sender, head).await?;
+                    let entry_header = self.entry_header(archive_entry)?;
+                    send(sender, entry_header).await?;
                 }
                 (EntryKind::File, Some(opened)) => {
                     self.send_file((name, is_unreadable), opened, sender).await?
@@ -316,13 +316,14 @@ impl ArchiveWriter {
             }
             Err(reason) => return Err(reason),
         };
-        let head = self.head(ArchiveEntry { name, size: entry.size, modified_ms: entry.modified_ms })?;
-        send(sender, head).await?;
+        let entry_header =
+            self.entry_header(ArchiveEntry { name, size: entry.size, modified_ms: entry.modified_ms })?;
+        send(sender, entry_header).await?;
         forward(sender, body, |bytes| self.archive.data(bytes)).await?;
-        self.send_tail(sender).await
+        self.send_entry_footer(sender).await
     }
 
-    fn head(&mut self, archive_entry: ArchiveEntry<'_>) -> Result<Vec<u8>, Failure> {
+    fn entry_header(&mut self, archive_entry: ArchiveEntry<'_>) -> Result<Vec<u8>, Failure> {
         let name = entry_name(archive_entry.name);
         if name != archive_entry.name {
             self.renamed.push(&name);
@@ -331,13 +332,13 @@ impl ArchiveWriter {
         // Files may have been added since the index size was computed.
         self.index_size += index_bytes(self.format, archive_entry.name);
         self.permit.reserve(self.index_size)?;
-        Ok(self.archive.head(archive_entry))
+        Ok(self.archive.entry_header(archive_entry))
     }
 
-    async fn send_tail(&mut self, sender: &mpsc::Sender<StreamItem>) -> Result<(), Failure> {
-        match self.archive.tail() {
-            tail if tail.is_empty() => Ok(()),
-            tail => send(sender, tail).await,
+    async fn send_entry_footer(&mut self, sender: &mpsc::Sender<StreamItem>) -> Result<(), Failure> {
+        match self.archive.entry_footer() {
+            entry_footer if entry_footer.is_empty() => Ok(()),
+            entry_footer => send(sender, entry_footer).await,
         }
     }
 
@@ -351,10 +352,11 @@ impl ArchiveWriter {
         let deps = &self.source.app.deps;
         let name = format!("haystore-{kind}-{:08x}.txt", deps.random.u32());
         let modified_ms = deps.clock.wall_ms();
-        let head = self.head(ArchiveEntry { name: &name, size: text.len() as u64, modified_ms })?;
-        send(sender, head).await?;
+        let entry_header =
+            self.entry_header(ArchiveEntry { name: &name, size: text.len() as u64, modified_ms })?;
+        send(sender, entry_header).await?;
         forward(sender, ReplyBody::full(text.into()), |bytes| self.archive.data(bytes)).await?;
-        self.send_tail(sender).await
+        self.send_entry_footer(sender).await
     }
 }
 
@@ -388,11 +390,11 @@ mod tests {
             modified_ms: 0,
             is_unreadable: false,
         };
-        let needed = Arc::new(tokio::sync::Mutex::new(()));
+        let shared_lock = Arc::new(tokio::sync::Mutex::new(()));
         let mut files = prefetch_files(["a", "b", "c"].map(file).into(), |_| {
-            let needed = Arc::clone(&needed);
+            let shared_lock = Arc::clone(&shared_lock);
             async move {
-                let _held = needed.lock().await;
+                let _held = shared_lock.lock().await;
                 tokio::task::yield_now().await;
                 Ok(())
             }
@@ -400,8 +402,8 @@ mod tests {
         let (first, opened) = files.next().await.unwrap();
         assert!(first.path == "a" && matches!(opened, Some(Ok(()))));
         // Simulate a slow client by not polling the stream.
-        let others = tokio::time::timeout(Duration::from_secs(30), needed.lock()).await;
-        assert!(others.is_ok(), "a prefetched open still holds the lock");
+        let locked = tokio::time::timeout(Duration::from_secs(30), shared_lock.lock()).await;
+        assert!(locked.is_ok(), "a prefetched open still holds the lock");
     }
 
     #[tokio::test]
@@ -411,25 +413,32 @@ mod tests {
         let token = HeaderValue::try_from(format!("Bearer {token}")).unwrap();
         let headers = HeaderMap::from_iter([(http::header::AUTHORIZATION, token)]);
         // The token was valid when the archive started.
-        let then = ManualClock::at(1_000);
-        let authenticated = Authenticated::from_headers(&headers, (&app.tokens, &app.issuers), then.as_ref());
+        let start_clock = ManualClock::at(1_000);
+        let authenticated =
+            Authenticated::from_headers(&headers, (&app.tokens, &app.issuers), start_clock.as_ref());
         let caller = authenticated.await.unwrap();
         let source = ArchiveSource { app, caller, directory: String::new() };
-        let listed = source.list(None, 1).await.err().map(|error| error.code);
-        let opened = source.open("a".to_owned()).await.err().map(|error| error.code);
-        assert_eq!((listed, opened), (Some(ErrorCode::Unauthenticated), Some(ErrorCode::Unauthenticated)));
+        let list_error = source.list(None, 1).await.err().map(|error| error.code);
+        let open_error = source.open("a".to_owned()).await.err().map(|error| error.code);
+        assert_eq!(
+            (list_error, open_error),
+            (Some(ErrorCode::Unauthenticated), Some(ErrorCode::Unauthenticated))
+        );
     }
 
     #[test]
     fn only_per_file_errors_are_skipped() {
-        let omitted = |code, is_unreadable| may_skip(&Failure::new(code, "refused"), is_unreadable);
+        let is_skipped = |code, is_unreadable| may_skip(&Failure::new(code, "refused"), is_unreadable);
         assert_eq!(
-            [true, false].map(|is_unreadable| omitted(ErrorCode::Forbidden, is_unreadable)),
+            [true, false].map(|is_unreadable| is_skipped(ErrorCode::Forbidden, is_unreadable)),
             [true, false]
         );
-        assert_eq!([true, false].map(|is_unreadable| omitted(ErrorCode::NotFound, is_unreadable)), [true; 2]);
         assert_eq!(
-            [true, false].map(|is_unreadable| omitted(ErrorCode::Unavailable, is_unreadable)),
+            [true, false].map(|is_unreadable| is_skipped(ErrorCode::NotFound, is_unreadable)),
+            [true; 2]
+        );
+        assert_eq!(
+            [true, false].map(|is_unreadable| is_skipped(ErrorCode::Unavailable, is_unreadable)),
             [false; 2]
         );
     }

@@ -110,7 +110,7 @@ async fn begin(
 }
 
 async fn offset(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Reply, HttpError> {
-    let handle = UploadHandle::named(app, caller, name).await?;
+    let handle = UploadHandle::authenticate_and_parse(app, caller, name).await?;
     let (is_complete, offset, size, ttl_ms) = match handle.find(app).await? {
         UploadStatus::Open(upload) => {
             let ttl_ms = upload.expires_ms.saturating_sub(app.deps.clock.wall_ms());
@@ -144,12 +144,12 @@ async fn append(
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
     // By default, an error concerns the upload and is not the final response for the file.
-    append_to(app, UploadHandle::named(app, caller, name).await?, request).await.map_err(|http_error| {
-        match http_error.has_header(&COMPLETE) {
+    append_to(app, UploadHandle::authenticate_and_parse(app, caller, name).await?, request).await.map_err(
+        |http_error| match http_error.has_header(&COMPLETE) {
             true => http_error,
             false => http_error.with_header(COMPLETE, complete_header_value(false)),
-        }
-    })
+        },
+    )
 }
 
 async fn append_to(app: &Arc<App>, handle: UploadHandle, request: HttpRequest) -> Result<Reply, HttpError> {
@@ -213,13 +213,13 @@ async fn record_size(
     app: &App,
     handle: &UploadHandle,
     upload: Upload,
-    (headers, last): (&HeaderMap, Option<u64>),
+    (headers, final_body_bytes): (&HeaderMap, Option<u64>),
 ) -> Result<Upload, HttpError> {
-    let ends = last.map(|length| upload.progress.bytes.saturating_add(length));
+    let implied_size = final_body_bytes.map(|length| upload.progress.bytes.saturating_add(length));
     let declared = header_byte_count(headers, &UPLOAD_LENGTH)?;
-    let known = [upload.size, declared, ends].into_iter().flatten();
-    let Some(size) = known.clone().next() else { return Ok(upload) };
-    if known.into_iter().any(|other| other != size) {
+    let sizes = [upload.size, declared, implied_size].into_iter().flatten();
+    let Some(size) = sizes.clone().next() else { return Ok(upload) };
+    if sizes.into_iter().any(|other| other != size) {
         return Err(invalid_argument("the declared lengths of the upload are inconsistent").into());
     }
     if upload.size.is_none() {
@@ -229,7 +229,7 @@ async fn record_size(
 }
 
 async fn cancel(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Reply, HttpError> {
-    let handle = UploadHandle::named(app, caller, name).await?;
+    let handle = UploadHandle::authenticate_and_parse(app, caller, name).await?;
     handle.abort(app).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }

@@ -25,7 +25,7 @@ use super::write_reply::{receive_error, written_entry};
 use super::{ietf_start, tree};
 use crate::app::{App, token};
 use crate::auth::Authenticated;
-use crate::compose::{Origin, Piece, Target, build_file, retry_on_conflict};
+use crate::compose::{ByteSource, Segment, Target, build_file, retry_on_conflict};
 use crate::ingest::body::BodyReader;
 use crate::ingest::chunk::{BufferedChunk, Chunker, Start};
 use crate::ingest::digest::{Digest, check_digest};
@@ -111,22 +111,22 @@ impl PatchBody {
         if length.is_some_and(|length| length <= SMALL_BODY_BYTES_MAX as u64) {
             let reader = BodyReader::new(body, length, app.body_rules(head.version), app.deps.clock.clone());
             let mut chunker = Chunker::new(reader, app.uploads.clone(), CHUNK_BYTES_MAX);
-            let Start::Small(full) =
-                chunker.start().await.map_err(|fault| receive_error(app, fault.into()))?
+            let Start::Small(buffered) =
+                chunker.start().await.map_err(|error| receive_error(app, error.into()))?
             else {
                 return Err(HttpError::new(
                     ErrorCode::Internal,
                     "the body is longer than its declared length",
                 ));
             };
-            check_digest(digest, hash_of(&full.data).await?.0)?;
-            app.meters.received_bytes.increment(full.data.len() as u64);
-            return Ok(Self::Small(full));
+            check_digest(digest, hash_of(&buffered.data).await?.0)?;
+            app.meters.received_bytes.increment(buffered.data.len() as u64);
+            return Ok(Self::Small(buffered));
         }
         let put =
             PutFile::new(String::new(), Attributes::default(), NewIds::generate(app.deps.random.as_ref()));
         let id = UploadId::from_random(app.deps.random.u128());
-        let new = BeginUpload {
+        let command = BeginUpload {
             upload: id,
             file: put,
             size: length,
@@ -135,7 +135,7 @@ impl PatchBody {
             client_metadata: String::new(),
             ttl_ms: TEMPORARY_UPLOAD_TTL.as_millis() as u64,
         };
-        let handle = begin(app, caller, new).await?;
+        let handle = begin(app, caller, command).await?;
         let appended = async {
             let upload = handle.open(app).await?;
             append_body(app, (handle, upload), (head, body), digest.map(Digest::Sha256)).await?;
@@ -150,16 +150,16 @@ impl PatchBody {
         }
     }
 
-    fn piece(&self) -> Piece {
+    fn segment(&self) -> Segment {
         match self {
-            Self::Small(full) => Piece::Bytes(full.data.clone()),
-            Self::Uploaded(handle, upload) => Origin::upload(handle, upload).whole(),
+            Self::Small(buffered) => Segment::Bytes(buffered.data.clone()),
+            Self::Uploaded(handle, upload) => ByteSource::upload(handle, upload).whole(),
         }
     }
 
     fn size(&self) -> u64 {
         match self {
-            Self::Small(full) => full.data.len() as u64,
+            Self::Small(buffered) => buffered.data.len() as u64,
             Self::Uploaded(_, upload) => upload.progress.bytes,
         }
     }
@@ -167,11 +167,11 @@ impl PatchBody {
     /// Returns the body's fingerprint, which identifies an idempotent retry.
     async fn content_hash(&self, app: &App) -> Result<ContentHash, Failure> {
         match self {
-            Self::Small(full) => hash_of(&full.data).await,
+            Self::Small(buffered) => hash_of(&buffered.data).await,
             Self::Uploaded(handle, upload) => {
-                let mut list = ContentHashBuilder::default();
-                list.add(app, handle, upload, &CancellationToken::new()).await?;
-                Ok(list.content_hash())
+                let mut hash_builder = ContentHashBuilder::default();
+                hash_builder.add(app, handle, upload, &CancellationToken::new()).await?;
+                Ok(hash_builder.content_hash())
             }
         }
     }
@@ -346,21 +346,21 @@ async fn try_patch(
         }
         Err(error) => return Err(error),
     };
-    let (origin, version) = Origin::file(target.caller, target.put.path.clone(), &entry)?;
-    let (first, next) = match position {
+    let (source, version) = ByteSource::file(target.caller, target.put.path.clone(), &entry)?;
+    let (start, end) = match position {
         Position::End => (entry.size, entry.size),
-        Position::At(first, _) if first > entry.size => {
+        Position::At(start, _) if start > entry.size => {
             let message =
                 format!("the range starts beyond the end of the file, which has {} bytes", entry.size);
             return Err(Failure::new(ErrorCode::RangeNotSatisfiable, message));
         }
-        Position::At(first, last) => (first, last.saturating_add(1)),
+        Position::At(start, last) => (start, last.saturating_add(1)),
     };
-    let pieces = [origin.part(0, first), data.piece(), origin.part(next, entry.size)];
-    let pieces: Vec<Piece> = pieces.into_iter().filter(|piece| !piece.is_empty()).collect();
+    let segments = [source.slice(0, start), data.segment(), source.slice(end, entry.size)];
+    let segments: Vec<Segment> = segments.into_iter().filter(|segment| !segment.is_empty()).collect();
     let attributes = Attributes { content_type: entry.content_type, user_metadata: entry.user_metadata };
     let put = target.put.clone().with_attributes(attributes);
-    build_file(app, &Target { put, ..target.clone() }, &pieces, &[version]).await
+    build_file(app, &Target { put, ..target.clone() }, &segments, &[version]).await
 }
 
 /// Creates the missing file for an append. If another request creates it first, `source_changed` triggers a
@@ -369,7 +369,7 @@ async fn create_for_append(app: &Arc<App>, target: &Target, data: &PatchBody) ->
     let condition = Condition { if_none_match_any: true, ..target.put.condition.clone() };
     let must_exist = condition.if_match_any || !condition.if_match.is_empty();
     let put = PutFile { condition, ..target.put.clone() };
-    match build_file(app, &Target { put, ..target.clone() }, &[data.piece()], &[]).await {
+    match build_file(app, &Target { put, ..target.clone() }, &[data.segment()], &[]).await {
         Err(error) if error.code == ErrorCode::PreconditionFailed && !must_exist => {
             let message = "another request created the file concurrently; try again";
             Err(Failure::new(ErrorCode::SourceChanged, message))

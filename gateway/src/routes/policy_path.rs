@@ -74,9 +74,9 @@ mod tests {
             since_ms: 0,
         };
         let error_for = |members: &[Member]| not_mounted("shared/lab/in", members);
-        let failure = error_for(&[member("asked", false), member("acme", true), member("globex", true)]);
+        let failure = error_for(&[member("invited", false), member("acme", true), member("globex", true)]);
         assert_eq!(failure.code, ErrorCode::NotFound);
         assert!(failure.message.ends_with(" /tenant:acme/shared/lab/in"), "{}", failure.message);
-        assert!(!error_for(&[member("asked", false)]).message.contains("tenant:"), "no member has joined");
+        assert!(!error_for(&[member("invited", false)]).message.contains("tenant:"), "no member has joined");
     }
 }

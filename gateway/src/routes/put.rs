@@ -29,7 +29,8 @@ use crate::request::conditions::{Conditions, unsatisfiable_if_match};
 use crate::request::path::{TreePath, directory_has_no_content};
 use crate::request::{digest, idempotency};
 
-/// With the value `?1`, requests the ETag that the body would have with fixed-size chunks.
+/// With the value `?1`, requests the "sent" ETag: the one that the body would have with fixed-size chunks,
+/// which the client can compute itself.
 const WANT_SENT_ETAG: &str = "x-haystore-want-sent-etag";
 
 const HEADERS: [Parameter; 8] = [

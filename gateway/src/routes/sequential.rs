@@ -60,7 +60,7 @@ pub(super) async fn create(
     caller: Authenticated,
     params: UploadParams,
 ) -> Result<UploadHandle, Failure> {
-    let new = BeginUpload {
+    let command = BeginUpload {
         upload: UploadId::from_random(app.deps.random.u128()),
         file: params.put(app),
         size: params.size,
@@ -69,7 +69,7 @@ pub(super) async fn create(
         client_metadata: params.note.to_text(),
         ttl_ms: UPLOAD_TTL_DEFAULT.as_millis() as u64,
     };
-    begin(app, caller, new).await
+    begin(app, caller, command).await
 }
 
 /// Appends a request body to an upload and returns the new offset. A body with a digest is added atomically.
@@ -101,9 +101,9 @@ pub(super) async fn append_body(
             }
         }
     };
-    let Appended { end, fault } =
+    let Appended { end, error } =
         run_detached(app, work).await?.map_err(|failure| receive_error(app, failure))?;
-    match fault {
+    match error {
         None => Ok(end),
         Some(failure) => {
             let end = match failure.code {

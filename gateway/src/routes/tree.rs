@@ -29,8 +29,8 @@ pub(super) async fn open_for_write(
 /// See [`open_for_write`].
 pub(super) async fn parse_lookup(app: &App, caller: Authenticated, raw: &str) -> Result<Lookup, Failure> {
     let path = TreePath::parse(raw)?;
-    let named = path.tenant().filter(|_| !path.is_root() && path.depth_below_mounts().is_none());
-    match named.map(str::to_owned) {
+    let tenant_name = path.tenant().filter(|_| !path.is_root() && path.depth_below_mounts().is_none());
+    match tenant_name.map(str::to_owned) {
         Some(tenant) => Ok(Lookup { path: path.into_string(), caller, tenant }),
         None => open(app, caller, path).await.map(|(path, caller)| Lookup::new(path.into_string(), caller)),
     }

@@ -132,8 +132,8 @@ async fn options(app: &Arc<App>, caller: Authenticated) -> Result<Reply, HttpErr
 /// Dispatches a tus request, and adds the protocol's headers and status codes to the response.
 async fn dispatch(call: Call<'_>) -> Result<Reply, HttpError> {
     let Call { app, caller, params: (name, _), request } = call;
-    let known = app.whoami(&caller).await;
-    known.map_err(|failure| HttpError::from(failure).with_header(TUS_RESUMABLE, VERSION))?;
+    let verified = app.whoami(&caller).await;
+    verified.map_err(|failure| HttpError::from(failure).with_header(TUS_RESUMABLE, VERSION))?;
     let headers = &request.head.headers;
     if header_text(headers, &TUS_RESUMABLE)? != Some("1.0.0") {
         let http_error = HttpError::new(ErrorCode::PreconditionFailed, "send Tus-Resumable: 1.0.0");
@@ -190,12 +190,12 @@ async fn parse_new_upload(
     caller: Authenticated,
     headers: &HeaderMap,
 ) -> Result<(UploadParams, Authenticated), HttpError> {
-    let declared = header_text(headers, &METADATA)?.unwrap_or_default();
-    let pairs = metadata(declared)?;
+    let metadata_header = header_text(headers, &METADATA)?.unwrap_or_default();
+    let pairs = metadata(metadata_header)?;
     let find = |names: &[&str]| {
         names
             .iter()
-            .find_map(|name| pairs.iter().find(|(known, value)| known == name && !value.is_empty()))
+            .find_map(|name| pairs.iter().find(|(key, value)| key == name && !value.is_empty()))
             .map(|(_, value)| value.as_str())
     };
     let concat = header_text(headers, &CONCAT)?.unwrap_or_default();
@@ -234,7 +234,7 @@ async fn parse_new_upload(
         digest: None,
         note: UploadNote {
             path: requested_path,
-            metadata: declared.to_owned(),
+            metadata: metadata_header.to_owned(),
             concat: concat.to_owned(),
             ..UploadNote::default()
         },

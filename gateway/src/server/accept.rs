@@ -43,9 +43,9 @@ pub(crate) async fn run(app: Arc<App>, listener: TcpListener, shutdown: Cancella
                     () = shutdown.cancelled() => break,
                     connection_permit = limit.take(&activity) => connection_permit,
                 };
-                let (shared, builder) = (Arc::clone(&app), Arc::clone(&builder));
+                let (task_app, builder) = (Arc::clone(&app), Arc::clone(&builder));
                 app.tasks.spawn(connection(
-                    shared,
+                    task_app,
                     builder,
                     stream,
                     (activity, connection_permit),
@@ -80,7 +80,8 @@ fn builder(idle_timeout: Duration) -> auto::Builder<TokioExecutor> {
         .initial_connection_window_size(HTTP2_STREAM_WINDOW_BYTES * 8)
         .max_header_list_size(HTTP_HEADER_BYTES_MAX as u32)
         .max_send_buf_size(HTTP_HEADER_BYTES_MAX)
-        // A synchronous client answers no ping while it is idle, so the two must add up to the idle timeout.
+        // A synchronous client answers no ping while it is idle, so the ping interval and the ping timeout
+        // must add up to the idle timeout.
         .keep_alive_interval(idle_timeout / 2)
         .keep_alive_timeout(idle_timeout / 2);
     builder
@@ -125,22 +126,22 @@ async fn connection(
         // small.
         move |request| Box::pin(serve(Arc::clone(&app), activity.begin(), request))
     });
-    let mut served = pin!(builder.serve_connection(io, service));
+    let mut connection = pin!(builder.serve_connection(io, service));
     let (mut is_shutting_down, mut is_closing) = (false, false);
     let check_interval = STALL_CHECK_INTERVAL.min(app.config.header_timeout);
-    let ended = loop {
+    let result = loop {
         tokio::select! {
-            ended = served.as_mut() => break ended,
+            result = connection.as_mut() => break result,
             () = shutdown.cancelled(), if !is_shutting_down => {
                 is_shutting_down = true;
-                served.as_mut().graceful_shutdown();
+                connection.as_mut().graceful_shutdown();
             }
             () = activity.close_requested(), if !is_shutting_down => match activity.idle_for().is_zero() {
                 true => {}
                 // Shut down gracefully first, as for an idle connection below.
                 false if activity.had_requests() && !is_closing => {
                     is_closing = true;
-                    served.as_mut().graceful_shutdown();
+                    connection.as_mut().graceful_shutdown();
                 }
                 false => break Ok(()),
             },
@@ -155,14 +156,14 @@ async fn connection(
                     // On HTTP/2, send GOAWAY first, because a request may already be in transit.
                     Idleness::TimedOut if !is_closing => {
                         is_closing = true;
-                        served.as_mut().graceful_shutdown();
+                        connection.as_mut().graceful_shutdown();
                     }
                     Idleness::TimedOut | Idleness::NeverUsed => break Ok(()),
                 }
             }
         }
     };
-    if let Err(error) = ended {
+    if let Err(error) = result {
         tracing::debug!(%error, "connection failed");
     }
     app.meters.connections.decrement(1.0);

@@ -161,9 +161,11 @@ mod tests {
         let partial_headers = BufferGauge::default();
         let new = || Activity::new(partial_headers.clone(), ManualClock::at(0));
         let many: Vec<_> = (0..4_000).map(|_| new()).collect();
-        let in_two = |u: &Arc<Activity>| u.record_read(30_000).and_then(|()| u.record_read(30_000));
-        let error = many.iter().filter(|u| in_two(u).is_err()).count();
-        assert!(error > 3_000, "{error}");
+        let read_in_two_steps = |activity: &Arc<Activity>| {
+            activity.record_read(30_000).and_then(|()| activity.record_read(30_000))
+        };
+        let rejected = many.iter().filter(|activity| read_in_two_steps(activity).is_err()).count();
+        assert!(rejected > 3_000, "{rejected}");
         new().record_read(HTTP_SHORT_HEADERS_BYTES).unwrap();
         new()
             .record_read(HTTP_SHORT_HEADERS_BYTES + 1)

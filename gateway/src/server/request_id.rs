@@ -23,15 +23,15 @@ mod tests {
     #[test]
     fn only_well_formed_ids_are_adopted() {
         let random = SeededRandom::shared(1);
-        let of = |value: &'static str| {
+        let id_for = |value: &'static str| {
             let mut map = HeaderMap::new();
             map.insert(REQUEST_ID, HeaderValue::from_static(value));
             request_id(&map, random.as_ref()).to_string()
         };
-        assert_eq!(of("0123456789abcdef"), "0123456789abcdef");
+        assert_eq!(id_for("0123456789abcdef"), "0123456789abcdef");
         for bad in ["", "short", "0123456789abcdeg", "0123456789abcdef0", "a b c d e f g h "] {
-            assert_ne!(of(bad), bad);
-            assert_eq!(of(bad).len(), 16);
+            assert_ne!(id_for(bad), bad);
+            assert_eq!(id_for(bad).len(), 16);
         }
     }
 }

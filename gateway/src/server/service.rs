@@ -94,12 +94,12 @@ async fn admit_and_route(
             let (body, unread) = RequestBody::new(body, &head);
             drop(body);
             let mut reply = HttpError::from(failure).into_reply();
-            unread.settle(&mut reply, &app.tasks, in_flight).await;
+            unread.drain_or_close(&mut reply, &app.tasks, in_flight).await;
             return reply;
         }
     };
-    let record_request = routes::answer(app, in_flight, permit.clone(), request);
-    let mut reply = context.scope(record_request).instrument(span).await;
+    let response = routes::answer(app, in_flight, permit.clone(), request);
+    let mut reply = context.scope(response).instrument(span).await;
     // Hold the permit until the last byte has been handed to the connection.
     reply.body_mut().keep(permit);
     reply

@@ -114,18 +114,18 @@ mod tests {
     async fn blocked_write_is_detected() {
         let clock = ManualClock::at(0);
         let stall_timer = StallTimer::new(clock.clone());
-        let (near, mut far) = tokio::io::duplex(8);
+        let (server_side, mut client_side) = tokio::io::duplex(8);
         let activity = Activity::new(BufferGauge::default(), clock.clone());
-        let mut near = MonitoredStream::new(near, stall_timer.clone(), Arc::clone(&activity));
-        near.write_all(b"12345678").await.unwrap();
+        let mut server_side = MonitoredStream::new(server_side, stall_timer.clone(), Arc::clone(&activity));
+        server_side.write_all(b"12345678").await.unwrap();
         assert_eq!(stall_timer.stalled_for(), Duration::ZERO);
-        let mut blocked = Box::pin(near.write_all(b"9"));
+        let mut blocked = Box::pin(server_side.write_all(b"9"));
         assert!(futures::poll!(&mut blocked).is_pending());
         clock.advance(Duration::from_secs(7));
         assert!(futures::poll!(&mut blocked).is_pending());
         assert_eq!(stall_timer.stalled_for(), Duration::from_secs(7));
         assert_eq!(activity.idle_for(), Duration::ZERO, "a connection with a blocked write is not idle");
-        far.read_u8().await.unwrap();
+        client_side.read_u8().await.unwrap();
         blocked.await.unwrap();
         assert_eq!(
             (stall_timer.stalled_for(), activity.idle_for()),

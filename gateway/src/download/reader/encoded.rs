@@ -21,7 +21,7 @@ const DECRYPT_BYTES_MAX: u32 = (RPC_BULK_PART_BYTES - 2 * DOWNLOAD_PIECE_BYTES) 
 impl Reader<'_> {
     /// Returns the next decoded bytes: as many as fit one RPC part together with their stored form.
     pub(super) async fn next_decoded(&mut self) -> Result<Bytes, Failure> {
-        match self.decoded().await {
+        match self.read_and_decode().await {
             Ok((bytes, frames)) => {
                 self.frames = frames;
                 Ok(bytes)
@@ -41,7 +41,7 @@ impl Reader<'_> {
         }
     }
 
-    async fn decoded(&mut self) -> Result<(Bytes, Option<Frames>), Failure> {
+    async fn read_and_decode(&mut self) -> Result<(Bytes, Option<Frames>), Failure> {
         if self.range.located.copy.codec.inner() == Codec::PLAIN {
             let Range { start, end } = self.range.start..self.range.end;
             let limit = start.saturating_add(DECRYPT_BYTES_MAX);
@@ -73,25 +73,25 @@ impl Reader<'_> {
 
     /// Reads a range of the needle's data, and decrypts it if necessary.
     async fn read_stored(&mut self, stored: Range<u32>) -> Result<Bytes, Failure> {
-        let LocatedChunk { chunk, copy, lock, .. } = &self.range.located;
-        let Some(seal) = copy.codec.seal() else { return self.read_raw(stored).await };
+        let LocatedChunk { chunk, copy, key_material, .. } = &self.range.located;
+        let Some(params) = copy.codec.seal() else { return self.read_raw(stored).await };
         if stored.is_empty() {
             return Ok(Bytes::new());
         }
-        let Some(lock) = lock else {
+        let Some(key_material) = key_material else {
             let message = "the filer returned an encrypted copy without its key";
             return Err(Failure::new(ErrorCode::Internal, message));
         };
-        let key = self.app.secrets.content_key(lock, (&chunk.hash, seal.key)).await?;
+        let key = self.app.secrets.content_key(key_material, (&chunk.hash, params.key)).await?;
         let span = FrameSpan::new(stored, copy.stored_bytes);
         let raw = self.read_raw(span.stored.clone()).await?;
-        self.app.chunk_codec.open(key, (seal, span), raw).await
+        self.app.chunk_codec.decrypt(key, (params, span), raw).await
     }
 
     /// Reads stored bytes without decoding. Large reads use the bulk connection, as for plain chunks, so that
     /// they do not delay small calls.
     async fn read_raw(&mut self, stored: Range<u32>) -> Result<Bytes, Failure> {
-        if let Some(bytes) = self.staged(stored.clone())? {
+        if let Some(bytes) = self.staged_bytes(stored.clone())? {
             return Ok(bytes);
         }
         let range = self.needle_range(stored)?;

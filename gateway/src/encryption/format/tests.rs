@@ -24,30 +24,30 @@ fn noise(bytes: usize) -> Vec<u8> {
     data
 }
 
-fn sealed(data: &[u8]) -> (EncryptionParams, Vec<u8>) {
-    key(data).seal(id(1), Codec::PLAIN, data).unwrap()
+fn encrypt(data: &[u8]) -> (EncryptionParams, Vec<u8>) {
+    key(data).encrypt(id(1), Codec::PLAIN, data).unwrap()
 }
 
-fn open(
+fn decrypt(
     data: &[u8],
-    seal: EncryptionParams,
+    params: EncryptionParams,
     stored: &[u8],
     range: Range<u32>,
 ) -> Result<Vec<u8>, CipherError> {
     let span = FrameSpan::new(range, stored.len() as u32);
     let part = stored.get(span.stored.start as usize..span.stored.end as usize).ok_or(CipherError)?;
-    key(data).open(seal, &span, part)
+    key(data).decrypt(params, &span, part)
 }
 
-fn whole(data: &[u8], seal: EncryptionParams, stored: &[u8]) -> Result<Vec<u8>, CipherError> {
-    open(data, seal, stored, 0..plaintext_bytes(stored.len() as u32)?)
+fn decrypt_all(data: &[u8], params: EncryptionParams, stored: &[u8]) -> Result<Vec<u8>, CipherError> {
+    decrypt(data, params, stored, 0..plaintext_bytes(stored.len() as u32)?)
 }
 
 /// The format must stay readable for as long as any disk holds it.
 #[test]
 fn golden_bytes_of_encrypted_content() {
     let secret = Secret([7; 32]);
-    let (seal, stored) = secret.content_key(&hash(b"abc")).seal(id(1), Codec::PLAIN, b"abc").unwrap();
+    let (params, stored) = secret.content_key(&hash(b"abc")).encrypt(id(1), Codec::PLAIN, b"abc").unwrap();
     // Recompute the bytes with plain HMAC and AES-GCM, following docs/formats/encryption.md.
     let hmac = |key: &[u8], text: &[&[u8]]| -> [u8; 32] {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), &text.concat());
@@ -55,7 +55,7 @@ fn golden_bytes_of_encrypted_content() {
     };
     let content = hmac(&[7; 32], &[b"haystore content 1: ", &hash(b"abc").0]);
     let salt = hmac(&content, &[b"haystore salt 1: ", &[0, 0], b"abc"]);
-    assert_eq!(seal.needle.0.to_be_bytes(), salt[..16]);
+    assert_eq!(params.needle.0.to_be_bytes(), salt[..16]);
     let header = [&[1][..], id(1).as_bytes(), &salt[..16]].concat();
     let frames = hmac(&content, &[b"haystore frames 1: ", &header]);
     let mut frame = b"abc".to_vec();
@@ -66,19 +66,39 @@ fn golden_bytes_of_encrypted_content() {
 
 #[test]
 fn all_lengths_and_ranges_round_trip() {
-    let edge = FRAME_BYTES - HEADER_BYTES;
-    for bytes in [1, 2, 100, edge - 1, edge, edge + 1, edge + FRAME_BYTES, edge + FRAME_BYTES + 1, 200_000] {
+    let first_frame_bytes = FRAME_BYTES - HEADER_BYTES;
+    for bytes in [
+        1,
+        2,
+        100,
+        first_frame_bytes - 1,
+        first_frame_bytes,
+        first_frame_bytes + 1,
+        first_frame_bytes + FRAME_BYTES,
+        first_frame_bytes + FRAME_BYTES + 1,
+        200_000,
+    ] {
         let data = noise(bytes);
-        let (seal, stored) = sealed(&data);
+        let (params, stored) = encrypt(&data);
         assert_eq!(
             (stored.len(), plaintext_bytes(stored.len() as u32)),
             (ciphertext_bytes(bytes), Ok(bytes as u32))
         );
-        assert_eq!(whole(&data, seal, &stored).as_ref(), Ok(&data), "{bytes}");
-        let marks = [0, 1, edge - 1, edge, edge + 1, edge + FRAME_BYTES, bytes / 2, bytes - 1, bytes];
-        for from in marks.into_iter().filter(|from| *from < bytes) {
-            for to in marks.into_iter().filter(|to| from < *to && *to <= bytes) {
-                let part = open(&data, seal, &stored, from as u32..to as u32);
+        assert_eq!(decrypt_all(&data, params, &stored).as_ref(), Ok(&data), "{bytes}");
+        let offsets = [
+            0,
+            1,
+            first_frame_bytes - 1,
+            first_frame_bytes,
+            first_frame_bytes + 1,
+            first_frame_bytes + FRAME_BYTES,
+            bytes / 2,
+            bytes - 1,
+            bytes,
+        ];
+        for from in offsets.into_iter().filter(|from| *from < bytes) {
+            for to in offsets.into_iter().filter(|to| from < *to && *to <= bytes) {
+                let part = decrypt(&data, params, &stored, from as u32..to as u32);
                 assert_eq!(part.as_deref(), Ok(&data[from..to]), "{bytes}: {from}..{to}");
             }
         }
@@ -95,13 +115,13 @@ fn all_lengths_and_ranges_round_trip() {
 fn consecutive_reads_fetch_each_frame_once() {
     let (needle_bytes, limit) = (ciphertext_bytes(CHUNK_BYTES_MAX) as u32, 450_000);
     for first in [0, 1, 65_487, 70_000] {
-        let (mut at, mut read) = (first, 0);
-        while at + limit < CHUNK_BYTES_MAX as u32 {
-            let end = frame_aligned_end(at..at + limit);
-            assert!(end > at && end <= at + limit);
-            let stored = FrameSpan::new(at..end, needle_bytes).stored;
-            assert!(read == 0 || stored.start == read, "{first}: {at}..{end}");
-            (at, read) = (end, stored.end);
+        let (mut offset, mut previous_end) = (first, 0);
+        while offset + limit < CHUNK_BYTES_MAX as u32 {
+            let end = frame_aligned_end(offset..offset + limit);
+            assert!(end > offset && end <= offset + limit);
+            let stored = FrameSpan::new(offset..end, needle_bytes).stored;
+            assert!(previous_end == 0 || stored.start == previous_end, "{first}: {offset}..{end}");
+            (offset, previous_end) = (end, stored.end);
         }
     }
     assert_eq!(frame_aligned_end(70_000..70_010), 70_010, "it is within one frame");
@@ -110,25 +130,25 @@ fn consecutive_reads_fetch_each_frame_once() {
 #[test]
 fn any_bit_flip_is_detected() {
     let data = noise(100);
-    let (seal, stored) = sealed(&data);
+    let (params, stored) = encrypt(&data);
     for bit in 0..stored.len() * 8 {
         let mut changed = stored.clone();
         changed[bit / 8] ^= 1 << (bit % 8);
-        assert_eq!(whole(&data, seal, &changed), Err(CipherError), "bit {bit}");
+        assert_eq!(decrypt_all(&data, params, &changed), Err(CipherError), "bit {bit}");
     }
     let data = noise(150_000);
-    let (seal, stored) = sealed(&data);
+    let (params, stored) = encrypt(&data);
     for byte in (0..stored.len()).step_by(997).chain([stored.len() - 1]) {
         let mut changed = stored.clone();
         changed[byte] ^= 0x10;
-        assert_eq!(whole(&data, seal, &changed), Err(CipherError), "byte {byte}");
+        assert_eq!(decrypt_all(&data, params, &changed), Err(CipherError), "byte {byte}");
     }
 }
 
 #[test]
 fn truncated_omitted_and_reordered_frames_are_detected() {
     let data = noise(3 * FRAME_BYTES);
-    let (seal, stored) = sealed(&data);
+    let (params, stored) = encrypt(&data);
     let frames: Vec<&[u8]> = stored.chunks(FRAME_STORED_BYTES).collect();
     assert_eq!(frames.len(), 4);
     for changed in [
@@ -140,15 +160,19 @@ fn truncated_omitted_and_reordered_frames_are_detected() {
         [&stored[..], frames[2]].concat(),
         stored[..stored.len() - 1].to_vec(),
     ] {
-        assert_eq!(whole(&data, seal, &changed), Err(CipherError), "{}", changed.len());
+        assert_eq!(decrypt_all(&data, params, &changed), Err(CipherError), "{}", changed.len());
     }
     // Substitute frames with the same numbers from another content, and then the whole other content.
     let other = noise(3 * FRAME_BYTES + 1)[1..].to_vec();
-    let (other_seal, others) = sealed(&other);
-    let changed = [&stored[..FRAME_STORED_BYTES], &others[FRAME_STORED_BYTES..]].concat();
-    assert_eq!(whole(&data, seal, &changed), Err(CipherError));
-    assert_eq!(whole(&data, seal, &others), Err(CipherError));
-    assert_eq!(whole(&data, other_seal, &others), Err(CipherError), "the key is that of the content");
+    let (other_params, other_stored) = encrypt(&other);
+    let changed = [&stored[..FRAME_STORED_BYTES], &other_stored[FRAME_STORED_BYTES..]].concat();
+    assert_eq!(decrypt_all(&data, params, &changed), Err(CipherError));
+    assert_eq!(decrypt_all(&data, params, &other_stored), Err(CipherError));
+    assert_eq!(
+        decrypt_all(&data, other_params, &other_stored),
+        Err(CipherError),
+        "the key is that of the content"
+    );
 }
 
 #[test]
@@ -159,9 +183,9 @@ fn encryption_is_deterministic_without_key_reuse() {
     for n in 0..500_u32 {
         for codec in [Codec::PLAIN, Codec::ZSTD] {
             let data = [&content[..], &n.to_le_bytes()].concat();
-            let (seal, stored) = key(&content).seal(id(1), codec, &data).unwrap();
-            assert_eq!(key(&content).seal(id(1), codec, &data).unwrap(), (seal, stored));
-            let frames = derive(&key(&content).0, "haystore frames 1: ", &[&header(seal)]);
+            let (params, stored) = key(&content).encrypt(id(1), codec, &data).unwrap();
+            assert_eq!(key(&content).encrypt(id(1), codec, &data).unwrap(), (params, stored));
+            let frames = derive(&key(&content).0, "haystore frames 1: ", &[&header(params)]);
             assert_eq!(seen.insert(frames, (data, codec.number())), None);
         }
     }
@@ -171,19 +195,19 @@ fn encryption_is_deterministic_without_key_reuse() {
     nonces.dedup();
     assert_eq!(nonces.len(), 2000);
     // A different secret gives a different ciphertext and needle key.
-    let (ours, theirs) = (sealed(&content), Secret([8; 32]).content_key(&hash(&content)));
-    let theirs = theirs.seal(id(2), Codec::PLAIN, &content).unwrap();
+    let (ours, theirs) = (encrypt(&content), Secret([8; 32]).content_key(&hash(&content)));
+    let theirs = theirs.encrypt(id(2), Codec::PLAIN, &content).unwrap();
     assert_ne!((ours.0.needle, &ours.1[HEADER_BYTES..]), (theirs.0.needle, &theirs.1[HEADER_BYTES..]));
 }
 
 #[test]
 fn rewrapped_key_is_bound_to_content_and_importer() {
     let (owner, importer, content) = (Secret([7; 32]), Secret([9; 32]), noise(9));
-    let rewrapped = owner.content_key(&hash(&content));
-    let wrapped = importer.wrap((&hash(&content), id(1)), &rewrapped).unwrap();
+    let content_key = owner.content_key(&hash(&content));
+    let wrapped = importer.wrap((&hash(&content), id(1)), &content_key).unwrap();
     assert_eq!(wrapped.len(), 48);
-    let opened = importer.unwrap((&hash(&content), id(1)), &wrapped).unwrap();
-    assert_eq!(opened.0, rewrapped.0);
+    let unwrapped = importer.unwrap((&hash(&content), id(1)), &wrapped).unwrap();
+    assert_eq!(unwrapped.0, content_key.0);
     assert!(importer.unwrap((&hash(&content), id(2)), &wrapped).is_err());
     assert!(importer.unwrap((&hash(b"other"), id(1)), &wrapped).is_err());
     assert!(owner.unwrap((&hash(&content), id(1)), &wrapped).is_err());

@@ -87,9 +87,10 @@ async fn serve(transit: Arc<Mutex<Transit>>) -> String {
                     let payload = serde_json::from_slice(&body).unwrap_or_default();
                     let headers = ["x-vault-token", "x-vault-namespace"]
                         .map(|name| head.headers.get(name).map_or("", |value| value.to_str().unwrap()));
-                    let (status, reported) = transit.lock().respond(head.uri.path(), headers, &payload);
-                    let reply =
-                        Response::builder().status(status).body(Full::new(Bytes::from(reported.to_string())));
+                    let (status, reply_json) = transit.lock().respond(head.uri.path(), headers, &payload);
+                    let reply = Response::builder()
+                        .status(status)
+                        .body(Full::new(Bytes::from(reply_json.to_string())));
                     Ok::<_, std::convert::Infallible>(reply.unwrap())
                 }
             });
@@ -115,8 +116,8 @@ async fn wrap_and_unwrap_round_trip_and_report_errors() {
     for key in [&first, &second] {
         assert_eq!(keys.unwrap(key).await, Ok([3; 32]));
     }
-    let moved = WrappedKey { id: DomainKeyId::from_random(5), ..first.clone() };
-    assert_eq!(keys.unwrap(&moved).await.unwrap_err().code, ErrorCode::KeyUnavailable);
+    let with_other_id = WrappedKey { id: DomainKeyId::from_random(5), ..first.clone() };
+    assert_eq!(keys.unwrap(&with_other_id).await.unwrap_err().code, ErrorCode::KeyUnavailable);
     let foreign = WrappedKey { master: "local:0123".into(), ..first.clone() };
     assert!(keys.unwrap(&foreign).await.unwrap_err().message.contains("local:0123"));
     // A rotated token is picked up without a restart.
@@ -141,18 +142,18 @@ async fn wrap_and_unwrap_round_trip_and_report_errors() {
 #[tokio::test]
 async fn connection_error_names_its_cause() {
     // A port that is bound but not listening refuses connections.
-    let accepted = tokio::net::TcpSocket::new_v4().unwrap();
-    accepted.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let address = format!("http://name:hidden@{}", accepted.local_addr().unwrap());
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = format!("http://name:hidden@{}", socket.local_addr().unwrap());
     let dir = tempfile::tempdir().unwrap();
     let token_file = dir.path().join("token");
     std::fs::write(&token_file, "s.good").unwrap();
     let keys = VaultKeys::new(config(&address, "disk", &token_file)).unwrap();
-    let silent = keys.wrap(DomainKeyId::from_random(4), [3; 32]).await.unwrap_err();
-    assert_eq!(silent.code, ErrorCode::Unavailable);
-    assert!(silent.message.contains("Connection refused"), "{silent}");
-    for hidden in ["hidden", "s.good", "127.0.0.1"] {
-        assert!(!silent.message.contains(hidden), "{silent}");
+    let error = keys.wrap(DomainKeyId::from_random(4), [3; 32]).await.unwrap_err();
+    assert_eq!(error.code, ErrorCode::Unavailable);
+    assert!(error.message.contains("Connection refused"), "{error}");
+    for sensitive in ["hidden", "s.good", "127.0.0.1"] {
+        assert!(!error.message.contains(sensitive), "{error}");
     }
 }
 
@@ -187,18 +188,18 @@ async fn renewal_survives_an_outage_and_follows_the_token_file() {
     transit.lock().failure_status = Some(StatusCode::SERVICE_UNAVAILABLE);
     std::fs::write(&file, "s.good").unwrap();
     let keys = VaultKeys::new(config(&serve(transit.clone()).await, "disk", file.path())).unwrap();
-    let renewed = async |token: &str, times: usize| {
+    let wait_for_renewals = async |token: &str, times: usize| {
         while transit.lock().renewals.iter().filter(|sent| *sent == token).count() < times {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
     let steps = async {
-        renewed("s.good", 1).await;
+        wait_for_renewals("s.good", 1).await;
         transit.lock().failure_status = None;
-        renewed("s.good", 3).await;
+        wait_for_renewals("s.good", 3).await;
         transit.lock().token = "s.new";
         std::fs::write(&file, "s.new").unwrap();
-        renewed("s.new", 1).await;
+        wait_for_renewals("s.new", 1).await;
     };
     tokio::select! {
         () = keys.renew_credentials() => panic!("the job ended"),

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 const CHUNK: usize = 300_000;
-const OPEN: usize = 2 * CHUNK;
+const GROWING_POOL_BYTES: usize = 2 * CHUNK;
 
 /// The chunks of a body, or its error.
 type Received = Result<Vec<Vec<u8>>, BodyError>;
@@ -38,10 +38,10 @@ fn tight_budget() -> TightBudget {
     let limits = LedgerLimits {
         small_bytes: SMALL_BODY_BYTES_MAX,
         small_buffer_max: SMALL_BODY_BYTES_MAX,
-        growing_bytes: OPEN,
+        growing_bytes: GROWING_POOL_BYTES,
         slots: 0,
-        park_idle: Duration::from_millis(10),
-        pressure_idle: Duration::from_secs(1),
+        spill_after_idle: Duration::from_millis(10),
+        evict_after_idle: Duration::from_secs(1),
         wait_max: Duration::from_secs(60),
         spill: SpillLimits {
             bytes: 64 * MIB,
@@ -58,12 +58,12 @@ fn tight_budget() -> TightBudget {
 impl TightBudget {
     /// Simulates competing uploads that take each pool's whole memory in turn, while the clock advances.
     async fn apply_pressure(&self, step: Duration) {
-        for bytes in [SMALL_BODY_BYTES_MAX, OPEN] {
+        for bytes in [SMALL_BODY_BYTES_MAX, GROWING_POOL_BYTES] {
             // Let the body receive what was sent first.
             tokio::time::sleep(STEP / 20).await;
             // Time out and retry: without slots, a request that kept waiting would block the body queued
             // after it.
-            while tokio::time::timeout(STEP / 8, self.memory.share().grow(bytes)).await.is_err() {
+            while tokio::time::timeout(STEP / 8, self.memory.new_allocation().grow(bytes)).await.is_err() {
                 self.clock.advance(step);
                 tokio::time::sleep(STEP / 20).await;
             }
@@ -102,7 +102,7 @@ const STEP: Duration = Duration::from_millis(20);
 
 #[tokio::test]
 async fn spilling_does_not_change_chunks() {
-    let mut times = 0;
+    let mut spills = 0;
     for seed in 0..60 {
         let tight_budget = tight_budget();
         let random = SeededRandom::shared(seed);
@@ -125,21 +125,21 @@ async fn spilling_does_not_change_chunks() {
         let chunks = received.await.unwrap().unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
         assert!(chunks.iter().rev().skip(1).all(|c| c.len() == CHUNK), "seed {seed}");
         assert!(chunks.concat() == bytes, "seed {seed}: data differs");
-        times += tight_budget.memory.spill_count();
+        spills += tight_budget.memory.spill_count();
         assert_eq!((tight_budget.memory.spilled_bytes(), tight_budget.gauge.held()), (0, 0), "seed {seed}");
     }
-    assert!(times > 100, "spilled only {times} times");
+    assert!(spills > 100, "spilled only {spills} times");
 }
 
 /// Receives a body that stalls after 200,000 bytes under memory pressure and then resumes, with the given
 /// disk faults.
-async fn stalled_while(at_write: Fault, at_read: Fault) -> Received {
+async fn receive_with_disk_faults(write_fault: Fault, read_fault: Fault) -> Received {
     let tight_budget = tight_budget();
     let (sender, received) = tight_budget.receive(None);
     sender.send(Bytes::from(vec![1; 200_000])).unwrap();
-    tight_budget.disk.set(at_write);
+    tight_budget.disk.set(write_fault);
     tight_budget.apply_pressure(Duration::from_millis(100)).await;
-    tight_budget.disk.set(at_read);
+    tight_budget.disk.set(read_fault);
     // The send fails if the body was evicted.
     _ = sender.send(Bytes::from(vec![2; 50_000]));
     drop(sender);
@@ -147,7 +147,7 @@ async fn stalled_while(at_write: Fault, at_read: Fault) -> Received {
     assert_eq!(
         (tight_budget.memory.spilled_bytes(), tight_budget.gauge.held()),
         (0, 0),
-        "{at_write:?} {at_read:?}"
+        "{write_fault:?} {read_fault:?}"
     );
     received_chunks
 }
@@ -155,7 +155,11 @@ async fn stalled_while(at_write: Fault, at_read: Fault) -> Received {
 #[tokio::test]
 async fn failing_disk_evicts_only_the_stalled_body() {
     for fault in [Fault::Write, Fault::Open, Fault::Free(100_000)] {
-        assert_eq!(stalled_while(fault, Fault::None).await, Err(BodyError::TooSlow(4096)), "{fault:?}");
+        assert_eq!(
+            receive_with_disk_faults(fault, Fault::None).await,
+            Err(BodyError::TooSlow(4096)),
+            "{fault:?}"
+        );
     }
 }
 
@@ -171,9 +175,9 @@ async fn hung_disk_evicts_a_stalled_body_and_blocks_no_waiter() {
         stalled.push((sender, received));
     }
     tight_budget.disk.set(Fault::Hang);
-    let mut working = tight_budget.memory.share();
+    let mut competitor = tight_budget.memory.new_allocation();
     {
-        let mut grown = std::pin::pin!(working.grow(CHUNK));
+        let mut grown = std::pin::pin!(competitor.grow(CHUNK));
         let mut steps = 0;
         while tokio::time::timeout(STEP / 4, &mut grown).await.is_err() {
             steps += 1;
@@ -200,9 +204,9 @@ async fn data_during_a_failed_spill_ends_idleness() {
     tokio::time::sleep(STEP).await;
     tight_budget.clock.advance(Duration::from_millis(950));
     tight_budget.disk.set(Fault::Hang);
-    let mut working = tight_budget.memory.share();
+    let mut competitor = tight_budget.memory.new_allocation();
     {
-        let mut grown = std::pin::pin!(working.grow(OPEN));
+        let mut grown = std::pin::pin!(competitor.grow(GROWING_POOL_BYTES));
         assert!(tokio::time::timeout(STEP, &mut grown).await.is_err());
         assert!(tight_budget.memory.spilled_bytes() > 0, "the spill is pending");
         sender.send(Bytes::from(vec![2; 1_000])).unwrap();
@@ -217,7 +221,7 @@ async fn data_during_a_failed_spill_ends_idleness() {
         tight_budget.clock.advance(Duration::from_millis(100));
         grown.await.unwrap();
     }
-    drop(working);
+    drop(competitor);
     drop(sender);
     assert_eq!(received.await.unwrap().unwrap().concat(), [vec![1; 200_000], vec![2; 1_000]].concat());
     assert_eq!(tight_budget.memory.spill_count(), 1);
@@ -225,12 +229,12 @@ async fn data_during_a_failed_spill_ends_idleness() {
 
 #[tokio::test]
 async fn corrupt_spill_is_never_stored() {
-    let whole = stalled_while(Fault::None, Fault::None).await.unwrap();
+    let whole = receive_with_disk_faults(Fault::None, Fault::None).await.unwrap();
     assert_eq!(whole.concat(), [vec![1; 200_000], vec![2; 50_000]].concat());
     for fault in [Fault::Flip, Fault::Short] {
-        let lost = stalled_while(Fault::None, fault).await.unwrap_err();
-        assert_eq!(lost, BodyError::SpillLost, "{fault:?}");
-        assert_eq!(Failure::from(lost).code, ErrorCode::Unavailable);
+        let error = receive_with_disk_faults(Fault::None, fault).await.unwrap_err();
+        assert_eq!(error, BodyError::SpillLost, "{fault:?}");
+        assert_eq!(Failure::from(error).code, ErrorCode::Unavailable);
     }
 }
 

@@ -11,7 +11,7 @@ type TimeOrdered = BTreeSet<(Duration, HolderId)>;
 #[derive(Debug, Default)]
 pub(super) struct IdleIndex {
     small: Queues,
-    open: Queues,
+    growing: Queues,
     slot: Queues,
 }
 
@@ -26,7 +26,7 @@ struct Queues {
 impl IdleIndex {
     pub(super) fn insert(&mut self, id: HolderId, holder: &Holder) {
         let Some(since) = holder.reclaimable_since() else { return };
-        let queues = self.at_mut(holder.pool);
+        let queues = self.queues_mut(holder.pool);
         queues.idle.insert((since, id));
         if let Some(slow) = holder.slow_since {
             queues.slow.insert((slow, id));
@@ -35,7 +35,7 @@ impl IdleIndex {
 
     pub(super) fn remove(&mut self, id: HolderId, holder: &Holder) {
         let Some(since) = holder.reclaimable_since() else { return };
-        let queues = self.at_mut(holder.pool);
+        let queues = self.queues_mut(holder.pool);
         queues.idle.remove(&(since, id));
         if let Some(slow) = holder.slow_since {
             queues.slow.remove(&(slow, id));
@@ -43,48 +43,49 @@ impl IdleIndex {
     }
 
     /// Returns the candidates in these pools: first slow buffers, longest slow first, and then those idle
-    /// since `until` or earlier, longest idle first.
+    /// since `idle_cutoff` or earlier, longest idle first.
     pub(super) fn reclaimable(
         &self,
         pools: &'static [Pool],
-        until: Option<Duration>,
+        idle_cutoff: Option<Duration>,
     ) -> impl Iterator<Item = HolderId> {
-        let slow = pools.iter().flat_map(|p| self.at(*p).slow.iter().copied());
+        let slow = pools.iter().flat_map(|p| self.queues(*p).slow.iter().copied());
         let mut slow: Vec<_> = slow.take(CANDIDATES_MAX).collect();
         slow.sort_unstable();
         let idle = pools.iter().flat_map(|p| {
-            let is_idle_long_enough = |(since, _): &&(Duration, HolderId)| until.is_some_and(|u| *since <= u);
-            self.at(*p).idle.iter().take_while(is_idle_long_enough).take(CANDIDATES_MAX).copied()
+            let is_idle_long_enough =
+                |(since, _): &&(Duration, HolderId)| idle_cutoff.is_some_and(|u| *since <= u);
+            self.queues(*p).idle.iter().take_while(is_idle_long_enough).take(CANDIDATES_MAX).copied()
         });
         let mut idle: Vec<_> = idle.collect();
         idle.sort_unstable();
         slow.into_iter().chain(idle).map(|(_, id)| id)
     }
 
-    /// Returns the buffers in one pool that have been idle since `until` or earlier.
-    pub(super) fn idle_in(&self, pool: Pool, until: Duration) -> impl Iterator<Item = HolderId> {
-        self.at(pool).idle.iter().take_while(move |(since, _)| *since <= until).map(|(_, id)| *id)
+    /// Returns the buffers in one pool that have been idle since `idle_cutoff` or earlier.
+    pub(super) fn idle_in(&self, pool: Pool, idle_cutoff: Duration) -> impl Iterator<Item = HolderId> {
+        self.queues(pool).idle.iter().take_while(move |(since, _)| *since <= idle_cutoff).map(|(_, id)| *id)
     }
 
     /// Whether no buffer is idle.
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        let all = [&self.small, &self.open, &self.slot];
+        let all = [&self.small, &self.growing, &self.slot];
         all.iter().all(|q| q.idle.is_empty() && q.slow.is_empty())
     }
 
-    fn at(&self, pool: Pool) -> &Queues {
+    fn queues(&self, pool: Pool) -> &Queues {
         match pool {
             Pool::Small => &self.small,
-            Pool::Growing => &self.open,
+            Pool::Growing => &self.growing,
             Pool::Slot => &self.slot,
         }
     }
 
-    fn at_mut(&mut self, pool: Pool) -> &mut Queues {
+    fn queues_mut(&mut self, pool: Pool) -> &mut Queues {
         match pool {
             Pool::Small => &mut self.small,
-            Pool::Growing => &mut self.open,
+            Pool::Growing => &mut self.growing,
             Pool::Slot => &mut self.slot,
         }
     }

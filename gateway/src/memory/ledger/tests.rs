@@ -1,27 +1,27 @@
 use super::*;
+use hay_common::limits::KIB;
 use hay_common::random::SeededRandom;
 
-const K: usize = 1024;
 const LIMITS: LedgerLimits = LedgerLimits {
-    small_bytes: 8 * K,
-    small_buffer_max: K,
-    growing_bytes: 64 * K,
+    small_bytes: 8 * KIB,
+    small_buffer_max: KIB,
+    growing_bytes: 64 * KIB,
     slots: 4,
-    park_idle: Duration::from_millis(10),
-    pressure_idle: Duration::from_secs(3),
+    spill_after_idle: Duration::from_millis(10),
+    evict_after_idle: Duration::from_secs(3),
     wait_max: Duration::from_secs(60),
     spill: SpillLimits { bytes: 0, concurrency: 0, preferred_min: 0, buffer_max: 0, pause: Duration::ZERO },
 };
 /// Limits that enable spilling.
 const SPILL: SpillLimits = SpillLimits {
-    bytes: 256 * K,
+    bytes: 256 * KIB,
     concurrency: 2,
-    preferred_min: 2 * K,
+    preferred_min: 2 * KIB,
     buffer_max: CHUNK,
     pause: Duration::from_secs(1),
 };
-const WITH_SPILLING: LedgerLimits = LedgerLimits { spill: SPILL, ..LIMITS };
-const CHUNK: usize = 16 * K;
+const LIMITS_WITH_SPILLING: LedgerLimits = LedgerLimits { spill: SPILL, ..LIMITS };
+const CHUNK: usize = 16 * KIB;
 
 fn at(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -31,13 +31,13 @@ fn at(ms: u64) -> Duration {
 fn requests_are_granted_at_once_without_pressure() {
     let mut ledger = Ledger::new(LIMITS);
     for _ in 0..4 {
-        let id = ledger.open();
-        for size in [K, 2 * K, 8 * K, CHUNK] {
+        let id = ledger.register();
+        for size in [KIB, 2 * KIB, 8 * KIB, CHUNK] {
             assert!(ledger.grow(id, size));
         }
     }
     // The growing pool is full, so further buffers take slots.
-    let fifth = ledger.open();
+    let fifth = ledger.register();
     assert!(ledger.grow(fifth, CHUNK));
     assert_eq!((ledger.growing_used, ledger.slots_used), (4 * CHUNK, 1));
     ledger.release(fifth);
@@ -47,28 +47,28 @@ fn requests_are_granted_at_once_without_pressure() {
 #[test]
 fn try_grow_never_overtakes_waiters() {
     let mut ledger = Ledger::new(LIMITS);
-    let (slot, open) = (ledger.open(), ledger.open());
-    assert!(ledger.grow(open, 48 * K) && ledger.try_grow(open, 49 * K));
+    let (slot, growing) = (ledger.register(), ledger.register());
+    assert!(ledger.grow(growing, 48 * KIB) && ledger.try_grow(growing, 49 * KIB));
     assert!(ledger.grow(slot, CHUNK) && ledger.slots_used == 1);
-    let others: Vec<_> = (0..4).map(|_| ledger.open()).collect();
+    let others: Vec<_> = (0..4).map(|_| ledger.register()).collect();
     let granted: Vec<_> = others.iter().map(|id| ledger.grow(*id, CHUNK)).collect();
     assert_eq!(granted, [true, true, true, false]);
     // The free memory is reserved for the waiter, but a slot holder can always grow.
-    assert!(!ledger.try_grow(open, 50 * K) && ledger.try_grow(slot, CHUNK + 1));
-    assert_eq!(ledger.growing_used, 49 * K);
+    assert!(!ledger.try_grow(growing, 50 * KIB) && ledger.try_grow(slot, CHUNK + 1));
+    assert_eq!(ledger.growing_used, 49 * KIB);
 }
 
 #[test]
 fn slot_holder_can_always_finish() {
     let mut ledger = Ledger::new(LIMITS);
-    let fill = ledger.open();
-    assert!(ledger.grow(fill, 64 * K));
-    let slots: Vec<_> = (0..4).map(|_| ledger.open()).collect();
+    let pool_filler = ledger.register();
+    assert!(ledger.grow(pool_filler, 64 * KIB));
+    let slots: Vec<_> = (0..4).map(|_| ledger.register()).collect();
     for id in &slots {
-        assert!(ledger.grow(*id, 2 * K));
+        assert!(ledger.grow(*id, 2 * KIB));
     }
-    let late = ledger.open();
-    assert!(!ledger.grow(late, 2 * K));
+    let late = ledger.register();
+    assert!(!ledger.grow(late, 2 * KIB));
     for id in &slots {
         assert!(ledger.grow(*id, CHUNK));
     }
@@ -80,75 +80,75 @@ fn slot_holder_can_always_finish() {
 #[test]
 fn waiters_are_served_in_order() {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, ..LIMITS });
-    let fill = ledger.open();
-    assert!(ledger.grow(fill, 60 * K));
-    let (first, second) = (ledger.open(), ledger.open());
+    let pool_filler = ledger.register();
+    assert!(ledger.grow(pool_filler, 60 * KIB));
+    let (first, second) = (ledger.register(), ledger.register());
     assert!(!ledger.grow(first, CHUNK));
     // This would fit, but an earlier request is waiting.
-    assert!(!ledger.grow(second, 2 * K));
-    ledger.release(fill);
+    assert!(!ledger.grow(second, 2 * KIB));
+    ledger.release(pool_filler);
     assert_eq!(ledger.rebalance(at(0)).granted, [first, second]);
 }
 
 #[test]
 fn repeated_request_leaves_no_stale_queue_entry() {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, ..LIMITS });
-    let fill = ledger.open();
-    assert!(ledger.grow(fill, 64 * K));
-    let (first, second) = (ledger.open(), ledger.open());
+    let pool_filler = ledger.register();
+    assert!(ledger.grow(pool_filler, 64 * KIB));
+    let (first, second) = (ledger.register(), ledger.register());
     // The two never fit together.
-    assert!(!ledger.grow(first, 40 * K) && !ledger.grow(second, 40 * K));
-    assert!(!ledger.grow(first, 50 * K));
-    ledger.release(fill);
+    assert!(!ledger.grow(first, 40 * KIB) && !ledger.grow(second, 40 * KIB));
+    assert!(!ledger.grow(first, 50 * KIB));
+    ledger.release(pool_filler);
     let mut served = Vec::new();
     while let Some(id) = ledger.rebalance(at(0)).granted.first().copied() {
         ledger.release(id);
         served.push(id);
     }
-    let newcomer = ledger.open();
-    assert!(ledger.grow(newcomer, 40 * K), "no holder remains");
+    let newcomer = ledger.register();
+    assert!(ledger.grow(newcomer, 40 * KIB), "no holder remains");
     assert_eq!(served, [second, first]);
 }
 
 #[test]
 fn idle_slot_moves_to_the_growing_pool() {
     let mut ledger = Ledger::new(LIMITS);
-    let fill = ledger.open();
-    assert!(ledger.grow(fill, 60 * K));
-    let stalled: Vec<_> = (0..4).map(|_| ledger.open()).collect();
+    let pool_filler = ledger.register();
+    assert!(ledger.grow(pool_filler, 60 * KIB));
+    let stalled: Vec<_> = (0..4).map(|_| ledger.register()).collect();
     for id in &stalled {
-        assert!(ledger.grow(*id, 5 * K));
+        assert!(ledger.grow(*id, 5 * KIB));
     }
-    ledger.release(fill);
-    let again = ledger.open();
-    assert!(ledger.grow(again, 64 * K));
-    let working = ledger.open();
-    assert!(!ledger.grow(working, 2 * K));
-    ledger.release(again);
-    let half = ledger.open();
-    ledger.holders.get_mut(&half).unwrap().requested = Some(62 * K);
-    assert!(ledger.try_grant(half));
-    stalled.iter().for_each(|id| ledger.idle(*id, at(0)));
+    ledger.release(pool_filler);
+    let second_filler = ledger.register();
+    assert!(ledger.grow(second_filler, 64 * KIB));
+    let active = ledger.register();
+    assert!(!ledger.grow(active, 2 * KIB));
+    ledger.release(second_filler);
+    let third_filler = ledger.register();
+    ledger.holders.get_mut(&third_filler).unwrap().requested = Some(62 * KIB);
+    assert!(ledger.try_grant(third_filler));
+    stalled.iter().for_each(|id| ledger.mark_idle(*id, at(0)));
     // The remaining 2 KiB of the growing pool fit the waiter.
-    assert_eq!(ledger.rebalance(at(5)).granted, [working]);
-    let more = ledger.open();
-    assert!(!ledger.grow(more, 2 * K));
-    ledger.release(half);
+    assert_eq!(ledger.rebalance(at(5)).granted, [active]);
+    let next_waiter = ledger.register();
+    assert!(!ledger.grow(next_waiter, 2 * KIB));
+    ledger.release(third_filler);
     ledger.rebalance(at(11));
-    assert!(ledger.bytes() >= 4 * 5 * K, "no data was lost");
+    assert!(ledger.bytes() >= 4 * 5 * KIB, "no data was lost");
 }
 
 #[test]
 fn longest_idle_is_evicted_only_under_pressure() {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, ..LIMITS });
-    let old = ledger.open();
-    let young = ledger.open();
-    assert!(ledger.grow(old, 32 * K));
-    assert!(ledger.grow(young, 32 * K));
-    ledger.idle(old, at(0));
-    ledger.idle(young, at(1));
+    let old = ledger.register();
+    let young = ledger.register();
+    assert!(ledger.grow(old, 32 * KIB));
+    assert!(ledger.grow(young, 32 * KIB));
+    ledger.mark_idle(old, at(0));
+    ledger.mark_idle(young, at(1));
     assert_eq!(ledger.rebalance(at(60_000)), Changes::default(), "there are no waiters");
-    let waiter = ledger.open();
+    let waiter = ledger.register();
     assert!(!ledger.grow(waiter, CHUNK));
     assert_eq!(ledger.rebalance(at(2_999)), Changes::default(), "not idle for long enough");
     assert_eq!(
@@ -160,14 +160,14 @@ fn longest_idle_is_evicted_only_under_pressure() {
 #[test]
 fn complete_and_active_buffers_are_never_evicted() {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, ..LIMITS });
-    let (sealed, working) = (ledger.open(), ledger.open());
-    assert!(ledger.grow(sealed, 32 * K));
-    assert!(ledger.grow(working, 32 * K));
-    ledger.idle(sealed, at(0));
-    ledger.seal(sealed);
-    ledger.idle(working, at(0));
-    ledger.active(working, false, at(1));
-    let waiter = ledger.open();
+    let (complete, active) = (ledger.register(), ledger.register());
+    assert!(ledger.grow(complete, 32 * KIB));
+    assert!(ledger.grow(active, 32 * KIB));
+    ledger.mark_idle(complete, at(0));
+    ledger.mark_complete(complete);
+    ledger.mark_idle(active, at(0));
+    ledger.mark_active(active, false, at(1));
+    let waiter = ledger.register();
     assert!(!ledger.grow(waiter, CHUNK));
     assert_eq!(ledger.rebalance(at(60_000)), Changes::default());
 }
@@ -175,13 +175,13 @@ fn complete_and_active_buffers_are_never_evicted() {
 #[test]
 fn cancelled_request_leaves_the_queue() {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, ..LIMITS });
-    let fill = ledger.open();
-    assert!(ledger.grow(fill, 64 * K));
-    let (released, next) = (ledger.open(), ledger.open());
+    let pool_filler = ledger.register();
+    assert!(ledger.grow(pool_filler, 64 * KIB));
+    let (released, next) = (ledger.register(), ledger.register());
     assert!(!ledger.grow(released, CHUNK));
     assert!(!ledger.grow(next, CHUNK));
     ledger.release(released);
-    ledger.release(fill);
+    ledger.release(pool_filler);
     assert_eq!(ledger.rebalance(at(0)).granted, [next]);
     assert!(!ledger.has_waiters());
 }
@@ -189,16 +189,16 @@ fn cancelled_request_leaves_the_queue() {
 #[test]
 fn small_bodies_do_not_wait_for_large_ones() {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, ..LIMITS });
-    let fill = ledger.open();
-    assert!(ledger.grow(fill, 64 * K));
-    let waiter = ledger.open();
+    let pool_filler = ledger.register();
+    assert!(ledger.grow(pool_filler, 64 * KIB));
+    let waiter = ledger.register();
     assert!(!ledger.grow(waiter, CHUNK));
-    let small = ledger.open();
-    assert!(ledger.grow(small, K));
-    let many: Vec<_> = (0..7).map(|_| ledger.open()).collect();
-    many.iter().for_each(|id| assert!(ledger.grow(*id, K)));
-    let ninth = ledger.open();
-    assert!(!ledger.grow(ninth, K));
+    let small = ledger.register();
+    assert!(ledger.grow(small, KIB));
+    let many: Vec<_> = (0..7).map(|_| ledger.register()).collect();
+    many.iter().for_each(|id| assert!(ledger.grow(*id, KIB)));
+    let ninth = ledger.register();
+    assert!(!ledger.grow(ninth, KIB));
     ledger.release(small);
     assert_eq!(ledger.rebalance(at(0)).granted, [ninth]);
 }
@@ -211,21 +211,21 @@ fn active_bodies_finish_among_stalled_ones() {
         let mut ledger = Ledger::new(LIMITS);
         let mut now = at(0);
         let mut evicted = std::collections::HashSet::new();
-        let mut working: HashMap<HolderId, usize> = HashMap::new();
+        let mut active: HashMap<HolderId, usize> = HashMap::new();
         for _ in 0..60 {
-            let id = ledger.open();
+            let id = ledger.register();
             if random.u32().is_multiple_of(3) {
-                working.insert(id, 0);
+                active.insert(id, 0);
             } else {
                 // Stalls partway through its chunk.
                 ledger.grow(id, (random.u32() as usize % CHUNK).max(1));
-                ledger.idle(id, now);
+                ledger.mark_idle(id, now);
             }
         }
         let mut rounds = 0;
-        while !working.is_empty() {
+        while !active.is_empty() {
             rounds += 1;
-            assert!(rounds < 10_000, "seed {seed}: {} active bodies hang", working.len());
+            assert!(rounds < 10_000, "seed {seed}: {} active bodies hang", active.len());
             now += at(100);
             let changes = ledger.rebalance(now);
             evicted.extend(changes.evicted.iter().copied());
@@ -233,21 +233,21 @@ fn active_bodies_finish_among_stalled_ones() {
             changes
                 .granted
                 .iter()
-                .filter(|id| !working.contains_key(id))
-                .for_each(|id| ledger.idle(*id, now));
-            let ids: Vec<HolderId> = working.keys().copied().collect();
+                .filter(|id| !active.contains_key(id))
+                .for_each(|id| ledger.mark_idle(*id, now));
+            let ids: Vec<HolderId> = active.keys().copied().collect();
             for id in ids {
                 assert!(!evicted.contains(&id), "seed {seed}: an active body was evicted");
                 if ledger.holders.get(&id).is_some_and(|h| h.requested.is_some()) {
                     continue;
                 }
-                let have = working[&id];
-                if have >= CHUNK {
+                let current_bytes = active[&id];
+                if current_bytes >= CHUNK {
                     ledger.release(id);
-                    working.remove(&id);
+                    active.remove(&id);
                 } else {
-                    let next = (have + 1 + random.u32() as usize % (4 * K)).min(CHUNK);
-                    working.insert(id, next);
+                    let next = (current_bytes + 1 + random.u32() as usize % (4 * KIB)).min(CHUNK);
+                    active.insert(id, next);
                     ledger.grow(id, next);
                 }
             }
@@ -265,21 +265,21 @@ fn active_bodies_finish_among_stalled_ones() {
 }
 
 /// Returns a ledger without slots whose growing pool is full of stalled 16 KiB buffers, plus one waiter.
-fn crowded(stalled: usize, limits: LedgerLimits) -> (Ledger, Vec<HolderId>, HolderId) {
+fn full_ledger(stalled: usize, limits: LedgerLimits) -> (Ledger, Vec<HolderId>, HolderId) {
     let mut ledger = Ledger::new(LedgerLimits { slots: 0, growing_bytes: stalled * CHUNK, ..limits });
-    let ids: Vec<_> = (0..stalled).map(|_| ledger.open()).collect();
+    let ids: Vec<_> = (0..stalled).map(|_| ledger.register()).collect();
     for (n, id) in ids.iter().enumerate() {
         assert!(ledger.grow(*id, CHUNK));
-        ledger.idle(*id, at(n as u64));
+        ledger.mark_idle(*id, at(n as u64));
     }
-    let waiter = ledger.open();
+    let waiter = ledger.register();
     assert!(!ledger.grow(waiter, CHUNK));
     (ledger, ids, waiter)
 }
 
 #[test]
 fn stalled_buffer_is_spilled_without_loss() {
-    let (mut ledger, ids, waiter) = crowded(4, WITH_SPILLING);
+    let (mut ledger, ids, waiter) = full_ledger(4, LIMITS_WITH_SPILLING);
     assert_eq!(ledger.rebalance(at(9)), Changes::default(), "not idle for long enough");
     let chosen = ledger.rebalance(at(60_000));
     assert_eq!(chosen, Changes { to_spill: vec![ids[0]], ..Changes::default() }, "one spill per waiter");
@@ -293,15 +293,15 @@ fn stalled_buffer_is_spilled_without_loss() {
     ledger.release(waiter);
     assert_eq!(ledger.rebalance(at(60_000)).granted, [ids[0]]);
     ledger.spill_restored(ids[0]);
-    ledger.seal(ids[0]);
+    ledger.mark_complete(ids[0]);
     assert_eq!(ledger.spilled_bytes(), 0);
 }
 
 #[test]
 fn resumed_client_cancels_its_spill() {
-    let (mut ledger, ids, _) = crowded(4, WITH_SPILLING);
+    let (mut ledger, ids, _) = full_ledger(4, LIMITS_WITH_SPILLING);
     assert_eq!(ledger.rebalance(at(60_000)).to_spill, [ids[0]]);
-    ledger.active(ids[0], false, at(60_000));
+    ledger.mark_active(ids[0], false, at(60_000));
     assert_eq!(ledger.spilled_bytes(), 0);
     assert_eq!(ledger.rebalance(at(60_000)).to_spill, [ids[1]]);
     assert!(ledger.grow(ids[1], CHUNK));
@@ -312,9 +312,9 @@ fn resumed_client_cancels_its_spill() {
 
 #[test]
 fn concurrent_spills_are_limited() {
-    let (mut ledger, ids, _) = crowded(8, WITH_SPILLING);
+    let (mut ledger, ids, _) = full_ledger(8, LIMITS_WITH_SPILLING);
     for _ in 0..5 {
-        let other = ledger.open();
+        let other = ledger.register();
         assert!(!ledger.grow(other, CHUNK));
     }
     assert_eq!(ledger.rebalance(at(1_000)).to_spill, ids[..2]);
@@ -325,24 +325,24 @@ fn concurrent_spills_are_limited() {
 
 #[test]
 fn slow_buffer_is_spilled_first() {
-    let (mut ledger, ids, _) = crowded(4, WITH_SPILLING);
-    ledger.active(ids[3], true, at(900));
-    ledger.idle(ids[3], at(999));
+    let (mut ledger, ids, _) = full_ledger(4, LIMITS_WITH_SPILLING);
+    ledger.mark_active(ids[3], true, at(900));
+    ledger.mark_idle(ids[3], at(999));
     assert_eq!(ledger.rebalance(at(1_000)).to_spill, [ids[3]]);
 }
 
 #[test]
 fn larger_buffers_are_spilled_first() {
-    let mut ledger = Ledger::new(WITH_SPILLING);
-    let tiny = ledger.open();
+    let mut ledger = Ledger::new(LIMITS_WITH_SPILLING);
+    let tiny = ledger.register();
     assert!(ledger.grow(tiny, 10));
-    ledger.idle(tiny, at(0));
-    let large: Vec<_> = (0..4).map(|_| ledger.open()).collect();
+    ledger.mark_idle(tiny, at(0));
+    let large: Vec<_> = (0..4).map(|_| ledger.register()).collect();
     large.iter().for_each(|id| assert!(ledger.grow(*id, CHUNK)));
-    let slots: Vec<_> = (0..4).map(|_| ledger.open()).collect();
-    slots.iter().for_each(|id| assert!(ledger.grow(*id, K + 1)));
-    slots.iter().for_each(|id| ledger.idle(*id, at(1)));
-    let waiter = ledger.open();
+    let slots: Vec<_> = (0..4).map(|_| ledger.register()).collect();
+    slots.iter().for_each(|id| assert!(ledger.grow(*id, KIB + 1)));
+    slots.iter().for_each(|id| ledger.mark_idle(*id, at(1)));
+    let waiter = ledger.register();
     assert!(!ledger.grow(waiter, CHUNK));
     assert_eq!(ledger.rebalance(at(100)).to_spill, [slots[0]], "a slot is spilled regardless of its size");
     assert_eq!(ledger.rebalance(at(100)).to_spill, [], "small buffers are not spilled for large waiters");
@@ -351,30 +351,30 @@ fn larger_buffers_are_spilled_first() {
 #[test]
 fn longest_idle_is_evicted_without_spilling() {
     // After a failed write, spilling is suspended for a while and then retried.
-    let (mut ledger, ids, waiter) = crowded(4, WITH_SPILLING);
+    let (mut ledger, ids, waiter) = full_ledger(4, LIMITS_WITH_SPILLING);
     assert_eq!(ledger.rebalance(at(5_000)).to_spill, [ids[0]]);
     ledger.spill_failed(ids[0], at(5_000));
     assert_eq!(ledger.spilled_bytes(), 0);
     let changes = ledger.rebalance(at(5_999));
     assert_eq!(changes, Changes { granted: vec![waiter], evicted: vec![ids[0]], to_spill: vec![] });
-    let other = ledger.open();
+    let other = ledger.register();
     assert!(!ledger.grow(other, CHUNK));
     assert_eq!(ledger.rebalance(at(6_000)).to_spill, [ids[1]]);
     // The spill limit is reached.
     let tight = SpillLimits { bytes: 2 * CHUNK - 1, ..SPILL };
-    let (mut ledger, ids, waiter) = crowded(4, LedgerLimits { spill: tight, ..LIMITS });
+    let (mut ledger, ids, waiter) = full_ledger(4, LedgerLimits { spill: tight, ..LIMITS });
     assert_eq!(ledger.rebalance(at(5_000)).to_spill, [ids[0]]);
     ledger.record_spill(ids[0], CHUNK);
     assert_eq!(ledger.rebalance(at(5_000)).granted, [waiter]);
-    let more = ledger.open();
-    assert!(!ledger.grow(more, CHUNK));
+    let next_waiter = ledger.register();
+    assert!(!ledger.grow(next_waiter, CHUNK));
     assert_eq!(ledger.rebalance(at(5_000)).evicted, [ids[1]]);
 }
 
 #[test]
 fn longest_idle_is_evicted_while_a_spill_hangs() {
-    let (mut ledger, ids, first) = crowded(8, WITH_SPILLING);
-    let second = ledger.open();
+    let (mut ledger, ids, first) = full_ledger(8, LIMITS_WITH_SPILLING);
+    let second = ledger.register();
     assert!(!ledger.grow(second, CHUNK));
     assert_eq!(ledger.rebalance(at(5_000)).to_spill, ids[..2]);
     assert_eq!(ledger.rebalance(at(7_999)), Changes::default(), "pending spills may still finish");
@@ -384,24 +384,24 @@ fn longest_idle_is_evicted_while_a_spill_hangs() {
     assert_eq!(changes.to_spill, [], "no spill starts on a hung disk");
     // One spill finishes, but the other still marks the disk as stuck.
     ledger.record_spill(ids[0], CHUNK);
-    let (third, fourth) = (ledger.open(), ledger.open());
+    let (third, fourth) = (ledger.register(), ledger.register());
     assert!(ledger.grow(third, CHUNK));
     assert!(!ledger.grow(fourth, CHUNK));
     let changes = ledger.rebalance(at(8_000));
     assert_eq!(changes, Changes { granted: vec![fourth], evicted: vec![ids[4]], to_spill: vec![] });
     // Its client resumes, which cancels the spill and makes spilling available again.
-    ledger.active(ids[1], false, at(8_000));
-    let fifth = ledger.open();
+    ledger.mark_active(ids[1], false, at(8_000));
+    let fifth = ledger.register();
     assert!(!ledger.grow(fifth, CHUNK));
     assert_eq!(ledger.rebalance(at(8_000)).to_spill, [ids[5]]);
 }
 
 #[test]
 fn small_buffers_overflow_into_other_pools() {
-    let mut ledger = Ledger::new(WITH_SPILLING);
-    let ids: Vec<_> = (0..16).map(|_| ledger.open()).collect();
-    ids.iter().for_each(|id| assert!(ledger.grow(*id, K / 2)));
-    ids.iter().for_each(|id| assert!(ledger.grow(*id, K), "the small buffers are deadlocked"));
+    let mut ledger = Ledger::new(LIMITS_WITH_SPILLING);
+    let ids: Vec<_> = (0..16).map(|_| ledger.register()).collect();
+    ids.iter().for_each(|id| assert!(ledger.grow(*id, KIB / 2)));
+    ids.iter().for_each(|id| assert!(ledger.grow(*id, KIB), "the small buffers are deadlocked"));
 }
 
 /// Randomised model test. The totals stay correct and within the limits, every body is eventually served, and
@@ -411,7 +411,7 @@ fn random_operations_keep_totals_and_serve_all() {
     for seed in 0..300 {
         let random = SeededRandom::shared(seed);
         let pick = |n: usize| random.u32() as usize % n.max(1);
-        let spill = SpillLimits { bytes: [0, 3 * CHUNK, 256 * K][seed as usize % 3], ..SPILL };
+        let spill = SpillLimits { bytes: [0, 3 * CHUNK, 256 * KIB][seed as usize % 3], ..SPILL };
         let limits = LedgerLimits { spill, slots: 1 + pick(4), ..LIMITS };
         let mut model = Model { ledger: Ledger::new(limits), limits, bodies: Vec::new(), seed };
         let mut now = 0;
@@ -432,14 +432,14 @@ fn random_operations_keep_totals_and_serve_all() {
             model.rebalance(at(now));
         }
         let ledger = &model.ledger;
-        let left = (
+        let totals = (
             ledger.small_used,
             ledger.growing_used,
             ledger.slots_used,
             ledger.spill_used,
             ledger.pending_spills.len(),
         );
-        assert_eq!(left, (0, 0, 0, 0, 0), "seed {seed}");
+        assert_eq!(totals, (0, 0, 0, 0, 0), "seed {seed}");
         assert!(ledger.idle.is_empty() && !ledger.has_waiters(), "seed {seed}");
     }
 }
@@ -449,7 +449,7 @@ enum State {
     Active,
     Waiting,
     Spilling,
-    Sealed,
+    Complete,
 }
 
 struct Body {
@@ -466,9 +466,11 @@ struct Model {
 }
 
 impl Model {
+    /// Applies one action to a body: 0 adds one, 1-3 grow it, 4-5 mark it idle, 6 marks it active, 7 finishes
+    /// its chunk or spill, and 8 releases it.
     fn apply(&mut self, action: usize, index: usize, bytes: usize, now: Duration) {
         if action == 0 || self.bodies.is_empty() {
-            let id = self.ledger.open();
+            let id = self.ledger.register();
             self.bodies.push(Body { id, bytes: 0, state: State::Active });
             return;
         }
@@ -480,15 +482,15 @@ impl Model {
                 let granted = self.ledger.grow(body.id, body.bytes);
                 body.state = if granted { State::Active } else { State::Waiting };
             }
-            (4..=5, State::Active | State::Spilling) => self.ledger.idle(body.id, now),
+            (4..=5, State::Active | State::Spilling) => self.ledger.mark_idle(body.id, now),
             (6, State::Active | State::Spilling) => {
-                self.ledger.active(body.id, bytes.is_multiple_of(3), now);
+                self.ledger.mark_active(body.id, bytes.is_multiple_of(3), now);
                 body.state = State::Active;
             }
             (7, State::Active) => {
                 self.ledger.spill_restored(body.id);
-                self.ledger.seal(body.id);
-                body.state = State::Sealed;
+                self.ledger.mark_complete(body.id);
+                body.state = State::Complete;
             }
             (7, State::Spilling) if bytes.is_multiple_of(4) => {
                 self.ledger.spill_failed(body.id, now);

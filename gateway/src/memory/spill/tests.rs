@@ -23,14 +23,14 @@ pub(crate) enum Fault {
 
 /// The real disk, with one fault at a time.
 #[derive(Clone)]
-pub(crate) struct FaultyDisk(Arc<Mutex<Fault>>, Closed);
+pub(crate) struct FaultyDisk(Arc<Mutex<Fault>>, ClosingThreads);
 
 /// The threads that closed a file.
-type Closed = Arc<Mutex<Vec<std::thread::ThreadId>>>;
+type ClosingThreads = Arc<Mutex<Vec<std::thread::ThreadId>>>;
 
 impl FaultyDisk {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Fault::None)), Closed::default())
+        Self(Arc::new(Mutex::new(Fault::None)), ClosingThreads::default())
     }
 
     pub(crate) fn set(&self, fault: Fault) {
@@ -126,7 +126,7 @@ impl DiskFile for FaultyFile {
 
 fn spill_dir() -> (SpillDir, FaultyDisk, tempfile::TempDir) {
     let (disk, dir) = (FaultyDisk::new(), tempfile::tempdir().unwrap());
-    let spill_dir = SpillDir::open(Arc::new(disk.clone()), dir.path().join("gateway/aside"), 1000).unwrap();
+    let spill_dir = SpillDir::open(Arc::new(disk.clone()), dir.path().join("gateway/spill"), 1000).unwrap();
     (spill_dir, disk, dir)
 }
 
@@ -144,7 +144,7 @@ fn spill_file_round_trips_and_is_unlinked() {
     spill_dir.append(&mut file, b"first, ").unwrap();
     spill_dir.append(&mut file, b"then").unwrap();
     assert_eq!(read(&file).unwrap(), b"first, then");
-    let spill = dir.path().join("gateway/aside");
+    let spill = dir.path().join("gateway/spill");
     assert!(std::fs::read_dir(&spill).unwrap().next().is_none());
     assert_eq!(std::fs::metadata(&spill).unwrap().permissions().mode() & 0o777, 0o700);
 }
@@ -152,7 +152,7 @@ fn spill_file_round_trips_and_is_unlinked() {
 #[test]
 fn leftover_spill_files_are_removed_at_startup() {
     let (_, _, dir) = spill_dir();
-    let spill = dir.path().join("gateway/aside");
+    let spill = dir.path().join("gateway/spill");
     std::fs::write(spill.join("aside-0"), "left over").unwrap();
     let spill_dir = SpillDir::open(RealDisk::shared(), spill.clone(), 0).unwrap();
     assert!(std::fs::read_dir(&spill).unwrap().next().is_none());
@@ -162,7 +162,7 @@ fn leftover_spill_files_are_removed_at_startup() {
 #[test]
 fn unrelated_entries_are_kept() {
     let (_, _, dir) = spill_dir();
-    let spill = dir.path().join("gateway/aside");
+    let spill = dir.path().join("gateway/spill");
     let elsewhere = dir.path().join("elsewhere");
     std::fs::write(&elsewhere, "precious").unwrap();
     for file in ["notes", "0", "aside-", "aside-1.txt", "aside-+1"] {
@@ -187,7 +187,7 @@ fn unrelated_entries_are_kept() {
 #[test]
 fn symlinked_or_foreign_directory_is_rejected() {
     let (_, _, dir) = spill_dir();
-    let (spill, link) = (dir.path().join("gateway/aside"), dir.path().join("link"));
+    let (spill, link) = (dir.path().join("gateway/spill"), dir.path().join("link"));
     std::fs::write(spill.join("aside-0"), "precious").unwrap();
     std::os::unix::fs::symlink(&spill, &link).unwrap();
     let error = SpillDir::open(RealDisk::shared(), link, 0).err().unwrap();
@@ -201,35 +201,35 @@ fn symlinked_or_foreign_directory_is_rejected() {
 #[test]
 fn files_are_closed_on_one_blocking_thread() {
     let (spill_dir, disk, _dir) = spill_dir();
-    let full = || {
+    let spill_file = || {
         let mut file = None;
         spill_dir.append(&mut file, b"x").unwrap();
         file
     };
-    let here = std::thread::current().id();
-    drop(full());
-    assert_eq!(*disk.1.lock(), [here], "without a runtime, the file is closed inline");
+    let test_thread = std::thread::current().id();
+    drop(spill_file());
+    assert_eq!(*disk.1.lock(), [test_thread], "without a runtime, the file is closed inline");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    let many = || (0..50).map(|_| full()).collect::<Vec<_>>();
+    let spill_files = || (0..50).map(|_| spill_file()).collect::<Vec<_>>();
     runtime.block_on(async {
-        let closed = async || {
+        let wait_until_closed = async || {
             while disk.1.lock().len() < 50 {
                 tokio::time::sleep(std::time::Duration::from_millis(1)).await;
             }
             std::mem::take(&mut *disk.1.lock())
         };
         disk.1.lock().clear();
-        drop(many());
-        assert!(!closed().await.contains(&here), "a file was closed on an async thread");
-        let files = many();
+        drop(spill_files());
+        assert!(!wait_until_closed().await.contains(&test_thread), "a file was closed on an async thread");
+        let files = spill_files();
         {
             // Slow down closing, so that any extra threads have time to start.
             let _slow = disk.1.lock();
             drop(files);
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
-        let by = closed().await;
-        assert!(by.iter().all(|id| *id == by[0]), "too many closing threads: {by:?}");
+        let threads = wait_until_closed().await;
+        assert!(threads.iter().all(|id| *id == threads[0]), "too many closing threads: {threads:?}");
     });
 }
 
@@ -259,13 +259,13 @@ fn corruption_is_detected_and_failed_write_changes_nothing() {
 #[test]
 fn spilled_data_is_encrypted_on_disk() {
     let (spill_dir, _, _dir) = spill_dir();
-    let text = "what people were sending ".repeat(20_000);
+    let text = "confidential upload data ".repeat(20_000);
     let mut file = None;
     spill_dir.append(&mut file, text.as_bytes()).unwrap();
     spill_dir.append(&mut file, text.as_bytes()).unwrap();
     let mut stored = vec![0; 2 * text.len()];
     read_exact_at(file.as_ref().unwrap().handle().unwrap(), &mut stored, 0).unwrap();
-    assert!(!stored.windows(12).any(|part| part == b"what people "));
+    assert!(!stored.windows(12).any(|part| part == b"confidential"));
     assert_ne!(stored[..text.len()], stored[text.len()..], "equal data encrypts differently");
     assert_eq!(read(&file).unwrap(), text.repeat(2).as_bytes());
 }
