@@ -28,10 +28,11 @@ pub(crate) enum QueuedCommand {
         volume: VolumeId,
         epoch: Epoch,
     },
-    /// The queue only starts a fill. It takes long, so it runs as a separate task.
+    /// Copies a replica from other servers (a *fill*). That takes long, so the queue only starts a task for it.
     Fill(Fill),
     /// Also runs as a separate task. It passes through the queue so that it cannot overtake a fill.
     CleanUp(CleanupCommand),
+    /// Applies the master's statements of each volume's current epoch and members.
     Confirm(Vec<Confirmation>),
     /// Retries the confirmations that failed.
     RetryConfirmations,
@@ -70,7 +71,7 @@ impl QueueState {
 /// The command queue of one server.
 pub(crate) struct CommandQueue {
     replication: Arc<Replication>,
-    waiting: Mutex<QueueState>,
+    queue_state: Mutex<QueueState>,
     queued: Notify,
     /// Volumes to include in the next report, whether or not their command succeeded.
     done: Mutex<HashSet<VolumeId>>,
@@ -81,7 +82,7 @@ impl CommandQueue {
     pub fn new(replication: Arc<Replication>) -> Arc<Self> {
         Arc::new(Self {
             replication,
-            waiting: Mutex::default(),
+            queue_state: Mutex::default(),
             queued: Notify::new(),
             done: Mutex::default(),
             finished: Notify::new(),
@@ -90,9 +91,9 @@ impl CommandQueue {
 
     /// Clears the queue when a new stream starts. The master repeats every command that still applies.
     pub fn begin(&self) {
-        let mut waiting = self.waiting.lock();
-        let stream = waiting.stream + 1;
-        *waiting = QueueState { stream, ..QueueState::default() };
+        let mut queue_state = self.queue_state.lock();
+        let stream = queue_state.stream + 1;
+        *queue_state = QueueState { stream, ..QueueState::default() };
     }
 
     /// Queues a command unless it is already queued: masters repeat commands that take long.
@@ -100,15 +101,15 @@ impl CommandQueue {
     /// # Errors
     /// Returns `QueueFull` and drops the command if the queue is full.
     pub fn push(&self, command: QueuedCommand) -> Result<(), QueueFull> {
-        let mut waiting = self.waiting.lock();
-        if waiting.queue.contains(&command) {
+        let mut queue_state = self.queue_state.lock();
+        if queue_state.queue.contains(&command) {
             return Ok(());
         }
-        if waiting.queue.len() >= HEARTBEAT_COMMANDS_QUEUED_MAX {
+        if queue_state.queue.len() >= HEARTBEAT_COMMANDS_QUEUED_MAX {
             return Err(QueueFull);
         }
-        waiting.queue.push_back(command);
-        drop(waiting);
+        queue_state.queue.push_back(command);
+        drop(queue_state);
         self.queued.notify_one();
         Ok(())
     }
@@ -129,7 +130,7 @@ impl CommandQueue {
                 biased;
                 () = stopping(&mut stopped) => return,
                 _ = retry_timer.tick() => {
-                    self.waiting.lock().queue_retry();
+                    self.queue_state.lock().queue_retry();
                     continue;
                 }
                 next = self.next() => next,
@@ -147,7 +148,7 @@ impl CommandQueue {
 
     async fn next(&self) -> (u64, QueuedCommand) {
         loop {
-            let next = self.waiting.lock().take();
+            let next = self.queue_state.lock().take();
             match next {
                 Some(next) => return next,
                 None => self.queued.notified().await,
@@ -155,9 +156,9 @@ impl CommandQueue {
         }
     }
 
-    /// Blocks.
+    /// Executes one command. Blocks.
     fn execute(&self, stream: u64, command: QueuedCommand, stopped: watch::Receiver<bool>) {
-        let (volume, command_name, done) = match command {
+        let (volume, command_name, result) = match command {
             QueuedCommand::Create { volume, epoch, class, members } => {
                 (volume, "create", self.replication.create(volume, epoch, class, &members))
             }
@@ -172,12 +173,12 @@ impl CommandQueue {
             }
             QueuedCommand::RetryConfirmations => {
                 // Take them only now, because later confirmations may have superseded some.
-                let failed = std::mem::take(&mut self.waiting.lock().failed);
+                let failed = std::mem::take(&mut self.queue_state.lock().failed);
                 return failed.into_values().for_each(|confirmation| self.confirm(stream, confirmation));
             }
         };
-        match done {
-            // A first start creates volumes by the dozen.
+        match result {
+            // Log at debug level, because a first start creates dozens of volumes.
             Ok(()) if command_name == "create" => tracing::debug!(%volume, "volume created"),
             Ok(()) => tracing::info!(%volume, "volume sealed"),
             // The next report shows that the command had no effect, and the master repeats it.
@@ -191,16 +192,16 @@ impl CommandQueue {
     fn confirm(&self, stream: u64, confirmation: Confirmation) {
         let volume = confirmation.volume;
         let applied = self.replication.confirm(&confirmation);
-        let mut waiting = self.waiting.lock();
-        if waiting.stream != stream {
+        let mut queue_state = self.queue_state.lock();
+        if queue_state.stream != stream {
             return;
         }
         match applied {
             // This supersedes any earlier confirmation that failed.
-            Ok(()) => drop(waiting.failed.remove(&volume)),
+            Ok(()) => drop(queue_state.failed.remove(&volume)),
             Err(error) => {
-                waiting.failed.insert(volume, confirmation);
-                drop(waiting);
+                queue_state.failed.insert(volume, confirmation);
+                drop(queue_state);
                 log_failure(volume, "confirm", &error);
             }
         }

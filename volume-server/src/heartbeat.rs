@@ -169,8 +169,8 @@ impl Heartbeat {
                         },
                     }
                 }
-                // Report at once when a command completes, a replica fails or a fill ends.
-                touched = queue.done() => self.reports(false, &touched),
+                // Report at once when a command completes, a replica fails or a replica copy ends.
+                commanded_volumes = queue.done() => self.reports(false, &commanded_volumes),
                 () = replication.report_now.notified() => self.reports(false, &HashSet::new()),
                 _ = ticks.tick() => {
                     // A master answers every report. Give up on a partitioned or paused master sooner than
@@ -192,12 +192,12 @@ impl Heartbeat {
         self.replication.clear_rejected();
         self.status.rejection.send_if_modified(|rejection| rejection.take().is_some());
         self.status.last_contact.send_replace(Some(self.clock.monotonic()));
-        let order = match command {
+        let queued = match command {
             Command::Acknowledge(settings) => {
                 self.replication.tiers.configure(settings);
                 return Ok(false);
             }
-            Command::CleanUp(order) => QueuedCommand::CleanUp(order),
+            Command::CleanUp(queued) => QueuedCommand::CleanUp(queued),
             Command::Unknown => {
                 tracing::warn!("unknown master command ignored; upgrade this volume server");
                 return Ok(false);
@@ -220,22 +220,22 @@ impl Heartbeat {
                 return Ok(false);
             }
         };
-        if self.queue.push(order).is_err() {
+        if self.queue.push(queued).is_err() {
             tracing::warn!("command queue full; the master will repeat the command");
         }
         Ok(false)
     }
 
-    /// Builds a report of all volumes, or of those that changed or are in `touched`, split into as many
-    /// messages as needed. Only the first message of a full report sets `full`. A message with the maximum
-    /// number of volumes signals that more follow.
-    fn reports(&mut self, full: bool, touched: &HashSet<VolumeId>) -> Vec<Report> {
+    /// Builds a report of all volumes, or of those that changed or are in `commanded_volumes`, split into as
+    /// many messages as needed. Only the first message of a full report sets `full`. A message with the
+    /// maximum number of volumes signals that more follow.
+    fn reports(&mut self, full: bool, commanded_volumes: &HashSet<VolumeId>) -> Vec<Report> {
         let infos = self.replication.infos();
         let digest = hay_common::model::volumes_digest(infos.iter().map(|i| (i.id, i.epoch, i.state)));
         let removed = if full { Vec::new() } else { self.removed_volumes(&infos) };
         let volumes = infos.iter().filter_map(|info| {
             let before = self.reported.get(&info.id);
-            let is_due = full || touched.contains(&info.id) || before != Some(info);
+            let is_due = full || commanded_volumes.contains(&info.id) || before != Some(info);
             // The store counts reads since startup, but a report carries the reads since the last report.
             let reads = info.reads.saturating_sub(before.map_or(0, |b| b.reads));
             is_due.then(|| VolumeInfo { reads, ..info.clone() })

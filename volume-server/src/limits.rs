@@ -6,14 +6,14 @@ use hay_common::limits::{HEARTBEAT_INTERVAL, KIB, MIB, NEEDLE_BYTES_MAX};
 
 // ---- volumes ----
 
-/// A volume is zero-filled ahead by at most its written size, or by this much if that is more. Volumes are
+/// A volume is zeroed ahead by at most its written size, or by this much if that is more. Volumes are
 /// created by the dozen while writers wait for one of them.
 pub const ZERO_AHEAD_BYTES_INITIAL: u64 = 4 * MIB as u64;
 /// Maximum size of one group commit.
 pub const APPEND_BATCH_BYTES_MAX: usize = 16 * MIB;
 /// Maximum bytes of appends queued for one volume.
 pub const APPENDS_WAITING_BYTES_MAX: usize = 64 * MIB;
-/// Bytes written by one step of zero-filling. A concurrent append's sync waits for at most this much.
+/// Bytes written by one step of zeroing. A concurrent append's sync waits for at most this much.
 pub const ZERO_STEP_BYTES: u64 = 2 * MIB as u64;
 /// Memory budget for the append streams of one server. Further streams wait.
 pub const APPEND_STREAMS_BYTES_MAX: usize = 64 * MIB;
@@ -78,7 +78,7 @@ pub const SCRUB_EVERY: Duration = Duration::from_secs(14 * 24 * 3600);
 /// A scrub saves its progress after this many bytes.
 pub const SCRUB_SAVE_BYTES: u64 = 64 * MIB as u64;
 
-// ---- replication ----
+// ---- replication and fills (copying a replica from other servers) ----
 
 /// The timeout for replicating a large needle is `REPLICATE_TIMEOUT` plus its transfer time at this rate.
 pub const REPLICATE_BYTES_PER_S_MIN: u64 = MIB as u64;
@@ -100,7 +100,8 @@ pub const FILL_UNREADABLE_MAX: usize = 10_000;
 
 // ---- tiers ----
 
-/// An object is uploaded once its needles reach this size. Tests use small ones, to get several.
+/// An object is uploaded once its needles reach this size. Tests use a small size, so that a volume has
+/// several objects.
 pub const OBJECT_BYTES: usize = if cfg!(test) { 64 * KIB } else { 16 * MIB };
 /// An object is also uploaded once it has this many needles.
 pub const OBJECT_NEEDLES_MAX: usize = 32 * 1_024;
@@ -116,9 +117,9 @@ pub const BUCKET_PROBE_EVERY: Duration = Duration::from_secs(2);
 pub const BUCKET_AUDIT_EVERY: Duration = Duration::from_secs(24 * 3600);
 /// How often the cold volumes are checked for a due audit.
 pub const BUCKET_AUDIT_POLL: Duration = Duration::from_millis(HEARTBEAT_INTERVAL.as_millis() as u64 / 2);
-/// Interval at which changed volume heat is written to disk.
+/// Interval at which changed volume heat (how much a volume is read) is written to disk.
 pub const HEAT_SAVE_EVERY: Duration = Duration::from_secs(60);
-/// Number of segment files of a full cache of promoted copies.
+/// Number of segment files in a full cache of promoted copies (hot-tier copies of frequently read needles).
 pub const PROMOTED_SEGMENTS: u64 = 32;
 /// A segment of promoted copies is evicted at this age, which removes the bytes of deleted needles.
 pub const PROMOTED_SEGMENT_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -126,5 +127,5 @@ pub const PROMOTED_SEGMENT_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600
 pub const PROMOTIONS_WAITING_MAX: usize = 1_024;
 /// A waiting promotion keeps data up to this size in memory. Larger needles are read again.
 pub const PROMOTION_BUFFERED_BYTES_MAX: usize = 32 * KIB;
-/// Maximum counters in the sketch of needle heat, of two bytes each.
+/// Maximum counters in the count-min sketch of reads per needle, of two bytes each.
 pub const SKETCH_COUNTERS_MAX: usize = 1 << 24;

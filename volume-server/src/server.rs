@@ -214,7 +214,7 @@ impl VolumeServer {
 
     /// Resolves when one of the server's tasks has ended, by a failure or at shutdown. A server without its
     /// heartbeat task would look dead to the masters but keep serving forever.
-    pub fn gone(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub fn any_task_ended(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut ended = self.ended.clone();
         async move {
             // An error means that all senders were dropped, so all tasks have ended.

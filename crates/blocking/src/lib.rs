@@ -83,7 +83,7 @@ impl<T> Clone for Actor<T> {
 
 impl<T: Send + 'static> Actor<T> {
     /// Starts the actor, which calls `handler` for each message until it returns `Break`. If all handles are
-    /// dropped, the actor receives `last()` as its final message. In a simulation it does not: dropped
+    /// dropped, the actor receives `final_message()` as its final message. In a simulation it does not: dropped
     /// handles mean that the process was killed, and the actor with it.
     ///
     /// # Errors
@@ -91,7 +91,7 @@ impl<T: Send + 'static> Actor<T> {
     pub fn spawn(
         disk: &SharedDisk,
         name: String,
-        last: fn() -> T,
+        final_message: fn() -> T,
         mut handler: impl FnMut(T) -> ControlFlow<()> + Send + 'static,
     ) -> io::Result<Self> {
         if disk.simulated_latency().is_some() {
@@ -100,7 +100,7 @@ impl<T: Send + 'static> Actor<T> {
             return Ok(Self(Mode::Inline(Arc::new(inline))));
         }
         let (sender, queue) = mpsc::channel();
-        let run = move || while handler(queue.recv().unwrap_or_else(|_| last())).is_continue() {};
+        let run = move || while handler(queue.recv().unwrap_or_else(|_| final_message())).is_continue() {};
         let thread = std::thread::Builder::new().name(name).spawn(run)?;
         Ok(Self(Mode::Thread { sender, thread: Arc::new(Mutex::new(Some(thread))) }))
     }
@@ -118,7 +118,7 @@ impl<T: Send + 'static> Actor<T> {
 
     /// In a simulation, processes all queued messages before returning. Otherwise does nothing, since the
     /// actor's thread is already processing them.
-    pub fn catch_up(&self) {
+    pub fn process_pending(&self) {
         if let Mode::Inline(inline) = &self.0 {
             inline.drain();
         }
@@ -128,17 +128,17 @@ impl<T: Send + 'static> Actor<T> {
     ///
     /// # Errors
     /// Fails if the actor panicked.
-    pub fn stop(&self, last: T) -> std::thread::Result<()> {
+    pub fn stop(&self, final_message: T) -> std::thread::Result<()> {
         match &self.0 {
             Mode::Thread { sender, thread } => {
                 // The send fails only if the actor has already stopped.
-                let _ = sender.send(last);
+                let _ = sender.send(final_message);
                 // Join while holding the lock, so that concurrent callers also wait for the thread to exit.
                 let mut thread = thread.lock();
                 thread.take().map_or(Ok(()), std::thread::JoinHandle::join)
             }
             Mode::Inline(inline) => {
-                inline.mailbox.lock().push_back(last);
+                inline.mailbox.lock().push_back(final_message);
                 inline.drain();
                 Ok(())
             }

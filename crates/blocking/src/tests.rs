@@ -23,8 +23,8 @@ impl Disk for Simulated {
     fn file_len(&self, path: &Path) -> io::Result<Option<u64>> {
         RealDisk.file_len(path)
     }
-    fn rename(&self, from: &Path, spawn: &Path) -> io::Result<()> {
-        RealDisk.rename(from, spawn)
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        RealDisk.rename(from, to)
     }
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         RealDisk.remove_file(path)
@@ -43,7 +43,7 @@ impl Disk for Simulated {
     }
 }
 
-fn both() -> [SharedDisk; 2] {
+fn both_modes() -> [SharedDisk; 2] {
     [RealDisk::shared(), Arc::new(Simulated)]
 }
 
@@ -60,14 +60,14 @@ fn recording_actor(disk: &SharedDisk) -> (Actor<u32>, Arc<Mutex<Vec<u32>>>) {
 
 #[tokio::test]
 async fn actor_handles_messages_in_order_until_stopped() {
-    for disk in both() {
-        let (sender, seen) = recording_actor(&disk);
-        (1..100).for_each(|message| sender.send(message).unwrap());
-        let ending = sender.clone();
-        tokio::task::spawn_blocking(move || ending.stop(0).unwrap()).await.unwrap();
+    for disk in both_modes() {
+        let (actor, seen) = recording_actor(&disk);
+        (1..100).for_each(|message| actor.send(message).unwrap());
+        let stopper = actor.clone();
+        tokio::task::spawn_blocking(move || stopper.stop(0).unwrap()).await.unwrap();
         assert_eq!(*seen.lock(), (1..100).chain([0]).collect::<Vec<_>>());
-        assert_eq!(sender.send(5), Err(Stopped));
-        sender.stop(0).unwrap();
+        assert_eq!(actor.send(5), Err(Stopped));
+        actor.stop(0).unwrap();
         assert_eq!(seen.lock().len(), 100);
     }
 }
@@ -76,50 +76,50 @@ async fn actor_handles_messages_in_order_until_stopped() {
 fn stop_waits_for_the_actor_to_exit() {
     let has_started = Arc::new(AtomicBool::new(false));
     let has_ended = Arc::new(AtomicBool::new(false));
-    let (begins, ends) = (has_started.clone(), has_ended.clone());
+    let (started_flag, ended_flag) = (has_started.clone(), has_ended.clone());
     let handler = move |()| {
-        begins.store(true, Ordering::SeqCst);
+        started_flag.store(true, Ordering::SeqCst);
         std::thread::sleep(Duration::from_millis(50));
-        ends.store(true, Ordering::SeqCst);
+        ended_flag.store(true, Ordering::SeqCst);
         ControlFlow::Break(())
     };
-    let sender = Actor::spawn(&RealDisk::shared(), "slow".to_owned(), || (), handler).unwrap();
-    let first = sender.clone();
-    let ending = std::thread::spawn(move || first.stop(()).unwrap());
+    let actor = Actor::spawn(&RealDisk::shared(), "slow".to_owned(), || (), handler).unwrap();
+    let first = actor.clone();
+    let stopper = std::thread::spawn(move || first.stop(()).unwrap());
     while !has_started.load(Ordering::SeqCst) {
         std::thread::yield_now();
     }
-    sender.stop(()).unwrap();
+    actor.stop(()).unwrap();
     assert!(has_ended.load(Ordering::SeqCst));
-    ending.join().unwrap();
+    stopper.join().unwrap();
 }
 
 #[tokio::test]
 async fn inline_actor_runs_without_a_waiting_caller() {
-    let (sender, seen) = recording_actor(&both()[1]);
-    sender.send(1).unwrap();
-    sender.send(2).unwrap();
+    let (actor, seen) = recording_actor(&both_modes()[1]);
+    actor.send(1).unwrap();
+    actor.send(2).unwrap();
     assert!(seen.lock().is_empty(), "no message is handled before the runtime runs the actor");
     while seen.lock().len() < 2 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    sender.send(3).unwrap();
-    sender.catch_up();
+    actor.send(3).unwrap();
+    actor.process_pending();
     assert_eq!(*seen.lock(), [1, 2, 3]);
 }
 
 #[tokio::test]
 async fn blocking_work_runs_after_handle_is_dropped() {
-    for disk in both() {
+    for disk in both_modes() {
         let done = Arc::new(AtomicBool::new(false));
-        let (shared, beside_too) = (done.clone(), Arc::new(AtomicBool::new(false)));
+        let (shared, background_done) = (done.clone(), Arc::new(AtomicBool::new(false)));
         drop(blocking(disk.as_ref(), move || shared.store(true, Ordering::SeqCst)));
-        let shared = beside_too.clone();
+        let shared = background_done.clone();
         spawn_background(disk.as_ref(), "background".to_owned(), move || {
             shared.store(true, Ordering::SeqCst)
         })
         .unwrap();
-        while !done.load(Ordering::SeqCst) || !beside_too.load(Ordering::SeqCst) {
+        while !done.load(Ordering::SeqCst) || !background_done.load(Ordering::SeqCst) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(blocking(disk.as_ref(), || 7).await.unwrap(), 7);

@@ -1,5 +1,5 @@
-//! The four requests, with the same results for every kind of store. Nothing here limits time or
-//! concurrency.
+//! Put, get, list and delete, with the same results for every kind of object store. Timeouts and
+//! concurrency limits are applied by the caller, in `bucket.rs`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl Backend {
     }
 
     pub async fn put(&self, path: &Path, payload: PutPayload) -> Result<(), Cause> {
-        self.store().await?.put(path, payload).await.map_err(not_about_an_object)?;
+        self.store().await?.put(path, payload).await.map_err(missing_as_unexpected)?;
         if let Some(directory) = self.directory() {
             directory.mark_in_use();
         }
@@ -61,7 +61,7 @@ impl Backend {
     pub async fn list(&self, folder: &Path) -> Result<Vec<(String, u64)>, Cause> {
         let mut objects = self.store().await?.list(Some(folder));
         let mut found = Vec::new();
-        while let Some(object) = objects.try_next().await.map_err(not_about_an_object)? {
+        while let Some(object) = objects.try_next().await.map_err(missing_as_unexpected)? {
             if object.location.parent().as_ref() == Some(folder)
                 && let Some(name) = object.location.filename()
             {
@@ -81,7 +81,7 @@ impl Backend {
 }
 
 /// A put or a list needs no existing object, so a server that reports a missing one is misconfigured.
-fn not_about_an_object(error: object_store::Error) -> Cause {
+fn missing_as_unexpected(error: object_store::Error) -> Cause {
     match Cause::from(error) {
         cause if cause.is_missing() => Cause::Unexpected,
         cause => cause,

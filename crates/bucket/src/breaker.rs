@@ -18,7 +18,7 @@ struct Open {
 }
 
 impl Breaker {
-    /// Fails if a call at `now` would be rejected. It does not use up a trial.
+    /// Fails if a call at `now` would be rejected. It does not count as a trial call.
     pub fn check(&self, now: Duration) -> Result<(), BucketError> {
         match &self.open {
             Some(open) if now < open.next_trial => Err(open.error.clone()),
@@ -26,7 +26,8 @@ impl Breaker {
         }
     }
 
-    /// Lets a call through or rejects it. Trials go by time alone, so a cancelled one blocks nothing.
+    /// Lets a call through or rejects it. An open breaker admits one trial call per interval without
+    /// waiting for its result, so a cancelled trial cannot keep the breaker open.
     pub fn admit(&mut self, now: Duration) -> Result<(), BucketError> {
         self.check(now)?;
         if let Some(open) = &mut self.open {

@@ -25,26 +25,27 @@ use crate::breaker::Breaker;
 use crate::cloud::{self, Variables};
 use crate::config::{BucketConfig, Location};
 use crate::directory::Directory;
-use crate::error::{BucketError, Cause, Subject};
+use crate::error::{BucketError, Cause, ErrorContext};
 use crate::limits::{
     DELETES_IN_FLIGHT_MAX, GET_TIMEOUT, GET_TIMEOUT_PER_MIB, GETS_IN_FLIGHT_MAX, LIST_TIMEOUT,
-    OTHERS_IN_FLIGHT_MAX, PUT_TIMEOUT_PER_MIB, WRITE_TIMEOUT,
+    OTHER_CALLS_IN_FLIGHT_MAX, PUT_TIMEOUT_PER_MIB, WRITE_TIMEOUT,
 };
 
 /// A client for the objects of one cluster. Its calls need a tokio runtime with timers.
 pub struct Bucket {
     backend: Backend,
-    subject: Subject,
+    error_context: ErrorContext,
     /// `PREFIX/CLUSTER`.
     root: Path,
     clock: SharedClock,
     /// Gets have their own lane, so that slow or refused uploads do not affect reads.
     gets: Lane,
-    others: Lane,
+    other_calls: Lane,
     problem: Mutex<Option<BucketError>>,
     requests: AtomicU64,
 }
 
+/// A concurrency limit and a circuit breaker for one group of operations.
 struct Lane {
     permits: Semaphore,
     breaker: Mutex<Breaker>,
@@ -122,24 +123,24 @@ impl Bucket {
                 (Backend::Store(store), location.prefix, Some(hint))
             }
         };
-        Ok(Self::new(backend, Subject { label, credentials }, prefix.join(cluster.to_string()), clock))
+        Ok(Self::new(backend, ErrorContext { label, credentials }, prefix.join(cluster.to_string()), clock))
     }
 
     /// An empty bucket for tests. It uses no threads, so it suits a simulation.
     pub fn in_memory(cluster: ClusterId, clock: SharedClock) -> Arc<Self> {
-        let subject = Subject { label: "bucket \"memory\"".to_owned(), credentials: None };
-        Self::new(Backend::Store(Arc::new(InMemory::new())), subject, cluster.to_string().into(), clock)
+        let error_context = ErrorContext { label: "bucket \"memory\"".to_owned(), credentials: None };
+        Self::new(Backend::Store(Arc::new(InMemory::new())), error_context, cluster.to_string().into(), clock)
     }
 
-    fn new(backend: Backend, subject: Subject, root: Path, clock: SharedClock) -> Arc<Self> {
+    fn new(backend: Backend, error_context: ErrorContext, root: Path, clock: SharedClock) -> Arc<Self> {
         metrics::counter!("hay_bucket_errors_total").increment(0);
         Arc::new(Self {
             backend,
-            subject,
+            error_context,
             root,
             clock,
             gets: Lane::new(GETS_IN_FLIGHT_MAX),
-            others: Lane::new(OTHERS_IN_FLIGHT_MAX),
+            other_calls: Lane::new(OTHER_CALLS_IN_FLIGHT_MAX),
             problem: Mutex::new(None),
             requests: AtomicU64::new(0),
         })
@@ -166,7 +167,7 @@ impl Bucket {
         self.call(operation, &path, self.backend.put(&path, payload).boxed()).await
     }
 
-    /// Returns exactly `range`, with one request. An empty range takes none.
+    /// Returns exactly `range`, with one request. An empty range needs no request.
     pub async fn get(
         &self,
         volume: VolumeId,
@@ -223,12 +224,12 @@ impl Bucket {
         let (folder, name) = (self.root.clone().join("probe"), server.to_string());
         if let Err(cause) = self.round_trip(&folder, &name).await {
             let cause = if cause.is_missing() { Cause::Inconsistent } else { cause };
-            let error = self.subject.error(&cause, &folder);
+            let error = self.error_context.error(&cause, &folder);
             *self.problem.lock() = Some(error.clone());
             return Err(error);
         }
         self.gets.breaker.lock().succeeded();
-        self.others.breaker.lock().succeeded();
+        self.other_calls.breaker.lock().succeeded();
         *self.problem.lock() = None;
         Ok(())
     }
@@ -239,7 +240,7 @@ impl Bucket {
         let bytes = data.len() as u64;
         self.send(Operation::Put { bytes }, self.backend.put(&path, data.clone().into()).boxed()).await?;
         let read = self.send(Operation::Get { bytes }, self.backend.get(&path, 0..bytes).boxed()).await?;
-        let listed = self.send(Operation::List, self.backend.list(folder).boxed()).await?;
+        let listing = self.send(Operation::List, self.backend.list(folder).boxed()).await?;
         let delete = async {
             self.backend.delete(&path).await?;
             match self.backend.directory() {
@@ -248,7 +249,7 @@ impl Bucket {
             }
         };
         self.send(Operation::Delete, delete.boxed()).await?;
-        if read != data || !listed.contains(&(name.to_owned(), bytes)) {
+        if read != data || !listing.contains(&(name.to_owned(), bytes)) {
             return Err(Cause::Inconsistent);
         }
         Ok(())
@@ -279,15 +280,16 @@ impl Bucket {
         path: &Path,
         request: Request<'_, T>,
     ) -> Result<T, BucketError> {
-        let lane = if matches!(operation, Operation::Get { .. }) { &self.gets } else { &self.others };
+        let lane = if matches!(operation, Operation::Get { .. }) { &self.gets } else { &self.other_calls };
         lane.breaker.lock().check(self.clock.monotonic())?;
         // A long queue is no failure of the bucket, so the breaker does not count it.
         let Ok(Ok(_permit)) = timeout(operation.timeout(), lane.permits.acquire()).await else {
-            return Err(self.subject.error(&Cause::Busy, path));
+            return Err(self.error_context.error(&Cause::Busy, path));
         };
         // The breaker may have opened during the wait.
         lane.breaker.lock().admit(self.clock.monotonic())?;
-        let result = self.send(operation, request).await.map_err(|cause| self.subject.error(&cause, path));
+        let result =
+            self.send(operation, request).await.map_err(|cause| self.error_context.error(&cause, path));
         match &result {
             Err(error) if !error.is_missing() => {
                 lane.breaker.lock().failed(error, self.clock.monotonic());
@@ -312,6 +314,6 @@ impl Bucket {
 
 impl fmt::Debug for Bucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.subject.label)
+        f.write_str(&self.error_context.label)
     }
 }

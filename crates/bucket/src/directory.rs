@@ -1,4 +1,4 @@
-//! A directory as a bucket: what object_store's `LocalFileSystem` leaves undone.
+//! Uses a local directory as a bucket, by adding checks and cleanup to object_store's `LocalFileSystem`.
 //!
 //! That store creates missing parents, lists a missing directory as empty, and hides the files of
 //! interrupted uploads without ever deleting them.
@@ -33,7 +33,7 @@ impl Directory {
         self.in_use.store(true, Ordering::Relaxed);
     }
 
-    /// Checks that the directory is there, and returns a store for one call.
+    /// Checks that the directory exists and is mounted, and returns a store for one call.
     pub async fn open(&self) -> Result<Arc<dyn ObjectStore>, Cause> {
         let (root, cluster) = (self.root.clone(), self.cluster.to_string());
         let in_use = self.in_use.load(Ordering::Relaxed);
@@ -61,12 +61,13 @@ impl Directory {
         matches: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<(), Cause> {
         let folder = self.root.join(folder.as_ref());
-        let listed = folder.clone();
-        let mut names = blocking(move || Ok(unless_absent(file_names(&listed))?.unwrap_or_default())).await?;
-        names.retain(|name| uploaded_object(name).is_some_and(matches));
+        let folder_to_list = folder.clone();
+        let mut names =
+            blocking(move || Ok(ignore_not_found(file_names(&folder_to_list))?.unwrap_or_default())).await?;
+        names.retain(|name| upload_target(name).is_some_and(matches));
         blocking(move || {
             for name in names {
-                unless_absent(fs::remove_file(folder.join(name)))?;
+                ignore_not_found(fs::remove_file(folder.join(name)))?;
             }
             Ok(())
         })
@@ -77,12 +78,12 @@ impl Directory {
     pub async fn prune(&self, folder: &Path) -> Result<(), Cause> {
         let folder = self.root.join(folder.as_ref());
         blocking(move || {
-            let changed = match unless_absent(fs::remove_dir(&folder)) {
+            let changed = match ignore_not_found(fs::remove_dir(&folder)) {
                 Ok(_) => folder.parent().unwrap_or(&folder),
                 Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => &folder,
                 Err(error) => return Err(error.into()),
             };
-            unless_absent(File::open(changed).and_then(|directory| directory.sync_all()))?;
+            ignore_not_found(File::open(changed).and_then(|directory| directory.sync_all()))?;
             Ok(())
         })
         .await
@@ -90,7 +91,7 @@ impl Directory {
 }
 
 /// object_store uploads `NAME` as `NAME#1`, `NAME#2` and so on, and then renames it.
-fn uploaded_object(file: &str) -> Option<&str> {
+fn upload_target(file: &str) -> Option<&str> {
     let (object, number) = file.split_once('#')?;
     (!number.is_empty() && number.bytes().all(|b| b.is_ascii_digit())).then_some(object)
 }
@@ -100,10 +101,10 @@ fn file_names(folder: &std::path::Path) -> io::Result<Vec<String>> {
 }
 
 fn is_directory(path: &std::path::Path) -> io::Result<bool> {
-    Ok(unless_absent(fs::metadata(path))?.is_some_and(|metadata| metadata.is_dir()))
+    Ok(ignore_not_found(fs::metadata(path))?.is_some_and(|metadata| metadata.is_dir()))
 }
 
-fn unless_absent<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         other => other.map(Some),

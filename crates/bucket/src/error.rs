@@ -60,7 +60,7 @@ pub(crate) enum Cause {
     #[error("refused the credentials ({0})")]
     Denied(Refusal),
     #[error("is in another region or at another address ({0})")]
-    Elsewhere(Refusal),
+    WrongRegion(Refusal),
     #[error("is throttling requests or unavailable ({0})")]
     Throttled(Refusal),
     #[error("has a server error ({0})")]
@@ -102,7 +102,7 @@ impl From<Refusal> for Cause {
             (416, _) => Self::ShortObject,
             (403, Some("InvalidObjectState" | "RequestTimeTooSkewed")) => Self::Rejected(refusal),
             (401 | 403, _) | (400, Some("ExpiredToken" | "InvalidToken")) => Self::Denied(refusal),
-            (300..400, _) | (400, Some("AuthorizationHeaderMalformed")) => Self::Elsewhere(refusal),
+            (300..400, _) | (400, Some("AuthorizationHeaderMalformed")) => Self::WrongRegion(refusal),
             (429 | 503, _) => Self::Throttled(refusal),
             (408 | 500.., _) => Self::ServerError(refusal),
             _ => Self::Rejected(refusal),
@@ -146,15 +146,15 @@ pub(crate) fn root_cause(error: &(dyn Error + 'static)) -> String {
     text.chars().filter(|c| !c.is_control()).take(DETAIL_CHARS_MAX).collect()
 }
 
-/// What the errors of one bucket say about it.
-pub(crate) struct Subject {
+/// The details of a bucket that its error messages include.
+pub(crate) struct ErrorContext {
     /// Such as `bucket "s3://archive/hay"`.
     pub label: String,
     /// What to check if the credentials are refused. `None` if the bucket is local.
     pub credentials: Option<&'static str>,
 }
 
-impl Subject {
+impl ErrorContext {
     pub fn error(&self, cause: &Cause, object: &Path) -> BucketError {
         let (label, step) = (&self.label, self.next_step(cause));
         let message = match cause {
@@ -172,7 +172,7 @@ impl Subject {
         match cause {
             Cause::NoObject | Cause::ShortObject => "restore the object",
             Cause::NoBucket => "create it, or correct cold.url",
-            Cause::Elsewhere(_) => "check cold.region and cold.endpoint",
+            Cause::WrongRegion(_) => "check cold.region and cold.endpoint",
             Cause::Throttled(_) | Cause::ServerError(_) => {
                 "retry later, and check the service's status and request limits"
             }

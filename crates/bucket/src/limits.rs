@@ -19,8 +19,9 @@ pub(crate) const DETAIL_CHARS_MAX: usize = 200;
 /// Gets in flight.
 pub(crate) const GETS_IN_FLIGHT_MAX: usize = 64;
 /// Puts, lists and deletes in flight.
-pub(crate) const OTHERS_IN_FLIGHT_MAX: usize = 16;
-/// Deletes in flight for one call. It is below `OTHERS_IN_FLIGHT_MAX`, so that a purge cannot block uploads.
+pub(crate) const OTHER_CALLS_IN_FLIGHT_MAX: usize = 16;
+/// Deletes in flight for one call. It is below `OTHER_CALLS_IN_FLIGHT_MAX`, so that a purge cannot block
+/// uploads.
 pub(crate) const DELETES_IN_FLIGHT_MAX: usize = 8;
 
 /// The time for a get of a small range, with its retries. A client is waiting for it.

@@ -35,7 +35,7 @@ impl Transport {
         if url.origin() == self.endpoint.origin() {
             let response = HttpService::call(&self.client, request).await;
             let response = response.map_err(|error| Cause::Unreachable(root_cause(&error)))?;
-            return successful(response).await.map_err(Cause::from);
+            return check_status(response).await.map_err(Cause::from);
         }
         // Any other server issues credentials.
         if self.credentials != CredentialSource::Instance {
@@ -46,7 +46,7 @@ impl Transport {
         let client = client.map_err(|error| Cause::NoCredentials(root_cause(&error)))?;
         let response = HttpService::call(&client, request).await;
         let response = response.map_err(|error| Cause::NoCredentials(root_cause(&error)))?;
-        successful(response).await.map_err(|refusal| Cause::NoCredentials(refusal.to_string()))
+        check_status(response).await.map_err(|refusal| Cause::NoCredentials(refusal.to_string()))
     }
 }
 
@@ -97,7 +97,7 @@ fn client(url: &Url, use_proxy: bool) -> reqwest::Result<Client> {
     builder.build()
 }
 
-async fn successful(response: HttpResponse) -> Result<HttpResponse, Refusal> {
+async fn check_status(response: HttpResponse) -> Result<HttpResponse, Refusal> {
     if response.status().is_success() {
         return Ok(response);
     }

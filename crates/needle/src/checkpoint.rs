@@ -2,7 +2,8 @@
 //! records.
 //!
 //! A checkpoint is written and read one shard at a time, to avoid buffering the whole index or locking it for
-//! long.
+//! long. Only a shard in its mutable form can be encoded. The *packed* form, the compact read-only index of a
+//! sealed volume, has dropped hash bits that a checkpoint stores.
 
 use std::ops::Range;
 
@@ -82,8 +83,9 @@ impl Checkpoint {
         (Self::HEADER_BYTES + entries * ENTRY_BYTES + 4 * Index::SHARDS) as u64
     }
 
-    /// Encodes one shard and returns it with its entry count, or `None` if the shard is packed. Omits needles
-    /// at or beyond `covered`, which were appended after the checkpoint began.
+    /// Encodes one shard and returns it with its entry count, or `None` if the shard has been converted to the
+    /// read-only packed form. Omits needles at or beyond `covered`,
+    /// which were appended after the checkpoint began.
     pub fn encode_section(&self, index: &Index, shard: usize) -> Option<(Vec<u8>, u32)> {
         let mut out = Vec::new();
         for entry in index.entries(shard)?.filter(|entry| offset_of(entry) < self.covered) {
@@ -109,7 +111,7 @@ impl Checkpoint {
         out
     }
 
-    /// Encodes the whole file. Returns `None` if the index is packed.
+    /// Encodes the whole file. Returns `None` if the index has been converted to the read-only packed form.
     pub fn encode(&self, index: &Index) -> Option<Vec<u8>> {
         let (mut sections, mut counts) = (Vec::new(), Vec::with_capacity(Index::SHARDS));
         for shard in 0..Index::SHARDS {
@@ -137,12 +139,12 @@ impl Checkpoint {
     pub fn decode_any(bytes: &[u8], file_len: u64) -> Result<(Self, Index, Vec<Section>), CheckpointError> {
         let (file_header, fields) =
             FileHeader::decode(bytes.get(..Self::HEADER_BYTES).unwrap_or(bytes), MAGIC, VERSION)?;
-        let (head, index, sections) =
+        let (header, index, sections) =
             Self::decode_fields(file_header, fields).ok_or(CheckpointError::Damaged)?;
         if sections.last().is_none_or(|last| last.range.end != file_len) {
             return Err(CheckpointError::Damaged);
         }
-        Ok((head, index, sections))
+        Ok((header, index, sections))
     }
 
     fn decode_fields(
@@ -168,8 +170,8 @@ impl Checkpoint {
             // Garbage is counted by length upper bounds, which are less than twice the real length.
             && garbage <= 2 * covered
             && lengths.are_valid();
-        let head = Self { volume, incarnation, covered, garbage };
-        is_valid.then(|| (head, Index::with_lengths(lengths), sections))
+        let header = Self { volume, incarnation, covered, garbage };
+        is_valid.then(|| (header, Index::with_lengths(lengths), sections))
     }
 
     /// Verifies the bytes of one section and loads its entries into `index`.

@@ -28,8 +28,8 @@ pub const fn record_len(length: u32) -> u64 {
 
 /// The stored checksum of block `n`: its CRC32C mixed with the header checksum, so that the blocks of another
 /// needle fail verification.
-fn stored(checksum: u32, n: u32, crc: u32) -> u32 {
-    crc ^ checksum.wrapping_add(n)
+fn stored(header_checksum: u32, n: u32, crc: u32) -> u32 {
+    crc ^ header_checksum.wrapping_add(n)
 }
 
 /// Block checksums, computed incrementally.
@@ -86,10 +86,10 @@ impl BlockChecksums {
         }
     }
 
-    /// Appends the stored form of the checksums, for a header with this `checksum`.
-    pub fn encode(&self, checksum: u32, out: &mut Vec<u8>) {
+    /// Appends the stored form of the checksums, bound to the needle's header checksum.
+    pub fn encode(&self, header_checksum: u32, out: &mut Vec<u8>) {
         for (n, crc) in (0..).zip(self.blocks()) {
-            out.extend_from_slice(&stored(checksum, n, crc).to_le_bytes());
+            out.extend_from_slice(&stored(header_checksum, n, crc).to_le_bytes());
         }
     }
 
@@ -108,30 +108,35 @@ fn shift_crc_by_block(crc: u32) -> u32 {
         })
     });
     let parts = BYTES.iter().zip(crc.to_le_bytes());
-    parts.fold(0, |sum, (table, value)| sum ^ table.get(usize::from(value)).copied().unwrap_or_default())
+    parts.fold(0, |checksum, (table, value)| {
+        checksum ^ table.get(usize::from(value)).copied().unwrap_or_default()
+    })
 }
 
 /// A needle's block checksums as read from disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoredChecksums<'a> {
-    checksum: u32,
+    header_checksum: u32,
     checksums: &'a [u8],
 }
 
 impl<'a> StoredChecksums<'a> {
-    /// `checksum` is the header checksum, and `rest` holds the bytes after the header. Returns `None` if
-    /// `rest` is too short.
-    pub fn new(checksum: u32, length: u32, rest: &'a [u8]) -> Option<Self> {
-        Some(Self { checksum, checksums: rest.get(..prefix_len(length) - HEADER_BYTES)? })
+    /// `rest` holds the bytes after the header. Returns `None` if it is too short.
+    pub fn new(header_checksum: u32, length: u32, rest: &'a [u8]) -> Option<Self> {
+        Some(Self { header_checksum, checksums: rest.get(..prefix_len(length) - HEADER_BYTES)? })
     }
 
     /// Recovers the plain block CRC32Cs. Data that moves to another record keeps its original checksums, so
     /// corruption during the move is detected. `length` is the needle's data length.
     pub fn plain(&self, length: u32) -> BlockChecksums {
-        let checksums =
-            self.checksums.chunks_exact(CHECKSUM_BYTES).filter_map(|sum| sum.first_chunk::<CHECKSUM_BYTES>());
-        let mut blocks: Vec<u32> =
-            checksums.zip(0..).map(|(sum, n)| stored(self.checksum, n, u32::from_le_bytes(*sum))).collect();
+        let checksums = self
+            .checksums
+            .chunks_exact(CHECKSUM_BYTES)
+            .filter_map(|checksum| checksum.first_chunk::<CHECKSUM_BYTES>());
+        let mut blocks: Vec<u32> = checksums
+            .zip(0..)
+            .map(|(checksum, n)| stored(self.header_checksum, n, u32::from_le_bytes(*checksum)))
+            .collect();
         let last = blocks.pop().unwrap_or_default();
         let last_len = (length as usize).saturating_sub(blocks.len() * BLOCK_BYTES);
         BlockChecksums { blocks, last, last_len }
@@ -141,11 +146,13 @@ impl<'a> StoredChecksums<'a> {
     /// block may be short.
     pub fn verify(&self, first: usize, data: &[u8]) -> bool {
         data.chunks(BLOCK_BYTES).zip(first..).all(|(block, n)| {
-            let sum = self
+            let checksum = self
                 .checksums
                 .get(n * CHECKSUM_BYTES..)
                 .and_then(|bytes| bytes.first_chunk::<CHECKSUM_BYTES>());
-            sum.is_some_and(|sum| u32::from_le_bytes(*sum) == stored(self.checksum, n as u32, crc32c(block)))
+            checksum.is_some_and(|checksum| {
+                u32::from_le_bytes(*checksum) == stored(self.header_checksum, n as u32, crc32c(block))
+            })
         })
     }
 }

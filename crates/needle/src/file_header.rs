@@ -56,8 +56,8 @@ impl FileHeader {
         if found != version {
             return Err(FileHeaderError::Version(found));
         }
-        let head = Self::decode_fields(&mut fields).ok_or(FileHeaderError::Damaged)?;
-        Ok((head, fields))
+        let header = Self::decode_fields(&mut fields).ok_or(FileHeaderError::Damaged)?;
+        Ok((header, fields))
     }
 
     fn decode_fields(fields: &mut FieldReader<'_>) -> Option<Self> {

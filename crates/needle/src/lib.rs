@@ -1,6 +1,9 @@
 //! The volume format: superblock, records, scanning, replay, checkpoint, state file, scrub file and needle
 //! index. This crate does no I/O.
 //!
+//! A *needle* is one stored blob, and its *name* is its key and cookie. An *incarnation* is the random id of
+//! one data file, which changes when the volume is rewritten.
+//!
 //! `docs/formats/volume.md` describes the format. Numbers are little endian and keys are big endian.
 
 mod checkpoint;

@@ -115,7 +115,7 @@ impl Header {
     /// Encodes the header for a record at `offset`, which is part of the checksum.
     pub fn encode(&self, seeds: Seeds, offset: u64) -> [u8; HEADER_BYTES] {
         let mut body = [0; HEADER_BYTES - 4];
-        self.fill(FieldWriter(&mut body));
+        self.write_fields(FieldWriter(&mut body));
         let mut out = [0; HEADER_BYTES];
         let mut writer = FieldWriter(&mut out);
         writer.put(&body);
@@ -124,7 +124,7 @@ impl Header {
     }
 
     /// Writes every field except the checksum.
-    fn fill(&self, mut out: FieldWriter<'_>) {
+    fn write_fields(&self, mut out: FieldWriter<'_>) {
         out.put(&[MAGIC, VERSION]);
         match self {
             Self::Needle(needle) => {
@@ -183,8 +183,8 @@ impl Header {
                 validated(Self::Needle(needle), length as usize <= NEEDLE_BYTES_MAX)
             }
             (KIND_TOMBSTONE, Ok(0)) => {
-                let (cookie, key, unit) = read_name(&mut fields)?;
-                let offset = u64::from(unit) * ALIGN_BYTES as u64;
+                let (cookie, key, offset_units) = read_name(&mut fields)?;
+                let offset = u64::from(offset_units) * ALIGN_BYTES as u64;
                 validated(Self::Tombstone { key, cookie, offset }, offset >= SUPERBLOCK_BYTES as u64)
             }
             (KIND_BATCH, Ok(0)) => {
@@ -197,10 +197,10 @@ impl Header {
     }
 }
 
-fn write_name(mut out: FieldWriter<'_>, key: NeedleKey, cookie: Cookie, last: u32) {
+fn write_name(mut out: FieldWriter<'_>, key: NeedleKey, cookie: Cookie, last_field: u32) {
     out.put(&cookie.0.to_le_bytes());
     out.put(&key.0.to_be_bytes());
-    out.put(&last.to_le_bytes());
+    out.put(&last_field.to_le_bytes());
 }
 
 fn read_name(fields: &mut FieldReader<'_>) -> Option<(Cookie, NeedleKey, u32)> {

@@ -72,10 +72,11 @@ enum Mode {
     Records,
     /// Only zeros have been read since `from`.
     Zeros { from: u64 },
-    /// Searching for the next valid header. The damage is `unclassified.last()`, unless it is already classified.
+    /// Searching for the next valid header. The damage is `unclassified.last()`, unless it is already
+    /// classified.
     Resyncing,
-    /// The end of the file was reached.
-    End { clean_from: Option<u64> },
+    /// The end of the file was reached. `zeros_from` is the start of its trailing zeros, if there are any.
+    End { zeros_from: Option<u64> },
 }
 
 /// The state of a replay.
@@ -110,7 +111,7 @@ impl Replay {
             file_len,
             window: WINDOW_BYTES,
             synced,
-            mode: if from < file_len { Mode::Records } else { Mode::End { clean_from: None } },
+            mode: if from < file_len { Mode::Records } else { Mode::End { zeros_from: None } },
             corrupt: Vec::new(),
             corrupt_count: 0,
             lost: false,
@@ -134,7 +135,7 @@ impl Replay {
 
     /// Returns the current offset if only valid records precede it, otherwise `None`.
     pub fn intact_end(&self) -> Option<u64> {
-        let is_intact = matches!(self.mode, Mode::Records | Mode::End { clean_from: None });
+        let is_intact = matches!(self.mode, Mode::Records | Mode::End { zeros_from: None });
         (is_intact && self.unclassified.is_empty() && self.corrupt_count == 0).then_some(self.at)
     }
 
@@ -167,11 +168,11 @@ impl Replay {
             rest = rest.get(advanced..).unwrap_or_default();
         }
         if is_last {
-            let clean_from = match self.mode {
+            let zeros_from = match self.mode {
                 Mode::Zeros { from } => Some(from),
                 _ => None,
             };
-            self.mode = Mode::End { clean_from };
+            self.mode = Mode::End { zeros_from };
         }
     }
 
@@ -201,14 +202,14 @@ impl Replay {
                     let range = self.at..self.at + len as u64;
                     self.record_damage(range, "the data's checksum does not match", false);
                 }
-                self.take(header, index);
+                self.process_header(header, index);
                 Some(len)
             }
             Step::Zeros => {
                 self.mode = Mode::Zeros { from: self.at };
                 Some(0)
             }
-            Step::More(_) => Some(self.lose_sync(rest, "the file ends inside a record")),
+            Step::More(_) => Some(self.record_damage_and_resync(rest, "the file ends inside a record")),
             // The checksum matches, so this is not a torn write. A newer program wrote the record and may
             // have acknowledged it.
             Step::Damage(error @ (HeaderError::Unknown { .. } | HeaderError::InvalidFields)) => {
@@ -219,7 +220,7 @@ impl Replay {
                 });
                 Some(self.start_resync(rest))
             }
-            Step::Damage(error) => Some(self.lose_sync(rest, &error.to_string())),
+            Step::Damage(error) => Some(self.record_damage_and_resync(rest, &error.to_string())),
         }
     }
 
@@ -240,7 +241,7 @@ impl Replay {
         true
     }
 
-    fn lose_sync(&mut self, rest: &[u8], reason: &str) -> usize {
+    fn record_damage_and_resync(&mut self, rest: &[u8], reason: &str) -> usize {
         self.record_damage(self.at..self.file_len, reason, true);
         self.start_resync(rest)
     }
@@ -308,7 +309,7 @@ impl Replay {
         }
     }
 
-    fn take(&mut self, header: Header, index: &mut dyn IndexWriter) {
+    fn process_header(&mut self, header: Header, index: &mut dyn IndexWriter) {
         if let Header::Batch(batch) = header {
             self.synced = self.synced.max(batch.synced);
             self.time_ms = batch.time_ms;
@@ -354,12 +355,12 @@ impl Replay {
 
     /// Returns the outcome. Call this after [`Replay::next_range`] returns `None`.
     pub fn finish(mut self) -> Outcome {
-        let clean_from = match self.mode {
-            Mode::End { clean_from } => clean_from,
+        let zeros_from = match self.mode {
+            Mode::End { zeros_from } => zeros_from,
             _ => None,
         };
         let torn = self.unclassified.first().map(|d| d.range.start);
-        let end = torn.or(clean_from).unwrap_or(self.at);
+        let end = torn.or(zeros_from).unwrap_or(self.at);
         let valid_end = end.min(self.file_len);
         if valid_end < self.synced && self.corrupt.last().is_none_or(|d| d.range.end < self.synced) {
             self.record_corruption(Damage {

@@ -145,7 +145,7 @@ impl Index {
         let mut entries: Vec<Entry> = Vec::new();
         for (key, row) in rows {
             let Some(name) = RowKeys::name(key) else { return false };
-            entries.extend(locations(row).map(|(class, unit)| entry(name.hash, class, unit)));
+            entries.extend(locations(row).map(|(class, offset_units)| entry(name.hash, class, offset_units)));
         }
         self.load(shard, &entries)
     }

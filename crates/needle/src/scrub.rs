@@ -68,7 +68,7 @@ impl Scrub {
     }
 
     /// Replaces the corrupt offsets recorded within `range` by `damaged`. Returns whether anything changed.
-    pub fn found(&mut self, range: &Range<u64>, damaged: impl IntoIterator<Item = u64>) -> bool {
+    pub fn replace_damaged(&mut self, range: &Range<u64>, damaged: impl IntoIterator<Item = u64>) -> bool {
         let before = self.damaged.clone();
         self.damaged.retain(|offset| !range.contains(offset));
         for offset in damaged {
@@ -80,8 +80,8 @@ impl Scrub {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let head = FileHeader { flags: [0; 2], volume: self.volume, incarnation: self.incarnation };
-        let mut out = head.encode(MAGIC, VERSION);
+        let header = FileHeader { flags: [0; 2], volume: self.volume, incarnation: self.incarnation };
+        let mut out = header.encode(MAGIC, VERSION);
         out.extend_from_slice(&self.at.to_le_bytes());
         out.extend_from_slice(&self.ended_ms.to_le_bytes());
         for offset in self.damaged.iter().take(DAMAGED_NEEDLES_MAX) {
@@ -93,17 +93,18 @@ impl Scrub {
 
     /// Decodes a whole file, which must belong to `volume` and `incarnation`.
     pub fn decode(bytes: &[u8], volume: VolumeId, incarnation: Incarnation) -> Result<Self, ScrubError> {
-        let (head, fields) = FileHeader::decode(bytes, MAGIC, VERSION)?;
-        let found = Self::decode_fields(head, fields).ok_or(ScrubError::Damaged)?;
+        let (header, fields) = FileHeader::decode(bytes, MAGIC, VERSION)?;
+        let found = Self::decode_fields(header, fields).ok_or(ScrubError::Damaged)?;
         let is_ours = found.volume == volume && found.incarnation == incarnation;
         if is_ours { Ok(found) } else { Err(ScrubError::Foreign) }
     }
 
-    fn decode_fields(head: FileHeader, mut fields: FieldReader<'_>) -> Option<Self> {
-        let FileHeader { flags, volume, incarnation } = head;
+    fn decode_fields(header: FileHeader, mut fields: FieldReader<'_>) -> Option<Self> {
+        let FileHeader { flags, volume, incarnation } = header;
         let (at, ended_ms) = (fields.u64()?, fields.u64()?);
         let (offsets, rest) = fields.0.as_chunks::<4>();
-        let offset = |unit: &[u8; 4]| u64::from(u32::from_le_bytes(*unit)) * ALIGN_BYTES as u64;
+        let offset =
+            |offset_units: &[u8; 4]| u64::from(u32::from_le_bytes(*offset_units)) * ALIGN_BYTES as u64;
         let damaged: BTreeSet<u64> = offsets.iter().map(offset).collect();
         let is_valid = flags == [0; 2]
             && rest.is_empty()

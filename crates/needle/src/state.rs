@@ -27,9 +27,9 @@ const LARGE: u8 = 1 << 5;
 /// The contents of a state file.
 ///
 /// ```text
-/// 0       8         10    11      12       16            32      40       48        48 + 16 n
-/// | magic | version | set | count | volume | incarnation | epoch | sealed | members | reason | CRC32C |
-/// set: bit 0 sealed, 1 read-only with a reason, 2 incomplete, 3 filling, 4 compacted, 5 large contents
+/// 0       8         10     11      12       16            32      40       48        48 + 16 n
+/// | magic | version | bits | count | volume | incarnation | epoch | sealed | members | reason | CRC32C |
+/// bits: bit 0 sealed, 1 read-only with a reason, 2 incomplete, 3 filling, 4 compacted, 5 large contents
 /// count: n, the number of members (16 bytes each); sealed: the synced length when sealed, otherwise 0
 /// reason: UTF-8
 /// ```
@@ -48,7 +48,8 @@ pub struct State {
     /// Records are unreadable or were truncated as a torn tail. An unknown needle may have been one of them,
     /// so it must not be reported as absent. Cleared only by repair from a complete replica.
     pub incomplete: bool,
-    /// The volume is being copied to this server, so a missing needle may still be on a source.
+    /// A *fill* is in progress: the volume is being copied to this server from other replicas, which may
+    /// still hold a needle that is missing here.
     pub filling: bool,
     /// The file was written by compaction. It holds everything that its predecessor held, even if it is
     /// incomplete.
@@ -87,7 +88,7 @@ impl State {
         let reason = self.read_only.as_deref().unwrap_or_default();
         let reason_len = reason.floor_char_boundary(REASON_BYTES_MAX);
         let members = self.members.get(..MEMBERS_MAX).unwrap_or(&self.members);
-        let set = [
+        let bits = [
             (SEALED, self.sealed.is_some()),
             (HAS_REASON, self.read_only.is_some()),
             (INCOMPLETE, self.incomplete),
@@ -95,8 +96,8 @@ impl State {
             (COMPACTED, self.compacted),
             (LARGE, self.class == SizeClass::Large),
         ];
-        let set = set.into_iter().filter(|(_, is_set)| *is_set).fold(0, |all, (bit, _)| all | bit);
-        let flags = [set, members.len() as u8];
+        let bits = bits.into_iter().filter(|(_, is_set)| *is_set).fold(0, |all, (bit, _)| all | bit);
+        let flags = [bits, members.len() as u8];
         let mut out =
             FileHeader { flags, volume: self.volume, incarnation: self.incarnation }.encode(MAGIC, VERSION);
         out.extend_from_slice(&self.epoch.0.to_le_bytes());
@@ -109,8 +110,8 @@ impl State {
 
     /// Decodes a whole state file.
     pub fn decode(bytes: &[u8]) -> Result<Self, StateError> {
-        let (head, fields) = FileHeader::decode(bytes, MAGIC, VERSION)?;
-        Self::decode_fields(head, fields).ok_or(StateError::Damaged)
+        let (header, fields) = FileHeader::decode(bytes, MAGIC, VERSION)?;
+        Self::decode_fields(header, fields).ok_or(StateError::Damaged)
     }
 
     /// Decodes a state file by correcting one flipped bit. Returns `None` if the file is intact or has worse
@@ -127,16 +128,16 @@ impl State {
         })
     }
 
-    fn decode_fields(head: FileHeader, mut fields: FieldReader<'_>) -> Option<Self> {
-        let FileHeader { flags: [set, count], volume, incarnation } = head;
+    fn decode_fields(header: FileHeader, mut fields: FieldReader<'_>) -> Option<Self> {
+        let FileHeader { flags: [bits, count], volume, incarnation } = header;
         let epoch = Epoch(fields.u64()?);
         let length = fields.u64()?;
         let members: Option<Vec<NodeId>> =
             (0..count).map(|_| NodeId::from_slice(fields.bytes(16)?)).collect();
         let members = members?;
         let reason = std::str::from_utf8(fields.0).ok()?;
-        let has = |bit| set & bit != 0;
-        let is_valid = set < LARGE << 1
+        let has = |bit| bits & bit != 0;
+        let is_valid = bits < LARGE << 1
             && members.len() <= MEMBERS_MAX
             && (has(SEALED) || length == 0)
             && (has(HAS_REASON) || reason.is_empty())

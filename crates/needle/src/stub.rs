@@ -1,4 +1,4 @@
-//! Stubs: needles that stand for data in an object of the bucket.
+//! Stubs: small needles that point to data which has moved to an object in the cold tier's bucket.
 //!
 //! ```text
 //! 0         1       2        6        10      18            34      42

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 
-use crate::must;
+use crate::or_panic;
 use crate::xml_api::{self, Call, Store};
 
 /// Requests in the log. Older ones are dropped.
@@ -56,22 +56,22 @@ impl GcsMock {
     pub const PAGE_OBJECTS: usize = 20;
 
     pub fn start(bucket: &str) -> Self {
-        let listener = must(std::net::TcpListener::bind(("127.0.0.1", 0)), "bind the mock's port");
-        must(listener.set_nonblocking(true), "configure the mock's socket");
-        let address = must(listener.local_addr(), "read the mock's address");
+        let listener = or_panic(std::net::TcpListener::bind(("127.0.0.1", 0)), "bind the mock's port");
+        or_panic(listener.set_nonblocking(true), "configure the mock's socket");
+        let address = or_panic(listener.local_addr(), "read the mock's address");
         let state = Arc::new(State {
             store: Mutex::new(Store::new(bucket)),
             log: Mutex::default(),
             fault: watch::Sender::new(None),
         });
         let (stop, stopped) = oneshot::channel();
-        let served = state.clone();
+        let server_state = state.clone();
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            must(runtime, "start the mock's runtime").block_on(async {
+            or_panic(runtime, "start the mock's runtime").block_on(async {
                 tokio::spawn(serve(
-                    must(TcpListener::from_std(listener), "register the mock's socket"),
-                    served,
+                    or_panic(TcpListener::from_std(listener), "register the mock's socket"),
+                    server_state,
                 ));
                 let _ = stopped.await;
             });
@@ -89,7 +89,7 @@ impl GcsMock {
         let path = dir.join("gcs-key.json");
         let unused = r#""client_email":"","private_key":"","private_key_id":"""#;
         let key = format!(r#"{{"gcs_base_url":"{}","disable_oauth":true,{unused}}}"#, self.endpoint());
-        must(std::fs::write(&path, key), "write the key file");
+        or_panic(std::fs::write(&path, key), "write the key file");
         path
     }
 
@@ -128,7 +128,7 @@ impl Drop for GcsMock {
 
 async fn serve(listener: TcpListener, state: Arc<State>) {
     loop {
-        let (socket, _) = must(listener.accept().await, "accept a connection to the mock");
+        let (socket, _) = or_panic(listener.accept().await, "accept a connection to the mock");
         let _ = socket.set_nodelay(true);
         let state = state.clone();
         let service = service_fn(move |request| handle(state.clone(), request));

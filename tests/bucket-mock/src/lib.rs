@@ -12,6 +12,6 @@ mod xml_api;
 pub use crate::gcs::{Fault, GcsMock};
 pub use crate::minio::Minio;
 
-fn must<T, E: std::fmt::Display>(result: Result<T, E>, action: &str) -> T {
+fn or_panic<T, E: std::fmt::Display>(result: Result<T, E>, action: &str) -> T {
     result.unwrap_or_else(|error| panic!("cannot {action}: {error}"))
 }

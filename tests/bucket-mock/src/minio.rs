@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::must;
+use crate::or_panic;
 
 /// Readiness checks for a starting server, `PAUSE` apart.
 const CHECKS_MAX: u32 = 1200;
@@ -30,11 +30,12 @@ impl Minio {
 
     /// Starts the program that the variable `HAY_MINIO` names, and waits until it serves.
     pub fn start() -> Self {
-        let dir = must(tempfile::Builder::new().prefix("hay-minio-").tempdir(), "create MinIO's directory");
+        let dir =
+            or_panic(tempfile::Builder::new().prefix("hay-minio-").tempdir(), "create MinIO's directory");
         // On a single drive, MinIO takes each directory for a bucket.
-        must(fs::create_dir_all(dir.path().join("data").join(Self::BUCKET)), "create MinIO's bucket");
+        or_panic(fs::create_dir_all(dir.path().join("data").join(Self::BUCKET)), "create MinIO's bucket");
         let free = TcpListener::bind(("127.0.0.1", 0)).and_then(|listener| listener.local_addr());
-        let mut minio = Self { address: must(free, "find a free port"), dir, server: None };
+        let mut minio = Self { address: or_panic(free, "find a free port"), dir, server: None };
         minio.restart();
         minio
     }
@@ -70,10 +71,10 @@ impl Minio {
     }
 
     fn spawn(&self) -> Child {
-        let program = must(std::env::var("HAY_MINIO"), "read HAY_MINIO, which `make test-interop` sets");
+        let program = or_panic(std::env::var("HAY_MINIO"), "read HAY_MINIO, which `make test-interop` sets");
         let dir = self.dir.path();
         let log =
-            || must(File::options().create(true).append(true).open(dir.join("log")), "open MinIO's log");
+            || or_panic(File::options().create(true).append(true).open(dir.join("log")), "open MinIO's log");
         let mut command = Command::new(&program);
         command.args(["server", "--quiet", "--address", &self.address.to_string()]).arg(dir.join("data"));
         command.env_clear().env("HOME", dir).envs([
@@ -85,7 +86,7 @@ impl Minio {
             // Allows the root file system as a drive, and reserves less memory.
             ("MINIO_CI_CD", "on"),
         ]);
-        must(command.stdin(Stdio::null()).stdout(log()).stderr(log()).spawn(), &format!("run {program}"))
+        or_panic(command.stdin(Stdio::null()).stdout(log()).stderr(log()).spawn(), &format!("run {program}"))
     }
 
     /// This route, unlike `live` and `ready`, fails until the server accepts writes.

@@ -100,7 +100,7 @@ impl Store {
         let Some(header) = &call.range else {
             return response.header(CONTENT_LENGTH, size).body(object.data.clone().into());
         };
-        let Some(range) = satisfiable(header, size) else {
+        let Some(range) = parse_range(header, size) else {
             return error(416, "InvalidRange", "The requested range cannot be satisfied.");
         };
         response
@@ -133,7 +133,7 @@ impl Store {
 }
 
 /// Parses `bytes=FIRST-LAST` or `bytes=FIRST-`, and clips it to the object.
-fn satisfiable(header: &str, size: usize) -> Option<Range<usize>> {
+fn parse_range(header: &str, size: usize) -> Option<Range<usize>> {
     let (first, last) = header.strip_prefix("bytes=")?.split_once('-')?;
     let end = if last.is_empty() { size } else { last.parse::<usize>().ok()?.saturating_add(1).min(size) };
     Some(first.parse().ok()?..end).filter(|range| !range.is_empty())

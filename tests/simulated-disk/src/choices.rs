@@ -6,8 +6,8 @@
 pub struct Choices {
     scripted: Vec<u32>,
     /// Each choice made so far and its number of alternatives, recorded for enumeration.
-    made: Vec<(u32, u32)>,
-    then: Strategy,
+    history: Vec<(u32, u32)>,
+    fallback: Strategy,
 }
 
 /// How to choose once the `scripted` choices are used up.
@@ -30,34 +30,34 @@ enum Bias {
 impl Choices {
     /// Draws choices pseudo-randomly from `seed`.
     pub fn seeded(seed: u64) -> Self {
-        Self::then(Strategy::Random { state: seed, bias: Bias::Uniform })
+        Self::fallback(Strategy::Random { state: seed, bias: Bias::Uniform })
     }
 
     /// Always picks the first alternative: nothing fails, and no unsynced data survives.
     pub fn first() -> Self {
-        Self::then(Strategy::First)
+        Self::fallback(Strategy::First)
     }
 
     /// Always picks the last alternative: all unsynced data survives.
     pub fn last() -> Self {
-        Self::then(Strategy::Last)
+        Self::fallback(Strategy::Last)
     }
 
-    fn then(then: Strategy) -> Self {
-        Self { scripted: Vec::new(), made: Vec::new(), then }
+    fn fallback(fallback: Strategy) -> Self {
+        Self { scripted: Vec::new(), history: Vec::new(), fallback }
     }
 
     /// Picks a number in `0..alternatives`, or 0 if there are none.
     pub fn below(&mut self, alternatives: u32) -> u32 {
         let last = alternatives.saturating_sub(1);
-        let chosen = match (self.scripted.get(self.made.len()), &mut self.then) {
+        let chosen = match (self.scripted.get(self.history.len()), &mut self.fallback) {
             (Some(scripted), _) => (*scripted).min(last),
             (None, Strategy::First) => 0,
             (None, Strategy::Last) => last,
             // Not recorded, because a seeded sequence can be long.
             (None, Strategy::Random { state, bias }) => return draw(state, *bias, alternatives),
         };
-        self.made.push((chosen, alternatives));
+        self.history.push((chosen, alternatives));
         chosen
     }
 
@@ -73,9 +73,9 @@ impl Choices {
 
     /// Returns the next sequence in depth-first order, or `None` after the last.
     fn next(mut self) -> Option<Self> {
-        while let Some((chosen, alternatives)) = self.made.pop() {
+        while let Some((chosen, alternatives)) = self.history.pop() {
             if chosen + 1 < alternatives {
-                let scripted = self.made.iter().map(|(chosen, _)| *chosen).chain([chosen + 1]).collect();
+                let scripted = self.history.iter().map(|(chosen, _)| *chosen).chain([chosen + 1]).collect();
                 return Some(Self { scripted, ..Self::first() });
             }
         }
@@ -89,12 +89,17 @@ impl Choices {
 pub fn explore(limit: usize, mut run: impl FnMut(&mut Choices)) -> usize {
     let mut choices = Choices::first();
     run(&mut choices);
-    let all = choices.made.iter().try_fold(1usize, |all, (_, of)| all.checked_mul((*of).max(1) as usize));
-    if all.is_none_or(|all| all > limit) {
+    let sequence_count = choices.history.iter().try_fold(1usize, |sequence_count, (_, alternatives)| {
+        sequence_count.checked_mul((*alternatives).max(1) as usize)
+    });
+    if sequence_count.is_none_or(|sequence_count| sequence_count > limit) {
         run(&mut Choices::last());
         for seed in 2..limit.max(2) as u64 {
             let bias = [Bias::Uniform, Bias::First, Bias::Last].get(seed as usize % 3).copied();
-            run(&mut Choices::then(Strategy::Random { state: seed, bias: bias.unwrap_or(Bias::Uniform) }));
+            run(&mut Choices::fallback(Strategy::Random {
+                state: seed,
+                bias: bias.unwrap_or(Bias::Uniform),
+            }));
         }
         return limit.max(2);
     }
@@ -157,11 +162,11 @@ mod tests {
 
     #[test]
     fn same_seed_gives_same_choices() {
-        let drawn = |seed| {
+        let sequence = |seed| {
             let mut choices = Choices::seeded(seed);
             (0..100).map(|n| choices.below(n + 1)).collect::<Vec<_>>()
         };
-        assert_eq!(drawn(3), drawn(3));
-        assert_ne!(drawn(3), drawn(4));
+        assert_eq!(sequence(3), sequence(3));
+        assert_ne!(sequence(3), sequence(4));
     }
 }

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::io;
 
-use crate::image::add;
+use crate::image::extend_digest;
 use crate::process::Call;
 use crate::{CrashKind, Snapshot, State};
 
@@ -37,7 +37,7 @@ pub struct FaultRates {
     /// A bit in the range being read flips permanently.
     pub rot: u32,
     /// A non-blocking read misses the page cache.
-    pub uncached: u32,
+    pub page_cache_miss: u32,
 }
 
 /// A scripted run of reads that return wrong bytes. Later reads return the correct ones.
@@ -47,7 +47,7 @@ pub struct Misreads {
     pub after: u32,
     /// Number of consecutive wrong reads.
     pub reads: u32,
-    /// The byte with which they fill the buffer.
+    /// The value of every byte that these reads return.
     pub byte: u8,
 }
 
@@ -84,9 +84,9 @@ impl State {
             self.record_snapshot(call);
         }
         let outcome = self.outcome(call);
-        self.trace = add(self.trace, path.as_encoded_bytes());
+        self.trace = extend_digest(self.trace, path.as_encoded_bytes());
         for word in [call as u64, position[0], position[1], outcome.number()] {
-            self.trace = add(self.trace, &word.to_le_bytes());
+            self.trace = extend_digest(self.trace, &word.to_le_bytes());
         }
         tracing::debug!(number = self.calls, ?call, path = %path.display(), ?position, ?outcome);
         outcome
@@ -100,10 +100,10 @@ impl State {
 
     fn outcome(&mut self, call: Call) -> Outcome {
         if call.changes()
-            && let Some((left, crash_kind)) = &mut self.scheduled_crash
+            && let Some((calls_left, crash_kind)) = &mut self.scheduled_crash
         {
-            *left -= 1;
-            if *left == 0 {
+            *calls_left -= 1;
+            if *calls_left == 0 {
                 return Outcome::Crashes(*crash_kind);
             }
         }

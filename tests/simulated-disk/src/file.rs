@@ -9,7 +9,7 @@ use crate::Choices;
 /// The unit that atomically survives a crash or is lost.
 pub const BLOCK_BYTES: usize = 512;
 const BLOCK: u64 = BLOCK_BYTES as u64;
-/// Number of leading blocks that a lying disk still syncs.
+/// Number of leading blocks that [`File::fake_sync`] really syncs.
 const HEAD_BLOCKS: u64 = 8;
 
 type Block = Arc<[u8; BLOCK_BYTES]>;
@@ -24,20 +24,20 @@ struct Content {
 
 impl Content {
     fn read(&self, buf: &mut [u8], offset: u64) -> usize {
-        let wanted = self.len.saturating_sub(offset).min(buf.len() as u64) as usize;
-        let buf = buf.get_mut(..wanted).unwrap_or_default();
+        let read_len = self.len.saturating_sub(offset).min(buf.len() as u64) as usize;
+        let buf = buf.get_mut(..read_len).unwrap_or_default();
         buf.fill(0);
-        let end = offset + wanted as u64;
+        let end = offset + read_len as u64;
         for (number, block) in self.blocks.range(offset / BLOCK..end.div_ceil(BLOCK)) {
             let first = number * BLOCK;
             let (from, to) = (first.max(offset), (first + BLOCK).min(end));
             let into = buf.get_mut((from - offset) as usize..(to - offset) as usize);
-            let held = block.get((from - first) as usize..(to - first) as usize);
-            if let (Some(into), Some(held)) = (into, held) {
-                into.copy_from_slice(held);
+            let source = block.get((from - first) as usize..(to - first) as usize);
+            if let (Some(into), Some(source)) = (into, source) {
+                into.copy_from_slice(source);
             }
         }
-        wanted
+        read_len
     }
 
     fn set_len(&mut self, len: u64) {
@@ -104,9 +104,9 @@ impl File {
                         rest = bytes.next().unwrap_or(&[0; BLOCK_BYTES]);
                     }
                     let (now, later) = rest.split_at(rest.len().min(into.len()));
-                    let (filled, open) = std::mem::take(&mut into).split_at_mut(now.len());
-                    filled.copy_from_slice(now);
-                    (into, rest) = (open, later);
+                    let (written, unwritten) = std::mem::take(&mut into).split_at_mut(now.len());
+                    written.copy_from_slice(now);
+                    (into, rest) = (unwritten, later);
                 }
             });
             at = until;
@@ -116,9 +116,9 @@ impl File {
 
     /// Writes zeros.
     pub fn zero(&mut self, from: u64, to: u64) {
-        let there: Vec<u64> =
+        let allocated_blocks: Vec<u64> =
             self.cached.blocks.range(from / BLOCK..to.div_ceil(BLOCK)).map(|(number, _)| *number).collect();
-        for number in there {
+        for number in allocated_blocks {
             let first = number * BLOCK;
             let within = from.max(first) - first..to.min(first + BLOCK) - first;
             self.change_block(number, |block| {
@@ -129,10 +129,10 @@ impl File {
     }
 
     fn change_block(&mut self, number: u64, change: impl FnOnce(&mut [u8; BLOCK_BYTES])) {
-        let known = self.cached.blocks.get(&number);
-        let mut block = known.map_or([0; BLOCK_BYTES], |known| **known);
+        let existing = self.cached.blocks.get(&number);
+        let mut block = existing.map_or([0; BLOCK_BYTES], |existing| **existing);
         change(&mut block);
-        if known.is_none() && block == [0; BLOCK_BYTES] {
+        if existing.is_none() && block == [0; BLOCK_BYTES] {
             // Zeros written to a hole read the same whether or not they survive.
             return;
         }
@@ -166,14 +166,15 @@ impl File {
         }
     }
 
-    /// Simulates a disk that lies about syncing large files: only the length and the first blocks become
-    /// durable.
+    /// Simulates a disk that falsely reports the sync of a large file: only the length and the first blocks
+    /// become durable.
     pub fn fake_sync(&mut self) {
-        let is_safe = |change: &Change| !matches!(change, Change::Block(HEAD_BLOCKS.., _));
-        let (safe, left) = std::mem::take(&mut self.unsynced).into_iter().partition(is_safe);
-        self.unsynced = safe;
+        let is_synced = |change: &Change| !matches!(change, Change::Block(HEAD_BLOCKS.., _));
+        let (synced_changes, unsynced_changes) =
+            std::mem::take(&mut self.unsynced).into_iter().partition(is_synced);
+        self.unsynced = synced_changes;
         self.sync();
-        self.unsynced = left;
+        self.unsynced = unsynced_changes;
     }
 
     /// Simulates a failed sync: the kernel reports the error once and marks the unwritten pages clean. If

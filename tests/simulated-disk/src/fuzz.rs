@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use crate::Choices;
 
-/// The number of seeds to run: `full` under `create soak`, a twentieth under `create check`, otherwise a quarter.
+/// The number of seeds to run: `full` under `make soak`, a twentieth under `make check`, otherwise a quarter.
 pub fn seed_count(full: u64) -> u64 {
     let is_set = |name| std::env::var_os(name).is_some();
     match (is_set("HAY_SOAK"), is_set("HAY_QUICK")) {
@@ -27,7 +27,7 @@ pub fn each_seed(full: u64, mut run: impl FnMut(&mut Choices)) {
     let first = one.or_else(|| env_number("HAY_FIRST_SEED")).unwrap_or(0);
     let count = if one.is_some() { 1 } else { env_number("HAY_SEEDS").unwrap_or(seed_count(full)) };
     for seed in first..first.saturating_add(count) {
-        let _is_printed = Seed(seed);
+        let _print_on_panic = Seed(seed);
         run(&mut Choices::seeded(seed));
     }
 }
@@ -60,8 +60,8 @@ pub fn damage(bytes: &mut Vec<u8>, choices: &mut Choices) {
 
 fn change(bytes: &mut Vec<u8>, choices: &mut Choices) {
     let (location, other) = (block(bytes.len(), choices), block(bytes.len(), choices));
-    let held = |range: &Range<usize>| bytes.get(range.clone()).unwrap_or_default().to_vec();
-    let (own, others) = (held(&location), held(&other));
+    let copy_range = |range: &Range<usize>| bytes.get(range.clone()).unwrap_or_default().to_vec();
+    let (first_bytes, second_bytes) = (copy_range(&location), copy_range(&other));
     match choices.below(12) {
         0 | 1 => flip(bytes, location.start, choices),
         2..=4 => set_number(bytes, location.start, choices),
@@ -70,11 +70,11 @@ fn change(bytes: &mut Vec<u8>, choices: &mut Choices) {
         7 => write(bytes, location.start, &vec![0; location.len()]),
         8 => bytes.resize(bytes.len() + other.len(), 0),
         // Copy another range over this one, or insert it here.
-        9 => write(bytes, location.start, &others),
-        10 => drop(bytes.splice(location.start..location.start, others)),
+        9 => write(bytes, location.start, &second_bytes),
+        10 => drop(bytes.splice(location.start..location.start, second_bytes)),
         _ => {
-            write(bytes, location.start, &others);
-            write(bytes, other.start, &own);
+            write(bytes, location.start, &second_bytes);
+            write(bytes, other.start, &first_bytes);
         }
     }
 }
@@ -102,15 +102,15 @@ fn flip(bytes: &mut [u8], at: usize, choices: &mut Choices) {
 fn set_number(bytes: &mut [u8], at: usize, choices: &mut Choices) {
     let len = bytes.len() as u64;
     let width = 1usize << choices.below(4);
-    let mut was = [0; 8];
-    was.iter_mut().zip(bytes.iter().skip(at).take(width)).for_each(|(to, from)| *to = *from);
-    let was = u64::from_le_bytes(was);
+    let mut old_value = [0; 8];
+    old_value.iter_mut().zip(bytes.iter().skip(at).take(width)).for_each(|(to, from)| *to = *from);
+    let old_value = u64::from_le_bytes(old_value);
     let number = match choices.below(8) {
         0 => 0,
         1 => u64::MAX,
         2 => len,
-        3 => was.wrapping_add(1),
-        4 => was.wrapping_sub(1),
+        3 => old_value.wrapping_add(1),
+        4 => old_value.wrapping_sub(1),
         5 => 1 << choices.below(64),
         6 => u64::from(choices.below(256)),
         _ => u64::from(choices.below(u32::MAX)) << choices.below(32),
@@ -126,11 +126,11 @@ mod tests {
 
     #[test]
     fn damage_depends_only_on_the_seed() {
-        let whole: Vec<u8> = (0..3000u32).map(|n| (n * 7) as u8).collect();
+        let original: Vec<u8> = (0..3000u32).map(|n| (n * 7) as u8).collect();
         let damaged = || {
             let mut all = Vec::new();
             for seed in 0..200 {
-                let mut bytes = whole.clone();
+                let mut bytes = original.clone();
                 damage(&mut bytes, &mut Choices::seeded(seed));
                 all.push(bytes);
             }
@@ -142,8 +142,8 @@ mod tests {
         assert!(different.len() > 180, "{} different ones", different.len());
         let lengths = once.iter().map(Vec::len);
         assert!(lengths.clone().any(|len| len < 3000) && lengths.clone().any(|len| len > 3000));
-        assert!(once.iter().any(|bytes| bytes.len() == 3000 && *bytes != whole));
-        let mut nothing = Vec::new();
-        (0..200).for_each(|seed| damage(&mut nothing, &mut Choices::seeded(seed)));
+        assert!(once.iter().any(|bytes| bytes.len() == 3000 && *bytes != original));
+        let mut empty = Vec::new();
+        (0..200).for_each(|seed| damage(&mut empty, &mut Choices::seeded(seed)));
     }
 }

@@ -15,20 +15,20 @@ pub(crate) type FileId = u64;
 /// A directory change that has not been synced. Each one survives a crash independently.
 #[derive(Debug, Clone)]
 enum Change {
-    Made(OsString, FileId),
+    Created(OsString, FileId),
     Moved(OsString, OsString, FileId),
     Removed(OsString),
 }
 
 impl Change {
     fn is_in(&self, dir: &Path) -> bool {
-        let (Self::Made(path, _) | Self::Moved(_, path, _) | Self::Removed(path)) = self;
+        let (Self::Created(path, _) | Self::Moved(_, path, _) | Self::Removed(path)) = self;
         Path::new(path).parent() == Some(dir)
     }
 
     fn apply(self, names: &mut BTreeMap<OsString, FileId>) {
         match self {
-            Self::Made(path, file) => drop(names.insert(path, file)),
+            Self::Created(path, file) => drop(names.insert(path, file)),
             Self::Moved(from, to, file) => {
                 // The old name may refer to another file by now.
                 if names.get(&from) == Some(&file) {
@@ -49,7 +49,7 @@ pub struct Image {
     durable: BTreeMap<OsString, FileId>,
     unsynced: Vec<Change>,
     files: BTreeMap<FileId, Arc<File>>,
-    made: FileId,
+    last_file_id: FileId,
 }
 
 impl Image {
@@ -62,9 +62,9 @@ impl Image {
 
     /// Returns the image after a power loss, in which `choices` selects the unsynced changes that survive.
     pub fn after_power_loss(&self, choices: &mut Choices) -> Self {
-        let mut left = self.clone();
-        left.lose_power(choices);
-        left
+        let mut remaining = self.clone();
+        remaining.lose_power(choices);
+        remaining
     }
 
     pub(crate) fn lose_power(&mut self, choices: &mut Choices) {
@@ -83,12 +83,12 @@ impl Image {
     /// Drops files that have no name and cannot regain one in a crash. Call it only when no file is open.
     pub(crate) fn drop_unlinked(&mut self) {
         let changed = self.unsynced.iter().filter_map(|change| match change {
-            Change::Made(_, file) | Change::Moved(_, _, file) => Some(file),
+            Change::Created(_, file) | Change::Moved(_, _, file) => Some(file),
             Change::Removed(_) => None,
         });
-        let named: BTreeSet<FileId> =
+        let linked: BTreeSet<FileId> =
             self.names.values().chain(self.durable.values()).chain(changed).copied().collect();
-        self.files.retain(|file, _| named.contains(file));
+        self.files.retain(|file, _| linked.contains(file));
     }
 
     /// Whether a power loss could change anything.
@@ -133,14 +133,17 @@ impl Image {
         self.at(path).is_some_and(|file| file.is_corrupt)
     }
 
-    /// A digest of all names and lengths, and of the contents of the files for which `counts` returns true.
-    pub fn digest(&self, counts: impl Fn(&Path) -> bool) -> u64 {
+    /// A digest of all names and lengths, and of the contents of the files for which `includes_content`
+    /// returns true.
+    pub fn digest(&self, includes_content: impl Fn(&Path) -> bool) -> u64 {
         let mut digest = 0;
         for (path, file) in self.names.iter().filter_map(|(path, file)| Some((path, self.files.get(file)?))) {
-            digest = add(digest, path.as_encoded_bytes());
+            digest = extend_digest(digest, path.as_encoded_bytes());
             digest = mix(digest ^ file.len());
-            if counts(Path::new(path)) {
-                digest = file.blocks().fold(digest, |digest, (number, block)| add(digest ^ number, block));
+            if includes_content(Path::new(path)) {
+                digest = file
+                    .blocks()
+                    .fold(digest, |digest, (number, block)| extend_digest(digest ^ number, block));
             }
         }
         digest
@@ -178,10 +181,10 @@ impl Image {
         if !path.parent().is_some_and(|dir| self.has_dir(dir)) {
             return Err(error::not_found());
         }
-        self.made += 1;
-        self.files.insert(self.made, Arc::default());
-        self.change(Change::Made(path.as_os_str().to_owned(), self.made));
-        Ok(self.made)
+        self.last_file_id += 1;
+        self.files.insert(self.last_file_id, Arc::default());
+        self.change(Change::Created(path.as_os_str().to_owned(), self.last_file_id));
+        Ok(self.last_file_id)
     }
 
     pub(crate) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
@@ -205,8 +208,8 @@ impl Image {
         if !self.has_dir(dir) {
             return Err(error::not_found());
         }
-        let (synced, left) = std::mem::take(&mut self.unsynced).into_iter().partition(|c| c.is_in(dir));
-        self.unsynced = left;
+        let (synced, remaining) = std::mem::take(&mut self.unsynced).into_iter().partition(|c| c.is_in(dir));
+        self.unsynced = remaining;
         let synced: Vec<Change> = synced;
         synced.into_iter().for_each(|change| change.apply(&mut self.durable));
         Ok(())
@@ -224,7 +227,7 @@ fn name(path: &OsStr) -> Option<PathBuf> {
 }
 
 /// Extends `digest` with `bytes`.
-pub(crate) fn add(digest: u64, bytes: &[u8]) -> u64 {
+pub(crate) fn extend_digest(digest: u64, bytes: &[u8]) -> u64 {
     bytes.chunks(8).fold(digest, |digest, piece| {
         let mut word = [0; 8];
         word.iter_mut().zip(piece).for_each(|(to, from)| *to = *from);

@@ -21,22 +21,22 @@
 //! **Page cache.** A non-blocking read of data that is not fully cached returns nothing or a prefix.
 //!
 //! Directories themselves are durable as soon as they are created. A disk that falsely reports a sync is
-//! outside the model, since no single replica survives that. [`SimulatedDisk::fake_syncs`] simulates one only to
-//! verify that a test would detect a missing sync.
+//! outside the model, since no single replica survives that. [`SimulatedDisk::fake_syncs`] simulates one only
+//! to verify that a test would detect a missing sync.
 //!
 //! # Use
 //!
 //! All nondeterminism comes from [`Choices`]. Short workloads are enumerated: [`SimulatedDisk::record`]
-//! snapshots the disk before each change, and [`explore`] restarts from every state that a crash at that
-//! point could leave. Long workloads draw their choices from a seed.
+//! snapshots the disk before each modifying call, and [`explore`] restarts from every state that a crash at
+//! that point could leave. Long workloads draw their choices from a seed.
 //!
-//! All calls return at once and run inline ([`Disk::simulated_latency`]), so the same choices give the same history.
-//! [`SimulatedDisk::trace`] returns a digest of it, and each call is logged at `debug`. A simulation with its
-//! own clock can add latency with [`SimulatedDisk::set_latency`].
+//! All calls return at once and run inline ([`Disk::simulated_latency`]), so the same choices give the same
+//! history. [`SimulatedDisk::trace`] returns a digest of it, and each call is logged at `debug`. A simulation
+//! with its own clock can add latency with [`SimulatedDisk::set_latency`].
 //!
 //! [`damage`] applies seeded corruption to bytes that do not come from a disk.
 //!
-//! [`Disk::simulated_latency`]: hay_common::disk::Disk::takes
+//! [`Disk::simulated_latency`]: hay_common::disk::Disk::simulated_latency
 
 mod choices;
 mod error;
@@ -107,7 +107,7 @@ struct State {
     /// Whether the previous read returned data from another location.
     has_misread: bool,
     false_sync: Option<FalseSync>,
-    /// Maximum latency of a piece of work.
+    /// Maximum simulated latency of one blocking disk task.
     latency_max: Duration,
     calls: u64,
     trace: u64,
@@ -196,7 +196,7 @@ impl SimulatedDisk {
         state.image = Image::empty();
     }
 
-    /// Sets the maximum latency of a piece of work.
+    /// Sets the maximum simulated latency of one blocking disk task.
     pub fn set_latency(&self, latency_max: Duration) {
         self.0.lock().latency_max = latency_max;
     }
@@ -242,7 +242,7 @@ impl SimulatedDisk {
         self.0.lock().false_sync = Some(scope);
     }
 
-    /// Snapshots the disk before each change, until [`SimulatedDisk::take_snapshots`] is called.
+    /// Snapshots the disk before each modifying call, until [`SimulatedDisk::take_snapshots`] is called.
     pub fn record(&self) {
         self.0.lock().snapshots = Some(Vec::new());
     }

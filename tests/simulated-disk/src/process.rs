@@ -286,8 +286,8 @@ impl DiskFile for ProcessFile {
 
     fn try_read_cached(&self, buf: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
         let mut state = self.disk.0.lock();
-        let uncached = state.fault_rates.uncached;
-        let cached = match state.choices.one_in(uncached) {
+        let miss_rate = state.fault_rates.page_cache_miss;
+        let cached = match state.choices.one_in(miss_rate) {
             false => buf.len(),
             true => state.choices.below(u32::try_from(buf.len()).unwrap_or(u32::MAX)) as usize,
         };
@@ -299,7 +299,7 @@ impl DiskFile for ProcessFile {
     }
 
     fn write_all_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
-        let end = offset + parts.iter().map(|partial_len| partial_len.len() as u64).sum::<u64>();
+        let end = offset + parts.iter().map(|part| part.len() as u64).sum::<u64>();
         self.call(Call::Write, [offset, end], |state, outcome| {
             let done = state.write_end(self.file, [offset, end], outcome)?;
             state.image.file_mut(self.file)?.write(parts, offset, done - offset);

@@ -67,21 +67,21 @@ fn unaligned_writes_read_back() {
     expected.truncate(3000);
     expected.resize(3500, 0);
     assert_eq!(content(process.as_ref(), "f").unwrap(), expected);
-    let mut few = [9; 10];
-    assert_eq!(file.read_at(&mut few, 3495).unwrap(), 5);
+    let mut short_buffer = [9; 10];
+    assert_eq!(file.read_at(&mut short_buffer, 3495).unwrap(), 5);
 }
 
 #[test]
 fn file_matches_a_reference_model() {
     let (_, process) = new();
     let file = process.open(&path("f"), OpenMode::CreateNew).unwrap();
-    let mut drawn = Choices::seeded(5);
+    let mut rng = Choices::seeded(5);
     let mut expected: Vec<u8> = Vec::new();
     for step in 0..3000 {
-        let (at, len) = (drawn.below(5000) as usize, 1 + drawn.below(2000) as usize);
-        match drawn.below(10) {
+        let (at, len) = (rng.below(5000) as usize, 1 + rng.below(2000) as usize);
+        match rng.below(10) {
             0..6 => {
-                let bytes: Vec<u8> = (0..len).map(|_| drawn.below(256) as u8).collect();
+                let bytes: Vec<u8> = (0..len).map(|_| rng.below(256) as u8).collect();
                 write(file.as_ref(), &[], at + 9000);
                 write(file.as_ref(), &bytes, at);
                 expected.resize(expected.len().max(at + len), 0);
@@ -275,9 +275,9 @@ fn scheduled_power_loss_keeps_synced_data() {
         assert!(disk.has_crashed() && process.file_len(&path("f")).is_err());
         disk.power_on();
         assert!(!disk.has_crashed());
-        let there = content(disk.start().as_ref(), "f").unwrap();
-        assert!(there == b"two!" || there == b"one" && !is_published, "{there:?}");
-        seen.insert((there, is_published));
+        let survivor = content(disk.start().as_ref(), "f").unwrap();
+        assert!(survivor == b"two!" || survivor == b"one" && !is_published, "{survivor:?}");
+        seen.insert((survivor, is_published));
     }
     assert_eq!(seen.len(), 3, "{seen:?}");
 }
@@ -285,15 +285,15 @@ fn scheduled_power_loss_keeps_synced_data() {
 #[test]
 fn kill_releases_locks_and_wipe_empties_the_disk() {
     let (disk, process) = new();
-    let held = process.lock(&path("lock")).unwrap();
+    let old_lock = process.lock(&path("lock")).unwrap();
     assert_eq!(process.lock(&path("lock")).err().unwrap().kind(), ErrorKind::WouldBlock);
     write(process.open(&path("f"), OpenMode::CreateNew).unwrap().as_ref(), b"x", 0);
     disk.crash(CrashKind::Killed);
     let process = disk.start();
-    let again = process.lock(&path("lock")).unwrap();
-    drop(held);
+    let new_lock = process.lock(&path("lock")).unwrap();
+    drop(old_lock);
     assert!(process.lock(&path("lock")).is_err(), "a killed process must not release its successor's lock");
-    drop(again);
+    drop(new_lock);
     assert_eq!(content(process.as_ref(), "f").unwrap(), b"x");
     disk.crash(CrashKind::PowerLost);
     disk.wipe();
@@ -322,6 +322,6 @@ fn slow_disk_reports_its_latency() {
     let disk = SimulatedDisk::with(disk.image(), Choices::seeded(1));
     disk.set_latency(Duration::from_millis(3));
     let process = disk.start();
-    let taken: BTreeSet<_> = (0..100).map(|_| process.simulated_latency().unwrap()).collect();
-    assert!(taken.len() > 50 && taken.last().unwrap() <= &Duration::from_millis(3), "{taken:?}");
+    let latencies: BTreeSet<_> = (0..100).map(|_| process.simulated_latency().unwrap()).collect();
+    assert!(latencies.len() > 50 && latencies.last().unwrap() <= &Duration::from_millis(3), "{latencies:?}");
 }

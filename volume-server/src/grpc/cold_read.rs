@@ -1,4 +1,5 @@
-//! Read handlers of a server whose volumes hold stubs.
+//! Read handlers of a cold-tier server. Its volumes hold *stubs*: small needles that point to data in the
+//! bucket.
 
 use std::ops::Range;
 
@@ -55,7 +56,7 @@ impl VolumeServer {
         Ok(Needle { data: with_permit(needle.data, permit), ..needle })
     }
 
-    /// Reads a batch. Its stubs are fetched together, so that a move needs few requests.
+    /// Reads a batch. The stubs' data is fetched together, so that moving a volume needs few bucket requests.
     pub(super) async fn read_cold_items(
         &self,
         cold: &Cold,
@@ -90,6 +91,7 @@ impl VolumeServer {
                         reply_bytes_left =
                             reply_bytes_left.checked_sub(range.len()).ok_or_else(reply_too_large)?;
                         remote.push((results.len(), request, (stub, range)));
+                        // A placeholder, which is replaced after the fetch.
                         Ok(failed(failure::read(ReadError::Closing)))
                     }
                 }
@@ -120,8 +122,8 @@ impl VolumeServer {
         results
     }
 
-    /// Replaces the lengths of stubs with those of their data. An unreadable stub keeps its own, and fails when it
-    /// is read.
+    /// Replaces the lengths of stubs with those of their data. An unreadable stub keeps its own, and fails
+    /// when it is read.
     pub(super) async fn set_data_lengths(&self, volume: VolumeId, names: &mut [Name]) {
         if self.tiers.cold.is_none() {
             return;

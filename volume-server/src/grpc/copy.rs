@@ -13,9 +13,9 @@ use tonic::Request;
 
 use crate::store::Name;
 
-/// What a source returns for a needle whose data is in the bucket.
+/// What a source returns for a needle whose data is in the bucket: the data, or the stub that points to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum ColdNeedleForm {
     Data,
     Stub,
 }
@@ -77,7 +77,7 @@ pub(crate) async fn is_incomplete(source: &DynVolume, volume: VolumeId) -> Resul
     Ok(reply.map_err(|status| to_failure(&status))?.into_inner().incomplete)
 }
 
-fn item((volume, form): (VolumeId, Form), (key, cookie, _): Name) -> v1::ReadItem {
+fn item((volume, cold_form): (VolumeId, ColdNeedleForm), (key, cookie, _): Name) -> v1::ReadItem {
     v1::ReadItem {
         volume: volume.0,
         key: key.to_wire(),
@@ -85,7 +85,7 @@ fn item((volume, form): (VolumeId, Form), (key, cookie, _): Name) -> v1::ReadIte
         offset: 0,
         length: 0,
         checksum: true,
-        stub: form == Form::Stub,
+        stub: cold_form == ColdNeedleForm::Stub,
         ..Default::default()
     }
 }
@@ -93,7 +93,7 @@ fn item((volume, form): (VolumeId, Form), (key, cookie, _): Name) -> v1::ReadIte
 /// Reads one needle of any size.
 pub(crate) async fn read_one(
     source: &DynVolume,
-    volume: (VolumeId, Form),
+    volume: (VolumeId, ColdNeedleForm),
     name: Name,
 ) -> Result<Copied, Failure> {
     if name.2 as usize > APPEND_UNARY_BYTES_MAX {
@@ -106,7 +106,7 @@ pub(crate) async fn read_one(
 /// Reads small needles in one call. Each succeeds or fails independently.
 pub(crate) async fn read_small(
     source: &DynVolume,
-    volume: (VolumeId, Form),
+    volume: (VolumeId, ColdNeedleForm),
     names: &[Name],
 ) -> Result<Vec<Result<Copied, Failure>>, Failure> {
     let items = names.iter().map(|name| item(volume, *name)).collect();
@@ -133,7 +133,7 @@ pub(crate) async fn read_small(
 /// Reads a large needle as a stream.
 pub(crate) async fn read_large(
     source: &DynVolume,
-    volume: (VolumeId, Form),
+    volume: (VolumeId, ColdNeedleForm),
     name: Name,
 ) -> Result<Copied, Failure> {
     let reply = source.read(Request::new(item(volume, name))).await.map_err(|status| to_failure(&status))?;

@@ -37,18 +37,28 @@ pub(crate) struct Report {
     pub sequence: u64,
     pub instance: u128,
     pub tiering: ServerTiering,
+    /// The cleanups after volume moves that have finished since the last report.
     pub cleaned: Vec<Cleanup>,
 }
 
 /// A command from a master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Command {
-    Create { volume: VolumeId, epoch: Epoch, class: SizeClass, members: Vec<Member> },
-    Seal { volume: VolumeId, epoch: Epoch },
+    Create {
+        volume: VolumeId,
+        epoch: Epoch,
+        class: SizeClass,
+        members: Vec<Member>,
+    },
+    Seal {
+        volume: VolumeId,
+        epoch: Epoch,
+    },
     FullReport,
     Acknowledge(Option<HeatSettings>),
     CleanUp(CleanupCommand),
     Confirm(Vec<Confirmation>),
+    /// Copy a replica from other servers to this one.
     Fill(Fill),
     Unknown,
 }
@@ -105,6 +115,7 @@ pub(crate) fn volume_report(info: VolumeInfo) -> v1::VolumeReport {
         damaged: info.damaged_needles,
         first_damaged: info.first_damaged.unwrap_or(0),
         scrubbed_ms: info.scrubbed_ms,
+        // The digest of the needle names.
         names: info.names,
         heat: Some(info.tiering.heat).filter(Heat::is_known).map(Into::into),
         bucket: info.tiering.bucket.map(Into::into),
@@ -164,8 +175,10 @@ fn members(peers: Vec<v1::VolumePeer>) -> Result<Vec<Member>, ConvertError> {
 }
 
 fn confirmation(confirmed: v1::ConfirmedVolume) -> Result<Confirmation, ConvertError> {
-    let membership = match (confirmed.stranger, confirmed.filling) {
-        (true, _) if confirmed.gone => Membership::Dropped,
+    // Wire names: `stranger` means that this server is not a member, and `gone` that the volume was dropped.
+    let (is_non_member, is_dropped) = (confirmed.stranger, confirmed.gone);
+    let membership = match (is_non_member, confirmed.filling) {
+        (true, _) if is_dropped => Membership::Dropped,
         (true, _) => Membership::NonMember,
         (false, true) => Membership::Filling,
         (false, false) => Membership::Member,

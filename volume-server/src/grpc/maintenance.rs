@@ -1,4 +1,4 @@
-//! The handler for requests to compact or scrub a volume.
+//! The handler for requests to compact or scrub a volume. The protocol calls such a maintenance task a *chore*.
 
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::VolumeId;
@@ -10,7 +10,7 @@ use crate::maintenance::{TaskError, TaskKind, TaskState, TaskStatus};
 use crate::server::VolumeServer;
 
 impl VolumeServer {
-    /// Requests the task, unless `only_look` is set, and returns its status.
+    /// Requests the task, unless only its status is queried, and returns its status.
     pub(super) fn request_maintenance(
         &self,
         request: Request<v1::ChoreRequest>,
@@ -26,7 +26,8 @@ impl VolumeServer {
                 return Err(Failure::new(ErrorCode::InvalidArgument, text));
             }
         };
-        if !request.only_look {
+        let is_status_query = request.only_look;
+        if !is_status_query {
             let requested = match kind {
                 TaskKind::Scrub => self.maintenance().scrub(volume),
                 TaskKind::Compact => self.maintenance().compact(volume),
@@ -58,6 +59,7 @@ fn reply(status: TaskStatus) -> v1::ChoreReply {
     v1::ChoreReply {
         state: state.into(),
         done_bytes: status.done_bytes,
+        // The wire name of the total.
         of_bytes: status.total_bytes,
         ended_ms: status.ended_ms.unwrap_or(0),
         result: status.result,

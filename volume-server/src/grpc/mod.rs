@@ -89,6 +89,7 @@ impl Volume for VolumeServer {
         self.list_names(request.into_inner()).await.map(Response::new).map_err(to_status)
     }
 
+    /// Starts or queries a maintenance task, which the protocol calls a chore.
     async fn chore(&self, request: Request<v1::ChoreRequest>) -> Result<Response<v1::ChoreReply>, Status> {
         self.request_maintenance(request).map(Response::new).map_err(to_status)
     }
@@ -127,7 +128,8 @@ impl Volume for VolumeServer {
     }
 }
 
-/// Only the reads of gateways are those of clients. Copies and checks leave no heat.
+/// Whether a read is made for a client. Only those count as a volume's heat (its read rate, used for tiering).
+/// Reads for replica copies and checks do not.
 fn is_from_gateway<T>(request: &Request<T>) -> bool {
     request.extensions().get::<Peer>().is_some_and(|peer| peer.role == Role::Gateway)
 }

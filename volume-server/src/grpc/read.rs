@@ -34,9 +34,9 @@ pub(super) struct ReadRequest {
     pub id: NeedleId,
     pub span: Span,
     checksum: bool,
-    /// `None` unless a client is reading.
+    /// How much the read counts towards tiering decisions. `None` unless a client is reading.
     pub weight: Option<u32>,
-    /// Return a stub as it is.
+    /// For a cold-tier needle, return its stub (the pointer into the bucket) instead of its data.
     pub stub: bool,
     /// Return only the tier that would serve the read.
     pub locate: bool,
@@ -155,7 +155,7 @@ impl VolumeServer {
         v1::ReadResult { tier: tier.name().to_owned(), ..Default::default() }
     }
 
-    /// Counts a read that no promoted copy served.
+    /// Records a client's read for tiering. Reads of promoted (hot-tier cached) copies are counted separately.
     pub(super) fn count_read(&self, request: &ReadRequest, needle: &Needle) {
         if let Some(weight) = request.weight {
             let full_needle = Some(needle).filter(|needle| needle.data.len() == needle.length as usize);

@@ -17,11 +17,11 @@ use crate::store::{AppendError, AppendResults, NewNeedle};
 
 /// Reads and discards the rest of a rejected needle's stream.
 pub(super) async fn drain(parts: &mut Streaming<v1::AppendPart>) {
-    let mut left = NEEDLE_BYTES_MAX;
+    let mut bytes_left = NEEDLE_BYTES_MAX;
     while let Ok(Some(part)) = next(parts).await {
         let Part::Data(data) = part else { continue };
-        match left.checked_sub(data.len().max(1)) {
-            Some(rest) => left = rest,
+        match bytes_left.checked_sub(data.len().max(1)) {
+            Some(rest) => bytes_left = rest,
             None => return,
         }
     }
@@ -123,14 +123,15 @@ impl VolumeServer {
         outcome.unwrap_or(Err(AppendError::Closing)).map_err(failure::append)
     }
 
-    /// Lists a page of needle names for a replica that is being filled. Only a sealed, confirmed replica may
-    /// act as a source, unless the caller sets `as_it_stands`.
+    /// Lists a page of needle names for a server that copies this replica. Only a sealed, confirmed replica may
+    /// be listed, unless the caller accepts any state (wire name `as_it_stands`).
     pub(super) async fn list_names(
         &self,
         request: v1::ListNeedlesRequest,
     ) -> Result<v1::ListNeedlesReply, Failure> {
         let volume = VolumeId(request.volume);
-        if !request.as_it_stands && !self.replication.may_list(volume) {
+        let accepts_any_state = request.as_it_stands;
+        if !accepts_any_state && !self.replication.may_list(volume) {
             let text = format!("volume {volume} is not a sealed and confirmed replica on this server");
             return Err(Failure::new(ErrorCode::Unavailable, text));
         }
@@ -145,8 +146,8 @@ impl VolumeServer {
         })?;
         let mut names = names.map_err(failure::read)?;
         self.set_data_lengths(volume, &mut names.names).await;
-        let ages = names.stored_ms.into_iter();
-        let needles = names.names.into_iter().zip(ages).map(|((key, cookie, length), stored_ms)| {
+        let stored_times = names.stored_ms.into_iter();
+        let needles = names.names.into_iter().zip(stored_times).map(|((key, cookie, length), stored_ms)| {
             v1::ListedNeedle { key: key.to_wire(), cookie: cookie.0, length, stored_ms }
         });
         Ok(v1::ListNeedlesReply {

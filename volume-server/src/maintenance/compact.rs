@@ -44,8 +44,8 @@ async fn compact(task: &TaskContext<'_>) -> Result<String, TaskFailure> {
         match next {
             Next::Step => {}
             Next::Done(freed_bytes) => {
-                let shared = task.replication().clone();
-                if let Err(error) = task.blocking(move |_| shared.remove_dropped(id)).await? {
+                let replication = task.replication().clone();
+                if let Err(error) = task.blocking(move |_| replication.remove_dropped(id)).await? {
                     let reason = error.full_message();
                     tracing::warn!(volume = %id, reason, "cannot delete dropped volume");
                 }
@@ -87,26 +87,26 @@ fn unrepaired_message(missing: &MissingNeedles) -> String {
 }
 
 /// Fetches as many missing needles as possible. The compaction's next comparison finds any that remain.
-/// `done` is the progress to report.
-async fn repair(task: &TaskContext<'_>, missing: MissingNeedles, done: (u64, u64)) -> Result<(), String> {
+/// `progress` holds the processed and total bytes to report.
+async fn repair(task: &TaskContext<'_>, missing: MissingNeedles, progress: (u64, u64)) -> Result<(), String> {
     let id = task.volume;
     let mut names: BTreeSet<Name> = missing.damaged.into_iter().collect();
     if missing.has_gaps {
-        names.extend(needles_in_gaps(task, done).await?);
+        names.extend(needles_in_gaps(task, progress).await?);
     }
     for name in names {
         let started_at = task.now();
         let Some(needle) = task.replication().fetch_from_replicas(id, name).await else { continue };
         let repaired = task.blocking(move |store| store.repair_compaction(vec![needle])).await?;
         repaired.map_err(|error| error.full_message())?;
-        task.throttle(started_at, u64::from(name.2), done.0, done.1).await;
+        task.throttle(started_at, u64::from(name.2), progress.0, progress.1).await;
     }
     Ok(())
 }
 
 /// Finds the needles that may have been in unreadable ranges: those that other replicas list and this one
 /// does not know.
-async fn needles_in_gaps(task: &TaskContext<'_>, done: (u64, u64)) -> Result<Vec<Name>, String> {
+async fn needles_in_gaps(task: &TaskContext<'_>, progress: (u64, u64)) -> Result<Vec<Name>, String> {
     let id = task.volume;
     let mut found = Vec::new();
     for server in task.replication().others(id) {
@@ -123,7 +123,7 @@ async fn needles_in_gaps(task: &TaskContext<'_>, done: (u64, u64)) -> Result<Vec
             }
             let Some(cursor) = next else { break };
             from = Some(cursor);
-            task.throttle(started_at, scanned_bytes, done.0, done.1).await;
+            task.throttle(started_at, scanned_bytes, progress.0, progress.1).await;
         }
     }
     Ok(found)

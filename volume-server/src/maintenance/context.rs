@@ -36,8 +36,8 @@ impl TaskContext<'_> {
         &self,
         work: impl FnOnce(&Store) -> T + Send + 'static,
     ) -> Result<T, String> {
-        let shared = self.replication().clone();
-        let done = self.replication().store().blocking(move || work(shared.store()));
+        let replication = self.replication().clone();
+        let done = self.replication().store().blocking(move || work(replication.store()));
         done.await.map_err(|_| "internal error: a worker thread panicked".to_owned())
     }
 
@@ -76,7 +76,7 @@ impl TaskContext<'_> {
 /// The pause after a step. It enforces the rate limit, if there is one. It is longer after a slow step, which
 /// suggests contention for the disk.
 pub(super) fn pause_after_step(moved_bytes: u64, elapsed: Duration, bytes_per_s: u64) -> Duration {
-    let at_rate = moved_bytes.saturating_mul(1_000_000).checked_div(bytes_per_s);
-    let at_rate = Duration::from_micros(at_rate.unwrap_or_default());
-    at_rate.saturating_sub(elapsed).max(elapsed * MAINTENANCE_PAUSE_FACTOR)
+    let duration_at_limit = moved_bytes.saturating_mul(1_000_000).checked_div(bytes_per_s);
+    let duration_at_limit = Duration::from_micros(duration_at_limit.unwrap_or_default());
+    duration_at_limit.saturating_sub(elapsed).max(elapsed * MAINTENANCE_PAUSE_FACTOR)
 }

@@ -49,8 +49,8 @@ impl Maintenance {
         })
     }
 
-    /// Requests the compaction of a sealed volume, however little garbage it has. [`Maintenance::status`] reports
-    /// the result.
+    /// Requests the compaction of a sealed volume, however little garbage it has. [`Maintenance::status`]
+    /// reports the result.
     pub fn compact(&self, id: VolumeId) -> Result<(), TaskError> {
         let state = self.replication.store().state(id).ok_or(TaskError::NoVolume(id))?;
         if state.sealed.is_none() || state.filling {

@@ -24,7 +24,8 @@ pub(super) async fn run(task: &TaskContext<'_>) -> Result<Option<String>, String
         task.throttle(started_at, step.bytes, step.at, step.end).await;
         if step.is_finished {
             return match &task.replication().tiers.cold {
-                // Reading everything from the bucket can cost more than storing it, so it happens only on request.
+                // Reading everything from the bucket can cost more than storing it, so it happens only on
+                // request.
                 Some(cold) if is_requested && pass.findings() == 0 => {
                     verify_objects(task, cold).await.map(Some)
                 }

@@ -25,7 +25,7 @@ pub(super) struct TaskTable {
     entries: BTreeMap<(VolumeId, TaskKind), Entry>,
     request_count: u64,
     /// The live bytes of a compaction that lacked free space, and the time until which that result is cached.
-    needed_bytes: Option<(u64, Duration)>,
+    space_shortage: Option<(u64, Duration)>,
 }
 
 impl TaskTable {
@@ -73,7 +73,7 @@ impl TaskTable {
     /// Whether a compaction with this many live bytes is known to lack free space. A full disk may hold
     /// thousands of volumes, and this avoids trying each one.
     pub fn lacks_space_for(&self, live_bytes: u64, now: Duration) -> bool {
-        self.needed_bytes.is_some_and(|(min_bytes, until)| live_bytes >= min_bytes && now < until)
+        self.space_shortage.is_some_and(|(min_bytes, until)| live_bytes >= min_bytes && now < until)
     }
 
     /// Marks the task as running. Returns whether it was requested.
@@ -111,7 +111,7 @@ impl TaskTable {
                 (entry.failures, entry.retry_at) = (0, Duration::ZERO);
                 if kind == TaskKind::Compact {
                     // The compaction may have freed space.
-                    self.needed_bytes = None;
+                    self.space_shortage = None;
                 }
             }
             Err(TaskFailure { reason, needed_bytes: None }) => {
@@ -120,12 +120,13 @@ impl TaskTable {
                 entry.failures += 1;
                 entry.retry_at = now + pause.min(MAINTENANCE_RETRY_DELAY_MAX);
             }
-            // Space may be freed at any time, so the delay is fixed. It ends early if deletes shrink the volume.
+            // Space may be freed at any time, so the delay is fixed. It ends early if deletes shrink the
+            // volume.
             Err(TaskFailure { reason, needed_bytes: Some(live_bytes) }) => {
                 (entry.status.state, entry.status.result) = (TaskState::Failed, reason);
                 entry.retry_at = now + MAINTENANCE_POLL_WHEN_FULL;
                 if !self.lacks_space_for(live_bytes, now) {
-                    self.needed_bytes = Some((live_bytes, now + MAINTENANCE_RETRY_DELAY));
+                    self.space_shortage = Some((live_bytes, now + MAINTENANCE_RETRY_DELAY));
                 }
             }
         }

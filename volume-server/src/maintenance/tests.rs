@@ -86,7 +86,7 @@ fn compaction_without_space_retries_after_deletes() {
 
 #[test]
 fn corrupt_volume_is_compacted_without_garbage() {
-    let reason = Some("1 damaged places".to_owned());
+    let reason = Some("a record is corrupt".to_owned());
     let damaged = VolumeInfo { damaged: true, read_only: reason, ..info(1, 0) };
     assert_eq!(next(&[damaged, info(2, 9_000)], &TaskTable::default(), NOW), Some(1));
 }
@@ -96,19 +96,20 @@ fn due_scrubs_run_oldest_first_after_other_tasks() {
     const EVERY: Duration = Duration::from_secs(100);
     let thresholds = Thresholds { scrub_every: EVERY, ..THRESHOLDS };
     let wall_ms = 1_000_000_000;
-    let read = |id, seconds_ago: u64| VolumeInfo { scrubbed_ms: wall_ms - seconds_ago * 1000, ..info(id, 0) };
+    let scrubbed =
+        |id, seconds_ago: u64| VolumeInfo { scrubbed_ms: wall_ms - seconds_ago * 1000, ..info(id, 0) };
     let mut table = TaskTable::default();
     let next = |infos: &[VolumeInfo], table: &TaskTable, now| {
         select::next(infos, table, &thresholds, now, wall_ms).map(|(id, kind)| (id.0, kind))
     };
-    assert_eq!(next(&[read(1, 99)], &table, NOW), None);
-    let written = |seconds_ago: u64| VolumeInfo { created_ms: wall_ms - seconds_ago * 1000, ..info(1, 0) };
-    assert_eq!(next(&[written(99)], &table, NOW), None);
-    assert_eq!(next(&[written(100)], &table, NOW), Some((1, TaskKind::Scrub)));
+    assert_eq!(next(&[scrubbed(1, 99)], &table, NOW), None);
+    let created = |seconds_ago: u64| VolumeInfo { created_ms: wall_ms - seconds_ago * 1000, ..info(1, 0) };
+    assert_eq!(next(&[created(99)], &table, NOW), None);
+    assert_eq!(next(&[created(100)], &table, NOW), Some((1, TaskKind::Scrub)));
     // The order is: an unfinished scrub, a volume never scrubbed, then the one scrubbed longest ago.
     let never = info(3, 0);
-    let begun = VolumeInfo { scrubbing: true, ..read(4, 10) };
-    let mut all = vec![read(1, 100), read(2, 200), never, begun];
+    let unfinished = VolumeInfo { scrubbing: true, ..scrubbed(4, 10) };
+    let mut all = vec![scrubbed(1, 100), scrubbed(2, 200), never, unfinished];
     for id in [4, 3, 2, 1] {
         assert_eq!(next(&all, &table, NOW), Some((id, TaskKind::Scrub)));
         all.pop();
@@ -121,7 +122,7 @@ fn due_scrubs_run_oldest_first_after_other_tasks() {
     assert_eq!(next(&[empty, filling], &table, NOW), None);
     // Compaction comes first, and a failed scrub does not block other volumes.
     assert_eq!(next(&[info(1, 0), info(2, 9_000)], &table, NOW), Some((2, TaskKind::Compact)));
-    table.finish(VolumeId(1), TaskKind::Scrub, Err("no".to_owned().into()), 5, NOW);
+    table.finish(VolumeId(1), TaskKind::Scrub, Err("injected failure".to_owned().into()), 5, NOW);
     assert_eq!(next(&[info(1, 0), info(2, 0)], &table, NOW), Some((2, TaskKind::Scrub)));
     table.request(VolumeId(1), TaskKind::Scrub);
     assert_eq!(next(&[info(1, 0), info(2, 9_000)], &table, NOW), Some((1, TaskKind::Scrub)));
@@ -157,13 +158,13 @@ fn failed_task_backs_off_unless_requested() {
     let mut now = NOW;
     for pause in [MAINTENANCE_RETRY_DELAY, MAINTENANCE_RETRY_DELAY * 2, MAINTENANCE_RETRY_DELAY * 4] {
         table.begin(VolumeId(1), TaskKind::Compact);
-        table.finish(VolumeId(1), TaskKind::Compact, Err("no".to_owned().into()), 5, now);
+        table.finish(VolumeId(1), TaskKind::Compact, Err("injected failure".to_owned().into()), 5, now);
         assert_eq!(next(&infos, &table, now + pause - Duration::from_secs(1)), None);
         now += pause;
         assert_eq!(next(&infos, &table, now), Some(1));
     }
     for _ in 0..40 {
-        table.finish(VolumeId(1), TaskKind::Compact, Err("no".to_owned().into()), 5, now);
+        table.finish(VolumeId(1), TaskKind::Compact, Err("injected failure".to_owned().into()), 5, now);
     }
     assert_eq!(next(&infos, &table, now), None);
     assert_eq!(next(&infos, &table, now + MAINTENANCE_RETRY_DELAY_MAX), Some(1));

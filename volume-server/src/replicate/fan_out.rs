@@ -39,7 +39,7 @@ impl Replication {
             let replies = self.store.append(id, admitted).await;
             if replies.contains(&Err(AppendError::StorageFull)) {
                 // Writers must move to a volume whose replicas all have free space.
-                self.stop(id, state.epoch, self.node, "the volume server's disk is full");
+                self.stop_appends(id, state.epoch, self.node, "the volume server's disk is full");
             }
             replies
         };
@@ -57,8 +57,8 @@ impl Replication {
         results
     }
 
-    /// Returns a result per needle with the rejections filled in, and the needles to store. This runs before
-    /// anything is sent, so that a needle with the wrong epoch does not look like a replica failure.
+    /// Returns a result per needle that already includes the rejections, and the needles to store. This runs
+    /// before anything is sent, so that a needle with the wrong epoch does not look like a replica failure.
     fn admit(&self, id: VolumeId, state: &State, needles: Vec<NewNeedle>) -> (AppendResults, Vec<NewNeedle>) {
         let count = needles.len();
         let allowed = match self.may_forward(id, state) {
@@ -143,9 +143,9 @@ impl Replication {
         let deadline = stream_deadline(needle.length());
         let call = async { forward::send_stream(&self.peer(node)?, id, needle, deadline).await };
         match tokio::time::timeout(deadline, call).await {
-            Ok(Ok(result)) => result.map_err(|failure| self.refused(id, epoch, node, failure)),
-            Ok(Err(failure)) => Err(self.failed(id, epoch, node, failure)),
-            Err(_) => Err(self.failed(id, epoch, node, timed_out())),
+            Ok(Ok(result)) => result.map_err(|failure| self.handle_rejection(id, epoch, node, failure)),
+            Ok(Err(failure)) => Err(self.handle_failure(id, epoch, node, failure)),
+            Err(_) => Err(self.handle_failure(id, epoch, node, timed_out())),
         }
     }
 
@@ -162,7 +162,7 @@ impl Replication {
             Ok(Ok(results)) if results.len() == epochs.len() => {
                 let with_epochs = results.into_iter().zip(epochs);
                 return with_epochs
-                    .map(|(sent, epoch)| sent.map_err(|f| self.refused(id, epoch, node, f)))
+                    .map(|(sent, epoch)| sent.map_err(|f| self.handle_rejection(id, epoch, node, f)))
                     .collect();
             }
             Ok(Ok(results)) => {
@@ -174,23 +174,23 @@ impl Replication {
         };
         let with_epochs = sent.into_iter().zip(epochs);
         with_epochs
-            .map(|(sent, epoch)| sent.map_err(|failure| self.failed(id, epoch, node, failure)))
+            .map(|(sent, epoch)| sent.map_err(|failure| self.handle_failure(id, epoch, node, failure)))
             .collect()
     }
 
     /// Interprets a replica's rejection of one needle. `Unavailable` means that the replica is still
     /// unconfirmed after a restart. That does not stop the volume, or restarting the cluster would seal
     /// volumes needlessly.
-    fn refused(&self, id: VolumeId, epoch: Epoch, node: NodeId, failure: Failure) -> AppendError {
+    fn handle_rejection(&self, id: VolumeId, epoch: Epoch, node: NodeId, failure: Failure) -> AppendError {
         match failure.code {
             ErrorCode::Unavailable => AppendError::ReplicaRefused { volume: id, reason: failure.message },
-            _ => self.failed(id, epoch, node, failure),
+            _ => self.handle_failure(id, epoch, node, failure),
         }
     }
 
     /// Converts a replica's failure into the needle's error. Stops appends on the volume if the replica
     /// itself is at fault.
-    fn failed(&self, id: VolumeId, epoch: Epoch, node: NodeId, failure: Failure) -> AppendError {
+    fn handle_failure(&self, id: VolumeId, epoch: Epoch, node: NodeId, failure: Failure) -> AppendError {
         match failure.code {
             // The replica is healthy and rejected only this needle.
             ErrorCode::NeedleExists => AppendError::Exists { volume: id },
@@ -203,7 +203,7 @@ impl Replication {
             }
             _ => {
                 let reason = format!("replica {} failed: {}", self.describe_node(node), failure.message);
-                self.stop(id, epoch, node, &reason);
+                self.stop_appends(id, epoch, node, &reason);
                 AppendError::ReplicaFailed { volume: id, reason }
             }
         }

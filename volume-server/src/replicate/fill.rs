@@ -1,6 +1,6 @@
-//! Fills: copying a volume to this server, or completing the local replica. Needles are immutable, so a fill
-//! compares names and copies the missing needles. It can be interrupted and restarted without copying
-//! anything twice.
+//! A *fill* copies a replica from other servers (its *sources*) to this one, or completes the local replica.
+//! Needles are immutable, so a fill compares names and copies the missing needles. It can be interrupted and
+//! restarted without copying anything twice.
 //!
 //! A needle that no source can supply does not stop the fill. The copy is finished and marked incomplete, and
 //! the missing needles are reported by name.
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 use super::fill_progress::{FillError, FillProgress};
 use super::{Member, Replication};
-use crate::grpc::copy::{self, Copied, Form};
+use crate::grpc::copy::{self, ColdNeedleForm, Copied};
 use crate::grpc::failure;
 use crate::limits::FILL_BATCH_ITEMS;
 use crate::shutdown::stopping;
@@ -42,7 +42,7 @@ pub(crate) struct Fill {
     pub members: Vec<Member>,
     /// The size of the largest existing copy, or 0 if the master did not send it.
     pub size_bytes: u64,
-    /// The volume is mixed: each source, and the local copy, may hold needles that no other has.
+    /// The volume is *mixed*: two volumes got the same id, so each replica may hold needles that no other has.
     pub mixed: bool,
     /// Set if the fill is part of a move.
     pub move_options: Option<MoveOptions>,
@@ -59,35 +59,35 @@ impl Replication {
     /// Whether the fill may start now. Masters repeat the command, so a failed fill needs its own backoff.
     pub fn is_fill_due(&self, fill: &Fill) -> bool {
         let Some(entry) = self.existing_entry(fill.volume) else { return true };
-        entry.lock().filled.is_due(fill.epoch, self.clock.monotonic())
+        entry.lock().fill_history.is_due(fill.epoch, self.clock.monotonic())
     }
 
     /// Starts a fill in the background. Does nothing if another fill is running, since the masters repeat the
     /// command.
     pub fn fill(self: &Arc<Self>, fill: Fill, mut stopped: watch::Receiver<bool>) {
-        let Ok(permit) = self.fills.clone().try_acquire_owned() else { return };
-        *self.filling.lock() = Some(fill.volume);
+        let Ok(permit) = self.fill_permits.clone().try_acquire_owned() else { return };
+        *self.running_fill.lock() = Some(fill.volume);
         let this = self.clone();
         let attempts = {
             let entry = self.entry(fill.volume);
-            let filled = &mut entry.lock().filled;
-            filled.begin(fill.epoch);
-            filled.unreadable
+            let fill_history = &mut entry.lock().fill_history;
+            fill_history.begin(fill.epoch);
+            fill_history.unreadable
         };
         self.record_addresses(&fill.members);
         self.record_addresses(&fill.sources);
         tokio::spawn(async move {
             let _permit = permit;
-            let filled = tokio::select! {
+            let result = tokio::select! {
                 () = stopping(&mut stopped) => return,
-                filled = this.run_fill(&fill, attempts) => filled,
+                result = this.run_fill(&fill, attempts) => result,
             };
-            if let Err(error) = &filled {
+            if let Err(error) = &result {
                 tracing::warn!(volume = %fill.volume, %error, "volume copy failed; will retry");
                 this.clean_up_fill(fill.volume, error).await;
             }
-            this.entry(fill.volume).lock().filled.finish(fill.epoch, filled, this.clock.monotonic());
-            *this.filling.lock() = None;
+            this.entry(fill.volume).lock().fill_history.finish(fill.epoch, result, this.clock.monotonic());
+            *this.running_fill.lock() = None;
             this.report_now.notify_one();
         });
     }
@@ -116,8 +116,8 @@ impl Replication {
         }
     }
 
-    /// Runs the fill, and returns a description of any needles that are still missing. `attempts` counts earlier
-    /// attempts that failed on unreadable needles.
+    /// Runs the fill, and returns a description of any needles that are still missing. `attempts` counts
+    /// earlier attempts that failed on unreadable needles.
     async fn run_fill(self: &Arc<Self>, fill: &Fill, attempts: u32) -> Result<Option<String>, FillError> {
         let nodes: Vec<NodeId> = fill.members.iter().map(|member| member.node).collect();
         let Fill { volume, epoch, class, size_bytes, .. } = *fill;
@@ -125,8 +125,8 @@ impl Replication {
         let begin = move |this: &Self| this.store.begin_fill(volume, epoch, class, &nodes, size_bytes);
         let start = self.blocking(begin).await?;
         if start == FillStart::Done {
-            let known = self.entry(volume).lock().filled.problem.take();
-            return Ok(known);
+            let earlier_problem = self.entry(volume).lock().fill_history.problem.take();
+            return Ok(earlier_problem);
         }
         let mut progress = FillProgress {
             is_mixed: fill.mixed,
@@ -136,19 +136,21 @@ impl Replication {
         if let Some(options) = fill.move_options {
             return self.fill_for_move(fill, start, options, &mut progress).await.map(|()| None);
         }
-        let (mut best, mut failed_sources) = self.fill_from_all(fill, start, &mut progress).await?;
+        let (mut best_listing, mut failed_sources) = self.fill_from_all(fill, start, &mut progress).await?;
         if progress.has_overflowed {
             // Too many needles failed to track them all, and another source may have supplied some. A second
             // pass finds those that are really missing.
             progress.clear_unreadable();
-            (best, failed_sources) = self.fill_from_all(fill, start, &mut progress).await?;
+            (best_listing, failed_sources) = self.fill_from_all(fill, start, &mut progress).await?;
         }
-        let best = best.ok_or_else(|| FillError::SourceFailed(failed_sources.join("; ")))?;
+        let best_listing = best_listing.ok_or_else(|| FillError::SourceFailed(failed_sources.join("; ")))?;
         let unreadable = self.missing_locally(volume, progress.unreadable.keys().copied().collect()).await?;
         progress.unreadable.retain(|name, _| unreadable.binary_search(name).is_ok());
         let is_missing_needles =
             !progress.unreadable.is_empty() || progress.has_overflowed || progress.is_full;
-        if (best == Listing::Incomplete || is_missing_needles || fill.mixed) && !failed_sources.is_empty() {
+        if (best_listing == Listing::Incomplete || is_missing_needles || fill.mixed)
+            && !failed_sources.is_empty()
+        {
             // The source that did not answer may hold needles that the others lost or never had.
             return Err(FillError::SourceFailed(failed_sources.join("; ")));
         }
@@ -160,13 +162,13 @@ impl Replication {
         // A replica that was complete before the fill stays complete, even if its sources are not.
         let was_complete =
             start == FillStart::Filling && self.store.state(volume).is_some_and(|state| !state.incomplete);
-        let incomplete = is_missing_needles || best == Listing::Incomplete && !was_complete;
+        let incomplete = is_missing_needles || best_listing == Listing::Incomplete && !was_complete;
         let has_old_needles =
             self.store.version(volume).is_some_and(|(_, needles)| needles > progress.copied);
         if let Some(cold) =
             self.tiers.cold.as_ref().filter(|_| start == FillStart::Filling && has_old_needles)
         {
-            // They may be left from an earlier stay in the bucket, whose objects are gone.
+            // The old stubs may date from an earlier period in the cold tier, whose objects have been deleted.
             cold.audit(volume, false).await?;
         }
         self.blocking(move |this| this.store.finish_fill(volume, epoch, incomplete)).await?;
@@ -177,8 +179,8 @@ impl Replication {
         Ok(is_missing_needles.then(|| progress.describe_missing()))
     }
 
-    /// Like a repair's fill, but the source is deleted afterwards, so anything less than a verified copy of every
-    /// source is a failure.
+    /// Like a repair's fill, but the source is deleted afterwards, so anything less than a verified copy of
+    /// every source is a failure.
     async fn fill_for_move(
         self: &Arc<Self>,
         fill: &Fill,
@@ -191,8 +193,8 @@ impl Replication {
             return Err(FillError::Unverified("its file is corrupt".to_owned()));
         }
         tracing::info!(%volume, %epoch, tier = self.tiers.tier.name(), "copy started");
-        let (best, failed_sources) = self.fill_from_all(fill, start, progress).await?;
-        let best = best
+        let (best_listing, failed_sources) = self.fill_from_all(fill, start, progress).await?;
+        let best_listing = best_listing
             .filter(|_| failed_sources.is_empty())
             .ok_or_else(|| FillError::Incomplete(failed_sources.join("; ")))?;
         let unreadable = self.missing_locally(volume, progress.unreadable.keys().copied().collect()).await?;
@@ -212,7 +214,7 @@ impl Replication {
         self.check_not_cancelled(volume, epoch)?;
         self.blocking(move |this| {
             this.tiers.inherit_heat(volume, options.heat);
-            this.store.finish_fill(volume, epoch, best == Listing::Incomplete)
+            this.store.finish_fill(volume, epoch, best_listing == Listing::Incomplete)
         })
         .await
     }
@@ -240,18 +242,18 @@ impl Replication {
         if needs_local_listing && local.is_none() {
             return Err(FillError::LocalFileUnreadable);
         }
-        let (mut best, mut failed_sources) = (local, Vec::new());
+        let (mut best_listing, mut failed_sources) = (local, Vec::new());
         for source in fill.sources.iter().filter(|source| source.node != self.node) {
-            let listed = self.fill_from(source, progress).await?;
+            let listing = self.fill_from(source, progress).await?;
             self.store_needles(progress, Vec::new(), true).await?;
-            match listed {
-                Ok(Listing::Complete) if !needs_local_listing => best = Some(Listing::Complete),
+            match listing {
+                Ok(Listing::Complete) if !needs_local_listing => best_listing = Some(Listing::Complete),
                 Ok(Listing::Complete) => {}
-                Ok(Listing::Incomplete) => best = best.or(Some(Listing::Incomplete)),
+                Ok(Listing::Incomplete) => best_listing = best_listing.or(Some(Listing::Incomplete)),
                 Err(failure) => failed_sources.push(format!("{}: {}", source.address, failure.message)),
             }
         }
-        Ok((best, failed_sources))
+        Ok((best_listing, failed_sources))
     }
 
     pub(super) async fn blocking<T: Send + 'static>(
@@ -291,7 +293,7 @@ impl Replication {
                         Err(error) => progress.record_unreadable(name, &failure::read(error)),
                     }
                 }
-                self.put(progress, needles, started_at).await?;
+                self.store_and_throttle(progress, needles, started_at).await?;
             }
             let Some(next) = page.next else {
                 let is_complete = !incomplete && !was_filling;
@@ -363,12 +365,12 @@ impl Replication {
     ) -> Result<Result<(), Failure>, FillError> {
         let started_at = self.clock.monotonic();
         let FillProgress { volume, epoch, .. } = *progress;
-        let form = self.form();
+        let cold_form = self.cold_form();
         let read = match batch.as_slice() {
             [large] if large.2 as usize > APPEND_UNARY_BYTES_MAX => {
-                vec![copy::read_large(server, (volume, form), *large).await]
+                vec![copy::read_large(server, (volume, cold_form), *large).await]
             }
-            small => match copy::read_small(server, (volume, form), small).await {
+            small => match copy::read_small(server, (volume, cold_form), small).await {
                 Ok(read) => read,
                 Err(failure) => return Ok(Err(failure)),
             },
@@ -382,11 +384,11 @@ impl Replication {
                 Err(failure) => progress.record_unreadable(*name, &failure),
             }
         }
-        self.put(progress, needles, started_at).await.map(Ok)
+        self.store_and_throttle(progress, needles, started_at).await.map(Ok)
     }
 
     /// Stores the needles read since `started_at`, then sleeps to enforce the fill rate limit.
-    async fn put(
+    async fn store_and_throttle(
         &self,
         progress: &mut FillProgress,
         needles: Vec<NewNeedle>,
@@ -400,13 +402,17 @@ impl Replication {
             self.tiers.count_moved(bytes);
         }
         metrics::counter!("hay_volume_fill_bytes_total").increment(bytes);
-        let at_rate = Duration::from_micros(bytes.saturating_mul(1_000_000) / progress.bytes_per_s());
-        tokio::time::sleep(at_rate.saturating_sub(self.clock.monotonic().saturating_sub(started_at))).await;
+        let duration_at_limit =
+            Duration::from_micros(bytes.saturating_mul(1_000_000) / progress.bytes_per_s());
+        tokio::time::sleep(
+            duration_at_limit.saturating_sub(self.clock.monotonic().saturating_sub(started_at)),
+        )
+        .await;
         Ok(())
     }
 
-    /// Appends needles. A server with a bucket collects them into objects and appends stubs, at the latest with
-    /// `flush`.
+    /// Appends needles. A cold-tier server collects them into bucket objects and appends only their stubs.
+    /// `flush` uploads the object that is being collected, even if it is small.
     async fn store_needles(
         &self,
         progress: &mut FillProgress,
@@ -434,8 +440,8 @@ impl Replication {
     }
 
     /// The form in which this server wants the needles of other replicas.
-    pub(super) fn form(&self) -> Form {
-        if self.tiers.cold.is_some() { Form::Stub } else { Form::Data }
+    pub(super) fn cold_form(&self) -> ColdNeedleForm {
+        if self.tiers.cold.is_some() { ColdNeedleForm::Stub } else { ColdNeedleForm::Data }
     }
 }
 

@@ -1,4 +1,5 @@
-//! The progress and outcome of fills: missing needles, errors and retry backoff.
+//! The progress and outcome of fills, which copy a replica from other servers: missing needles, errors and
+//! retry backoff.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use crate::store::{AppendError, Name, StoreError};
 use crate::tiers::{ColdError, Packer};
 
 /// The number of missing needles that a status message names.
-const NAMED_MAX: usize = 3;
+const NAMES_IN_MESSAGE_MAX: usize = 3;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FillError {
@@ -163,8 +164,8 @@ impl FillProgress {
             _ => Some(failure.message.clone()),
         };
         if self.unreadable.len() < FILL_UNREADABLE_MAX || self.unreadable.contains_key(&name) {
-            let known = self.unreadable.entry(name).or_default();
-            *known = known.take().or(transient_error);
+            let problem_state = self.unreadable.entry(name).or_default();
+            *problem_state = problem_state.take().or(transient_error);
         } else {
             self.has_overflowed = true;
         }
@@ -177,7 +178,7 @@ impl FillProgress {
         }
         let more = if self.has_overflowed { "more than " } else { "" };
         let name = |(key, cookie, _): &Name| format!("{key}/{:08x}", cookie.0);
-        let first_names: Vec<String> = self.unreadable.keys().take(NAMED_MAX).map(name).collect();
+        let first_names: Vec<String> = self.unreadable.keys().take(NAMES_IN_MESSAGE_MAX).map(name).collect();
         let count = self.unreadable.len();
         format!(
             "{more}{count} needles are unreadable on every source replica, including {}",
@@ -207,55 +208,59 @@ mod tests {
 
     type Errors<'a> = &'a [fn() -> FillError];
 
-    fn after(errors: Errors<'_>) -> FillHistory {
-        let mut filled = FillHistory::default();
-        filled.begin(FILL);
-        errors.iter().for_each(|error| filled.finish(FILL, Err(error()), NOW));
-        filled
+    fn history_after(errors: Errors<'_>) -> FillHistory {
+        let mut fill_history = FillHistory::default();
+        fill_history.begin(FILL);
+        errors.iter().for_each(|error| fill_history.finish(FILL, Err(error()), NOW));
+        fill_history
     }
 
     #[test]
     fn failed_fill_backs_off_and_counts_local_failures() {
-        let again = COMMAND_RESEND_INTERVAL;
+        let interval = COMMAND_RESEND_INTERVAL;
         let cases: [(Errors<'_>, (u32, u32), Duration); 6] = [
-            (&[local_error], (1, 0), again),
-            (&[local_error, local_error], (2, 0), again * 2),
-            (&[local_error, source_error], (0, 0), again * 2),
-            (&[source_error, local_error], (1, 0), again * 2),
-            (&[unreadable, unreadable, unreadable], (0, 3), again * 4),
+            (&[local_error], (1, 0), interval),
+            (&[local_error, local_error], (2, 0), interval * 2),
+            (&[local_error, source_error], (0, 0), interval * 2),
+            (&[source_error, local_error], (1, 0), interval * 2),
+            (&[unreadable, unreadable, unreadable], (0, 3), interval * 4),
             (&[local_error as fn() -> FillError; 40], (40, 0), FILL_RETRY_DELAY_MAX),
         ];
         for (number, (errors, reported, pause)) in cases.into_iter().enumerate() {
-            let filled = after(errors);
-            assert_eq!((filled.local_failures, filled.unreadable), reported, "case {number}");
-            assert!(!filled.is_due(FILL, NOW + pause - Duration::from_millis(1)), "case {number}");
-            assert!(filled.is_due(FILL, NOW + pause) && filled.is_due(Epoch(6), NOW), "case {number}");
-            assert!(filled.problem.is_some(), "case {number}");
+            let fill_history = history_after(errors);
+            assert_eq!((fill_history.local_failures, fill_history.unreadable), reported, "case {number}");
+            assert!(!fill_history.is_due(FILL, NOW + pause - Duration::from_millis(1)), "case {number}");
+            assert!(
+                fill_history.is_due(FILL, NOW + pause) && fill_history.is_due(Epoch(6), NOW),
+                "case {number}"
+            );
+            assert!(fill_history.problem.is_some(), "case {number}");
         }
     }
 
     #[test]
     fn fill_history_is_scoped_to_its_epoch() {
-        let known = |filled: &FillHistory| (filled.problem.clone(), filled.local_failures);
-        let is_missing_needles = || Ok(Some("2 needles".to_owned()));
-        let mut filled = after(&[local_error]);
+        let problem_state =
+            |fill_history: &FillHistory| (fill_history.problem.clone(), fill_history.local_failures);
+        let finished_with_missing = || Ok(Some("2 needles".to_owned()));
+        let mut fill_history = history_after(&[local_error]);
         // A fill from an earlier epoch that ended late.
-        filled.finish(Epoch(4), is_missing_needles(), NOW);
-        assert_eq!(filled.local_failures, 1);
-        filled.finish(FILL, Err(FillError::Cancelled), NOW);
-        assert_eq!(known(&filled), (None, 0), "cancelling discards the earlier error");
+        fill_history.finish(Epoch(4), finished_with_missing(), NOW);
+        assert_eq!(fill_history.local_failures, 1);
+        fill_history.finish(FILL, Err(FillError::Cancelled), NOW);
+        assert_eq!(problem_state(&fill_history), (None, 0), "cancelling discards the earlier error");
 
-        let mut filled = after(&[local_error]);
-        filled.finish(FILL, is_missing_needles(), NOW);
-        assert_eq!(known(&filled), (Some("2 needles".to_owned()), 0));
-        filled.finish(FILL, Err(FillError::Cancelled), NOW);
-        filled.begin(FILL);
+        let mut fill_history = history_after(&[local_error]);
+        fill_history.finish(FILL, finished_with_missing(), NOW);
+        assert_eq!(problem_state(&fill_history), (Some("2 needles".to_owned()), 0));
+        fill_history.finish(FILL, Err(FillError::Cancelled), NOW);
+        fill_history.begin(FILL);
         assert_eq!(
-            known(&filled),
+            problem_state(&fill_history),
             (Some("2 needles".to_owned()), 0),
             "cancelling keeps the report of missing needles"
         );
-        filled.begin(Epoch(6));
-        assert_eq!(known(&filled), (None, 0));
+        fill_history.begin(Epoch(6));
+        assert_eq!(problem_state(&fill_history), (None, 0));
     }
 }

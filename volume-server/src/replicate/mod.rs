@@ -47,7 +47,7 @@ pub(crate) struct Member {
     pub address: String,
 }
 
-/// The volume map's entry for a volume that this server reported.
+/// A master's statement of a volume's current epoch, state and members, taken from the volume map.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Confirmation {
     pub volume: VolumeId,
@@ -63,8 +63,8 @@ struct Entry {
     /// only the members at creation or at the last fill, and misses later replacements.
     members: (Epoch, Vec<NodeId>),
     send_queues: Vec<Arc<SendQueue>>,
-    /// The outcome of recent fills.
-    filled: fill_progress::FillHistory,
+    /// The outcome of recent fills, which copy this replica from other servers.
+    fill_history: fill_progress::FillHistory,
     /// The memory budget for this volume's large appends in flight.
     append_budget: Arc<Semaphore>,
 }
@@ -75,7 +75,7 @@ impl Default for Entry {
             status: ReplicaStatus::default(),
             members: (Epoch::default(), Vec::new()),
             send_queues: Vec::new(),
-            filled: fill_progress::FillHistory::default(),
+            fill_history: fill_progress::FillHistory::default(),
             append_budget: Arc::new(Semaphore::new(APPEND_STREAMS_VOLUME_BYTES_MAX)),
         }
     }
@@ -96,11 +96,12 @@ pub(crate) struct Replication {
     is_rejected: AtomicBool,
     /// Signals the heartbeat task to send a report at once.
     pub report_now: Notify,
-    fills: Arc<Semaphore>,
+    /// Limits the number of concurrent fills.
+    fill_permits: Arc<Semaphore>,
     /// The volume whose fill is running.
-    filling: Mutex<Option<VolumeId>>,
+    running_fill: Mutex<Option<VolumeId>>,
     /// Release and purge commands that are running, and those finished since the last report.
-    cleaning: Mutex<HashSet<Cleanup>>,
+    running_cleanups: Mutex<HashSet<Cleanup>>,
     cleaned: Mutex<Vec<Cleanup>>,
     pub tiers: Arc<Tiers>,
 }
@@ -123,9 +124,9 @@ impl Replication {
             last_contact,
             is_rejected: AtomicBool::new(false),
             report_now: Notify::new(),
-            fills: Arc::new(Semaphore::new(CONCURRENT_FILLS_MAX)),
-            filling: Mutex::default(),
-            cleaning: Mutex::default(),
+            fill_permits: Arc::new(Semaphore::new(CONCURRENT_FILLS_MAX)),
+            running_fill: Mutex::default(),
+            running_cleanups: Mutex::default(),
             cleaned: Mutex::default(),
             tiers,
         })
@@ -224,7 +225,7 @@ impl Replication {
         }
         if self.is_fill_cancelled(volume, epoch) {
             self.store.abort_fill(volume)?;
-            self.entry(volume).lock().filled = fill_progress::FillHistory::default();
+            self.entry(volume).lock().fill_history = fill_progress::FillHistory::default();
             self.report_now.notify_one();
         }
         match self.store.state(volume) {
@@ -313,9 +314,9 @@ impl Replication {
         if is_unreplicated(&state) {
             return self.check_unreplicated_append(id).is_ok();
         }
-        let last_contact = self.master_silence();
+        let master_silence = self.master_silence();
         self.existing_entry(id)
-            .is_some_and(|entry| entry.lock().status.may_report_absent(&state, last_contact))
+            .is_some_and(|entry| entry.lock().status.may_report_absent(&state, master_silence))
     }
 
     /// Whether this replica may report an unreadable needle as corrupt.
@@ -324,23 +325,23 @@ impl Replication {
         if is_unreplicated(&state) {
             return self.check_unreplicated_append(id).is_ok();
         }
-        let last_contact = self.master_silence();
+        let master_silence = self.master_silence();
         self.existing_entry(id)
-            .is_some_and(|entry| entry.lock().status.may_report_corrupt(&state, last_contact))
+            .is_some_and(|entry| entry.lock().status.may_report_corrupt(&state, master_silence))
     }
 
     /// Whether this replica may act as a repair source.
     pub fn may_list(&self, id: VolumeId) -> bool {
         let Some(state) = self.store.state(id) else { return false };
-        let last_contact = self.master_silence();
+        let master_silence = self.master_silence();
         match self.existing_entry(id) {
-            Some(entry) => entry.lock().status.may_list(&state, last_contact),
-            None => ReplicaStatus::default().may_list(&state, last_contact),
+            Some(entry) => entry.lock().status.may_list(&state, master_silence),
+            None => ReplicaStatus::default().may_list(&state, master_silence),
         }
     }
 
     /// Returns the error for appends in `epoch`, if a replica failure has stopped the volume.
-    fn stopped(&self, id: VolumeId, epoch: Epoch) -> Option<AppendError> {
+    fn append_stop_error(&self, id: VolumeId, epoch: Epoch) -> Option<AppendError> {
         let now = self.clock.monotonic();
         let entry = self.existing_entry(id)?;
         let entry = entry.lock();
@@ -349,7 +350,7 @@ impl Replication {
     }
 
     /// Stops appends on the volume because replica `node` failed one.
-    fn stop(&self, id: VolumeId, epoch: Epoch, node: NodeId, reason: &str) {
+    fn stop_appends(&self, id: VolumeId, epoch: Epoch, node: NodeId, reason: &str) {
         let now = self.clock.monotonic();
         if self.entry(id).lock().status.stop(epoch, node, reason.to_owned(), now) {
             metrics::counter!("hay_volume_replica_failures_total").increment(1);
@@ -373,8 +374,8 @@ impl Replication {
                 info.read_only = info.read_only.take().or_else(|| Some(stopped.reason.clone()));
                 info.failed_replica = Some(stopped.node);
             }
-            info.fill_problem = entry.filled.problem.clone().or(info.fill_problem.take());
-            info.fill_failures = entry.filled.local_failures;
+            info.fill_problem = entry.fill_history.problem.clone().or(info.fill_problem.take());
+            info.fill_failures = entry.fill_history.local_failures;
         }
         infos
     }

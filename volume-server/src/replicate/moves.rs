@@ -1,4 +1,6 @@
-//! The steps that a move adds to a fill: verifying the copy, and deleting what has been replaced.
+//! A *move* transfers a replica to another server or tier. It starts with a fill, which copies the replica.
+//! This module has the later steps: verifying the copy, the *release* that deletes the old replica, and the
+//! *purge* that deletes the volume's objects from the bucket.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,11 +67,11 @@ impl Replication {
         Ok(())
     }
 
-    /// Carries out a command in the background, unless it is already running. The masters repeat a command until a
-    /// report names it as finished.
+    /// Carries out a command in the background, unless it is already running. The masters repeat a command
+    /// until a report names it as finished.
     pub fn clean_up(self: &Arc<Self>, command: CleanupCommand, mut stopped: watch::Receiver<bool>) {
         let cleanup = command.cleanup;
-        if !self.cleaning.lock().insert(cleanup) {
+        if !self.running_cleanups.lock().insert(cleanup) {
             return;
         }
         let this = self.clone();
@@ -90,7 +92,7 @@ impl Replication {
                     tracing::warn!(volume = %cleanup.volume, reason, "cleanup after move failed; will retry")
                 }
             }
-            this.cleaning.lock().remove(&cleanup);
+            this.running_cleanups.lock().remove(&cleanup);
         });
     }
 
@@ -129,7 +131,7 @@ impl Replication {
         tracing::info!(%volume, %epoch, "release started");
         // A cancelled fill may still be uploading. It stops when it learns that this server has left.
         self.entry(volume).lock().status.leave(epoch);
-        while *self.filling.lock() == Some(volume) {
+        while *self.running_fill.lock() == Some(volume) {
             tokio::time::sleep(FILL_POLL).await;
         }
         if let Some(members) = members.filter(|_| !is_disabled(Rule::MembersChecked)) {
@@ -151,8 +153,8 @@ impl Replication {
         }
         let is_complete = self.store.state(volume).is_some_and(|state| !state.incomplete);
         for Member { address, .. } in members {
-            let listed = async { copy::is_incomplete(&self.peers.volume(address)?, volume).await };
-            let is_incomplete = listed.await.map_err(|failure| format!("{address}: {}", failure.message))?;
+            let query = async { copy::is_incomplete(&self.peers.volume(address)?, volume).await };
+            let is_incomplete = query.await.map_err(|failure| format!("{address}: {}", failure.message))?;
             if is_incomplete && is_complete {
                 return Err(format!(
                     "the replica at {address} may be missing needles; run `hay volume repair {volume}`"

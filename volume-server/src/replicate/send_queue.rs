@@ -37,12 +37,12 @@ struct QueueState {
 pub(crate) struct SendQueue {
     volume: VolumeId,
     pub node: NodeId,
-    waiting: Mutex<QueueState>,
+    queue_state: Mutex<QueueState>,
 }
 
 impl SendQueue {
     pub fn new(volume: VolumeId, node: NodeId) -> Arc<Self> {
-        Arc::new(Self { volume, node, waiting: Mutex::default() })
+        Arc::new(Self { volume, node, queue_state: Mutex::default() })
     }
 
     /// Queues needles for sending. Sending continues if the caller cancels, so that a replica failure is
@@ -54,16 +54,16 @@ impl SendQueue {
     ) -> Result<oneshot::Receiver<AppendResults>, AppendError> {
         let (reply, results) = oneshot::channel();
         let submission = Submission { needles, reply };
-        let mut waiting = self.waiting.lock();
+        let mut queue_state = self.queue_state.lock();
         let (needles, bytes) =
-            (waiting.needles + submission.needles.len(), waiting.bytes + submission.bytes());
+            (queue_state.needles + submission.needles.len(), queue_state.bytes + submission.bytes());
         if needles > APPENDS_QUEUED_MAX || bytes > APPENDS_WAITING_BYTES_MAX {
             return Err(AppendError::Overloaded(self.volume));
         }
-        waiting.needles = needles;
-        waiting.bytes = bytes;
-        waiting.submissions.push_back(submission);
-        if !std::mem::replace(&mut waiting.is_sending, true) {
+        queue_state.needles = needles;
+        queue_state.bytes = bytes;
+        queue_state.submissions.push_back(submission);
+        if !std::mem::replace(&mut queue_state.is_sending, true) {
             tokio::spawn(self.clone().drain(replication.clone()));
         }
         Ok(results)
@@ -71,7 +71,7 @@ impl SendQueue {
 
     async fn drain(self: Arc<Self>, replication: Arc<Replication>) {
         while let Some(submissions) = self.next() {
-            let submissions = self.check_not_cancelled(&replication, submissions);
+            let submissions = self.fail_stopped_submissions(&replication, submissions);
             if submissions.is_empty() {
                 continue;
             }
@@ -88,16 +88,17 @@ impl SendQueue {
         }
     }
 
-    /// Returns the submissions that can still be acknowledged. If an earlier call stopped the volume, the others
-    /// fail at once. Their writers would otherwise wait for another timeout and blame this healthy server.
-    fn check_not_cancelled(
+    /// Returns the submissions that can still be acknowledged. If an earlier call stopped the volume, the
+    /// others fail at once. Their writers would otherwise wait for another timeout and blame this healthy
+    /// server.
+    fn fail_stopped_submissions(
         &self,
         replication: &Replication,
         submissions: Vec<Submission>,
     ) -> Vec<Submission> {
         let mut sendable = Vec::with_capacity(submissions.len());
         for submission in submissions {
-            let stopped = |needle| replication.stopped(self.volume, NewNeedle::epoch(needle));
+            let stopped = |needle| replication.append_stop_error(self.volume, NewNeedle::epoch(needle));
             match submission.needles.iter().find_map(stopped) {
                 None => sendable.push(submission),
                 Some(error) => {
@@ -112,9 +113,9 @@ impl SendQueue {
     /// Takes as many submissions as fit in one call. Returns `None` and clears `is_sending` if the queue is
     /// empty.
     fn next(&self) -> Option<Vec<Submission>> {
-        let mut waiting = self.waiting.lock();
+        let mut queue_state = self.queue_state.lock();
         let (mut batch, mut needles, mut bytes) = (Vec::new(), 0, 0);
-        while let Some(submission) = waiting.submissions.front() {
+        while let Some(submission) = queue_state.submissions.front() {
             let (more, more_bytes) = (submission.needles.len(), submission.bytes());
             let is_full = needles + more > RPC_BATCH_ITEMS_MAX || bytes + more_bytes > RPC_MESSAGE_BYTES_MAX;
             if is_full && !batch.is_empty() {
@@ -122,11 +123,11 @@ impl SendQueue {
             }
             needles += more;
             bytes += more_bytes;
-            batch.extend(waiting.submissions.pop_front());
+            batch.extend(queue_state.submissions.pop_front());
         }
-        waiting.needles = waiting.needles.saturating_sub(needles);
-        waiting.bytes = waiting.bytes.saturating_sub(bytes);
-        waiting.is_sending = !batch.is_empty();
+        queue_state.needles = queue_state.needles.saturating_sub(needles);
+        queue_state.bytes = queue_state.bytes.saturating_sub(bytes);
+        queue_state.is_sending = !batch.is_empty();
         (!batch.is_empty()).then_some(batch)
     }
 }

@@ -17,7 +17,7 @@ use crate::store::AppendError;
 pub(crate) enum Membership {
     /// A full member.
     Member,
-    /// The target of a fill.
+    /// The target of a fill, which copies the replica from other servers.
     Filling,
     /// Not a member.
     NonMember,
@@ -144,9 +144,9 @@ impl ReplicaStatus {
                 && master_silence.is_some_and(|ago| ago < HEARTBEAT_TIMEOUT)
     }
 
-    /// Whether this replica may report a needle that it does not hold as absent. `master_silence` is the time since a
-    /// master last answered. After the masters' heartbeat timeout, the replica may have been replaced without
-    /// knowing it.
+    /// Whether this replica may report a needle that it does not hold as absent. `master_silence` is the time
+    /// since a master last answered. After the masters' heartbeat timeout, the replica may have been replaced
+    /// without knowing it.
     pub fn may_report_absent(&self, state: &State, master_silence: Option<Duration>) -> bool {
         if is_unreplicated(state) {
             return true;
@@ -233,8 +233,8 @@ mod tests {
         assert_eq!(status.may_accept_forwarded(ID, &state(4, 2)), Ok(()), "an older confirmation is ignored");
         assert_eq!(status.may_forward(ID, &filling, NOW), Err(AppendError::Filling(ID)));
         assert!(!status.may_report_absent(&filling, master_silence));
-        let alone = State { filling: true, ..state(4, 1) };
-        assert!(!status.may_report_absent(&alone, master_silence));
+        let unreplicated = State { filling: true, ..state(4, 1) };
+        assert!(!status.may_report_absent(&unreplicated, master_silence));
     }
 
     #[test]
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn latest_confirmation_wins_but_non_membership_always_applies() {
-        for (membership, epoch, counts) in [
+        for (membership, epoch, applies) in [
             (Membership::Filling, 4, false),
             (Membership::Member, 4, false),
             (Membership::NonMember, 4, true),
@@ -267,7 +267,7 @@ mod tests {
             status.confirm(Epoch(5), Membership::Member);
             status.confirm(Epoch(epoch), membership);
             let confirmed_epoch =
-                if counts { (Epoch(epoch), membership) } else { (Epoch(5), Membership::Member) };
+                if applies { (Epoch(epoch), membership) } else { (Epoch(5), Membership::Member) };
             assert_eq!(status.confirmed, Some(confirmed_epoch), "{membership:?} in epoch {epoch}");
         }
     }
@@ -305,10 +305,10 @@ mod tests {
             ("read-only, not a member", &failed, 4, Membership::NonMember, false),
             ("being filled", &filling, 3, Membership::Member, false),
         ];
-        for (label, state, epoch, membership, may) in cases {
+        for (label, state, epoch, membership, expected) in cases {
             let mut status = ReplicaStatus::default();
             status.confirm(Epoch(epoch), membership);
-            assert_eq!(status.may_list(state, Some(Duration::ZERO)), may, "{label}");
+            assert_eq!(status.may_list(state, Some(Duration::ZERO)), expected, "{label}");
             assert!(!status.may_list(state, Some(HEARTBEAT_TIMEOUT)), "{label}, and no master has answered");
         }
     }

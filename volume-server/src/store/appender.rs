@@ -44,8 +44,8 @@ pub(crate) fn start(volume: Arc<Volume>) -> io::Result<()> {
 }
 
 /// Runs the appender as a task instead of a thread, so that a simulation can schedule it deterministically.
-/// The sender of a control command executes it itself ([`Volume::run_inline_appender`]), because waiting for it would
-/// block the only thread.
+/// The sender of a control command executes it itself ([`Volume::run_inline_appender`]), because waiting for
+/// it would block the only thread.
 fn spawn_inline(appender: Appender) {
     let volume = appender.volume.clone();
     housekeeping::zero_ahead_if_due(&volume);
@@ -88,6 +88,7 @@ impl Drop for Appender {
     /// Fails the queued appends, so that a panic in this thread does not look like a slow queue.
     fn drop(&mut self) {
         if std::thread::panicking() {
+            // The appender thread panicked.
             self.volume.fail("its appender stopped by a fault in the program");
         }
         self.volume.queue.close();
@@ -195,14 +196,14 @@ impl Appender {
         }
         let needles = callers.iter().map(|(_, results)| results.len()).sum();
         self.group_commit.batch(needles, volume.queue.needles(), self.sync_duration);
-        let meters = &volume.shared.meters;
+        let metrics = &volume.shared.metrics;
         for (reply, mut results) in callers {
             if let Err(error) = &outcome {
                 results.iter_mut().filter(|a| a.is_ok()).for_each(|a| *a = Err(error.clone()));
             }
             let rejected = results.iter().filter(|a| a.is_err()).count();
             if rejected > 0 {
-                meters.appends_refused.increment(rejected as u64);
+                metrics.appends_refused.increment(rejected as u64);
             }
             // If the caller has cancelled, its needle stays stored. A retry uses another cookie.
             let _ = reply.send(results);
@@ -231,7 +232,7 @@ impl Appender {
         let volume = &self.volume;
         let epoch = volume.state.load().epoch;
         let start = volume.content.read().end;
-        // A volume that is not zero-filled ahead has its `zeroed_to` below the end.
+        // A volume that is not zeroed ahead has its `zeroed_to` below the end.
         let zeroed_to = volume.zero.zeroed_to().max(start);
         // This duplicate check almost never reads the disk, because the hash is not in the index.
         let contains = |key, cookie| {
@@ -243,7 +244,7 @@ impl Appender {
                 self.unwritable()
             })
         };
-        // Space that is already zero-filled needs no more disk, but the reserve still applies.
+        // Space that is already zeroed needs no more disk, but the reserve still applies.
         let has_space_for =
             |bytes: u64| volume.shared.space.has_space_for((start + bytes).saturating_sub(zeroed_to));
         let admission = Admission {
@@ -267,7 +268,7 @@ impl Appender {
     fn commit(&mut self, builder: &mut BatchBuilder) -> Result<(), AppendError> {
         let volume = self.volume.clone();
         let is_preallocated = builder.end() <= volume.zero.zeroed_to();
-        volume.zero.reach(builder.end());
+        volume.zero.claim_up_to(builder.end());
         let synced =
             if is_disabled(Rule::SyncedLengthRecorded) { SUPERBLOCK_BYTES as u64 } else { self.synced };
         builder.close(synced, volume.shared.clock.wall_ms());
@@ -285,7 +286,7 @@ impl Appender {
             return Err(self.write_failed(&error, builder));
         }
         if volume.class == SizeClass::Large {
-            volume.shared.space.take(builder.end() - builder.start());
+            volume.shared.space.subtract(builder.end() - builder.start());
         }
         if is_synced {
             self.sync(builder.end())?;
@@ -309,18 +310,18 @@ impl Appender {
         self.sync_ended(end, started_at, synced)
     }
 
-    /// Handles the result of a sync that began at `started_at`. After an error the disk contents are unknown, so
-    /// the volume becomes read-only and the sync is never retried.
+    /// Handles the result of a sync that began at `started_at`. After an error the disk contents are unknown,
+    /// so the volume becomes read-only and the sync is never retried.
     fn sync_ended(
         &mut self,
         end: u64,
         started_at: Duration,
         synced: io::Result<()>,
     ) -> Result<(), AppendError> {
-        let meters = &self.volume.shared.meters;
+        let metrics = &self.volume.shared.metrics;
         self.sync_duration = self.volume.shared.clock.monotonic().saturating_sub(started_at);
-        meters.sync_seconds.record(self.sync_duration);
-        meters.syncs.increment(1);
+        metrics.sync_seconds.record(self.sync_duration);
+        metrics.syncs.increment(1);
         match synced {
             Ok(()) => {
                 self.synced = end;
@@ -342,7 +343,7 @@ impl Appender {
             volume.fail(&format!("a write failed: {error}"));
             return self.unwritable();
         }
-        volume.shared.space.exhausted();
+        volume.shared.space.mark_exhausted();
         if let Err(undo_error) = undo(volume, builder) {
             volume.fail(&format!("a write met a full disk and could not be undone: {undo_error}"));
             return self.unwritable();
@@ -388,11 +389,11 @@ impl Appender {
         content.end = builder.end();
         drop(content);
         drop(index_guard);
-        let meters = &self.volume.shared.meters;
-        meters.appends.increment(builder.entries.len() as u64);
-        meters.append_bytes.increment(builder.data_bytes);
-        meters.appends_per_sync.record(builder.entries.len() as f64);
-        meters.bytes_per_sync.record((builder.end() - builder.start()) as f64);
+        let metrics = &self.volume.shared.metrics;
+        metrics.appends.increment(builder.entries.len() as u64);
+        metrics.append_bytes.increment(builder.data_bytes);
+        metrics.appends_per_sync.record(builder.entries.len() as f64);
+        metrics.bytes_per_sync.record((builder.end() - builder.start()) as f64);
     }
 
     fn sync_if_dirty(&mut self) {

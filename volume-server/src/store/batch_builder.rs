@@ -156,7 +156,7 @@ impl BatchBuilder {
         self.end
     }
 
-    /// Fills in the batch header. `synced` is the durable length of the file, and `time_ms` is the batch
+    /// Writes the batch header. `synced` is the durable length of the file, and `time_ms` is the batch
     /// time.
     pub fn close(&mut self, synced: u64, time_ms: u64) {
         let bytes = (self.end - self.start) as u32 - HEADER_BYTES as u32;

@@ -32,7 +32,7 @@ pub struct StoreConfig {
     pub cluster: ClusterId,
     /// Whether an append is synced before it is acknowledged.
     pub durability: Durability,
-    /// How far volumes of small contents are zero-filled ahead of their end.
+    /// How far volumes of small contents are zeroed ahead of their end.
     pub zero_ahead_bytes: u64,
     /// Minimum growth of a volume between two checkpoints.
     pub checkpoint_every_bytes: u64,
@@ -52,7 +52,8 @@ pub struct StoreConfig {
     pub compact_garbage_percent: u64,
     /// The interval between scrubs of a volume. Zero scrubs only on request.
     pub scrub_every: Duration,
-    /// The disk rate limit of compaction and scrubbing. With 0 there is no limit, but they still pause between steps.
+    /// The disk rate limit of compaction and scrubbing. With 0 there is no limit, but they still pause
+    /// between steps.
     pub maintenance_bytes_per_s: u64,
     /// Labels that distinguish the gauges of several stores in one process.
     pub gauge_labels: Vec<metrics::Label>,

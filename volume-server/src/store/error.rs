@@ -170,7 +170,7 @@ pub enum StoreError {
     ClassMismatch(VolumeId),
     #[error("volume {0} is not on this server")]
     NoVolume(VolumeId),
-    /// The local volume cannot be the target of this fill.
+    /// The local volume cannot be the target of this fill (a copy from other replicas).
     #[error("cannot copy volume {volume} to this server: {reason}")]
     NotFillable { volume: VolumeId, reason: String },
     /// A fill cannot be cancelled because the volume cannot be opened. The next startup may find it still
@@ -181,14 +181,14 @@ pub enum StoreError {
     NotCancelled { volume: VolumeId, reason: String },
     /// The disk lacks space for the rest of the volume.
     #[error(
-        "not enough free space for volume {volume}: it needs {needed} more bytes, and the disk has {spare} above its free-space reserve, part of which is kept for writers"
+        "not enough free space for volume {volume}: it needs {needed} more bytes, and the disk has {free_above_reserve} above its free-space reserve, part of which is kept for writers"
     )]
     InsufficientSpace {
         volume: VolumeId,
         /// Bytes still to be written.
         needed: u64,
         /// Free bytes above the reserve.
-        spare: u64,
+        free_above_reserve: u64,
     },
     /// The volume's appender did not reply.
     #[error("volume {0} is closed")]

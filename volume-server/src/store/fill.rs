@@ -1,4 +1,4 @@
-//! The store's part of a fill, which copies a volume to this server or completes the local replica.
+//! The store's part of a fill, which copies a replica from other servers or completes the local replica.
 //!
 //! The order is: persist the *filling* mark, append the missing needles, seal, and only then clear the mark.
 //! A restart in between finds a volume that is not authoritative. Each step is idempotent.
@@ -35,8 +35,8 @@ impl Store {
     /// instead. `size_bytes` is the expected final size, if known. Idempotent. Blocks.
     ///
     /// # Errors
-    /// Returns `NotFillable` if the volume has seen a later epoch, and `ClassMismatch`, `InsufficientSpace` or an I/O
-    /// error.
+    /// Returns `NotFillable` if the volume has seen a later epoch, and `ClassMismatch`, `InsufficientSpace`
+    /// or an I/O error.
     pub fn begin_fill(
         &self,
         id: VolumeId,
@@ -62,7 +62,8 @@ impl Store {
         // In-place filling would skip corrupt needles, because they count as present. A rebuild also
         // continues if the old file turns out to be intact again, or the new file would replace it without
         // the needles that were unreadable earlier.
-        let is_healthy = state.read_only.is_none() && !volume.is_damaged() && self.rebuilt(id).is_none();
+        let is_healthy =
+            state.read_only.is_none() && !volume.is_damaged() && self.active_rebuild(id).is_none();
         if is_healthy && state.sealed.is_some() && !state.filling && state.epoch >= epoch {
             // The master repeated the command while the completion report was in flight.
             return Ok(FillStart::Done);
@@ -112,7 +113,11 @@ impl Store {
         };
         match needed == 0 || space.has_space_for(needed.saturating_add(headroom)) {
             true => Ok(()),
-            false => Err(StoreError::InsufficientSpace { volume: id, needed, spare: space.spare() }),
+            false => Err(StoreError::InsufficientSpace {
+                volume: id,
+                needed,
+                free_above_reserve: space.free_above_reserve(),
+            }),
         }
     }
 
@@ -146,7 +151,7 @@ impl Store {
 
     /// The volume that a fill appends to: the rebuild if there is one, otherwise the volume itself.
     pub(super) fn fill_target(&self, id: VolumeId) -> Option<Arc<Volume>> {
-        self.rebuilt(id).or_else(|| self.volume(id))
+        self.active_rebuild(id).or_else(|| self.volume(id))
     }
 
     /// Returns the epoch of the volume's fill, if it is being filled.
@@ -179,7 +184,7 @@ impl Store {
     /// # Errors
     /// Returns `NotFillable` if the fill was cancelled. After an I/O error the volume is still filling.
     pub fn finish_fill(&self, id: VolumeId, epoch: Epoch, incomplete: bool) -> Result<(), StoreError> {
-        if let Some(new) = self.rebuilt(id) {
+        if let Some(new) = self.active_rebuild(id) {
             return self.finish_rebuild(&new, epoch, incomplete);
         }
         let volume = self.volume(id).ok_or(StoreError::NoVolume(id))?;

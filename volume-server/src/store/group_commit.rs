@@ -58,9 +58,9 @@ impl GroupCommit {
 
     /// Returns how many times to poll the queue before sleeping.
     pub fn polls(&mut self) -> u32 {
-        let is_awake = self.poll_skips_left == 0;
+        let should_poll = self.poll_skips_left == 0;
         self.poll_skips_left = self.poll_skips_left.saturating_sub(1);
-        if is_awake { POLLS } else { 0 }
+        if should_poll { POLLS } else { 0 }
     }
 
     /// Records whether polling found work. One late caller is likely to be on time again, so only repeated

@@ -1,4 +1,4 @@
-//! Per-volume housekeeping: zero-filling ahead and checkpoints, which run on short-lived threads, and
+//! Per-volume housekeeping: zeroing ahead and checkpoints, which run on short-lived threads, and
 //! truncation after a seal.
 
 use std::io;
@@ -13,7 +13,7 @@ use super::index::NeedleIndex;
 use super::volume::Volume;
 use crate::limits::{CHECKPOINT_PIECE_BYTES, CHECKPOINT_TAIL_FACTOR, ZERO_STEP_BYTES};
 
-/// Starts zero-filling if too little is zeroed ahead. Only the appender may call this.
+/// Starts zeroing if too little is zeroed ahead. Only the appender may call this.
 pub(crate) fn zero_ahead_if_due(volume: &Arc<Volume>) {
     if volume.writable().is_err() || !volume.shared.space.has_space_for(ZERO_STEP_BYTES) {
         return;
@@ -26,7 +26,7 @@ pub(crate) fn zero_ahead_if_due(volume: &Arc<Volume>) {
         hay_blocking::spawn_background(disk, format!("zero-{}", volume.id), move || zero(&this, target));
     if let Err(error) = started {
         volume.zero.abandon();
-        tracing::warn!(volume = %volume.id, %error, "cannot start zero-filling thread");
+        tracing::warn!(volume = %volume.id, %error, "cannot start zeroing thread");
     }
 }
 
@@ -37,12 +37,12 @@ fn zero(volume: &Volume, target: u64) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         volume.background_file.preallocate_zeros(from, to)?;
-        shared.space.take(to - from);
-        shared.meters.zeroed_bytes.increment(to - from);
+        shared.space.subtract(to - from);
+        shared.metrics.zeroed_bytes.increment(to - from);
         Ok(())
     });
     if let Err(error) = zeroed {
-        // Zero-filling syncs the same file, so after an error its contents on disk are unknown.
+        // Zeroing syncs the same file, so after an error its contents on disk are unknown.
         volume.fail(&format!("zeroing ahead failed: {error}"));
     }
 }
@@ -72,7 +72,7 @@ pub(crate) fn checkpoint_if_due(volume: &Arc<Volume>) {
 
 /// The tail length at which a checkpoint is due. A checkpoint holds every needle, so a volume with many small
 /// needles writes it less often. The tail must still be short enough to replay at startup.
-fn tail_due(every: u64, needles: usize) -> u64 {
+fn checkpoint_tail_threshold(every: u64, needles: usize) -> u64 {
     let scaled = CHECKPOINT_TAIL_FACTOR * Checkpoint::encoded_len(needles);
     scaled.clamp(every, every.saturating_mul(CHECKPOINT_TAIL_FACTOR))
 }
@@ -82,7 +82,7 @@ fn is_checkpoint_due(volume: &Volume) -> bool {
     let tail = content.end.saturating_sub(volume.checkpoint_at.load(Ordering::Relaxed));
     let every = volume.shared.config.checkpoint_every_bytes;
     match &content.index {
-        NeedleIndex::Memory(index) => tail >= tail_due(every, index.len()),
+        NeedleIndex::Memory(index) => tail >= checkpoint_tail_threshold(every, index.len()),
         // An on-disk index writes only its changes, so the threshold does not scale.
         index_db => tail >= every || index_db.has_many_changes(false),
     }
@@ -109,7 +109,7 @@ pub(crate) fn checkpoint_now(volume: &Volume) {
     match written {
         Ok(()) => {
             volume.checkpoint_at.store(covered, Ordering::Relaxed);
-            volume.shared.meters.checkpoints.increment(1);
+            volume.shared.metrics.checkpoints.increment(1);
         }
         Err(error) => {
             tracing::warn!(volume = %volume.id, %error, "checkpoint failed; the next start will take longer")
@@ -121,7 +121,7 @@ fn write_checkpoint(volume: &Volume, head: &Checkpoint) -> io::Result<()> {
     let disk = volume.shared.disk.as_ref();
     publish_with(disk, &volume.paths.checkpoint, |file| {
         let mut counts = Vec::with_capacity(Index::SHARDS);
-        let (mut at, mut piece) = (Checkpoint::HEADER_BYTES as u64, Vec::new());
+        let (mut at, mut buffer) = (Checkpoint::HEADER_BYTES as u64, Vec::new());
         for shard in 0..Index::SHARDS {
             // Lock once per shard. With one long lock, an append would wait for it and every reader would
             // queue behind the append.
@@ -131,11 +131,11 @@ fn write_checkpoint(volume: &Volume, head: &Checkpoint) -> io::Result<()> {
             };
             let (bytes, count) = section.ok_or_else(|| io::Error::other("the index is packed"))?;
             counts.push(count);
-            piece.extend_from_slice(&bytes);
-            if piece.len() >= CHECKPOINT_PIECE_BYTES || shard + 1 == Index::SHARDS {
-                file.write_all_at(&[io::IoSlice::new(&piece)], at)?;
-                at += piece.len() as u64;
-                piece.clear();
+            buffer.extend_from_slice(&bytes);
+            if buffer.len() >= CHECKPOINT_PIECE_BYTES || shard + 1 == Index::SHARDS {
+                file.write_all_at(&[io::IoSlice::new(&buffer)], at)?;
+                at += buffer.len() as u64;
+                buffer.clear();
             }
         }
         let bytes = head.encode_header(volume.content.read().index.totals(), &counts);
@@ -183,15 +183,15 @@ pub(crate) fn truncate(volume: &Volume, end: u64) {
 
 #[cfg(test)]
 mod tests {
-    use super::tail_due;
+    use super::checkpoint_tail_threshold;
 
     #[test]
     fn checkpoint_interval_grows_with_needle_count_within_bounds() {
         let every = 256 << 20;
-        assert_eq!(tail_due(every, 0), every);
-        assert_eq!(tail_due(every, 1 << 20), every);
-        let tail = tail_due(every, 8 << 20);
+        assert_eq!(checkpoint_tail_threshold(every, 0), every);
+        assert_eq!(checkpoint_tail_threshold(every, 1 << 20), every);
+        let tail = checkpoint_tail_threshold(every, 8 << 20);
         assert!(tail >= 4 * 9 * (8 << 20) && tail < 4 * every, "{tail}");
-        assert_eq!(tail_due(every, 1 << 30), 4 * every);
+        assert_eq!(checkpoint_tail_threshold(every, 1 << 30), 4 * every);
     }
 }

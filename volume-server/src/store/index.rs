@@ -139,14 +139,14 @@ impl IndexWriter for NeedleIndex {
 
 impl DiskIndex {
     /// Opens the index as of the volume's last checkpoint. Returns `None` if there is no usable one.
-    pub fn open(index_db: &Arc<IndexDb>, block: &Superblock) -> io::Result<Option<(Checkpoint, Self)>> {
-        let found = index_db.head(block.volume, block.incarnation)?;
-        Ok(found.map(|(head, totals)| (head, Self::new(index_db, block, totals, true))))
+    pub fn open(index_db: &Arc<IndexDb>, superblock: &Superblock) -> io::Result<Option<(Checkpoint, Self)>> {
+        let found = index_db.head(superblock.volume, superblock.incarnation)?;
+        Ok(found.map(|(head, totals)| (head, Self::new(index_db, superblock, totals, true))))
     }
 
     /// Converts an in-memory index to rows, replacing any existing ones.
-    pub fn from_memory(index_db: &Arc<IndexDb>, block: &Superblock, index: &Index) -> io::Result<Self> {
-        let mut new = Self::new(index_db, block, index.totals().clone(), false);
+    pub fn from_memory(index_db: &Arc<IndexDb>, superblock: &Superblock, index: &Index) -> io::Result<Self> {
+        let mut new = Self::new(index_db, superblock, index.totals().clone(), false);
         index_db.delete_rows(&new.keys)?;
         for shard in 0..Index::SHARDS {
             new.changes.add_shard(index, shard);
@@ -155,8 +155,8 @@ impl DiskIndex {
         new.failed.take().map_or(Ok(new), Err)
     }
 
-    fn new(index_db: &Arc<IndexDb>, block: &Superblock, totals: Totals, has_header_row: bool) -> Self {
-        let keys = RowKeys::new(block.volume, block.incarnation);
+    fn new(index_db: &Arc<IndexDb>, superblock: &Superblock, totals: Totals, has_header_row: bool) -> Self {
+        let keys = RowKeys::new(superblock.volume, superblock.incarnation);
         Self {
             index_db: index_db.clone(),
             keys,

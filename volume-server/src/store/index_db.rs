@@ -186,7 +186,7 @@ impl IndexDb {
     }
 
     /// Calls `visit` for each row in a key range, in order.
-    pub fn each(
+    pub fn for_each_row(
         &self,
         (mut from, to): (Vec<u8>, Vec<u8>),
         visit: &mut dyn FnMut(&[u8], &[u8]),
@@ -220,10 +220,10 @@ impl IndexDb {
     /// row. Without it, the header row is deleted, which invalidates the volume's rows.
     pub fn write(&self, keys: &RowKeys, changes: &[Change], head: Option<Vec<u8>>) -> io::Result<()> {
         let mut batch = Batch::default();
-        for same in changes.chunk_by(|one, next| one.name == next.name) {
-            let Some(first) = same.first() else { continue };
+        for same_name in changes.chunk_by(|one, next| one.name == next.name) {
+            let Some(first) = same_name.first() else { continue };
             let key = keys.of(first.name);
-            let row = Change::merged(&self.get(&key)?, same);
+            let row = Change::merged(&self.get(&key)?, same_name);
             if row.is_empty() { batch.delete(key) } else { batch.put(key, row) }
         }
         let sync = head.is_some();
@@ -268,7 +268,7 @@ impl IndexDb {
         for shard in 0..Index::SHARDS {
             let mut shard_rows = Vec::new();
             let range = RowKeys::new(volume, incarnation).shard(shard);
-            self.each(range, &mut |key, row| shard_rows.push((key.to_vec(), row.to_vec())))?;
+            self.for_each_row(range, &mut |key, row| shard_rows.push((key.to_vec(), row.to_vec())))?;
             if !index.load_rows(shard, shard_rows.iter().map(|(key, row)| (&key[..], &row[..]))) {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "the index rows are out of order"));
             }
@@ -286,13 +286,14 @@ impl IndexDb {
         let disk = self.disk.as_ref();
         for keys in self.incarnations()? {
             let paths = VolumePaths::new(store, keys.volume());
-            let block = superblock(disk, &paths.data);
+            let superblock = read_superblock(disk, &paths.data);
             // Skip rows that do not belong to the volume's current file.
-            let Some(block) = block.filter(|block| RowKeys::new(block.volume, block.incarnation) == keys)
+            let Some(superblock) = superblock
+                .filter(|superblock| RowKeys::new(superblock.volume, superblock.incarnation) == keys)
             else {
                 continue;
             };
-            let found = self.load(block.volume, block.incarnation)?;
+            let found = self.load(superblock.volume, superblock.incarnation)?;
             if let Some(bytes) = found.and_then(|(head, index)| head.encode(&index)) {
                 atomic_publish(disk, &paths.checkpoint, &bytes)?;
             }
@@ -328,7 +329,7 @@ impl IndexDb {
     }
 }
 
-fn superblock(disk: &dyn Disk, path: &Path) -> Option<Superblock> {
+fn read_superblock(disk: &dyn Disk, path: &Path) -> Option<Superblock> {
     let file = disk.open(path, OpenMode::Read).ok()?;
     let mut bytes = vec![0; SUPERBLOCK_BYTES];
     read_exact_at(file.as_ref(), &mut bytes, 0).ok()?;

@@ -76,9 +76,9 @@ impl VolumePaths {
         self.dir.join(format!("{}.torn-{offset}{suffix}", self.stem))
     }
 
-    /// The path under which the old data is kept when incarnation `by` replaces it.
-    pub fn replaced(&self, by: Incarnation) -> PathBuf {
-        self.dir.join(format!("{}.replaced-{by}", self.stem))
+    /// The path under which the old data is kept when incarnation `replacement` replaces it.
+    pub fn replaced(&self, replacement: Incarnation) -> PathBuf {
+        self.dir.join(format!("{}.replaced-{replacement}", self.stem))
     }
 }
 
@@ -196,7 +196,7 @@ pub(crate) fn data_files(
     }))
 }
 
-/// The volumes that have `.anew` files.
+/// The volumes that have files of a rewrite, named `.anew.*`.
 pub(crate) fn rewrites(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>, StoreError> {
     let names = disk.read_dir(dir).at(dir)?;
     let volume = |name: PathBuf| {
@@ -211,11 +211,11 @@ pub(crate) fn rewrites(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>
 /// The `.replaced` files that were kept, with the last one listed for each volume.
 pub(crate) fn replaced(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<VolumeId, PathBuf>, StoreError> {
     let names = disk.read_dir(dir).at(dir)?;
-    let kept = names.into_iter().filter_map(|name| {
+    let kept_files = names.into_iter().filter_map(|name| {
         let (stem, _) = name.to_str()?.split_once(".replaced-")?;
         Some((VolumeId(stem.parse().ok()?), name))
     });
-    Ok(kept.collect())
+    Ok(kept_files.collect())
 }
 
 /// Reads the inventory: the volumes that were created here and not removed.

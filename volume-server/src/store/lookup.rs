@@ -62,7 +62,7 @@ impl Volume {
                 }
                 NeedleIndex::Disk(index) => (index.index_db.clone(), index.keys.shard(shard)),
             };
-            index_db.each(range, &mut |key, row| {
+            index_db.for_each_row(range, &mut |key, row| {
                 if let (NeedleIndex::Disk(index), Some(name)) =
                     (&self.content.read().index, RowKeys::name(key))
                 {

@@ -85,11 +85,11 @@ pub struct Store {
     /// Replaced volumes, kept until their last reader finishes. Closing such a file frees up to 32 GiB, which
     /// is too slow to do on a read path.
     replaced: Mutex<Vec<Arc<Volume>>>,
-    /// Volumes with `.anew` files that could not be resolved, and the reason. Those files stay untouched
-    /// until the next startup.
+    /// Volumes with files of an interrupted rewrite (`.anew.*`) that could not be resolved, and the reason.
+    /// Those files stay untouched until the next startup.
     unresolved_rewrites: RwLock<BTreeMap<VolumeId, String>>,
     /// The `.replaced` files found at startup, which are kept for the operator.
-    kept: BTreeMap<VolumeId, PathBuf>,
+    kept_old_files: BTreeMap<VolumeId, PathBuf>,
     random: SharedRandom,
     /// Serializes creations, because each rewrites the inventory.
     creation: Mutex<()>,
@@ -135,13 +135,14 @@ impl Store {
         let unresolved_rewrites = rebuild::resolve_rewrites(disk.as_ref(), &dir)?;
         let index_db = IndexDb::open(&config, &disk)?;
         let shared = Arc::new(Shared::new(config, disk, clock, space, index_db));
-        let kept = layout::replaced(shared.disk.as_ref(), &dir)?;
-        for (volume, file) in &kept {
+        let kept_old_files = layout::replaced(shared.disk.as_ref(), &dir)?;
+        for (volume, file) in &kept_old_files {
             tracing::warn!(%volume, file = %file.display(), "{REPLACED_FILE_WARNING}");
         }
         let (volumes, broken) = open_all(&shared, &unresolved_rewrites)?;
         delete_stale_index_rows(&shared, &volumes, &broken);
-        // Sealed volumes' indexes were loaded unpacked and then packed, so return the difference.
+        // Sealed volumes' indexes shrank when they were packed, so return the freed memory to the operating
+        // system.
         (shared.config.trim)();
         Ok(Self {
             node,
@@ -152,7 +153,7 @@ impl Store {
             compaction: Mutex::default(),
             replaced: Mutex::default(),
             unresolved_rewrites: RwLock::new(unresolved_rewrites),
-            kept,
+            kept_old_files,
             random,
             creation: Mutex::new(()),
             _lock: lock,
@@ -257,16 +258,16 @@ impl Store {
         let disk = self.shared.disk.as_ref();
         let incarnation = Incarnation::from_random(self.random.u128());
         let (cluster, created_ms) = (self.shared.config.cluster, self.shared.clock.wall_ms());
-        let block = Superblock { cluster, volume: id, incarnation, epoch, class, created_ms };
+        let superblock = Superblock { cluster, volume: id, incarnation, epoch, class, created_ms };
         // A volume created for a fill starts as incomplete, because the fill may be cancelled.
         let state = State {
             members: members.to_vec(),
             filling,
             incomplete: filling,
-            ..recover::initial_state(&block)
+            ..recover::initial_state(&superblock)
         };
         atomic_publish(disk, &paths.state, &state.encode()).at(&paths.state)?;
-        atomic_publish(disk, &paths.data, &block.encode()).at(&paths.data)
+        atomic_publish(disk, &paths.data, &superblock.encode()).at(&paths.data)
     }
 
     /// Seals a volume and persists the higher of its epoch and `epoch`. Idempotent. Blocks.
@@ -361,12 +362,17 @@ impl Store {
         let unresolved_rewrites = self.unresolved_rewrites.read();
         let mut infos: Vec<_> = self.volumes.read().values().map(|volume| volume.info()).collect();
         for info in &mut infos {
-            let kept =
-                || self.kept.get(&info.id).map(|file| format!("{REPLACED_FILE_WARNING}: {}", file.display()));
+            let kept_old_files = || {
+                self.kept_old_files
+                    .get(&info.id)
+                    .map(|file| format!("{REPLACED_FILE_WARNING}: {}", file.display()))
+            };
             // The note about a kept file must not hide a real problem with the volume.
             let is_healthy = info.read_only.is_none() && !info.damaged;
-            info.fill_problem =
-                unresolved_rewrites.get(&info.id).cloned().or_else(|| kept().filter(|_| is_healthy));
+            info.fill_problem = unresolved_rewrites
+                .get(&info.id)
+                .cloned()
+                .or_else(|| kept_old_files().filter(|_| is_healthy));
         }
         for (id, new) in &*self.rebuilds.read() {
             match infos.iter_mut().find(|info| info.id == *id) {
@@ -416,12 +422,12 @@ impl Store {
         &self.shared.config
     }
 
-    /// Reads the file of volume heat, if there is one. Blocks.
+    /// Reads the `heat` file, which records how much each volume is read, if it exists. Blocks.
     pub(crate) fn load_heat(&self) -> Result<Option<String>, StoreError> {
         layout::text_file(self.shared.disk.as_ref(), &self.shared.config.dir.join("heat"))
     }
 
-    /// Replaces the file of volume heat. Blocks.
+    /// Replaces the `heat` file. Blocks.
     pub(crate) fn save_heat(&self, text: &str) -> Result<(), StoreError> {
         layout::publish_text(self.shared.disk.as_ref(), &self.shared.config.dir.join("heat"), text)
     }
@@ -463,7 +469,7 @@ impl Store {
         self.volume(id).map(|volume| volume.state.load_full())
     }
 
-    /// The volume's file and its number of needles. One of them changes with every append or delete.
+    /// A change marker: the volume's incarnation and needle count. A rewrite, append or delete changes it.
     pub(crate) fn version(&self, id: VolumeId) -> Option<(Incarnation, u64)> {
         self.volume(id).map(|volume| (volume.incarnation, volume.content.read().index.totals().len() as u64))
     }
@@ -475,17 +481,17 @@ impl Store {
 
 type Volumes = (HashMap<VolumeId, Arc<Volume>>, HashMap<VolumeId, BrokenVolume>);
 
-/// Opens all volumes. For a volume with unresolved `.anew` files, opens the old file if it is still in place.
+/// Opens all volumes. For a volume with an unresolved rewrite, opens the old file if it is still in place.
 fn open_all(
     shared: &Arc<Shared>,
     unresolved_rewrites: &BTreeMap<VolumeId, String>,
 ) -> Result<Volumes, StoreError> {
     let disk = shared.disk.as_ref();
     let dir = &shared.config.dir;
-    let mut listed = layout::inventory(disk, dir)?;
+    let mut inventory = layout::inventory(disk, dir)?;
     let present: Vec<_> = layout::data_files(disk, dir)?.collect();
     if let Some(missing) =
-        listed.iter().find(|id| !present.contains(id) && !unresolved_rewrites.contains_key(*id))
+        inventory.iter().find(|id| !present.contains(id) && !unresolved_rewrites.contains_key(*id))
     {
         return Err(StoreError::Missing {
             dir: dir.clone(),
@@ -493,18 +499,18 @@ fn open_all(
             remedy: "restore it. If it is permanently lost, remove the file `inventory` and recreate it with `hay fsck --repair`",
         });
     }
-    let listed_count = listed.len();
+    let inventory_len = inventory.len();
     for id in present {
-        if listed.contains(&id) || recover::is_created(disk, dir, id)? {
-            listed.insert(id);
+        if inventory.contains(&id) || recover::is_created(disk, dir, id)? {
+            inventory.insert(id);
         }
     }
-    if listed.len() > listed_count {
+    if inventory.len() > inventory_len {
         // These volumes were created just before a crash.
-        layout::write_inventory(disk, dir, &listed)?;
+        layout::write_inventory(disk, dir, &inventory)?;
     }
     let (mut volumes, mut broken) = (HashMap::new(), HashMap::new());
-    for id in listed {
+    for id in inventory {
         match recover::open(shared, id)? {
             Opened::Volume(volume) => {
                 if volume.state.load().sealed.is_none() {
@@ -514,12 +520,12 @@ fn open_all(
                 }
                 volumes.insert(id, volume);
             }
-            Opened::Broken(mut is_disabled) => {
+            Opened::Broken(mut broken_volume) => {
                 if let Some(reason) = unresolved_rewrites.get(&id) {
-                    is_disabled.reason =
-                        format!("{}; its rewritten copy is unusable: {reason}", is_disabled.reason);
+                    broken_volume.reason =
+                        format!("{}; its rewritten copy is unusable: {reason}", broken_volume.reason);
                 }
-                broken.insert(id, is_disabled);
+                broken.insert(id, broken_volume);
             }
         }
     }

@@ -168,19 +168,19 @@ impl<'a> Headers<'a> {
     fn read_next(&mut self) -> io::Result<()> {
         self.window.resize(LIST_SCAN_BYTES.min((self.end - self.at) as usize), 0);
         self.window_at = self.at;
-        let (mut filled, mut failed) = (0, None);
-        while let Some(rest) = self.window.get_mut(filled..).filter(|rest| !rest.is_empty()) {
-            match self.file.read_at(rest, self.at + filled as u64) {
+        let (mut bytes_read, mut failed) = (0, None);
+        while let Some(rest) = self.window.get_mut(bytes_read..).filter(|rest| !rest.is_empty()) {
+            match self.file.read_at(rest, self.at + bytes_read as u64) {
                 Ok(0) => break,
-                Ok(read) => filled += read,
+                Ok(read) => bytes_read += read,
                 Err(error) => {
                     failed = Some(error);
                     break;
                 }
             }
         }
-        self.window.truncate(filled);
-        if filled >= HEADER_BYTES {
+        self.window.truncate(bytes_read);
+        if bytes_read >= HEADER_BYTES {
             return Ok(());
         }
         self.skipped = true;

@@ -50,7 +50,7 @@ impl Located {
             Box::pin(self.search(PREFIX_BYTES_MAX, get, None)).await?;
         let (volume, end) = (self.volume, self.end);
         volume.reads.fetch_add(1, Ordering::Relaxed);
-        volume.shared.meters.reads.increment(1);
+        volume.shared.metrics.reads.increment(1);
         Ok(NeedleParts { volume, slot, name, prefix, codec, length, end, range })
     }
 }
@@ -97,7 +97,7 @@ impl NeedleParts {
             Err(error) => Err(error),
         };
         match &read {
-            Ok(data) => self.volume.shared.meters.read_bytes.increment(data.len() as u64),
+            Ok(data) => self.volume.shared.metrics.read_bytes.increment(data.len() as u64),
             Err(error) => self.volume.verify_after_error(error).await,
         }
         read

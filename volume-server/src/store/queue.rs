@@ -27,8 +27,8 @@ pub struct NewNeedle {
 }
 
 impl NewNeedle {
-    /// Creates a needle from the concatenation of `parts`, without copying. Pass `checksums` if the checksums are
-    /// already known.
+    /// Creates a needle from the concatenation of `parts`, without copying. Pass `checksums` if the checksums
+    /// are already known.
     ///
     /// # Errors
     /// Returns `TooLarge` or `Codec` if the length or the codec exceeds its limit.
@@ -124,7 +124,7 @@ struct QueueState {
 #[derive(Debug)]
 pub(crate) struct Queue {
     volume: VolumeId,
-    waiting: Mutex<QueueState>,
+    queue_state: Mutex<QueueState>,
     changed: Condvar,
     /// Wakes the appender in a simulation, where it is a task instead of a thread.
     notifier: OnceLock<Notify>,
@@ -132,25 +132,25 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub fn new(volume: VolumeId) -> Self {
-        Self { volume, waiting: Mutex::default(), changed: Condvar::new(), notifier: OnceLock::new() }
+        Self { volume, queue_state: Mutex::default(), changed: Condvar::new(), notifier: OnceLock::new() }
     }
 
     /// Enqueues needles, unless the queue is full or closed.
     pub fn submit(&self, submission: Submission) -> Result<(), AppendError> {
         let bytes = submission.bytes();
-        let mut waiting = self.waiting.lock();
-        if waiting.closed {
+        let mut queue_state = self.queue_state.lock();
+        if queue_state.closed {
             return Err(AppendError::Closing);
         }
-        let needles = waiting.needles + submission.needles.len();
-        if needles > APPENDS_QUEUED_MAX || waiting.bytes + bytes > APPENDS_WAITING_BYTES_MAX {
+        let needles = queue_state.needles + submission.needles.len();
+        if needles > APPENDS_QUEUED_MAX || queue_state.bytes + bytes > APPENDS_WAITING_BYTES_MAX {
             return Err(AppendError::Overloaded(self.volume));
         }
-        waiting.needles = needles;
-        waiting.bytes += bytes;
-        waiting.appends.push_back(submission);
-        let is_enough = needles >= waiting.wake_threshold;
-        drop(waiting);
+        queue_state.needles = needles;
+        queue_state.bytes += bytes;
+        queue_state.appends.push_back(submission);
+        let is_enough = needles >= queue_state.wake_threshold;
+        drop(queue_state);
         if is_enough {
             self.wake();
         }
@@ -159,12 +159,12 @@ impl Queue {
 
     /// Enqueues a command. Returns it if the queue is closed.
     pub fn control(&self, control: Control) -> Result<(), Control> {
-        let mut waiting = self.waiting.lock();
-        if waiting.closed {
+        let mut queue_state = self.queue_state.lock();
+        if queue_state.closed {
             return Err(control);
         }
-        waiting.control.push_back(control);
-        drop(waiting);
+        queue_state.control.push_back(control);
+        drop(queue_state);
         self.wake();
         Ok(())
     }
@@ -183,12 +183,12 @@ impl Queue {
 
     /// The number of queued needles.
     pub fn needles(&self) -> usize {
-        self.waiting.lock().needles
+        self.queue_state.lock().needles
     }
 
     /// Rejects all further submissions.
     pub fn close(&self) {
-        self.waiting.lock().closed = true;
+        self.queue_state.lock().closed = true;
         self.wake();
     }
 
@@ -196,9 +196,10 @@ impl Queue {
     /// bounded by time, in [`Queue::take`].
     pub fn poll(&self, polls: u32) -> bool {
         (0..polls).any(|_| {
-            let waiting = self.waiting.lock();
-            let is_ready = !waiting.appends.is_empty() || !waiting.control.is_empty() || waiting.closed;
-            drop(waiting);
+            let queue_state = self.queue_state.lock();
+            let is_ready =
+                !queue_state.appends.is_empty() || !queue_state.control.is_empty() || queue_state.closed;
+            drop(queue_state);
             if !is_ready {
                 std::thread::yield_now();
             }
@@ -213,45 +214,45 @@ impl Queue {
     ///
     /// With `delay`, the batch is delayed to let more needles join it.
     pub fn take(&self, timeout: Option<Duration>, delay: Option<BatchDelay>) -> Work {
-        let mut waiting = self.waiting.lock();
-        waiting.wake_threshold = 0;
-        while waiting.appends.is_empty() && waiting.control.is_empty() && !waiting.closed {
+        let mut queue_state = self.queue_state.lock();
+        queue_state.wake_threshold = 0;
+        while queue_state.appends.is_empty() && queue_state.control.is_empty() && !queue_state.closed {
             match timeout {
-                None => self.changed.wait(&mut waiting),
+                None => self.changed.wait(&mut queue_state),
                 Some(timeout) => {
-                    if self.changed.wait_for(&mut waiting, timeout).timed_out() {
+                    if self.changed.wait_for(&mut queue_state, timeout).timed_out() {
                         return Work::Idle;
                     }
                 }
             }
         }
-        if let Some(control) = waiting.control.pop_front() {
+        if let Some(control) = queue_state.control.pop_front() {
             return Work::Control(control);
         }
-        if waiting.appends.is_empty() {
+        if queue_state.appends.is_empty() {
             return Work::Closed;
         }
         if let Some(delay) = delay {
-            waiting.wake_threshold = delay.needles;
+            queue_state.wake_threshold = delay.needles;
             let is_short =
                 |w: &mut QueueState| w.needles < w.wake_threshold && w.control.is_empty() && !w.closed;
             // Proceed with whatever is queued, whether or not the wait timed out.
-            let _ = self.changed.wait_while_for(&mut waiting, is_short, delay.timeout);
-            waiting.wake_threshold = 0;
+            let _ = self.changed.wait_while_for(&mut queue_state, is_short, delay.timeout);
+            queue_state.wake_threshold = 0;
         }
-        let mut batch = Vec::with_capacity(waiting.appends.len());
+        let mut batch = Vec::with_capacity(queue_state.appends.len());
         let (mut bytes, mut needles) = (0, 0);
-        while let Some(next) = waiting.appends.front() {
+        while let Some(next) = queue_state.appends.front() {
             let more = next.bytes();
             if !batch.is_empty() && bytes + more > APPEND_BATCH_BYTES_MAX {
                 break;
             }
             bytes += more;
             needles += next.needles.len();
-            batch.extend(waiting.appends.pop_front());
+            batch.extend(queue_state.appends.pop_front());
         }
-        waiting.bytes = waiting.bytes.saturating_sub(bytes);
-        waiting.needles = waiting.needles.saturating_sub(needles);
+        queue_state.bytes = queue_state.bytes.saturating_sub(bytes);
+        queue_state.needles = queue_state.needles.saturating_sub(needles);
         Work::Append(batch)
     }
 }

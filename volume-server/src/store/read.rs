@@ -285,7 +285,7 @@ impl Volume {
 
     /// A non-blocking [`ReadFn`] for records that end at `end`.
     pub(super) fn cached(&self, bytes: &mut [u8], at: u64, end: u64) -> io::Result<Option<usize>> {
-        let bytes = before(bytes, at, end);
+        let bytes = clamp_to_end(bytes, at, end);
         let len = bytes.len();
         // The kernel may return only the cached part, which counts as a miss.
         let read = self.data.try_read_cached(bytes, at)?;
@@ -294,7 +294,7 @@ impl Volume {
 
     /// A blocking [`ReadFn`] for records that end at `end`.
     pub(super) fn uncached(&self, bytes: &mut [u8], at: u64, end: u64) -> io::Result<Option<usize>> {
-        let bytes = before(bytes, at, end);
+        let bytes = clamp_to_end(bytes, at, end);
         read_exact_at(self.data.as_ref(), bytes, at).map(|()| Some(bytes.len()))
     }
 
@@ -315,7 +315,7 @@ impl Volume {
 }
 
 /// Shortens the buffer so that a read at `at` does not pass `end`.
-fn before(bytes: &mut [u8], at: u64, end: u64) -> &mut [u8] {
+fn clamp_to_end(bytes: &mut [u8], at: u64, end: u64) -> &mut [u8] {
     let len = bytes.len().min(end.saturating_sub(at) as usize);
     bytes.get_mut(..len).unwrap_or_default()
 }
@@ -403,7 +403,7 @@ impl Located {
         }
         let found = get(&self.volume, slot, &|bytes, at| self.volume.cached(bytes, at, self.end));
         if !matches!(found, Ok(Found::WouldBlock)) {
-            self.volume.shared.meters.reads_cached.increment(1);
+            self.volume.shared.metrics.reads_cached.increment(1);
         }
         found
     }
@@ -445,7 +445,7 @@ impl Located {
         get: impl Fn(&Volume, Slot, ReadFn<'_>) -> Result<Found<T>, ReadError> + Send + 'static,
     ) -> Result<Found<T>, ReadError> {
         let (volume, shared, end) = (&self.volume, &self.volume.shared, self.end);
-        let before = shared.clock.monotonic();
+        let started_at = shared.clock.monotonic();
         let wait = shared.polls.wait();
         // Polling has no effect on a simulated disk.
         let mut polls = bytes <= POLL_BYTES_MAX && shared.disk.simulated_latency().is_none() && wait.polls();
@@ -455,7 +455,8 @@ impl Located {
             found = get(volume, slot, &|bytes, at| volume.cached(bytes, at, end));
             polls_left -= 1;
             // A late result counts as a failure, because a thread would have been as fast.
-            let is_late = polls_left == 0 || wait.is_late(shared.clock.monotonic().saturating_sub(before));
+            let is_late =
+                polls_left == 0 || wait.is_late(shared.clock.monotonic().saturating_sub(started_at));
             let is_ready = !matches!(found, Ok(Found::WouldBlock));
             polls = !is_ready && !is_late;
             if !polls {
@@ -467,7 +468,7 @@ impl Located {
             let read = move || get(&shared_volume, slot, &|bytes, at| shared_volume.uncached(bytes, at, end));
             found = volume.blocking(read).await;
         }
-        shared.meters.read_seconds.record(shared.clock.monotonic().saturating_sub(before));
+        shared.metrics.read_seconds.record(shared.clock.monotonic().saturating_sub(started_at));
         found
     }
 }
@@ -475,14 +476,14 @@ impl Located {
 impl Volume {
     fn count(&self, needle: &Needle) {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        self.shared.meters.reads.increment(1);
-        self.shared.meters.read_bytes.increment(needle.data.len() as u64);
+        self.shared.metrics.reads.increment(1);
+        self.shared.metrics.read_bytes.increment(needle.data.len() as u64);
     }
 
     fn read_failed(&self, error: &ReadError) {
         match error {
             ReadError::Corrupt { offset, reason, .. } => {
-                self.shared.meters.corrupt.increment(1);
+                self.shared.metrics.corrupt.increment(1);
                 tracing::error!(volume = %self.id, offset, reason, "corrupt needle read");
             }
             error => tracing::warn!(volume = %self.id, %error, "read failed"),

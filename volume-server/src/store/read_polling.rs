@@ -50,18 +50,18 @@ impl Wait<'_> {
     /// Whether this read should poll.
     pub fn polls(&self) -> bool {
         let skips_left = &self.0.skips_left;
-        let left = skips_left.load(Ordering::Relaxed);
-        if left > 0 {
+        let remaining = skips_left.load(Ordering::Relaxed);
+        if remaining > 0 {
             // Two concurrent decrements may count as one, which is harmless.
-            skips_left.store(left - 1, Ordering::Relaxed);
+            skips_left.store(remaining - 1, Ordering::Relaxed);
         }
-        left == 0
+        remaining == 0
     }
 
     /// Whether this read has polled for long enough.
-    pub fn is_late(&self, queued_needles: Duration) -> bool {
+    pub fn is_late(&self, elapsed: Duration) -> bool {
         let factor = self.0.waiting.load(Ordering::Relaxed).div_ceil(2);
-        queued_needles >= POLL_TIME * factor.clamp(1, POLL_TIME_FACTOR_MAX)
+        elapsed >= POLL_TIME * factor.clamp(1, POLL_TIME_FACTOR_MAX)
     }
 
     /// Records whether polling succeeded. One late read does not mean a slow disk, so only repeated failures

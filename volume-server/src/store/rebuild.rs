@@ -1,7 +1,8 @@
 //! Rebuilds: replacing an unwritable or corrupt volume file with a new one written beside it.
 //!
 //! The old file stays unchanged and serves reads and copying until the new one holds all its readable
-//! needles. The order is: the new state with the *filling* mark, the new data file, the needles, the seal,
+//! needles. The order is: the new state marked as *filling* (copy in progress), the new data file,
+//! the needles, the seal,
 //! and the new state without the mark. That is the commit point: a restart deletes the new files before it
 //! and finishes the switch after it. Then the data file is renamed, the directory is synced, and the
 //! checkpoint and state follow. Each step is idempotent.
@@ -32,7 +33,7 @@ use super::{Store, volume::Volume};
 
 impl Store {
     /// Returns the new volume of a rebuild in progress.
-    pub(super) fn rebuilt(&self, id: VolumeId) -> Option<Arc<Volume>> {
+    pub(super) fn active_rebuild(&self, id: VolumeId) -> Option<Arc<Volume>> {
         self.rebuilds.read().get(&id).cloned()
     }
 
@@ -52,7 +53,7 @@ impl Store {
             return Err(StoreError::NotFillable { volume: id, reason });
         }
         let paths = VolumePaths::rewrite(&self.shared.config.dir, id);
-        if let Some(rebuild) = self.rebuilt(id) {
+        if let Some(rebuild) = self.active_rebuild(id) {
             // Resume a finished rebuild that only needs the switch, or a healthy unfinished one. A cancelled
             // one may have left files to delete.
             let state = rebuild.state.load_full();
@@ -107,7 +108,7 @@ impl Store {
             return Err(StoreError::NotFillable { volume: id, reason });
         }
         let _guard = self.creation.lock();
-        if self.rebuilt(id).is_none_or(|known| !Arc::ptr_eq(&known, new)) {
+        if self.active_rebuild(id).is_none_or(|known| !Arc::ptr_eq(&known, new)) {
             return Err(StoreError::NotFillable { volume: id, reason: "the copy was cancelled".to_owned() });
         }
         let old = self.volume(id);
@@ -137,7 +138,7 @@ impl Store {
     /// After an I/O error, the new files may still exist.
     pub fn abort_rebuild(&self, id: VolumeId) -> Result<(), StoreError> {
         let _guard = self.creation.lock();
-        match self.rebuilt(id).filter(|rebuild| rebuild.state.load().filling) {
+        match self.active_rebuild(id).filter(|rebuild| rebuild.state.load().filling) {
             Some(rebuild) => self.discard_rebuild(&rebuild),
             None => Ok(()),
         }
@@ -181,9 +182,9 @@ pub(super) fn resolve_rewrites(
 }
 
 fn resolve_rewrite(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<(), StoreError> {
-    match ready(disk, dir, id)? {
+    match finished_rewrite_state(disk, dir, id)? {
         Some(state) => rename_into_place(disk, dir, &state),
-        None if is_orphan(disk, dir, id)? => Err(StoreError::Unusable {
+        None if is_only_remaining_copy(disk, dir, id)? => Err(StoreError::Unusable {
             path: VolumePaths::rewrite(dir, id).data,
             reason: "this rewrite was interrupted and the original file is missing, so it may be the only remaining data of the volume; restore the original, or move this file elsewhere"
                 .to_owned(),
@@ -192,8 +193,8 @@ fn resolve_rewrite(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<(), Stor
     }
 }
 
-/// Whether the `.anew` data file holds records and the old data file is gone.
-pub(super) fn is_orphan(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<bool, StoreError> {
+/// Whether the rewrite's data file (`.anew.vol`) holds records and the old data file is gone.
+pub(super) fn is_only_remaining_copy(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<bool, StoreError> {
     let len = |path: &Path| disk.file_len(path).at(path);
     let has_records =
         len(&VolumePaths::rewrite(dir, id).data)?.is_some_and(|len| len > SUPERBLOCK_BYTES as u64);
@@ -201,7 +202,11 @@ pub(super) fn is_orphan(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<boo
 }
 
 /// Returns the state of a rewrite that is finished and only needs the switch.
-pub(super) fn ready(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<Option<State>, StoreError> {
+pub(super) fn finished_rewrite_state(
+    disk: &dyn Disk,
+    dir: &Path,
+    id: VolumeId,
+) -> Result<Option<State>, StoreError> {
     let path = VolumePaths::rewrite(dir, id).state;
     let Some(bytes) = read_file(disk, &path, recover::STATE_BYTES_MAX).at(&path)? else { return Ok(None) };
     let unusable = |reason: String| StoreError::Unusable { path: path.clone(), reason };
@@ -220,12 +225,12 @@ pub(super) fn rename_into_place(disk: &dyn Disk, dir: &Path, state: &State) -> R
         None => Ok(false),
     };
     // The old file may hold needles that the new one lacks, unless a compaction compared the two.
-    let keeps = state.incomplete && !state.compacted;
-    if keeps && disk.file_len(&new.data).at(&new.data)?.is_some() {
-        let kept = current.replaced(state.incarnation);
-        if rename_if_exists(&current.data, &kept)? {
+    let keeps_old_file = state.incomplete && !state.compacted;
+    if keeps_old_file && disk.file_len(&new.data).at(&new.data)?.is_some() {
+        let kept_path = current.replaced(state.incarnation);
+        if rename_if_exists(&current.data, &kept_path)? {
             tracing::warn!(
-                volume = %state.volume, file = %kept.display(),
+                volume = %state.volume, file = %kept_path.display(),
                 "rebuilt volume may be missing needles; old file kept"
             );
         }

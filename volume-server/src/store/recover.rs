@@ -81,24 +81,24 @@ pub(crate) fn is_created(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<bo
 fn try_open(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Opened, StoreError> {
     let data = shared.disk.open(&paths.data, OpenMode::ReadWrite).at(&paths.data)?;
     let background_file = shared.disk.open(&paths.data, OpenMode::ReadWrite).at(&paths.data)?;
-    let (block, has_superblock) = match superblock(shared, id, &paths, data.as_ref())? {
+    let (superblock, has_superblock) = match read_superblock(shared, id, &paths, data.as_ref())? {
         Ok(found) => found,
         Err(reason) => return Ok(broken(id, reason)),
     };
-    let state = match state(shared, &paths, &block, data.as_ref())? {
+    let state = match state(shared, &paths, &superblock, data.as_ref())? {
         Ok(state) => state,
         Err(reason) => return Ok(broken(id, reason)),
     };
-    let mut found = replay(shared, &paths, &block, &state, data.as_ref())?;
-    let (journal, garbage) = Journal::open(shared, &paths, block.seeds(), &mut found.content.index)?;
+    let mut found = replay(shared, &paths, &superblock, &state, data.as_ref())?;
+    let (journal, garbage) = Journal::open(shared, &paths, superblock.seeds(), &mut found.content.index)?;
     found.content.index.replayed().at(&paths.checkpoint)?;
     found.content.garbage += garbage;
     let Replayed { outcome, content, covered } = found;
     let lost_tombstones = journal.damaged;
-    let volume = assemble(shared, paths, &block, state, (data, background_file), journal, content);
-    volume.scrub.store(Arc::new(scrub::load(shared.disk.as_ref(), &volume.paths, &block)));
+    let volume = assemble(shared, paths, &superblock, state, (data, background_file), journal, content);
+    volume.scrub.store(Arc::new(scrub::load(shared.disk.as_ref(), &volume.paths, &superblock)));
     if !has_superblock {
-        volume.lost_superblock();
+        volume.record_corrupt_superblock();
     }
     volume.checkpoint_at.store(covered, Ordering::Relaxed);
     match handle_outcome(&volume, &outcome, covered) {
@@ -106,10 +106,12 @@ fn try_open(shared: &Arc<Shared>, id: VolumeId, paths: VolumePaths) -> Result<Op
         // The volume itself is healthy, and the next startup may find enough space.
         Err(error) if error.is_out_of_space() => return Err(error),
         Err(error) => {
+            // Recovery of the last write failed, for example while truncating a torn tail.
             volume.fail(&format!("what its last write left could not be settled: {}", error.full_message()));
         }
     }
     if lost_tombstones > 0 {
+        // The deletion journal has corrupt ranges, so deleted needles may have reappeared.
         volume.fail(&format!(
             "{lost_tombstones} places in the journal of its deletions are damaged: what was deleted may be there again"
         ));
@@ -133,7 +135,7 @@ fn broken(id: VolumeId, reason: String) -> Opened {
 
 /// Returns the superblock and whether it was readable. An unreadable one is reconstructed from other files if
 /// possible.
-fn superblock(
+fn read_superblock(
     shared: &Shared,
     id: VolumeId,
     paths: &VolumePaths,
@@ -145,13 +147,13 @@ fn superblock(
     };
     // Read again, because a failing disk may return wrong bytes once.
     let found = match read() {
-        Ok(Ok(block)) => Ok(Ok(block)),
+        Ok(Ok(superblock)) => Ok(Ok(superblock)),
         _ => read(),
     };
     let reconstruct_superblock =
-        || reconstruct_superblock(shared, id, paths, data).map(|block| (block, false));
-    let (block, is_intact) = match found {
-        Ok(Ok(block)) => (block, true),
+        || reconstruct_superblock(shared, id, paths, data).map(|superblock| (superblock, false));
+    let (superblock, is_intact) = match found {
+        Ok(Ok(superblock)) => (superblock, true),
         Ok(Err(error @ SuperblockError::Version(_))) => {
             return Err(StoreError::Unusable { path: paths.data.clone(), reason: error.to_string() });
         }
@@ -168,17 +170,17 @@ fn superblock(
         },
     };
     let expected = shared.config.cluster;
-    if block.cluster != expected {
+    if superblock.cluster != expected {
         return Err(StoreError::ForeignCluster {
             dir: shared.config.dir.clone(),
-            found: block.cluster,
+            found: superblock.cluster,
             expected,
         });
     }
-    if block.volume != id {
-        return Ok(Err(format!("the superblock belongs to volume {}", block.volume)));
+    if superblock.volume != id {
+        return Ok(Err(format!("the superblock belongs to volume {}", superblock.volume)));
     }
-    Ok(Ok((block, is_intact)))
+    Ok(Ok((superblock, is_intact)))
 }
 
 /// Reconstructs the superblock from the state file, if the first record proves that both belong to the same
@@ -192,18 +194,18 @@ fn reconstruct_superblock(
     let bytes = read_file(shared.disk.as_ref(), &paths.state, STATE_BYTES_MAX).ok().flatten()?;
     let State { volume, incarnation, class, epoch, .. } = State::decode(&bytes).ok()?;
     let cluster = shared.config.cluster;
-    let block = Superblock { cluster, volume, incarnation, epoch, class, created_ms: 0 };
+    let superblock = Superblock { cluster, volume, incarnation, epoch, class, created_ms: 0 };
     let (mut head, first) = ([0; HEADER_BYTES], SUPERBLOCK_BYTES as u64);
     read_exact_at(data, &mut head, first).ok()?;
-    let is_match = volume == id && Header::decode(&head, block.seeds(), first).is_ok();
-    is_match.then_some(block)
+    let is_match = volume == id && Header::decode(&head, superblock.seeds(), first).is_ok();
+    is_match.then_some(superblock)
 }
 
 /// Reads the state file. It is required, because it lists the servers that must store each append.
 fn state(
     shared: &Shared,
     paths: &VolumePaths,
-    block: &Superblock,
+    superblock: &Superblock,
     data: &dyn DiskFile,
 ) -> Result<Result<State, String>, StoreError> {
     let is_empty = data.len().at(&paths.data)? <= SUPERBLOCK_BYTES as u64;
@@ -211,13 +213,13 @@ fn state(
         return Ok(Err("the state file is missing".to_owned()));
     };
     let found =
-        State::decode(&bytes).or_else(|error| correct_state(shared, paths, block, &bytes).ok_or(error));
+        State::decode(&bytes).or_else(|error| correct_state(shared, paths, superblock, &bytes).ok_or(error));
     Ok(match found {
-        Ok(state) if belongs_to(&state, block) => Ok(state),
+        Ok(state) if belongs_to(&state, superblock) => Ok(state),
         // A repeated creation was interrupted between its two files, so nothing was ever appended.
-        Ok(other) if other.volume == block.volume && is_empty => {
-            let epoch = other.epoch.max(block.epoch);
-            let state = State { incarnation: block.incarnation, epoch, ..other };
+        Ok(other) if other.volume == superblock.volume && is_empty => {
+            let epoch = other.epoch.max(superblock.epoch);
+            let state = State { incarnation: superblock.incarnation, epoch, ..other };
             atomic_publish(shared.disk.as_ref(), &paths.state, &state.encode()).at(&paths.state)?;
             Ok(state)
         }
@@ -228,8 +230,13 @@ fn state(
 
 /// Corrects a flipped bit in the state file and rewrites the file, because a second flip could not be
 /// corrected.
-fn correct_state(shared: &Shared, paths: &VolumePaths, block: &Superblock, bytes: &[u8]) -> Option<State> {
-    let state = State::correct_bit_flip(bytes).filter(|state| belongs_to(state, block))?;
+fn correct_state(
+    shared: &Shared,
+    paths: &VolumePaths,
+    superblock: &Superblock,
+    bytes: &[u8],
+) -> Option<State> {
+    let state = State::correct_bit_flip(bytes).filter(|state| belongs_to(state, superblock))?;
     tracing::warn!(file = %paths.state.display(), "flipped bit corrected");
     if let Err(error) = atomic_publish(shared.disk.as_ref(), &paths.state, &state.encode()) {
         tracing::warn!(file = %paths.state.display(), %error, "cannot save the corrected file");
@@ -238,8 +245,8 @@ fn correct_state(shared: &Shared, paths: &VolumePaths, block: &Superblock, bytes
 }
 
 /// Whether the state and the superblock belong to the same volume and incarnation.
-pub(super) fn belongs_to(state: &State, block: &Superblock) -> bool {
-    (state.volume, state.incarnation) == (block.volume, block.incarnation)
+pub(super) fn belongs_to(state: &State, superblock: &Superblock) -> bool {
+    (state.volume, state.incarnation) == (superblock.volume, superblock.incarnation)
 }
 
 /// Writes a replacement for a lost state file. The epoch, the members and any lost needles are unknown, so
@@ -248,19 +255,19 @@ pub(super) fn recreate_state(shared: &Shared, id: VolumeId) -> Result<(), StoreE
     let paths = VolumePaths::new(&shared.config.dir, id);
     let data = shared.disk.open(&paths.data, OpenMode::Read).at(&paths.data)?;
     let unusable = |reason| StoreError::Unusable { path: paths.data.clone(), reason };
-    let (block, _) = superblock(shared, id, &paths, data.as_ref())?.map_err(unusable)?;
+    let (superblock, _) = read_superblock(shared, id, &paths, data.as_ref())?.map_err(unusable)?;
     let reason = "its state file was lost, and a repair has made another; compaction writes the volume anew once it is sealed";
-    let state = State { read_only: Some(reason.to_owned()), incomplete: true, ..initial_state(&block) };
+    let state = State { read_only: Some(reason.to_owned()), incomplete: true, ..initial_state(&superblock) };
     atomic_publish(shared.disk.as_ref(), &paths.state, &state.encode()).at(&paths.state)
 }
 
 /// The state of a new volume.
-pub(crate) fn initial_state(block: &Superblock) -> State {
+pub(crate) fn initial_state(superblock: &Superblock) -> State {
     State {
-        volume: block.volume,
-        incarnation: block.incarnation,
-        class: block.class,
-        epoch: block.epoch,
+        volume: superblock.volume,
+        incarnation: superblock.incarnation,
+        class: superblock.class,
+        epoch: superblock.epoch,
         sealed: None,
         read_only: None,
         incomplete: false,
@@ -281,12 +288,12 @@ pub(super) struct Replayed {
 fn replay(
     shared: &Shared,
     paths: &VolumePaths,
-    block: &Superblock,
+    superblock: &Superblock,
     state: &State,
     data: &dyn DiskFile,
 ) -> Result<Replayed, StoreError> {
-    let (head, index) = checkpoint(shared, paths, block).at(&paths.checkpoint)?;
-    replay_after(&head, index, block.seeds(), state.sealed, data).at(&paths.data)
+    let (head, index) = checkpoint(shared, paths, superblock).at(&paths.checkpoint)?;
+    replay_after(&head, index, superblock.seeds(), state.sealed, data).at(&paths.data)
 }
 
 /// Replays the records after a checkpoint into its index.
@@ -316,24 +323,24 @@ pub(super) fn replay_after(
 fn checkpoint(
     shared: &Shared,
     paths: &VolumePaths,
-    block: &Superblock,
+    superblock: &Superblock,
 ) -> io::Result<(Checkpoint, NeedleIndex)> {
     if let Some(index_db) = &shared.index_db
-        && let Some((head, index)) = DiskIndex::open(index_db, block)?
+        && let Some((head, index)) = DiskIndex::open(index_db, superblock)?
     {
         return Ok((head, NeedleIndex::Disk(index)));
     }
-    let found = read_checkpoint(shared.disk.as_ref(), &paths.checkpoint, block).unwrap_or_else(|error| {
-        tracing::warn!(volume = %block.volume, %error, "checkpoint unusable; replaying the whole volume");
+    let found = read_checkpoint(shared.disk.as_ref(), &paths.checkpoint, superblock).unwrap_or_else(|error| {
+        tracing::warn!(volume = %superblock.volume, %error, "checkpoint unusable; replaying the whole volume");
         None
     });
     let (head, index) = found.unwrap_or_else(|| {
-        let (volume, incarnation) = (block.volume, block.incarnation);
+        let (volume, incarnation) = (superblock.volume, superblock.incarnation);
         let covered = SUPERBLOCK_BYTES as u64;
         (Checkpoint { volume, incarnation, covered, garbage: 0 }, Index::new())
     });
     Ok(match &shared.index_db {
-        Some(index_db) => (head, NeedleIndex::Disk(DiskIndex::from_memory(index_db, block, &index)?)),
+        Some(index_db) => (head, NeedleIndex::Disk(DiskIndex::from_memory(index_db, superblock, &index)?)),
         None => (head, NeedleIndex::Memory(index)),
     })
 }
@@ -351,7 +358,7 @@ pub(super) enum UnusableCheckpoint {
 pub(super) fn read_checkpoint(
     disk: &dyn Disk,
     path: &Path,
-    block: &Superblock,
+    superblock: &Superblock,
 ) -> Result<Option<(Checkpoint, Index)>, UnusableCheckpoint> {
     let file = match disk.open(path, OpenMode::Read) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -360,7 +367,8 @@ pub(super) fn read_checkpoint(
     let len = file.len()?;
     let mut bytes = vec![0; Checkpoint::HEADER_BYTES.min(len as usize)];
     read_exact_at(file.as_ref(), &mut bytes, 0)?;
-    let (head, mut index, sections) = Checkpoint::decode(&bytes, len, block.volume, block.incarnation)?;
+    let (head, mut index, sections) =
+        Checkpoint::decode(&bytes, len, superblock.volume, superblock.incarnation)?;
     let mut window = 0..0;
     for section in sections {
         // `decode` has checked that every section lies within the file.
@@ -381,21 +389,21 @@ pub(super) fn read_checkpoint(
 pub(super) fn assemble(
     shared: &Arc<Shared>,
     paths: VolumePaths,
-    block: &Superblock,
+    superblock: &Superblock,
     state: State,
     (data, background_file): (Arc<dyn DiskFile>, Arc<dyn DiskFile>),
     journal: Journal,
     content: Content,
 ) -> Arc<Volume> {
-    let ahead = match block.class {
+    let ahead = match superblock.class {
         SizeClass::Small => shared.config.zero_ahead_bytes,
         SizeClass::Large => 0,
     };
     Arc::new(Volume {
-        id: block.volume,
-        class: block.class,
-        incarnation: block.incarnation,
-        seeds: block.seeds(),
+        id: superblock.volume,
+        class: superblock.class,
+        incarnation: superblock.incarnation,
+        seeds: superblock.seeds(),
         paths,
         shared: shared.clone(),
         data,
@@ -404,7 +412,7 @@ pub(super) fn assemble(
         content: RwLock::new(content),
         state: ArcSwap::from_pointee(state),
         state_change: Mutex::new(()),
-        queue: Queue::new(block.volume),
+        queue: Queue::new(superblock.volume),
         inline_appender: OnceLock::new(),
         journal: Mutex::new(journal),
         sealing: Mutex::new(()),
@@ -412,8 +420,8 @@ pub(super) fn assemble(
         checkpoint_due: AtomicBool::new(false),
         checkpointing: Mutex::new(()),
         reads: AtomicU64::new(0),
-        created_ms: block.created_ms,
-        scrub: ArcSwap::from_pointee(Scrub::new(block.volume, block.incarnation)),
+        created_ms: superblock.created_ms,
+        scrub: ArcSwap::from_pointee(Scrub::new(superblock.volume, superblock.incarnation)),
         verifying: AtomicBool::new(false),
         damaged: AtomicBool::new(false),
         retired: AtomicBool::new(false),
@@ -434,7 +442,7 @@ fn handle_outcome(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<()
     }
     if outcome.corrupt_count > 0 {
         let (at, reason) = outcome.corrupt.first().map_or((0, ""), |d| (d.range.start, d.reason.as_str()));
-        volume.shared.meters.corrupt.increment(outcome.corrupt_count);
+        volume.shared.metrics.corrupt.increment(outcome.corrupt_count);
         volume.damaged.store(true, Ordering::Relaxed);
         let ranges = outcome.corrupt_count;
         volume.fail(&format!(
@@ -449,7 +457,7 @@ fn handle_outcome(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<()
     marked?;
     let path = &volume.paths.data;
     if let Some(torn) = outcome.torn {
-        // The tail of a fill came from its sources, which still have it.
+        // A replica that is being copied needs no quarantine, because its sources still have the data.
         if !state.filling {
             quarantine_tail(volume, torn)?;
         }
@@ -464,7 +472,7 @@ fn handle_outcome(volume: &Volume, outcome: &Outcome, covered: u64) -> Result<()
     if outcome.end > covered {
         rewrite_and_sync(volume.data.as_ref(), volume.seeds, outcome.synced, outcome.end).at(path)?;
     }
-    volume.zero.reach(len);
+    volume.zero.claim_up_to(len);
     Ok(())
 }
 
@@ -484,6 +492,7 @@ pub(super) fn rewrite_and_sync(data: &dyn DiskFile, seeds: Seeds, from: u64, to:
         read_exact_at(data, &mut window, range.start)?;
         replay.feed(&window, &mut index);
         let intact = replay.intact_end().and_then(|to| window.get(..(to - range.start) as usize));
+        // The replay found these records valid, so a failure now means that two reads returned different bytes.
         let intact = intact.ok_or_else(|| io::Error::other("it is read otherwise than a moment before"))?;
         data.write_all_at(&[IoSlice::new(intact)], range.start)?;
     }
@@ -521,7 +530,7 @@ pub(super) fn quarantine_tail(volume: &Volume, from: u64) -> Result<(), StoreErr
     .at(&quarantine)?;
     file.sync_data().at(&quarantine)?;
     disk.sync_dir(&volume.paths.dir).at(&volume.paths.dir)?;
-    volume.shared.meters.torn_tails.increment(1);
+    volume.shared.metrics.torn_tails.increment(1);
     tracing::warn!(
         volume = %volume.id, offset = from, bytes = to - from, file = %quarantine.display(),
         "torn tail quarantined"

@@ -1,5 +1,5 @@
-//! Deletes volumes: empty ones, and replicas that a move has replaced. No other volume is ever deleted, whatever
-//! the masters say.
+//! Deletes volumes: empty ones, and replicas that a move has replaced. No other volume is ever deleted,
+//! whatever the masters say.
 //!
 //! The order is: stop appends, check the condition again, remove the volume from the inventory, delete the data
 //! file, and delete the other files. A crash leaves either the whole volume, which reappears, or files without
@@ -19,7 +19,7 @@ use super::{Store, layout, volume::Volume};
 impl Store {
     /// Whether the volume exists here and has no records.
     pub fn is_empty_volume(&self, id: VolumeId) -> bool {
-        self.rebuilt(id).is_none() && self.volume(id).is_some_and(|volume| is_empty_volume(&volume))
+        self.active_rebuild(id).is_none() && self.volume(id).is_some_and(|volume| is_empty_volume(&volume))
     }
 
     /// Seals and deletes a volume if it has no records. Returns whether it was deleted. Blocks.
@@ -42,8 +42,8 @@ impl Store {
         Ok(true)
     }
 
-    /// Deletes a replica that left its volume in `epoch`, unless it has seen that epoch and so is a member again.
-    /// Returns whether it is gone. Idempotent. Blocks.
+    /// Deletes a replica that left its volume in `epoch`, unless it has seen that epoch and so is a member
+    /// again. Returns whether it is gone. Idempotent. Blocks.
     ///
     /// # Errors
     /// After an I/O error, the volume may still exist or may reappear at the next startup.
@@ -57,19 +57,19 @@ impl Store {
         if self.has_reached_epoch(id, epoch) {
             return Ok(false);
         }
-        if let Some(rebuilt) = self.rebuilt(id) {
-            self.discard_rebuild(&rebuilt)?;
+        if let Some(active_rebuild) = self.active_rebuild(id) {
+            self.discard_rebuild(&active_rebuild)?;
         }
         self.remove(id, Vec::new()).map(|()| true)
     }
 
     /// Whether the local replica has persisted `epoch` or a later one.
     pub fn has_reached_epoch(&self, id: VolumeId, epoch: Epoch) -> bool {
-        let mut files = self.volume(id).into_iter().chain(self.rebuilt(id));
+        let mut files = self.volume(id).into_iter().chain(self.active_rebuild(id));
         files.any(|volume| volume.state.load().epoch >= epoch) && !is_disabled(Rule::StaleReleaseIgnored)
     }
 
-    /// Deletes a volume of disposable copies, including its quarantined tails. Blocks.
+    /// Deletes a segment of the hot tier's read cache, including its quarantined tails. Blocks.
     pub(crate) fn discard(&self, id: VolumeId) -> Result<(), StoreError> {
         if let Some(volume) = self.volume(id) {
             drop(volume.sealing.lock());

@@ -39,7 +39,7 @@ pub(crate) enum Rule {
     RecoveredTailSynced,
     /// Renames made by a killed process are synced before they are relied on.
     RenamesSyncedAtStart,
-    /// A volume that is being filled is marked as not authoritative.
+    /// A volume that is being copied from other replicas is marked as not authoritative.
     FillingMarked,
     /// Truncated records may have been acknowledged, so their needles are not reported as absent.
     LossRemembered,
@@ -63,9 +63,9 @@ pub(crate) enum Rule {
     IndexesCompared,
     /// A moved copy is read back before its source may be deleted.
     CopyVerified,
-    /// A replica is released only if the members answer for theirs.
+    /// A moved replica is deleted only after the volume's current members have confirmed that they hold theirs.
     MembersChecked,
-    /// A release command from before a replica joined the volume again is ignored.
+    /// A command to delete a moved replica is ignored if the server has since rejoined the volume.
     StaleReleaseIgnored,
 }
 

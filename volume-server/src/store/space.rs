@@ -37,18 +37,18 @@ impl FreeSpace {
         self.free.load(Ordering::Relaxed) >= self.reserve.saturating_add(bytes)
     }
 
-    /// Whether writing `bytes` more leaves `floor` bytes free, ignoring the reserve.
-    pub fn leaves(&self, floor: u64, bytes: u64) -> bool {
-        self.free.load(Ordering::Relaxed) >= floor.saturating_add(bytes)
+    /// Whether writing `bytes` more leaves `min_free_bytes` bytes free, ignoring the reserve.
+    pub fn leaves(&self, min_free_bytes: u64, bytes: u64) -> bool {
+        self.free.load(Ordering::Relaxed) >= min_free_bytes.saturating_add(bytes)
     }
 
     /// Free bytes above the reserve.
-    pub fn spare(&self) -> u64 {
+    pub fn free_above_reserve(&self) -> u64 {
         self.free.load(Ordering::Relaxed).saturating_sub(self.reserve)
     }
 
     /// Subtracts written bytes from the free space.
-    pub fn take(&self, bytes: u64) {
+    pub fn subtract(&self, bytes: u64) {
         // The closure always returns `Some`.
         let _ = self
             .free
@@ -56,7 +56,7 @@ impl FreeSpace {
     }
 
     /// Sets the free space to zero until the next refresh, after a write found the disk full.
-    pub fn exhausted(&self) {
+    pub fn mark_exhausted(&self) {
         self.free.store(0, Ordering::Relaxed);
     }
 

@@ -34,7 +34,11 @@ impl Store {
     /// Whether the garbage in `infos`, which lists all volumes, is needed as free space now.
     pub fn is_garbage_urgent(&self, infos: &[VolumeInfo]) -> bool {
         let garbage_bytes = infos.iter().map(|info| info.garbage_bytes).sum();
-        is_garbage_urgent(garbage_bytes, self.shared.space.spare(), self.shared.config.headroom_bytes)
+        is_garbage_urgent(
+            garbage_bytes,
+            self.shared.space.free_above_reserve(),
+            self.shared.config.headroom_bytes,
+        )
     }
 
     /// Tells a writer why the disk accepts no more data.

@@ -60,13 +60,13 @@ impl Journal {
         };
         let outcome = replay(file.as_ref(), seeds, index).at(path)?;
         if outcome.corrupt_count > 0 {
-            shared.meters.corrupt.increment(outcome.corrupt_count);
+            shared.metrics.corrupt.increment(outcome.corrupt_count);
             tracing::error!(file = %path.display(), ranges = outcome.corrupt_count, "deletion journal corrupt");
         }
         if let Some(offset) = outcome.torn {
             // The tail holds no content, so it is not quarantined. A corrupt last batch looks the same, and
             // its needles then reappear.
-            shared.meters.torn_tails.increment(1);
+            shared.metrics.torn_tails.increment(1);
             tracing::warn!(file = %path.display(), offset, "torn tail of deletion journal truncated");
             file.set_len(outcome.end).at(path)?;
         }
@@ -230,8 +230,8 @@ impl Volume {
         }
     }
 
-    /// Returns the result of a delete that removed the needles at `found_slots`. In an incomplete volume, a needle
-    /// that was not found may be among the unreadable records and reappear later.
+    /// Returns the result of a delete that removed the needles at `found_slots`. In an incomplete volume, a
+    /// needle that was not found may be among the unreadable records and reappear later.
     pub(super) fn deleted(
         &self,
         names: &[(NeedleKey, Cookie)],

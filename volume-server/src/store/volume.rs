@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     pub reads: Arc<Semaphore>,
     /// A buffer pool for parts of large needles.
     pub buffers: Buffers,
-    pub meters: StoreMetrics,
+    pub metrics: StoreMetrics,
     /// The index database, if indexes are on disk.
     pub index_db: Option<Arc<IndexDb>>,
 }
@@ -56,7 +56,7 @@ impl Shared {
     ) -> Self {
         let (polls, reads) = (ReadPolling::default(), Arc::new(Semaphore::new(BLOCKING_READS_MAX)));
         let buffers = Buffers::new(READ_PART_BYTES, READ_PART_BUFFERS_POOLED);
-        Self { config, disk, clock, space, polls, reads, buffers, meters: StoreMetrics::new(), index_db }
+        Self { config, disk, clock, space, polls, reads, buffers, metrics: StoreMetrics::new(), index_db }
     }
 }
 
@@ -86,7 +86,7 @@ pub(crate) struct Volume {
     pub shared: Arc<Shared>,
     /// The file handle for appends, their syncs, and reads.
     pub data: Arc<dyn DiskFile>,
-    /// A second handle on the same file, for zero-filling and checkpoints. The kernel reports a write-back
+    /// A second handle on the same file, for zeroing and checkpoints. The kernel reports a write-back
     /// error once per open file description, so with a shared handle their sync could consume an append's
     /// error.
     pub background_file: Arc<dyn DiskFile>,
@@ -109,6 +109,7 @@ pub(crate) struct Volume {
     pub checkpoint_due: AtomicBool,
     /// Held while a checkpoint is written.
     pub checkpointing: Mutex<()>,
+    /// The number of reads since server startup.
     pub reads: AtomicU64,
     /// Scrub progress and corrupt needles. Changes also require `state_change`.
     pub scrub: ArcSwap<Scrub>,
@@ -141,7 +142,7 @@ pub struct VolumeInfo {
     pub incarnation: Incarnation,
     /// Reads since server startup.
     pub reads: u64,
-    /// The volume is being copied to this server.
+    /// A *fill* is in progress: the volume is being copied to this server from other replicas.
     pub filling: bool,
     /// The volume may have lost needles with unknown names.
     pub incomplete: bool,
@@ -162,7 +163,7 @@ pub struct VolumeInfo {
     pub names: Option<u64>,
     /// The replica whose failure has stopped appends here.
     pub failed_replica: Option<NodeId>,
-    /// Why a fill is failing, or which needles a finished fill could not get.
+    /// Why a fill (a copy from other replicas) is failing, or which needles a finished fill could not get.
     pub fill_problem: Option<String>,
     /// Consecutive fill failures caused by this server.
     pub fill_failures: u32,
@@ -257,7 +258,7 @@ impl Volume {
         // Update memory first, because this process must reject appends even if the disk can no longer
         // persist the state.
         self.state.store(Arc::new(next.clone()));
-        self.shared.meters.failed_volumes.increment(1);
+        self.shared.metrics.failed_volumes.increment(1);
         tracing::error!(volume = %self.id, reason, "volume is now read-only");
         if let Err(error) = atomic_publish(self.shared.disk.as_ref(), &self.paths.state, &next.encode()) {
             tracing::error!(volume = %self.id, %error, "cannot persist read-only state");

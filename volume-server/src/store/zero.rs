@@ -1,7 +1,7 @@
-//! Zero-fills space ahead of the appender in the background, so that an append's sync needs no file system
+//! Zeroes space ahead of the appender in the background, so that an append's sync needs no file system
 //! journal commit.
 //!
-//! The zero-filling thread and the appender never write the same bytes. The thread publishes the boundary
+//! The zeroing thread and the appender never write the same bytes. The thread publishes the boundary
 //! after each step. An append that would cross it waits for the step, or moves the boundary itself if no
 //! thread is running.
 
@@ -14,18 +14,18 @@ use crate::limits::{ZERO_AHEAD_BYTES_INITIAL, ZERO_STEP_BYTES};
 struct Boundary {
     /// The file holds durable zeros from the last record up to this offset.
     to: u64,
-    /// A thread is zero-filling beyond `to`.
+    /// A thread is zeroing beyond `to`.
     running: bool,
     /// Asks the thread to exit.
     stop: bool,
 }
 
-/// The zero-filled extent of a volume.
+/// The zeroed extent of a volume.
 #[derive(Debug)]
 pub(crate) struct ZeroAhead {
     boundary: Mutex<Boundary>,
     moved: Condvar,
-    /// The maximum distance to zero-fill ahead. 0 disables zero-filling.
+    /// The maximum distance to zero ahead. 0 disables zeroing.
     ahead: u64,
 }
 
@@ -36,7 +36,7 @@ impl ZeroAhead {
     }
 
     /// Call before writing up to `end`. After it returns, no zeros will be written below `end`.
-    pub fn reach(&self, end: u64) {
+    pub fn claim_up_to(&self, end: u64) {
         if self.ahead == 0 {
             return;
         }
@@ -47,12 +47,12 @@ impl ZeroAhead {
         boundary.to = boundary.to.max(end);
     }
 
-    /// The end of the zero-filled space.
+    /// The end of the zeroed space.
     pub fn zeroed_to(&self) -> u64 {
         self.boundary.lock().to
     }
 
-    /// Call after writing up to `end`. Returns the offset to zero-fill to, if more is needed. The caller must
+    /// Call after writing up to `end`. Returns the offset to zero up to, if more is needed. The caller must
     /// then start a thread that calls [`ZeroAhead::run`].
     pub fn due(&self, end: u64, file_max: u64) -> Option<u64> {
         let ahead = self.ahead.min(end.max(ZERO_AHEAD_BYTES_INITIAL));
@@ -67,7 +67,7 @@ impl ZeroAhead {
         Some(target)
     }
 
-    /// Zero-fills up to `target` in steps, so that an appender that catches up waits for only one step.
+    /// Zeroes up to `target` in steps, so that an appender that catches up waits for only one step.
     pub fn run(
         &self,
         target: u64,
@@ -95,7 +95,7 @@ impl ZeroAhead {
         }
     }
 
-    /// Runs `truncate`, which truncates the file to `end`, while no zero-filling is running.
+    /// Runs `truncate`, which truncates the file to `end`, while no zeroing is running.
     pub fn truncate_to(
         &self,
         end: u64,
@@ -115,7 +115,7 @@ impl ZeroAhead {
         drop(StopGuard(self));
     }
 
-    /// Stops zero-filling permanently and waits for the thread.
+    /// Stops zeroing permanently and waits for the thread.
     pub fn stop(&self) {
         let mut boundary = self.boundary.lock();
         boundary.stop = true;
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zero_fill_distance_grows_with_the_volume() {
+    fn zeroed_distance_grows_with_the_volume() {
         let zeroed = |end: u64, ahead: u64| {
             let zero = ZeroAhead::new(end, ahead);
             let target = zero.due(end, VOLUME_BYTES_MAX)?;
@@ -153,6 +153,6 @@ mod tests {
         assert_eq!(zeroed(10 * MIB as u64, PREALLOCATE_BYTES), Some(10 * MIB as u64));
         assert_eq!(zeroed(1000 * MIB as u64, PREALLOCATE_BYTES), Some(PREALLOCATE_BYTES));
         assert_eq!(zeroed(4096, 1000), Some(1000));
-        assert_eq!(zeroed(4096, 0), None, "the distance grows with the volume");
+        assert_eq!(zeroed(4096, 0), None, "a distance of 0 disables zeroing");
     }
 }

@@ -1,4 +1,5 @@
-//! Compares a server's stubs with the bucket: cheaply by its listing, or in full by reading all data.
+//! Checks that the bucket holds the data that a server's stubs point to. An *audit* compares the stubs with the
+//! bucket's listing, which is cheap. A *verification* reads all data.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,7 +19,7 @@ use crate::store::VolumeInfo;
 struct References {
     stubs: u64,
     live_bytes: u64,
-    /// The least size that each object must have.
+    /// The minimum size that each object must have.
     objects: BTreeMap<ObjectName, u64>,
     /// The stub that the audit reads as a sample.
     sample: Option<(u32, Stub)>,
@@ -43,12 +44,12 @@ impl Cold {
         Some(usage)
     }
 
-    /// Why nothing may be moved to the bucket. Finding no object at all usually means a wrong URL, and uploading
-    /// more would split the data between two locations.
+    /// Why nothing may be moved to the bucket. Finding no object at all usually means a wrong URL, and
+    /// uploading more would split the data between two locations.
     pub fn problem(&self) -> Option<String> {
         self.bucket.problem().or_else(|| {
             let audited = self.audited.lock();
-            let usages = self.initial.iter().filter_map(|volume| audited.get(volume)).map(|last| &last.usage);
+            let usages = self.startup_volumes.iter().filter_map(|volume| audited.get(volume)).map(|last| &last.usage);
             let mut usages = usages.filter(|usage| usage.live_bytes > 0).peekable();
             (usages.peek().is_some() && usages.all(|usage| usage.stored_bytes == 0)).then(|| {
                 "the bucket has no object of any cold volume; check storage.tiers.cold.url, or restore the objects and run `hay volume verify`".to_owned()
@@ -64,18 +65,18 @@ impl Cold {
 
     /// Reads a page of stubs from file offset `from`. Also returns the offset of the next page.
     async fn stubs(&self, volume: VolumeId, from: u64) -> Result<(Vec<(u32, Stub)>, Option<u64>), ColdError> {
-        let index = |error: &dyn std::fmt::Display| ColdError::Index(error.to_string());
+        let index_error = |error: &dyn std::fmt::Display| ColdError::Index(error.to_string());
         let is_large = self.store.state(volume).is_some_and(|state| state.class == SizeClass::Large);
         let (store, limit) = (self.store.clone(), if is_large { 16 } else { 1_024 });
         let page = self.store.blocking(move || store.names(volume, from, limit)).await;
-        let page = page.map_err(|error| index(&error))?.map_err(|error| index(&error))?;
+        let page = page.map_err(|error| index_error(&error))?.map_err(|error| index_error(&error))?;
         let mut stubs = Vec::with_capacity(page.names.len());
         for (key, cookie, _) in page.names {
             match self.store.read(volume, key, cookie).await {
                 Ok(stored) if stored.codec == STUB_CODEC => stubs.push((cookie.0, decode_stub(&stored)?)),
                 // The needle was deleted since it was listed, or holds its own data.
                 Ok(_) | Err(crate::store::ReadError::Absent(_) | crate::store::ReadError::Lost(_)) => {}
-                Err(error) => return Err(index(&error)),
+                Err(error) => return Err(index_error(&error)),
             }
         }
         Ok((stubs, page.next))
@@ -102,8 +103,9 @@ impl Cold {
         Ok(found)
     }
 
-    /// Deletes the objects that this file's fill uploaded before a crash, and that none of its stubs names. No other
-    /// replica can name them, because a file is not a source until its fill ends.
+    /// Deletes the objects that were uploaded for this replica before a crash, and that none of its stubs
+    /// refers to. No other replica can refer to them, because a replica cannot be copied until it is complete
+    /// itself.
     pub async fn delete_unused(&self, volume: VolumeId) -> Result<(), ColdError> {
         let Some(state) = self.store.state(volume) else { return Ok(()) };
         let References { stubs, objects: used, .. } = self.references(volume).await?;
@@ -119,7 +121,7 @@ impl Cold {
     /// Compares the stubs with the listing and records the result. With `sample`, also reads one block.
     ///
     /// # Errors
-    /// Also if an object is missing.
+    /// Fails if the stubs or the listing cannot be read, or if an object is missing.
     pub async fn audit(&self, volume: VolumeId, sample: bool) -> Result<(), ColdError> {
         let version = self.store.version(volume);
         let found = self.references(volume).await?;
@@ -154,14 +156,14 @@ impl Cold {
     /// Reads the data of the next stubs from the bucket, and returns the bytes read.
     ///
     /// # Errors
-    /// If the bucket fails. Missing and altered objects are counted in `progress` instead.
+    /// Fails if a bucket request fails. Missing and altered objects are counted in `progress` instead.
     pub async fn verify_more(&self, volume: VolumeId, progress: &mut Verification) -> Result<u64, ColdError> {
         let (stubs, next) = self.stubs(volume, progress.from).await?;
-        let full_needle = |(_, stub): (u32, Stub)| {
+        let with_full_range = |(_, stub): (u32, Stub)| {
             let range = 0..stub.length as usize;
             (stub, range)
         };
-        let ranges: Vec<(Stub, Range<usize>)> = stubs.into_iter().map(full_needle).collect();
+        let ranges: Vec<(Stub, Range<usize>)> = stubs.into_iter().map(with_full_range).collect();
         for run in runs(&ranges) {
             for error in self.fetch_run(volume, run).await.into_iter().filter_map(Result::err) {
                 if !matches!(error, ColdError::Missing(_) | ColdError::Altered(_)) {
@@ -182,17 +184,17 @@ impl Cold {
     }
 
     /// Probes the bucket at startup and while it fails, and audits the volumes that are due.
-    pub(super) async fn audit_due(&self, probed: &mut Option<Duration>, check_every: Option<Duration>) {
+    pub(super) async fn audit_due(&self, probed_at: &mut Option<Duration>, check_every: Option<Duration>) {
         let (now, problem) = (self.clock.monotonic(), self.bucket.problem());
-        if probed.is_none_or(|at| problem.is_some() && now.saturating_sub(at) >= BUCKET_PROBE_EVERY) {
+        if probed_at.is_none_or(|at| problem.is_some() && now.saturating_sub(at) >= BUCKET_PROBE_EVERY) {
             match self.bucket.probe(self.store.node()).await {
                 Ok(()) => tracing::info!("bucket reachable"),
-                Err(error) if probed.is_none() || problem != Some(error.to_string()) => {
+                Err(error) if probed_at.is_none() || problem != Some(error.to_string()) => {
                     tracing::error!(%error, "cold tier unavailable");
                 }
                 Err(_) => {}
             }
-            *probed = Some(self.clock.monotonic());
+            *probed_at = Some(self.clock.monotonic());
         }
         self.audited.lock().retain(|volume, _| self.store.state(*volume).is_some());
         let check_every = check_every.unwrap_or(TieringPolicy::default().check_every);

@@ -1,4 +1,5 @@
-//! Writes needles to the bucket and reads them back through their stubs.
+//! Writes needles to the bucket and reads them back through their *stubs*, the local needles that point to
+//! the data.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -38,7 +39,8 @@ pub(crate) enum ColdError {
     Index(String),
 }
 
-/// Never `not_found` or `corrupt`. Gateways would record the copy as damaged, although the object may return.
+/// Always maps to `unavailable`. With `not_found` or `corrupt`, gateways would record the data as lost,
+/// although the object may be restored.
 impl From<ColdError> for Failure {
     fn from(error: ColdError) -> Self {
         Self::new(ErrorCode::Unavailable, error.to_string())
@@ -50,7 +52,7 @@ pub(crate) fn decode_stub(stored: &Needle) -> Result<Stub, ColdError> {
         .ok_or_else(|| ColdError::Index("a stub has an unknown version; use a newer release".to_owned()))
 }
 
-/// The needles of a fill that wait for their object to be uploaded.
+/// Collects copied needles until there are enough to upload as one object.
 #[derive(Default)]
 pub(crate) struct Packer {
     needles: Vec<NewNeedle>,
@@ -59,7 +61,7 @@ pub(crate) struct Packer {
 
 /// The result of a volume's last audit.
 pub(super) struct Audited {
-    /// The file and its needle count at that time, to notice changes.
+    /// The incarnation and needle count at that time, to notice changes.
     pub version: Option<(Incarnation, u64)>,
     /// `None` if the bucket could not be listed.
     pub at: Option<Duration>,
@@ -73,9 +75,9 @@ pub(crate) struct Cold {
     pub(super) clock: SharedClock,
     random: SharedRandom,
     /// The volumes that had stubs at startup.
-    pub(super) initial: Vec<VolumeId>,
+    pub(super) startup_volumes: Vec<VolumeId>,
     pub(super) audited: Mutex<HashMap<VolumeId, Audited>>,
-    /// The first bad object that a read of each volume has met. A full verification clears it.
+    /// For each volume, the first missing or altered object that a read found. A full verification clears it.
     pub(super) read_problems: Mutex<HashMap<VolumeId, String>>,
     /// The memory budget of reads. It is separate so that a slow bucket delays nothing else.
     pub budget: Arc<Semaphore>,
@@ -88,9 +90,9 @@ impl Cold {
         clock: SharedClock,
         random: SharedRandom,
     ) -> Self {
-        let initial: Vec<_> =
+        let startup_volumes: Vec<_> =
             store.infos().iter().filter(|info| info.needles > 0).map(|info| info.id).collect();
-        if !initial.is_empty() {
+        if !startup_volumes.is_empty() {
             bucket.expect_objects();
         }
         let budget = Arc::new(Semaphore::new(TIER_READS_BYTES_MAX));
@@ -99,15 +101,15 @@ impl Cold {
             store,
             clock,
             random,
-            initial,
+            startup_volumes,
             audited: Mutex::default(),
             read_problems: Mutex::default(),
             budget,
         }
     }
 
-    /// Takes the needles of a fill and returns those to store now: stubs that it was given, and stubs for the
-    /// needles of an object that it has just uploaded. With `flush`, nothing keeps waiting.
+    /// Adds copied needles to `packer`, and uploads an object if enough are collected or `flush` is set.
+    /// Returns the stubs to store now: those among `needles`, and one for each needle that was uploaded.
     pub async fn pack(
         &self,
         (volume, epoch): (VolumeId, Epoch),
@@ -167,9 +169,9 @@ impl Cold {
         let fetched = fetched
             .map_err(|error| if error.is_missing() { ColdError::Missing(object) } else { error.into() });
         let extract = |(stub, range): &(Stub, Range<usize>)| {
-            let (fetched, this) = (fetched.clone()?, stub.extent(range));
-            let blocks =
-                fetched.get((this.start - extent.start) as usize..(this.end - extent.start) as usize);
+            let (fetched, own_extent) = (fetched.clone()?, stub.extent(range));
+            let blocks = fetched
+                .get((own_extent.start - extent.start) as usize..(own_extent.end - extent.start) as usize);
             let blocks = fetched.slice_ref(blocks.ok_or(ColdError::Missing(object))?);
             let within = stub.verify(range, &blocks).ok_or(ColdError::Altered(object))?;
             Ok(Needle { codec: stub.codec, length: stub.length, data: blocks.slice(within) })

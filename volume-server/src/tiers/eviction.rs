@@ -1,10 +1,10 @@
-//! Chooses what the cache of promoted copies evicts.
+//! Chooses the segment to evict from the hot tier's cache of frequently read needles.
 
-/// Takes sampled read counts for each segment, oldest first. Returns the count below which a tenth of the cache
-/// lies, and the position of the segment with the largest share of such needles.
+/// Takes sampled read counts for each segment, oldest first. Returns the position of the segment with the
+/// largest share of rarely read needles, and the threshold for "rarely": the 10th percentile of all counts.
 ///
-/// The count must describe the whole cache. One taken from a single segment of popular needles would be so high
-/// that nothing is promoted any more.
+/// The threshold must describe the whole cache. One taken from a single segment of popular needles would be
+/// so high that nothing is promoted any more.
 pub(super) fn choose(segments: &[Vec<u16>]) -> (usize, u16) {
     let mut all = segments.concat();
     all.sort_unstable();
@@ -12,8 +12,8 @@ pub(super) fn choose(segments: &[Vec<u16>]) -> (usize, u16) {
     let kept_share = |counts: &[u16]| {
         1_000 * counts.iter().filter(|count| **count > threshold).count() / counts.len().max(1)
     };
-    let min_size = segments.iter().enumerate().min_by_key(|(_, counts)| kept_share(counts));
-    (min_size.map_or(0, |(at, _)| at), threshold)
+    let least_read = segments.iter().enumerate().min_by_key(|(_, counts)| kept_share(counts));
+    (least_read.map_or(0, |(at, _)| at), threshold)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The heat of this server's volumes, and the file that keeps it across restarts.
+//! The *heat* of this server's volumes, which is a decaying score of their reads, and the file that keeps it
+//! across restarts.
 
 use std::fmt::Write;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

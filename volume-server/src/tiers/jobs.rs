@@ -1,4 +1,5 @@
-//! The background jobs of tiering: promotion and eviction, the bucket audit, and saving the heat of volumes.
+//! The background jobs of tiering: caching frequently read needles on the hot tier (*promotion*), auditing the
+//! cold tier's bucket, and saving each volume's read statistics (its *heat*).
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ pub(crate) fn run(
     tiers: Arc<Tiers>,
     stopped: watch::Receiver<bool>,
 ) -> impl Future<Output = ()> + Send + use<> {
-    let promotion = tiers.maintained().map(|cache| PromotionJob::new(tiers.clone(), cache.clone()));
+    let promotion = tiers.owned_cache().map(|cache| PromotionJob::new(tiers.clone(), cache.clone()));
     let promotion = OptionFuture::from(promotion.map(|job| board.run(job, stopped.clone())));
     let audit = tiers.cold.is_some().then(|| BucketAuditJob { tiers: tiers.clone(), probed_at: None });
     let audit = OptionFuture::from(audit.map(|job| board.run(job, stopped.clone())));
@@ -29,7 +30,7 @@ pub(crate) fn run(
     async move {
         tokio::join!(promotion, audit, save_heat);
         tiers.save_heat().await;
-        if let Some(cache) = tiers.maintained() {
+        if let Some(cache) = tiers.owned_cache() {
             cache.close().await;
         }
     }
@@ -58,7 +59,7 @@ impl Job for PromotionJob {
 
     async fn run(&mut self, progress: &Progress) -> Result<Next, String> {
         if std::mem::take(&mut self.has_failed) {
-            // The disk may have been full.
+            // The last run may have failed on a full disk, so query the free space again.
             self.cache.refresh_space().await;
             // A retry starts without a wakeup, so take the needles that were queued meanwhile.
             self.cache.receive(&mut self.batch).now_or_never();
@@ -72,9 +73,11 @@ impl Job for PromotionJob {
             self.cache.decay().await;
         }
         let bytes = self.cache.promote(batch).await.inspect_err(|_| self.has_failed = true)?;
-        let at_rate =
+        let duration_at_limit =
             Duration::from_micros(bytes.saturating_mul(1_000_000) / settings.move_bytes_per_s.max(1));
-        progress.throttle(at_rate.saturating_sub(clock.monotonic().saturating_sub(started_at))).await;
+        progress
+            .throttle(duration_at_limit.saturating_sub(clock.monotonic().saturating_sub(started_at)))
+            .await;
         Ok(Next::Idle(HEARTBEAT_INTERVAL))
     }
 

@@ -1,4 +1,9 @@
 //! A volume server's part in tiering: it counts reads, serves promoted copies, and keeps data in the bucket.
+//!
+//! - *Heat* is a decaying score of how much a volume is read. The masters use it to choose the volume's tier.
+//! - A *promoted copy* is a cached copy, on the hot tier, of a frequently read warm or cold needle.
+//! - A *stub* is a small needle that points to data in the cold tier's bucket.
+//!
 //! See docs/design/tiers.md.
 
 mod audit;
@@ -31,13 +36,13 @@ pub use promoted::Promoted;
 /// A directory's role in a process with several tiers.
 #[derive(Clone, Default)]
 pub struct TierRole {
-    /// Random, and the same for all directories of one process.
+    /// A random id, which is the same for all directories of one process.
     pub process: u128,
     /// The process has tier settings.
     pub configured: bool,
-    /// The directory is retired, and the masters empty it.
+    /// The directory is no longer configured, and the masters are moving its volumes away.
     pub draining: bool,
-    /// Makes this a server of stubs, whose tier label must be `BUCKET_LABEL`.
+    /// If set, this is a cold-tier server whose volumes hold stubs. Its tier label must be `BUCKET_LABEL`.
     pub bucket: Option<Arc<Bucket>>,
     /// The process's promoted copies. The hot server that is not draining maintains and closes them.
     pub promoted: Option<Arc<Promoted>>,
@@ -110,7 +115,7 @@ impl Tiers {
     }
 
     /// The promoted copies, if this server maintains them.
-    fn maintained(&self) -> Option<&Arc<Promoted>> {
+    fn owned_cache(&self) -> Option<&Arc<Promoted>> {
         self.role.promoted.as_ref().filter(|_| self.tier == Tier::Hot && !self.role.draining)
     }
 
@@ -124,8 +129,8 @@ impl Tiers {
         Some(needle)
     }
 
-    /// Counts a client's read of `bytes` of a needle of `length` bytes, which no promoted copy served. `full_needle` is
-    /// the needle, if all of it is in memory.
+    /// Counts a client's read of `bytes` of a needle of `length` bytes, which no promoted copy served.
+    /// `full_needle` is the needle, if all of it is in memory.
     pub fn count_read(
         self: &Arc<Self>,
         id: NeedleId,
@@ -189,8 +194,8 @@ impl Tiers {
                 .filter(|bytes| *bytes != VOLUME_HEADROOM_BYTES),
             reads: self.reads.load(Ordering::Relaxed),
             promoted_reads: self.promoted_reads.load(Ordering::Relaxed),
-            promoted_bytes: self.maintained().map_or(0, |promoted| promoted.used_bytes()),
-            promoted_capacity_bytes: self.maintained().map_or(0, |promoted| promoted.capacity_bytes),
+            promoted_bytes: self.owned_cache().map_or(0, |promoted| promoted.used_bytes()),
+            promoted_capacity_bytes: self.owned_cache().map_or(0, |promoted| promoted.capacity_bytes),
             moved_bytes: self.moved_bytes.load(Ordering::Relaxed),
             bucket_requests: bucket.map_or(0, |bucket| bucket.requests()),
             bucket_problem: self.cold.as_ref().and_then(Cold::problem),

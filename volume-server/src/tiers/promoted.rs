@@ -1,7 +1,8 @@
-//! The cache of promoted copies, which one process's warm and cold servers share.
+//! The cache of *promoted copies*: hot-tier copies of frequently read needles. The warm and cold servers of one
+//! process share it.
 //!
-//! Its segments are the volumes of an unsynced store of their own. The least-read one is evicted first, and its most-read
-//! needles are appended again. See docs/design/tiers.md.
+//! The cache is a separate store with async durability, whose volumes are called *segments*. The least-read
+//! segment is evicted first, and its most-read needles are appended to a newer one. See docs/design/tiers.md.
 
 use std::cmp::Reverse;
 use std::collections::hash_map::{Entry, HashMap};
@@ -22,7 +23,7 @@ use hay_common::tiers::HeatSettings;
 use hay_needle::record_len;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
-use super::sketch::{READ, Sketch};
+use super::sketch::{COUNT_PER_READ, Sketch};
 use super::{NeedleId, Tiers, eviction};
 use crate::limits::{
     PROMOTED_SEGMENT_AGE_MAX, PROMOTED_SEGMENTS, PROMOTION_BUFFERED_BYTES_MAX, PROMOTIONS_WAITING_MAX,
@@ -53,9 +54,9 @@ pub struct Promoted {
     clock: SharedClock,
     pub(super) capacity_bytes: u64,
     sketch: Arc<Sketch>,
-    /// The highest count that the last eviction dropped for lack of space. A new needle must exceed it.
+    /// The highest read count that the last eviction dropped for lack of space. A new needle must exceed it.
     threshold: AtomicU16,
-    /// Some needles of each full segment, by which its use is estimated.
+    /// A sample of the needles of each full segment, used to estimate how much the segment is read.
     samples: Mutex<HashMap<VolumeId, Vec<Name>>>,
     /// Oldest first.
     segments: ArcSwap<Vec<VolumeId>>,
@@ -136,7 +137,8 @@ impl Promoted {
         match located.read(span).await {
             Ok(needle) => Some(needle),
             Err(ReadError::Corrupt { .. } | ReadError::Io { .. }) => {
-                // The disk is suspect, so drop the whole segment. Its needles are promoted again when they are read.
+                // The disk is suspect, so drop the whole segment. Its needles are promoted again when they
+                // are read.
                 self.drop_segment(segment).await;
                 None
             }
@@ -159,7 +161,7 @@ impl Promoted {
     ) {
         let count = self.sketch.add(name_of(id), score);
         let is_due = settings.promote_reads > 0
-            && u64::from(count) >= u64::from(settings.promote_reads) * u64::from(READ)
+            && u64::from(count) >= u64::from(settings.promote_reads) * u64::from(COUNT_PER_READ)
             && count > self.threshold.load(Ordering::Relaxed);
         if is_due
             && u64::from(length) <= self.capacity_bytes / 8
@@ -197,8 +199,8 @@ impl Promoted {
         let _ = self.store.blocking(move || store.refresh_space()).await;
     }
 
-    /// Evicts segments that are too old, and copies the queued needles. Returns the bytes written, including those
-    /// that evictions appended again.
+    /// Evicts segments that are too old, and copies the queued needles. Returns the bytes written, including
+    /// those that evictions appended again.
     pub(super) async fn promote(&self, queued: Vec<Promotion>) -> Result<u64, String> {
         let mut written = self.evict_for(0).await?;
         let mut batch: Vec<NewNeedle> = Vec::new();
@@ -245,10 +247,11 @@ impl Promoted {
             if !is_full && age < PROMOTED_SEGMENT_AGE_MAX {
                 break;
             }
-            let (segment, dropped) = if is_full { self.least_read(&infos).await? } else { (oldest, 0) };
-            let kept = self.append_most_read(segment, dropped).await;
+            let (segment, evicted_count_max) =
+                if is_full { self.least_read(&infos).await? } else { (oldest, 0) };
+            let kept_bytes = self.append_most_read(segment, evicted_count_max).await;
             self.drop_segment(segment.id).await;
-            written += kept?;
+            written += kept_bytes?;
         }
         Ok(written)
     }
@@ -258,7 +261,7 @@ impl Promoted {
         let mut samples = self.samples.lock().await;
         samples.retain(|id, _| infos.iter().any(|info| info.id == *id));
         let mut counts = Vec::new();
-        // The newest segment is still being filled.
+        // The newest segment is still being written.
         for info in infos.iter().take((infos.len() - 1).max(1)) {
             if let Entry::Vacant(entry) = samples.entry(info.id) {
                 // A segment that cannot be listed has an empty sample, and is evicted first.
@@ -285,18 +288,22 @@ impl Promoted {
         Ok(names)
     }
 
-    /// Appends a segment's needles with a count above `dropped` to a newer one, up to three quarters of its size.
-    async fn append_most_read(&self, segment: &VolumeInfo, dropped: u16) -> Result<u64, String> {
+    /// Appends a segment's needles with a count above `evicted_count_max` to a newer one, up to three
+    /// quarters of its size.
+    async fn append_most_read(&self, segment: &VolumeInfo, evicted_count_max: u16) -> Result<u64, String> {
         let id = segment.id;
         let names = self.seal_and_list(id).await?.into_iter();
         let mut names: Vec<_> = names.map(|name| (self.sketch.count((name.0, name.1)), name)).collect();
         names.sort_by_key(|(count, _)| Reverse(*count));
-        let (mut kept, mut batch) = (0, Vec::new());
+        let (mut kept_bytes, mut batch) = (0, Vec::new());
         for (count, (key, cookie, length)) in names {
-            if count < READ || count <= dropped || kept + record_len(length) > segment.size_bytes / 4 * 3 {
+            if count < COUNT_PER_READ
+                || count <= evicted_count_max
+                || kept_bytes + record_len(length) > segment.size_bytes / 4 * 3
+            {
                 break;
             }
-            kept += record_len(length);
+            kept_bytes += record_len(length);
             batch.extend(
                 self.store
                     .read(id, key, cookie)
@@ -308,7 +315,7 @@ impl Promoted {
                 self.append(std::mem::take(&mut batch)).await?;
             }
         }
-        self.append(batch).await.map(|()| kept)
+        self.append(batch).await.map(|()| kept_bytes)
     }
 
     async fn drop_segment(&self, id: VolumeId) {

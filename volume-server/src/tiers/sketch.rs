@@ -1,13 +1,13 @@
-//! Approximate read counts of needles in fixed memory: a count-min sketch with conservative updates. A count can
-//! be too high, when needles share counters. Concurrent updates may be lost.
+//! Approximate read counts of needles in fixed memory: a count-min sketch with conservative updates. A count
+//! can be too high, when needles share counters. Concurrent updates may be lost.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use hay_common::ids::{Cookie, NeedleKey};
 use hay_common::tiers::Heat;
 
-/// The count of one whole read.
-pub(super) const READ: u16 = 16;
+/// The amount that one read of a whole needle adds to its count. Partial reads add less.
+pub(super) const COUNT_PER_READ: u16 = 16;
 /// Each needle has one counter for each of these odd multipliers.
 const HASHES: [u64; 4] =
     [0x9e37_79b9_7f4a_7c15, 0xbf58_476d_1ce4_e5b9, 0x94d0_49bb_1331_11eb, 0xd6e8_feb8_6659_fd93];
@@ -35,7 +35,8 @@ impl Sketch {
 
     /// Adds a read's score, rounded up, and returns the new count.
     pub fn add(&self, name: (NeedleKey, Cookie), score: u64) -> u16 {
-        let step = u16::try_from((score * u64::from(READ)).div_ceil(Heat::READ)).unwrap_or(u16::MAX);
+        let step =
+            u16::try_from((score * u64::from(COUNT_PER_READ)).div_ceil(Heat::READ)).unwrap_or(u16::MAX);
         let count = self.count(name).saturating_add(step);
         self.counters(name).for_each(|counter| _ = counter.fetch_max(count, Ordering::Relaxed));
         count
@@ -61,10 +62,11 @@ mod tests {
         for n in 0..5_000 {
             (0..n % 4).for_each(|_| _ = sketch.add(name(n), Heat::READ));
         }
-        assert!((0..5_000).all(|n| sketch.count(name(n)) >= (n % 4) as u16 * READ));
-        let too_high = (0..5_000).filter(|n| sketch.count(name(*n)) > (n % 4) as u16 * READ).count();
+        assert!((0..5_000).all(|n| sketch.count(name(n)) >= (n % 4) as u16 * COUNT_PER_READ));
+        let too_high =
+            (0..5_000).filter(|n| sketch.count(name(*n)) > (n % 4) as u16 * COUNT_PER_READ).count();
         assert!(too_high < 50, "{too_high}");
         sketch.halve();
-        assert_eq!(sketch.add(name(2), 1), READ + 1);
+        assert_eq!(sketch.add(name(2), 1), COUNT_PER_READ + 1);
     }
 }

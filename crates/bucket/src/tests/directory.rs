@@ -1,4 +1,4 @@
-//! What only a `file://` bucket can get wrong.
+//! Tests the failures that are specific to a `file://` bucket.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Failures of a remote bucket, and what reaches the wire, on the mock.
+//! Tests the requests sent to a remote bucket and the handling of its failures, using the mock server.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use object_store::client::{HttpClient, HttpRequestBody};
 
 use super::*;
 use crate::bucket::Operation;
-use crate::limits::{BREAKER_FAILURES, BREAKER_TRIAL_INTERVAL, OTHERS_IN_FLIGHT_MAX, RETRIES_MAX};
+use crate::limits::{BREAKER_FAILURES, BREAKER_TRIAL_INTERVAL, OTHER_CALLS_IN_FLIGHT_MAX, RETRIES_MAX};
 use crate::transport::{Transport, error_code};
 
 const URLS: [&str; 2] = ["gs://archive/hay", "s3://archive/hay"];
@@ -175,20 +175,20 @@ async fn uploads_are_limited_and_do_not_hold_up_gets() {
     let (mock, bucket, _) = start(URLS[0]);
     mock.set_fault(Some(Fault::Hang));
     let mut calls = tokio::task::JoinSet::new();
-    for epoch in 0..OTHERS_IN_FLIGHT_MAX as u64 + 4 {
+    for epoch in 0..OTHER_CALLS_IN_FLIGHT_MAX as u64 + 4 {
         let bucket = bucket.clone();
         calls.spawn(async move { bucket.put(VOLUME, name(epoch + 2), parts("more")).await });
     }
-    wait_for_requests(&mock, OTHERS_IN_FLIGHT_MAX).await;
-    assert_eq!(bucket.requests(), OTHERS_IN_FLIGHT_MAX as u64);
+    wait_for_requests(&mock, OTHER_CALLS_IN_FLIGHT_MAX).await;
+    assert_eq!(bucket.requests(), OTHER_CALLS_IN_FLIGHT_MAX as u64);
     calls.spawn(async move { read(&bucket).await.map(drop) });
-    wait_for_requests(&mock, OTHERS_IN_FLIGHT_MAX + 1).await;
-    assert_eq!(mock.requests()[OTHERS_IN_FLIGHT_MAX].0, "GET");
+    wait_for_requests(&mock, OTHER_CALLS_IN_FLIGHT_MAX + 1).await;
+    assert_eq!(mock.requests()[OTHER_CALLS_IN_FLIGHT_MAX].0, "GET");
 
     // This closes the waiting connections, and the retries succeed.
     mock.set_fault(None);
     calls.join_all().await.into_iter().for_each(Result::unwrap);
-    assert_eq!(mock.objects().len(), OTHERS_IN_FLIGHT_MAX + 5);
+    assert_eq!(mock.objects().len(), OTHER_CALLS_IN_FLIGHT_MAX + 5);
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::mutable::hash_of;
-use super::{Candidates, Lengths, Slot, Totals, location_of, offset_of, to_unit};
+use super::{Candidates, Lengths, Slot, Totals, location_of, offset_of, to_offset_units};
 use crate::{Index, NameHash};
 
 /// Size of one entry in a row: length class and offset / 8.
@@ -13,24 +13,25 @@ const LOCATION_BYTES: usize = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Change {
     pub name: NameHash,
-    unit: u32,
+    offset_units: u32,
     class: Option<u8>,
 }
 
 impl Change {
     /// Applies the changes for one name hash to its row. An empty result means that the row must be deleted.
     pub fn merged(row: &[u8], changes: &[Self]) -> Vec<u8> {
-        let is_changed = |unit| changes.iter().any(|change| change.unit == unit);
-        let unchanged = locations(row).filter(|(_, unit)| !is_changed(*unit));
-        let inserted = changes.iter().filter_map(|change| change.class.map(|class| (class, change.unit)));
+        let is_changed = |offset_units| changes.iter().any(|change| change.offset_units == offset_units);
+        let unchanged = locations(row).filter(|(_, offset_units)| !is_changed(*offset_units));
+        let inserted =
+            changes.iter().filter_map(|change| change.class.map(|class| (class, change.offset_units)));
         let mut all: Vec<_> = unchanged.chain(inserted).collect();
         all.sort_unstable();
         all.into_iter().flat_map(encode_location).collect()
     }
 }
 
-fn encode_location((class, unit): (u8, u32)) -> [u8; LOCATION_BYTES] {
-    let [a, b, c, d] = unit.to_be_bytes();
+fn encode_location((class, offset_units): (u8, u32)) -> [u8; LOCATION_BYTES] {
+    let [a, b, c, d] = offset_units.to_be_bytes();
     [class, a, b, c, d]
 }
 
@@ -73,12 +74,12 @@ impl Changes {
     /// Inserts a needle that is not in the rows. Returns false and changes nothing if the offset is invalid
     /// or the needle was already inserted.
     pub fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool {
-        let Some(unit) = to_unit(offset) else { return false };
-        if self.pending.get(&(name, unit)).is_some_and(Option::is_some) {
+        let Some(offset_units) = to_offset_units(offset) else { return false };
+        if self.pending.get(&(name, offset_units)).is_some_and(Option::is_some) {
             return false;
         }
         let class = Lengths::class(length);
-        self.pending.insert((name, unit), Some(class));
+        self.pending.insert((name, offset_units), Some(class));
         self.totals.record_insert(name, class, length);
         true
     }
@@ -92,20 +93,24 @@ impl Changes {
 
     /// Removes a needle that is known to be in the index.
     pub fn remove_known(&mut self, name: NameHash, offset: u64) {
-        let Some(unit) = to_unit(offset) else { return };
+        let Some(offset_units) = to_offset_units(offset) else { return };
         // Always record the removal: a write that reported failure may still have stored the needle's row.
-        if self.pending.insert((name, unit), None) != Some(None) {
+        if self.pending.insert((name, offset_units), None) != Some(None) {
             self.totals.record_removal(name);
         }
     }
 
     /// Like [`Index::candidates`]. `row` is the stored row for `name`.
     pub fn candidates(&self, name: NameHash, row: &[u8]) -> Candidates {
-        let stored = locations(row).filter(|(_, unit)| !self.pending.contains_key(&(name, *unit)));
+        let stored =
+            locations(row).filter(|(_, offset_units)| !self.pending.contains_key(&(name, *offset_units)));
         let pending = self.pending.range((name, 0)..=(name, u32::MAX));
-        let inserted = pending.filter_map(|((_, unit), class)| class.map(|class| (class, *unit)));
-        let slot =
-            |(class, unit)| Slot { offset: offset_of(unit), length_max: self.totals.lengths.max(class) };
+        let inserted =
+            pending.filter_map(|((_, offset_units), class)| class.map(|class| (class, *offset_units)));
+        let slot = |(class, offset_units)| Slot {
+            offset: offset_of(offset_units),
+            length_max: self.totals.lengths.max(class),
+        };
         let mut slots: Vec<_> = stored.chain(inserted).map(slot).collect();
         slots.sort_unstable_by_key(|slot| slot.offset);
         Candidates::from_sorted(slots)
@@ -113,20 +118,27 @@ impl Changes {
 
     /// Calls `visit` with the offset of each needle in `row` that has no pending change.
     pub fn for_each_row_offset(&self, name: NameHash, row: &[u8], visit: &mut dyn FnMut(u64)) {
-        let unchanged = locations(row).filter(|(_, unit)| !self.pending.contains_key(&(name, *unit)));
-        unchanged.for_each(|(_, unit)| visit(offset_of(unit)));
+        let unchanged =
+            locations(row).filter(|(_, offset_units)| !self.pending.contains_key(&(name, *offset_units)));
+        unchanged.for_each(|(_, offset_units)| visit(offset_of(offset_units)));
     }
 
     /// Calls `visit` with the offset of each pending insertion in one shard.
     pub fn for_each_pending_offset(&self, shard: usize, visit: &mut dyn FnMut(u64)) {
         let name = |hash| NameHash { shard: shard as u8, hash };
         let pending = self.pending.range((name(0), 0)..=(name(u32::MAX), u32::MAX));
-        pending.filter(|(_, class)| class.is_some()).for_each(|((_, unit), _)| visit(offset_of(*unit)));
+        pending
+            .filter(|(_, class)| class.is_some())
+            .for_each(|((_, offset_units), _)| visit(offset_of(*offset_units)));
     }
 
     /// Returns all changes, sorted by name hash.
     pub fn list(&self) -> Vec<Change> {
-        let change = |(&(name, unit), &class): (&(NameHash, u32), &Option<u8>)| Change { name, unit, class };
+        let change = |(&(name, offset_units), &class): (&(NameHash, u32), &Option<u8>)| Change {
+            name,
+            offset_units,
+            class,
+        };
         self.pending.iter().map(change).collect()
     }
 
@@ -139,8 +151,8 @@ impl Changes {
     pub fn add_shard(&mut self, index: &Index, shard: usize) {
         for entry in index.entries(shard).into_iter().flatten() {
             let name = NameHash { shard: shard as u8, hash: hash_of(&entry) };
-            let (class, unit) = location_of(&entry);
-            self.pending.insert((name, unit), Some(class));
+            let (class, offset_units) = location_of(&entry);
+            self.pending.insert((name, offset_units), Some(class));
         }
     }
 }

@@ -44,8 +44,8 @@ impl Lengths {
         classes.all(|(class, longest)| longest == 0 || Self::class(longest) == class)
     }
 
-    /// The longest length in a pair of adjacent classes. `half` is the class divided by two.
-    pub fn max_of_pair(&self, half: u8) -> u32 {
-        self.max(half * 2).max(self.max(half * 2 + 1))
+    /// The longest length in a pair of adjacent classes. `half_class` is the class divided by two.
+    pub fn max_of_pair(&self, half_class: u8) -> u32 {
+        self.max(half_class * 2).max(self.max(half_class * 2 + 1))
     }
 }

@@ -6,7 +6,9 @@
 //! of an absent name cause a read.
 //!
 //! The first byte of the hash selects one of 256 shards, so growing, packing or checkpointing a shard blocks
-//! other operations only briefly.
+//! other operations only briefly. *Packing* converts a shard to the compact, read-only form of a sealed volume.
+//!
+//! Offsets are stored in units of 8 bytes (`offset_units`), so that they fit in 32 bits.
 
 mod changes;
 mod lengths;
@@ -132,10 +134,10 @@ impl Index {
     /// Inserts a needle. Returns false and changes nothing if the offset is invalid, the entry already exists
     /// or its shard is packed.
     pub fn insert(&mut self, name: NameHash, offset: u64, length: u32) -> bool {
-        let Some(unit) = to_unit(offset) else { return false };
+        let Some(offset_units) = to_offset_units(offset) else { return false };
         let class = Lengths::class(length);
         let Some(Shard::Mutable(shard)) = self.shards.get_mut(usize::from(name.shard)) else { return false };
-        if !shard.insert(name.hash, class, unit) {
+        if !shard.insert(name.hash, class, offset_units) {
             return false;
         }
         self.totals.record_insert(name, class, length);
@@ -146,18 +148,20 @@ impl Index {
     /// returned in the order written.
     pub fn candidates(&self, name: NameHash) -> Candidates {
         let (mut next, mut more) = (None, Vec::new());
-        let mut found = |unit: u32, length_max: u32| {
-            let slot = Slot { offset: offset_of(unit), length_max };
+        let mut add_candidate = |offset_units: u32, length_max: u32| {
+            let slot = Slot { offset: offset_of(offset_units), length_max };
             more.extend(next.replace(slot));
         };
         match self.shards.get(usize::from(name.shard)) {
             Some(Shard::Mutable(shard)) => {
-                shard.find(name.hash).for_each(|(class, unit)| found(unit, self.totals.lengths.max(class)));
+                shard.find(name.hash).for_each(|(class, offset_units)| {
+                    add_candidate(offset_units, self.totals.lengths.max(class))
+                });
             }
             Some(Shard::Packed(shard)) => {
-                shard
-                    .find(name.hash)
-                    .for_each(|(class, unit)| found(unit, self.totals.lengths.max_of_pair(class)));
+                shard.find(name.hash).for_each(|(class, offset_units)| {
+                    add_candidate(offset_units, self.totals.lengths.max_of_pair(class))
+                });
             }
             None => {}
         }
@@ -171,10 +175,10 @@ impl Index {
 
     /// Removes the needle with this name hash at `offset`.
     pub fn remove(&mut self, name: NameHash, offset: u64) -> Option<Slot> {
-        let unit = to_unit(offset)?;
+        let offset_units = to_offset_units(offset)?;
         let length_max = match self.shards.get_mut(usize::from(name.shard))? {
-            Shard::Mutable(shard) => self.totals.lengths.max(shard.remove(name.hash, unit)?),
-            Shard::Packed(shard) => self.totals.lengths.max_of_pair(shard.remove(name.hash, unit)?),
+            Shard::Mutable(shard) => self.totals.lengths.max(shard.remove(name.hash, offset_units)?),
+            Shard::Packed(shard) => self.totals.lengths.max_of_pair(shard.remove(name.hash, offset_units)?),
         };
         self.totals.record_removal(name);
         Some(Slot { offset, length_max })
@@ -216,7 +220,9 @@ impl Index {
             Some(Shard::Mutable(mutable)) => {
                 mutable.iter().for_each(|entry| visit(offset_of(location_of(&entry).1)));
             }
-            Some(Shard::Packed(packed)) => packed.units().for_each(|unit| visit(offset_of(unit))),
+            Some(Shard::Packed(packed)) => {
+                packed.live_offset_units().for_each(|offset_units| visit(offset_of(offset_units)))
+            }
             None => {}
         }
     }
@@ -236,8 +242,8 @@ impl Index {
             Shard::Mutable(mutable) => mutable.heap_bytes(),
             Shard::Packed(packed) => packed.heap_bytes(),
         };
-        let ours = size_of::<Self>() + size_of_val(&*self.shards) + size_of_val(self.totals.digests());
-        ours + self.shards.iter().map(heap).sum::<usize>()
+        let fixed_bytes = size_of::<Self>() + size_of_val(&*self.shards) + size_of_val(self.totals.digests());
+        fixed_bytes + self.shards.iter().map(heap).sum::<usize>()
     }
 
     /// Compares one shard with the same shard of `other`, to verify a checkpoint. Both indexes must be
@@ -246,7 +252,7 @@ impl Index {
         let mut differences = Differences::default();
         let mut ours = self.entries(shard).into_iter().flatten().peekable();
         let mut theirs = other.entries(shard).into_iter().flatten().peekable();
-        let target = |entry: Entry| offset_of(location_of(&entry).1);
+        let entry_offset = |entry: Entry| offset_of(location_of(&entry).1);
         loop {
             let order = match (ours.peek(), theirs.peek()) {
                 (Some(one), Some(another)) => one.cmp(another),
@@ -257,11 +263,11 @@ impl Index {
             // Both sides are sorted, so the smaller entry has no match on the other side.
             if order.is_le() {
                 let entry = ours.next().filter(|_| order.is_lt());
-                differences.only_self.extend(entry.map(target));
+                differences.only_self.extend(entry.map(entry_offset));
             }
             if order.is_ge() {
                 let entry = theirs.next().filter(|_| order.is_gt());
-                differences.only_other.extend(entry.map(target));
+                differences.only_other.extend(entry.map(entry_offset));
             }
         }
     }
@@ -291,7 +297,7 @@ impl Index {
         else {
             return false;
         };
-        let is_sorted = entries.windows(2).all(|two| matches!(two, [a, b] if a < b));
+        let is_sorted = entries.windows(2).all(|pair| matches!(pair, [a, b] if a < b));
         if target.len() > 0 || !is_sorted {
             return false;
         }
@@ -305,12 +311,12 @@ impl Index {
 }
 
 /// Converts an offset to units of 8 bytes. Returns `None` if no record can begin there.
-fn to_unit(offset: u64) -> Option<u32> {
+fn to_offset_units(offset: u64) -> Option<u32> {
     let is_valid = offset.is_multiple_of(ALIGN_BYTES as u64)
         && (SUPERBLOCK_BYTES as u64..VOLUME_BYTES_MAX).contains(&offset);
     is_valid.then(|| u32::try_from(offset / ALIGN_BYTES as u64).ok()).flatten()
 }
 
-fn offset_of(unit: u32) -> u64 {
-    u64::from(unit) * ALIGN_BYTES as u64
+fn offset_of(offset_units: u32) -> u64 {
+    u64::from(offset_units) * ALIGN_BYTES as u64
 }

@@ -16,11 +16,11 @@ pub(crate) type Entry = [u8; ENTRY_BYTES];
 pub(crate) const ENTRY_BYTES: usize = 9;
 
 /// Entries per block. With the allocator's 8-byte header, a block is a multiple of its 16-byte granularity.
-const BLOCK: usize = 40;
+const BLOCK_ENTRIES: usize = 40;
 /// Blocks per list before it is split.
-const BLOCKS: usize = 13;
+const LIST_BLOCKS: usize = 13;
 /// The length at which lists are split.
-const LIST_MAX: usize = BLOCKS * BLOCK;
+const LIST_MAX: usize = LIST_BLOCKS * BLOCK_ENTRIES;
 /// Maximum lists per shard. Enough for a volume full of the smallest needles.
 const LISTS_MAX: usize = 8192;
 /// An entry is rarely further than this from its interpolated position in the list.
@@ -35,12 +35,12 @@ pub(crate) struct Mutable(Vec<List>);
 struct List {
     len: usize,
     /// All blocks but the last are full.
-    blocks: SmallVec<[Box<[Entry; BLOCK]>; BLOCKS]>,
+    blocks: SmallVec<[Box<[Entry; BLOCK_ENTRIES]>; LIST_BLOCKS]>,
 }
 
-pub(crate) fn entry(hash: u32, class: u8, unit: u32) -> Entry {
+pub(crate) fn entry(hash: u32, class: u8, offset_units: u32) -> Entry {
     let [a, b, c, d] = hash.to_be_bytes();
-    let [e, f, g, h] = unit.to_be_bytes();
+    let [e, f, g, h] = offset_units.to_be_bytes();
     [a, b, c, d, class, e, f, g, h]
 }
 
@@ -62,16 +62,16 @@ fn list_of(hash: u32, lists: usize) -> usize {
 impl List {
     /// Builds a list from sorted entries.
     fn from_sorted(entries: &[Entry]) -> Self {
-        let blocks = entries.chunks(BLOCK).map(|chunk| {
-            let mut block = Box::new([Entry::default(); BLOCK]);
-            block.iter_mut().zip(chunk).for_each(|(position, entry)| *position = *entry);
+        let blocks = entries.chunks(BLOCK_ENTRIES).map(|chunk| {
+            let mut block = Box::new([Entry::default(); BLOCK_ENTRIES]);
+            block.iter_mut().zip(chunk).for_each(|(target, entry)| *target = *entry);
             block
         });
         Self { len: entries.len(), blocks: blocks.collect() }
     }
 
     fn get(&self, at: usize) -> Option<&Entry> {
-        let entry = self.blocks.get(at / BLOCK)?.get(at % BLOCK);
+        let entry = self.blocks.get(at / BLOCK_ENTRIES)?.get(at % BLOCK_ENTRIES);
         entry.filter(|_| at < self.len)
     }
 
@@ -80,13 +80,13 @@ impl List {
     }
 
     fn insert(&mut self, at: usize, entry: Entry) {
-        if self.len == self.blocks.len() * BLOCK {
-            self.blocks.push(Box::new([Entry::default(); BLOCK]));
+        if self.len == self.blocks.len() * BLOCK_ENTRIES {
+            self.blocks.push(Box::new([Entry::default(); BLOCK_ENTRIES]));
         }
         self.len += 1;
         // The last entry of each block becomes the first of the next one.
-        let (mut from, mut overflow) = (at % BLOCK, entry);
-        for block in self.blocks.iter_mut().skip(at / BLOCK) {
+        let (mut from, mut overflow) = (at % BLOCK_ENTRIES, entry);
+        for block in self.blocks.iter_mut().skip(at / BLOCK_ENTRIES) {
             let tail = block.get_mut(from..).unwrap_or_default();
             tail.rotate_right(1);
             tail.first_mut().into_iter().for_each(|first| mem::swap(first, &mut overflow));
@@ -96,8 +96,8 @@ impl List {
 
     fn remove(&mut self, at: usize) {
         let mut overflow = Entry::default();
-        for (n, block) in self.blocks.iter_mut().enumerate().skip(at / BLOCK).rev() {
-            let from = if n == at / BLOCK { at % BLOCK } else { 0 };
+        for (n, block) in self.blocks.iter_mut().enumerate().skip(at / BLOCK_ENTRIES).rev() {
+            let from = if n == at / BLOCK_ENTRIES { at % BLOCK_ENTRIES } else { 0 };
             let tail = block.get_mut(from..).unwrap_or_default();
             tail.rotate_left(1);
             tail.last_mut().into_iter().for_each(|last| mem::swap(last, &mut overflow));
@@ -107,7 +107,7 @@ impl List {
 
     fn truncate(&mut self, len: usize) {
         self.len = len;
-        self.blocks.truncate(len.div_ceil(BLOCK));
+        self.blocks.truncate(len.div_ceil(BLOCK_ENTRIES));
     }
 
     /// Returns the number of leading entries that satisfy `is_before`. `hash` is the hash being sought, and
@@ -117,8 +117,8 @@ impl List {
     /// distributed hash. A plain binary search would take six cache misses in sequence.
     fn position(&self, lists: usize, hash: u32, is_before: impl Fn(&Entry) -> bool) -> usize {
         // The relative position of the hash within this list's range.
-        let share = u64::from(hash.wrapping_mul(lists as u32));
-        let estimate = ((share * self.len as u64) >> u32::BITS) as usize;
+        let fraction = u64::from(hash.wrapping_mul(lists as u32));
+        let estimate = ((fraction * self.len as u64) >> u32::BITS) as usize;
         let precedes = |at: usize| self.get(at).is_some_and(&is_before);
         let (mut from, mut to, mut step) = (estimate, estimate, INTERPOLATION_ERROR);
         while from > 0 && !precedes(from - 1) {
@@ -139,11 +139,11 @@ impl Mutable {
     /// Builds a shard from sorted entries.
     pub fn from_sorted(entries: &[Entry]) -> Self {
         let count = entries.len().div_ceil(LIST_MAX).next_power_of_two().min(LISTS_MAX);
-        let mut left = entries;
+        let mut remaining = entries;
         let lists = (0..count).map(|n| {
             let belongs = |entry: &Entry| list_of(hash_of(entry), count) <= n;
-            let (list_entries, others) = left.split_at(left.partition_point(belongs));
-            left = others;
+            let (list_entries, others) = remaining.split_at(remaining.partition_point(belongs));
+            remaining = others;
             List::from_sorted(list_entries)
         });
         Self(lists.collect())
@@ -156,7 +156,7 @@ impl Mutable {
     /// Heap bytes, including spare capacity.
     pub fn heap_bytes(&self) -> usize {
         let blocks = self.0.iter().map(|list| list.blocks.len()).sum::<usize>();
-        blocks * size_of::<[Entry; BLOCK]>() + self.0.capacity() * size_of::<List>()
+        blocks * size_of::<[Entry; BLOCK_ENTRIES]>() + self.0.capacity() * size_of::<List>()
     }
 
     /// Iterates in sorted order.
@@ -165,12 +165,12 @@ impl Mutable {
     }
 
     /// Returns false if the entry already exists.
-    pub fn insert(&mut self, hash: u32, class: u8, unit: u32) -> bool {
+    pub fn insert(&mut self, hash: u32, class: u8, offset_units: u32) -> bool {
         if self.0.is_empty() {
             *self = Self::from_sorted(&[]);
         }
         self.split_if_long(hash);
-        let (lists, new) = (self.0.len(), entry(hash, class, unit));
+        let (lists, new) = (self.0.len(), entry(hash, class, offset_units));
         let Some(list) = self.0.get_mut(list_of(hash, lists)) else { return false };
         let at = list.position(lists, hash, |entry| *entry < new);
         if list.get(at) == Some(&new) {
@@ -190,9 +190,9 @@ impl Mutable {
     }
 
     /// Returns the length class of the removed entry.
-    pub fn remove(&mut self, hash: u32, unit: u32) -> Option<u8> {
-        let (class, _) = self.find(hash).find(|(_, at)| *at == unit)?;
-        let (lists, old) = (self.0.len(), entry(hash, class, unit));
+    pub fn remove(&mut self, hash: u32, offset_units: u32) -> Option<u8> {
+        let (class, _) = self.find(hash).find(|(_, at)| *at == offset_units)?;
+        let (lists, old) = (self.0.len(), entry(hash, class, offset_units));
         let list = self.0.get_mut(list_of(hash, lists))?;
         list.remove(list.position(lists, hash, |entry| *entry < old));
         Some(class)
@@ -229,11 +229,11 @@ mod tests {
             for len in [0, 1, 2, 17, 500] {
                 let entries: Vec<_> = (0..len).map(|n| entry(first + n * step, 3, 600 + n)).collect();
                 let list = List::from_sorted(&entries);
-                let estimate = entries
+                let probes = entries
                     .iter()
                     .map(hash_of)
                     .flat_map(|hash| [hash.saturating_sub(1), hash, hash.saturating_add(1)]);
-                for (hash, lists) in estimate.chain([0, u32::MAX]).flat_map(|hash| [(hash, 1), (hash, 64)]) {
+                for (hash, lists) in probes.chain([0, u32::MAX]).flat_map(|hash| [(hash, 1), (hash, 64)]) {
                     let is_before = |entry: &Entry| hash_of(entry) < hash;
                     let found = list.position(lists, hash, is_before);
                     let expected = entries.partition_point(is_before);
@@ -246,26 +246,26 @@ mod tests {
     #[test]
     fn block_list_matches_a_vec() {
         let random = SeededRandom::shared(1);
-        let draw = |stored: usize| (random.u64() % stored as u64) as usize;
+        let random_below = |bound: usize| (random.u64() % bound as u64) as usize;
         let (mut list, mut expected) = (List::default(), Vec::new());
         // Grow the list beyond its inline block capacity, then shrink it until nearly empty.
-        for (steps, shrinks) in [(1_500, 1), (6_000, 9)] {
+        for (steps, removals_in_ten) in [(1_500, 1), (6_000, 9)] {
             for n in 0..steps {
-                if draw(10) >= shrinks {
-                    let at = draw(expected.len() + 1);
+                if random_below(10) >= removals_in_ten {
+                    let at = random_below(expected.len() + 1);
                     list.insert(at, entry(n, 3, 600));
                     expected.insert(at, entry(n, 3, 600));
                 } else if !expected.is_empty() {
-                    let at = draw(expected.len());
+                    let at = random_below(expected.len());
                     list.remove(at);
                     expected.remove(at);
                 }
-                assert_eq!(list.blocks.len(), expected.len().div_ceil(BLOCK));
+                assert_eq!(list.blocks.len(), expected.len().div_ceil(BLOCK_ENTRIES));
                 if n % 50 == 0 {
                     assert!(list.iter().eq(&expected));
                 }
             }
         }
-        assert!(expected.len() < BLOCK && list.iter().eq(&expected));
+        assert!(expected.len() < BLOCK_ENTRIES && list.iter().eq(&expected));
     }
 }

@@ -15,9 +15,9 @@ const ENTRY_BITS: usize = 52;
 const ENTRY_MASK: u64 = (1 << ENTRY_BITS) - 1;
 const TAG_BITS: u32 = 13;
 /// Average number of entries per bucket.
-const BUCKET: usize = 6;
+const BUCKET_ENTRIES: usize = 6;
 /// Buckets per group. A group has about 100 entries, and never more than 255.
-const GROUP: usize = 16;
+const GROUP_BUCKETS: usize = 16;
 
 /// The bounds of several buckets, small enough to fetch with one memory access.
 #[derive(Debug, Clone, Copy, Default)]
@@ -25,7 +25,7 @@ struct Group {
     /// The number of entries in earlier groups.
     before: u32,
     /// The end of each bucket, relative to `before`.
-    ends: [u8; GROUP],
+    ends: [u8; GROUP_BUCKETS],
 }
 
 #[derive(Debug, Clone)]
@@ -37,25 +37,26 @@ pub(super) struct Packed {
 }
 
 /// Encodes an entry.
-fn word(tag: u32, half_class: u8, unit: u32) -> u64 {
-    u64::from(tag) << 39 | u64::from(half_class & 0x7f) << 32 | u64::from(unit)
+fn word(tag: u32, half_class: u8, offset_units: u32) -> u64 {
+    u64::from(tag) << 39 | u64::from(half_class & 0x7f) << 32 | u64::from(offset_units)
 }
 
 impl Packed {
     /// Packs `len` sorted entries. Returns `None` if the hashes are so skewed that a group overflows.
     pub fn from_sorted(len: usize, entries: impl Iterator<Item = Entry>) -> Option<Self> {
-        let buckets = len.div_ceil(BUCKET).max(1);
+        let buckets = len.div_ceil(BUCKET_ENTRIES).max(1);
         let mut packed = Self {
             entries: vec![0; (len * ENTRY_BITS).div_ceil(8) + 8].into(),
-            groups: vec![Group::default(); buckets.div_ceil(GROUP)].into(),
+            groups: vec![Group::default(); buckets.div_ceil(GROUP_BUCKETS)].into(),
             buckets,
         };
         for (n, entry) in entries.enumerate() {
             let (bucket, tag) = packed.bucket_and_tag(hash_of(&entry));
-            let count = packed.groups.get_mut(bucket / GROUP)?.ends.get_mut(bucket % GROUP)?;
+            let count =
+                packed.groups.get_mut(bucket / GROUP_BUCKETS)?.ends.get_mut(bucket % GROUP_BUCKETS)?;
             *count = count.checked_add(1)?;
-            let (class, unit) = location_of(&entry);
-            packed.set(n, word(tag, class / 2, unit));
+            let (class, offset_units) = location_of(&entry);
+            packed.set(n, word(tag, class / 2, offset_units));
         }
         let mut before = 0;
         for group in &mut packed.groups {
@@ -74,8 +75,8 @@ impl Packed {
         self.entries.len() + size_of_val(&*self.groups)
     }
 
-    /// Returns the bucket and tag. The mapping preserves hash order, so sorted entries fill the buckets in
-    /// sequence.
+    /// Returns the bucket and tag. The mapping preserves hash order, so sorted entries arrive in bucket
+    /// order.
     fn bucket_and_tag(&self, hash: u32) -> (usize, u32) {
         let scaled = u64::from(hash) * self.buckets as u64;
         ((scaled >> 32) as usize, scaled as u32 >> (u32::BITS - TAG_BITS))
@@ -100,9 +101,9 @@ impl Packed {
     }
 
     fn bucket(&self, bucket: usize) -> std::ops::Range<usize> {
-        let Some(group) = self.groups.get(bucket / GROUP) else { return 0..0 };
+        let Some(group) = self.groups.get(bucket / GROUP_BUCKETS) else { return 0..0 };
         let end = |bucket: usize| group.ends.get(bucket).map_or(0, |end| usize::from(*end));
-        let (before, bucket) = (group.before as usize, bucket % GROUP);
+        let (before, bucket) = (group.before as usize, bucket % GROUP_BUCKETS);
         // For the first bucket the index wraps around, and `end` returns 0.
         before + end(bucket.wrapping_sub(1))..before + end(bucket)
     }
@@ -111,7 +112,7 @@ impl Packed {
     /// cache, and in sequence they would cost half as much as a system call. Nothing depends on the value
     /// read here.
     fn prefetch(&self, bucket: usize) {
-        let estimate = bucket * BUCKET * ENTRY_BITS / 8;
+        let estimate = bucket * BUCKET_ENTRIES * ENTRY_BITS / 8;
         black_box(self.entries.get(estimate).copied());
     }
 
@@ -121,26 +122,26 @@ impl Packed {
         let (bucket, tag) = self.bucket_and_tag(hash);
         self.prefetch(bucket);
         let all = self.bucket(bucket).map(|n| (n, self.get(n)));
-        let same = all.filter(move |(_, word)| (word >> 39) as u32 == tag && *word as u32 != 0);
-        same.map(|(n, word)| (n, (word >> 32) as u8 & 0x7f, word as u32))
+        let matches = all.filter(move |(_, word)| (word >> 39) as u32 == tag && *word as u32 != 0);
+        matches.map(|(n, word)| (n, (word >> 32) as u8 & 0x7f, word as u32))
     }
 
     /// Returns the length class / 2 and offset / 8 of each possible match.
     pub fn find(&self, hash: u32) -> impl Iterator<Item = (u8, u32)> + '_ {
-        self.matching(hash).map(|(_, half_class, unit)| (half_class, unit))
+        self.matching(hash).map(|(_, half_class, offset_units)| (half_class, offset_units))
     }
 
     /// Returns offset / 8 of every live entry.
-    pub fn units(&self) -> impl Iterator<Item = u32> + '_ {
+    pub fn live_offset_units(&self) -> impl Iterator<Item = u32> + '_ {
         // The last entry is followed by 8 bytes of padding and too few spare bits for another entry.
-        let locations = self.entries.len().saturating_sub(8) * 8 / ENTRY_BITS;
-        (0..locations).map(|n| self.get(n) as u32).filter(|unit| *unit != 0)
+        let entry_count = self.entries.len().saturating_sub(8) * 8 / ENTRY_BITS;
+        (0..entry_count).map(|n| self.get(n) as u32).filter(|offset_units| *offset_units != 0)
     }
 
     /// Returns the removed entry's length class / 2. Its slot is not reclaimed, because compaction runs
     /// before many accumulate.
-    pub fn remove(&mut self, hash: u32, unit: u32) -> Option<u8> {
-        let (n, half_class, _) = self.matching(hash).find(|(_, _, bit_position)| *bit_position == unit)?;
+    pub fn remove(&mut self, hash: u32, offset_units: u32) -> Option<u8> {
+        let (n, half_class, _) = self.matching(hash).find(|(_, _, candidate)| *candidate == offset_units)?;
         self.set(n, 0);
         Some(half_class)
     }

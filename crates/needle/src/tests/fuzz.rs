@@ -15,32 +15,32 @@ use crate::*;
 /// The largest window that a scan may request.
 const WINDOW_BYTES_MAX: u64 = record_len(NEEDLE_BYTES_MAX as u32);
 
-fn superblocks(bytes: &[u8]) {
+fn check_superblock(bytes: &[u8]) {
     if let Ok(block) = Superblock::decode(bytes) {
         assert_eq!(block.encode(), bytes[..SUPERBLOCK_BYTES]);
     }
 }
 
-fn states(bytes: &[u8]) {
+fn check_state(bytes: &[u8]) {
     if let Ok(state) = State::decode(bytes) {
         assert_eq!(state.encode(), bytes);
     }
 }
 
-fn scrubs(bytes: &[u8]) {
+fn check_scrub(bytes: &[u8]) {
     if let Ok(scrub) = Scrub::decode(bytes, superblock().volume, superblock().incarnation) {
         assert_eq!(scrub.encode().len(), bytes.len());
         assert_eq!(Scrub::decode(&scrub.encode(), scrub.volume, scrub.incarnation), Ok(scrub));
     }
 }
 
-fn checkpoints(bytes: &[u8]) {
+fn check_checkpoint(bytes: &[u8]) {
     let Ok((head, mut index, sections)) = Checkpoint::decode_any(bytes, bytes.len() as u64) else { return };
     // These lengths bound the memory that a read allocates.
     assert!(index.totals().lengths.0.iter().all(|longest| *longest as usize <= 2 * NEEDLE_BYTES_MAX));
     for section in sections {
-        let own = &bytes[section.range.start as usize..section.range.end as usize];
-        if head.load(&section, own, &mut index).is_err() {
+        let own_bytes = &bytes[section.range.start as usize..section.range.end as usize];
+        if head.load(&section, own_bytes, &mut index).is_err() {
             return;
         }
     }
@@ -64,8 +64,8 @@ fn records(bytes: &[u8]) {
             }
             Step::Zeros => ALIGN_BYTES,
             Step::Damage(_) => {
-                let behind = rest.get(ALIGN_BYTES..).unwrap_or_default();
-                let distance = resync(seeds, (at + ALIGN_BYTES) as u64, behind);
+                let following = rest.get(ALIGN_BYTES..).unwrap_or_default();
+                let distance = resync(seeds, (at + ALIGN_BYTES) as u64, following);
                 distance.map_or(rest.len(), |distance| ALIGN_BYTES + distance)
             }
         };
@@ -87,7 +87,7 @@ fn check_record(seeds: Seeds, offset: u64, found: &[u8], header: Header, intact:
 
 /// Replays from `from`, with `synced` bytes known to be durable. Checks that the index matches the records
 /// before any torn tail, and that the outcome claims nothing beyond the file.
-fn replays(seeds: Seeds, bytes: &[u8], from: u64, synced: u64) {
+fn check_replay(seeds: Seeds, bytes: &[u8], from: u64, synced: u64) {
     let len = bytes.len() as u64;
     let (mut index, mut visited) = (Index::new(), Vec::new());
     let (mut windows, mut last, mut times) = (0, None, 0);
@@ -112,7 +112,7 @@ fn replays(seeds: Seeds, bytes: &[u8], from: u64, synced: u64) {
         assert!(outcome.end.is_multiple_of(ALIGN_BYTES as u64), "{outcome:?}");
     }
 
-    let (mut alive, mut counted) = (BTreeMap::new(), 0);
+    let (mut alive, mut record_count) = (BTreeMap::new(), 0);
     for seen in visited.iter().filter(|seen| outcome.torn.is_none_or(|torn| seen.offset < torn)) {
         match seen.header {
             Header::Needle(needle) => {
@@ -128,25 +128,25 @@ fn replays(seeds: Seeds, bytes: &[u8], from: u64, synced: u64) {
             }
             Header::Batch(_) => continue,
         }
-        counted += 1;
+        record_count += 1;
     }
-    assert_eq!((index.len(), outcome.records), (alive.len(), counted));
+    assert_eq!((index.len(), outcome.records), (alive.len(), record_count));
     for (offset, (name, length)) in alive {
         let mut slots = index.candidates(name);
         assert!(slots.any(|slot| slot.offset == offset && slot.length_max >= length), "{offset}");
     }
 }
 
-fn volumes(bytes: &[u8]) {
+fn check_volume(bytes: &[u8]) {
     let (start, len) = (SUPERBLOCK_BYTES as u64, bytes.len() as u64);
     let half = (len / 2).max(start).next_multiple_of(ALIGN_BYTES as u64);
     for (from, synced) in [(start, start), (start, len), (half, half)] {
-        replays(superblock().seeds(), bytes, from, synced);
+        check_replay(superblock().seeds(), bytes, from, synced);
     }
 }
 
-fn journals(bytes: &[u8]) {
-    replays(superblock().seeds().for_journal(), bytes, 0, 0);
+fn check_journal(bytes: &[u8]) {
+    check_replay(superblock().seeds().for_journal(), bytes, 0, 0);
 }
 
 /// Recomputes the checksum at the end of the first `len` bytes.
@@ -165,8 +165,8 @@ fn fix_checkpoint_checksums(bytes: &mut [u8]) {
     seed = crc32c::crc32c_append(seed, &head.volume.0.to_le_bytes());
     seed = crc32c::crc32c_append(seed, &head.covered.to_le_bytes());
     for (shard, section) in (0u32..).zip(sections) {
-        let own = &mut bytes[section.range.start as usize..section.range.end as usize];
-        let (body, sum) = own.split_at_mut(own.len() - 4);
+        let own_bytes = &mut bytes[section.range.start as usize..section.range.end as usize];
+        let (body, sum) = own_bytes.split_at_mut(own_bytes.len() - 4);
         let crc = crc32c::crc32c_append(crc32c::crc32c_append(seed, &shard.to_le_bytes()), body);
         sum.copy_from_slice(&crc.to_le_bytes());
     }
@@ -187,8 +187,8 @@ fn fix_record_checksum(seeds: Seeds, bytes: &mut [u8], at: usize) -> usize {
     let Ok((header, checksum)) = Header::decode(head, seeds, at as u64) else { return ALIGN_BYTES };
     let len = header.record_len() as usize;
     if let (Header::Needle(needle), Some(found)) = (header, bytes.get_mut(at..at + len)) {
-        let (prefix, behind) = found.split_at_mut(prefix_len(needle.length));
-        let (data, padding) = behind.split_at_mut(needle.length as usize);
+        let (prefix, following) = found.split_at_mut(prefix_len(needle.length));
+        let (data, padding) = following.split_at_mut(needle.length as usize);
         let mut checksums = Vec::new();
         BlockChecksums::of([&*data]).encode(checksum, &mut checksums);
         prefix[HEADER_BYTES..].copy_from_slice(&checksums);
@@ -225,10 +225,10 @@ fn batches(seeds: Seeds, bytes: &mut Vec<u8>, choices: &mut Choices) {
             let header = NeedleHeader { key, cookie: COOKIE, codec: 1, length: len as u32 };
             bytes.extend(record(seeds, offset, header, &data));
         }
-        let own = (bytes.len() - start - HEADER_BYTES) as u32;
-        let batch = Batch { synced: start as u64, records, bytes: own, time_ms: 5 };
-        let marker = Header::Batch(batch).encode(seeds, start as u64);
-        bytes[start..start + HEADER_BYTES].copy_from_slice(&marker);
+        let own_bytes = (bytes.len() - start - HEADER_BYTES) as u32;
+        let batch = Batch { synced: start as u64, records, bytes: own_bytes, time_ms: 5 };
+        let batch_header = Header::Batch(batch).encode(seeds, start as u64);
+        bytes[start..start + HEADER_BYTES].copy_from_slice(&batch_header);
     }
 }
 
@@ -271,37 +271,37 @@ fn fuzz(
     seeds: u64,
     file: impl Fn(&mut Choices) -> Vec<u8>,
     fix_checksum: impl Fn(&mut [u8]),
-    holds: impl Fn(&[u8]),
+    check: impl Fn(&[u8]),
 ) {
     each_seed(seeds, |choices| {
         let mut bytes = file(choices);
-        holds(&bytes);
+        check(&bytes);
         damage(&mut bytes, choices);
         if choices.flip() {
             fix_checksum(&mut bytes);
         }
-        holds(&bytes);
+        check(&bytes);
     });
 }
 
 #[test]
 fn fuzz_superblock() {
-    fuzz(4000, |_| superblock().encode(), |bytes| fix_checksum(bytes, SUPERBLOCK_BYTES), superblocks);
+    fuzz(4000, |_| superblock().encode(), |bytes| fix_checksum(bytes, SUPERBLOCK_BYTES), check_superblock);
 }
 
 #[test]
 fn fuzz_state_file() {
-    fuzz(20_000, random_state, |bytes| fix_checksum(bytes, usize::MAX), states);
+    fuzz(20_000, random_state, |bytes| fix_checksum(bytes, usize::MAX), check_state);
 }
 
 #[test]
 fn fuzz_scrub_file() {
-    fuzz(20_000, random_scrub, |bytes| fix_checksum(bytes, usize::MAX), scrubs);
+    fuzz(20_000, random_scrub, |bytes| fix_checksum(bytes, usize::MAX), check_scrub);
 }
 
 #[test]
 fn fuzz_checkpoint() {
-    fuzz(1000, full_checkpoint, fix_checkpoint_checksums, checkpoints);
+    fuzz(1000, full_checkpoint, fix_checkpoint_checksums, check_checkpoint);
 }
 
 #[test]
@@ -309,13 +309,18 @@ fn fuzz_volume_replay() {
     let fix_checksum = |bytes: &mut [u8]| fix_record_checksums(superblock().seeds(), bytes, SUPERBLOCK_BYTES);
     fuzz(2000, volume, fix_checksum, |bytes| {
         records(bytes);
-        volumes(bytes);
+        check_volume(bytes);
     });
 }
 
 #[test]
 fn fuzz_journal_replay() {
-    fuzz(4000, journal, |bytes| fix_record_checksums(superblock().seeds().for_journal(), bytes, 0), journals);
+    fuzz(
+        4000,
+        journal,
+        |bytes| fix_record_checksums(superblock().seeds().for_journal(), bytes, 0),
+        check_journal,
+    );
 }
 
 /// Flips up to three bits, which a CRC32C always detects: its Hamming distance is 4 up to 2^31 bits.

@@ -20,7 +20,7 @@ fn offset(n: u64) -> u64 {
     (n + 600) * 8
 }
 
-fn filled(count: u64) -> Index {
+fn index_with(count: u64) -> Index {
     let mut index = Index::new();
     for n in 0..count {
         assert!(index.insert(name(n), offset(n), 40 + (n % 100) as u32));
@@ -41,16 +41,16 @@ fn lookup(index: &Index, n: u64) -> Option<Slot> {
 
 #[test]
 fn lookups_find_all_needles_with_few_false_positives() {
-    // Fill eight shards as in a volume of four million needles, so that their lists have been split.
+    // Populate eight shards as in a volume of four million needles, so that their lists have been split.
     let all = if cfg!(miri) { 3000 } else { 4_000_000 };
     let sample = |numbers: Range<u64>| numbers.filter(|n| name(*n).shard < 8).collect::<Vec<_>>();
-    let (there, absent) = (sample(0..all), sample(all..2 * all));
-    let count = there.len();
+    let (present, absent) = (sample(0..all), sample(all..2 * all));
+    let count = present.len();
     let mut index = Index::new();
-    assert!(there.iter().all(|n| index.insert(name(*n), offset(*n), 40 + (n % 100) as u32)));
+    assert!(present.iter().all(|n| index.insert(name(*n), offset(*n), 40 + (n % 100) as u32)));
     for form in ["growing", "packed"] {
         assert_eq!(index.len(), count);
-        for &n in &there {
+        for &n in &present {
             let slot = lookup(&index, n).unwrap_or_else(|| panic!("{form}: {n} is lost"));
             let length = 40 + (n % 100) as u32;
             assert!(slot.length_max >= length && slot.length_max <= length * 5 / 4 + 1, "{form}: {slot:?}");
@@ -59,9 +59,12 @@ fn lookups_find_all_needles_with_few_false_positives() {
         let false_positives = absent.iter().filter(|n| index.candidates(name(**n)).next().is_some()).count();
         assert!(false_positives * 1000 <= absent.len(), "{form}: {false_positives} false positives");
         if !cfg!(miri) {
-            let most = if form == "growing" { 12.0 } else { 7.0 };
-            let each = index.memory_bytes() as f64 / count as f64;
-            assert!(each > 6.5 && each <= most, "{form}: {each} bytes per needle");
+            let bytes_max = if form == "growing" { 12.0 } else { 7.0 };
+            let bytes_per_needle = index.memory_bytes() as f64 / count as f64;
+            assert!(
+                bytes_per_needle > 6.5 && bytes_per_needle <= bytes_max,
+                "{form}: {bytes_per_needle} bytes per needle"
+            );
         }
         if form == "growing" {
             pack(&mut index);
@@ -71,7 +74,7 @@ fn lookups_find_all_needles_with_few_false_positives() {
 
 #[test]
 fn packed_index_allows_removal_but_not_insertion() {
-    let mut index = filled(10_000);
+    let mut index = index_with(10_000);
     let digests = index.digests().to_vec();
     pack(&mut index);
     assert_eq!(index.digests(), digests);
@@ -86,7 +89,7 @@ fn packed_index_allows_removal_but_not_insertion() {
 
 #[test]
 fn digests_ignore_insertion_order() {
-    let one = filled(5000);
+    let one = index_with(5000);
     let mut other = Index::new();
     for n in (0..5000).rev() {
         // Another replica stores the same needles at other offsets.
@@ -101,22 +104,22 @@ fn digests_ignore_insertion_order() {
 
 #[test]
 fn differences_list_unmatched_offsets() {
-    let one = filled(5000);
-    let mut other = filled(5000);
+    let one = index_with(5000);
+    let mut other = index_with(5000);
     other.remove(name(77), offset(77));
     other.insert(name(9000), offset(9000), 5);
     // The same needle with another length class appears in both lists.
     other.remove(name(5), offset(5));
     other.insert(name(5), offset(5), 4000);
     let all = (0..Index::SHARDS).map(|shard| one.differences(&other, shard));
-    let (mut here, mut there): (Vec<u64>, Vec<u64>) = (Vec::new(), Vec::new());
+    let (mut only_in_one, mut only_in_other): (Vec<u64>, Vec<u64>) = (Vec::new(), Vec::new());
     all.for_each(|found| {
-        here.extend(found.only_self);
-        there.extend(found.only_other);
+        only_in_one.extend(found.only_self);
+        only_in_other.extend(found.only_other);
     });
-    here.sort_unstable();
-    there.sort_unstable();
-    assert_eq!((here, there), (vec![offset(5), offset(77)], vec![offset(5), offset(9000)]));
+    only_in_one.sort_unstable();
+    only_in_other.sort_unstable();
+    assert_eq!((only_in_one, only_in_other), (vec![offset(5), offset(77)], vec![offset(5), offset(9000)]));
     assert!(other.bounds_lengths_of(&one) && !one.bounds_lengths_of(&other));
 }
 
@@ -148,14 +151,14 @@ fn invalid_offsets_are_rejected() {
 #[test]
 fn checkpoint_restores_the_index_as_of_its_start() {
     let block = superblock();
-    let mut index = filled(100_000);
+    let mut index = index_with(100_000);
     let covered = offset(90_000);
     let head = Checkpoint { volume: block.volume, incarnation: block.incarnation, covered, garbage: 7 };
     let bytes = encode(&head, &index);
     // Nine bytes per needle, so at most 50 bytes of overhead together with the record.
     assert!(bytes.len() < 90_000 * 9 + 4096);
-    let (back, mut loaded) = decode(&bytes, block.volume, block.incarnation).unwrap();
-    assert_eq!((back, loaded.len()), (head, 90_000));
+    let (decoded, mut loaded) = decode(&bytes, block.volume, block.incarnation).unwrap();
+    assert_eq!((decoded, loaded.len()), (head, 90_000));
     assert!((0..100_000).all(|n| lookup(&loaded, n).is_some() == (n < 90_000)));
     // The loaded index accepts more inserts.
     for n in 90_000..100_000 {
@@ -207,19 +210,19 @@ fn memory_per_needle_stays_within_bounds() {
     /// The allocator adds 8 bytes to each block of 360.
     const GROWING_BYTES_MAX: f64 = 12.0 * 360.0 / 368.0;
     let mut index = Index::new();
-    let mut most: [f64; 2] = [0.0; 2];
+    let mut bytes_max: [f64; 2] = [0.0; 2];
     for n in 0..if cfg!(miri) { 0 } else { 1_200_000 } {
         index.insert(name(n), offset(n), 40);
-        let each = |index: &Index| index.memory_bytes() as f64 / index.len() as f64;
+        let bytes_per_needle = |index: &Index| index.memory_bytes() as f64 / index.len() as f64;
         if n >= 100_000 && n % 1_000 == 0 {
-            most[0] = most[0].max(each(&index));
+            bytes_max[0] = bytes_max[0].max(bytes_per_needle(&index));
         }
         if n >= 100_000 && n % 100_000 == 0 {
             let mut sealed = index.clone();
             pack(&mut sealed);
-            most[1] = most[1].max(each(&sealed));
+            bytes_max[1] = bytes_max[1].max(bytes_per_needle(&sealed));
         }
     }
-    println!("at most {most:.2?} bytes per needle, writable and sealed");
-    assert!(most[0] <= GROWING_BYTES_MAX && most[1] <= 7.0);
+    println!("at most {bytes_max:.2?} bytes per needle, writable and sealed");
+    assert!(bytes_max[0] <= GROWING_BYTES_MAX && bytes_max[1] <= 7.0);
 }

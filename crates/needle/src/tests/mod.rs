@@ -29,8 +29,8 @@ const COOKIE: Cookie = Cookie(0xcafe_1234);
 pub(super) fn record(seeds: Seeds, offset: u64, header: NeedleHeader, data: &[u8]) -> Vec<u8> {
     let mut out = Header::Needle(header).encode(seeds, offset).to_vec();
     let checksum = u32::from_le_bytes(*out.last_chunk().unwrap());
-    let (prefix, back) = data.split_at(data.len() / 2);
-    BlockChecksums::of([prefix, back]).encode(checksum, &mut out);
+    let (front, back) = data.split_at(data.len() / 2);
+    BlockChecksums::of([front, back]).encode(checksum, &mut out);
     out.extend_from_slice(data);
     out.resize(record_len(header.length) as usize, 0);
     out
@@ -55,7 +55,7 @@ fn superblock_golden_bytes() {
     assert_eq!(Superblock::decode(&bytes), Ok(superblock()));
 }
 
-fn whole(
+fn decode_data(
     record: &[u8],
     seeds: Seeds,
     offset: u64,
@@ -76,7 +76,7 @@ fn record_golden_bytes() {
             "480251003412fecaa0a1a2a3a4a5a6a7a8a9aaabacadaeaf05000000aa2894f5e693e56f68656c6c6f00000000000000"
         )
     );
-    assert_eq!(whole(&needle, seeds, 4128, KEY, COOKIE), Ok(&b"hello"[..]));
+    assert_eq!(decode_data(&needle, seeds, 4128, KEY, COOKIE), Ok(&b"hello"[..]));
     let long: Vec<u8> = (0..70_000usize).map(|i| (i * 7 % 251) as u8).collect();
     let long = record(seeds, 4128, NeedleHeader { codec: 0, length: 70_000, ..header }, &long);
     assert_eq!(long.len(), 70_040);
@@ -274,16 +274,12 @@ fn unknown_version_is_distinguished_from_corruption() {
         let crc = crc32c::crc32c(&bytes[..body]).to_le_bytes();
         bytes[body..body + 4].copy_from_slice(&crc);
         let block = superblock();
-        let reason_state = [
+        let errors = [
             Superblock::decode(&bytes).err().map(|e| e.to_string()),
             decode(&bytes, block.volume, block.incarnation).err().map(|e| e.to_string()),
             State::decode(&bytes).err().map(|e| e.to_string()),
         ];
-        assert_eq!(
-            reason_state.iter().flatten().filter(|s| s.contains("version is 9")).count(),
-            1,
-            "{reason_state:?}"
-        );
+        assert_eq!(errors.iter().flatten().filter(|s| s.contains("version is 9")).count(), 1, "{errors:?}");
     }
 }
 
@@ -316,21 +312,21 @@ fn needle_decodes_only_with_its_offset_and_name() {
     let header = NeedleHeader { key: KEY, cookie: COOKIE, codec: 0, length: 100 };
     let bytes = record(seeds, 4128, header, &[7; 100]);
     let needed = prefix_len(100) + 100;
-    assert!(whole(&bytes[..needed], seeds, 4128, KEY, COOKIE).is_ok());
+    assert!(decode_data(&bytes[..needed], seeds, 4128, KEY, COOKIE).is_ok());
     for len in 0..needed {
-        assert!(whole(&bytes[..len], seeds, 4128, KEY, COOKIE).is_err(), "cut to {len}");
+        assert!(decode_data(&bytes[..len], seeds, 4128, KEY, COOKIE).is_err(), "cut to {len}");
     }
     for bit in 0..needed * 8 {
         let mut flipped = bytes.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
-        assert!(whole(&flipped, seeds, 4128, KEY, COOKIE).is_err(), "bit {bit}");
+        assert!(decode_data(&flipped, seeds, 4128, KEY, COOKIE).is_err(), "bit {bit}");
     }
     let other = Seeds::new(VolumeId(8), superblock().incarnation);
-    assert!(whole(&bytes, other, 4128, KEY, COOKIE).is_err(), "another volume");
-    assert!(whole(&bytes, seeds.for_journal(), 4128, KEY, COOKIE).is_err(), "the journal");
-    assert!(whole(&bytes, seeds, 4136, KEY, COOKIE).is_err(), "another offset");
-    assert_eq!(whole(&bytes, seeds, 4128, NeedleKey(1), COOKIE), Err(NeedleError::Other));
-    assert_eq!(whole(&bytes, seeds, 4128, KEY, Cookie(1)), Err(NeedleError::Other));
+    assert!(decode_data(&bytes, other, 4128, KEY, COOKIE).is_err(), "another volume");
+    assert!(decode_data(&bytes, seeds.for_journal(), 4128, KEY, COOKIE).is_err(), "the journal");
+    assert!(decode_data(&bytes, seeds, 4136, KEY, COOKIE).is_err(), "another offset");
+    assert_eq!(decode_data(&bytes, seeds, 4128, NeedleKey(1), COOKIE), Err(NeedleError::Other));
+    assert_eq!(decode_data(&bytes, seeds, 4128, KEY, Cookie(1)), Err(NeedleError::Other));
 }
 
 #[test]
@@ -341,15 +337,15 @@ fn every_bit_flip_in_a_multi_block_needle_is_detected() {
     let mut bytes = record(seeds, 4128, header, &data);
     for bit in 0..(prefix_len(header.length) + data.len()) * 8 {
         bytes[bit / 8] ^= 1 << (bit % 8);
-        assert!(whole(&bytes, seeds, 4128, KEY, COOKIE).is_err(), "bit {bit}");
+        assert!(decode_data(&bytes, seeds, 4128, KEY, COOKIE).is_err(), "bit {bit}");
         bytes[bit / 8] ^= 1 << (bit % 8);
     }
-    assert_eq!(whole(&bytes, seeds, 4128, KEY, COOKIE), Ok(&data[..]));
+    assert_eq!(decode_data(&bytes, seeds, 4128, KEY, COOKIE), Ok(&data[..]));
 }
 
 #[test]
 fn average_overhead_is_at_most_forty_bytes() {
     let lengths = 1..=4096u32;
-    let over: u64 = lengths.clone().map(|n| record_len(n) - u64::from(n)).sum();
-    assert!(over <= 40 * lengths.count() as u64);
+    let overhead: u64 = lengths.clone().map(|n| record_len(n) - u64::from(n)).sum();
+    assert!(overhead <= 40 * lengths.count() as u64);
 }

@@ -258,19 +258,19 @@ proptest! {
         } else {
             prop_assert!(outcome.torn.is_some() || outcome.corrupt_count > 0);
         }
-        let hit_to = (at + junk.len()) as u64;
+        let damage_end = (at + junk.len()) as u64;
         let last = *whole.batches.last().unwrap();
-        if hit_to <= last {
+        if damage_end <= last {
             prop_assert_eq!(outcome.torn, None);
             for (key, offset, _) in &whole.needles {
-                if *offset >= hit_to {
+                if *offset >= damage_end {
                     prop_assert!(found(&index, *key).is_some(), "after the damage");
                 }
             }
         }
         if let Some(torn) = outcome.torn {
-            let spared = whole.batches.iter().filter(|b| **b + 32 <= at as u64 || **b >= hit_to).max();
-            prop_assert!(torn >= spared.copied().unwrap_or(0));
+            let last_intact_batch = whole.batches.iter().filter(|b| **b + 32 <= at as u64 || **b >= damage_end).max();
+            prop_assert!(torn >= last_intact_batch.copied().unwrap_or(0));
         }
     }
 
@@ -336,8 +336,8 @@ fn transient_misread_does_not_change_the_outcome() {
     let images =
         [image(&[vec![10, 2000], vec![300], vec![40, 50]], 0), image(&[vec![10], vec![20]], 3 << 20)];
     for image in &images {
-        let (right, _) = replay(&image.bytes, start(), start());
-        for (wrong, junk) in (0..10).flat_map(|wrong| [(wrong, 0), (wrong, 0xa5)]) {
+        let (expected, _) = replay(&image.bytes, start(), start());
+        for (bad_read, junk) in (0..10).flat_map(|bad_read| [(bad_read, 0), (bad_read, 0xa5)]) {
             for from in [0, 32, 100] {
                 let mut index = Index::new();
                 let mut replay =
@@ -345,7 +345,7 @@ fn transient_misread_does_not_change_the_outcome() {
                 let mut reads = 0;
                 while let Some(range) = replay.next_range() {
                     let mut window = image.bytes[range.start as usize..range.end as usize].to_vec();
-                    if reads == wrong {
+                    if reads == bad_read {
                         window.iter_mut().skip(from).for_each(|byte| *byte = junk);
                     }
                     replay.feed(&window, &mut index);
@@ -354,8 +354,8 @@ fn transient_misread_does_not_change_the_outcome() {
                 let found = (replay.finish(), index.len());
                 assert_eq!(
                     found,
-                    (right.clone(), image.needles.len()),
-                    "read {wrong} returns {junk} from byte {from}"
+                    (expected.clone(), image.needles.len()),
+                    "read {bad_read} returns {junk} from byte {from}"
                 );
             }
         }

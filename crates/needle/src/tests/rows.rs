@@ -28,15 +28,15 @@ fn rows_with_changes_match_an_in_memory_index() {
         assert!(!changes.insert(name(n), offset(n), length));
         if n % 3 == 0 {
             // Remove old and new needles, and some that were already removed.
-            let gone = n * 31 % (n + 1);
-            let row = rows.get(&keys.of(name(gone))).cloned().unwrap_or_default();
-            let removed = index.remove(name(gone), offset(gone));
-            assert_eq!(changes.remove(name(gone), offset(gone), &row), removed, "{gone}");
+            let victim = n * 31 % (n + 1);
+            let row = rows.get(&keys.of(name(victim))).cloned().unwrap_or_default();
+            let removed = index.remove(name(victim), offset(victim));
+            assert_eq!(changes.remove(name(victim), offset(victim), &row), removed, "{victim}");
         }
         if n % 250 == 0 {
-            for same in changes.list().chunk_by(|a, b| a.name == b.name) {
-                let row = rows.entry(keys.of(same[0].name)).or_default();
-                *row = Change::merged(row, same);
+            for same_name in changes.list().chunk_by(|a, b| a.name == b.name) {
+                let row = rows.entry(keys.of(same_name[0].name)).or_default();
+                *row = Change::merged(row, same_name);
             }
             rows.retain(|_, row| !row.is_empty());
             if n % 500 == 0 {
@@ -55,18 +55,19 @@ fn rows_with_changes_match_an_in_memory_index() {
     }
     (0..Index::SHARDS)
         .for_each(|shard| changes.for_each_pending_offset(shard, &mut |location| locations.push(location)));
-    let mut wanted = Vec::new();
-    (0..Index::SHARDS).for_each(|shard| index.for_each_offset(shard, &mut |location| wanted.push(location)));
+    let mut expected = Vec::new();
+    (0..Index::SHARDS)
+        .for_each(|shard| index.for_each_offset(shard, &mut |location| expected.push(location)));
     locations.sort_unstable();
-    wanted.sort_unstable();
-    assert_eq!(locations, wanted);
+    expected.sort_unstable();
+    assert_eq!(locations, expected);
 
     // Convert the index to rows and back.
-    let mut taken = Changes::new(index.totals().clone());
-    (0..Index::SHARDS).for_each(|shard| taken.add_shard(&index, shard));
+    let mut converted = Changes::new(index.totals().clone());
+    (0..Index::SHARDS).for_each(|shard| converted.add_shard(&index, shard));
     rows.clear();
-    for same in taken.list().chunk_by(|a, b| a.name == b.name) {
-        rows.insert(keys.of(same[0].name), Change::merged(&[], same));
+    for same_name in converted.list().chunk_by(|a, b| a.name == b.name) {
+        rows.insert(keys.of(same_name[0].name), Change::merged(&[], same_name));
     }
     let mut loaded = Index::for_rows(index.totals());
     for shard in 0..Index::SHARDS {

@@ -5,7 +5,7 @@ use super::*;
 async fn delete(test_server: &TestServer, volume: VolumeId, keys: &[u128]) -> Vec<Option<ErrorCode>> {
     let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
     let filer = Peer { role: Role::Filer, node: NodeId::from_random(2) };
-    let as_filer = direct_volume(test_server.core.clone(), guard, filer);
+    let as_filer = direct_volume(test_server.server_core.clone(), guard, filer);
     let name = |key: &u128| v1::NeedleName { key: NeedleKey(*key).to_wire(), cookie: 9 };
     let request = v1::DeleteBatchRequest { volume: volume.0, needles: keys.iter().map(name).collect() };
     let reply = as_filer.delete_batch(Request::new(request)).await.unwrap().into_inner();
@@ -13,7 +13,7 @@ async fn delete(test_server: &TestServer, volume: VolumeId, keys: &[u128]) -> Ve
 }
 
 async fn on_store(test_server: &TestServer, work: impl FnOnce(&crate::store::Store) + Send + 'static) {
-    let store = test_server.core.store().clone();
+    let store = test_server.server_core.store().clone();
     tokio::task::spawn_blocking(move || work(&store)).await.unwrap();
 }
 
@@ -41,7 +41,7 @@ async fn delete_succeeds_for_present_and_absent_needles() {
 async fn unconfirmed_replica_rejects_deletes() {
     let test_server = test_server().await;
     let shared = VolumeId(9);
-    let own = test_server.core.node();
+    let own = test_server.server_core.node();
     on_store(&test_server, move |store| {
         let members = [own, NodeId::from_random(8)];
         store.create_replica(shared, EPOCH, SizeClass::Small, &members).unwrap();
@@ -67,26 +67,29 @@ async fn listing_reports_needle_times() {
     }
     let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
     let filer = Peer { role: Role::Filer, node: NodeId::from_random(2) };
-    let as_filer = direct_volume(test_server.core.clone(), guard, filer);
-    // A writable volume can be listed only with `as_it_stands`.
-    let ask = v1::ListNeedlesRequest { volume: SMALL.0, limit: 9, ..Default::default() };
-    assert!(as_filer.list_needles(Request::new(ask)).await.is_err());
-    let ask = v1::ListNeedlesRequest { as_it_stands: true, ..ask };
-    assert_eq!(as_filer.list_needles(Request::new(ask)).await.unwrap().into_inner().needles.len(), 3);
+    let as_filer = direct_volume(test_server.server_core.clone(), guard, filer);
+    // A writable volume can be listed only if the caller accepts any state (wire name `as_it_stands`).
+    let list_request = v1::ListNeedlesRequest { volume: SMALL.0, limit: 9, ..Default::default() };
+    assert!(as_filer.list_needles(Request::new(list_request)).await.is_err());
+    let list_request = v1::ListNeedlesRequest { as_it_stands: true, ..list_request };
+    assert_eq!(
+        as_filer.list_needles(Request::new(list_request)).await.unwrap().into_inner().needles.len(),
+        3
+    );
     on_store(&test_server, |store| store.seal(SMALL, EPOCH).unwrap()).await;
-    let (mut from, mut from_ms, mut ages) = (0, 0, Vec::new());
+    let (mut from, mut from_ms, mut stored_times) = (0, 0, Vec::new());
     loop {
         let request =
             v1::ListNeedlesRequest { volume: SMALL.0, from, limit: 1, from_ms, ..Default::default() };
         let page = as_filer.list_needles(Request::new(request)).await.unwrap().into_inner();
-        ages.extend(page.needles.iter().map(|needle| needle.stored_ms));
+        stored_times.extend(page.needles.iter().map(|needle| needle.stored_ms));
         let Some(next) = page.next else { break };
         (from, from_ms) = (next, page.next_ms);
     }
     let after = SystemClock::shared().wall_ms();
     assert!(
-        ages.len() == 3 && ages.iter().all(|ms| (before..=after).contains(ms)),
-        "{before} {ages:?} {after}"
+        stored_times.len() == 3 && stored_times.iter().all(|ms| (before..=after).contains(ms)),
+        "{before} {stored_times:?} {after}"
     );
 }
 

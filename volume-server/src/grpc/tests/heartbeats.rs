@@ -31,20 +31,20 @@ async fn next_report_for(session: &mut Session, volume: VolumeId) -> v1::VolumeR
 async fn create_and_seal_commands_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let (master, mut sessions) = TestMaster::scripted();
-    let core = start(dir.path(), master).await;
-    assert!(core.ready().is_err());
+    let server_core = start(dir.path(), master).await;
+    assert!(server_core.ready().is_err());
     let mut session = sessions.recv().await.unwrap();
     let first = session.report().await;
     assert!(first.full && first.volumes.is_empty() && first.digest == 0);
     assert_eq!(first.free_space_reserve_bytes, Some(0), "the configured value, not the default");
-    assert_eq!(first.node, core.node().to_wire());
+    assert_eq!(first.node, server_core.node().to_wire());
     assert_eq!((first.tier.as_str(), first.address.as_str()), ("hot", "127.0.0.1:1"));
     assert!(first.total_bytes > 0);
 
     session.send(create(SMALL, v1::SizeClass::Small)).await;
     let report = next_report_for(&mut session, SMALL).await;
     assert_eq!((report.epoch, report.state), (3, v1::VolumeState::Writable as i32));
-    assert_eq!(core.ready(), Ok(()));
+    assert_eq!(server_core.ready(), Ok(()));
     // A repeated command causes another report.
     session.send(create(SMALL, v1::SizeClass::Small)).await;
     next_report_for(&mut session, SMALL).await;
@@ -74,29 +74,29 @@ async fn create_and_seal_commands_are_reported() {
     drop(session);
     let mut session = sessions.recv().await.unwrap();
     assert!(session.report().await.full);
-    core.shutdown().await;
+    server_core.shutdown().await;
 }
 
 #[tokio::test]
 async fn unknown_command_is_ignored_and_keeps_the_stream() {
     let dir = tempfile::tempdir().unwrap();
     let (master, mut sessions) = TestMaster::scripted();
-    let core = start(dir.path(), master).await;
+    let server_core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
     session.report().await;
     session.send_unknown_command().await;
     session.send(create(SMALL, v1::SizeClass::Small)).await;
     next_report_for(&mut session, SMALL).await;
-    assert_eq!(core.ready(), Ok(()));
+    assert_eq!(server_core.ready(), Ok(()));
     assert!(sessions.try_recv().is_err(), "on the same stream");
-    core.shutdown().await;
+    server_core.shutdown().await;
 }
 
 #[tokio::test]
 async fn reports_carry_reads_since_the_last_report() {
     let dir = tempfile::tempdir().unwrap();
     let (master, mut sessions) = TestMaster::scripted();
-    let core = start(dir.path(), master).await;
+    let server_core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
     session.send(create(SMALL, v1::SizeClass::Small)).await;
     next_report_for(&mut session, SMALL).await;
@@ -108,10 +108,10 @@ async fn reports_carry_reads_since_the_last_report() {
         vec![data(1, 100)],
         None,
     );
-    assert_eq!(core.store().append(SMALL, vec![needle.unwrap()]).await, [Ok(())]);
+    assert_eq!(server_core.store().append(SMALL, vec![needle.unwrap()]).await, [Ok(())]);
     for round in 1..4 {
         for _ in 0..round {
-            core.store().read(SMALL, NeedleKey(1), hay_common::ids::Cookie(9)).await.unwrap();
+            server_core.store().read(SMALL, NeedleKey(1), hay_common::ids::Cookie(9)).await.unwrap();
         }
         let mut seen = 0;
         while seen < round {
@@ -125,20 +125,20 @@ async fn reports_carry_reads_since_the_last_report() {
 async fn read_count_survives_reopening_for_a_fill() {
     let dir = tempfile::tempdir().unwrap();
     let (master, mut sessions) = TestMaster::scripted();
-    let core = start(dir.path(), master).await;
+    let server_core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
     session.send(create(SMALL, v1::SizeClass::Small)).await;
     next_report_for(&mut session, SMALL).await;
     let cookie = hay_common::ids::Cookie(9);
     let needle = crate::store::NewNeedle::new(EPOCH, NeedleKey(1), cookie, 0, vec![data(1, 100)], None);
-    assert_eq!(core.store().append(SMALL, vec![needle.unwrap()]).await, [Ok(())]);
+    assert_eq!(server_core.store().append(SMALL, vec![needle.unwrap()]).await, [Ok(())]);
     let mut seen = 0;
     for round in 1..4 {
-        core.store().read(SMALL, NeedleKey(1), cookie).await.unwrap();
+        server_core.store().read(SMALL, NeedleKey(1), cookie).await.unwrap();
         while seen < round {
             seen += next_report_for(&mut session, SMALL).await.reads;
         }
-        let (store, epoch) = (core.store().clone(), Epoch(EPOCH.0 + round));
+        let (store, epoch) = (server_core.store().clone(), Epoch(EPOCH.0 + round));
         let fill = move || store.begin_fill(SMALL, epoch, SizeClass::Small, &[NodeId::from_random(1)], 0);
         tokio::task::spawn_blocking(fill).await.unwrap().unwrap();
         loop {
@@ -150,22 +150,22 @@ async fn read_count_survives_reopening_for_a_fill() {
         }
         assert_eq!(seen, round);
     }
-    core.shutdown().await;
+    server_core.shutdown().await;
 }
 
 #[tokio::test]
 async fn heartbeat_panic_marks_the_server_as_stopped() {
     let dir = tempfile::tempdir().unwrap();
     let (master, mut sessions) = TestMaster::scripted();
-    let core = start(dir.path(), master).await;
+    let server_core = start(dir.path(), master).await;
     let _session = sessions.recv().await.unwrap();
-    assert!(core.gone().now_or_never().is_none());
-    core.shutdown().await;
+    assert!(server_core.any_task_ended().now_or_never().is_none());
+    server_core.shutdown().await;
     let dir = tempfile::tempdir().unwrap();
-    let core = start(dir.path(), TestMaster::faulty()).await;
-    core.gone().await;
-    assert!(core.ready().unwrap_err().contains("has stopped"));
-    core.shutdown().await;
+    let server_core = start(dir.path(), TestMaster::faulty()).await;
+    server_core.any_task_ended().await;
+    assert!(server_core.ready().unwrap_err().contains("has stopped"));
+    server_core.shutdown().await;
 }
 
 #[tokio::test]
@@ -173,13 +173,13 @@ async fn slow_disk_does_not_delay_reports() {
     let dir = tempfile::tempdir().unwrap();
     let (master, mut sessions) = TestMaster::scripted();
     let disk = FaultyDisk::default();
-    let core = start_on(dir.path(), Arc::new(disk.clone()), master).await;
+    let server_core = start_on(dir.path(), Arc::new(disk.clone()), master).await;
     let mut session = sessions.recv().await.unwrap();
     for volume in [SMALL, LARGE] {
         session.send(create(volume, v1::SizeClass::Small)).await;
         next_report_for(&mut session, volume).await;
     }
-    disk.hold(Call::Publish, "7.state");
+    disk.block_calls(Call::Publish, "7.state");
     session.send(Command::Seal(v1::SealVolume { volume: SMALL.0, epoch: 4 })).await;
     // Repeat the command while it is running.
     for epoch in [4, 4, 4] {
@@ -204,7 +204,7 @@ async fn slow_disk_does_not_delay_reports() {
             break;
         }
     }
-    core.shutdown().await;
+    server_core.shutdown().await;
 }
 
 /// A confirmation for a volume that was sealed while the server was down.
@@ -223,7 +223,7 @@ async fn failed_confirmation_is_retried() {
     let dir = tempfile::tempdir().unwrap();
     let (master, mut sessions) = TestMaster::scripted();
     let disk = FaultyDisk::default();
-    let core = start_on(dir.path(), Arc::new(disk.clone()), master).await;
+    let server_core = start_on(dir.path(), Arc::new(disk.clone()), master).await;
     let mut session = sessions.recv().await.unwrap();
     session.send(create(SMALL, v1::SizeClass::Small)).await;
     next_report_for(&mut session, SMALL).await;
@@ -242,14 +242,14 @@ async fn failed_confirmation_is_retried() {
             break;
         }
     }
-    core.shutdown().await;
+    server_core.shutdown().await;
 }
 
 #[tokio::test]
 async fn silent_master_is_abandoned_quickly() {
     let dir = tempfile::tempdir().unwrap();
     let (master, mut sessions) = TestMaster::scripted();
-    let core = start(dir.path(), master).await;
+    let server_core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
     session.report().await;
     // Act like a paused or partitioned master: receive reports but never answer.
@@ -259,7 +259,7 @@ async fn silent_master_is_abandoned_quickly() {
     }
     assert!(unanswered <= 5, "{unanswered} reports, one each second");
     assert!(sessions.recv().await.unwrap().report().await.full);
-    core.shutdown().await;
+    server_core.shutdown().await;
 }
 
 /// A confirmation that this server is a full member of the volume.
@@ -279,11 +279,11 @@ fn confirm_member(volume: VolumeId) -> Command {
 async fn rejected_server_accepts_no_appends_and_reports_no_absence() {
     let dir = tempfile::tempdir().unwrap();
     let (master, mut sessions) = TestMaster::scripted();
-    let core = start(dir.path(), master).await;
+    let server_core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
     session.send(create(LARGE, v1::SizeClass::Large)).await;
     next_report_for(&mut session, LARGE).await;
-    let others = [core.node(), NodeId::from_random(50)]
+    let others = [server_core.node(), NodeId::from_random(50)]
         .map(|node| v1::VolumePeer { node: node.to_wire(), address: "elsewhere:1".to_owned() });
     let shared = v1::CreateVolume {
         volume: SMALL.0,
@@ -294,54 +294,54 @@ async fn rejected_server_accepts_no_appends_and_reports_no_absence() {
     };
     session.send(Command::Create(shared)).await;
     next_report_for(&mut session, SMALL).await;
-    let may = |volume: VolumeId| {
-        let state = core.store().state(volume).unwrap();
-        let forwarding = core.replication.may_forward(volume, &state);
-        assert_eq!(forwarding.is_ok(), core.replication.may_report_absent(volume), "{volume}");
+    let is_usable = |volume: VolumeId| {
+        let state = server_core.store().state(volume).unwrap();
+        let forwarding = server_core.replication.may_forward(volume, &state);
+        assert_eq!(forwarding.is_ok(), server_core.replication.may_report_absent(volume), "{volume}");
         forwarding.is_ok()
     };
     let append = |key: u128| {
         let cookie = hay_common::ids::Cookie(9);
         let needle = crate::store::NewNeedle::new(EPOCH, NeedleKey(key), cookie, 0, vec![data(1, 9)], None);
-        core.replication.append(LARGE, vec![needle.unwrap()])
+        server_core.replication.append(LARGE, vec![needle.unwrap()])
     };
-    assert!(may(SMALL) && may(LARGE));
+    assert!(is_usable(SMALL) && is_usable(LARGE));
     assert_eq!(append(1).await, [Ok(())]);
 
     // A rejection by a follower, or for a bad credential, does not affect the volumes.
-    for passing in [ErrorCode::NotLeader, ErrorCode::CredentialRefused] {
-        session.refuse(passing).await;
+    for transient_code in [ErrorCode::NotLeader, ErrorCode::CredentialRefused] {
+        session.refuse(transient_code).await;
         session = sessions.recv().await.unwrap();
-        assert!(may(SMALL) && may(LARGE), "{passing}");
-        assert_eq!(core.ready().is_err(), passing == ErrorCode::CredentialRefused);
+        assert!(is_usable(SMALL) && is_usable(LARGE), "{transient_code}");
+        assert_eq!(server_core.ready().is_err(), transient_code == ErrorCode::CredentialRefused);
         session.report().await;
     }
     session.refuse(ErrorCode::Forbidden).await;
     let mut session = sessions.recv().await.unwrap();
-    assert!(!may(SMALL) && !may(LARGE));
-    assert!(core.ready().unwrap_err().contains("reject this server"));
+    assert!(!is_usable(SMALL) && !is_usable(LARGE));
+    assert!(server_core.ready().unwrap_err().contains("reject this server"));
     assert_eq!(append(2).await, [Err(crate::store::AppendError::Unconfirmed(LARGE))]);
-    core.store().read(LARGE, NeedleKey(1), hay_common::ids::Cookie(9)).await.unwrap();
+    server_core.store().read(LARGE, NeedleKey(1), hay_common::ids::Cookie(9)).await.unwrap();
 
     // The other process is gone, and the masters accept this one again.
     session.report().await;
-    while core.ready().is_err() {
+    while server_core.ready().is_err() {
         session.report().await;
     }
-    assert!(may(LARGE) && !may(SMALL), "a replicated volume needs a new confirmation");
+    assert!(is_usable(LARGE) && !is_usable(SMALL), "a replicated volume needs a new confirmation");
     assert_eq!(append(2).await, [Ok(())]);
     session.send(confirm_member(SMALL)).await;
-    while !may(SMALL) {
+    while !is_usable(SMALL) {
         session.report().await;
     }
-    core.shutdown().await;
+    server_core.shutdown().await;
 }
 
 #[tokio::test]
 async fn dropped_volume_is_deleted_only_if_empty() {
     let dir = tempfile::tempdir().unwrap();
     let (master, mut sessions) = TestMaster::scripted();
-    let core = start(dir.path(), master).await;
+    let server_core = start(dir.path(), master).await;
     let mut session = sessions.recv().await.unwrap();
     for (volume, class) in [(SMALL, v1::SizeClass::Small), (LARGE, v1::SizeClass::Large)] {
         session.send(create(volume, class)).await;
@@ -349,18 +349,19 @@ async fn dropped_volume_is_deleted_only_if_empty() {
     }
     let cookie = hay_common::ids::Cookie(9);
     let needle = crate::store::NewNeedle::new(EPOCH, NeedleKey(1), cookie, 0, vec![data(1, 9)], None);
-    assert_eq!(core.store().append(LARGE, vec![needle.unwrap()]).await, [Ok(())]);
-    let gone = |volume: VolumeId| v1::ConfirmedVolume {
+    assert_eq!(server_core.store().append(LARGE, vec![needle.unwrap()]).await, [Ok(())]);
+    // Wire names: `stranger` means not a member, and `gone` that the volume was dropped.
+    let dropped = |volume: VolumeId| v1::ConfirmedVolume {
         volume: volume.0,
         state: v1::VolumeState::Sealed.into(),
         stranger: true,
         gone: true,
         ..v1::ConfirmedVolume::default()
     };
-    let command = v1::ConfirmVolumes { volumes: vec![gone(LARGE), gone(SMALL)] };
+    let command = v1::ConfirmVolumes { volumes: vec![dropped(LARGE), dropped(SMALL)] };
     session.send(Command::Confirm(command)).await;
     while session.report().await.removed != [SMALL.0] {}
-    assert!(core.store().state(SMALL).is_none());
-    core.store().read(LARGE, NeedleKey(1), cookie).await.unwrap();
-    core.shutdown().await;
+    assert!(server_core.store().state(SMALL).is_none());
+    server_core.store().read(LARGE, NeedleKey(1), cookie).await.unwrap();
+    server_core.shutdown().await;
 }

@@ -1,25 +1,25 @@
-//! Tests requesting background jobs through the service.
+//! Tests requests for maintenance tasks, which the protocol calls chores.
 
 use std::time::Duration;
 
 use super::*;
 
 impl TestServer {
-    async fn chore(
+    async fn request_task(
         &self,
         volume: u32,
         kind: v1::ChoreKind,
-        only_look: bool,
+        is_status_query: bool,
     ) -> Result<v1::ChoreReply, ErrorCode> {
-        let request = v1::ChoreRequest { volume, kind: kind.into(), only_look };
+        let request = v1::ChoreRequest { volume, kind: kind.into(), only_look: is_status_query };
         let reply = self.volume.chore(Request::new(request)).await;
         reply.map(tonic::Response::into_inner).map_err(|status| to_failure(&status).code)
     }
 
-    /// Polls until the job ends.
+    /// Polls until the task ends.
     async fn wait_for_task(&self, volume: u32, kind: v1::ChoreKind) -> v1::ChoreReply {
         loop {
-            let reply = self.chore(volume, kind, true).await.unwrap();
+            let reply = self.request_task(volume, kind, true).await.unwrap();
             if matches!(reply.state(), v1::ChoreState::Done | v1::ChoreState::Failed) {
                 return reply;
             }
@@ -34,18 +34,18 @@ async fn requested_scrub_runs_and_reports_its_result() {
     test_server.append(&test_server.lease, vec![item(SMALL, 1, data(1, 900))]).await.unwrap();
     let kind = v1::ChoreKind::Verify;
     // This volume is empty, so it is never scrubbed automatically.
-    let before = test_server.chore(LARGE.0, kind, true).await.unwrap();
+    let before = test_server.request_task(LARGE.0, kind, true).await.unwrap();
     assert_eq!(
         (before.state(), before.ended_ms),
         (v1::ChoreState::Unspecified, 0),
         "a status query starts no task"
     );
-    let begun = test_server.chore(SMALL.0, kind, false).await.unwrap();
+    let begun = test_server.request_task(SMALL.0, kind, false).await.unwrap();
     assert_ne!(begun.state(), v1::ChoreState::Unspecified);
     let ended = test_server.wait_for_task(SMALL.0, kind).await;
     assert_eq!((ended.state(), ended.damaged), (v1::ChoreState::Done, 0), "{ended:?}");
     assert!(ended.ended_ms > 0 && !ended.result.is_empty(), "{ended:?}");
-    test_server.core.shutdown().await;
+    test_server.server_core.shutdown().await;
 }
 
 #[tokio::test]
@@ -57,12 +57,12 @@ async fn invalid_maintenance_requests_are_rejected() {
         (SMALL.0, v1::ChoreKind::Compact, ErrorCode::PreconditionFailed),
         (SMALL.0, v1::ChoreKind::Unspecified, ErrorCode::InvalidArgument),
     ] {
-        assert_eq!(test_server.chore(volume, kind, false).await, Err(code), "{volume} {kind:?}");
+        assert_eq!(test_server.request_task(volume, kind, false).await, Err(code), "{volume} {kind:?}");
     }
     let other_role = Peer { role: Role::Filer, node: NodeId::from_random(1) };
     let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
-    let volume = direct_volume(test_server.core.clone(), guard, other_role);
+    let volume = direct_volume(test_server.server_core.clone(), guard, other_role);
     let refused = volume.chore(Request::new(v1::ChoreRequest::default())).await.unwrap_err();
     assert_eq!(to_failure(&refused).code, ErrorCode::Forbidden);
-    test_server.core.shutdown().await;
+    test_server.server_core.shutdown().await;
 }

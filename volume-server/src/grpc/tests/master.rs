@@ -22,10 +22,10 @@ impl Session {
     /// Receives and acknowledges the next report.
     pub async fn report(&mut self) -> v1::HeartbeatReport {
         let report = self.reports.next().await.unwrap().unwrap();
-        let last_contact =
+        let acknowledgement =
             Command::Acknowledge(v1::Acknowledge { sequence: report.sequence, ..Default::default() });
         // If the channel is full, the server already has messages from its master.
-        let _ = self.commands.try_send(Ok(v1::HeartbeatCommand { command: Some(last_contact) }));
+        let _ = self.commands.try_send(Ok(v1::HeartbeatCommand { command: Some(acknowledgement) }));
         report
     }
 

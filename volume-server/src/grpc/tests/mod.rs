@@ -62,15 +62,15 @@ async fn start_on(dir: &std::path::Path, disk: SharedDisk, master: Arc<TestMaste
 
 struct TestServer {
     _dir: tempfile::TempDir,
-    core: Arc<VolumeServer>,
+    server_core: Arc<VolumeServer>,
     volume: DynVolume,
     lease: Bytes,
 }
 
 async fn test_server() -> TestServer {
     let dir = tempfile::tempdir().unwrap();
-    let core = start(dir.path(), TestMaster::silent()).await;
-    let store = core.store().clone();
+    let server_core = start(dir.path(), TestMaster::silent()).await;
+    let store = server_core.store().clone();
     tokio::task::spawn_blocking(move || {
         store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
         store.create(LARGE, EPOCH, SizeClass::Large).unwrap();
@@ -79,14 +79,14 @@ async fn test_server() -> TestServer {
     .unwrap();
     let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
     let peer = Peer { role: Role::Gateway, node: NodeId::from_random(1) };
-    let volume = direct_volume(core.clone(), guard, peer);
+    let volume = direct_volume(server_core.clone(), guard, peer);
     let token = LeaseToken {
         cluster: key().cluster(),
         volumes: vec![(SMALL, EPOCH), (LARGE, EPOCH)],
         // Long expired. Fencing relies on epochs, not on lease expiry.
         expires_ms: 1,
     };
-    TestServer { _dir: dir, core, volume, lease: token.sign(&key()) }
+    TestServer { _dir: dir, server_core, volume, lease: token.sign(&key()) }
 }
 
 fn data(seed: usize, len: usize) -> Bytes {
@@ -180,7 +180,7 @@ async fn batches_succeed_and_fail_item_by_item() {
     use ErrorCode::{InvalidArgument, NeedleExists, StaleEpoch};
     let stale = Some(StaleEpoch);
     assert_eq!(answers, [None, None, Some(NeedleExists), stale, stale, Some(InvalidArgument), None]);
-    let wanted = vec![
+    let expected = vec![
         read_item(SMALL, 1, 0, 0),
         read_item(LARGE, 2, 10, 20),
         read_item(SMALL, 3, 0, 0),
@@ -189,7 +189,7 @@ async fn batches_succeed_and_fail_item_by_item() {
         read_item(SMALL, 6, 0, 0),
     ];
     let reply =
-        test_server.volume.read_batch(Request::new(v1::ReadBatchRequest { items: wanted })).await.unwrap();
+        test_server.volume.read_batch(Request::new(v1::ReadBatchRequest { items: expected })).await.unwrap();
     let results = reply.into_inner().results;
     assert_eq!((results[0].data.clone(), results[0].codec), (data(1, 4096), 3));
     assert_eq!(results[1].data, data(2, 100).slice(10..30));
@@ -214,60 +214,65 @@ async fn append_requires_a_valid_lease() {
         test_server.append(&only_small, vec![item(LARGE, 1, data(1, 10))]).await,
         Ok(vec![Some(ErrorCode::StaleEpoch)])
     );
-    assert_eq!(test_server.core.store().infos().iter().map(|i| i.needles).sum::<u64>(), 0);
+    assert_eq!(test_server.server_core.store().infos().iter().map(|i| i.needles).sum::<u64>(), 0);
 }
 
 #[tokio::test]
 async fn incomplete_append_stream_stores_nothing() {
     let test_server = test_server().await;
-    let whole = data(1, 3 << 20);
-    let parts: Vec<Part> = (0..3).map(|n| Part::Data(whole.slice(n << 20..(n + 1) << 20))).collect();
-    let head = |key| Part::Head(test_server.head(key, whole.len()));
+    let content = data(1, 3 << 20);
+    let parts: Vec<Part> = (0..3).map(|n| Part::Data(content.slice(n << 20..(n + 1) << 20))).collect();
+    let head = |key| Part::Head(test_server.head(key, content.len()));
     let stream = |key, body: &[Part], end: Option<Part>| {
         [vec![head(key)], body.to_vec(), end.into_iter().collect()].concat()
     };
-    let good = end(whole.len(), &whole);
+    let good = end(content.len(), &content);
     let cases: Vec<(Vec<Part>, ErrorCode)> = vec![
         (vec![], ErrorCode::InvalidArgument),
         (vec![good.clone()], ErrorCode::InvalidArgument),
         (stream(1, &[], None), ErrorCode::IncompleteBody),
         (stream(1, &parts, None), ErrorCode::IncompleteBody),
         (stream(1, &parts[..2], Some(good.clone())), ErrorCode::IncompleteBody),
-        (stream(1, &parts[..2], Some(end(2 << 20, &whole[..2 << 20]))), ErrorCode::IncompleteBody),
-        (stream(1, &parts, Some(end(whole.len(), b"other"))), ErrorCode::DigestMismatch),
+        (stream(1, &parts[..2], Some(end(2 << 20, &content[..2 << 20]))), ErrorCode::IncompleteBody),
+        (stream(1, &parts, Some(end(content.len(), b"other"))), ErrorCode::DigestMismatch),
         (stream(1, &[&parts[..], &parts[..1]].concat(), Some(good.clone())), ErrorCode::InvalidArgument),
         (stream(1, &[head(1)], Some(good.clone())), ErrorCode::InvalidArgument),
         (stream(1, &vec![Part::Data(data(1, 10)); 2000], Some(good.clone())), ErrorCode::InvalidArgument),
         (vec![Part::Head(test_server.head(1, 100 << 20))], ErrorCode::TooLarge),
     ];
-    for (n, (parts, wanted)) in cases.into_iter().enumerate() {
-        assert_eq!(test_server.stream(parts).await, Err(wanted), "case {n}");
+    for (n, (parts, expected)) in cases.into_iter().enumerate() {
+        assert_eq!(test_server.stream(parts).await, Err(expected), "case {n}");
         assert_eq!(test_server.read(read_item(LARGE, 1, 0, 0)).await, Err(ErrorCode::NotFound), "case {n}");
     }
     test_server.stream(stream(1, &parts, Some(good.clone()))).await.unwrap();
-    assert_eq!(test_server.read(read_item(LARGE, 1, 0, 0)).await.unwrap().concat(), whole);
+    assert_eq!(test_server.read(read_item(LARGE, 1, 0, 0)).await.unwrap().concat(), content);
     assert_eq!(test_server.stream(stream(1, &parts, Some(good))).await, Err(ErrorCode::NeedleExists));
     test_server.stream(vec![Part::Head(test_server.head(2, 0)), end(0, b"")]).await.unwrap();
     assert_eq!(test_server.read(read_item(LARGE, 2, 0, 0)).await.unwrap().concat(), b"");
     // The whole budget has been released.
-    assert_eq!(test_server.core.append_budget.available_permits(), crate::limits::APPEND_STREAMS_BYTES_MAX);
+    assert_eq!(
+        test_server.server_core.append_budget.available_permits(),
+        crate::limits::APPEND_STREAMS_BYTES_MAX
+    );
 }
 
 #[tokio::test]
 async fn streamed_reads_work_with_and_without_budget() {
     let test_server = test_server().await;
-    let whole = data(5, (5 << 20) + 77);
-    let body =
-        (0..6).map(|n| Part::Data(whole.slice(n << 20..whole.len().min((n + 1) << 20)))).collect::<Vec<_>>();
+    let content = data(5, (5 << 20) + 77);
+    let body = (0..6)
+        .map(|n| Part::Data(content.slice(n << 20..content.len().min((n + 1) << 20))))
+        .collect::<Vec<_>>();
     let parts =
-        [vec![Part::Head(test_server.head(5, whole.len()))], body, vec![end(whole.len(), &whole)]].concat();
+        [vec![Part::Head(test_server.head(5, content.len()))], body, vec![end(content.len(), &content)]]
+            .concat();
     test_server.stream(parts).await.unwrap();
-    let len = whole.len() as u32;
+    let len = content.len() as u32;
     let mib = 1u32 << 20;
-    for is_short in [false, true] {
-        let budget = test_server.core.read_budget.clone();
-        let taken =
-            is_short.then(|| budget.try_acquire_many(crate::limits::READ_STREAMS_BYTES_MAX as u32).unwrap());
+    for is_budget_exhausted in [false, true] {
+        let budget = test_server.server_core.read_budget.clone();
+        let held_permits = is_budget_exhausted
+            .then(|| budget.try_acquire_many(crate::limits::READ_STREAMS_BYTES_MAX as u32).unwrap());
         for (offset, length) in [
             (0, 0),
             (0, len),
@@ -282,24 +287,27 @@ async fn streamed_reads_work_with_and_without_budget() {
             let parts = test_server.read(read_item(LARGE, 5, offset, length)).await.unwrap();
             let to = if length == 0 { len } else { offset + length };
             assert!(parts.iter().all(|p| p.len() <= mib as usize));
-            assert!(parts.concat() == whole[offset as usize..to as usize], "{offset} {length} {is_short}");
+            assert!(
+                parts.concat() == content[offset as usize..to as usize],
+                "{offset} {length} {is_budget_exhausted}"
+            );
         }
         for (offset, length) in [(len + 1, 0), (0, len + 1), (len, 1), (u32::MAX, u32::MAX)] {
             let refused = test_server.read(read_item(LARGE, 5, offset, length)).await;
             assert_eq!(refused, Err(ErrorCode::RangeNotSatisfiable), "{offset} {length}");
         }
-        drop(taken);
+        drop(held_permits);
     }
     // A corrupt part is never sent, with or without a budget. The other parts are readable.
     let path = test_server._dir.path().join("00000008.vol");
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[4 << 20] ^= 1;
     std::fs::write(&path, bytes).unwrap();
-    for is_short in [false, true] {
-        let budget = test_server.core.read_budget.clone();
-        let _taken =
-            is_short.then(|| budget.try_acquire_many(crate::limits::READ_STREAMS_BYTES_MAX as u32).unwrap());
-        assert_eq!(test_server.read(read_item(LARGE, 5, 0, 10)).await.unwrap().concat(), whole[..10]);
+    for is_budget_exhausted in [false, true] {
+        let budget = test_server.server_core.read_budget.clone();
+        let _held_permits = is_budget_exhausted
+            .then(|| budget.try_acquire_many(crate::limits::READ_STREAMS_BYTES_MAX as u32).unwrap());
+        assert_eq!(test_server.read(read_item(LARGE, 5, 0, 10)).await.unwrap().concat(), content[..10]);
         assert_eq!(
             test_server.read(read_item(LARGE, 5, 3 * mib + 100_000, mib)).await,
             Err(ErrorCode::Corrupt)
@@ -321,16 +329,16 @@ async fn batched_read_is_limited_to_the_message_size() {
             vec![data(1, len)],
             None,
         );
-        assert_eq!(test_server.core.store().append(LARGE, vec![needle.unwrap()]).await, [Ok(())]);
+        assert_eq!(test_server.server_core.store().append(LARGE, vec![needle.unwrap()]).await, [Ok(())]);
     }
     let read = async |items| {
         let reply =
             test_server.volume.read_batch(Request::new(v1::ReadBatchRequest { items })).await.unwrap();
         reply.into_inner().results
     };
-    let whole = read(vec![read_item(LARGE, 1, 0, 0)]).await.remove(0);
-    assert_eq!(code(&whole.failure), None);
-    assert!(whole.data == data(1, max));
+    let content = read(vec![read_item(LARGE, 1, 0, 0)]).await.remove(0);
+    assert_eq!(code(&content.failure), None);
+    assert!(content.data == data(1, max));
     let over = read(vec![read_item(LARGE, 2, 0, 0)]).await.remove(0);
     assert_eq!(code(&over.failure), Some(ErrorCode::TooLarge));
     // Only the item that does not fit in the reply fails.
@@ -344,21 +352,21 @@ async fn batched_reads_acquire_and_release_their_budget() {
     let test_server = test_server().await;
     let max = crate::limits::READ_BATCHES_BYTES_MAX;
     test_server.append(&test_server.lease, vec![item(LARGE, 1, data(1, 1 << 20))]).await.unwrap();
-    let budget = &test_server.core.batch_budget;
-    let taken = budget.try_acquire_many(max as u32 - 150_000).unwrap();
+    let budget = &test_server.server_core.batch_budget;
+    let held_permits = budget.try_acquire_many(max as u32 - 150_000).unwrap();
     let items = vec![read_item(LARGE, 1, 5, 500), read_item(LARGE, 1, 5, 500)];
     let read = |items| test_server.volume.read_batch(Request::new(v1::ReadBatchRequest { items }));
     // A range is charged for the block that contains it, not for the whole needle.
     let reply = read(items.clone()).await.unwrap().into_inner();
     assert!(reply.results.iter().all(|r| r.data == data(1, 1 << 20).slice(5..505)));
     let more = [items, vec![read_item(LARGE, 1, 0, 1)]].concat();
-    let mut waits = std::pin::pin!(read(more));
+    let mut pending = std::pin::pin!(read(more));
     for _ in 0..100 {
-        assert!(futures::poll!(&mut waits).is_pending());
+        assert!(futures::poll!(&mut pending).is_pending());
         tokio::task::yield_now().await;
     }
-    drop(taken);
-    assert_eq!(waits.await.unwrap().into_inner().results.len(), 3);
+    drop(held_permits);
+    assert_eq!(pending.await.unwrap().into_inner().results.len(), 3);
     assert_eq!(budget.available_permits(), max);
 }
 
@@ -366,7 +374,7 @@ async fn batched_reads_acquire_and_release_their_budget() {
 async fn streamed_read_holds_its_budget_until_dropped() {
     let test_server = test_server().await;
     test_server.append(&test_server.lease, vec![item(LARGE, 1, data(1, 2 << 20))]).await.unwrap();
-    let budget = &test_server.core.read_budget;
+    let budget = &test_server.server_core.read_budget;
     let max = crate::limits::READ_STREAMS_BYTES_MAX;
     let parts = test_server.read(read_item(LARGE, 1, 0, 0)).await.unwrap();
     assert!(budget.available_permits() <= max - (2 << 20));
@@ -376,7 +384,7 @@ async fn streamed_read_holds_its_budget_until_dropped() {
     assert_eq!(budget.available_permits(), max - 100);
     drop(few);
     // Without a budget, parts are small.
-    let _taken = budget.try_acquire_many(max as u32).unwrap();
+    let _held_permits = budget.try_acquire_many(max as u32).unwrap();
     let parts = test_server.read(read_item(LARGE, 1, 1, 0)).await.unwrap();
     assert!(parts.iter().all(|p| p.len() <= hay_needle::BLOCK_BYTES));
     assert!(parts.concat() == data(1, 2 << 20).slice(1..));
@@ -389,8 +397,8 @@ async fn shutdown_persists_appends_and_rejects_new_ones() {
         test_server.append(&test_server.lease, vec![item(SMALL, 1, data(1, 10))]).await,
         Ok(vec![None])
     );
-    test_server.core.shutdown().await;
-    test_server.core.shutdown().await;
+    test_server.server_core.shutdown().await;
+    test_server.server_core.shutdown().await;
     let refused = test_server.append(&test_server.lease, vec![item(SMALL, 2, data(1, 10))]).await;
     assert_eq!(refused, Ok(vec![Some(ErrorCode::Unavailable)]));
     assert!(test_server._dir.path().join("00000007.checkpoint").exists());

@@ -42,7 +42,7 @@ async fn acknowledged_append_is_on_every_replica() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replica_failure_stops_the_volume_and_is_reported() {
     for (class, len) in [(SizeClass::Small, 100), (SizeClass::Large, 3 << 20)] {
-        for fault in [LinkFault::Partitioned, LinkFault::Unheard] {
+        for fault in [LinkFault::Partitioned, LinkFault::ReplyLost] {
             let cluster = TestCluster::new(3, class).await;
             cluster.append(1, len).await.unwrap();
             cluster.links.set(0, 2, fault);
@@ -52,10 +52,10 @@ async fn replica_failure_stops_the_volume_and_is_reported() {
             cluster.links.heal();
             assert_eq!(cluster.append(3, len).await.unwrap_err().code, ErrorCode::VolumeNotWritable);
             assert!(!cluster.has(1, 3), "no further appends are forwarded");
-            let info = cluster.core(0).replication.infos().remove(0);
+            let info = cluster.server_core(0).replication.infos().remove(0);
             assert_eq!(info.failed_replica, Some(cluster.servers[2].node));
             assert!(info.read_only.unwrap().contains("failed"));
-            assert_eq!(cluster.has(2, 2), fault == LinkFault::Unheard, "an unacknowledged orphan");
+            assert_eq!(cluster.has(2, 2), fault == LinkFault::ReplyLost, "an unacknowledged orphan");
         }
     }
 }
@@ -104,25 +104,29 @@ async fn queued_appends_fail_without_a_second_timeout() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unresponsive_replica_does_not_starve_other_volumes() {
     let cluster = TestCluster::new(2, SizeClass::Large).await;
-    let core = cluster.core(0);
-    let state = core.store().state(VOLUME).unwrap();
+    let server_core = cluster.server_core(0);
+    let state = server_core.store().state(VOLUME).unwrap();
     // Hold the volume's whole budget, as large appends to an unresponsive replica would.
-    let held =
-        core.replication.reserve_append_budget(VOLUME, &state, APPEND_STREAMS_VOLUME_BYTES_MAX as u32).await;
+    let held = server_core
+        .replication
+        .reserve_append_budget(VOLUME, &state, APPEND_STREAMS_VOLUME_BYTES_MAX as u32)
+        .await;
     let len = 2 << 20;
     {
-        let mut waits = std::pin::pin!(cluster.append(1, len));
+        let mut pending = std::pin::pin!(cluster.append(1, len));
         for _ in 0..100 {
-            assert!(futures::poll!(&mut waits).is_pending());
+            assert!(futures::poll!(&mut pending).is_pending());
             tokio::task::yield_now().await;
         }
-        assert_eq!(core.append_budget.available_permits(), APPEND_STREAMS_BYTES_MAX);
+        assert_eq!(server_core.append_budget.available_permits(), APPEND_STREAMS_BYTES_MAX);
         drop(held);
-        waits.await.unwrap();
+        pending.await.unwrap();
     }
     assert!(cluster.has(1, 1));
-    let again =
-        core.replication.reserve_append_budget(VOLUME, &state, APPEND_STREAMS_VOLUME_BYTES_MAX as u32).await;
+    let again = server_core
+        .replication
+        .reserve_append_budget(VOLUME, &state, APPEND_STREAMS_VOLUME_BYTES_MAX as u32)
+        .await;
     assert!(again.is_some(), "the whole budget was released");
 }
 
@@ -150,7 +154,7 @@ async fn every_replica_rejects_a_lower_epoch_permanently() {
     cluster.seal(1, Epoch(5)).await;
     cluster.kill_and_start(1).await;
     cluster.confirm(1, Epoch(5), VolumeState::Sealed, Membership::Member).await;
-    assert_eq!(cluster.core(1).store().state(VOLUME).unwrap().epoch, Epoch(5));
+    assert_eq!(cluster.server_core(1).store().state(VOLUME).unwrap().epoch, Epoch(5));
     assert!(cluster.append(2, 10).await.is_err());
     assert!(!cluster.has(1, 2));
 }
@@ -176,7 +180,11 @@ async fn restarted_replica_needs_confirmation() {
         failure.message
     );
     assert!(!cluster.has(1, 3));
-    assert_eq!(cluster.core(0).replication.infos()[0].failed_replica, None, "the replica has just restarted");
+    assert_eq!(
+        cluster.server_core(0).replication.infos()[0].failed_replica,
+        None,
+        "the replica has just restarted"
+    );
     // It serves the needles that it holds, which are immutable, but reports none as absent.
     let only = [address(1)];
     assert_eq!(cluster.client.read_whole(&only, range(1, 10)).await.unwrap(), data(1, 10));
@@ -186,7 +194,7 @@ async fn restarted_replica_needs_confirmation() {
     );
     // The volume map has a newer epoch, which the stale replica adopts.
     cluster.confirm(1, Epoch(2), VolumeState::Sealed, Membership::Member).await;
-    let state = cluster.core(1).store().state(VOLUME).unwrap();
+    let state = cluster.server_core(1).store().state(VOLUME).unwrap();
     assert_eq!((state.epoch, state.sealed.is_some()), (Epoch(2), true));
 }
 
@@ -198,7 +206,11 @@ async fn large_append_to_unconfirmed_replica_does_not_stop_the_volume() {
     cluster.kill_and_start(1).await;
     let failure = cluster.append(2, len).await.unwrap_err();
     assert_eq!(failure.code, ErrorCode::VolumeNotWritable, "{}", failure.message);
-    assert_eq!(cluster.core(0).replication.infos()[0].failed_replica, None, "the replica has just restarted");
+    assert_eq!(
+        cluster.server_core(0).replication.infos()[0].failed_replica,
+        None,
+        "the replica has just restarted"
+    );
     cluster.confirm(1, FIRST, VolumeState::Writable, Membership::Member).await;
     cluster.append(3, len).await.unwrap();
     assert!(cluster.holds(1, 3, len).await);
@@ -214,8 +226,8 @@ async fn reads_fail_over_to_another_replica_mid_stream() {
     let all: Vec<String> = (0..3).map(address).collect();
     for down in 0..3 {
         for needle in 0..6 {
-            let wanted = range(needle, len as u32);
-            let Ok(Data::Parts(mut parts)) = cluster.client.read(&all, wanted).await else { panic!() };
+            let expected = range(needle, len as u32);
+            let Ok(Data::Parts(mut parts)) = cluster.client.read(&all, expected).await else { panic!() };
             let mut read = Vec::new();
             for _ in 0..2 {
                 read.extend(futures::StreamExt::next(&mut parts).await.unwrap().unwrap());
@@ -250,12 +262,12 @@ async fn full_disk_stops_the_volume_but_not_the_writer() {
     for full in 0..2 {
         let mut cluster = TestCluster::new(2, SizeClass::Small).await;
         cluster.append(1, 10).await.unwrap();
-        cluster.halt(full).await;
+        cluster.shut_down(full).await;
         cluster.start_with(full, u64::MAX / 2).await;
         cluster.confirm(full, FIRST, VolumeState::Writable, Membership::Member).await;
         // Not `StorageFull`, because other volumes have space.
         assert_eq!(cluster.append(2, 10).await.unwrap_err().code, ErrorCode::VolumeNotWritable);
-        let info = cluster.core(0).replication.infos().remove(0);
+        let info = cluster.server_core(0).replication.infos().remove(0);
         assert_eq!(info.failed_replica, Some(cluster.servers[full].node), "{:?}", info.read_only);
         assert!(info.read_only.unwrap().contains("full"));
     }
@@ -280,7 +292,7 @@ async fn replica_sealed_first_is_not_reported_as_failed() {
         cluster.seal(1, Epoch(2)).await;
         let failure = cluster.append(2, len).await.unwrap_err();
         assert_eq!(failure.code, ErrorCode::VolumeNotWritable, "{}", failure.message);
-        let info = cluster.core(0).replication.infos().remove(0);
+        let info = cluster.server_core(0).replication.infos().remove(0);
         assert_eq!((info.failed_replica, info.read_only), (None, None));
         assert!(!cluster.has(1, 2));
     }

@@ -12,11 +12,11 @@ use crate::{TaskKind, TaskState, TaskStatus};
 const SEALED: Epoch = Epoch(2);
 
 /// Compacts the volume and waits for the result.
-async fn compacted(core: &VolumeServer) -> TaskStatus {
-    core.maintenance().compact(VOLUME).unwrap();
+async fn compact_and_wait(server_core: &VolumeServer) -> TaskStatus {
+    server_core.maintenance().compact(VOLUME).unwrap();
     loop {
         let is_match = |status: &TaskStatus| (status.volume, status.kind) == (VOLUME, TaskKind::Compact);
-        let status = core.maintenance().status().into_iter().find(is_match).unwrap();
+        let status = server_core.maintenance().status().into_iter().find(is_match).unwrap();
         if matches!(status.state, TaskState::Done | TaskState::Failed) {
             return status;
         }
@@ -27,8 +27,8 @@ async fn compacted(core: &VolumeServer) -> TaskStatus {
 /// Flips a bit on a server's disk, `from` bytes from the start of a needle's data.
 fn corrupt(cluster: &TestCluster, n: usize, needle: u128, len: usize, from: i64) {
     let path = cluster.servers[n].dir.path().join("00000007.vol");
-    let (bytes, wanted) = (std::fs::read(&path).unwrap(), data(needle, len));
-    let at = bytes.windows(len).position(|window| window == wanted).unwrap();
+    let (bytes, expected) = (std::fs::read(&path).unwrap(), data(needle, len));
+    let at = bytes.windows(len).position(|window| window == expected).unwrap();
     let at = (at as i64 + from) as usize;
     let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
     file.write_all_at(&[bytes[at] ^ 1], at as u64).unwrap();
@@ -43,30 +43,30 @@ async fn compaction_repairs_corrupt_data_and_headers_from_replicas() {
     }
     for n in 0..2 {
         cluster.seal(n, SEALED).await;
-        while cluster.core(n).ready().is_err() {
+        while cluster.server_core(n).ready().is_err() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         cluster.confirm(n, SEALED, VolumeState::Sealed, Membership::Member).await;
     }
-    let core = cluster.core(0);
+    let server_core = cluster.server_core(0);
     // Corrupt the data of one needle and the header of another, whose name is then unknown locally.
     corrupt(&cluster, 0, 5, LEN, 700);
     corrupt(&cluster, 0, 9, LEN, -36);
-    let other = cluster.core(1);
+    let other = cluster.server_core(1);
     cluster.stop(1);
-    let failed = compacted(&core).await;
+    let failed = compact_and_wait(&server_core).await;
     assert_eq!(failed.state, TaskState::Failed, "{failed:?}");
     assert!(failed.result.contains("1 corrupt needles and unreadable ranges"), "{failed:?}");
     for needle in (0..20).filter(|needle| ![5, 9].contains(needle)) {
         assert!(cluster.holds(0, needle, LEN).await, "{needle}");
     }
     cluster.links.set_server(1, Some(other));
-    let done = compacted(&core).await;
+    let done = compact_and_wait(&server_core).await;
     assert_eq!(done.state, TaskState::Done, "{done:?}");
     for needle in 0..20 {
         assert!(cluster.holds(0, needle, LEN).await, "{needle}");
     }
-    assert_eq!(core.store().infos()[0].needles, 20);
+    assert_eq!(server_core.store().infos()[0].needles, 20);
 }
 
 /// The local state file lists the members from before that copy was made.
@@ -75,7 +75,7 @@ async fn compaction_repairs_from_a_replica_added_later() {
     const LEN: usize = 3000;
     // The new copy either replaces a member or joins the only one.
     for holders in [2, 1] {
-        let mut cluster = TestCluster::spread(3, holders, SizeClass::Small).await;
+        let mut cluster = TestCluster::with_holders(3, holders, SizeClass::Small).await;
         for needle in 0..5 {
             cluster.append(needle, LEN).await.unwrap();
         }
@@ -83,9 +83,9 @@ async fn compaction_repairs_from_a_replica_added_later() {
         cluster.confirm_sources(&[0]).await;
         cluster.stop(1);
         cluster.holders = 3;
-        let filled = cluster.fill_with(2, cluster.fill_of(repair, &[0], &[0, 2])).await;
+        let filled = cluster.fill_with(2, cluster.fill_command(repair, &[0], &[0, 2])).await;
         assert!(!filled.filling, "{filled:?}");
-        let output = |epoch, members: &[usize]| {
+        let confirmation = |epoch, members: &[usize]| {
             let all = cluster.members();
             let members = members.iter().map(|n| all[*n].clone()).collect();
             Confirmation {
@@ -96,11 +96,11 @@ async fn compaction_repairs_from_a_replica_added_later() {
                 members,
             }
         };
-        cluster.core(0).replication.record_confirmation(&output(repair, &[0, 2]));
+        cluster.server_core(0).replication.record_confirmation(&confirmation(repair, &[0, 2]));
         // A late confirmation from an older epoch has no effect.
-        cluster.core(0).replication.record_confirmation(&output(SEALED, &[0, 1]));
+        cluster.server_core(0).replication.record_confirmation(&confirmation(SEALED, &[0, 1]));
         corrupt(&cluster, 0, 3, LEN, 700);
-        let done = compacted(&cluster.core(0)).await;
+        let done = compact_and_wait(&cluster.server_core(0)).await;
         assert_eq!(done.state, TaskState::Done, "{holders} holders: {done:?}");
         assert!(cluster.holds(0, 3, LEN).await);
     }
@@ -112,20 +112,21 @@ async fn dropped_volume_is_deleted_once_compacted_to_empty() {
     for needle in 0..5 {
         cluster.append(needle, 3000).await.unwrap();
     }
-    let core = cluster.core(0);
-    let (own, all) = (core.clone(), (0..5).map(|key| (NeedleKey(key), COOKIE)).collect());
-    let deleted = tokio::task::spawn_blocking(move || own.store().delete(VOLUME, all)).await.unwrap();
+    let server_core = cluster.server_core(0);
+    let (cloned_server, all) = (server_core.clone(), (0..5).map(|key| (NeedleKey(key), COOKIE)).collect());
+    let deleted =
+        tokio::task::spawn_blocking(move || cloned_server.store().delete(VOLUME, all)).await.unwrap();
     assert_eq!(deleted.unwrap(), 5);
     cluster.seal(0, SEALED).await;
     // The masters report this only once, while the file still has records.
     cluster.confirm(0, Epoch(0), VolumeState::Sealed, Membership::Dropped).await;
-    assert!(core.store().state(VOLUME).is_some());
-    core.maintenance().compact(VOLUME).unwrap();
+    assert!(server_core.store().state(VOLUME).is_some());
+    server_core.maintenance().compact(VOLUME).unwrap();
     let is_finished = |status: &TaskStatus| matches!(status.state, TaskState::Done | TaskState::Failed);
-    while !core.maintenance().status().iter().all(is_finished) {
+    while !server_core.maintenance().status().iter().all(is_finished) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    assert_eq!(core.store().state(VOLUME), None);
+    assert_eq!(server_core.store().state(VOLUME), None);
 }
 
 /// The measurements of a load run.
@@ -154,23 +155,23 @@ impl LoadStats {
 
 const OTHER: VolumeId = VolumeId(8);
 
-async fn read(core: Arc<VolumeServer>, clock: SharedClock, needles: u64, first: u64) -> LoadStats {
-    let mut seen = LoadStats::default();
+async fn read(server_core: Arc<VolumeServer>, clock: SharedClock, needles: u64, first: u64) -> LoadStats {
+    let mut stats = LoadStats::default();
     // A deterministic pseudo-random order.
     for step in 0..1000 {
         let needle = (first + step * 7919) % (needles / 2) * 2 + 1;
         let started_at = clock.monotonic();
-        core.store().read(VOLUME, NeedleKey(needle.into()), COOKIE).await.unwrap();
-        seen.reads.push(clock.monotonic() - started_at);
+        server_core.store().read(VOLUME, NeedleKey(needle.into()), COOKIE).await.unwrap();
+        stats.reads.push(clock.monotonic() - started_at);
     }
-    seen
+    stats
 }
 
-async fn write(core: Arc<VolumeServer>, first: u64) -> LoadStats {
+async fn write(server_core: Arc<VolumeServer>, first: u64) -> LoadStats {
     for step in 0..100 {
         let key = NeedleKey(u128::from(first + step));
         let needle = NewNeedle::new(FIRST, key, COOKIE, 0, vec![data(3, 4096)], None).unwrap();
-        assert_eq!(core.store().append(OTHER, vec![needle]).await, [Ok(())], "no write fails");
+        assert_eq!(server_core.store().append(OTHER, vec![needle]).await, [Ok(())], "no write fails");
     }
     LoadStats { reads: Vec::new(), writes: 100 }
 }
@@ -183,7 +184,7 @@ async fn load(
     written: &mut u64,
     is_finished: impl Fn() -> bool,
 ) -> [LoadStats; 2] {
-    let (core, clock) = (cluster.core(0), SystemClock::shared());
+    let (server_core, clock) = (cluster.server_core(0), SystemClock::shared());
     let mut both = [LoadStats::default(), LoadStats::default()];
     while !is_finished() || both[0].reads.is_empty() {
         let file =
@@ -193,16 +194,16 @@ async fn load(
         for all in &mut both {
             let mut tasks = tokio::task::JoinSet::new();
             for reader in 0..4 {
-                tasks.spawn(read(core.clone(), clock.clone(), needles, first + reader * 1_000_003));
+                tasks.spawn(read(server_core.clone(), clock.clone(), needles, first + reader * 1_000_003));
             }
             for _ in 0..2 {
-                tasks.spawn(write(core.clone(), *written));
+                tasks.spawn(write(server_core.clone(), *written));
                 *written += 100;
             }
-            while let Some(seen) = tasks.join_next().await {
-                let seen = seen.unwrap();
-                all.reads.extend(seen.reads);
-                all.writes += seen.writes;
+            while let Some(stats) = tasks.join_next().await {
+                let stats = stats.unwrap();
+                all.reads.extend(stats.reads);
+                all.writes += stats.writes;
             }
         }
     }
@@ -214,40 +215,41 @@ async fn load(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_and_writes_continue_during_compaction() {
     const LEN: usize = 32 << 10;
-    let is_soaking = is_soaking();
-    let bytes: u64 = if is_soaking { 2 << 30 } else { 32 << 20 };
+    let is_soak_run = is_soak_run();
+    let bytes: u64 = if is_soak_run { 2 << 30 } else { 32 << 20 };
     let needles = bytes / LEN as u64;
     let cluster = TestCluster::new(1, SizeClass::Small).await;
-    let core = cluster.core(0);
-    let (own, members) = (core.clone(), cluster.members());
-    let made = move || own.replication.create(OTHER, FIRST, SizeClass::Small, &members);
-    tokio::task::spawn_blocking(made).await.unwrap().unwrap();
+    let server_core = cluster.server_core(0);
+    let (cloned_server, members) = (server_core.clone(), cluster.members());
+    let create_volume = move || cloned_server.replication.create(OTHER, FIRST, SizeClass::Small, &members);
+    tokio::task::spawn_blocking(create_volume).await.unwrap().unwrap();
     let content = data(7, LEN);
     for first in (0..needles).step_by(64) {
         let new =
             |key: u64| NewNeedle::new(FIRST, NeedleKey(key.into()), COOKIE, 0, vec![content.clone()], None);
         let many = (first..needles.min(first + 64)).map(|key| new(key).unwrap()).collect();
-        assert!(core.store().append(VOLUME, many).await.iter().all(Result::is_ok));
+        assert!(server_core.store().append(VOLUME, many).await.iter().all(Result::is_ok));
     }
     cluster.seal(0, SEALED).await;
     // Delete every second needle.
-    let own = core.clone();
+    let cloned_server = server_core.clone();
     let even = (0..needles).step_by(2).map(|key| (NeedleKey(key.into()), COOKIE)).collect();
-    let deleted = tokio::task::spawn_blocking(move || own.store().delete(VOLUME, even)).await.unwrap();
+    let deleted =
+        tokio::task::spawn_blocking(move || cloned_server.store().delete(VOLUME, even)).await.unwrap();
     assert_eq!(deleted.unwrap() as u64, needles / 2);
 
     let mut written = 0;
     let clock = SystemClock::shared();
-    let until = clock.monotonic() + Duration::from_secs(if is_soaking { 20 } else { 1 });
+    let until = clock.monotonic() + Duration::from_secs(if is_soak_run { 20 } else { 1 });
     let baseline = load(&cluster, needles, &mut written, || clock.monotonic() > until).await;
-    let (compacting, started_at) = (core.clone(), clock.monotonic());
-    let compaction = tokio::spawn(async move { compacted(&compacting).await });
+    let (compacting, started_at) = (server_core.clone(), clock.monotonic());
+    let compaction = tokio::spawn(async move { compact_and_wait(&compacting).await });
     let concurrent = load(&cluster, needles, &mut written, || compaction.is_finished()).await;
     let status = compaction.await.unwrap();
     let took = clock.monotonic() - started_at;
     println!("{bytes} bytes in {took:?}: {}", status.result);
     assert_eq!(status.state, TaskState::Done, "{status:?}");
-    let info = core.store().infos().remove(0);
+    let info = server_core.store().infos().remove(0);
     assert_eq!((info.id, info.needles, info.garbage_bytes), (VOLUME, needles / 2, 0));
     // The rate limit gives a lower bound on any machine, because the whole volume was read.
     let throttled = Duration::from_secs_f64(bytes as f64 / crate::limits::MAINTENANCE_BYTES_PER_S as f64);
@@ -257,6 +259,6 @@ async fn reads_and_writes_continue_during_compaction() {
     {
         let baseline = baseline.report(&format!("from {from}, without compaction"));
         let concurrent = concurrent.report(&format!("from {from}, with compaction"));
-        assert!(!is_soaking || concurrent < baseline * 2, "99 % of reads from {from} take twice as long");
+        assert!(!is_soak_run || concurrent < baseline * 2, "99 % of reads from {from} take twice as long");
     }
 }

@@ -1,4 +1,4 @@
-//! Tests copying volumes to other servers and completing them in place.
+//! Tests fills, which copy a replica from other servers or complete it in place.
 
 use hay_client::volume::NeedleRange;
 use hay_common::limits::LIST_NEEDLES_PAGE_MAX;
@@ -12,7 +12,7 @@ const SEALED: Epoch = Epoch(2);
 const REPAIR: Epoch = Epoch(3);
 
 impl TestCluster {
-    pub(super) fn fill_of(&self, epoch: Epoch, sources: &[usize], members: &[usize]) -> Fill {
+    pub(super) fn fill_command(&self, epoch: Epoch, sources: &[usize], members: &[usize]) -> Fill {
         let all = self.members();
         let pick = |of: &[usize]| of.iter().map(|n| all[*n].clone()).collect();
         let (sources, members) = (pick(sources), pick(members));
@@ -30,10 +30,10 @@ impl TestCluster {
 
     /// Runs a fill on server `n` and waits for its result.
     async fn fill(&self, n: usize, sources: &[usize], members: &[usize]) -> Result<(), String> {
-        self.fill_in(REPAIR, n, sources, members).await
+        self.fill_in_epoch(REPAIR, n, sources, members).await
     }
 
-    async fn fill_in(
+    async fn fill_in_epoch(
         &self,
         epoch: Epoch,
         n: usize,
@@ -50,17 +50,17 @@ impl TestCluster {
 
     /// Runs a fill that may fail, and returns the volume's status afterwards.
     async fn try_to_fill(&self, epoch: Epoch, n: usize, sources: &[usize], members: &[usize]) -> VolumeInfo {
-        self.fill_with(n, self.fill_of(epoch, sources, members)).await
+        self.fill_with(n, self.fill_command(epoch, sources, members)).await
     }
 
     pub(super) async fn fill_with(&self, n: usize, fill: Fill) -> VolumeInfo {
-        let core = self.core(n);
+        let server_core = self.server_core(n);
         let (_stop, stopped) = tokio::sync::watch::channel(false);
-        let is_finished = || core.replication.fills.available_permits() > 0;
+        let is_finished = || server_core.replication.fill_permits.available_permits() > 0;
         while !is_finished() {
             tokio::task::yield_now().await;
         }
-        core.replication.fill(fill, stopped);
+        server_core.replication.fill(fill, stopped);
         while !is_finished() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
@@ -68,17 +68,17 @@ impl TestCluster {
     }
 
     pub(super) fn info(&self, n: usize) -> VolumeInfo {
-        let infos = self.core(n).replication.infos();
+        let infos = self.server_core(n).replication.infos();
         infos.into_iter().find(|info| info.id == VOLUME).unwrap()
     }
 
     /// Corrupts a needle on a server's disk and deletes the checkpoint, so that startup finds the corruption.
     pub(super) async fn damage(&mut self, n: usize, needle: u128, len: usize) {
-        self.halt(n).await;
+        self.shut_down(n).await;
         let path = self.servers[n].dir.path().join("00000007.vol");
         let mut bytes = std::fs::read(&path).unwrap();
-        let wanted = data(needle, len);
-        let at = bytes.windows(wanted.len()).position(|window| window == wanted).unwrap();
+        let expected = data(needle, len);
+        let at = bytes.windows(expected.len()).position(|window| window == expected).unwrap();
         bytes[at + len / 2] ^= 1;
         std::fs::write(&path, bytes).unwrap();
         std::fs::remove_file(path.with_extension("checkpoint")).unwrap();
@@ -90,7 +90,7 @@ impl TestCluster {
     /// corruption.
     async fn corrupt(&mut self, n: usize) {
         let end = self.info(n).size_bytes as usize;
-        self.halt(n).await;
+        self.shut_down(n).await;
         let path = self.servers[n].dir.path().join("00000007.vol");
         let mut bytes = std::fs::read(&path).unwrap();
         // A record has at least 40 bytes.
@@ -118,14 +118,14 @@ impl TestCluster {
     }
 
     /// Three servers, two of which hold a sealed volume with `count` small needles.
-    async fn with_many(count: u128) -> Self {
-        let cluster = Self::spread(3, 2, SizeClass::Small).await;
+    async fn with_needles(count: u128) -> Self {
+        let cluster = Self::with_holders(3, 2, SizeClass::Small).await;
         let new = |needle| NewNeedle::new(FIRST, NeedleKey(needle), COOKIE, 0, vec![data(needle, 4)], None);
         for first in (0..count).step_by(500) {
             let needles: Vec<_> =
                 (first..count.min(first + 500)).map(|needle| new(needle).unwrap()).collect();
             for n in 0..2 {
-                let stored = cluster.core(n).store().append(VOLUME, needles.clone()).await;
+                let stored = cluster.server_core(n).store().append(VOLUME, needles.clone()).await;
                 assert!(stored.iter().all(Result::is_ok));
             }
         }
@@ -137,7 +137,7 @@ impl TestCluster {
 
     /// Stops a server, edits one of its files and starts it again.
     pub(super) async fn edit(&mut self, n: usize, name: &str, edit: impl FnOnce(&mut Vec<u8>)) {
-        self.halt(n).await;
+        self.shut_down(n).await;
         let path = self.servers[n].dir.path().join(name);
         let mut bytes = std::fs::read(&path).unwrap();
         edit(&mut bytes);
@@ -157,7 +157,7 @@ impl TestCluster {
     /// Confirms the sources, which otherwise refuse to list their needles.
     pub(super) async fn confirm_sources(&self, sources: &[usize]) {
         for n in sources {
-            while self.core(*n).ready().is_err() {
+            while self.server_core(*n).ready().is_err() {
                 tokio::time::sleep(std::time::Duration::from_millis(5)).await;
             }
             self.confirm(*n, REPAIR, VolumeState::Sealed, Membership::Member).await;
@@ -168,7 +168,7 @@ impl TestCluster {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_replica_receives_every_needle() {
     for (class, needles, len) in [(SizeClass::Small, 1500, 700), (SizeClass::Large, 5, (2 << 20) + 5)] {
-        let mut cluster = TestCluster::spread(3, 2, class).await;
+        let mut cluster = TestCluster::with_holders(3, 2, class).await;
         for needle in 0..needles {
             cluster.append(needle, len).await.unwrap();
         }
@@ -182,14 +182,14 @@ async fn new_replica_receives_every_needle() {
         for needle in 0..needles {
             assert!(cluster.holds(2, needle, len).await, "{needle}");
         }
-        let info = cluster.core(2).store().infos().remove(0);
+        let info = cluster.server_core(2).store().infos().remove(0);
         assert_eq!((info.needles, info.epoch, info.state), (needles as u64, REPAIR, VolumeState::Sealed));
         // Repeating a finished fill changes nothing, even if its source is gone.
-        let incarnation = cluster.core(2).store().state(VOLUME).unwrap();
+        let state_before = cluster.server_core(2).store().state(VOLUME).unwrap();
         cluster.stop(0);
         cluster.fill(2, &[0], &[0, 2]).await.unwrap();
-        assert_eq!(cluster.core(2).store().infos().remove(0).size_bytes, info.size_bytes);
-        assert_eq!(cluster.core(2).store().state(VOLUME).unwrap(), incarnation);
+        assert_eq!(cluster.server_core(2).store().infos().remove(0).size_bytes, info.size_bytes);
+        assert_eq!(cluster.server_core(2).store().state(VOLUME).unwrap(), state_before);
     }
 }
 
@@ -203,7 +203,7 @@ async fn incomplete_replica_is_filled_in_place() {
     cluster.links.set(0, 1, LinkFault::Partitioned);
     assert!(cluster.append(1000, 10).await.is_err());
     cluster.links.heal();
-    cluster.halt(1).await;
+    cluster.shut_down(1).await;
     let dir = cluster.servers[1].dir.path().to_owned();
     for ending in ["vol", "state", "checkpoint"] {
         let _ = std::fs::remove_file(dir.join(format!("00000007.{ending}")));
@@ -224,7 +224,7 @@ async fn incomplete_replica_is_filled_in_place() {
     cluster.links.heal();
     // After a kill in the middle of the fill, the partial copy is not authoritative.
     cluster.kill_and_start(1).await;
-    let state = cluster.core(1).store().state(VOLUME).unwrap();
+    let state = cluster.server_core(1).store().state(VOLUME).unwrap();
     assert!(state.filling && state.sealed.is_none());
     cluster.confirm(1, REPAIR, VolumeState::Sealed, Membership::Filling).await;
     let absent = NeedleRange { volume: VOLUME, key: NeedleKey(7), cookie: COOKIE, offset: 0, length: 500 };
@@ -236,14 +236,14 @@ async fn incomplete_replica_is_filled_in_place() {
     );
     // A confirmation from before the fill does not cancel it.
     cluster.confirm(1, SEALED, VolumeState::Sealed, Membership::Member).await;
-    assert!(cluster.core(1).store().state(VOLUME).unwrap().filling);
+    assert!(cluster.server_core(1).store().state(VOLUME).unwrap().filling);
     cluster.fill(1, &[0], &[0, 1]).await.unwrap();
     for needle in (0..300).chain([1000]) {
         let len = if needle == 1000 { 10 } else { 500 };
         assert!(cluster.holds(1, needle, len).await, "{needle}");
     }
     cluster.kill_and_start(1).await;
-    let state = cluster.core(1).store().state(VOLUME).unwrap();
+    let state = cluster.server_core(1).store().state(VOLUME).unwrap();
     assert!(!state.filling && state.sealed.is_some() && state.epoch == REPAIR && !state.incomplete);
     assert!(cluster.holds(1, 299, 500).await);
     assert!(cluster.append_at(1, REPAIR, 5000, 1).await.is_err(), "the volume stays sealed");
@@ -286,7 +286,7 @@ async fn unreadable_needle_is_reported_and_the_rest_copied() {
         assert!(cluster.holds(2, needle, 3000).await, "{needle}");
     }
     // Repeat the fill with a source that has the needle.
-    cluster.fill_in(Epoch(4), 2, &[0, 1], &[0, 1, 2]).await.unwrap();
+    cluster.fill_in_epoch(Epoch(4), 2, &[0, 1], &[0, 1, 2]).await.unwrap();
     assert!(cluster.holds_all(2).await);
     assert_eq!((cluster.info(2).incomplete, cluster.info(2).fill_problem), (false, None));
 }
@@ -298,7 +298,7 @@ async fn read_only_replicas_are_rebuilt_from_each_other() {
     cluster.damage(1, 4, 3000).await;
     cluster.confirm_sources(&[1]).await;
     cluster.confirm(0, REPAIR, VolumeState::Sealed, Membership::Filling).await;
-    let before = cluster.core(0).store().state(VOLUME).unwrap();
+    let before = cluster.server_core(0).store().state(VOLUME).unwrap();
     assert!(before.read_only.is_some());
     // During the rebuild, and after it fails, reads use the old file.
     cluster.links.set(0, 1, LinkFault::Partitioned);
@@ -317,11 +317,11 @@ async fn read_only_replicas_are_rebuilt_from_each_other() {
     assert!(cluster.holds_all(0).await);
     // Now rebuild the other replica from the first.
     cluster.confirm(0, REPAIR, VolumeState::Sealed, Membership::Member).await;
-    cluster.fill_in(Epoch(4), 1, &[0], &[0, 1]).await.unwrap();
+    cluster.fill_in_epoch(Epoch(4), 1, &[0], &[0, 1]).await.unwrap();
     for n in 0..2 {
         for _ in 0..2 {
             assert!(cluster.holds_all(n).await);
-            let state = cluster.core(n).store().state(VOLUME).unwrap();
+            let state = cluster.server_core(n).store().state(VOLUME).unwrap();
             assert!(state.read_only.is_none() && !state.incomplete && state.sealed.is_some(), "{state:?}");
             assert_ne!(state.incarnation, before.incarnation);
             let names = std::fs::read_dir(cluster.servers[n].dir.path()).unwrap();
@@ -350,18 +350,18 @@ async fn sole_replica_rebuilds_from_itself_and_keeps_old_file_on_loss() {
     });
     assert_eq!(kept.count(), 1);
     // A volume that cannot be opened is rebuilt entirely from other replicas.
-    cluster.halt(1).await;
+    cluster.shut_down(1).await;
     let path = cluster.servers[1].dir.path().join("00000007.state");
     let mut bytes = std::fs::read(&path).unwrap();
     // Damage more than one bit, since a single flip would be corrected.
     bytes[28..32].fill(0xa5);
     std::fs::write(&path, bytes).unwrap();
     cluster.start(1).await;
-    assert_eq!(cluster.core(1).store().broken().len(), 1);
+    assert_eq!(cluster.server_core(1).store().broken().len(), 1);
     cluster.confirm_sources(&[2]).await;
     cluster.fill(1, &[2], &[1, 2]).await.unwrap();
     assert!(cluster.holds_all(1).await);
-    assert_eq!(cluster.core(1).store().broken().len(), 0);
+    assert_eq!(cluster.server_core(1).store().broken().len(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -377,7 +377,7 @@ async fn cancelled_fill_restores_the_previous_replica() {
     }
     cluster.stop(2);
     cluster.confirm(0, REPAIR, VolumeState::Sealed, Membership::Member).await;
-    let state = cluster.core(0).store().state(VOLUME).unwrap();
+    let state = cluster.server_core(0).store().state(VOLUME).unwrap();
     assert!(
         !state.filling && state.sealed.is_some() && !state.incomplete,
         "the replica was complete: {state:?}"
@@ -389,9 +389,9 @@ async fn cancelled_fill_restores_the_previous_replica() {
     // Both can act as sources again.
     let fresh = tempfile::tempdir().unwrap();
     cluster.servers[2].dir = fresh;
-    let core = start(2, cluster.servers[2].dir.path(), &cluster.links, 0).await;
-    cluster.servers[2].node = core.node();
-    cluster.links.set_server(2, Some(core));
+    let server_core = start(2, cluster.servers[2].dir.path(), &cluster.links, 0).await;
+    cluster.servers[2].node = server_core.node();
+    cluster.links.set_server(2, Some(server_core));
     cluster.links.heal();
     cluster.confirm_sources(&[0, 1]).await;
     cluster.fill(2, &[0, 1], &[0, 1, 2]).await.unwrap();
@@ -402,7 +402,7 @@ async fn cancelled_fill_restores_the_previous_replica() {
 async fn copy_without_enough_space_frees_what_it_used() {
     let mut cluster = TestCluster::sealed().await;
     cluster.damage(1, 4, 3000).await;
-    cluster.halt(1).await;
+    cluster.shut_down(1).await;
     cluster.start_with(1, u64::MAX / 2).await;
     cluster.confirm_sources(&[0]).await;
     let info = cluster.try_to_fill(REPAIR, 1, &[0], &[0, 1]).await;
@@ -449,7 +449,7 @@ async fn masters_can_cancel_a_fill_at_any_stage() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn needle_supplied_by_second_source_is_not_missing() {
     let count = FILL_UNREADABLE_MAX as u128 + 100;
-    let mut cluster = TestCluster::with_many(count).await;
+    let mut cluster = TestCluster::with_needles(count).await;
     cluster.corrupt(0).await;
     cluster.confirm_sources(&[0, 1]).await;
     cluster.holders = 3;
@@ -472,7 +472,7 @@ async fn only_confirmed_replica_reports_corruption() {
         assert_eq!(small, parts);
         small
     };
-    while cluster.core(0).ready().is_err() {
+    while cluster.server_core(0).ready().is_err() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     // This replica may be stale, and the current members may have the needle intact.
@@ -486,7 +486,7 @@ async fn only_confirmed_replica_reports_corruption() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn incomplete_listing_page_marks_the_copy_incomplete() {
     let count = LIST_NEEDLES_PAGE_MAX as u128 + 100;
-    let mut cluster = TestCluster::with_many(count).await;
+    let mut cluster = TestCluster::with_needles(count).await;
     // Corrupt the first needle's header. A checkpoint covers it, so only a listing notices.
     cluster.edit(0, "00000007.vol", |bytes| bytes[4096 + 32 + 9] ^= 1).await;
     assert!(!cluster.info(0).incomplete && cluster.info(0).read_only.is_none());
@@ -499,7 +499,7 @@ async fn incomplete_listing_page_marks_the_copy_incomplete() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn complete_replica_stays_complete_with_incomplete_source() {
-    let mut cluster = TestCluster::with_many(10).await;
+    let mut cluster = TestCluster::with_needles(10).await;
     // Corrupt a needle's header. A checkpoint covers it, so only a listing notices.
     cluster.edit(0, "00000007.vol", |bytes| bytes[4096 + 32 + 9] ^= 1).await;
     cluster.confirm_sources(&[0]).await;
@@ -510,13 +510,13 @@ async fn complete_replica_stays_complete_with_incomplete_source() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cancelled_new_copy_is_marked_incomplete() {
-    let mut cluster = TestCluster::with_many(10).await;
+    let mut cluster = TestCluster::with_needles(10).await;
     cluster.holders = 3;
     cluster.links.set(2, 0, LinkFault::Partitioned);
     cluster.fill(2, &[0], &[0, 1, 2]).await.unwrap_err();
     assert!(cluster.info(2).filling);
     cluster.confirm(2, REPAIR, VolumeState::Sealed, Membership::Member).await;
-    let state = cluster.core(2).store().state(VOLUME).unwrap();
+    let state = cluster.server_core(2).store().state(VOLUME).unwrap();
     assert!(!state.filling && state.sealed.is_some() && state.incomplete, "{state:?}");
 }
 
@@ -525,13 +525,13 @@ async fn rebuild_of_unopenable_volume_can_be_cancelled() {
     let mut cluster = TestCluster::sealed().await;
     // Corrupt the superblock and the first record, which is needed to reconstruct it.
     cluster.edit(1, "00000007.vol", |bytes| [30, 4096 + 9].into_iter().for_each(|at| bytes[at] ^= 4)).await;
-    assert_eq!(cluster.core(1).store().broken().len(), 1);
+    assert_eq!(cluster.server_core(1).store().broken().len(), 1);
     cluster.links.set(1, 0, LinkFault::Partitioned);
     cluster.fill(1, &[0], &[0, 1]).await.unwrap_err();
     assert!(cluster.has_rewrite_files(1));
     cluster.confirm(1, REPAIR, VolumeState::Sealed, Membership::Member).await;
     assert!(!cluster.has_rewrite_files(1));
-    assert_eq!(cluster.core(1).store().broken().len(), 1);
+    assert_eq!(cluster.server_core(1).store().broken().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -541,12 +541,12 @@ async fn only_confirmed_replica_reports_corruption_mid_stream() {
         cluster.append(needle, 3000).await.unwrap();
     }
     cluster.damage(0, 1, 3000).await;
-    let core = cluster.core(0);
-    while core.ready().is_err() {
+    let server_core = cluster.server_core(0);
+    while server_core.ready().is_err() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     // Without a budget, a needle is read in parts, starting with its intact header.
-    let budget = core.read_budget.clone();
+    let budget = server_core.read_budget.clone();
     let all = budget.available_permits() as u32;
     let _taken = budget.try_acquire_many_owned(all).unwrap();
     let range = NeedleRange { volume: VOLUME, key: NeedleKey(1), cookie: COOKIE, offset: 0, length: 3000 };

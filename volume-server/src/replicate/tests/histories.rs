@@ -36,7 +36,7 @@ impl History {
     async fn step(&mut self) {
         match self.rng.random_range(0..100) {
             0..55 => self.write().await,
-            55..75 => self.disturb(),
+            55..75 => self.inject_link_fault(),
             75..80 => self.cluster.links.heal(),
             80..88 => {
                 let n = self.server();
@@ -62,11 +62,11 @@ impl History {
         }
     }
 
-    fn disturb(&mut self) {
+    fn inject_link_fault(&mut self) {
         let (from, to) = (self.server(), self.server());
         let fault = match self.rng.random_range(0..3) {
             0 => LinkFault::Partitioned,
-            1 => LinkFault::Unheard,
+            1 => LinkFault::ReplyLost,
             _ => LinkFault::Slow(Duration::from_millis(self.rng.random_range(1..20))),
         };
         self.cluster.links.set(from, to, fault);

@@ -22,7 +22,7 @@ pub(super) enum LinkFault {
     /// The request fails without arriving.
     Partitioned,
     /// The request is executed, but the reply is lost.
-    Unheard,
+    ReplyLost,
     /// The request is delayed.
     Slow(Duration),
 }
@@ -30,7 +30,7 @@ pub(super) enum LinkFault {
 pub(super) struct Links {
     count: usize,
     cores: Mutex<Vec<Option<Arc<VolumeServer>>>>,
-    fates: Mutex<HashMap<(usize, usize), LinkFault>>,
+    faults: Mutex<HashMap<(usize, usize), LinkFault>>,
     /// The total number of replication batches sent.
     pub batches: AtomicUsize,
     /// The number of replication batches per receiver.
@@ -42,17 +42,17 @@ impl Links {
         Arc::new(Self {
             count,
             cores: Mutex::new(vec![None; count]),
-            fates: Mutex::default(),
+            faults: Mutex::default(),
             batches: AtomicUsize::new(0),
             sent: Mutex::new(vec![0; count]),
         })
     }
 
-    pub fn set_server(&self, n: usize, core: Option<Arc<VolumeServer>>) {
-        self.cores.lock()[n] = core;
+    pub fn set_server(&self, n: usize, server_core: Option<Arc<VolumeServer>>) {
+        self.cores.lock()[n] = server_core;
     }
 
-    pub fn core(&self, n: usize) -> Option<Arc<VolumeServer>> {
+    pub fn server_core(&self, n: usize) -> Option<Arc<VolumeServer>> {
         self.cores.lock()[n].clone()
     }
 
@@ -62,11 +62,11 @@ impl Links {
     }
 
     pub fn set(&self, from: usize, to: usize, fault: LinkFault) {
-        self.fates.lock().insert((from, to), fault);
+        self.faults.lock().insert((from, to), fault);
     }
 
     pub fn heal(&self) {
-        self.fates.lock().clear();
+        self.faults.lock().clear();
     }
 
     /// The clients that server `from` uses to reach the others.
@@ -97,15 +97,18 @@ impl Link {
         &self,
         call: impl FnOnce(Arc<VolumeServer>) -> F,
     ) -> Result<R, Status> {
-        let fault = self.links.fates.lock().get(&(self.from, self.to)).copied();
-        let away = || Status::unavailable("the test has cut this link");
+        let fault = self.links.faults.lock().get(&(self.from, self.to)).copied();
+        let unavailable = || Status::unavailable("the test has cut this link");
         if let Some(LinkFault::Slow(by)) = fault {
             tokio::time::sleep(by).await;
         }
-        let core =
-            self.links.core(self.to).filter(|_| fault != Some(LinkFault::Partitioned)).ok_or_else(away)?;
-        let reply = call(core).await;
-        if fault == Some(LinkFault::Unheard) { Err(away()) } else { reply }
+        let server_core = self
+            .links
+            .server_core(self.to)
+            .filter(|_| fault != Some(LinkFault::Partitioned))
+            .ok_or_else(unavailable)?;
+        let reply = call(server_core).await;
+        if fault == Some(LinkFault::ReplyLost) { Err(unavailable()) } else { reply }
     }
 }
 
@@ -116,19 +119,19 @@ impl Volume for Link {
     type ReadStream = BoxStream<ReadPart>;
 
     async fn append_batch(&self, request: Request<v1::AppendBatchRequest>) -> Reply<v1::AppendBatchReply> {
-        self.deliver(|core| async move { core.append_batch(request).await }).await
+        self.deliver(|server_core| async move { server_core.append_batch(request).await }).await
     }
 
     async fn append(&self, request: Request<Streaming<v1::AppendPart>>) -> Reply<v1::AppendReply> {
-        self.deliver(|core| async move { core.append(request).await }).await
+        self.deliver(|server_core| async move { server_core.append(request).await }).await
     }
 
     async fn read_batch(&self, request: Request<v1::ReadBatchRequest>) -> Reply<v1::ReadBatchReply> {
-        self.deliver(|core| async move { core.read_batch(request).await }).await
+        self.deliver(|server_core| async move { server_core.read_batch(request).await }).await
     }
 
     async fn read(&self, request: Request<v1::ReadItem>) -> Reply<Self::ReadStream> {
-        self.deliver(|core| async move { core.read(request).await }).await
+        self.deliver(|server_core| async move { server_core.read(request).await }).await
     }
 
     async fn replicate_batch(
@@ -137,27 +140,27 @@ impl Volume for Link {
     ) -> Reply<v1::ReplicateBatchReply> {
         self.links.sent.lock()[self.to] += 1;
         self.links.batches.fetch_add(1, Ordering::SeqCst);
-        self.deliver(|core| async move { core.replicate_batch(request).await }).await
+        self.deliver(|server_core| async move { server_core.replicate_batch(request).await }).await
     }
 
     async fn replicate(&self, request: Request<Streaming<v1::AppendPart>>) -> Reply<v1::ReplicateReply> {
-        self.deliver(|core| async move { core.replicate(request).await }).await
+        self.deliver(|server_core| async move { server_core.replicate(request).await }).await
     }
 
     async fn list_needles(&self, request: Request<v1::ListNeedlesRequest>) -> Reply<v1::ListNeedlesReply> {
-        self.deliver(|core| async move { core.list_needles(request).await }).await
+        self.deliver(|server_core| async move { server_core.list_needles(request).await }).await
     }
 
     async fn chore(&self, request: Request<v1::ChoreRequest>) -> Reply<v1::ChoreReply> {
-        self.deliver(|core| async move { core.chore(request).await }).await
+        self.deliver(|server_core| async move { server_core.chore(request).await }).await
     }
 
     async fn delete_batch(&self, request: Request<v1::DeleteBatchRequest>) -> Reply<v1::DeleteBatchReply> {
-        self.deliver(|core| async move { core.delete_batch(request).await }).await
+        self.deliver(|server_core| async move { server_core.delete_batch(request).await }).await
     }
 
     async fn volume_status(&self, request: Request<v1::VolumeStatusRequest>) -> Reply<v1::VolumeStatusReply> {
-        self.deliver(|core| async move { core.volume_status(request).await }).await
+        self.deliver(|server_core| async move { server_core.volume_status(request).await }).await
     }
 }
 

@@ -17,10 +17,10 @@ fn new(epoch: Epoch, needle: u128) -> NewNeedle {
 impl TestCluster {
     /// Three servers: the first has needles 0 to 4, the second 10 to 29, and the third none.
     async fn with_mixed_volume() -> Self {
-        let cluster = Self::spread(3, 2, SizeClass::Small).await;
+        let cluster = Self::with_holders(3, 2, SizeClass::Small).await;
         for (n, needles) in [(0, 0..5), (1, 10..30)] {
             let needles = needles.map(|needle: u128| new(FIRST, needle)).collect();
-            let stored = cluster.core(n).store().append(VOLUME, needles).await;
+            let stored = cluster.server_core(n).store().append(VOLUME, needles).await;
             assert!(stored.iter().all(Result::is_ok));
         }
         cluster
@@ -34,7 +34,7 @@ impl TestCluster {
     }
 
     fn mixed(&self, sources: &[usize]) -> Fill {
-        Fill { mixed: true, ..self.fill_of(MIXED, sources, &[0, 1]) }
+        Fill { mixed: true, ..self.fill_command(MIXED, sources, &[0, 1]) }
     }
 }
 
@@ -64,7 +64,7 @@ async fn unopenable_file_is_not_replaced_in_a_mixed_volume() {
         bytes[28..32].fill(0xa5);
     };
     cluster.edit(0, "00000007.state", damage).await;
-    assert_eq!(cluster.core(0).store().broken().len(), 1);
+    assert_eq!(cluster.server_core(0).store().broken().len(), 1);
     cluster.confirm_sources(&[1]).await;
     let info = cluster.fill_with(0, cluster.mixed(&[1])).await;
     assert!(info.filling && info.fill_problem.unwrap().contains("other replicas may not hold its needles"));
@@ -77,7 +77,7 @@ async fn unopenable_file_is_not_replaced_in_a_mixed_volume() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn oversized_mixed_volume_keeps_each_replicas_needles() {
     let mut cluster = TestCluster::with_mixed_volume().await;
-    cluster.halt(0).await;
+    cluster.shut_down(0).await;
     stretch(cluster.servers[0].dir.path(), VOLUME);
     cluster.start(0).await;
     cluster.seal_both().await;
@@ -89,21 +89,21 @@ async fn oversized_mixed_volume_keeps_each_replicas_needles() {
     }
 }
 
-/// An earlier attempt filled the new file to its maximum size with the other copy's needles.
+/// An earlier attempt grew the new file to its maximum size with the other copy's needles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mixed_rebuild_keeps_space_for_local_needles() {
     let mut cluster = TestCluster::with_mixed_volume().await;
     cluster.seal_both().await;
     cluster.damage(0, 4, LEN).await;
-    cluster.halt(0).await;
+    cluster.shut_down(0).await;
     let config = StoreConfig::new(cluster.servers[0].dir.path(), key().cluster());
     let config = StoreConfig { volume_bytes_max: 400_000, reserve_bytes: 0, ..config };
-    let core = start_on(0, config, &cluster.links).await;
-    cluster.links.set_server(0, Some(core.clone()));
+    let server_core = start_on(0, config, &cluster.links).await;
+    cluster.links.set_server(0, Some(server_core.clone()));
     cluster.confirm_sources(&[1]).await;
-    let begun = core.store().begin_fill(VOLUME, MIXED, SizeClass::Small, &[], 0);
+    let begun = server_core.store().begin_fill(VOLUME, MIXED, SizeClass::Small, &[], 0);
     assert_eq!(begun.unwrap(), FillStart::Rebuilding);
-    let stored = core.store().fill(VOLUME, (10..30).map(|needle| new(MIXED, needle)).collect()).await;
+    let stored = server_core.store().fill(VOLUME, (10..30).map(|needle| new(MIXED, needle)).collect()).await;
     assert_eq!(stored.last(), Some(&Err(AppendError::Full(VOLUME))));
 
     let info = cluster.fill_with(0, cluster.mixed(&[1])).await;

@@ -60,7 +60,7 @@ struct TestCluster {
     holders: usize,
 }
 
-fn is_soaking() -> bool {
+fn is_soak_run() -> bool {
     std::env::var_os("HAY_SOAK").is_some()
 }
 
@@ -75,8 +75,8 @@ fn acknowledging_master() -> Arc<TestMaster> {
         while let Some(mut session) = sessions.recv().await {
             tokio::spawn(async move {
                 while let Some(Ok(_)) = futures::StreamExt::next(&mut session.reports).await {
-                    let last_contact = v1::Acknowledge::default();
-                    session.send(v1::heartbeat_command::Command::Acknowledge(last_contact)).await;
+                    let acknowledgement = v1::Acknowledge::default();
+                    session.send(v1::heartbeat_command::Command::Acknowledge(acknowledgement)).await;
                 }
             });
         }
@@ -101,7 +101,7 @@ async fn start_on(n: usize, store: StoreConfig, links: &Arc<Links>) -> Arc<Volum
     let to_others = links.clone();
     let deps = Deps {
         // Soak runs measure latency, so they need real syncs.
-        disk: if is_soaking() { RealDisk::shared() } else { Arc::new(UnsyncedDisk) },
+        disk: if is_soak_run() { RealDisk::shared() } else { Arc::new(UnsyncedDisk) },
         clock: SystemClock::shared(),
         random: SeededRandom::shared(n as u64 + 100),
         lease_key: key().public(),
@@ -114,17 +114,17 @@ async fn start_on(n: usize, store: StoreConfig, links: &Arc<Links>) -> Arc<Volum
 impl TestCluster {
     /// Starts `count` servers, all of which hold the volume.
     async fn new(count: usize, class: SizeClass) -> Self {
-        Self::spread(count, count, class).await
+        Self::with_holders(count, count, class).await
     }
 
-    async fn spread(count: usize, holders: usize, class: SizeClass) -> Self {
+    async fn with_holders(count: usize, holders: usize, class: SizeClass) -> Self {
         let links = Links::between(count);
         let mut servers = Vec::new();
         for n in 0..count {
             let dir = tempfile::tempdir().unwrap();
-            let core = start(n, dir.path(), &links, 0).await;
-            servers.push(Server { dir, node: core.node() });
-            links.set_server(n, Some(core));
+            let server_core = start(n, dir.path(), &links, 0).await;
+            servers.push(Server { dir, node: server_core.node() });
+            links.set_server(n, Some(server_core));
         }
         let peers = Peers::new(None);
         let guard = Arc::new(Guard::new(&key(), SystemClock::shared()));
@@ -139,8 +139,8 @@ impl TestCluster {
         cluster
     }
 
-    fn core(&self, n: usize) -> Arc<VolumeServer> {
-        self.links.core(n).unwrap()
+    fn server_core(&self, n: usize) -> Arc<VolumeServer> {
+        self.links.server_core(n).unwrap()
     }
 
     fn members(&self) -> Vec<Member> {
@@ -149,22 +149,22 @@ impl TestCluster {
     }
 
     async fn create(&self, n: usize) {
-        let (core, members, class) = (self.core(n), self.members(), self.class);
-        let made = move || core.replication.create(VOLUME, FIRST, class, &members);
-        tokio::task::spawn_blocking(made).await.unwrap().unwrap();
+        let (server_core, members, class) = (self.server_core(n), self.members(), self.class);
+        let create_volume = move || server_core.replication.create(VOLUME, FIRST, class, &members);
+        tokio::task::spawn_blocking(create_volume).await.unwrap().unwrap();
     }
 
     /// Sends server `n` a confirmation, as a master would.
     async fn confirm(&self, n: usize, epoch: Epoch, state: VolumeState, membership: Membership) {
-        let core = self.core(n);
+        let server_core = self.server_core(n);
         let confirmation = Confirmation { volume: VOLUME, epoch, state, membership, members: self.members() };
-        let done = move || core.replication.confirm(&confirmation);
+        let done = move || server_core.replication.confirm(&confirmation);
         tokio::task::spawn_blocking(done).await.unwrap().unwrap();
     }
 
     async fn seal(&self, n: usize, epoch: Epoch) {
-        let core = self.core(n);
-        tokio::task::spawn_blocking(move || core.store().seal(VOLUME, epoch)).await.unwrap().unwrap();
+        let server_core = self.server_core(n);
+        tokio::task::spawn_blocking(move || server_core.store().seal(VOLUME, epoch)).await.unwrap().unwrap();
     }
 
     /// Appends as a gateway would, through server `primary`.
@@ -182,11 +182,11 @@ impl TestCluster {
     }
 
     fn has(&self, n: usize, needle: u128) -> bool {
-        self.core(n).store().has(VOLUME, NeedleKey(needle), COOKIE)
+        self.server_core(n).store().has(VOLUME, NeedleKey(needle), COOKIE)
     }
 
     async fn holds(&self, n: usize, needle: u128, len: usize) -> bool {
-        match self.core(n).store().read(VOLUME, NeedleKey(needle), COOKIE).await {
+        match self.server_core(n).store().read(VOLUME, NeedleKey(needle), COOKIE).await {
             Ok(found) => {
                 assert!(found.data == data(needle, len), "needle {needle} on server {n} differs");
                 true
@@ -213,13 +213,13 @@ impl TestCluster {
     }
 
     /// Shuts a server down cleanly, releasing its directory.
-    async fn halt(&self, n: usize) {
-        let core = self.core(n);
+    async fn shut_down(&self, n: usize) {
+        let server_core = self.server_core(n);
         self.links.set_server(n, None);
-        core.shutdown().await;
+        server_core.shutdown().await;
         // The store is dropped when the last task ends.
-        let store = Arc::downgrade(core.store());
-        drop(core);
+        let store = Arc::downgrade(server_core.store());
+        drop(server_core);
         while store.strong_count() > 0 {
             tokio::task::yield_now().await;
         }
@@ -234,8 +234,8 @@ impl TestCluster {
     }
 
     async fn start_with(&mut self, n: usize, reserve_bytes: u64) {
-        let core = start(n, self.servers[n].dir.path(), &self.links, reserve_bytes).await;
-        assert_eq!(core.node(), self.servers[n].node);
-        self.links.set_server(n, Some(core));
+        let server_core = start(n, self.servers[n].dir.path(), &self.links, reserve_bytes).await;
+        assert_eq!(server_core.node(), self.servers[n].node);
+        self.links.set_server(n, Some(server_core));
     }
 }

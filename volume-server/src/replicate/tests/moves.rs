@@ -49,17 +49,17 @@ impl Cluster {
         for n in 0..LABELS.len() {
             cluster.start(n).await;
         }
-        for core in members.iter().map(|n| cluster.core(*n)) {
-            core.replication.create(VOLUME, FIRST, SizeClass::Small, &cluster.peers(members)).unwrap();
+        for server_core in members.iter().map(|n| cluster.server_core(*n)) {
+            server_core.replication.create(VOLUME, FIRST, SizeClass::Small, &cluster.peers(members)).unwrap();
             let new = |(key, length)| {
                 NewNeedle::new(FIRST, NeedleKey(key), COOKIE, 0, vec![data(key, length)], None).unwrap()
             };
-            let stored = core.store().append(VOLUME, (0..).zip(LENGTHS).map(new).collect()).await;
+            let stored = server_core.store().append(VOLUME, (0..).zip(LENGTHS).map(new).collect()).await;
             assert!(stored.iter().all(Result::is_ok));
-            core.store().seal(VOLUME, cluster.epoch).unwrap();
-            core.store().delete(VOLUME, vec![(NeedleKey(DELETED), COOKIE)]).unwrap();
+            server_core.store().seal(VOLUME, cluster.epoch).unwrap();
+            server_core.store().delete(VOLUME, vec![(NeedleKey(DELETED), COOKIE)]).unwrap();
         }
-        cluster.settle().await;
+        cluster.restart_and_confirm().await;
         cluster
     }
 
@@ -82,21 +82,21 @@ impl Cluster {
     }
 
     async fn stop(&self, n: usize) {
-        let core = self.core(n);
+        let server_core = self.server_core(n);
         self.links.set_server(n, None);
-        core.shutdown().await;
+        server_core.shutdown().await;
     }
 
-    fn core(&self, n: usize) -> Arc<VolumeServer> {
-        self.links.core(n).unwrap()
+    fn server_core(&self, n: usize) -> Arc<VolumeServer> {
+        self.links.server_core(n).unwrap()
     }
 
     fn peers(&self, servers: &[usize]) -> Vec<Member> {
-        servers.iter().map(|n| Member { node: self.core(*n).node(), address: address(*n) }).collect()
+        servers.iter().map(|n| Member { node: self.server_core(*n).node(), address: address(*n) }).collect()
     }
 
     /// Restarts the servers that have crashed, and confirms the members and the target in the current epoch.
-    async fn settle(&mut self) {
+    async fn restart_and_confirm(&mut self) {
         loop {
             for n in 0..LABELS.len() {
                 if self.disks[n].has_crashed() {
@@ -110,7 +110,7 @@ impl Cluster {
                 let (epoch, members) = (self.epoch, self.peers(&self.members));
                 let confirmation =
                     Confirmation { volume: VOLUME, epoch, state: VolumeState::Sealed, membership, members };
-                let confirmed = self.core(n).replication.confirm(&confirmation);
+                let confirmed = self.server_core(n).replication.confirm(&confirmation);
                 assert!(confirmed.is_ok() || self.disks[n].has_crashed(), "{confirmed:?}");
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -146,7 +146,7 @@ impl Cluster {
 
     async fn begin(&mut self, target: usize) {
         (self.epoch.0, self.target) = (self.epoch.0 + 1, Some(target));
-        self.settle().await;
+        self.restart_and_confirm().await;
     }
 
     /// Sends the target one copy command. Returns whether it then reports a verified copy.
@@ -163,13 +163,16 @@ impl Cluster {
             mixed: false,
             move_options: Some(MoveOptions { bytes_per_s: 1 << 30, heat: Heat::default() }),
         };
-        let (core, (_stop, stopped)) = (self.core(target), tokio::sync::watch::channel(false));
-        core.replication.fill(fill, stopped);
-        while core.replication.fills.available_permits() == 0 {
+        let (server_core, (_stop, stopped)) = (self.server_core(target), tokio::sync::watch::channel(false));
+        server_core.replication.fill(fill, stopped);
+        while server_core.replication.fill_permits.available_permits() == 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        self.settle().await;
-        self.core(target).store().state(VOLUME).is_some_and(|state| !state.filling && state.sealed.is_some())
+        self.restart_and_confirm().await;
+        self.server_core(target)
+            .store()
+            .state(VOLUME)
+            .is_some_and(|state| !state.filling && state.sealed.is_some())
     }
 
     /// Replaces the source with the target, and returns the source's release command.
@@ -177,16 +180,16 @@ impl Cluster {
         let target = self.target.take().unwrap();
         self.members.iter_mut().filter(|n| **n == source).for_each(|n| *n = target);
         self.epoch.0 += 1;
-        self.settle().await;
+        self.restart_and_confirm().await;
         let cleanup = Cleanup { kind: CleanupKind::Release, volume: VOLUME, epoch: self.epoch };
         CleanupCommand { cleanup, members: Some(self.peers(&self.members)) }
     }
 
     /// Sends a command once. Returns whether the server acknowledged it.
-    async fn clean_up(&mut self, n: usize, order: &CleanupCommand) -> bool {
-        let is_done =
-            self.core(n).replication.run_cleanup(order).await.is_ok() && !self.disks[n].has_crashed();
-        self.settle().await;
+    async fn clean_up(&mut self, n: usize, command: &CleanupCommand) -> bool {
+        let is_done = self.server_core(n).replication.run_cleanup(command).await.is_ok()
+            && !self.disks[n].has_crashed();
+        self.restart_and_confirm().await;
         is_done
     }
 
@@ -196,7 +199,10 @@ impl Cluster {
         if !self.copy(source).await {
             self.check().await?;
             if !self.copy(source).await {
-                return Err(format!("the copy does not resume: {:?}", self.core(target).replication.infos()));
+                return Err(format!(
+                    "the copy does not resume: {:?}",
+                    self.server_core(target).replication.infos()
+                ));
             }
         }
         let release = self.commit(source).await;
@@ -205,11 +211,11 @@ impl Cluster {
             members: None,
         };
         let has_left_bucket = source >= COLD && self.members.iter().all(|n| *n < COLD);
-        for order in [&release].into_iter().chain(has_left_bucket.then_some(&purge)) {
+        for command in [&release].into_iter().chain(has_left_bucket.then_some(&purge)) {
             self.check().await?;
-            if !self.clean_up(source, order).await {
+            if !self.clean_up(source, command).await {
                 self.check().await?;
-                self.clean_up(source, order).await.then_some(()).ok_or("the cleanup does not resume")?;
+                self.clean_up(source, command).await.then_some(()).ok_or("the cleanup does not resume")?;
             }
         }
         self.check().await.map(|()| release)
@@ -232,7 +238,7 @@ impl Cluster {
     }
 }
 
-/// Crashes the source, and then the target, at each disk change of a move in turn.
+/// Crashes the source, and then the target, at each modifying disk call of a move in turn.
 async fn crash_at_every_change(source: usize, target: usize) {
     let live_bytes = LENGTHS[..DELETED as usize].iter().sum::<usize>() as u64;
     for (victim, crash_kind) in
@@ -251,7 +257,7 @@ async fn crash_at_every_change(source: usize, target: usize) {
             // The result is durable.
             let has_crashed = cluster.crashes > 0;
             cluster.disks.iter().for_each(|disk| disk.crash(CrashKind::PowerLost));
-            cluster.settle().await;
+            cluster.restart_and_confirm().await;
             assert_eq!(cluster.check().await, Ok(()), "{when}");
             assert_eq!(cluster.files(source), [""; 0], "{when}");
             let is_local = |name: &String| {
@@ -290,11 +296,11 @@ async fn move_of_stubs_survives_a_crash_at_every_change() {
 
 /// Checks that a scenario loses nothing, and that it does lose data once `rule` is disabled.
 async fn depends_on(rule: Rule, scenario: impl AsyncFn() -> Cluster) {
-    for broken in [None, Some(rule)] {
-        disable_rule(broken);
+    for disabled_rule in [None, Some(rule)] {
+        disable_rule(disabled_rule);
         let cluster = scenario().await;
         let checked = cluster.check().await;
-        assert_eq!(checked.is_err(), broken.is_some(), "with {broken:?} disabled: {checked:?}");
+        assert_eq!(checked.is_err(), disabled_rule.is_some(), "with {disabled_rule:?} disabled: {checked:?}");
         cluster.end().await;
     }
 }
@@ -355,7 +361,7 @@ async fn last_copy_is_not_released() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stale_release_order_is_ignored() {
+async fn stale_release_command_is_ignored() {
     depends_on(Rule::StaleReleaseIgnored, async || {
         let mut cluster = Cluster::new(&[HOT], 0).await;
         let stale = cluster.transfer(HOT, WARM).await.unwrap();
@@ -370,7 +376,7 @@ async fn stale_release_order_is_ignored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stale_purge_order_spares_newer_objects() {
+async fn stale_purge_command_keeps_newer_objects() {
     let mut cluster = Cluster::new(&[HOT], 0).await;
     cluster.transfer(HOT, COLD).await.unwrap();
     let stale = cluster.transfer(COLD, HOT).await.unwrap().cleanup;

@@ -9,7 +9,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use super::*;
 
 struct TestServer {
-    core: Arc<VolumeServer>,
+    server_core: Arc<VolumeServer>,
     address: String,
     stop: oneshot::Sender<()>,
     serving: JoinHandle<()>,
@@ -18,12 +18,12 @@ struct TestServer {
 impl TestServer {
     /// Stops the server and its connections, releasing its directory.
     async fn end(self) {
-        let Self { core, stop, serving, .. } = self;
+        let Self { server_core, stop, serving, .. } = self;
         stop.send(()).unwrap();
-        core.shutdown().await;
+        server_core.shutdown().await;
         serving.await.unwrap();
-        let store = Arc::downgrade(core.store());
-        drop(core);
+        let store = Arc::downgrade(server_core.store());
+        drop(server_core);
         while store.strong_count() > 0 {
             tokio::task::yield_now().await;
         }
@@ -54,15 +54,15 @@ async fn serve(n: u64, dir: &Path) -> TestServer {
         master: Box::new(move |_| acknowledging_master()),
         peers: Box::new(|node| Peers::new(Some(credentials(Role::VolumeServer, node)))),
     };
-    let core = VolumeServer::start(config, deps).await.unwrap();
-    let service = serve_volume(core.clone(), Arc::new(Guard::new(&key(), SystemClock::shared())));
+    let server_core = VolumeServer::start(config, deps).await.unwrap();
+    let service = serve_volume(server_core.clone(), Arc::new(Guard::new(&key(), SystemClock::shared())));
     let router = transport::server().add_service(service);
     let (stop, stopped) = oneshot::channel();
     let serving = tokio::spawn(async move {
         let stopped = async { drop(stopped.await) };
         router.serve_with_incoming_shutdown(TcpListenerStream::new(listener), stopped).await.unwrap();
     });
-    TestServer { core, address, stop, serving }
+    TestServer { server_core, address, stop, serving }
 }
 
 async fn send_commands(servers: &[TestServer], class: SizeClass, volume: VolumeId) {
@@ -72,17 +72,23 @@ async fn send_commands(servers: &[TestServer], class: SizeClass, volume: VolumeI
 /// Creates or confirms the volume on the first `count` servers.
 async fn send_commands_to_first(servers: &[TestServer], count: usize, class: SizeClass, volume: VolumeId) {
     let members: Vec<Member> =
-        servers.iter().map(|s| Member { node: s.core.node(), address: s.address.clone() }).collect();
+        servers.iter().map(|s| Member { node: s.server_core.node(), address: s.address.clone() }).collect();
     for server in servers.iter().take(count) {
-        let (core, members) = (server.core.clone(), members.clone());
-        let report = move || {
-            if core.store().state(volume).is_none() {
-                return core.replication.create(volume, FIRST, class, &members);
+        let (server_core, members) = (server.server_core.clone(), members.clone());
+        let command = move || {
+            if server_core.store().state(volume).is_none() {
+                return server_core.replication.create(volume, FIRST, class, &members);
             }
             let (state, membership) = (VolumeState::Writable, Membership::Member);
-            core.replication.confirm(&Confirmation { volume, epoch: FIRST, state, membership, members })
+            server_core.replication.confirm(&Confirmation {
+                volume,
+                epoch: FIRST,
+                state,
+                membership,
+                members,
+            })
         };
-        tokio::task::spawn_blocking(report).await.unwrap().unwrap();
+        tokio::task::spawn_blocking(command).await.unwrap().unwrap();
     }
 }
 
@@ -110,17 +116,17 @@ async fn replicas_reconnect_after_address_changes() {
     send_commands(&servers, SizeClass::Large, large).await;
     let client = VolumeClient::new(Peers::new(Some(credentials(Role::Gateway, NodeId::from_random(3)))));
     let len = (3 << 20) + 1;
-    let both = async |servers: &[TestServer], needle: u128| {
+    let append_to_both = async |servers: &[TestServer], needle: u128| {
         append(&client, servers, VOLUME, needle, 5000).await.unwrap();
         append(&client, servers, large, needle, len).await.unwrap();
         for server in servers {
-            let small = server.core.store().read(VOLUME, NeedleKey(needle), COOKIE).await.unwrap();
+            let small = server.server_core.store().read(VOLUME, NeedleKey(needle), COOKIE).await.unwrap();
             assert!(small.data == data(needle, 5000));
-            let big = server.core.store().read(large, NeedleKey(needle), COOKIE).await.unwrap();
+            let big = server.server_core.store().read(large, NeedleKey(needle), COOKIE).await.unwrap();
             assert!(big.data == data(needle, len));
         }
     };
-    both(&servers, 1).await;
+    append_to_both(&servers, 1).await;
     servers.pop().unwrap().end().await;
     servers.push(serve(2, dirs[1].path()).await);
     // The unconfirmed replica rejects batches and streams, which does not count as a replica failure.
@@ -128,15 +134,15 @@ async fn replicas_reconnect_after_address_changes() {
         send_commands_to_first(&servers, 1, class, volume).await;
         let refused = append(&client, &servers, volume, 77, len).await.unwrap_err();
         assert_eq!(refused.code, ErrorCode::VolumeNotWritable, "{}", refused.message);
-        assert!(servers[0].core.replication.infos().iter().all(|info| info.failed_replica.is_none()));
+        assert!(servers[0].server_core.replication.infos().iter().all(|info| info.failed_replica.is_none()));
     }
     send_commands(&servers, SizeClass::Small, VOLUME).await;
     send_commands(&servers, SizeClass::Large, large).await;
-    both(&servers, 2).await;
+    append_to_both(&servers, 2).await;
 
-    let gone = servers.pop().unwrap();
-    let address = gone.address.clone();
-    gone.end().await;
+    let stopped_server = servers.pop().unwrap();
+    let address = stopped_server.address.clone();
+    stopped_server.end().await;
     let mut addresses = vec![servers[0].address.clone(), address];
     let lost = append(&client, &servers, VOLUME, 3, 10).await.unwrap_err();
     assert_eq!(lost.code, ErrorCode::VolumeNotWritable, "{}", lost.message);

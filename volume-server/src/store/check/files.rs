@@ -15,7 +15,7 @@ use crate::store::{index_db, rebuild, recover};
 pub(super) fn volumes(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>, StoreError> {
     let mut present: BTreeSet<_> = layout::data_files(disk, dir)?.collect();
     for id in layout::rewrites(disk, dir)? {
-        if is_ready(disk, dir, id) {
+        if has_finished_rewrite(disk, dir, id) {
             present.insert(id);
         }
     }
@@ -24,15 +24,15 @@ pub(super) fn volumes(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<VolumeId>,
 
 /// Whether a rewritten copy will replace the old file at the next startup. False if that cannot be
 /// determined.
-fn is_ready(disk: &dyn Disk, dir: &Path, id: VolumeId) -> bool {
-    matches!(rebuild::ready(disk, dir, id), Ok(Some(_)))
+fn has_finished_rewrite(disk: &dyn Disk, dir: &Path, id: VolumeId) -> bool {
+    matches!(rebuild::finished_rewrite_state(disk, dir, id), Ok(Some(_)))
 }
 
 /// The files that the next startup will use for a volume, including those of a finished rewrite that are not
 /// yet renamed into place.
-pub(super) fn next_paths(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<VolumePaths, StoreError> {
+pub(super) fn startup_paths(disk: &dyn Disk, dir: &Path, id: VolumeId) -> Result<VolumePaths, StoreError> {
     let mut paths = VolumePaths::new(dir, id);
-    if is_ready(disk, dir, id) {
+    if has_finished_rewrite(disk, dir, id) {
         let new = VolumePaths::rewrite(dir, id);
         for (current, new) in [(&mut paths.data, new.data), (&mut paths.checkpoint, new.checkpoint)] {
             if disk.file_len(&new).at(&new)?.is_some() {
@@ -90,8 +90,8 @@ fn inventory(
     findings: &mut Vec<Finding>,
 ) -> Result<(), StoreError> {
     let path = dir.join("inventory");
-    let listed = match layout::inventory(disk, dir) {
-        Ok(listed) => listed,
+    let inventoried = match layout::inventory(disk, dir) {
+        Ok(inventoried) => inventoried,
         Err(error) => {
             let message =
                 format!("{}; the server cannot start without its inventory of volumes", without_path(&error));
@@ -99,12 +99,12 @@ fn inventory(
             return Ok(());
         }
     };
-    for id in listed.difference(present) {
+    for id in inventoried.difference(present) {
         let data = VolumePaths::new(dir, *id).data;
         let message = "the file is listed in the inventory but missing; restore it. If it is permanently lost, remove the inventory and recreate it with `hay fsck --repair`";
         findings.push(Finding::error(&data, message));
     }
-    for id in present.difference(&listed) {
+    for id in present.difference(&inventoried) {
         let data = VolumePaths::new(dir, *id).data;
         let message = match recover::is_created(disk, dir, *id)? {
             true => "the volume was created just before a crash; the next start adds it to the inventory",
@@ -133,7 +133,7 @@ fn leftover(
             "temporary file of an interrupted update; the original is intact, and the next update replaces this file",
         ),
         (Some(id), extension) if extension.starts_with("anew.") => {
-            Ok(match (extension, rebuild::ready(disk, dir, id)) {
+            Ok(match (extension, rebuild::finished_rewrite_state(disk, dir, id)) {
                 ("anew.state", Err(error)) => {
                     let message = format!(
                         "{}; the files of the rewritten volume are kept but not used",
@@ -147,7 +147,7 @@ fn leftover(
                     Some(Finding::note(name, message).with_fix(Fix::Rewrite))
                 }
                 (_, Ok(Some(_)) | Err(_)) => None,
-                (_, Ok(None)) if rebuild::is_orphan(disk, dir, id)? => {
+                (_, Ok(None)) if rebuild::is_only_remaining_copy(disk, dir, id)? => {
                     let message = "the file that this rewrite should replace is missing, so this may be the only remaining data of the volume; restore the original, or move this file elsewhere";
                     Some(Finding::error(name, message))
                 }

@@ -54,7 +54,7 @@ impl Directory {
     pub fn data_bytes(&self) -> Result<u64, StoreError> {
         let mut bytes = 0;
         for id in files::volumes(self.disk.as_ref(), &self.dir)? {
-            let path = files::next_paths(self.disk.as_ref(), &self.dir, id)?.data;
+            let path = files::startup_paths(self.disk.as_ref(), &self.dir, id)?.data;
             bytes += self.disk.file_len(&path).at(&path)?.unwrap_or_default();
         }
         Ok(bytes)
@@ -76,7 +76,7 @@ impl Directory {
             None
         });
         for id in files::volumes(disk, &self.dir)? {
-            let paths = files::next_paths(disk, &self.dir, id)?;
+            let paths = files::startup_paths(disk, &self.dir, id)?;
             report.volumes.push(volume::check(disk, &paths, index_db.as_ref(), id, report.cluster, progress));
         }
         Ok(report)

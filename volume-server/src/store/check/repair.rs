@@ -45,34 +45,44 @@ pub(super) fn repair(
             _ => false,
         };
     }
-    for found in
-        report.volumes.iter_mut().filter(|found| found.findings.iter().any(|finding| finding.fix.is_some()))
+    for volume_report in report
+        .volumes
+        .iter_mut()
+        .filter(|volume_report| volume_report.findings.iter().any(|finding| finding.fix.is_some()))
     {
-        let Some(cluster) = found.cluster else { continue };
+        let Some(cluster) = volume_report.cluster else { continue };
         let config = StoreConfig::new(dir, cluster);
         let space = FreeSpace::new(disk.clone(), dir.to_owned(), config.reserve_bytes).at(dir)?;
-        volume(&Arc::new(Shared::new(config, disk.clone(), clock.clone(), space, None)), found);
+        volume(&Arc::new(Shared::new(config, disk.clone(), clock.clone(), space, None)), volume_report);
     }
     Ok(())
 }
 
-fn volume(shared: &Arc<Shared>, found: &mut VolumeReport) {
-    let paths = VolumePaths::new(&shared.config.dir, found.id);
+fn volume(shared: &Arc<Shared>, volume_report: &mut VolumeReport) {
+    let paths = VolumePaths::new(&shared.config.dir, volume_report.id);
     let has_bad_checkpoint =
-        found.findings.iter().any(|finding| finding.fix == Some(Fix::Checkpoint) && finding.is_error);
-    let torn = found.findings.iter().any(|finding| finding.fix == Some(Fix::Tail));
-    let bad_checkpoint_of = found.incarnation.filter(|_| has_bad_checkpoint);
+        volume_report.findings.iter().any(|finding| finding.fix == Some(Fix::Checkpoint) && finding.is_error);
+    let torn = volume_report.findings.iter().any(|finding| finding.fix == Some(Fix::Tail));
+    let bad_checkpoint_of = volume_report.incarnation.filter(|_| has_bad_checkpoint);
     // Without a usable state file the check stopped early, so no epoch was recorded.
-    let is_stateless =
-        found.epoch.is_none() && found.findings.iter().any(|finding| finding.fix == Some(Fix::State));
-    let created = if is_stateless { recover::recreate_state(shared, found.id).map_err(text) } else { Ok(()) };
-    match created.and_then(|()| recover_volume(shared, found.id, &paths, bad_checkpoint_of, torn)) {
-        Ok(()) => found.findings.iter_mut().for_each(|finding| finding.fixed |= finding.fix.is_some()),
-        Err(reason) => found.findings.push(Finding::error(&paths.data, format!("repair failed: {reason}"))),
+    let is_stateless = volume_report.epoch.is_none()
+        && volume_report.findings.iter().any(|finding| finding.fix == Some(Fix::State));
+    let created = if is_stateless {
+        recover::recreate_state(shared, volume_report.id).map_err(error_text)
+    } else {
+        Ok(())
+    };
+    match created.and_then(|()| recover_volume(shared, volume_report.id, &paths, bad_checkpoint_of, torn)) {
+        Ok(()) => {
+            volume_report.findings.iter_mut().for_each(|finding| finding.fixed |= finding.fix.is_some())
+        }
+        Err(reason) => {
+            volume_report.findings.push(Finding::error(&paths.data, format!("repair failed: {reason}")))
+        }
     }
 }
 
-fn text(error: StoreError) -> String {
+fn error_text(error: StoreError) -> String {
     match error {
         StoreError::Io { path, source } => format!("{}: {source}", path.display()),
         other => other.to_string(),
@@ -88,21 +98,23 @@ fn recover_volume(
 ) -> Result<(), String> {
     if let Some(incarnation) = bad_checkpoint_of {
         // Deleting the checkpoint loses nothing, because it is derived from the data.
-        IndexDb::delete_offline(&shared.disk, &paths.dir, id, incarnation).at(&paths.dir).map_err(text)?;
+        IndexDb::delete_offline(&shared.disk, &paths.dir, id, incarnation)
+            .at(&paths.dir)
+            .map_err(error_text)?;
         let removed = match shared.disk.file_len(&paths.checkpoint) {
             Ok(None) => Ok(()),
             _ => shared.disk.remove_file(&paths.checkpoint).and_then(|()| shared.disk.sync_dir(&paths.dir)),
         };
-        removed.at(&paths.checkpoint).map_err(text)?;
+        removed.at(&paths.checkpoint).map_err(error_text)?;
     }
-    let volume = match recover::open(shared, id).map_err(text)? {
+    let volume = match recover::open(shared, id).map_err(error_text)? {
         Opened::Volume(volume) => volume,
         Opened::Broken(broken) => return Err(broken.reason),
     };
     if let Some(reason) = &volume.state.load().read_only {
         // The volume was already read-only, or has corruption that the check reported. No checkpoint is
-        // written then. Neither applies to a volume whose tail was to be truncated, so there it is a new
-        // failure.
+        // written then. Neither applies to a volume whose torn tail was to be truncated. If that one is
+        // read-only, the repair itself has failed.
         return if torn { Err(reason.clone()) } else { Ok(()) };
     }
     housekeeping::checkpoint_now(&volume);

@@ -59,7 +59,7 @@ impl VolumeReport {
     }
 }
 
-/// One error or note in a report.
+/// One error or note in a report. The `serde` names are the released JSON names of `hay fsck --json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// The file name, without its directory.

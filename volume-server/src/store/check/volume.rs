@@ -24,7 +24,7 @@ use crate::store::recover::{self, STATE_BYTES_MAX, UnusableCheckpoint};
 use crate::store::tombstones;
 
 /// Maximum number of corrupt needles that are reported by name.
-const NAMED_MAX: usize = 16;
+const REPORTED_NEEDLES_MAX: usize = 16;
 
 /// Checks a volume. An error that ends the check early becomes its last finding.
 pub(super) fn check(
@@ -59,16 +59,19 @@ impl Check<'_> {
     ) -> Result<(), Finding> {
         let path = &self.paths.data;
         let data = self.disk.open(path, OpenMode::Read).map_err(unreadable(path))?;
-        let block = self.superblock(data.as_ref(), id, cluster)?;
-        report.cluster = Some(block.cluster);
-        report.incarnation = Some(block.incarnation);
-        let state = self.state(data.as_ref(), &block, report)?;
+        let superblock = self.check_superblock(data.as_ref(), id, cluster)?;
+        report.cluster = Some(superblock.cluster);
+        report.incarnation = Some(superblock.incarnation);
+        let state = self.state(data.as_ref(), &superblock, report)?;
         report.epoch = Some(state.epoch);
         report.sealed = state.sealed.is_some();
         report.findings.extend(self.status(&state));
 
-        let checkpoint = match self.index_db.map(|index_db| index_db.load(block.volume, block.incarnation)) {
-            None | Some(Ok(None)) => recover::read_checkpoint(self.disk, &self.paths.checkpoint, &block),
+        let checkpoint = match self
+            .index_db
+            .map(|index_db| index_db.load(superblock.volume, superblock.incarnation))
+        {
+            None | Some(Ok(None)) => recover::read_checkpoint(self.disk, &self.paths.checkpoint, &superblock),
             Some(found) => found.map_err(UnusableCheckpoint::from),
         };
         let first = SUPERBLOCK_BYTES as u64;
@@ -76,14 +79,14 @@ impl Check<'_> {
             checkpoint.as_ref().ok().and_then(Option::as_ref).map_or(first, |(head, _)| head.covered);
         let records = Records {
             file: data.as_ref(),
-            seeds: block.seeds(),
+            seeds: superblock.seeds(),
             base: 0,
             synced: covered.max(state.sealed.unwrap_or(0)),
         };
         let mut index = Index::new();
         let mut damaged = HashMap::new();
         let mut visit = |record: ScannedRecord| {
-            if !record.intact && damaged.len() < NAMED_MAX {
+            if !record.intact && damaged.len() < REPORTED_NEEDLES_MAX {
                 damaged.insert(record.offset, record.header);
             }
             ControlFlow::Continue(())
@@ -91,15 +94,16 @@ impl Check<'_> {
         let outcome = records.scan(first, &mut index, &mut visit, self.progress).map_err(unreadable(path))?;
         self.data(&outcome, &damaged, &state, report);
 
-        let is_untouched = state.read_only.is_some() || outcome.corrupt_count > 0;
+        let gets_no_checkpoint = state.read_only.is_some() || outcome.corrupt_count > 0;
         // The index that a startup would build.
-        let mut at_startup = match checkpoint {
+        let mut startup_index = match checkpoint {
             Ok(Some((head, index))) => {
                 let index = NeedleIndex::Memory(index);
-                let found = recover::replay_after(&head, index, block.seeds(), state.sealed, data.as_ref());
+                let found =
+                    recover::replay_after(&head, index, superblock.seeds(), state.sealed, data.as_ref());
                 found.map_err(unreadable(path))?.content.index.into_memory()
             }
-            Ok(None) if outcome.records > 0 && !is_untouched => {
+            Ok(None) if outcome.records > 0 && !gets_no_checkpoint => {
                 let message = "no checkpoint; the next start reads the whole volume";
                 report
                     .findings
@@ -120,18 +124,18 @@ impl Check<'_> {
             }
         };
         report.garbage_bytes =
-            outcome.garbage + self.journal(block.seeds(), &mut index, at_startup.as_mut(), report)?;
+            outcome.garbage + self.journal(superblock.seeds(), &mut index, startup_index.as_mut(), report)?;
         report.needles = index.len() as u64;
         report.bytes = outcome.end;
         // Unreadable records may include a tombstone that the checkpoint has applied, so the indexes may
         // rightly differ.
-        if let Some(at_startup) = at_startup.filter(|_| !outcome.lost) {
-            self.compare(&at_startup, &index, block.seeds(), data.as_ref(), report)?;
+        if let Some(startup_index) = startup_index.filter(|_| !outcome.lost) {
+            self.compare(&startup_index, &index, superblock.seeds(), data.as_ref(), report)?;
         }
         Ok(())
     }
 
-    fn superblock(
+    fn check_superblock(
         &self,
         data: &dyn DiskFile,
         id: VolumeId,
@@ -145,24 +149,27 @@ impl Check<'_> {
             }
             read => read.map_err(unreadable(path))?,
         }
-        let block = Superblock::decode(&bytes).map_err(|error| Finding::error(path, error))?;
-        if let Some(current) = cluster.filter(|current| *current != block.cluster) {
+        let superblock = Superblock::decode(&bytes).map_err(|error| Finding::error(path, error))?;
+        if let Some(dir_cluster) = cluster.filter(|dir_cluster| *dir_cluster != superblock.cluster) {
             let message = format!(
-                "the file belongs to cluster {}, but the directory belongs to {current}",
-                block.cluster
+                "the file belongs to cluster {}, but the directory belongs to {dir_cluster}",
+                superblock.cluster
             );
             return Err(Finding::error(path, message));
         }
-        if block.volume != id {
-            return Err(Finding::error(path, format!("the superblock belongs to volume {}", block.volume)));
+        if superblock.volume != id {
+            return Err(Finding::error(
+                path,
+                format!("the superblock belongs to volume {}", superblock.volume),
+            ));
         }
-        Ok(block)
+        Ok(superblock)
     }
 
     fn state(
         &self,
         data: &dyn DiskFile,
-        block: &Superblock,
+        superblock: &Superblock,
         report: &mut VolumeReport,
     ) -> Result<State, Finding> {
         let path = &self.paths.state;
@@ -179,7 +186,7 @@ impl Check<'_> {
             Err(error @ StateError::Version(_)) => return Err(Finding::error(path, error)),
             Err(error) => {
                 let corrected =
-                    State::correct_bit_flip(&bytes).filter(|state| recover::belongs_to(state, block));
+                    State::correct_bit_flip(&bytes).filter(|state| recover::belongs_to(state, superblock));
                 let state = corrected.ok_or_else(|| lost(&error.to_string()))?;
                 let message = "one bit is flipped; the next start corrects it";
                 report.findings.push(Finding::error(path, message).with_fix(Fix::State));
@@ -187,7 +194,7 @@ impl Check<'_> {
             }
         };
         let is_empty = data.len().map_err(unreadable(&self.paths.data))? <= SUPERBLOCK_BYTES as u64;
-        if state.volume != block.volume || state.incarnation != block.incarnation && !is_empty {
+        if state.volume != superblock.volume || state.incarnation != superblock.incarnation && !is_empty {
             return Err(Finding::error(path, "the file belongs to another incarnation of the volume"));
         }
         Ok(state)
@@ -249,7 +256,7 @@ impl Check<'_> {
         &self,
         seeds: Seeds,
         index: &mut Index,
-        at_startup: Option<&mut Index>,
+        startup_index: Option<&mut Index>,
         report: &mut VolumeReport,
     ) -> Result<u64, Finding> {
         let path = &self.paths.tombstones;
@@ -257,8 +264,8 @@ impl Check<'_> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
             opened => opened.map_err(unreadable(path))?,
         };
-        if let Some(at_startup) = at_startup {
-            tombstones::replay(file.as_ref(), seeds, at_startup).map_err(unreadable(path))?;
+        if let Some(startup_index) = startup_index {
+            tombstones::replay(file.as_ref(), seeds, startup_index).map_err(unreadable(path))?;
         }
         let outcome = tombstones::replay(file.as_ref(), seeds, index).map_err(unreadable(path))?;
         for damage in &outcome.corrupt {
@@ -272,10 +279,11 @@ impl Check<'_> {
         Ok(outcome.garbage)
     }
 
-    /// Compares `at_startup`, the index that a startup would build, with `replayed`, the index from a full replay.
+    /// Compares `startup_index`, the index that a startup would build, with `replayed`, the index from a full
+    /// replay.
     fn compare(
         &self,
-        at_startup: &Index,
+        startup_index: &Index,
         replayed: &Index,
         seeds: Seeds,
         data: &dyn DiskFile,
@@ -283,7 +291,7 @@ impl Check<'_> {
     ) -> Result<(), Finding> {
         let (mut missing, mut phantom) = (Vec::new(), None);
         for shard in 0..Index::SHARDS {
-            let differences = at_startup.differences(replayed, shard);
+            let differences = startup_index.differences(replayed, shard);
             missing.extend(differences.only_other);
             for offset in differences.only_self {
                 // If there is no valid record here, the data is corrupt and the checkpoint's entry is
@@ -303,7 +311,7 @@ impl Check<'_> {
         if let Some(offset) = phantom {
             mismatches.push(format!("it lists a needle at volume offset {offset} that does not exist"));
         }
-        if mismatches.is_empty() && !at_startup.bounds_lengths_of(replayed) {
+        if mismatches.is_empty() && !startup_index.bounds_lengths_of(replayed) {
             mismatches.push("its length bounds are too small for some needles".to_owned());
         }
         let findings = mismatches.into_iter().map(|message| {

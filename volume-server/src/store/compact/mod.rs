@@ -46,11 +46,11 @@ pub(crate) struct Compaction {
     /// The read-back of the latest writes, if one is in progress.
     check: Option<Replay>,
     /// Bytes that must stay free on the disk.
-    floor: u64,
+    min_free_bytes: u64,
     /// The length of the old volume's deletion journal when the compaction began.
-    journal_before: u64,
+    initial_journal_len: u64,
     /// The old journal has been processed up to this length.
-    journal_to: u64,
+    journal_applied_to: u64,
     /// The new file has been read back up to this offset.
     checked_to: u64,
 }
@@ -91,8 +91,8 @@ impl Store {
     /// Starts compacting a sealed volume, however little garbage it has. Blocks.
     ///
     /// # Errors
-    /// Returns `NotSealed`, or `RewriteInProgress` if another rewrite of the volume exists. Also fails for an unknown
-    /// volume, too little free space or an I/O error.
+    /// Returns `NotSealed`, or `RewriteInProgress` if another rewrite of the volume exists. Also fails for an
+    /// unknown volume, too little free space or an I/O error.
     pub fn begin_compaction(&self, id: VolumeId) -> Result<(), CompactError> {
         let mut current = self.compaction.lock();
         if let Some(leftover) = current.take() {
@@ -109,11 +109,11 @@ impl Store {
         if state.sealed.is_none() || state.filling {
             return Err(CompactError::NotSealed(id));
         }
-        if self.rebuilt(id).is_some() || self.unresolved_rewrites.read().contains_key(&id) {
+        if self.active_rebuild(id).is_some() || self.unresolved_rewrites.read().contains_key(&id) {
             return Err(CompactError::RewriteInProgress(id));
         }
         let live_bytes = old.content.read().live_bytes();
-        let floor = self.floor(id, live_bytes)?;
+        let min_free_bytes = self.min_free_bytes(id, live_bytes)?;
         let paths = VolumePaths::rewrite(&self.shared.config.dir, id);
         discard(self.shared.disk.as_ref(), &paths)?;
         self.write_initial_files(&paths, id, state.epoch, old.class, &state.members, true)?;
@@ -123,33 +123,38 @@ impl Store {
                 return Err(StoreError::Unusable { path: paths.data, reason: broken.reason }.into());
             }
         };
-        let journal_before = old.journal.lock().written().map_or(0, |written| written.end);
+        let initial_journal_len = old.journal.lock().written().map_or(0, |written| written.end);
         *current = Some(Compaction {
             source: Source::new(&old),
             old,
             new,
             is_copied: false,
             check: None,
-            floor,
-            journal_before,
-            journal_to: 0,
+            min_free_bytes,
+            initial_journal_len,
+            journal_applied_to: 0,
             checked_to: SUPERBLOCK_BYTES as u64,
         });
         Ok(())
     }
 
-    /// Returns the bytes that must stay free while `live` more are written. Writers keep some space above the
-    /// reserve, unless the disk is nearly full or holds more garbage than they have space. Then compaction may
-    /// use most of the reserve, because it frees more than it uses and writers would soon be stuck without it.
-    fn floor(&self, id: VolumeId, live: u64) -> Result<u64, StoreError> {
+    /// Returns the bytes that must stay free while `live_bytes` more are written. Normally that is the
+    /// reserve plus some space for writers. If the disk is nearly full, or holds more garbage than writers
+    /// have space left, compaction may use most of the reserve: it frees more than it uses, and writers would
+    /// soon be stuck without it.
+    fn min_free_bytes(&self, id: VolumeId, live_bytes: u64) -> Result<u64, StoreError> {
         let (space, reserve) = (&self.shared.space, self.shared.config.reserve_bytes);
-        let floor = match self.is_nearly_full() || self.is_garbage_urgent(&self.infos()) {
+        let min_free_bytes = match self.is_nearly_full() || self.is_garbage_urgent(&self.infos()) {
             true => compaction_floor(space.get().free, reserve),
             false => reserve.saturating_add(self.shared.config.headroom_bytes / 2),
         };
-        match space.leaves(floor, live) {
-            true => Ok(floor),
-            false => Err(StoreError::InsufficientSpace { volume: id, needed: live, spare: space.spare() }),
+        match space.leaves(min_free_bytes, live_bytes) {
+            true => Ok(min_free_bytes),
+            false => Err(StoreError::InsufficientSpace {
+                volume: id,
+                needed: live_bytes,
+                free_above_reserve: space.free_above_reserve(),
+            }),
         }
     }
 
@@ -178,7 +183,7 @@ impl Store {
             None if !compaction.is_copied => (compaction.copy()?, Next::Step),
             None => (0, self.switch(compaction)?),
         };
-        let (done_bytes, total_bytes) = compaction.done();
+        let (done_bytes, total_bytes) = compaction.progress();
         Ok(CompactionStep { moved_bytes, done_bytes, total_bytes, next })
     }
 
@@ -234,7 +239,7 @@ fn cancel(current: &mut Option<Compaction>) {
 
 impl Compaction {
     /// Returns the bytes read so far and the total to read.
-    fn done(&self) -> (u64, u64) {
+    fn progress(&self) -> (u64, u64) {
         let (old, new) = (self.old.content.read(), self.new.content.read());
         (self.source.at() + self.checked_to, old.end + old.live_bytes().max(new.end))
     }
@@ -263,11 +268,11 @@ impl Compaction {
         }
         let (new, bytes) = (&self.new, builder.end() - builder.start());
         let space = &new.shared.space;
-        if !space.leaves(self.floor, bytes) {
+        if !space.leaves(self.min_free_bytes, bytes) {
             return Err(StoreError::InsufficientSpace {
                 volume: new.id,
                 needed: bytes,
-                spare: space.spare(),
+                free_above_reserve: space.free_above_reserve(),
             }
             .into());
         }
@@ -276,8 +281,8 @@ impl Compaction {
         if !is_disabled(Rule::CompactionSynced) {
             new.data.sync_data().at(&new.paths.data)?;
         }
-        space.take(bytes);
-        new.shared.meters.compaction_bytes.increment(bytes);
+        space.subtract(bytes);
+        new.shared.metrics.compaction_bytes.increment(bytes);
         new.content.write().end = builder.end();
         Ok(bytes)
     }

@@ -38,12 +38,12 @@ pub(super) struct Source {
     /// Ranges without a valid header, whose needles are unknown.
     gaps: Vec<Range<u64>>,
     /// The number of sectors whose read failed.
-    unreadable: usize,
+    unreadable_sectors: usize,
     /// The sum of the hashed offsets of omitted needles, minus those that tombstones name. It is 0 if exactly
     /// the deleted needles were omitted, which is checked independently of the index.
-    unexplained: u64,
+    omitted_minus_deleted_hash: u64,
     /// The number of omitted needles minus the number of tombstones.
-    unexplained_count: i64,
+    omitted_minus_deleted_count: i64,
     /// The number of unreadable journal records. This many needles may be omitted without a tombstone.
     corrupt_tombstones: u64,
 }
@@ -59,9 +59,9 @@ impl Source {
             newest_ms: 0,
             damaged: Vec::new(),
             gaps: Vec::new(),
-            unreadable: 0,
-            unexplained: 0,
-            unexplained_count: 0,
+            unreadable_sectors: 0,
+            omitted_minus_deleted_hash: 0,
+            omitted_minus_deleted_count: 0,
             corrupt_tombstones: 0,
         }
     }
@@ -92,7 +92,7 @@ impl Source {
             self.at = record.offset + record.header.record_len();
             let start = (record.offset - range.start) as usize;
             let bytes = window.slice(start..start + record.header.record_len() as usize);
-            self.take(old, record, &bytes, builder)?;
+            self.process_record(old, record, &bytes, builder)?;
         }
         Ok(Some(range.end - range.start))
     }
@@ -117,14 +117,14 @@ impl Source {
         for (piece, at) in window.chunks_mut(SECTOR_BYTES).zip((range.start..).step_by(SECTOR_BYTES)) {
             if read_exact_at(file, piece, at).is_err() {
                 piece.fill(0);
-                self.unreadable += 1;
+                self.unreadable_sectors += 1;
             }
         }
         self.check_damage_limit(old).map(|()| window)
     }
 
     fn check_damage_limit(&self, old: &Volume) -> Result<(), CompactError> {
-        let count = self.damaged.len().max(self.gaps.len()).max(self.unreadable);
+        let count = self.damaged.len().max(self.gaps.len()).max(self.unreadable_sectors);
         if count > COMPACT_DAMAGED_MAX { Err(CompactError::TooMuchDamage(old.id)) } else { Ok(()) }
     }
 
@@ -146,7 +146,7 @@ impl Source {
         self.check_damage_limit(old)
     }
 
-    fn take(
+    fn process_record(
         &mut self,
         old: &Volume,
         record: ScannedRecord,
@@ -183,14 +183,14 @@ impl Source {
     }
 
     fn record_omitted(&mut self, offset: u64) {
-        self.unexplained = self.unexplained.wrapping_add(mix(offset));
-        self.unexplained_count += 1;
+        self.omitted_minus_deleted_hash = self.omitted_minus_deleted_hash.wrapping_add(mix(offset));
+        self.omitted_minus_deleted_count += 1;
     }
 
     /// Accounts for a tombstone of the needle at `offset`, which was not copied to the new file.
     pub fn deleted(&mut self, offset: u64) {
-        self.unexplained = self.unexplained.wrapping_sub(mix(offset));
-        self.unexplained_count -= 1;
+        self.omitted_minus_deleted_hash = self.omitted_minus_deleted_hash.wrapping_sub(mix(offset));
+        self.omitted_minus_deleted_count -= 1;
     }
 
     /// Accounts for a tombstone of a needle that was copied and is deleted in the new file too. If it was
@@ -210,10 +210,10 @@ impl Source {
 
     /// Whether every omitted needle was deleted. If unreadable ranges may hold tombstones, the index is
     /// trusted instead. That is safe because the volume is not incomplete in that case.
-    pub fn is_explained(&self) -> bool {
-        let is_due_to_corruption = u64::try_from(self.unexplained_count)
+    pub fn omitted_only_deleted(&self) -> bool {
+        let is_due_to_corruption = u64::try_from(self.omitted_minus_deleted_count)
             .is_ok_and(|count| (1..=self.corrupt_tombstones).contains(&count));
-        self.unexplained == 0 || !self.gaps.is_empty() || is_due_to_corruption
+        self.omitted_minus_deleted_hash == 0 || !self.gaps.is_empty() || is_due_to_corruption
     }
 
     /// Returns the needles that other replicas must supply, if any. Excludes corrupt needles that have since

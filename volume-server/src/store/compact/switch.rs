@@ -69,7 +69,7 @@ impl Store {
         housekeeping::pack(&volume);
         (self.shared.config.trim)();
         let freed = old.content.read().end.saturating_sub(end);
-        self.shared.meters.compaction_freed_bytes.increment(freed);
+        self.shared.metrics.compaction_freed_bytes.increment(freed);
         Ok(Next::Done(freed))
     }
 
@@ -107,7 +107,7 @@ impl Store {
     /// Builds the volume object for the new file under its final name. It reuses the index that was built and
     /// verified during read-back.
     fn switched_volume(&self, old: &Volume, new: &Volume, state: State) -> Arc<Volume> {
-        let block = Superblock {
+        let superblock = Superblock {
             cluster: self.shared.config.cluster,
             volume: new.id,
             incarnation: new.incarnation,
@@ -123,7 +123,7 @@ impl Store {
         let paths = VolumePaths::new(&self.shared.config.dir, new.id);
         let files = (new.data.clone(), new.background_file.clone());
         let volume =
-            recover::assemble(&self.shared, paths, &block, state, files, Journal::default(), content);
+            recover::assemble(&self.shared, paths, &superblock, state, files, Journal::default(), content);
         volume.checkpoint_at.store(new.checkpoint_at.load(Ordering::Relaxed), Ordering::Relaxed);
         // The read count runs from server startup, across files.
         volume.reads.store(old.reads.load(Ordering::Relaxed), Ordering::Relaxed);
@@ -140,17 +140,17 @@ impl Compaction {
         else {
             return Ok(());
         };
-        // `unreadable_records` counts unreadable records that may be tombstones. `batch_at` is the offset of the next
-        // batch header, which is not a tombstone.
+        // `unreadable_records` counts unreadable records that may be tombstones. `batch_at` is the offset of
+        // the next batch header, which is not a tombstone.
         let (mut unreadable_records, mut batch_at) =
-            ((end - self.journal_to) / HEADER_BYTES as u64, self.journal_to);
-        let mut replay = Replay::new(self.old.seeds.for_journal(), self.journal_to, end, end);
+            ((end - self.journal_applied_to) / HEADER_BYTES as u64, self.journal_applied_to);
+        let mut replay = Replay::new(self.old.seeds.for_journal(), self.journal_applied_to, end, end);
         while let Some(range) = replay.next_range() {
             let window = self.source.window(&self.old, file.as_ref(), &range)?;
             let mut records = Vec::new();
             replay.feed_with_visitor(&window, &mut Index::new(), &mut |record| records.push(record));
             unreadable_records = unreadable_records.saturating_sub(records.len() as u64);
-            let (mut found_slots, mut taken) = (NeedleSlots::new(), HashSet::new());
+            let (mut found_slots, mut used_offsets) = (NeedleSlots::new(), HashSet::new());
             for record in records {
                 if let Header::Batch(batch) = record.header {
                     unreadable_records =
@@ -160,12 +160,12 @@ impl Compaction {
                 let Header::Tombstone { key, cookie, offset } = record.header else { continue };
                 // A tombstone from before the compaction refers to an earlier needle, whose name may have
                 // been reused since.
-                let slots = match record.offset < self.journal_before {
+                let slots = match record.offset < self.initial_journal_len {
                     true => Vec::new(),
                     false => self.new.find_slots(key, cookie).at(&self.new.paths.data)?,
                 };
                 // Two needles with the same name each have their own tombstone.
-                match slots.iter().find(|slot| taken.insert(slot.offset)) {
+                match slots.iter().find(|slot| used_offsets.insert(slot.offset)) {
                     Some(slot) => {
                         found_slots.push((key, cookie, *slot));
                         self.source.deleted_in_new_file(offset);
@@ -183,7 +183,7 @@ impl Compaction {
             }
             self.source.add_corrupt_tombstones(unreadable_records.saturating_sub(u64::from(batch_at < end)));
         }
-        self.journal_to = end;
+        self.journal_applied_to = end;
         Ok(())
     }
 
@@ -207,7 +207,7 @@ impl Compaction {
         match missing {
             _ if is_disabled(Rule::IndexesCompared) => Ok(None),
             Some(missing) if !is_same => Ok(Some(missing)),
-            _ if is_same && self.source.is_explained() => Ok(None),
+            _ if is_same && self.source.omitted_only_deleted() => Ok(None),
             _ => Err(CompactError::IndexMismatch(self.old.id)),
         }
     }

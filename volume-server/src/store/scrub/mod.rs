@@ -39,9 +39,9 @@ pub struct ScrubPass {
     /// The progress last saved in the scrub file.
     saved_at: u64,
     /// The number of corrupt ranges that hold no live needle.
-    harmless: u64,
+    garbage_ranges: u64,
     /// Findings about the state file and the deletion journal.
-    other_files: Vec<String>,
+    other_file_findings: Vec<String>,
 }
 
 /// The progress of a pass after a step.
@@ -70,7 +70,7 @@ impl Store {
         }
         let failed = |source| ReadError::Io { volume: id, offset: at, source };
         let reader = Reader::open(volume).map_err(failed)?;
-        Ok(ScrubPass { reader, at, saved_at: at, harmless: 0, other_files: Vec::new() })
+        Ok(ScrubPass { reader, at, saved_at: at, garbage_ranges: 0, other_file_findings: Vec::new() })
     }
 
     /// The number of needles known to be corrupt. A corrupt superblock is not counted, because it can be
@@ -91,7 +91,7 @@ impl ScrubPass {
         let volume = self.reader.volume.clone();
         let end = volume.content.read().end;
         let from = self.at;
-        let scrubbed = |pass: &Self, is_saved, is_finished| ScrubStep {
+        let make_step = |pass: &Self, is_saved, is_finished| ScrubStep {
             bytes: pass.at.saturating_sub(from),
             at: pass.at,
             end,
@@ -102,25 +102,26 @@ impl ScrubPass {
             return Err(io::Error::other("the volume's file was replaced during the scrub"));
         }
         if from == 0 {
-            self.other_files = volume.check_state().into_iter().chain(volume.check_journal()).collect();
+            self.other_file_findings =
+                volume.check_state().into_iter().chain(volume.check_journal()).collect();
         }
         if from < end {
             let verified = self.reader.verify_window(from, end)?;
-            self.harmless += self.reader.record_findings(from, &verified);
+            self.garbage_ranges += self.reader.record_findings(from, &verified);
             self.at = verified.next;
-            volume.shared.meters.scrubbed_bytes.increment(self.at - from);
+            volume.shared.metrics.scrubbed_bytes.increment(self.at - from);
         }
         if self.at >= end {
             let ended_ms = volume.shared.clock.wall_ms();
             volume.change_scrub(|scrub| (scrub.at, scrub.ended_ms) = (0, ended_ms));
-            volume.shared.meters.scrubs.increment(1);
-            return Ok(scrubbed(self, true, true));
+            volume.shared.metrics.scrubs.increment(1);
+            return Ok(make_step(self, true, true));
         }
         let is_due = self.at - self.saved_at >= SCRUB_SAVE_BYTES;
         if is_due {
             self.save_progress();
         }
-        Ok(scrubbed(self, is_due, false))
+        Ok(make_step(self, is_due, false))
     }
 
     /// Saves the progress in the scrub file.
@@ -134,22 +135,22 @@ impl ScrubPass {
         self.reader.volume.scrub.load().damaged.len()
     }
 
-    /// The number of corrupt needles and other findings. Corruption that affects only deleted needles counts only
-    /// if it has made the volume read-only.
+    /// The number of corrupt needles and other findings. Corruption that affects only deleted needles counts
+    /// only if it has made the volume read-only.
     pub fn findings(&self) -> usize {
-        let at_startup = self.reader.volume.damaged.load(Ordering::Relaxed);
-        (self.damaged() + self.other_files.len()).max(usize::from(at_startup))
+        let is_marked_damaged = self.reader.volume.damaged.load(Ordering::Relaxed);
+        (self.damaged() + self.other_file_findings.len()).max(usize::from(is_marked_damaged))
     }
 
     /// Describes the findings so far.
     pub fn result(&self) -> String {
         let volume = &self.reader.volume;
         let mut parts = vec![volume.damage().unwrap_or_else(|| "all needles are intact".to_owned())];
-        if self.harmless > 0 {
-            parts.push(format!("{} corrupt ranges held no live needles", self.harmless));
+        if self.garbage_ranges > 0 {
+            parts.push(format!("{} corrupt ranges held no live needles", self.garbage_ranges));
         }
-        parts.extend(self.other_files.iter().cloned());
-        if self.other_files.is_empty() && volume.damaged.load(Ordering::Relaxed) {
+        parts.extend(self.other_file_findings.iter().cloned());
+        if self.other_file_findings.is_empty() && volume.damaged.load(Ordering::Relaxed) {
             parts.push(
                 "corrupt records were found earlier, and remain until the volume is compacted".to_owned(),
             );
@@ -169,22 +170,22 @@ impl Reader {
             return 0;
         }
         let damaged = volume.live(&verified.corrupt_ranges);
-        let (needles, found_slots) = (damaged.len() as u64, verified.corrupt_ranges.len() as u64);
+        let (needles, range_count) = (damaged.len() as u64, verified.corrupt_ranges.len() as u64);
         if is_disabled(Rule::DamageRemembered) {
             return 0;
         }
         let mut is_new = false;
-        volume.change_scrub(|scrub| is_new = scrub.found(&range, damaged));
+        volume.change_scrub(|scrub| is_new = scrub.replace_damaged(&range, damaged));
         // `is_new` stays false if the volume was rewritten meanwhile, since the bytes may come from another
         // file.
         if is_new && needles > 0 {
-            volume.shared.meters.corrupt.increment(needles);
+            volume.shared.metrics.corrupt.increment(needles);
             tracing::error!(volume = %volume.id, needles, from, to = verified.next, "corrupt live needles found");
         }
-        let harmless =
-            if volume.retired.load(Ordering::Acquire) { 0 } else { found_slots.saturating_sub(needles) };
-        volume.shared.meters.damaged_garbage.increment(harmless);
-        harmless
+        let garbage_ranges =
+            if volume.retired.load(Ordering::Acquire) { 0 } else { range_count.saturating_sub(needles) };
+        volume.shared.metrics.damaged_garbage.increment(garbage_ranges);
+        garbage_ranges
     }
 }
 
@@ -219,10 +220,10 @@ impl Volume {
     }
 
     /// Records a corrupt superblock. The volume accepts no more appends, and is rewritten once it is sealed.
-    pub(super) fn lost_superblock(&self) {
+    pub(super) fn record_corrupt_superblock(&self) {
         tracing::error!(volume = %self.id, "superblock corrupt; reconstructed from the state file");
         self.change_scrub(|scrub| {
-            scrub.found(&(0..SUPERBLOCK_BYTES as u64), [0]);
+            scrub.replace_damaged(&(0..SUPERBLOCK_BYTES as u64), [0]);
         });
     }
 
@@ -256,7 +257,7 @@ impl Volume {
             // A volume that was rewritten meanwhile no longer has this journal.
             Ok(true) if !self.retired.load(Ordering::Acquire) => {
                 self.damaged.store(true, Ordering::Relaxed);
-                self.shared.meters.corrupt.increment(1);
+                self.shared.metrics.corrupt.increment(1);
                 tracing::error!(volume = %self.id, "deletion journal corrupt");
                 Some(corrupt())
             }
@@ -286,14 +287,14 @@ impl Volume {
         }
         // Run one check at a time, because many readers may hit the same needle.
         let Some(verifying) = VerifyGuard::begin(self) else { return };
-        let verified = move || {
+        let verify = move || {
             if let Err(error) = verify_at(&verifying.0, offset) {
                 tracing::warn!(volume = %verifying.0.id, offset, %error, "cannot verify record after failed read");
             }
             Ok(())
         };
         // Only completion matters, not the result.
-        let _ = self.blocking(verified).await;
+        let _ = self.blocking(verify).await;
     }
 }
 
@@ -325,8 +326,8 @@ impl Drop for VerifyGuard {
 }
 
 /// Loads the scrub file. An unusable one is ignored, and the scrub starts from the beginning.
-pub(super) fn load(disk: &dyn Disk, paths: &VolumePaths, block: &Superblock) -> Scrub {
-    let (volume, incarnation) = (block.volume, block.incarnation);
+pub(super) fn load(disk: &dyn Disk, paths: &VolumePaths, superblock: &Superblock) -> Scrub {
+    let (volume, incarnation) = (superblock.volume, superblock.incarnation);
     let unusable = match read_file(disk, &paths.scrub, SCRUB_BYTES_MAX) {
         Ok(None) => None,
         Ok(Some(bytes)) => match Scrub::decode(&bytes, volume, incarnation) {

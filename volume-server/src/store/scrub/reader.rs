@@ -60,8 +60,9 @@ impl Reader {
         }
         let mut window_bytes = WINDOW_BYTES;
         loop {
-            let bytes = usize::try_from(end - at).map_or(window_bytes, |left| left.min(window_bytes));
-            let failed = self.fill(at, bytes);
+            let bytes =
+                usize::try_from(end - at).map_or(window_bytes, |bytes_left| bytes_left.min(window_bytes));
+            let failed = self.extend_window(at, bytes);
             let is_last = failed.is_none() && at + bytes as u64 == end;
             let mut corrupt_ranges = Vec::new();
             let verified = verify(self.volume.seeds, at, &self.window, is_last, &mut corrupt_ranges);
@@ -115,32 +116,32 @@ impl Reader {
 
     /// Extends the window, which begins at `at`, to `bytes`. After a read error, the window ends before it
     /// and the error is returned.
-    fn fill(&mut self, at: u64, bytes: usize) -> Option<io::Error> {
-        let (mut filled, mut by_sector) = (self.window.len(), false);
+    fn extend_window(&mut self, at: u64, bytes: usize) -> Option<io::Error> {
+        let (mut bytes_read, mut by_sector) = (self.window.len(), false);
         self.window.resize(bytes, 0);
         let failed = loop {
-            let Some(rest) = self.window.get_mut(filled..).filter(|rest| !rest.is_empty()) else {
+            let Some(rest) = self.window.get_mut(bytes_read..).filter(|rest| !rest.is_empty()) else {
                 break None;
             };
-            let from = at + filled as u64;
+            let from = at + bytes_read as u64;
             let limit = if by_sector { (SECTOR_BYTES - from % SECTOR_BYTES) as usize } else { rest.len() };
             let len = limit.min(rest.len());
             match self.file.read_at(rest.get_mut(..len).unwrap_or_default(), from) {
                 Ok(0) => break Some(io::ErrorKind::UnexpectedEof.into()),
-                Ok(read) => filled += read,
+                Ok(read) => bytes_read += read,
                 // One bad sector fails a whole long read, so continue one sector at a time.
                 Err(_) if !by_sector => by_sector = true,
                 Err(error) => break Some(error),
             }
         };
-        self.window.truncate(filled);
+        self.window.truncate(bytes_read);
         failed
     }
 
     /// Verifies the superblock, which startup needs to open the volume.
     fn superblock(&mut self) -> io::Result<VerifiedWindow> {
         let range = 0..SUPERBLOCK_BYTES as u64;
-        let failed = self.fill(0, SUPERBLOCK_BYTES);
+        let failed = self.extend_window(0, SUPERBLOCK_BYTES);
         let volume = &self.volume;
         let is_ours =
             |block: Superblock| block.volume == volume.id && block.incarnation == volume.incarnation;

@@ -64,28 +64,31 @@ async fn range_reads_fetch_only_their_blocks() {
     for (key, len) in [(3u128, 8u32 << 20), (1, 5000), (2, 9 * block + 77)] {
         put(&store, LARGE, key, len as usize).await.unwrap();
         let whole = data(key, len as usize);
-        let borders = [0, 1, len / 2, block - 1, block, block + 1, 2 * block, len - 1, len];
-        for start in borders {
-            for end in borders.into_iter().filter(|end| start <= *end && *end <= len) {
+        let boundaries = [0, 1, len / 2, block - 1, block, block + 1, 2 * block, len - 1, len];
+        for start in boundaries {
+            for end in boundaries.into_iter().filter(|end| start <= *end && *end <= len) {
                 disk.reads();
                 let found = read_span(&store, key, Span::Exact(start, end - start)).await.unwrap();
                 assert_eq!((found.codec, found.length), (2, len));
                 assert!(found.data == whole.slice(start as usize..end as usize), "{start}..{end} of {len}");
                 let (_, read) = disk.reads();
                 let blocks = (end.next_multiple_of(block) - start / block * block) as usize;
-                let most = if len <= block || end - start >= len / 2 { len as usize } else { blocks };
-                assert!(read <= most + PREFIX_BYTES_MAX, "{start}..{end} of {len}: {read} bytes were read");
+                let bytes_max = if len <= block || end - start >= len / 2 { len as usize } else { blocks };
+                assert!(
+                    read <= bytes_max + PREFIX_BYTES_MAX,
+                    "{start}..{end} of {len}: {read} bytes were read"
+                );
             }
         }
         // Reading in parts of any size reads each byte once.
-        for most in [0, BLOCK_BYTES, 4 * BLOCK_BYTES] {
+        for bytes_max in [0, BLOCK_BYTES, 4 * BLOCK_BYTES] {
             disk.reads();
             let located = store.locate(LARGE, NeedleKey(key), Cookie(1)).await.unwrap();
             let parts = located.parts(Span::From(3)).await.unwrap();
             let mut all = Vec::new();
             while all.len() < parts.range_len() {
-                let part = parts.read(all.len(), most).await.unwrap();
-                assert!(part.len() <= most.max(BLOCK_BYTES));
+                let part = parts.read(all.len(), bytes_max).await.unwrap();
+                assert!(part.len() <= bytes_max.max(BLOCK_BYTES));
                 all.extend_from_slice(&part);
             }
             assert!(all == whole[3..]);
@@ -134,8 +137,12 @@ async fn deletes_are_durable_in_writable_and_sealed_volumes() {
         let store = open(dir.path());
         let info = store.infos().into_iter().find(|info| info.id == SMALL).unwrap();
         assert_eq!(info.needles, 40 - deleted as u64);
-        let least: u64 = (0..deleted).map(|key| hay_needle::record_len(100 + key)).sum();
-        assert!(info.garbage_bytes >= least && info.garbage_bytes < least * 5 / 4, "{}", info.garbage_bytes);
+        let garbage_bytes_min: u64 = (0..deleted).map(|key| hay_needle::record_len(100 + key)).sum();
+        assert!(
+            info.garbage_bytes >= garbage_bytes_min && info.garbage_bytes < garbage_bytes_min * 5 / 4,
+            "{}",
+            info.garbage_bytes
+        );
         for key in 0..40 {
             match store.read(SMALL, NeedleKey(key), Cookie(1)).await {
                 Ok(found) => assert!(key >= deleted.into() && found.data == data(key, 100 + key as usize)),
@@ -208,7 +215,7 @@ async fn listing_skips_unreadable_ranges() {
     // Each needle has its own batch.
     let header = |key| 4096 + key * (32 + hay_needle::record_len(1000)) + 32;
     for (lost, is_noticed) in [(8192..12_288, true), (20_480..28_672, true), (9000..9001, false)] {
-        disk.lose(".vol", lost.clone());
+        disk.make_unreadable(".vol", lost.clone());
         let page = store.names(LARGE, 0, 1000).unwrap();
         let reported: Vec<u64> = page.names.iter().map(|(key, ..)| key.0 as u64).collect();
         // The last range hits only data, which a listing does not need.
@@ -216,7 +223,7 @@ async fn listing_skips_unreadable_ranges() {
         assert_eq!(reported, (0..NEEDLES).filter(|key| !is_lost(key)).collect::<Vec<_>>(), "{lost:?}");
         assert_eq!(page.incomplete, is_noticed, "{lost:?}");
     }
-    disk.lose(".vol", 8192..1 << 30);
+    disk.make_unreadable(".vol", 8192..1 << 30);
     let gone = store.names(LARGE, 0, 1000);
     assert!(matches!(gone, Err(ReadError::Io { .. })), "the whole disk counts as unreadable: {gone:?}");
 }
@@ -227,9 +234,9 @@ async fn invalid_requests_are_rejected() {
     put(&store, SMALL, 1, 10).await.unwrap();
     assert_eq!(put(&store, SMALL, 1, 10).await, Err(AppendError::Exists { volume: SMALL }));
     // Duplicates within one batch are rejected too, and the other needles are stored.
-    let answers = store.append(SMALL, vec![needle(2, 5), needle(2, 5), needle(1, 10), needle(3, 9)]).await;
+    let results = store.append(SMALL, vec![needle(2, 5), needle(2, 5), needle(1, 10), needle(3, 9)]).await;
     let exists = Err(AppendError::Exists { volume: SMALL });
-    assert_eq!(answers, [Ok(()), exists.clone(), exists, Ok(())]);
+    assert_eq!(results, [Ok(()), exists.clone(), exists, Ok(())]);
     holds(&store, SMALL, 3, 9).await;
     assert_eq!(put(&store, VolumeId(1), 1, 10).await, Err(AppendError::NoVolume(VolumeId(1))));
     let oversized = vec![Bytes::from(vec![0; hay_common::limits::NEEDLE_BYTES_MAX + 1])];
@@ -246,16 +253,19 @@ async fn invalid_requests_are_rejected() {
 #[tokio::test]
 async fn highest_epoch_fences_and_survives_restart() {
     let (dir, store) = fresh();
-    let of = |epoch, key| {
+    let needle_in_epoch = |epoch, key| {
         NewNeedle::new(Epoch(epoch), NeedleKey(key), Cookie(1), 2, vec![data(key, 10)], None).unwrap()
     };
     let stale = |given| AppendError::StaleEpoch { volume: SMALL, given: Epoch(given), current: Epoch(5) };
-    assert_eq!(store.append(SMALL, vec![of(5, 1)]).await, [Ok(())]);
-    assert_eq!(store.append(SMALL, vec![of(4, 2), of(5, 3)]).await, [Err(stale(4)), Ok(())]);
+    assert_eq!(store.append(SMALL, vec![needle_in_epoch(5, 1)]).await, [Ok(())]);
+    assert_eq!(
+        store.append(SMALL, vec![needle_in_epoch(4, 2), needle_in_epoch(5, 3)]).await,
+        [Err(stale(4)), Ok(())]
+    );
     assert_eq!(store.may_append(SMALL, EPOCH), Err(stale(3)));
     let copy = crash_copy(dir.path());
     let store = open(copy.path());
-    assert_eq!(store.append(SMALL, vec![of(3, 4)]).await, [Err(stale(3))]);
+    assert_eq!(store.append(SMALL, vec![needle_in_epoch(3, 4)]).await, [Err(stale(3))]);
     assert_eq!(store.may_append(SMALL, Epoch(5)), Ok(()));
 }
 
@@ -351,8 +361,9 @@ async fn concurrent_appends_share_syncs() {
     }
     // Needles shared batches, so there are fewer batch headers than needles.
     let end = end_of(&store, SMALL);
-    let alone: u64 = (0..16u64).flat_map(|_| 0..100u32).map(|n| hay_needle::record_len(100 + n) + 32).sum();
-    assert!(end < 4096 + alone, "no batch held more than one needle");
+    let unbatched_bytes: u64 =
+        (0..16u64).flat_map(|_| 0..100u32).map(|n| hay_needle::record_len(100 + n) + 32).sum();
+    assert!(end < 4096 + unbatched_bytes, "no batch held more than one needle");
     let copy = crash_copy(dir.path());
     store.close();
     for dir in [copy.path(), dir.path()] {
@@ -558,9 +569,9 @@ async fn only_never_written_volumes_are_removed() {
     store.close();
     drop(store);
     let store = open(dir.path());
-    let mut left: Vec<VolumeId> = store.infos().iter().map(|info| info.id).collect();
-    left.sort();
-    assert_eq!(left, [SMALL, LARGE, filling]);
+    let mut remaining_volumes: Vec<VolumeId> = store.infos().iter().map(|info| info.id).collect();
+    remaining_volumes.sort();
+    assert_eq!(remaining_volumes, [SMALL, LARGE, filling]);
     holds(&store, SMALL, 1, 10).await;
     holds(&store, SMALL, 2, 10).await;
     assert!(files_like(dir.path(), "0009.").is_empty());

@@ -73,7 +73,7 @@ fn cut(dir: &Path, name: &str, by: usize) {
 }
 
 /// Sets a file's format version to 9 and recomputes the checksum that ends its first `head` bytes.
-pub(super) fn newer(dir: &Path, name: &str, head: usize) {
+pub(super) fn set_newer_version(dir: &Path, name: &str, head: usize) {
     change(dir, name, |bytes| {
         let body = head.min(bytes.len()) - 4;
         bytes[8] = 9;
@@ -83,7 +83,7 @@ pub(super) fn newer(dir: &Path, name: &str, head: usize) {
 }
 
 /// Applies `change` to the writable volume's checkpoint, and rewrites it with valid checksums.
-fn forge(dir: &Path, change: impl FnOnce(&mut Index, Seeds, u64)) {
+fn rewrite_checkpoint(dir: &Path, change: impl FnOnce(&mut Index, Seeds, u64)) {
     let path = dir.join("00000008.checkpoint");
     let block = Superblock::decode(&fs::read(vol(dir, LARGE)).unwrap()[..SUPERBLOCK_BYTES]).unwrap();
     let (head, mut index) = read_checkpoint(&RealDisk, &path, &block).unwrap().unwrap();
@@ -152,7 +152,13 @@ const CASES: &[Case] = &[
         "superblock is corrupt",
         None,
     ),
-    ("a newer volume", |dir| newer(dir, "00000008.vol", 4096), "00000008.vol", "version is 9", None),
+    (
+        "a newer volume",
+        |dir| set_newer_version(dir, "00000008.vol", 4096),
+        "00000008.vol",
+        "version is 9",
+        None,
+    ),
     ("no superblock", |dir| fs::write(vol(dir, LARGE), "HAY").unwrap(), "00000008.vol", "shorter than", None),
     (
         "another volume's data",
@@ -177,7 +183,13 @@ const CASES: &[Case] = &[
         "one bit is flipped",
         Some(Fix::State),
     ),
-    ("a newer state", |dir| newer(dir, "00000008.state", usize::MAX), "00000008.state", "version is 9", None),
+    (
+        "a newer state",
+        |dir| set_newer_version(dir, "00000008.state", usize::MAX),
+        "00000008.state",
+        "version is 9",
+        None,
+    ),
     (
         "another volume's state",
         |dir| {
@@ -203,7 +215,7 @@ const CASES: &[Case] = &[
     ),
     (
         "a newer checkpoint",
-        |dir| newer(dir, "00000008.checkpoint", Checkpoint::HEADER_BYTES),
+        |dir| set_newer_version(dir, "00000008.checkpoint", Checkpoint::HEADER_BYTES),
         "00000008.checkpoint",
         "version is 9",
         Some(Fix::Checkpoint),
@@ -220,7 +232,7 @@ const CASES: &[Case] = &[
     (
         "a checkpoint that lacks a needle",
         |dir| {
-            forge(dir, |index, seeds, first| {
+            rewrite_checkpoint(dir, |index, seeds, first| {
                 index.remove(seeds.name(NeedleKey(0), Cookie(1)), first).unwrap();
             });
         },
@@ -231,7 +243,7 @@ const CASES: &[Case] = &[
     (
         "a checkpoint with too small length bounds",
         |dir| {
-            forge(dir, |index, seeds, first| {
+            rewrite_checkpoint(dir, |index, seeds, first| {
                 *index = Index::new();
                 for key in 0..NEEDLES {
                     let offset = first + key as u64 * (32 + hay_needle::record_len(3000));
@@ -246,7 +258,7 @@ const CASES: &[Case] = &[
     (
         "a checkpoint with a nonexistent needle",
         |dir| {
-            forge(dir, |index, seeds, first| {
+            rewrite_checkpoint(dir, |index, seeds, first| {
                 assert!(index.insert(seeds.name(NeedleKey(99), Cookie(1)), first, 3000));
             });
         },
@@ -275,16 +287,17 @@ const CASES: &[Case] = &[
 
 #[tokio::test]
 async fn each_kind_of_damage_is_reported_and_repaired_or_left_alone() {
-    let whole = prepared_directory(false).await;
-    for (name, damage, file, words, fix) in CASES {
-        let copy = crash_copy(whole.path());
+    let original = prepared_directory(false).await;
+    for (name, damage, file, expected_text, fix) in CASES {
+        let copy = crash_copy(original.path());
         let dir = copy.path();
         damage(dir);
         let damaged = files(dir);
         let report = check(dir);
         assert!(changed(&damaged, &files(dir)).is_empty(), "{name}: a check changes nothing");
         let found = errors(&report);
-        let is_reported = |finding: &&&Finding| finding.file == *file && finding.message.contains(words);
+        let is_reported =
+            |finding: &&&Finding| finding.file == *file && finding.message.contains(expected_text);
         let reported = found.iter().find(is_reported).unwrap_or_else(|| panic!("{name}: {found:#?}"));
         assert!(found.iter().all(|finding| finding.file == *file), "{name}: {found:#?}");
         assert_eq!(reported.fix, *fix, "{name}: {found:#?}");
@@ -318,7 +331,7 @@ async fn volume_without_state_file_is_usable_after_repair() {
         ("missing", |dir| fs::remove_file(dir.join("00000008.state")).unwrap()),
         ("corrupt", |dir| change(dir, "00000008.state", |bytes| bytes[20..24].fill(0xa5))),
     ];
-    for (words, damage) in damages {
+    for (expected_text, damage) in damages {
         let dir = prepared_directory(false).await;
         let before = open(dir.path()).state(LARGE).unwrap();
         damage(dir.path());
@@ -327,18 +340,18 @@ async fn volume_without_state_file_is_usable_after_repair() {
         drop(store);
         let found = repair(dir.path());
         let [lost] = errors(&found)[..] else { panic!("{found:#?}") };
-        assert!(lost.message.contains(words) && lost.fixed, "{lost:?}");
+        assert!(lost.message.contains(expected_text) && lost.fixed, "{lost:?}");
 
         let store = open(dir.path());
         let state = store.state(LARGE).unwrap();
         assert!(state.read_only.is_some() && state.incomplete && state.incarnation == before.incarnation);
-        assert!(put(&store, LARGE, 100, 5).await.is_err(), "{words}");
+        assert!(put(&store, LARGE, 100, 5).await.is_err(), "{expected_text}");
         let unknown = store.read(LARGE, NeedleKey(100), Cookie(1)).await;
-        assert!(matches!(unknown, Err(ReadError::Lost(_))), "{words}: {unknown:?}");
+        assert!(matches!(unknown, Err(ReadError::Lost(_))), "{expected_text}: {unknown:?}");
         store.seal(LARGE, Epoch(9)).unwrap();
         compact(&store, LARGE).unwrap();
         let state = store.state(LARGE).unwrap();
-        assert_eq!((&state.read_only, state.epoch), (&None, Epoch(9)), "{words}");
+        assert_eq!((&state.read_only, state.epoch), (&None, Epoch(9)), "{expected_text}");
         for key in 0..NEEDLES {
             holds(&store, LARGE, key, 3000).await;
         }
@@ -348,8 +361,8 @@ async fn volume_without_state_file_is_usable_after_repair() {
 #[tokio::test]
 async fn repair_quarantines_torn_tail_and_keeps_synced_data() {
     let killed = prepared_directory(true).await;
-    let whole = files(killed.path());
-    let data = &whole[Path::new("00000008.vol")];
+    let original = files(killed.path());
+    let data = &original[Path::new("00000008.vol")];
     cut(killed.path(), "00000008.vol", 10);
     let found = check(killed.path());
     let [torn] = errors(&found)[..] else { panic!("{found:#?}") };
@@ -398,7 +411,7 @@ async fn repair_of_bad_checkpoint_keeps_corrupt_data() {
 #[tokio::test]
 async fn leftovers_are_explained() {
     let dir = prepared_directory(false).await;
-    for (name, words) in [
+    for (name, expected_text) in [
         ("00000008.state.new", "interrupted"),
         ("inventory.new", "interrupted"),
         ("00000008.torn-5000", "kept only for inspection"),
@@ -410,7 +423,10 @@ async fn leftovers_are_explained() {
         fs::write(dir.path().join(name), "x").unwrap();
         let report = check(dir.path());
         let [note] = &report.findings[..] else { panic!("{name}: {report:#?}") };
-        assert!(note.file == name && note.message.contains(words) && !note.is_error, "{name}: {note:?}");
+        assert!(
+            note.file == name && note.message.contains(expected_text) && !note.is_error,
+            "{name}: {note:?}"
+        );
         fs::remove_file(dir.path().join(name)).unwrap();
     }
     // With an unreadable state file, it is unknown whether the rewrite was finished.
@@ -425,18 +441,18 @@ async fn leftovers_are_explained() {
 #[tokio::test]
 async fn finished_rewrite_is_checked_instead_of_the_old_file() {
     let dir = prepared_directory(false).await;
-    let own = |ending: &str| dir.path().join(format!("00000007.{ending}"));
-    let new = |ending: &str| own(&format!("anew.{ending}"));
-    let mut kept = files(dir.path());
-    fs::copy(own("state"), new("state")).unwrap();
+    let current = |ending: &str| dir.path().join(format!("00000007.{ending}"));
+    let new = |ending: &str| current(&format!("anew.{ending}"));
+    let mut expected_files = files(dir.path());
+    fs::copy(current("state"), new("state")).unwrap();
     for moved in ["vol", "checkpoint"] {
-        fs::rename(own(moved), new(moved)).unwrap();
+        fs::rename(current(moved), new(moved)).unwrap();
         let report = check(dir.path());
         assert_eq!((errors(&report).len(), report.volumes.len()), (0, 2), "{report:#?}");
         assert_eq!(report.findings[0].fix, Some(Fix::Rewrite));
     }
     repair(dir.path());
     // The journal refers to offsets in the replaced file, so it is deleted.
-    kept.remove(Path::new("00000007.tombstones"));
-    assert_eq!(changed(&kept, &files(dir.path())), Vec::<PathBuf>::new());
+    expected_files.remove(Path::new("00000007.tombstones"));
+    assert_eq!(changed(&expected_files, &files(dir.path())), Vec::<PathBuf>::new());
 }

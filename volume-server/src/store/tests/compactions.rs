@@ -26,7 +26,7 @@ fn delete(store: &Store, keys: impl Iterator<Item = u128>) -> usize {
     store.delete(SMALL, keys.map(|key| (NeedleKey(key), Cookie(1))).collect()).unwrap()
 }
 
-async fn fill_and_seal(store: &Store) {
+async fn populate_and_seal(store: &Store) {
     for key in 0..NEEDLES {
         put(store, SMALL, key, len_of(key)).await.unwrap();
     }
@@ -38,11 +38,11 @@ async fn fill_and_seal(store: &Store) {
 
 async fn prepared() -> (tempfile::TempDir, Store) {
     let (dir, store) = fresh();
-    fill_and_seal(&store).await;
+    populate_and_seal(&store).await;
     (dir, store)
 }
 
-async fn holds_from(store: &Store, first: u128) {
+async fn assert_holds_from(store: &Store, first: u128) {
     for key in 0..NEEDLES {
         if key >= first {
             holds(store, SMALL, key, len_of(key)).await;
@@ -56,11 +56,11 @@ async fn holds_from(store: &Store, first: u128) {
 /// Checks that exactly the keys from `first` on exist, both now and after a crash, and that fsck finds no
 /// errors.
 async fn assert_intact_from(store: &Store, first: u128) {
-    holds_from(store, first).await;
+    assert_holds_from(store, first).await;
     let copy = crash_copy(&store.shared.config.dir);
     let report = Directory::open(RealDisk::shared(), copy.path()).unwrap().check(&|_| ()).unwrap();
     assert_eq!(report.all().filter(|finding| finding.is_error).count(), 0, "{report:#?}");
-    holds_from(&open(copy.path()), first).await;
+    assert_holds_from(&open(copy.path()), first).await;
 }
 
 fn info(store: &Store) -> VolumeInfo {
@@ -84,8 +84,8 @@ async fn compaction_reclaims_deleted_needles_and_keeps_the_rest() {
     let before = info(&store);
     let freed = compact(&store, SMALL).unwrap();
     let after = info(&store);
-    let least: u64 = (0..20).map(|key| hay_needle::record_len(len_of(key) as u32)).sum();
-    assert!(freed >= least && after.size_bytes == before.size_bytes - freed, "{before:?}, {after:?}");
+    let freed_min: u64 = (0..20).map(|key| hay_needle::record_len(len_of(key) as u32)).sum();
+    assert!(freed >= freed_min && after.size_bytes == before.size_bytes - freed, "{before:?}, {after:?}");
     assert_eq!(std::fs::metadata(vol(dir.path(), SMALL)).unwrap().len(), after.size_bytes);
     assert_eq!((after.garbage_bytes, after.needles, after.filling), (0, 20, false));
     assert_eq!((after.epoch, after.state, after.reads), (SEALED, VolumeState::Sealed, before.reads));
@@ -161,7 +161,7 @@ async fn master_commands_cancel_compaction() {
     assert!(matches!(store.begin_compaction(SMALL), Err(CompactError::NotSealed(SMALL))));
     assert!(matches!(store.begin_compaction(LARGE), Err(CompactError::NotSealed(LARGE))));
     store.finish_fill(SMALL, later, false).unwrap();
-    holds_from(&store, 20).await;
+    assert_holds_from(&store, 20).await;
     // A rebuild cancels the compaction too.
     store.volume(SMALL).unwrap().fail("a sync failed");
     store.begin_compaction(SMALL).unwrap();
@@ -213,7 +213,7 @@ async fn corrupt_needle_is_repaired_or_the_old_file_kept() {
 
 /// Offsets in the journal of [`prepared`]: within its only batch header, its first tombstone and its last
 /// tombstone.
-const MARKER: usize = 8;
+const BATCH_HEADER: usize = 8;
 const FIRST_TOMBSTONE: usize = 40;
 const LAST_TOMBSTONE: usize = 330;
 
@@ -227,11 +227,11 @@ fn corrupt_journal(dir: &Path, at: usize) {
 #[tokio::test]
 async fn scrub_finds_corrupt_tombstones_and_deletes_persist() {
     // A startup would take each of these for a torn write.
-    for flipped in [Some(MARKER), Some(FIRST_TOMBSTONE), Some(LAST_TOMBSTONE), None] {
+    for flipped in [Some(BATCH_HEADER), Some(FIRST_TOMBSTONE), Some(LAST_TOMBSTONE), None] {
         let (dir, disk, store) = prepared_with_faults(0).await;
         match flipped {
             Some(at) => corrupt_journal(dir.path(), at),
-            None => disk.lose(".tombstones", 64..100),
+            None => disk.make_unreadable(".tombstones", 64..100),
         }
         assert!(!info(&store).damaged);
         super::scrubs::scrub(&store, SMALL);
@@ -245,7 +245,7 @@ async fn scrub_finds_corrupt_tombstones_and_deletes_persist() {
 #[tokio::test]
 async fn corrupt_journal_does_not_hide_needles_lost_by_the_index() {
     // The last offset is in the second batch header.
-    for flipped in [MARKER, FIRST_TOMBSTONE, 11 * 32 + MARKER] {
+    for flipped in [BATCH_HEADER, FIRST_TOMBSTONE, 11 * 32 + BATCH_HEADER] {
         let (dir, store) = prepared().await;
         assert_eq!(delete(&store, 20..21), 1);
         corrupt_journal(dir.path(), flipped);
@@ -270,7 +270,10 @@ async fn only_a_complete_index_replaces_corrupt_tombstones() {
             drop(store);
             store = open(dir.path());
             super::scrubs::scrub(&store, SMALL);
-            assert!(info(&store).read_only.is_some() && !info(&store).damaged, "the masters replace it");
+            assert!(
+                info(&store).read_only.is_some() && !info(&store).damaged,
+                "the volume is read-only until the masters replace it"
+            );
         } else {
             store.volume(SMALL).unwrap().mark_incomplete().unwrap();
         }
@@ -330,7 +333,7 @@ async fn gap_in_incomplete_volume_keeps_the_old_file() {
     store.begin_compaction(SMALL).unwrap();
     assert!(matches!(run_compaction_steps(&store), Err(CompactError::IndexMismatch(SMALL))));
     drop(volume);
-    holds_from(&open(crash_copy(&store.shared.config.dir).path()), 20).await;
+    assert_holds_from(&open(crash_copy(&store.shared.config.dir).path()), 20).await;
 }
 
 /// Like `prepared`, on a disk with fault injection.
@@ -341,7 +344,7 @@ async fn prepared_with_faults(reserve_bytes: u64) -> (tempfile::TempDir, FaultyD
     let store =
         try_open(StoreConfig { reserve_bytes, ..config(dir.path()) }, Arc::new(disk.clone())).unwrap();
     store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
-    fill_and_seal(&store).await;
+    populate_and_seal(&store).await;
     (dir, disk, store)
 }
 
@@ -376,13 +379,13 @@ async fn compaction_leaves_space_for_writers_unless_disk_is_full() {
         Err(CompactError::Store(StoreError::InsufficientSpace { .. }))
     ));
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
-    holds_from(&store, 20).await;
+    assert_holds_from(&store, 20).await;
     // It does not give way if there was no space for a new volume, because there may be no writers.
     free(GIB + VOLUME_HEADROOM_BYTES - 1);
     store.begin_compaction(SMALL).unwrap();
     free(GIB + FILL_HEADROOM_BYTES);
     assert!(matches!(run_compaction_steps(&store), Ok(Next::Done(_))));
-    holds_from(&store, 20).await;
+    assert_holds_from(&store, 20).await;
 }
 
 #[tokio::test]
@@ -395,8 +398,8 @@ async fn failed_write_leaves_the_old_file_unchanged() {
             store.begin_compaction(SMALL).unwrap();
             let before = info(&store).incarnation;
             disk.set(Fault { call, ends_with, kind, partial: 5, once: true });
-            let wrong = run_compaction_steps(&store).unwrap_err();
-            assert!(matches!(wrong, CompactError::Store(StoreError::Io { .. })), "{call:?}: {wrong:?}");
+            let error = run_compaction_steps(&store).unwrap_err();
+            assert!(matches!(error, CompactError::Store(StoreError::Io { .. })), "{call:?}: {error:?}");
             assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new(), "{call:?}");
             assert_eq!((info(&store).incarnation, read_only(&store, SMALL)), (before, None));
             assert_eq!(delete(&store, 20..21), 1);
@@ -412,7 +415,7 @@ async fn delete_just_before_comparison_is_not_a_mismatch() {
     let (_dir, disk, store) = prepared_with_faults(0).await;
     // Make sure that there is a journal to read.
     assert_eq!(delete(&store, 20..21), 1);
-    disk.hold(Call::Read, ".tombstones");
+    disk.block_calls(Call::Read, ".tombstones");
     std::thread::scope(|scope| {
         let compaction = scope.spawn(|| compact(&store, SMALL));
         wait_for(&disk, Call::Read, ".tombstones");
@@ -425,18 +428,25 @@ async fn delete_just_before_comparison_is_not_a_mismatch() {
 
 #[tokio::test]
 async fn failed_switch_loses_no_needle() {
-    for others in 0.. {
+    for ops_before_failure in 0.. {
         let (_dir, disk, store) = prepared_with_faults(0).await;
         store.begin_compaction(SMALL).unwrap();
-        disk.fail_directory_op_after(others);
+        disk.fail_directory_op_after(ops_before_failure);
         let ended = run_compaction_steps(&store);
         if disk.is_directory_failure_pending() {
-            assert!(ended.is_ok() && others > 5, "{others} directory operations");
+            assert!(ended.is_ok() && ops_before_failure > 5, "{ops_before_failure} directory operations");
             break;
         }
         // The switch was retried or abandoned. Either file is complete and accepts deletes.
-        assert!(!matches!(ended, Err(CompactError::SwitchFailed { .. })), "after {others}: {ended:?}");
-        assert_eq!((read_only(&store, SMALL), delete(&store, 20..21)), (None, 1), "after {others}");
+        assert!(
+            !matches!(ended, Err(CompactError::SwitchFailed { .. })),
+            "after {ops_before_failure}: {ended:?}"
+        );
+        assert_eq!(
+            (read_only(&store, SMALL), delete(&store, 20..21)),
+            (None, 1),
+            "after {ops_before_failure}"
+        );
         assert_intact_from(&store, 21).await;
     }
 }
@@ -450,7 +460,7 @@ async fn restart_finishes_a_failed_switch() {
     store.begin_compaction(SMALL).unwrap();
     disk.set(fault("00000007.vol"));
     assert!(matches!(run_compaction_steps(&store), Err(CompactError::SwitchFailed { .. })));
-    holds_from(&store, 20).await;
+    assert_holds_from(&store, 20).await;
     assert!(read_only(&store, SMALL).unwrap().contains("restart the server"));
     // Changes are rejected, because only one of the two files would record them.
     assert!(store.delete(SMALL, vec![(NeedleKey(20), Cookie(1))]).is_err());

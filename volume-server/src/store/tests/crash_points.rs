@@ -1,5 +1,5 @@
-//! Kills the process at every disk change while a replica is created, prepared for a fill, rewritten or
-//! removed.
+//! Kills the process at every call that modifies the disk (a *change*) while a replica is created, prepared for
+//! a fill (a copy from other servers), rewritten or removed.
 //!
 //! The process dies before its nth change. Earlier changes persist, and later ones never happen.
 
@@ -58,12 +58,12 @@ fn begin_fill(store: &Process<'_>) -> Result<(), StoreError> {
     store.begin_fill(SMALL, FILL, SizeClass::Small, &members(), 0).map(drop)
 }
 
-/// Runs `before` and then `work`, killing the process before each disk change of `work` in turn. `judge` gets
-/// the restarted store and whether `work` succeeded.
+/// Runs `before` and then `work`, killing the process before each disk change of `work` in turn.
+/// `check_restarted` gets the restarted store and whether `work` succeeded.
 fn crash_at_every_change(
     before: impl Fn(&Process<'_>),
     work: impl Fn(&Process<'_>) -> Result<(), StoreError>,
-    judge: impl Fn(&Process<'_>, bool, &str),
+    check_restarted: impl Fn(&Process<'_>, bool, &str),
 ) {
     let runtime = Builder::new_current_thread().enable_time().build().unwrap();
     let _inside = runtime.enter();
@@ -79,7 +79,7 @@ fn crash_at_every_change(
         let after = Process::start(&disk, &runtime);
         let when = format!("killed before change {change}");
         assert_eq!(after.broken().len(), 0, "{when}");
-        judge(&after, is_done, &when);
+        check_restarted(&after, is_done, &when);
         if is_alive {
             assert!(change > 3, "only {change} crash points");
             return;
@@ -101,7 +101,7 @@ fn interrupted_creation_never_loses_the_members() {
         crash_at_every_change(after_failed_attempt(failed_before), create, |store, is_done, when| {
             let when = format!("{when}, after an attempt whose call {failed_before} failed");
             match store.state(SMALL) {
-                None => assert!(!is_done, "{when}: gone"),
+                None => assert!(!is_done, "{when}: the created volume is missing"),
                 Some(state) => {
                     assert_eq!((&state.members, state.epoch), (&members(), EPOCH), "{when}");
                     assert!(!state.filling && state.sealed.is_none(), "{when}");
@@ -136,8 +136,8 @@ fn with_a_replica(sealed: bool) -> impl Fn(&Process<'_>) {
     move |store| {
         store.create_replica(SMALL, EPOCH, SizeClass::Small, &members()[..2]).unwrap();
         let many = (0..20).map(|key| needle(key, 100)).collect();
-        let answers = store.runtime.block_on(store.append(SMALL, many));
-        assert!(answers.iter().all(Result::is_ok));
+        let results = store.runtime.block_on(store.append(SMALL, many));
+        assert!(results.iter().all(Result::is_ok));
         if sealed {
             store.seal(SMALL, EARLIER).unwrap();
             // Finish the seal's disk calls now, so that they are not counted as crash points.
@@ -154,8 +154,8 @@ fn replica_never_looks_filled_early() {
             let is_filled = state.sealed.is_some() && state.epoch >= FILL && !state.filling;
             assert!(!is_filled, "{when}: {state:?}");
             assert_eq!(state.filling, state.epoch == FILL, "{when}: {state:?}");
-            let own = if state.filling { members() } else { members()[..2].to_vec() };
-            assert_eq!(state.members, own, "{when}");
+            let expected_members = if state.filling { members() } else { members()[..2].to_vec() };
+            assert_eq!(state.members, expected_members, "{when}");
             assert!(!is_done || state.filling, "{when}");
             store.holds(0..20);
             begin_fill(store).unwrap();

@@ -10,8 +10,8 @@ async fn prepared(volume: VolumeId) -> (tempfile::TempDir, u64, u64) {
         put(&store, volume, key, 90 + key as usize).await.unwrap();
     }
     let last = end_of(&store, volume);
-    let answers = store.append(volume, vec![needle(10, 60), needle(11, 0), needle(12, 30)]).await;
-    assert_eq!(answers, [Ok(()), Ok(()), Ok(())]);
+    let results = store.append(volume, vec![needle(10, 60), needle(11, 0), needle(12, 30)]).await;
+    assert_eq!(results, [Ok(()), Ok(()), Ok(())]);
     let end = end_of(&store, volume);
     (crash_copy(dir.path()), last, end)
 }
@@ -20,12 +20,12 @@ async fn prepared(volume: VolumeId) -> (tempfile::TempDir, u64, u64) {
 async fn truncated_last_batch_keeps_earlier_needles() {
     for volume in [SMALL, LARGE] {
         let (dir, last, end) = prepared(volume).await;
-        let whole = std::fs::read(vol(dir.path(), volume)).unwrap();
+        let original = std::fs::read(vol(dir.path(), volume)).unwrap();
         for cut in last..=end {
             let copy = crash_copy(dir.path());
-            let mut bytes = whole[..cut as usize].to_vec();
+            let mut bytes = original[..cut as usize].to_vec();
             if volume == SMALL {
-                bytes.resize(whole.len(), 0);
+                bytes.resize(original.len(), 0);
             }
             std::fs::write(vol(copy.path(), volume), &bytes).unwrap();
             let store = open(copy.path());
@@ -34,16 +34,20 @@ async fn truncated_last_batch_keeps_earlier_needles() {
                 holds(&store, volume, key, 90 + key as usize).await;
             }
             // The torn tail is removed from the volume and quarantined byte for byte, without trailing zeros.
-            let kept = files_like(copy.path(), "torn");
-            let own_end = end_of(&store, volume);
-            assert!(own_end >= last && own_end <= end);
-            if let Some(kept) = kept.first() {
-                let kept = std::fs::read(kept).unwrap();
-                assert_eq!(kept, bytes[own_end as usize..own_end as usize + kept.len()], "cut at {cut}");
-                assert!(bytes[own_end as usize + kept.len()..].iter().all(|b| *b == 0));
+            let quarantined = files_like(copy.path(), "torn");
+            let recovered_end = end_of(&store, volume);
+            assert!(recovered_end >= last && recovered_end <= end);
+            if let Some(quarantined) = quarantined.first() {
+                let quarantined = std::fs::read(quarantined).unwrap();
+                assert_eq!(
+                    quarantined,
+                    bytes[recovered_end as usize..recovered_end as usize + quarantined.len()],
+                    "cut at {cut}"
+                );
+                assert!(bytes[recovered_end as usize + quarantined.len()..].iter().all(|b| *b == 0));
             }
-            let answers = store.append(volume, vec![needle(20, 500)]).await;
-            assert_eq!(answers, [Ok(())]);
+            let results = store.append(volume, vec![needle(20, 500)]).await;
+            assert_eq!(results, [Ok(())]);
             store.close();
             drop(store);
             let store = open(copy.path());
@@ -53,13 +57,13 @@ async fn truncated_last_batch_keeps_earlier_needles() {
             // absent.
             let unknown = store.read(volume, NeedleKey(12), Cookie(1)).await;
             match unknown {
-                Ok(_) | Err(ReadError::Absent(_)) => assert!(kept.is_empty(), "cut at {cut}"),
-                Err(ReadError::Lost(_)) => assert!(!kept.is_empty(), "cut at {cut}"),
+                Ok(_) | Err(ReadError::Absent(_)) => assert!(quarantined.is_empty(), "cut at {cut}"),
+                Err(ReadError::Lost(_)) => assert!(!quarantined.is_empty(), "cut at {cut}"),
                 Err(error) => panic!("cut at {cut}: {error}"),
             }
             assert_eq!(
                 files_like(copy.path(), "torn").len(),
-                kept.len(),
+                quarantined.len(),
                 "the second opening finds nothing torn"
             );
         }
@@ -70,7 +74,7 @@ async fn truncated_last_batch_keeps_earlier_needles() {
 async fn bit_flips_are_detected_and_synced_data_is_kept() {
     let (dir, last, end) = prepared(SMALL).await;
     let path = vol(dir.path(), SMALL);
-    let whole = std::fs::read(&path).unwrap();
+    let original = std::fs::read(&path).unwrap();
     let keys = || (0..4).map(|k| (k, 90 + k as usize)).chain([(10, 60), (11, 0), (12, 30)]);
     // hay_needle's tests flip every bit. This one uses real files, so it flips one bit in every third byte.
     let chosen = |bit: &usize| {
@@ -78,7 +82,7 @@ async fn bit_flips_are_detected_and_synced_data_is_kept() {
             && if *bit < 4096 * 8 { bit / 8 % 509 == 30 } else { (bit / 8).is_multiple_of(3) }
     };
     for bit in (0..end as usize * 8).filter(chosen) {
-        let mut bytes = whole.clone();
+        let mut bytes = original.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
         std::fs::write(&path, &bytes).unwrap();
         let at = (bit / 8) as u64;
@@ -103,12 +107,12 @@ async fn bit_flips_are_detected_and_synced_data_is_kept() {
         }
         store.close();
         drop(store);
-        for left in ["torn", "00000007.state", "checkpoint", "scrub"] {
-            files_like(dir.path(), left).iter().for_each(|p| std::fs::remove_file(p).unwrap());
+        for leftover in ["torn", "00000007.state", "checkpoint", "scrub"] {
+            files_like(dir.path(), leftover).iter().for_each(|p| std::fs::remove_file(p).unwrap());
         }
         // Delete any on-disk index too. Like a checkpoint, it would keep the records from being replayed.
         files_like(dir.path(), "index.").iter().for_each(|p| std::fs::remove_dir_all(p).unwrap());
-        let block = hay_needle::Superblock::decode(&whole).unwrap();
+        let block = hay_needle::Superblock::decode(&original).unwrap();
         std::fs::write(dir.path().join("00000007.state"), super::recover::initial_state(&block).encode())
             .unwrap();
     }
@@ -143,8 +147,8 @@ async fn closed_or_sealed_volume_has_no_torn_tail() {
 async fn recovery_survives_a_crash() {
     let (dir, last, end) = prepared(LARGE).await;
     let path = vol(dir.path(), LARGE);
-    let whole = std::fs::read(&path).unwrap();
-    std::fs::write(&path, &whole[..end as usize - 5]).unwrap();
+    let original = std::fs::read(&path).unwrap();
+    std::fs::write(&path, &original[..end as usize - 5]).unwrap();
     // Simulate a crash after the tail was quarantined but before it was truncated.
     std::fs::write(dir.path().join(format!("00000008.torn-{}", end - 72)), b"earlier").unwrap();
     let store = open(dir.path());

@@ -117,9 +117,9 @@ struct Plan {
     /// The size of the largest read, and the total bytes read.
     reads: (usize, usize),
     free: Option<u64>,
-    held: Option<(Call, &'static str)>,
+    blocked: Option<(Call, &'static str)>,
     /// The number of directory operations that succeed before one fails.
-    names_left: Option<usize>,
+    directory_ops_left: Option<usize>,
     /// A file name suffix, and the byte range that is unreadable in those files.
     unreadable: Option<(&'static str, Range<u64>)>,
 }
@@ -129,13 +129,13 @@ pub(crate) struct FaultyDisk(Arc<Mutex<Plan>>, Arc<Condvar>);
 
 impl FaultyDisk {
     /// Blocks matching calls until `release`.
-    pub fn hold(&self, call: Call, ends_with: &'static str) {
-        self.0.lock().held = Some((call, ends_with));
+    pub fn block_calls(&self, call: Call, ends_with: &'static str) {
+        self.0.lock().blocked = Some((call, ends_with));
     }
 
     /// Releases the blocked calls.
     pub fn release(&self) {
-        self.0.lock().held = None;
+        self.0.lock().blocked = None;
         self.1.notify_all();
     }
 
@@ -147,18 +147,18 @@ impl FaultyDisk {
         self.0.lock().faults.clear();
     }
 
-    /// Fails one rename, removal or directory sync, after `others` of them succeed.
-    pub fn fail_directory_op_after(&self, others: usize) {
-        self.0.lock().names_left = Some(others);
+    /// Fails one rename, removal or directory sync, after `ops_before_failure` of them succeed.
+    pub fn fail_directory_op_after(&self, ops_before_failure: usize) {
+        self.0.lock().directory_ops_left = Some(ops_before_failure);
     }
 
     /// Whether that failure is still pending.
     pub fn is_directory_failure_pending(&self) -> bool {
-        self.0.lock().names_left.is_some()
+        self.0.lock().directory_ops_left.is_some()
     }
 
     fn directory_op(&self) -> io::Result<()> {
-        let left = &mut self.0.lock().names_left;
+        let left = &mut self.0.lock().directory_ops_left;
         match *left {
             Some(0) => {
                 *left = None;
@@ -173,7 +173,7 @@ impl FaultyDisk {
     }
 
     /// Makes a byte range of the matching files unreadable. Reads stop short before it.
-    pub fn lose(&self, ends_with: &'static str, part: Range<u64>) {
+    pub fn make_unreadable(&self, ends_with: &'static str, part: Range<u64>) {
         self.0.lock().unreadable = Some((ends_with, part));
     }
 
@@ -182,7 +182,7 @@ impl FaultyDisk {
         match &self.0.lock().unreadable {
             Some((ends_with, lost)) if path.to_str().unwrap().ends_with(ends_with) => match offset {
                 before if before < lost.start => Ok(len.min((lost.start - before) as usize)),
-                behind if behind >= lost.end => Ok(len),
+                after if after >= lost.end => Ok(len),
                 _ => Err(io::ErrorKind::Other.into()),
             },
             _ => Ok(len),
@@ -217,10 +217,11 @@ impl FaultyDisk {
     fn matching_fault(&self, call: Call, path: &Path) -> Option<Fault> {
         let mut plan = self.0.lock();
         plan.calls.push((call, path.to_owned()));
-        let is_held = |plan: &mut Plan| {
-            plan.held.is_some_and(|(held, ends)| held == call && path.to_str().unwrap().ends_with(ends))
+        let is_blocked = |plan: &mut Plan| {
+            plan.blocked
+                .is_some_and(|(blocked, ends)| blocked == call && path.to_str().unwrap().ends_with(ends))
         };
-        self.1.wait_while(&mut plan, is_held);
+        self.1.wait_while(&mut plan, is_blocked);
         let at = plan
             .faults
             .iter()

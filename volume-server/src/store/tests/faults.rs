@@ -25,8 +25,8 @@ async fn full_disk_rejects_the_append_and_recovers() {
             put(&store, volume, 1, 3000).await.unwrap();
             let end = end_of(&store, volume);
             disk.set(Fault { ends_with, partial, ..EVERY_TIME });
-            let answers = store.append(volume, vec![needle(2, 3000), needle(3, 3000)]).await;
-            assert_eq!(answers, [Err(AppendError::StorageFull), Err(AppendError::StorageFull)]);
+            let results = store.append(volume, vec![needle(2, 3000), needle(3, 3000)]).await;
+            assert_eq!(results, [Err(AppendError::StorageFull), Err(AppendError::StorageFull)]);
             assert!(matches!(store.read(volume, NeedleKey(2), Cookie(1)).await, Err(ReadError::Absent(_))));
             assert_eq!((end_of(&store, volume), read_only(&store, volume)), (end, None));
             // A crash at this point leaves no torn tail.
@@ -106,7 +106,7 @@ async fn failed_sync_is_permanent_and_never_retried() {
 }
 
 #[tokio::test]
-async fn failed_write_or_zero_fill_makes_the_volume_read_only() {
+async fn failed_write_or_zeroing_makes_the_volume_read_only() {
     let (_dir, disk, store) = faulty();
     disk.set(Fault { ends_with: "8.vol", kind: ErrorKind::Other, once: true, ..EVERY_TIME });
     assert!(matches!(put(&store, LARGE, 1, 10).await, Err(AppendError::ReadOnly { .. })));
@@ -123,7 +123,7 @@ async fn failed_write_or_zero_fill_makes_the_volume_read_only() {
 }
 
 #[tokio::test]
-async fn full_disk_only_stops_zero_filling() {
+async fn full_disk_only_stops_zeroing() {
     let (dir, disk, store) = faulty();
     disk.set(Fault { call: Call::ZeroAhead, ..EVERY_TIME });
     for key in 0..60 {
@@ -361,17 +361,17 @@ async fn seal_replies_before_truncation_and_blocks_writes_until_then() {
     for key in 0..10 {
         put(&store, SMALL, key, 1000).await.unwrap();
     }
-    disk.hold(Call::SetLen, "7.vol");
+    disk.block_calls(Call::SetLen, "7.vol");
     store.seal(SMALL, Epoch(4)).unwrap();
     wait_for(&disk, Call::SetLen, "7.vol");
     let store = Arc::new(store);
-    let own = store.clone();
+    let cloned_store = store.clone();
     let filling = std::thread::spawn(move || {
-        own.begin_fill(SMALL, Epoch(5), SizeClass::Small, &[NodeId::from_random(1)], 0).unwrap();
+        cloned_store.begin_fill(SMALL, Epoch(5), SizeClass::Small, &[NodeId::from_random(1)], 0).unwrap();
         let more = NewNeedle::new(Epoch(5), NeedleKey(10), Cookie(1), 2, vec![data(10, 1000)], None);
-        block_on(own.fill(SMALL, vec![more.unwrap()]))
+        block_on(cloned_store.fill(SMALL, vec![more.unwrap()]))
     });
-    // Long enough for a fill that wrongly does not wait for the truncation.
+    // Give the fill time to append, in case it wrongly does not wait for the truncation.
     std::thread::sleep(std::time::Duration::from_millis(100));
     disk.release();
     assert_eq!(filling.join().unwrap(), [Ok(())]);

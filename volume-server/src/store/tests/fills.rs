@@ -1,4 +1,5 @@
-//! Tests in-place fills, the fills that are rejected, and deletes.
+//! Tests fills, which copy a replica from other servers: in-place fills, rejected fills, and deletes during a
+//! fill.
 
 use std::io::ErrorKind;
 
@@ -33,7 +34,7 @@ type Before = fn(&Store, Epoch);
 #[tokio::test]
 async fn mismatched_fill_changes_nothing() {
     let later = Epoch(FILL.0 + 1);
-    let seen = |result: Result<FillStart, StoreError>| match result {
+    let describe = |result: Result<FillStart, StoreError>| match result {
         Err(StoreError::NotFillable { reason, .. }) => reason,
         other => format!("{other:?}"),
     };
@@ -67,7 +68,7 @@ async fn mismatched_fill_changes_nothing() {
         let (dir, store) = sealed().await;
         before(&store, later);
         let state = store.state(SMALL).unwrap();
-        assert_eq!(seen(begin(&store, SMALL, class)), answer, "{label}");
+        assert_eq!(describe(begin(&store, SMALL, class)), answer, "{label}");
         assert_eq!(store.state(SMALL).unwrap(), state, "{label}");
         assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new(), "{label}");
     }
@@ -84,7 +85,7 @@ async fn fill_requires_space_for_the_missing_bytes() {
     put(&store, SMALL, 1, 3000).await.unwrap();
     store.seal(SMALL, EPOCH).unwrap();
     wait_until_truncated(&store, SMALL);
-    let held = end_of(&store, SMALL);
+    let stored_bytes = end_of(&store, SMALL);
     for (free, needed, fits) in [
         (FILL_HEADROOM_BYTES + 19_999, 20_000, false),
         (FILL_HEADROOM_BYTES + 20_000, 20_000, true),
@@ -94,7 +95,7 @@ async fn fill_requires_space_for_the_missing_bytes() {
         disk.set_free(GIB + free);
         store.refresh_space();
         let before = store.state(SMALL).unwrap();
-        match store.begin_fill(SMALL, FILL, SizeClass::Small, &[], held + needed) {
+        match store.begin_fill(SMALL, FILL, SizeClass::Small, &[], stored_bytes + needed) {
             Ok(begun) => assert!(fits && begun == FillStart::Filling, "{free} bytes free, {needed} needed"),
             Err(StoreError::InsufficientSpace { needed: reported, .. }) => {
                 assert!(!fits && reported == needed, "{free} bytes free, {needed} needed: {reported}");
@@ -124,7 +125,7 @@ async fn unopenable_volume_rejects_fill_cancellation_and_deletes() {
     drop(store);
 
     let store = open(dir.path());
-    assert!(store.state(SMALL).unwrap().filling, "as it was");
+    assert!(store.state(SMALL).unwrap().filling, "the failed cancellation changed nothing");
     store.abort_fill(SMALL).unwrap();
     let state = store.state(SMALL).unwrap();
     assert!(!state.filling && !state.incomplete && state.sealed.is_some(), "{state:?}");
@@ -161,7 +162,7 @@ async fn delete_does_not_report_possibly_lost_needles_as_absent() {
 #[tokio::test]
 async fn corrupt_tombstones_are_reported() {
     // Corruption in the last batch is indistinguishable from a torn write.
-    for (flipped, back, is_reported) in [(40, 0, true), (100, 1, false)] {
+    for (flipped, reappearing_key, is_reported) in [(40, 0, true), (100, 1, false)] {
         let (dir, store) = sealed().await;
         for key in 0..2 {
             assert_eq!(store.delete(SMALL, vec![name(key)]).unwrap(), 1);
@@ -178,9 +179,9 @@ async fn corrupt_tombstones_are_reported() {
             let reason = read_only(&store, SMALL);
             assert_eq!(reason.is_some(), is_reported, "byte {flipped}: {reason:?}");
             assert!(reason.is_none_or(|reason| reason.contains("journal of its deletions")));
-            holds(&store, SMALL, back, 100).await;
+            holds(&store, SMALL, reappearing_key, 100).await;
             assert!(matches!(
-                store.read(SMALL, NeedleKey(1 - back), Cookie(1)).await,
+                store.read(SMALL, NeedleKey(1 - reappearing_key), Cookie(1)).await,
                 Err(ReadError::Absent(_))
             ));
             store.close();

@@ -105,8 +105,8 @@ async fn every_released_format_is_read() {
 #[tokio::test]
 async fn output_matches_the_newest_fixture() {
     let temporary = tempfile::tempdir().unwrap();
-    let kept = std::env::var_os("HAY_FIXTURE").map(PathBuf::from);
-    let dir = kept.as_deref().unwrap_or(temporary.path());
+    let output_dir = std::env::var_os("HAY_FIXTURE").map(PathBuf::from);
+    let dir = output_dir.as_deref().unwrap_or(temporary.path());
     write(dir).await;
     let (now, then) = (files(dir), files(&fixture(NEWEST)));
     assert_eq!(now.keys().collect::<Vec<_>>(), then.keys().collect::<Vec<_>>());

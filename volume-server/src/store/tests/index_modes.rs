@@ -33,7 +33,7 @@ fn engine(store: &Path, mode: IndexMode) -> Box<dyn Engine> {
     }
 }
 
-fn with(mode: IndexMode, dir: &Path) -> Store {
+fn open_with(mode: IndexMode, dir: &Path) -> Store {
     try_open(StoreConfig { needle_index: mode, ..config(dir) }, Arc::new(UnsyncedDisk)).unwrap()
 }
 
@@ -80,7 +80,7 @@ fn run_store_tests(mode: IndexMode) {
     run(mode, &tests, &[]);
 }
 
-async fn fill(store: &Store, keys: std::ops::Range<u128>) {
+async fn append_keys(store: &Store, keys: std::ops::Range<u128>) {
     for from in keys.clone().step_by(500) {
         let needles = (from..keys.end.min(from + 500)).map(|key| needle(key, 20)).collect();
         assert!(store.append(SMALL, needles).await.iter().all(Result::is_ok));
@@ -88,9 +88,9 @@ async fn fill(store: &Store, keys: std::ops::Range<u128>) {
 }
 
 /// Writes a volume with some needles deleted before its seal and some after.
-async fn written(store: &Store) {
+async fn write_volume(store: &Store) {
     store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
-    fill(store, 0..NEEDLES).await;
+    append_keys(store, 0..NEEDLES).await;
     delete(store, 0..10);
     store.seal(SMALL, EPOCH).unwrap();
     wait_until_truncated(store, SMALL);
@@ -118,8 +118,8 @@ async fn assert_intact(store: &Store) {
 #[tokio::test]
 async fn index_is_converted_when_its_mode_changes() {
     let dir = tempfile::tempdir().unwrap();
-    let store = with(IndexMode::Memory, dir.path());
-    written(&store).await;
+    let store = open_with(IndexMode::Memory, dir.path());
+    write_volume(&store).await;
     store.close();
     drop(store);
     // Corrupt a record, which a startup would notice if it replayed the file.
@@ -128,12 +128,12 @@ async fn index_is_converted_when_its_mode_changes() {
     std::fs::write(vol(dir.path(), SMALL), bytes).unwrap();
     use IndexMode::{LevelDb, Memory, RocksDb};
     for mode in [RocksDb, Memory, LevelDb, Memory, RocksDb, LevelDb, RocksDb] {
-        let store = with(mode, dir.path());
+        let store = open_with(mode, dir.path());
         assert_intact(&store).await;
         store.close();
         drop(store);
-        let there: Vec<_> = ON_DISK.into_iter().filter(|mode| index(dir.path(), *mode).exists()).collect();
-        assert_eq!(there, ON_DISK.into_iter().filter(|other| *other == mode).collect::<Vec<_>>());
+        let present: Vec<_> = ON_DISK.into_iter().filter(|mode| index(dir.path(), *mode).exists()).collect();
+        assert_eq!(present, ON_DISK.into_iter().filter(|other| *other == mode).collect::<Vec<_>>());
         assert_eq!(files_like(dir.path(), ".checkpoint").len(), usize::from(mode == Memory));
     }
 }
@@ -147,27 +147,27 @@ async fn missing_stale_or_foreign_index_is_updated() {
 
 async fn check_index_update(mode: IndexMode) {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let store = with(mode, dir.path());
+    let store = open_with(mode, dir.path());
     store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
     store.close();
     drop(store);
     let older = crash_copy(dir.path());
-    let store = with(mode, dir.path());
-    written(&store).await;
+    let store = open_with(mode, dir.path());
+    write_volume(&store).await;
     store.close();
     drop(store);
     let foreign =
         try_open(StoreConfig { needle_index: mode, ..config(other.path()) }, Arc::new(UnsyncedDisk));
-    written(&foreign.unwrap()).await;
+    write_volume(&foreign.unwrap()).await;
     for found in [None, Some(older.path()), Some(other.path())] {
-        let left = crash_copy(dir.path());
-        let rows = index(left.path(), mode);
+        let copy = crash_copy(dir.path());
+        let rows = index(copy.path(), mode);
         std::fs::remove_dir_all(&rows).unwrap();
         if let Some(found) = found {
             std::fs::create_dir(&rows).unwrap();
             copy_dir(&index(found, mode), &rows);
         }
-        let store = with(mode, left.path());
+        let store = open_with(mode, copy.path());
         assert_intact(&store).await;
     }
 }
@@ -181,12 +181,12 @@ async fn index_corruption_loses_no_needle_and_is_repaired_at_restart() {
 
 async fn check_index_corruption(mode: IndexMode) {
     let dir = tempfile::tempdir().unwrap();
-    let store = with(mode, dir.path());
-    written(&store).await;
+    let store = open_with(mode, dir.path());
+    write_volume(&store).await;
     store.close();
     drop(store);
     // Reopening turns the database's log into a table.
-    drop(with(mode, dir.path()));
+    drop(open_with(mode, dir.path()));
     let mut errors_seen = 0;
     for name in RealDisk.read_dir(&index(dir.path(), mode)).unwrap() {
         let len = std::fs::metadata(index(dir.path(), mode).join(&name)).unwrap().len() as usize;
@@ -195,12 +195,12 @@ async fn check_index_corruption(mode: IndexMode) {
             continue;
         }
         for at in (0..len).step_by(len / 4 + 1) {
-            let left = crash_copy(dir.path());
-            let path = index(left.path(), mode).join(&name);
+            let copy = crash_copy(dir.path());
+            let path = index(copy.path(), mode).join(&name);
             let mut bytes = std::fs::read(&path).unwrap();
             bytes[at] ^= 0x20;
             std::fs::write(path, bytes).unwrap();
-            let store = with(mode, left.path());
+            let store = open_with(mode, copy.path());
             for key in (20..NEEDLES).step_by(3) {
                 match store.read(SMALL, NeedleKey(key), Cookie(1)).await {
                     Ok(found) => assert!(found.data == data(key, 20)),
@@ -209,7 +209,7 @@ async fn check_index_corruption(mode: IndexMode) {
                 }
             }
             drop(store);
-            assert_intact(&with(mode, left.path())).await;
+            assert_intact(&open_with(mode, copy.path())).await;
         }
     }
     assert!(errors_seen > 0);
@@ -233,23 +233,23 @@ async fn large_index_is_written_in_batches() {
 async fn check_batched_writes(mode: IndexMode) {
     const MANY: u128 = 3 * INDEX_CHANGES_MAX as u128;
     let dir = tempfile::tempdir().unwrap();
-    let store = with(IndexMode::Memory, dir.path());
+    let store = open_with(IndexMode::Memory, dir.path());
     store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
-    fill(&store, 0..MANY).await;
+    append_keys(&store, 0..MANY).await;
     // After a kill there is no checkpoint, so the whole file is replayed.
-    let left = crash_copy(dir.path());
-    let store = with(mode, left.path());
+    let copy = crash_copy(dir.path());
+    let store = open_with(mode, copy.path());
     has_all(&store, 0..MANY).await;
-    fill(&store, MANY..2 * MANY).await;
+    append_keys(&store, MANY..2 * MANY).await;
     store.close();
     drop(store);
 
     // Simulate a kill during the load: some rows exist, but no header row.
-    let engine = engine(left.path(), mode);
+    let engine = engine(copy.path(), mode);
     let rows = engine.scan(&[], &[0xff; 32], MANY as usize).unwrap();
     engine.delete_range(&rows[0].0, &rows[MANY as usize / 2].0).unwrap();
     drop(engine);
-    let store = with(mode, left.path());
+    let store = open_with(mode, copy.path());
     has_all(&store, 0..2 * MANY).await;
 
     store.seal(SMALL, EPOCH).unwrap();
@@ -259,7 +259,7 @@ async fn check_batched_writes(mode: IndexMode) {
     has_all(&store, MANY..2 * MANY).await;
     store.close();
     drop(store);
-    has_all(&with(mode, left.path()), MANY..2 * MANY).await;
+    has_all(&open_with(mode, copy.path()), MANY..2 * MANY).await;
 }
 
 #[tokio::test]
@@ -271,8 +271,8 @@ async fn fsck_finds_and_rebuilds_missing_rows() {
 
 async fn check_fsck(mode: IndexMode) {
     let dir = tempfile::tempdir().unwrap();
-    let store = with(mode, dir.path());
-    written(&store).await;
+    let store = open_with(mode, dir.path());
+    write_volume(&store).await;
     store.close();
     drop(store);
     let report = check(dir.path());
@@ -287,7 +287,7 @@ async fn check_fsck(mode: IndexMode) {
     assert_eq!(errors(&check(dir.path())).len(), 1);
     assert!(errors(&repair(dir.path())).iter().all(|finding| finding.fixed));
     assert_eq!(errors(&check(dir.path())), Vec::<&check::Finding>::new());
-    assert_intact(&with(mode, dir.path())).await;
+    assert_intact(&open_with(mode, dir.path())).await;
 }
 
 /// Runs alone in a child process of `many_needles_take_little_memory`.
@@ -298,17 +298,17 @@ async fn measure_index_memory() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     store.create(SMALL, EPOCH, SizeClass::Small).unwrap();
-    fill(&store, 0..20_000).await;
+    append_keys(&store, 0..20_000).await;
     let before = anonymous_bytes().unwrap();
-    let mut most = 0;
+    let mut peak_bytes = 0;
     for from in (20_000..count).step_by(20_000) {
-        fill(&store, from..count.min(from + 20_000)).await;
-        most = most.max(anonymous_bytes().unwrap());
+        append_keys(&store, from..count.min(from + 20_000)).await;
+        peak_bytes = peak_bytes.max(anonymous_bytes().unwrap());
     }
     for key in (0..count).step_by(count as usize / 1000) {
         holds(&store, SMALL, key, 20).await;
     }
-    let grown = most.max(anonymous_bytes().unwrap()).saturating_sub(before);
+    let grown = peak_bytes.max(anonymous_bytes().unwrap()).saturating_sub(before);
     println!("{count} needles: {} KiB more, {:?}", grown >> 10, store.stats());
     assert!(grown < 32 << 20, "{count} needles take {grown} bytes");
 }

@@ -5,7 +5,7 @@ use std::fs;
 
 use hay_needle::SUPERBLOCK_BYTES;
 
-use super::checks::newer;
+use super::checks::set_newer_version;
 use super::*;
 
 /// Builds a directory whose volume 7 holds five needles plus `more`. It is sealed, and then the needles in
@@ -132,7 +132,7 @@ async fn files_of_a_newer_format_are_rejected_unchanged() {
     {
         let copy = crash_copy(dir.path());
         let name = format!("00000007.{ending}");
-        newer(copy.path(), &name, head);
+        set_newer_version(copy.path(), &name, head);
         let bytes = fs::read(copy.path().join(&name)).unwrap();
         let opened = try_open(config(copy.path()), RealDisk::shared());
         match (ending, opened) {

@@ -1,5 +1,5 @@
-//! Tests a volume filled to its maximum size of 32 GiB. All but its end is a sparse hole that a checkpoint
-//! covers.
+//! Tests a volume that has reached its maximum size of 32 GiB. All but its end is a sparse hole that a
+//! checkpoint covers.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -26,8 +26,8 @@ pub(crate) fn stretch(dir: &Path, volume: VolumeId) {
     fs::File::options().write(true).open(data).unwrap().set_len(end).unwrap();
 }
 
-/// Like [`crash_copy`], but hard-links the volume's file, because a copy would fill the hole.
-fn linked(dir: &Path, volume: VolumeId) -> tempfile::TempDir {
+/// Like [`crash_copy`], but hard-links the volume's file, because a copy would allocate the hole.
+fn linked_copy(dir: &Path, volume: VolumeId) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
     for name in RealDisk.read_dir(dir).unwrap() {
         let (from, to) = (dir.join(&name), copy.path().join(&name));
@@ -45,7 +45,7 @@ fn length_of(record: u64) -> usize {
 }
 
 #[tokio::test]
-async fn volume_fills_to_its_maximum_size() {
+async fn volume_grows_to_its_maximum_size() {
     for volume in [SMALL, LARGE] {
         let (dir, store) = fresh();
         put(&store, volume, 1, 5000).await.unwrap();
@@ -54,23 +54,23 @@ async fn volume_fills_to_its_maximum_size() {
         stretch(dir.path(), volume);
 
         let store = open(dir.path());
-        let room = |store: &Store| VOLUME_BYTES_MAX - end_of(store, volume);
-        assert_eq!((room(&store), read_only(&store, volume)), (REMAINING_BYTES, None));
+        let free_bytes = |store: &Store| VOLUME_BYTES_MAX - end_of(store, volume);
+        assert_eq!((free_bytes(&store), read_only(&store, volume)), (REMAINING_BYTES, None));
         put(&store, volume, 2, 100_000).await.unwrap();
         // Leave space only for a batch with one empty needle, at the last possible record offset.
-        let most = length_of(room(&store) - 3 * HEADER);
-        put(&store, volume, 3, most).await.unwrap();
-        assert_eq!(room(&store), 2 * HEADER);
+        let longest_len = length_of(free_bytes(&store) - 3 * HEADER);
+        put(&store, volume, 3, longest_len).await.unwrap();
+        assert_eq!(free_bytes(&store), 2 * HEADER);
         assert_eq!(put(&store, volume, 4, 1).await, Err(AppendError::Full(volume)));
         put(&store, volume, 4, 0).await.unwrap();
-        assert_eq!(room(&store), 0);
+        assert_eq!(free_bytes(&store), 0);
         assert_eq!(put(&store, volume, 5, 0).await, Err(AppendError::Full(volume)));
-        let needles = [(1, 5000), (2, 100_000), (3, most), (4, 0)];
+        let needles = [(1, 5000), (2, 100_000), (3, longest_len), (4, 0)];
 
         // After a kill, the records after the checkpoint are replayed.
-        let copy = linked(dir.path(), volume);
+        let copy = linked_copy(dir.path(), volume);
         let killed = open(copy.path());
-        assert_eq!((room(&killed), read_only(&killed, volume)), (0, None));
+        assert_eq!((free_bytes(&killed), read_only(&killed, volume)), (0, None));
         for store in [&killed, &store] {
             for (key, len) in needles {
                 holds(store, volume, key, len).await;
@@ -100,6 +100,6 @@ async fn volume_fills_to_its_maximum_size() {
 
         let file = fs::metadata(vol(dir.path(), volume)).unwrap();
         assert_eq!(file.len(), VOLUME_BYTES_MAX);
-        assert!(file.blocks() * 512 < 8 << 20, "the hole is filled");
+        assert!(file.blocks() * 512 < 8 << 20, "the sparse hole was allocated");
     }
 }

@@ -125,7 +125,7 @@ pub(crate) fn checkpoint_bytes(head: &Checkpoint, index: &Index) -> Vec<u8> {
     head.encode(index).unwrap()
 }
 
-/// The end of a volume's records, excluding the zero-filled space.
+/// The end of a volume's records, excluding the zeroed space.
 pub(crate) fn end_of(store: &Store, volume: VolumeId) -> u64 {
     store.infos().iter().find(|i| i.id == volume).unwrap().size_bytes
 }

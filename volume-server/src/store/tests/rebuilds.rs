@@ -39,11 +39,11 @@ fn copy(key: u128) -> NewNeedle {
 async fn run_rebuild(store: &Store) {
     assert_eq!(begin(store, 0).unwrap(), FillStart::Rebuilding);
     let missing = (0..NEEDLES).filter(|key| !store.has(SMALL, NeedleKey(*key), Cookie(1)));
-    let answers = store.fill(SMALL, missing.map(copy).collect()).await;
-    assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+    let results = store.fill(SMALL, missing.map(copy).collect()).await;
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
 }
 
-async fn holds_all(store: &Store) {
+async fn assert_holds_all(store: &Store) {
     for key in 0..NEEDLES {
         holds(store, SMALL, key, 3000).await;
     }
@@ -52,28 +52,32 @@ async fn holds_all(store: &Store) {
 #[tokio::test]
 async fn failed_rebuild_step_succeeds_on_retry() {
     for incomplete in [false, true] {
-        for others in 0.. {
+        for ops_before_failure in 0.. {
             let (dir, disk, store) = damaged(config).await;
             run_rebuild(&store).await;
-            disk.fail_directory_op_after(others);
+            disk.fail_directory_op_after(ops_before_failure);
             let finished = store.finish_fill(SMALL, LATER, incomplete);
-            let is_finished = disk.is_directory_failure_pending();
+            let is_last_case = disk.is_directory_failure_pending();
             disk.heal();
             if finished.is_err() {
-                holds_all(&store).await;
-                holds_all(&open(crash_copy(dir.path()).path())).await;
+                assert_holds_all(&store).await;
+                assert_holds_all(&open(crash_copy(dir.path()).path())).await;
                 run_rebuild(&store).await;
                 store.finish_fill(SMALL, LATER, incomplete).unwrap();
             }
             let state = store.state(SMALL).unwrap();
-            assert!(state.read_only.is_none() && !state.filling, "after {others}: {state:?}");
-            assert_eq!((state.epoch, state.incomplete), (LATER, incomplete), "after {others}");
-            assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new(), "after {others}");
-            assert_eq!(files_like(dir.path(), ".replaced-").len(), usize::from(incomplete), "after {others}");
-            holds_all(&store).await;
-            holds_all(&open(crash_copy(dir.path()).path())).await;
-            if is_finished {
-                assert!(others > 5, "{others} directory operations");
+            assert!(state.read_only.is_none() && !state.filling, "after {ops_before_failure}: {state:?}");
+            assert_eq!((state.epoch, state.incomplete), (LATER, incomplete), "after {ops_before_failure}");
+            assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new(), "after {ops_before_failure}");
+            assert_eq!(
+                files_like(dir.path(), ".replaced-").len(),
+                usize::from(incomplete),
+                "after {ops_before_failure}"
+            );
+            assert_holds_all(&store).await;
+            assert_holds_all(&open(crash_copy(dir.path()).path())).await;
+            if is_last_case {
+                assert!(ops_before_failure > 5, "{ops_before_failure} directory operations");
                 break;
             }
         }
@@ -82,27 +86,27 @@ async fn failed_rebuild_step_succeeds_on_retry() {
 
 #[tokio::test]
 async fn failed_cancellation_can_be_retried_or_restarted() {
-    for again in [false, true] {
-        for others in 0.. {
+    for restarts_rebuild in [false, true] {
+        for ops_before_failure in 0.. {
             let (dir, disk, store) = damaged(config).await;
             run_rebuild(&store).await;
-            disk.fail_directory_op_after(others);
+            disk.fail_directory_op_after(ops_before_failure);
             // The failure may hit only a checkpoint, which is harmless.
             let is_cancelled = store.abort_fill(SMALL).is_ok();
             if disk.is_directory_failure_pending() {
-                assert!(others > 3, "{others} directory operations");
+                assert!(ops_before_failure > 3, "{ops_before_failure} directory operations");
                 break;
             }
-            holds_all(&open(crash_copy(dir.path()).path())).await;
-            if again {
+            assert_holds_all(&open(crash_copy(dir.path()).path())).await;
+            if restarts_rebuild {
                 run_rebuild(&store).await;
                 store.finish_fill(SMALL, LATER, false).unwrap();
             } else if !is_cancelled {
                 store.abort_fill(SMALL).unwrap();
             }
-            assert_eq!(read_only(&store, SMALL).is_none(), again, "after {others}");
-            assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new(), "after {others}");
-            holds_all(&store).await;
+            assert_eq!(read_only(&store, SMALL).is_none(), restarts_rebuild, "after {ops_before_failure}");
+            assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new(), "after {ops_before_failure}");
+            assert_holds_all(&store).await;
         }
     }
 }
@@ -148,7 +152,7 @@ async fn unusable_rewrite_is_kept_and_affects_only_its_volume() {
             if moved {
                 assert!(store.broken()[0].reason.contains("00000007.anew"), "{when}: {:?}", store.broken());
             } else {
-                holds_all(&store).await;
+                assert_holds_all(&store).await;
                 let reported = store.infos()[0].fill_problem.clone().unwrap();
                 assert!(reported.contains("00000007.anew"), "{when}: {reported}");
             }
@@ -161,7 +165,7 @@ async fn unusable_rewrite_is_kept_and_affects_only_its_volume() {
             // Once the fault is gone, startup finishes the switch.
             std::fs::write(&path, &state).unwrap();
             let store = open(dir.path());
-            holds_all(&store).await;
+            assert_holds_all(&store).await;
             assert_eq!(
                 (read_only(&store, SMALL), store.state(SMALL).unwrap().epoch),
                 (None, LATER),
@@ -193,7 +197,7 @@ async fn rebuild_requires_space_for_itself_and_writers() {
     store.abort_rebuild(SMALL).unwrap();
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
     assert!(read_only(&store, SMALL).unwrap().contains("a sync failed"));
-    holds_all(&store).await;
+    assert_holds_all(&store).await;
     // A fill of a new volume does not start either.
     let new = VolumeId(9);
     assert!(store.begin_fill(new, LATER, SizeClass::Small, &[], 1 << 20).is_err());
@@ -212,7 +216,7 @@ async fn cancelled_fill_cannot_change_the_volume() {
     assert!(matches!(refused, Err(StoreError::NotFillable { .. })), "{refused:?}");
     assert_eq!(store.state(SMALL).unwrap(), before);
     assert_eq!(files_like(dir.path(), ".anew."), Vec::<PathBuf>::new());
-    holds_all(&store).await;
+    assert_holds_all(&store).await;
 }
 
 #[tokio::test]
@@ -232,7 +236,7 @@ async fn finished_rebuild_cannot_be_cancelled() {
     assert!(!files_like(copy.path(), ".anew.").is_empty());
     let store = open(copy.path());
     assert_eq!((read_only(&store, SMALL), store.state(SMALL).unwrap().epoch), (None, LATER));
-    holds_all(&store).await;
+    assert_holds_all(&store).await;
 }
 
 /// The old journal refers to offsets in the replaced file.
@@ -269,7 +273,7 @@ async fn retired_volume_object_makes_no_changes() {
     let (empty, replaced) = (VolumeId(9), store.volume(SMALL).unwrap());
     store.create(empty, EPOCH, SizeClass::Small).unwrap();
     let removed = store.volume(empty).unwrap();
-    holds_all(&store).await;
+    assert_holds_all(&store).await;
     let reads = store.infos()[0].reads;
     run_rebuild(&store).await;
     store.finish_fill(SMALL, LATER, false).unwrap();
@@ -285,7 +289,7 @@ async fn retired_volume_object_makes_no_changes() {
     };
     let before = files();
     for old in [replaced, removed] {
-        old.fail("a finished rebuild cannot be cancelled");
+        old.fail("a sync failed");
         old.mark_incomplete().unwrap();
         old.change_state(|state| state.epoch = Epoch(99)).unwrap_err();
         old.checkpoint_at.store(0, std::sync::atomic::Ordering::Relaxed);

@@ -224,7 +224,7 @@ async fn bad_sector_marks_its_needle_but_failed_disk_marks_none() {
     // Lose one sector in the middle of a needle, or the one with its header.
     for (needle, at) in [(20, 50_000), (30, 0)] {
         let sector = (needles[needle] + at) / 4096 * 4096;
-        disk.lose(".vol", sector..sector + 4096);
+        disk.make_unreadable(".vol", sector..sector + 4096);
         scrub(&store, LARGE);
         let (count, first) = damage(&store, LARGE);
         // A header shares its sector with the end of the previous needle.

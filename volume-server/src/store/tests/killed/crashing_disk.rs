@@ -34,7 +34,7 @@ impl CrashPlan {
     fn pass(&self) {
         let from = Location::caller();
         let point = format!("{}:{}", from.file(), from.line());
-        // The lock is held through the kill, so no other thread gets past its next disk change.
+        // The lock is held through the kill, so no other thread gets past its next disk modification.
         let mut passed = self.passed.lock();
         let times = passed.entry(point.clone()).or_default();
         if self.end == Some((point, *times)) {
@@ -44,7 +44,7 @@ impl CrashPlan {
     }
 }
 
-/// Wraps a disk or a file, adding a crash point before each change and in the middle of each write.
+/// Wraps a disk or a file, adding a crash point before each modifying call and in the middle of each write.
 pub(super) struct Crashing<T> {
     inner: T,
     plan: Arc<CrashPlan>,

@@ -1,5 +1,6 @@
 //! Kills real processes with SIGKILL at random moments while they append, delete, seal and compact. Each
-//! process logs its requests and acknowledgements in an operation log file, which the reopened store must agree with.
+//! process logs its requests and acknowledgements in an operation log file, which the reopened store must
+//! agree with.
 //!
 //! `HAY_ROUNDS` sets the number of kills, and `HAY_SOAK=1` makes it 500. See [`points`] for kills at each
 //! crash point.
@@ -33,8 +34,8 @@ const POLLS_MAX: u32 = 12_000;
 /// The number of consecutive processes that reuse one directory.
 const PROCESSES_PER_DIR: u64 = 10;
 
-/// What the operation log records about a needle: whether its append was acknowledged, and whether its deletion was
-/// requested or acknowledged.
+/// What the operation log records about a needle: whether its append was acknowledged, and whether its
+/// deletion was requested or acknowledged.
 #[derive(Debug, Clone, Copy, Default)]
 struct NeedleState {
     is_stored: bool,
@@ -87,7 +88,7 @@ fn len_of(key: u128) -> usize {
     key as usize * 997 % 6000
 }
 
-fn one(epoch: Epoch, key: u128) -> NewNeedle {
+fn needle_for(epoch: Epoch, key: u128) -> NewNeedle {
     NewNeedle::new(epoch, NeedleKey(key), Cookie(1), 2, vec![data(key, len_of(key))], None).unwrap()
 }
 
@@ -110,7 +111,7 @@ fn write_and_delete(store: &Store, dir: &Path, log: &OperationLog, times: u64) {
     let (states, lines, _) = OperationLog::read(dir);
     let mut random = StdRng::seed_from_u64(lines as u64);
     let mut next = states.keys().map(|(_, key)| key + 1).max().unwrap_or(0);
-    let mut there: Vec<(VolumeId, u128)> = states
+    let mut present: Vec<(VolumeId, u128)> = states
         .iter()
         .filter(|(_, state)| state.is_stored && !state.is_delete_requested)
         .map(|(name, _)| *name)
@@ -120,12 +121,13 @@ fn write_and_delete(store: &Store, dir: &Path, log: &OperationLog, times: u64) {
         let keys: Vec<u128> = (next..next + random.random_range(1..5u128)).collect();
         next += keys.len() as u128;
         log.note("sends", volume, &keys);
-        let answers = block_on(store.append(volume, keys.iter().map(|key| one(EPOCH, *key)).collect()));
-        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+        let results =
+            block_on(store.append(volume, keys.iter().map(|key| needle_for(EPOCH, *key)).collect()));
+        assert!(results.iter().all(Result::is_ok), "{results:?}");
         log.note("stored", volume, &keys);
-        there.extend(keys.iter().map(|key| (volume, *key)));
-        if there.len() > 20 {
-            let (volume, key) = there.swap_remove(random.random_range(0..there.len()));
+        present.extend(keys.iter().map(|key| (volume, *key)));
+        if present.len() > 20 {
+            let (volume, key) = present.swap_remove(random.random_range(0..present.len()));
             log.note("deletes", volume, &[key]);
             assert_eq!(store.delete(volume, vec![(NeedleKey(key), Cookie(1))]).unwrap(), 1);
             log.note("deleted", volume, &[key]);
@@ -148,15 +150,15 @@ fn compact_all(store: &Store, log: &OperationLog, is_finished: &AtomicBool) {
 /// The victim process. Run as an ordinary test, it stops by itself and verifies the result.
 #[test]
 fn child_process_workload() {
-    let given = std::env::var_os(WORK_DIR).map(PathBuf::from);
-    let own = tempfile::tempdir().unwrap();
-    let dir = given.as_deref().unwrap_or(own.path());
+    let work_dir = std::env::var_os(WORK_DIR).map(PathBuf::from);
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = work_dir.as_deref().unwrap_or(temp_dir.path());
     let (store, log, is_finished) =
         (open(&dir.join("volumes")), OperationLog::open(dir), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let _guard = SetOnDrop(&is_finished);
         scope.spawn(|| compact_all(&store, &log, &is_finished));
-        write_and_delete(&store, dir, &log, if given.is_some() { u64::MAX } else { 300 });
+        write_and_delete(&store, dir, &log, if work_dir.is_some() { u64::MAX } else { 300 });
     });
     store.close();
     drop(store);
@@ -171,8 +173,8 @@ fn verify(dir: &Path) {
     store.close();
 }
 
-/// Checks that the needles acknowledged in the operation log are intact, the deleted ones are gone, and no rewrite is
-/// left unfinished.
+/// Checks that the needles acknowledged in the operation log are intact, the deleted ones are gone, and no
+/// rewrite is left unfinished.
 fn check_against_log(store: &Store, dir: &Path) {
     let (states, ..) = OperationLog::read(dir);
     for ((volume, key), state) in states {
@@ -235,27 +237,27 @@ fn kill(mut victim: Victim, dir: &Path, pause: Duration) -> bool {
 
 #[test]
 fn kills_during_compaction_lose_nothing_acknowledged() {
-    let in_test = if std::env::var_os("HAY_SOAK").is_some() { 500 } else { 10 };
-    let rounds = std::env::var("HAY_ROUNDS").map_or(in_test, |text| text.parse().unwrap());
+    let default_rounds = if std::env::var_os("HAY_SOAK").is_some() { 500 } else { 10 };
+    let rounds = std::env::var("HAY_ROUNDS").map_or(default_rounds, |text| text.parse().unwrap());
     let seed = std::env::var("HAY_SEED")
         .map_or_else(|_| u64::from(std::process::id()), |text| text.parse().unwrap());
     println!("HAY_SEED={seed} HAY_ROUNDS={rounds} repeats this");
     let mut random = StdRng::seed_from_u64(seed);
-    let (mut killed, mut hit, mut compactions) = (0, 0, 0);
+    let (mut killed, mut interrupted_compactions, mut compactions) = (0, 0, 0);
     // On a busy machine, a few rounds may end before any compaction does.
     while killed < rounds || (compactions == 0 && killed < 500) {
         let dir = tempfile::tempdir().unwrap();
         for _ in 0..PROCESSES_PER_DIR {
             killed += 1;
             let pause = Duration::from_millis(random.random_range(0..60));
-            hit += u64::from(kill(start(dir.path()), dir.path(), pause));
+            interrupted_compactions += u64::from(kill(start(dir.path()), dir.path(), pause));
             verify(dir.path());
         }
         compactions += OperationLog::read(dir.path()).2;
     }
     println!(
-        "killed {killed} processes, {hit} of them during a compaction; {compactions} compactions finished"
+        "killed {killed} processes, {interrupted_compactions} of them during a compaction; {compactions} compactions finished"
     );
     assert!(compactions > 0);
-    assert!(hit > 0 || rounds < 100, "no process was killed during a compaction");
+    assert!(interrupted_compactions > 0 || rounds < 100, "no process was killed during a compaction");
 }

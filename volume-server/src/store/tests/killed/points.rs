@@ -2,7 +2,7 @@
 //! left.
 //!
 //! The crash points are found by scanning the source for lines that modify the disk
-//! (docs/design/volume-store.md). The test fails if no scenario in [`scenarios`](super::life) was killed at one of
+//! (docs/design/volume-store.md). The test fails if no scenario in [`scenarios`] was killed at one of
 //! them.
 
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ const CHANGES: [&str; 12] = [
 
 /// Finds the lines that modify the disk under `dir`, a path as the compiler reports it.
 fn find_crash_points(dir: &Path) -> BTreeSet<Point> {
-    let root = Path::new(scenario!("CARGO_MANIFEST_DIR")).join("..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut points = BTreeSet::new();
     for name in RealDisk.read_dir(&root.join(dir)).unwrap() {
         let path = dir.join(&name);
@@ -50,10 +50,10 @@ fn find_crash_points(dir: &Path) -> BTreeSet<Point> {
         }
         let text = std::fs::read_to_string(root.join(&path)).unwrap();
         let lines: Vec<&str> = text.lines().take_while(|line| *line != "mod tests {").collect();
-        for (number, two) in (2..).zip(lines.windows(2)) {
+        for (number, line_pair) in (2..).zip(lines.windows(2)) {
             // Skip calls that run only when a test disables a safety rule.
-            let is_rule_hook = two[0].contains("|_| is_disabled(");
-            if !is_rule_hook && CHANGES.iter().any(|call| two[1].contains(call)) {
+            let is_rule_hook = line_pair[0].contains("|_| is_disabled(");
+            if !is_rule_hook && CHANGES.iter().any(|call| line_pair[1].contains(call)) {
                 points.insert(format!("{}:{number}", path.display()));
             }
         }

@@ -27,7 +27,7 @@ const LATER: Epoch = Epoch(EPOCH.0 + 1);
 /// A marker file beside the operation log: the scenario made a volume read-only on purpose.
 const FAILED: &str = "failed";
 /// A marker file: the scenario deleted a state file, which only `hay fsck --repair` recreates.
-const STATELESS: &str = "stateless";
+const STATE_FILE_DELETED: &str = "stateless";
 
 /// The directory and disk of a scenario.
 pub(super) struct ScenarioEnv {
@@ -48,7 +48,7 @@ pub(super) fn run_scenario(dir: &Path, plan: Arc<CrashPlan>, scenario: fn(&Scena
 /// still works.
 pub(super) fn verify_after_restart(dir: &Path) {
     let volumes = dir.join("volumes");
-    if dir.join(STATELESS).exists() {
+    if dir.join(STATE_FILE_DELETED).exists() {
         super::super::checks::repair(&volumes);
     }
     let store = open(&volumes);
@@ -59,7 +59,7 @@ pub(super) fn verify_after_restart(dir: &Path) {
         } else if info.state == VolumeState::Sealed {
             compact(&store, info.id).unwrap();
         } else {
-            assert_eq!(block_on(store.append(info.id, vec![one(LATER, 1000)])), [Ok(())]);
+            assert_eq!(block_on(store.append(info.id, vec![needle_for(LATER, 1000)])), [Ok(())]);
         }
     }
     check_against_log(&store, dir);
@@ -87,7 +87,7 @@ impl ScenarioEnv {
     }
 
     /// Starts a store with needles 1 to 4 in a volume of this class.
-    fn start_filled(&self, volume: VolumeId, class: SizeClass) -> Store {
+    fn start_with_needles(&self, volume: VolumeId, class: SizeClass) -> Store {
         let store = self.start();
         store.create(volume, EPOCH, class).unwrap();
         self.put(&store, volume, EPOCH, &[1, 2, 3, 4]);
@@ -96,8 +96,9 @@ impl ScenarioEnv {
 
     fn put(&self, store: &Store, volume: VolumeId, epoch: Epoch, keys: &[u128]) {
         self.log.note("sends", volume, keys);
-        let answers = block_on(store.append(volume, keys.iter().map(|key| one(epoch, *key)).collect()));
-        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+        let results =
+            block_on(store.append(volume, keys.iter().map(|key| needle_for(epoch, *key)).collect()));
+        assert!(results.iter().all(Result::is_ok), "{results:?}");
         self.log.note("stored", volume, keys);
     }
 
@@ -140,16 +141,16 @@ fn corrupt(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     std::fs::write(path, bytes).unwrap();
 }
 
-/// Appends to zero-filled and growing files, with a higher epoch and on a full disk. Also tombstones and
+/// Appends to zeroed and growing files, with a higher epoch and on a full disk. Also tombstones and
 /// checkpoints, with sync and async durability.
 fn appends(env: &ScenarioEnv) {
-    let store = env.start_filled(SMALL, SizeClass::Small);
+    let store = env.start_with_needles(SMALL, SizeClass::Small);
     env.put(&store, SMALL, LATER, &[5, 6]);
     env.delete(&store, SMALL, 2).unwrap();
     store.create(LARGE, EPOCH, SizeClass::Large).unwrap();
     env.put(&store, LARGE, EPOCH, &[1]);
     env.fails_once(Call::Write, "8.vol", ErrorKind::StorageFull);
-    assert_eq!(block_on(store.append(LARGE, vec![one(EPOCH, 2)])), [Err(AppendError::StorageFull)]);
+    assert_eq!(block_on(store.append(LARGE, vec![needle_for(EPOCH, 2)])), [Err(AppendError::StorageFull)]);
     stop(store);
     let store = env.start_with(|config| config.durability = Durability::Async);
     env.put(&store, LARGE, EPOCH, &[3]);
@@ -159,7 +160,7 @@ fn appends(env: &ScenarioEnv) {
 /// A seal, the deletion journal, a scrub that finds a corrupt state file, and a compaction with a concurrent
 /// delete.
 fn compaction(env: &ScenarioEnv) {
-    let store = env.start_filled(SMALL, SizeClass::Small);
+    let store = env.start_with_needles(SMALL, SizeClass::Small);
     env.seal(&store, SMALL);
     env.delete(&store, SMALL, 1).unwrap();
     env.fails_once(Call::Write, ".tombstones", ErrorKind::StorageFull);
@@ -175,16 +176,17 @@ fn compaction(env: &ScenarioEnv) {
     stop(store);
 }
 
-/// A failed sync, followed by a rebuild as if from another replica. The old file is kept.
+/// A failed sync, followed by a fill, which copies the needles back in as if from another replica.
+/// The old file is kept.
 fn repair(env: &ScenarioEnv) {
-    let store = env.start_filled(LARGE, SizeClass::Large);
+    let store = env.start_with_needles(LARGE, SizeClass::Large);
     env.write_marker(FAILED);
     env.fails_once(Call::Sync, "8.vol", ErrorKind::Other);
-    block_on(store.append(LARGE, vec![one(EPOCH, 5)])).remove(0).unwrap_err();
+    block_on(store.append(LARGE, vec![needle_for(EPOCH, 5)])).remove(0).unwrap_err();
     assert_eq!(store.begin_fill(LARGE, LATER, SizeClass::Large, &[], 0).unwrap(), FillStart::Rebuilding);
     for keys in [[1, 2], [3, 4]] {
-        let answers = block_on(store.fill(LARGE, keys.map(|key| one(LATER, key)).into()));
-        assert_eq!(answers, [Ok(()), Ok(())]);
+        let results = block_on(store.fill(LARGE, keys.map(|key| needle_for(LATER, key)).into()));
+        assert_eq!(results, [Ok(()), Ok(())]);
     }
     store.finish_fill(LARGE, LATER, true).unwrap();
     stop(store);
@@ -192,7 +194,7 @@ fn repair(env: &ScenarioEnv) {
 
 /// A creation that fails twice, the removal of that empty volume, and a cancelled compaction.
 fn removal(env: &ScenarioEnv) {
-    let store = env.start_filled(LARGE, SizeClass::Large);
+    let store = env.start_with_needles(LARGE, SizeClass::Large);
     for file in ["inventory", "7.vol"] {
         env.fails_once(Call::Publish, file, ErrorKind::Other);
         store.create(SMALL, EPOCH, SizeClass::Small).unwrap_err();
@@ -208,7 +210,7 @@ fn removal(env: &ScenarioEnv) {
 
 /// A startup with torn tails, records after the last checkpoint, and a flipped bit in a state file.
 fn recovery(env: &ScenarioEnv) {
-    let store = env.start_filled(SMALL, SizeClass::Small);
+    let store = env.start_with_needles(SMALL, SizeClass::Small);
     env.seal(&store, SMALL);
     env.delete(&store, SMALL, 1).unwrap();
     store.create(LARGE, EPOCH, SizeClass::Large).unwrap();
@@ -224,14 +226,14 @@ fn recovery(env: &ScenarioEnv) {
 
 /// `hay fsck --repair` on a corrupt checkpoint with an unusable index database, and on a lost state file.
 fn fsck(env: &ScenarioEnv) {
-    stop(env.start_filled(LARGE, SizeClass::Large));
+    stop(env.start_with_needles(LARGE, SizeClass::Large));
     corrupt(&env.file(LARGE, "checkpoint"), |bytes| bytes[40] ^= 1);
     let index = env.volumes().join("index.leveldb");
     std::fs::create_dir(&index).unwrap();
     std::fs::write(index.join("CURRENT"), "nothing that LevelDB wrote").unwrap();
     env.fsck();
     env.write_marker(FAILED);
-    env.write_marker(STATELESS);
+    env.write_marker(STATE_FILE_DELETED);
     std::fs::remove_file(env.file(LARGE, "state")).unwrap();
     env.fsck();
 }
@@ -239,7 +241,7 @@ fn fsck(env: &ScenarioEnv) {
 /// Converts the index from memory to disk and back. After another conversion, the database is corrupted.
 fn indexes(env: &ScenarioEnv) {
     let on_disk = || env.start_with(|config| config.needle_index = IndexMode::LevelDb);
-    stop(env.start_filled(LARGE, SizeClass::Large));
+    stop(env.start_with_needles(LARGE, SizeClass::Large));
     let store = on_disk();
     env.put(&store, LARGE, EPOCH, &[5]);
     stop(store);

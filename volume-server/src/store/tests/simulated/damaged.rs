@@ -26,12 +26,12 @@ fn ended(before: InitialState, end: Step, fault_level: FaultLevel) -> CheckResul
 }
 
 pub(super) fn damage() -> CheckResult<Coverage> {
-    let mut tried = Coverage::default();
+    let mut coverage = Coverage::default();
     for before in [InitialState::Small, InitialState::Large, InitialState::Sealed] {
         // With and without a complete checkpoint.
         for end in [Step::Restart, Step::Kill] {
-            let machine = ended(before, end, FaultLevel::MediumBad)?;
-            tried.workloads += 1;
+            let machine = ended(before, end, FaultLevel::Corruption)?;
+            coverage.workloads += 1;
             let image = machine.disk.image();
             for path in image.paths() {
                 for part in 0..image.len_of(path).div_ceil(PART_BYTES) {
@@ -41,12 +41,12 @@ pub(super) fn damage() -> CheckResult<Coverage> {
                         format!("{before:?}, {end:?}, bit {bit} of {}: {violation}", path.display())
                     };
                     corrupted(&machine, &image, path, bit, before.volume()).map_err(violation)?;
-                    tried.interruptions += 1;
+                    coverage.interruptions += 1;
                 }
             }
         }
     }
-    Ok(tried)
+    Ok(coverage)
 }
 
 fn corrupted(machine: &Machine, image: &Image, path: &Path, bit: u64, id: VolumeId) -> CheckResult {
@@ -56,16 +56,18 @@ fn corrupted(machine: &Machine, image: &Image, path: &Path, bit: u64, id: Volume
     let started = machine.start();
     let Some(process) = &machine.process else {
         // Startup must fail with an error if the node file or the inventory is corrupt.
-        let is_data_file = path.ends_with("node") || path.ends_with("inventory");
-        return if is_data_file { Ok(()) } else { started };
+        let is_required_file = path.ends_with("node") || path.ends_with("inventory");
+        return if is_required_file { Ok(()) } else { started };
     };
     started?;
-    let most = match path.extension().is_some_and(|extension| extension == "vol") {
+    let unreadable_max = match path.extension().is_some_and(|extension| extension == "vol") {
         _ if !process.store.broken().is_empty() => usize::MAX,
         true => 3,
         false => 0,
     };
-    ensure(machine.unreadable <= most, || format!("{} needles are unreadable", machine.unreadable))?;
+    ensure(machine.unreadable <= unreadable_max, || {
+        format!("{} needles are unreadable", machine.unreadable)
+    })?;
     let is_seen = machine.unreadable == 0 || is_found(&machine, image, id)?;
     ensure(is_seen, || "a scrub does not detect the unreadable needles".to_owned())?;
     // No other replica has the corrupt needle. Compaction must neither treat it as intact nor drop it.
@@ -93,11 +95,11 @@ fn bit_flip_affects_only_its_record() {
 /// A transient bad read loses nothing, although that startup may fail and leave the volume to the next one.
 /// Partly cached reads lose nothing either.
 pub(super) fn bad_reads() -> CheckResult<Coverage> {
-    let mut tried = Coverage::default();
+    let mut coverage = Coverage::default();
     for before in INITIAL_STATES {
         for end in [Step::Restart, Step::Kill] {
             let machine = ended(before, end, FaultLevel::CrashesOnly)?;
-            tried.workloads += 1;
+            coverage.workloads += 1;
             partial_cache_hits(&machine)
                 .map_err(|violation| format!("{before:?}, {end:?}, in part: {violation}"))?;
             for byte in [0, 0xa5] {
@@ -107,12 +109,12 @@ pub(super) fn bad_reads() -> CheckResult<Coverage> {
                     if !misread(&machine, after, byte).map_err(violation)? {
                         break;
                     }
-                    tried.interruptions += 1;
+                    coverage.interruptions += 1;
                 }
             }
         }
     }
-    Ok(tried)
+    Ok(coverage)
 }
 
 /// Corrupts the read that follows `after` good ones. Returns false if startup made fewer reads.
@@ -135,7 +137,7 @@ fn misread(machine: &Machine, after: u32, byte: u8) -> CheckResult<bool> {
 fn partial_cache_hits(machine: &Machine) -> CheckResult {
     let mut machine = machine.with(machine.disk.image(), &machine.expected);
     machine.disk = SimulatedDisk::with(machine.disk.image(), Choices::last());
-    machine.disk.set_fault_rates(FaultRates { uncached: 2, ..FaultRates::default() });
+    machine.disk.set_fault_rates(FaultRates { page_cache_miss: 2, ..FaultRates::default() });
     machine.start()
 }
 

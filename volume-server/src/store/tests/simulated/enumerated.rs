@@ -8,7 +8,7 @@ use steps::STEPS;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum InitialState {
     Nothing,
-    /// A zero-filled volume of small contents, with needles.
+    /// A zeroed volume of small contents, with needles.
     Small,
     /// A volume of large contents, whose file grows with each append.
     Large,
@@ -55,7 +55,7 @@ impl InitialState {
             Self::Sealed => machine.step(Step::Seal, id)?,
             Self::Filling | Self::Rebuilding => machine.step(Step::BeginFill, id)?,
             Self::Compacting => {
-                for step in [Step::Seal, Step::Delete, Step::CompactInPart, Step::Delete] {
+                for step in [Step::Seal, Step::Delete, Step::CompactPartly, Step::Delete] {
                     ensure(machine.step(step, id)?, || format!("{step:?} did nothing"))?;
                 }
                 true
@@ -111,24 +111,24 @@ fn each_workload(
     steps: usize,
     mut verify: impl FnMut(&Workload) -> CheckResult<bool>,
 ) -> CheckResult {
-    let mut open: Vec<Vec<Step>> = vec![Vec::new()];
-    while let Some(first) = open.pop() {
+    let mut pending: Vec<Vec<Step>> = vec![Vec::new()];
+    while let Some(first) = pending.pop() {
         for last in STEPS {
             let workload = Workload { before, first: first.clone(), last: *last };
             let is_done = verify(&workload)
                 .map_err(|violation| format!("{before:?}, {first:?}, {last:?}: {violation}"))?;
             if is_done && first.len() + 1 < steps {
-                open.push(first.iter().copied().chain([*last]).collect());
+                pending.push(first.iter().copied().chain([*last]).collect());
             }
         }
     }
     Ok(())
 }
 
-/// Crashes at every disk change of each workload's last step.
-pub(super) fn crashes(before: InitialState, extent: Bounds) -> CheckResult<Coverage> {
-    let mut tried = Coverage::default();
-    each_workload(before, extent.steps, |workload| {
+/// Crashes at every modifying disk call of each workload's last step.
+pub(super) fn crashes(before: InitialState, bounds: Bounds) -> CheckResult<Coverage> {
+    let mut coverage = Coverage::default();
+    each_workload(before, bounds.steps, |workload| {
         let mut machine = workload.prepared(FaultLevel::CrashesOnly, Choices::first())?;
         machine.disk.record();
         let is_done = workload.finish(&mut machine)?;
@@ -136,18 +136,19 @@ pub(super) fn crashes(before: InitialState, extent: Bounds) -> CheckResult<Cover
         if !is_done {
             return Ok(false);
         }
-        tried.workloads += 1;
+        coverage.workloads += 1;
         for (number, snapshot) in snapshots.iter().enumerate() {
-            let survivors = if snapshot.before.syncs() { extent.survivors } else { 0 };
-            let interruptions = check_crash_image(&machine, &snapshot.image, &machine.during, survivors);
-            tried.interruptions += interruptions
+            let survivors = if snapshot.before.syncs() { bounds.survivors } else { 0 };
+            let interruptions =
+                check_crash_image(&machine, &snapshot.image, &machine.expected_during_step, survivors);
+            coverage.interruptions += interruptions
                 .map_err(|violation| format!("before change {number}, {:?}: {violation}", snapshot.before))?;
         }
-        tried.interruptions +=
-            check_crash_image(&machine, &machine.disk.image(), &machine.expected, extent.survivors)?;
+        coverage.interruptions +=
+            check_crash_image(&machine, &machine.disk.image(), &machine.expected, bounds.survivors)?;
         Ok(true)
     })?;
-    Ok(tried)
+    Ok(coverage)
 }
 
 /// Checks `image` after a kill, and after power failures with up to `survivors` subsets of the unsynced data.
@@ -164,9 +165,9 @@ fn check_crash_image(
     let mut verdict = Ok(());
     let interruptions = explore(survivors, |choices| {
         if verdict.is_ok() {
-            let mut left = machine.without_power(image, expected, choices);
+            let mut restarted = machine.without_power(image, expected, choices);
             verdict =
-                left.verify().map_err(|violation| format!("the power failed, {choices:?}: {violation}"));
+                restarted.verify().map_err(|violation| format!("the power failed, {choices:?}: {violation}"));
         }
     });
     verdict.map(|()| interruptions + 1)
@@ -174,13 +175,13 @@ fn check_crash_image(
 
 /// Fails every call of each workload's last step, with each error. The process continues and is killed later.
 pub(super) fn failures(before: InitialState, steps: usize) -> CheckResult<Coverage> {
-    let mut tried = Coverage::default();
+    let mut coverage = Coverage::default();
     each_workload(before, steps, |workload| {
         let mut machine = workload.prepared(FaultLevel::CallsFail, Choices::first())?;
         let first = machine.disk.calls();
         let is_done = workload.finish(&mut machine)?;
         let calls = machine.disk.calls() - first;
-        tried.workloads += usize::from(is_done);
+        coverage.workloads += usize::from(is_done);
         for number in 0..if is_done { calls } else { 0 } {
             for failure in [Failure::Io, Failure::Full] {
                 // A failed write stores nothing or almost everything. Data that a failed sync dropped may or
@@ -193,13 +194,13 @@ pub(super) fn failures(before: InitialState, steps: usize) -> CheckResult<Covera
                         .finish(&mut machine)
                         .and_then(|_| verify_survival(machine))
                         .map_err(violation)?;
-                    tried.interruptions += 1;
+                    coverage.interruptions += 1;
                 }
             }
         }
         Ok(is_done)
     })?;
-    Ok(tried)
+    Ok(coverage)
 }
 
 /// Checks that everything acknowledged survives a failed call, both now and after a crash.
@@ -217,9 +218,9 @@ fn verify_survival(mut machine: Machine) -> CheckResult {
 #[test]
 fn short_workloads_survive_every_crash() {
     init_logging();
-    let extent = Bounds { steps: env_number("HAY_STEPS").unwrap_or(2) as usize, survivors: 16 };
+    let bounds = Bounds { steps: env_number("HAY_STEPS").unwrap_or(2) as usize, survivors: 16 };
     for before in INITIAL_STATES {
-        println!("{before:?}: {:?}", crashes(before, extent).unwrap());
+        println!("{before:?}: {:?}", crashes(before, bounds).unwrap());
     }
 }
 

@@ -11,7 +11,7 @@ use crate::store::check::Directory;
 /// A stopped machine with several needles, one of them deleted. `end` is how its process stopped:
 /// [`Step::Restart`] leaves a complete checkpoint, and [`Step::Kill`] does not.
 pub(super) fn stopped(id: VolumeId, is_sealed: bool, end: Step) -> CheckResult<Machine> {
-    let mut machine = Machine::new(Choices::first(), FaultLevel::MediumBad);
+    let mut machine = Machine::new(Choices::first(), FaultLevel::Corruption);
     machine.start()?;
     machine.create(id)?;
     // The lengths need different amounts of padding.
@@ -53,8 +53,8 @@ fn flipped(machine: &Machine, image: &Image, path: &Path, bit: u64) -> CheckResu
     started?;
     ensure(!machine.has_broken(), || "the volume cannot be opened".to_owned())?;
     // The whole last batch is lost if the flip looks like a torn write.
-    let most = if path.extension() == Some(OsStr::new("vol")) { 2 } else { 0 };
-    ensure(machine.unreadable <= most, || format!("{} needles are unreadable", machine.unreadable))
+    let unreadable_max = if path.extension() == Some(OsStr::new("vol")) { 2 } else { 0 };
+    ensure(machine.unreadable <= unreadable_max, || format!("{} needles are unreadable", machine.unreadable))
 }
 
 fn flip_all(machine: &Machine, paths: &[&str], from: usize) {
@@ -77,8 +77,8 @@ fn every_bit_flip_is_reported_and_contained() {
     let all =
         ["00000007.checkpoint", "00000007.state", "00000007.tombstones", "00000007.vol", "inventory", "node"];
     let image = machine.disk.image();
-    let there: Vec<&OsStr> = image.paths().filter_map(Path::file_name).collect();
-    assert_eq!(there, all, "a new kind of file must be added to this test");
+    let present: Vec<&OsStr> = image.paths().filter_map(Path::file_name).collect();
+    assert_eq!(present, all, "a new kind of file must be added to this test");
     flip_all(&machine, &all, 0);
 }
 
@@ -91,7 +91,7 @@ fn every_bit_flip_after_the_checkpoint_is_reported_and_contained() {
 /// In a needle longer than a block, flips every bit before the data and one bit of every few data bytes, and
 /// reads one byte each time. `hay_needle`'s tests flip all bits.
 pub(super) fn long_needle_bit_flips() -> CheckResult {
-    let mut machine = Machine::new(Choices::first(), FaultLevel::MediumBad);
+    let mut machine = Machine::new(Choices::first(), FaultLevel::Corruption);
     machine.start()?;
     machine.create(LARGE)?;
     let len = BLOCK_BYTES + 100;

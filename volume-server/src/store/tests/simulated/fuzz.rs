@@ -38,8 +38,9 @@ fn corrupt_file_never_yields_wrong_data_or_absence() {
         let before = &before[choices.below(2) as usize];
         let mut machine = before.with(before.disk.image(), &before.expected);
         let path = damage_one(&machine.disk, choices);
-        let is_data_file =
-            path.extension().is_some_and(|ending| DATA_FILES.into_iter().any(|vital| ending == vital));
+        let is_data_file = path
+            .extension()
+            .is_some_and(|ending| DATA_FILES.into_iter().any(|data_extension| ending == data_extension));
         machine.expected.values_mut().for_each(|volume| volume.is_corrupt = is_data_file);
         let is_repaired = choices.flip();
         if is_repaired {

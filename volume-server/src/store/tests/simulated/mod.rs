@@ -62,7 +62,7 @@ struct Machine {
     process: Option<Process>,
     expected: Expected,
     /// The model as it was while the last step was running.
-    during: Expected,
+    expected_during_step: Expected,
     fault_level: FaultLevel,
     /// The server's id, which must never change.
     node: Option<NodeId>,
@@ -82,7 +82,7 @@ impl Machine {
             disk: SimulatedDisk::new(choices),
             process: None,
             expected: Expected::new(),
-            during: Expected::new(),
+            expected_during_step: Expected::new(),
             fault_level,
             node: None,
             starts: 0,
@@ -96,7 +96,7 @@ impl Machine {
     fn with(&self, image: Image, expected: &Expected) -> Self {
         let disk = SimulatedDisk::with(image, Choices::first());
         let expected = expected.clone();
-        Self { disk, process: None, during: Expected::new(), expected, ..*self }
+        Self { disk, process: None, expected_during_step: Expected::new(), expected, ..*self }
     }
 
     /// A stopped copy of this machine after a power failure with `image` on its disk.
@@ -120,7 +120,7 @@ impl Machine {
             self.disk.fake_syncs(FalseSync::Suffix(".new"));
         }
         let config = StoreConfig {
-            // Keep these small, so that zero-filling and checkpoints happen often.
+            // Keep these small, so that zeroing and checkpoints happen often.
             zero_ahead_bytes: 4 << 10,
             checkpoint_every_bytes: 2 << 10,
             reserve_bytes: 0,
@@ -175,9 +175,9 @@ impl Machine {
     /// unsynced data, both after the startup and after the probe.
     fn verify(&mut self) -> CheckResult {
         self.start()?;
-        let shown = self.disk.image();
-        if shown.has_unsynced() {
-            let mut again = self.without_power(&shown, &self.expected, &mut Choices::first());
+        let image_after_startup = self.disk.image();
+        if image_after_startup.has_unsynced() {
+            let mut again = self.without_power(&image_after_startup, &self.expected, &mut Choices::first());
             again.start().map_err(|violation| format!("after startup and a power loss: {violation}"))?;
         }
         self.probe()?;

@@ -16,7 +16,7 @@ pub(super) enum NeedleState {
     Stored,
     /// Never acknowledged, but returned by a read from a read-only volume. Such a volume is not synced, so
     /// the needle must stay readable only until a power failure.
-    ScannedRecord,
+    SeenUnsynced,
     /// Sent but not acknowledged.
     Unknown,
     /// Its deletion was requested but not acknowledged. If the volume has been read-only since, the needle is
@@ -52,8 +52,8 @@ pub(super) struct ExpectedVolume {
 }
 
 /// A distinct member list for each epoch.
-pub(super) fn members(of: Epoch) -> Vec<NodeId> {
-    (1..4).map(|number| NodeId::from_random(u128::from(of.0 * 10 + number))).collect()
+pub(super) fn members(members_epoch: Epoch) -> Vec<NodeId> {
+    (1..4).map(|number| NodeId::from_random(u128::from(members_epoch.0 * 10 + number))).collect()
 }
 
 pub(super) type Expected = BTreeMap<VolumeId, ExpectedVolume>;
@@ -85,7 +85,7 @@ impl ExpectedVolume {
     /// Needles that were never made durable may now be gone.
     pub fn lose_power(&mut self) {
         let seen =
-            self.needles.values_mut().filter(|(_, needle_state)| *needle_state == NeedleState::ScannedRecord);
+            self.needles.values_mut().filter(|(_, needle_state)| *needle_state == NeedleState::SeenUnsynced);
         seen.for_each(|(_, needle_state)| *needle_state = NeedleState::Unknown);
     }
 
@@ -124,7 +124,7 @@ pub(super) enum FaultLevel {
     /// Disk calls fail. A volume may become read-only, with a reason.
     CallsFail,
     /// The disk also corrupts data. An acknowledged needle may be reported as corrupt, but never as absent.
-    MediumBad,
+    Corruption,
 }
 
 pub(super) fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> CheckResult {
@@ -142,22 +142,22 @@ pub(super) async fn compare_with_model(
 ) -> CheckResult<usize> {
     let infos = store.infos();
     let broken = store.broken();
-    ensure(fault_level == FaultLevel::MediumBad || broken.is_empty(), || format!("broken: {broken:?}"))?;
+    ensure(fault_level == FaultLevel::Corruption || broken.is_empty(), || format!("broken: {broken:?}"))?;
     let unexpected = infos.iter().find(|info| !expected.contains_key(&info.id));
     ensure(unexpected.is_none(), || format!("unexpected volume: {unexpected:?}"))?;
     let mut unreadable = 0;
     for (id, volume) in expected.iter_mut().filter(|(id, _)| broken.iter().all(|broken| broken.id != **id)) {
-        let about = |violation| format!("volume {id}: {violation}");
+        let with_volume_id = |violation| format!("volume {id}: {violation}");
         let fault_level = volume.effective_level(fault_level);
         let Some(info) = infos.iter().find(|info| info.id == *id) else {
-            ensure(volume.is_created != Some(true), || about("the volume is missing".to_owned()))?;
+            ensure(volume.is_created != Some(true), || with_volume_id("the volume is missing".to_owned()))?;
             // A volume whose creation failed may still appear at the next startup.
             volume.is_created = volume.is_created.or(is_fresh.then_some(false));
             continue;
         };
-        let state = store.state(*id).ok_or_else(|| about("the volume has no state".to_owned()))?;
-        compare(info, &state, volume, fault_level, is_fresh).map_err(about)?;
-        unreadable += read_all(store, info, volume, fault_level).await.map_err(about)?;
+        let state = store.state(*id).ok_or_else(|| with_volume_id("the volume has no state".to_owned()))?;
+        compare(info, &state, volume, fault_level, is_fresh).map_err(with_volume_id)?;
+        unreadable += read_all(store, info, volume, fault_level).await.map_err(with_volume_id)?;
     }
     expected.retain(|_, volume| volume.is_created != Some(false));
     Ok(unreadable)
@@ -177,34 +177,34 @@ fn compare(
             format!("a volume with a recreated state file is trusted: {state:?}")
         });
     }
-    let learn = |known: &mut Option<bool>, seen: bool, label: &str| -> CheckResult {
+    let observe = |known: &mut Option<bool>, seen: bool, label: &str| -> CheckResult {
         let fits = known.is_none_or(|known| known == seen);
         ensure(fits, || format!("{label}: it is {seen}, and was {known:?} ({info:?})"))?;
         *known = known.or(is_fresh.then_some(seen));
         Ok(())
     };
-    learn(&mut volume.is_created, true, "created")?;
-    learn(&mut volume.is_sealed, info.state == VolumeState::Sealed, "sealed")?;
+    observe(&mut volume.is_created, true, "created")?;
+    observe(&mut volume.is_sealed, info.state == VolumeState::Sealed, "sealed")?;
     if volume.rebuild.is_none() {
-        learn(&mut volume.is_filling, info.filling, "being filled")?;
+        observe(&mut volume.is_filling, info.filling, "being filled")?;
     }
     if fault_level > FaultLevel::CrashesOnly {
         // The store may have failed to persist the read-only flag.
         volume.has_failed = Some(info.read_only.is_some());
     }
-    learn(&mut volume.has_failed, info.read_only.is_some(), "read-only")?;
+    observe(&mut volume.has_failed, info.read_only.is_some(), "read-only")?;
     ensure(info.epoch >= volume.epoch && info.epoch <= volume.epoch_sent, || {
         format!("its epoch is {}, was {}, and {} was sent", info.epoch, volume.epoch, volume.epoch_sent)
     })?;
     volume.epoch = info.epoch;
-    let named = |epoch: &&Epoch| state.members == members(**epoch);
-    let of = *volume
+    let has_these_members = |epoch: &&Epoch| state.members == members(**epoch);
+    let members_epoch = *volume
         .members_of
         .iter()
-        .find(named)
+        .find(has_these_members)
         .ok_or_else(|| format!("its members are {:?}", state.members))?;
     if is_fresh {
-        volume.members_of = vec![of];
+        volume.members_of = vec![members_epoch];
     }
     Ok(())
 }
@@ -223,15 +223,15 @@ async fn read_all(
                 ensure(needle.data == content(*name, *len), || format!("{name:?} differs"))?;
                 // On a bad disk, the tombstone may be lost.
                 ensure(
-                    *needle_state != NeedleState::Deleted || fault_level == FaultLevel::MediumBad,
+                    *needle_state != NeedleState::Deleted || fault_level == FaultLevel::Corruption,
                     || format!("{name:?} was deleted"),
                 )?;
                 *needle_state = match *needle_state {
                     NeedleState::DeletePending if info.read_only.is_some() => NeedleState::DeletePending,
-                    NeedleState::Unknown | NeedleState::ScannedRecord if info.read_only.is_some() => {
-                        NeedleState::ScannedRecord
+                    NeedleState::Unknown | NeedleState::SeenUnsynced if info.read_only.is_some() => {
+                        NeedleState::SeenUnsynced
                     }
-                    NeedleState::Unknown | NeedleState::ScannedRecord | NeedleState::DeletePending => {
+                    NeedleState::Unknown | NeedleState::SeenUnsynced | NeedleState::DeletePending => {
                         NeedleState::Stored
                     }
                     known => known,
@@ -248,7 +248,7 @@ async fn read_all(
             }
             Err(ReadError::Io { .. }) if fault_level > FaultLevel::CrashesOnly => unreadable += 1,
             Err(error) => {
-                ensure(fault_level == FaultLevel::MediumBad, || format!("{name:?}: {error}"))?;
+                ensure(fault_level == FaultLevel::Corruption, || format!("{name:?}: {error}"))?;
                 unreadable += 1;
             }
         }

@@ -12,15 +12,15 @@ pub(super) type Trace = (u64, u64);
 
 fn fault_rates(fault_level: FaultLevel) -> FaultRates {
     let (io, full) = if fault_level == FaultLevel::CrashesOnly { (0, 0) } else { (400, 400) };
-    let (misread, rot) = if fault_level == FaultLevel::MediumBad { (300, 600) } else { (0, 0) };
-    FaultRates { io, full, misread, rot, uncached: 6 }
+    let (misread, rot) = if fault_level == FaultLevel::Corruption { (300, 600) } else { (0, 0) };
+    FaultRates { io, full, misread, rot, page_cache_miss: 6 }
 }
 
 /// Runs one seed. A third of the seeds have only kills and power failures, a third add failing calls, and the
 /// rest add corruption too.
 pub(super) fn run(seed: u64) -> CheckResult<Trace> {
     let fault_level =
-        [FaultLevel::CrashesOnly, FaultLevel::CallsFail, FaultLevel::MediumBad][seed as usize % 3];
+        [FaultLevel::CrashesOnly, FaultLevel::CallsFail, FaultLevel::Corruption][seed as usize % 3];
     // Use a separate seed from the disk's, so that the workload does not depend on the disk's random choices.
     let mut choices = Choices::seeded(!seed);
     let mut machine = Machine::new(Choices::seeded(seed), fault_level);
@@ -57,7 +57,7 @@ fn one_step(machine: &mut Machine, choices: &mut Choices) -> CheckResult {
         }
         let started = machine.start();
         // On a corrupt disk, startup may fail with an error, which ends this run.
-        let may_refuse = machine.fault_level == FaultLevel::MediumBad && machine.process.is_none();
+        let may_refuse = machine.fault_level == FaultLevel::Corruption && machine.process.is_none();
         return if may_refuse { Ok(()) } else { started };
     }
     Ok(())

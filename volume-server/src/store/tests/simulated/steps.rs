@@ -24,13 +24,13 @@ pub(super) enum Step {
     Restart,
     /// Kills the process and restarts on everything that it wrote, synced or not.
     Kill,
-    /// Starts a fill, or a rebuild if the volume is read-only.
+    /// Starts a fill (a copy from other replicas), or a rebuild if the volume is read-only.
     BeginFill,
     Fill,
     FinishFill,
     AbortFill,
     /// Runs a compaction through its copy phase, so that the next step happens in the middle of it.
-    CompactInPart,
+    CompactPartly,
     Compact,
 }
 
@@ -49,7 +49,7 @@ pub(super) const STEPS: &[Step] = &[
     Step::Fill,
     Step::FinishFill,
     Step::AbortFill,
-    Step::CompactInPart,
+    Step::CompactPartly,
     Step::Compact,
 ];
 
@@ -74,7 +74,7 @@ impl Machine {
             Step::Checkpoint => self.checkpoint(id),
             Step::Scrub => self.scrub(id),
             Step::Restart => {
-                self.during = self.expected.clone();
+                self.expected_during_step = self.expected.clone();
                 // Closing has no result to check.
                 let _ = self.call_store(|store| {
                     store.close();
@@ -87,7 +87,7 @@ impl Machine {
             Step::Fill => self.fill(id),
             Step::FinishFill => self.finish_fill(id),
             Step::AbortFill => self.abort_fill(id),
-            Step::CompactInPart => self.compact(id, false),
+            Step::CompactPartly => self.compact(id, false),
             Step::Compact => self.compact(id, true),
         }
     }
@@ -99,19 +99,19 @@ impl Machine {
         work(store)
     }
 
-    /// Runs a command on a volume. `about` first updates the model to allow either outcome. Returns the
+    /// Runs a command on a volume. `allow_either` first updates the model to allow either outcome. Returns the
     /// result if the command succeeded.
-    fn order<T>(
+    fn run_command<T>(
         &mut self,
         id: VolumeId,
-        about: impl FnOnce(&mut ExpectedVolume),
+        allow_either: impl FnOnce(&mut ExpectedVolume),
         work: impl FnOnce(&Store) -> Result<T, StoreError>,
     ) -> CheckResult<Option<T>> {
-        about(self.volume(id));
-        self.during = self.expected.clone();
+        allow_either(self.volume(id));
+        self.expected_during_step = self.expected.clone();
         match self.call_store(work) {
             Ok(answer) => Ok(Some(answer)),
-            Err(error) => self.refused(&error).map(|()| None),
+            Err(error) => self.check_failure_allowed(&error).map(|()| None),
         }
     }
 
@@ -120,15 +120,15 @@ impl Machine {
     }
 
     /// Checks that the injected faults allow a command to fail.
-    fn refused(&self, error: &dyn std::error::Error) -> CheckResult {
-        let may_be = self.fault_level > FaultLevel::CrashesOnly || self.disk.has_crashed();
-        ensure(may_be, || format!("refused: {error}, {:?}", error.source()))
+    fn check_failure_allowed(&self, error: &dyn std::error::Error) -> CheckResult {
+        let is_allowed = self.fault_level > FaultLevel::CrashesOnly || self.disk.has_crashed();
+        ensure(is_allowed, || format!("refused: {error}, {:?}", error.source()))
     }
 
     fn restart(&mut self) -> CheckResult<bool> {
-        self.during = self.expected.clone();
+        self.expected_during_step = self.expected.clone();
         match self.open() {
-            Err(error) => self.refused(&error)?,
+            Err(error) => self.check_failure_allowed(&error)?,
             // A volume that could not be opened because of a failed call stays broken until the next startup.
             Ok(())
                 if self.disk.has_crashed()
@@ -146,10 +146,10 @@ impl Machine {
         self.process.as_ref().is_some_and(|process| !process.store.broken().is_empty())
     }
 
-    /// Returns the model of a volume, if it exists and satisfies `fits`.
-    fn ready(&self, id: VolumeId, fits: impl Fn(&ExpectedVolume) -> bool) -> Option<ExpectedVolume> {
+    /// Returns the model of a volume, if it exists and satisfies `predicate`.
+    fn model_if(&self, id: VolumeId, predicate: impl Fn(&ExpectedVolume) -> bool) -> Option<ExpectedVolume> {
         self.process.as_ref()?;
-        self.expected.get(&id).filter(|volume| volume.is_created == Some(true) && fits(volume)).cloned()
+        self.expected.get(&id).filter(|volume| volume.is_created == Some(true) && predicate(volume)).cloned()
     }
 
     /// Every second needle has the same key as the previous one.
@@ -164,36 +164,38 @@ impl Machine {
         id: VolumeId,
         needles: &[(Name, usize)],
         epoch: Epoch,
-        fills: bool,
+        is_fill: bool,
     ) -> CheckResult<Vec<bool>> {
-        self.during = self.expected.clone();
+        self.expected_during_step = self.expected.clone();
         let Some(Process { store, runtime }) = &self.process else { return Ok(vec![false; needles.len()]) };
         if self.fault_level > FaultLevel::CrashesOnly {
             store.refresh_space();
         }
         let new = needles.iter().map(|(name, len)| new_needle(*name, *len, epoch)).collect();
-        let answers = match fills {
+        let results = match is_fill {
             true => runtime.block_on(store.fill(id, new)),
             false => runtime.block_on(store.append(id, new)),
         };
-        answers
+        results
             .iter()
             .filter_map(|answer| answer.as_ref().err())
-            .try_for_each(|error| self.refused(error))?;
-        Ok(answers.iter().map(Result::is_ok).collect())
+            .try_for_each(|error| self.check_failure_allowed(error))?;
+        Ok(results.iter().map(Result::is_ok).collect())
     }
 
     /// Appends needles of these lengths in one batch, with an epoch `newer` above the volume's.
     pub fn append(&mut self, id: VolumeId, lengths: &[usize], newer: u64) -> CheckResult<bool> {
-        let Some(volume) = self.ready(id, |volume| volume.is_open() == Some(true)) else { return Ok(false) };
+        let Some(volume) = self.model_if(id, |volume| volume.is_open() == Some(true)) else {
+            return Ok(false);
+        };
         let epoch = Epoch(volume.epoch.0 + newer);
         let needles: Vec<(Name, usize)> = lengths.iter().map(|len| (self.new_name(), *len)).collect();
         let volume = self.volume(id);
         volume.epoch_sent = volume.epoch_sent.max(epoch);
         volume.send(&needles);
-        let answers = self.send(id, &needles, epoch, false)?;
+        let results = self.send(id, &needles, epoch, false)?;
         let volume = self.volume(id);
-        for ((name, len), _) in needles.into_iter().zip(answers).filter(|(_, is_stored)| *is_stored) {
+        for ((name, len), _) in needles.into_iter().zip(results).filter(|(_, is_stored)| *is_stored) {
             volume.stored(name, len);
             volume.epoch = epoch;
         }
@@ -203,7 +205,7 @@ impl Machine {
     fn delete(&mut self, id: VolumeId) -> CheckResult<bool> {
         // A volume that is being filled or rebuilt accepts no deletes.
         let Some(volume) =
-            self.ready(id, |volume| [volume.is_filling, volume.has_failed] == [Some(false); 2])
+            self.model_if(id, |volume| [volume.is_filling, volume.has_failed] == [Some(false); 2])
         else {
             return Ok(false);
         };
@@ -211,18 +213,18 @@ impl Machine {
             volume.needles.iter().find(|(_, (_, needle_state))| *needle_state == NeedleState::Stored);
         let Some((name, (len, _))) = stored.map(|(name, known)| (*name, *known)) else { return Ok(false) };
         self.volume(id).needles.insert(name, (len, NeedleState::DeletePending));
-        self.during = self.expected.clone();
+        self.expected_during_step = self.expected.clone();
         let names = vec![name, (name.0, Cookie(99))];
         let Ok(answer) = self.call_store(|store| Ok(store.delete(id, names))) else { return Ok(true) };
         let deleted = match &answer {
             Ok(count) => *count,
             // The second name is unknown, so it could be among the lost records.
             Err(DeleteError::Lost { deleted, .. }) => *deleted,
-            Err(error) => return self.refused(error).map(|()| true),
+            Err(error) => return self.check_failure_allowed(error).map(|()| true),
         };
         // A needle whose header was unreadable at startup may reappear later, so it does not count as
         // deleted.
-        let is_lost = deleted == 0 && answer.is_err() && self.fault_level == FaultLevel::MediumBad;
+        let is_lost = deleted == 0 && answer.is_err() && self.fault_level == FaultLevel::Corruption;
         ensure(deleted == 1 || is_lost, || format!("{deleted} needles were deleted: {answer:?}"))?;
         let needle_state = if is_lost { NeedleState::Stored } else { NeedleState::Deleted };
         self.volume(id).needles.insert(name, (len, needle_state));
@@ -234,9 +236,12 @@ impl Machine {
         {
             return Ok(false);
         }
-        let made =
-            self.order(id, |_| (), |store| store.create_replica(id, EPOCH, class(id), &members(EPOCH)))?;
-        if made.is_some() {
+        let created = self.run_command(
+            id,
+            |_| (),
+            |store| store.create_replica(id, EPOCH, class(id), &members(EPOCH)),
+        )?;
+        if created.is_some() {
             let volume = self.volume(id);
             (volume.is_created, volume.epoch) = (Some(true), EPOCH);
         }
@@ -253,16 +258,16 @@ impl Machine {
 
     fn seal(&mut self, id: VolumeId) -> CheckResult<bool> {
         let Some(volume) =
-            self.ready(id, |volume| volume.is_filling == Some(false) && volume.rebuild.is_none())
+            self.model_if(id, |volume| volume.is_filling == Some(false) && volume.rebuild.is_none())
         else {
             return Ok(false);
         };
         let epoch = Epoch(volume.epoch.0 + 1);
-        let about = |volume: &mut ExpectedVolume| {
+        let allow_either = |volume: &mut ExpectedVolume| {
             volume.epoch_sent = volume.epoch_sent.max(epoch);
             volume.is_sealed = volume.is_sealed.filter(|is_sealed| *is_sealed);
         };
-        if self.order(id, about, |store| store.seal(id, epoch))?.is_some() {
+        if self.run_command(id, allow_either, |store| store.seal(id, epoch))?.is_some() {
             let volume = self.volume(id);
             (volume.is_sealed, volume.epoch) = (Some(true), epoch);
         }
@@ -270,7 +275,7 @@ impl Machine {
     }
 
     fn checkpoint(&mut self, id: VolumeId) -> CheckResult<bool> {
-        let written = self.order(
+        let written = self.run_command(
             id,
             |_| (),
             |store| {
@@ -283,26 +288,26 @@ impl Machine {
 
     /// A scrub may report corruption only on a bad disk, or for data that a failed sync dropped.
     fn scrub(&mut self, id: VolumeId) -> CheckResult<bool> {
-        if self.ready(id, |volume| volume.is_filling == Some(false)).is_none() || self.has_broken() {
+        if self.model_if(id, |volume| volume.is_filling == Some(false)).is_none() || self.has_broken() {
             return Ok(false);
         }
-        self.during = self.expected.clone();
+        self.expected_during_step = self.expected.clone();
         let Ok(read) = self.call_store(|store| Ok(scrub_volume(store, id))) else { return Ok(true) };
         match read {
             Ok((damaged, has_failed)) => {
-                let may_be = self.fault_level == FaultLevel::MediumBad || has_failed;
-                ensure(damaged == 0 || may_be, || {
+                let is_allowed = self.fault_level == FaultLevel::Corruption || has_failed;
+                ensure(damaged == 0 || is_allowed, || {
                     format!("{damaged} needles are wrongly reported as corrupt")
                 })?;
             }
-            Err(error) => self.refused(&error)?,
+            Err(error) => self.check_failure_allowed(&error)?,
         }
         Ok(true)
     }
 
     fn begin_fill(&mut self, id: VolumeId) -> CheckResult<bool> {
         let Some(volume) =
-            self.ready(id, |volume| volume.is_filling == Some(false) && volume.rebuild.is_none())
+            self.model_if(id, |volume| volume.is_filling == Some(false) && volume.rebuild.is_none())
         else {
             return Ok(false);
         };
@@ -310,14 +315,16 @@ impl Machine {
         self.compacting = self.compacting.filter(|other| *other != id);
         let epoch = Epoch(volume.epoch.0 + 1);
         let has_failed = volume.has_failed == Some(true);
-        let about = |volume: &mut ExpectedVolume| {
+        let allow_either = |volume: &mut ExpectedVolume| {
             volume.epoch_sent = volume.epoch_sent.max(epoch);
             if !has_failed {
                 (volume.is_sealed, volume.is_filling) = (None, None);
                 volume.members_of.push(epoch);
             }
         };
-        match self.order(id, about, |store| store.begin_fill(id, epoch, class(id), &members(epoch), 0))? {
+        match self.run_command(id, allow_either, |store| {
+            store.begin_fill(id, epoch, class(id), &members(epoch), 0)
+        })? {
             Some(FillStart::Filling) => {
                 let volume = self.volume(id);
                 (volume.is_sealed, volume.is_filling) = (Some(false), Some(true));
@@ -338,13 +345,13 @@ impl Machine {
         Ok(true)
     }
 
-    /// Fills in one needle that only other replicas had. A rebuild also gets all the needles that it lacks.
+    /// Copies one needle that only other replicas had. A rebuild also gets all the needles that it lacks.
     fn fill(&mut self, id: VolumeId) -> CheckResult<bool> {
         // A volume left sealed by an interrupted finish needs a new `BeginFill` first.
         let accepts_more =
             |volume: &ExpectedVolume| volume.rebuild.is_some() || volume.is_sealed == Some(false);
-        let ready = self.ready(id, |volume| is_being_filled(volume) && accepts_more(volume));
-        let Some(volume) = ready else { return Ok(false) };
+        let model_if = self.model_if(id, |volume| is_being_filled(volume) && accepts_more(volume));
+        let Some(volume) = model_if else { return Ok(false) };
         let mut needles = vec![(self.new_name(), 300)];
         match &volume.rebuild {
             Some(rebuild) => {
@@ -353,9 +360,9 @@ impl Machine {
             }
             None => self.volume(id).send(&needles),
         }
-        let answers = self.send(id, &needles, volume.epoch_sent, true)?;
+        let results = self.send(id, &needles, volume.epoch_sent, true)?;
         let volume = self.volume(id);
-        for ((name, len), _) in needles.into_iter().zip(answers).filter(|(_, is_stored)| *is_stored) {
+        for ((name, len), _) in needles.into_iter().zip(results).filter(|(_, is_stored)| *is_stored) {
             match &mut volume.rebuild {
                 Some(rebuild) => drop(rebuild.insert(name, len)),
                 None => volume.stored(name, len),
@@ -366,24 +373,24 @@ impl Machine {
 
     /// Finishes a fill, after copying any needles that a rebuild still lacks.
     fn finish_fill(&mut self, id: VolumeId) -> CheckResult<bool> {
-        if self.ready(id, |volume| is_being_filled(volume) && !is_complete(volume)).is_some() {
+        if self.model_if(id, |volume| is_being_filled(volume) && !is_complete(volume)).is_some() {
             self.fill(id)?;
         }
-        let Some(volume) = self.ready(id, |volume| is_being_filled(volume) && is_complete(volume)) else {
+        let Some(volume) = self.model_if(id, |volume| is_being_filled(volume) && is_complete(volume)) else {
             return Ok(false);
         };
         let epoch = volume.epoch_sent;
         let new: Vec<(Name, usize)> =
             volume.rebuild.iter().flatten().map(|(name, len)| (*name, *len)).collect();
-        let about = |volume: &mut ExpectedVolume| {
+        let allow_either = |volume: &mut ExpectedVolume| {
             (volume.is_sealed, volume.is_filling) = (None, None);
             volume.has_failed = volume.has_failed.filter(|_| volume.rebuild.is_none());
             volume.members_of.push(epoch);
             volume.send(&new);
         };
         // Needles lost to corruption were not restored by this fill.
-        let incomplete = self.fault_level == FaultLevel::MediumBad;
-        if self.order(id, about, |store| store.finish_fill(id, epoch, incomplete))?.is_some() {
+        let incomplete = self.fault_level == FaultLevel::Corruption;
+        if self.run_command(id, allow_either, |store| store.finish_fill(id, epoch, incomplete))?.is_some() {
             let volume = self.volume(id);
             (volume.is_sealed, volume.is_filling, volume.has_failed) = (Some(true), Some(false), Some(false));
             (volume.epoch, volume.members_of, volume.rebuild) = (epoch, vec![epoch], None);
@@ -393,14 +400,14 @@ impl Machine {
     }
 
     fn abort_fill(&mut self, id: VolumeId) -> CheckResult<bool> {
-        let Some(volume) = self.ready(id, is_being_filled) else { return Ok(false) };
+        let Some(volume) = self.model_if(id, is_being_filled) else { return Ok(false) };
         let is_rebuild = volume.rebuild.is_some();
-        let about = |volume: &mut ExpectedVolume| {
+        let allow_either = |volume: &mut ExpectedVolume| {
             if !is_rebuild {
                 (volume.is_sealed, volume.is_filling) = (None, None);
             }
         };
-        if self.order(id, about, |store| store.abort_fill(id))?.is_some() {
+        if self.run_command(id, allow_either, |store| store.abort_fill(id))?.is_some() {
             let volume = self.volume(id);
             if !is_rebuild {
                 (volume.is_sealed, volume.is_filling) = (Some(true), Some(false));
@@ -411,32 +418,32 @@ impl Machine {
     }
 
     /// A compaction changes nothing in the model, except that the volume is healthy afterwards.
-    fn compact(&mut self, id: VolumeId, is_complete: bool) -> CheckResult<bool> {
+    fn compact(&mut self, id: VolumeId, to_end: bool) -> CheckResult<bool> {
         let is_begun = self.compacting == Some(id);
-        let fits = |volume: &ExpectedVolume| {
+        let predicate = |volume: &ExpectedVolume| {
             (volume.is_sealed, volume.is_filling) == (Some(true), Some(false)) && volume.rebuild.is_none()
         };
-        if self.ready(id, fits).is_none() || is_begun && !is_complete {
+        if self.model_if(id, predicate).is_none() || is_begun && !to_end {
             return Ok(false);
         }
         let volume = self.volume(id);
         let had_failed = volume.has_failed;
         volume.has_failed = had_failed.filter(|has_failed| !has_failed);
-        (self.compacting, self.during) = (None, self.expected.clone());
+        (self.compacting, self.expected_during_step) = (None, self.expected.clone());
         let work = |store: &Store| -> Result<(), String> {
             if !is_begun {
                 store.begin_compaction(id).map_err(|error| error.full_message())?;
             }
-            match is_complete {
+            match to_end {
                 true => finish_compaction(store).map(drop),
                 false => store.compact().map(drop).map_err(|error| error.full_message()),
             }
         };
         let Ok(compacted) = self.call_store(|store| Ok(work(store))) else { return Ok(true) };
         match compacted {
-            Ok(()) if is_complete => self.volume(id).has_failed = Some(false),
+            Ok(()) if to_end => self.volume(id).has_failed = Some(false),
             Ok(()) => (self.compacting, self.volume(id).has_failed) = (Some(id), had_failed),
-            Err(violation) => self.refused(&std::io::Error::other(violation))?,
+            Err(message) => self.check_failure_allowed(&std::io::Error::other(message))?,
         }
         Ok(true)
     }
