@@ -18,7 +18,7 @@ pub struct Adopted {
     /// Number of volumes adopted.
     pub volumes: usize,
     /// Ids of the adopted volumes, up to `STATUS_VOLUMES_MAX`.
-    pub first: Vec<VolumeId>,
+    pub first_ids: Vec<VolumeId>,
     /// Total needles in the adopted volumes.
     pub needles: u64,
     /// Total size, counting one replica of each volume.
@@ -28,7 +28,7 @@ pub struct Adopted {
     /// Number of volumes skipped.
     pub skipped: usize,
     /// The first skipped volumes, each with a human-readable reason.
-    pub skipped_first: Vec<(VolumeId, String)>,
+    pub first_skipped: Vec<(VolumeId, String)>,
     /// Whether more volumes remain than one call adopts. Repeat the call to adopt them.
     pub more: bool,
     /// Number of volume servers that have reported their volumes.
@@ -72,12 +72,12 @@ fn summary(view: &View<'_>, plan: &AdoptionPlan) -> Adopted {
         view.state.nodes.iter().partition(|(node, _)| view.live.is_reporting(**node, view.now));
     Adopted {
         volumes: batch().count(),
-        first: batch().map(|adoption| adoption.volume).take(STATUS_VOLUMES_MAX).collect(),
+        first_ids: batch().map(|adoption| adoption.volume).take(STATUS_VOLUMES_MAX).collect(),
         needles: batch().map(|adoption| adoption.needles).sum(),
         size_bytes: batch().map(|adoption| adoption.size_bytes).sum(),
         under_replicated: batch().filter(|adoption| adoption.is_under_replicated).count(),
         skipped: skipped.len(),
-        skipped_first: skipped
+        first_skipped: skipped
             .iter()
             .take(STATUS_VOLUMES_MAX)
             .map(|(id, reason)| (*id, reason.to_string()))
@@ -119,7 +119,7 @@ impl MasterCore {
             let changes = chunk.iter().map(|adoption| self.change_unless_stale(&adoption.command));
             join_all(changes).await.into_iter().collect::<Result<Vec<()>, _>>()?;
         }
-        tracing::info!(volumes = summary.volumes, first = comma_list(&summary.first), "volumes adopted");
+        tracing::info!(volumes = summary.volumes, first = comma_list(&summary.first_ids), "volumes adopted");
         self.notify();
         Ok(summary)
     }

@@ -23,8 +23,8 @@ use crate::limits::{LEASE_GRANT_WAIT, WRITE_LEASE_TTL};
 use crate::live::{LiveState, VolumeReport};
 use crate::machine::SharedState;
 use crate::plan::{
-    Cancelled, HealthTracker, Irreparable, Policy, Repair, Selection, Shortage, View, covers_all, divergent,
-    select_with_fallback, shortage,
+    Cancelled, HealthTracker, Irreparable, Policy, Repair, Selection, Shortage, View,
+    covers_all_size_classes, divergent, select_with_fallback, shortage,
 };
 use crate::state::{Command, Configuration, Member, MemberRole, Outcome, State, Volume};
 
@@ -48,8 +48,13 @@ fn problem(report: &VolumeReport, volume: &Volume) -> Option<String> {
         };
         format!("{needles} corrupt, the first at file offset {}; {outlook}", report.first_damaged)
     });
-    let in_bucket = || report.tiering.bucket.as_ref()?.problem.clone();
-    report.fill_problem.clone().or_else(|| report.read_only_reason.clone()).or(damage).or_else(in_bucket)
+    let bucket_problem = || report.tiering.bucket.as_ref()?.problem.clone();
+    report
+        .backfill_problem
+        .clone()
+        .or_else(|| report.read_only_reason.clone())
+        .or(damage)
+        .or_else(bucket_problem)
 }
 
 /// The name under which users know the tier with this label.
@@ -210,7 +215,7 @@ impl MasterCore {
                 events.mark_unchanged();
                 leading.mark_unchanged();
                 let volumes = self.leasable(avoid, lease_rotation);
-                if covers_all(&volumes.volumes) {
+                if covers_all_size_classes(&volumes.volumes) {
                     return Ok(volumes);
                 }
                 if !std::mem::replace(&mut has_avoided, true) {
@@ -236,11 +241,11 @@ impl MasterCore {
             shortage(&self.view(&state, &live), &volumes.volumes)
         };
         // With a lease for only one size class, writers of the other would not learn that the disks are full.
-        let is_final = |shortfall: &Shortage| {
+        let fails_request = |shortfall: &Shortage| {
             volumes.volumes.is_empty() || matches!(shortfall, Shortage::NoSpace { .. })
         };
-        if let Some(shortfall) = shortfall.filter(is_final) {
-            return Err(LeaseError::Short(shortfall));
+        if let Some(shortfall) = shortfall.filter(fails_request) {
+            return Err(LeaseError::NoWritableVolume(shortfall));
         }
         Ok(self.grant(volumes))
     }
@@ -354,7 +359,7 @@ impl MasterCore {
         let page: Vec<_> = changed.by_ref().take(VOLUME_MAP_PAGE_MAX).collect();
         let more = changed.next().is_some();
         let version = match page.last() {
-            Some((_, volume)) if more => volume.changed,
+            Some((_, volume)) if more => volume.changed_version,
             _ => state.version.max(version),
         };
         let volumes = page.into_iter().map(|(id, volume)| self.describe(&state, &live, id, volume)).collect();
@@ -387,14 +392,14 @@ impl MasterCore {
         }
         for Cancelled { target, reason, .. } in &plan.cancel {
             tracing::info!(volume = %id, %target, reason, "repair cancelled");
-            self.change(&Command::CancelFill { volume: id, target: *target }).await?;
+            self.change(&Command::CancelBackfill { volume: id, target: *target }).await?;
         }
         let mut epoch = epoch;
         for step in plan.steps.iter().filter(|step| !step.running) {
             let (target, replaces) = (step.target, step.replaces);
             let command = match step.in_place {
                 true => Command::RepairInPlace { volume: id, epoch, target },
-                false => Command::Fill { volume: id, epoch, target, replaces },
+                false => Command::Backfill { volume: id, epoch, target, replaces },
             };
             self.change(&command).await?;
             // Each step raises the epoch by one. A concurrent change makes the next step fail, and the caller
@@ -432,7 +437,7 @@ impl MasterCore {
         let members = volume.members.iter().map(|member| MemberInfo {
             node: member.node,
             address: state.nodes.get(&member.node).map(|node| node.address.clone()).unwrap_or_default(),
-            filling: member.role == MemberRole::Filling,
+            backfilling: member.role == MemberRole::Backfilling,
             repairing_in_place: member.role == MemberRole::RepairingInPlace,
             alive: !is_leader || live.alive(member.node, now),
             incomplete: is_mixed

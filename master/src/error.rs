@@ -32,7 +32,7 @@ pub enum ChangeError {
     Encode(#[from] postcard::Error),
     /// The state machine's reply could not be decoded.
     #[error("cannot decode the reply of the masters' state machine")]
-    Answer(#[from] DecodeError),
+    DecodeReply(#[from] DecodeError),
     /// The state machine rejected the command.
     #[error(transparent)]
     Refused(#[from] Rejection),
@@ -111,25 +111,25 @@ pub enum LeaseError {
     #[error("the request lists {0} volumes to avoid; the limit is {VOLUMES_AVOIDED_MAX}")]
     TooMany(usize),
     /// No volume is writable.
-    #[error("{}", describe(.0))]
-    Short(Shortage),
+    #[error("{}", describe_shortage(.0))]
+    NoWritableVolume(Shortage),
 }
 
 /// Explains to operators why no writable volume is available.
-pub(crate) fn describe(shortage: &Shortage) -> String {
+pub(crate) fn describe_shortage(shortage: &Shortage) -> String {
     match shortage {
         Shortage::NoServers => "no volume server has reported yet".to_owned(),
-        Shortage::TooFew { tier, available, wanted } => {
+        Shortage::TooFew { tier, available, required } => {
             let tier = if tier.is_empty() { String::new() } else { format!(" of tier {tier}") };
             format!(
-                "a new volume needs {wanted} volume servers{tier}, but only {available} can take one; start \
+                "a new volume needs {required} volume servers{tier}, but only {available} can take one; start \
                  more servers or lower --replicas on the masters (`hay cluster status` shows why a server \
                  gets no new volumes)"
             )
         }
-        Shortage::NoSpace { with_space, wanted, server, free_bytes, reserve_bytes } => {
+        Shortage::NoSpace { with_space, required, server, free_bytes, reserve_bytes } => {
             let full = describe_full(&format!("volume server {server}"), *free_bytes, *reserve_bytes);
-            format!("too few volume servers have space for a new volume ({with_space} of {wanted}); {full}")
+            format!("too few volume servers have space for a new volume ({with_space} of {required}); {full}")
         }
         Shortage::Demoting => {
             "the hot and warm tiers are full; writes resume as volumes move to the cold tier".to_owned()
@@ -154,8 +154,8 @@ impl From<LeaseError> for Failure {
         let code = match &error {
             LeaseError::NotLeader => ErrorCode::NotLeader,
             LeaseError::TooMany(_) => ErrorCode::InvalidArgument,
-            LeaseError::Short(Shortage::NoSpace { .. }) => ErrorCode::StorageFull,
-            LeaseError::Short(_) => ErrorCode::Unavailable,
+            LeaseError::NoWritableVolume(Shortage::NoSpace { .. }) => ErrorCode::StorageFull,
+            LeaseError::NoWritableVolume(_) => ErrorCode::Unavailable,
         };
         Failure::new(code, error.to_string())
     }

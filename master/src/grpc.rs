@@ -1,4 +1,7 @@
 //! The master's gRPC service. Wire types do not leave this module.
+//!
+//! Some released field names differ from the domain names that they are converted to or from here. In
+//! particular, the wire calls a backfill a `fill`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,13 +65,15 @@ impl master_server::Master for MasterCore {
         request: Request<v1::VolumeMapRequest>,
     ) -> Result<Response<v1::VolumeMapReply>, Status> {
         let request = request.into_inner();
-        let page = if request.lacking {
+        let (only_needing_repair, allow_stale) = (request.lacking, request.as_it_stands);
+        let (after, limit) = (VolumeId(request.after), request.limit as usize);
+        let page = if only_needing_repair {
             self.finish_survey().await;
-            self.volumes_needing_repair(VolumeId(request.after), request.limit as usize)
-        } else if request.as_it_stands {
-            self.local_map(VolumeId(request.after), request.limit as usize)
+            self.volumes_needing_repair(after, limit)
+        } else if allow_stale {
+            self.local_map(after, limit)
         } else if request.volumes.is_empty() {
-            self.map(VolumeId(request.after), request.limit as usize).await
+            self.map(after, limit).await
         } else {
             let ids: Vec<VolumeId> = request.volumes.into_iter().map(VolumeId).collect();
             self.volumes(&ids).await
@@ -86,10 +91,10 @@ impl master_server::Master for MasterCore {
             return Err(self.to_error_status(Failure::new(ErrorCode::NotLeader, text)));
         }
         let requested = request.into_inner().after_version;
-        let now = *self.shared.version.borrow();
+        let current_version = *self.shared.version.borrow();
         // 0 means changes from now on. A version ahead of this map came from another master or cluster, and
         // is treated the same way.
-        let from = if requested == 0 || requested > now { now } else { requested };
+        let from = if requested == 0 || requested > current_version { current_version } else { requested };
         Ok(Response::new(Box::pin(changes(self.shared_self()?, from))))
     }
 
@@ -99,8 +104,9 @@ impl master_server::Master for MasterCore {
     ) -> Result<Response<v1::RepairVolumeReply>, Status> {
         let request = request.into_inner();
         let volume = VolumeId(request.volume);
-        let plan = match request.without.as_str() {
-            _ if request.give_up => self.repair(volume, cancel_repair, request.dry_run).await,
+        let (lost_server, cancel) = (request.without.as_str(), request.give_up);
+        let plan = match lost_server {
+            _ if cancel => self.repair(volume, cancel_repair, request.dry_run).await,
             "" => self.repair(volume, repair, request.dry_run).await,
             server => self.repair_without(volume, server, request.dry_run).await,
         };
@@ -339,7 +345,7 @@ fn decode_report(report: v1::HeartbeatReport) -> Result<(ClusterId, Report), Con
         partial,
         instance: <[u8; 16]>::try_from(report.instance.as_ref()).ok().map(u128::from_be_bytes),
         tiering: report.tiering.map(TryInto::try_into).transpose()?,
-        cleaned: report.cleaned.into_iter().map(Into::into).collect(),
+        finished_cleanups: report.cleaned.into_iter().map(Into::into).collect(),
     };
     Ok((cluster, report))
 }
@@ -354,10 +360,10 @@ fn decode_volume(report: v1::VolumeReport) -> Result<VolumeReport, ConvertError>
         size_bytes: report.size_bytes,
         needles: report.needles,
         garbage_bytes: report.garbage_bytes,
-        filling: report.filling,
+        backfilling: report.filling,
         incomplete: report.incomplete,
-        fill_problem: (!report.fill_problem.is_empty()).then_some(report.fill_problem),
-        fill_failures: report.fill_failures,
+        backfill_problem: (!report.fill_problem.is_empty()).then_some(report.fill_problem),
+        backfill_failures: report.fill_failures,
         failed_replica: optional("volume_report.failed_replica", &report.failed_replica)?,
         damaged: report.damaged,
         first_damaged: report.first_damaged,
@@ -384,18 +390,25 @@ fn encode_command(server_command: ServerCommand, lease_key: Bytes) -> v1::Heartb
         ServerCommand::Confirm(volumes) => Command::Confirm(v1::ConfirmVolumes {
             volumes: volumes.into_iter().map(encode_confirmed).collect(),
         }),
-        ServerCommand::Fill { volume, epoch, class, sources, members, size_bytes, mixed, move_options } => {
-            Command::Fill(v1::FillVolume {
-                volume: volume.0,
-                epoch: epoch.0,
-                class: v1::SizeClass::from(class).into(),
-                sources: encode_peers(sources),
-                members: encode_peers(members),
-                size_bytes,
-                mixed,
-                move_options: move_options.map(Into::into),
-            })
-        }
+        ServerCommand::Backfill {
+            volume,
+            epoch,
+            class,
+            sources,
+            members,
+            size_bytes,
+            mixed,
+            move_options,
+        } => Command::Fill(v1::FillVolume {
+            volume: volume.0,
+            epoch: epoch.0,
+            class: v1::SizeClass::from(class).into(),
+            sources: encode_peers(sources),
+            members: encode_peers(members),
+            size_bytes,
+            mixed,
+            move_options: move_options.map(Into::into),
+        }),
         ServerCommand::Seal { volume, epoch } => {
             Command::Seal(v1::SealVolume { volume: volume.0, epoch: epoch.0 })
         }
@@ -430,9 +443,11 @@ fn encode_confirmed(confirmed: Confirmed) -> v1::ConfirmedVolume {
         volume: confirmed.volume.0,
         epoch: confirmed.epoch.0,
         state: v1::VolumeState::from(confirmed.state).into(),
+        // The server is not a member of the volume.
         stranger: confirmed.role.is_none(),
-        filling: matches!(confirmed.role, Some(MemberRole::Filling | MemberRole::RepairingInPlace)),
+        filling: matches!(confirmed.role, Some(MemberRole::Backfilling | MemberRole::RepairingInPlace)),
         members: encode_peers(confirmed.members),
+        // The volume was dropped from the map.
         gone: confirmed.dropped,
     }
 }
@@ -455,8 +470,10 @@ fn encode_repair(plan: Repair, state: &State) -> v1::RepairVolumeReply {
     v1::RepairVolumeReply {
         steps: steps.collect(),
         cancelled: cancelled.collect(),
-        whole: u32::try_from(plan.complete).unwrap_or(u32::MAX),
-        wanted: u32::try_from(plan.wanted).unwrap_or(u32::MAX),
+        // The numbers of complete replicas and of replicas that the volume should have.
+        whole: u32::try_from(plan.complete_replicas).unwrap_or(u32::MAX),
+        wanted: u32::try_from(plan.target_replicas).unwrap_or(u32::MAX),
+        // Every available replica may be missing needles.
         unsure: plan.all_incomplete,
     }
 }
@@ -466,12 +483,13 @@ fn encode_adopted(adopted: Adopted) -> v1::AdoptVolumesReply {
     let skipped = |(id, reason): (VolumeId, String)| v1::VolumeLeftAlone { volume: id.0, reason };
     v1::AdoptVolumesReply {
         volumes: count(adopted.volumes),
-        first: adopted.first.into_iter().map(|id| id.0).collect(),
+        first: adopted.first_ids.into_iter().map(|id| id.0).collect(),
         needles: adopted.needles,
         size_bytes: adopted.size_bytes,
         lacking: count(adopted.under_replicated),
+        // `left` means skipped, and `silent` lists the servers that are not reporting.
         left: count(adopted.skipped),
-        left_first: adopted.skipped_first.into_iter().map(skipped).collect(),
+        left_first: adopted.first_skipped.into_iter().map(skipped).collect(),
         more: adopted.more,
         servers: count(adopted.servers),
         silent: adopted.unreported_servers,
@@ -497,7 +515,7 @@ fn encode_volume(volume: VolumeInfo) -> v1::VolumeRecord {
     let members = volume.members.into_iter().map(|member| v1::VolumeMember {
         node: member.node.to_wire(),
         address: member.address,
-        filling: member.filling,
+        filling: member.backfilling,
         alive: member.alive,
         incomplete: member.incomplete,
         completing: member.repairing_in_place,
@@ -546,7 +564,7 @@ fn encode_status(status: ClusterStatus) -> v1::ClusterStatusReply {
         servers_unknown: status.servers_unknown,
         replicas: status.replicas.into(),
         volumes_lacking: u32::try_from(status.survey.under_replicated).unwrap_or(u32::MAX),
-        lacking: status.survey.under_replicated_first.into_iter().map(|id| id.0).collect(),
+        lacking: status.survey.first_under_replicated.into_iter().map(|id| id.0).collect(),
         warnings: status.warnings,
         degraded: status.degraded,
         unmapped_data: status.unmapped_data,
@@ -555,8 +573,8 @@ fn encode_status(status: ClusterStatus) -> v1::ClusterStatusReply {
 }
 
 fn encode_node(node: NodeInfo) -> v1::NodeStatus {
-    let ago =
-        node.since_last_contact.map_or(u64::MAX, |ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX));
+    let since_contact_ms =
+        node.since_last_contact.map_or(u64::MAX, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     v1::NodeStatus {
         node: node.id.to_wire(),
         address: node.info.address,
@@ -564,7 +582,7 @@ fn encode_node(node: NodeInfo) -> v1::NodeStatus {
         zone: node.info.zone,
         tier: node.info.tier,
         alive: node.alive,
-        last_heard_ms_ago: ago,
+        last_heard_ms_ago: since_contact_ms,
         free_bytes: node.free_bytes,
         total_bytes: node.total_bytes,
         volumes: u32::try_from(node.volumes).unwrap_or(u32::MAX),

@@ -46,7 +46,7 @@ impl Session {
         let session = match self.connected {
             Some((_, session)) => session,
             None => {
-                if core.live.lock().is_taken(node, report.instance, now) {
+                if core.live.lock().is_id_in_use(node, report.instance, now) {
                     let address =
                         core.shared.state.read().nodes.get(&node).map(|known| known.address.clone());
                     return Err(HeartbeatError::DuplicateId { node, address: address.unwrap_or_default() });
@@ -104,7 +104,7 @@ impl Session {
         if self.connected.is_some_and(|(node, _)| node != report.node) {
             return Err(HeartbeatError::SecondNode(report.node));
         }
-        let volumes = report.volumes.len().max(report.removed.len()).max(report.cleaned.len());
+        let volumes = report.volumes.len().max(report.removed.len()).max(report.finished_cleanups.len());
         if volumes > HEARTBEAT_VOLUMES_MAX { Err(HeartbeatError::TooMany(volumes)) } else { Ok(()) }
     }
 

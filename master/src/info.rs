@@ -33,7 +33,7 @@ pub struct MemberInfo {
     /// The server's address.
     pub address: String,
     /// Whether it is a new repair target that is still being copied.
-    pub filling: bool,
+    pub backfilling: bool,
     /// Whether the server has sent a heartbeat recently.
     pub alive: bool,
     /// Whether the replica may be missing needles.

@@ -3,6 +3,15 @@
 //! [`state`] and [`plan`] do no I/O. [`live`] is the soft state that the leader builds from heartbeats and
 //! discards when its term ends. The core connects them to Raft, and one background job plans and executes
 //! changes. A master never connects to a volume server; it sends commands on the heartbeat streams.
+//!
+//! Terms used throughout this crate:
+//!
+//! - A *member* of a volume is a server that holds, or is receiving, one of its replicas.
+//! - In a *backfill*, one server copies the needles that it is missing from a sealed volume's other replicas.
+//!   Repairs and moves consist of backfills.
+//! - A *move* replaces a volume's members one at a time, usually with servers of another tier.
+//! - A volume is *mixed* if each member may hold needles that no other has, which can follow an adoption.
+//! - A process with several tier directories registers each *directory* as a volume server of its own.
 
 mod adopt;
 mod config;

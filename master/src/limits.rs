@@ -13,7 +13,7 @@ pub const VOLUMES_PER_DISK_MIN: u64 = 64;
 /// empty volume keeps files open.
 pub const VOLUMES_PER_DISK_TARGET: u64 = 4_096;
 /// Free space above the reserve that a server needs to get a volume when writers have no other.
-pub const LAST_RESORT_SPARE_BYTES: u64 = 2 * NEEDLE_BYTES_MAX as u64;
+pub const LAST_RESORT_FREE_BYTES: u64 = 2 * NEEDLE_BYTES_MAX as u64;
 
 // ---- master ----
 
@@ -40,7 +40,8 @@ pub const ADOPTION_VOLUMES_MAX: usize = 16_384;
 
 // ---- replication ----
 
-/// Maximum suspicion period. The period doubles each time a server fails again.
+/// Maximum time for which a server that failed as a replica is suspected, and so avoided for new volumes. The
+/// time doubles whenever the server fails again.
 pub const NODE_SUSPECTED_MAX: Duration = Duration::from_secs(30 * 60);
 /// A server with this many failed volumes gets no new ones until it restarts or they are repaired.
 pub const NODE_FAILED_VOLUMES_MAX: usize = 16;
@@ -61,7 +62,7 @@ pub const DIVERGENCE_WARN_AFTER: Duration = Duration::from_secs(2 * 3600);
 pub const AT_RISK_VOLUMES_MAX: usize = 4_096;
 /// Initial delay before creating more volumes on suspected servers, after one has failed.
 pub const GROWTH_BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// Maximum for that delay, which doubles with each failure.
+/// Maximum backoff before creating volumes on suspected servers. It doubles with each failure.
 pub const GROWTH_BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 /// The delay halves after each failure-free period as long as the delay itself. This is the minimum length of
 /// such a period.
@@ -77,15 +78,17 @@ pub const STATUS_VOLUMES_MAX: usize = 16;
 
 /// Maximum moves in progress.
 pub const MOVES_MAX: usize = 4_096;
-/// The planner starts no move of a volume whose primary already has this many.
+/// Maximum automatic moves in progress among the volumes that share a primary.
 pub const MOVES_PER_SERVER: usize = 4;
 /// Initial delay before a failed copy is tried again. It doubles with each failure.
 pub const MOVE_RETRY: Duration = Duration::from_secs(5);
-/// Maximum for that delay, and how long the planner leaves a volume alone after its move was cancelled.
+/// Maximum delay before a failed copy is tried again. Also the time for which a volume is not moved
+/// automatically after its move was cancelled.
 pub const MOVE_RETRY_MAX: Duration = Duration::from_secs(3600);
-/// A volume moves to a faster tier by itself only if it has not moved for this long.
+/// A volume moves to a faster tier automatically only if it has not moved for this long.
 pub const MOVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
-/// Smaller volumes count as this large in reads per GiB, or a single read would make them popular.
+/// Minimum volume size used when computing reads per GiB. Otherwise a single read would make a tiny volume
+/// look popular.
 pub const HEAT_VOLUME_BYTES_MIN: u64 = 32 << 20;
 /// Interval between plans while a directory is nearly full or retired, or planned moves are waiting.
 pub const URGENT_PLAN_EVERY: Duration = Duration::from_millis(500);

@@ -56,14 +56,13 @@ impl StateMachine for Machine {
     fn apply(&mut self, commands: Vec<Bytes>, applied: Bytes) -> Result<Vec<Bytes>, StateError> {
         let commands: Vec<Command> =
             commands.iter().map(|c| Command::decode(c)).collect::<Result<_, _>>().map_err(decode_error)?;
-        let version = {
+        let (version, replies) = {
             let mut state = self.state.write();
             let outcomes: Vec<_> = commands.into_iter().map(|command| state.apply(command)).collect();
             self.applied = Some(applied);
             let replies = outcomes.iter().map(|outcome| outcome.encode()).collect::<Result<Vec<_>, _>>();
             (state.version, replies.map_err(|e| StateError::Engine(Box::new(e)))?)
         };
-        let (version, replies) = version;
         self.version.send_if_modified(|known| std::mem::replace(known, version) != version);
         Ok(replies)
     }
@@ -122,20 +121,20 @@ fn omitted_suffix(format: u32) -> &'static [u8] {
 
 fn decode(path: &Path, bytes: &[u8]) -> Result<State, StateError> {
     let corrupt = |what: &str| StateError::Corrupt(format!("{} {what}", path.display()));
-    let (head, body) = bytes.split_at_checked(HEADER_BYTES).ok_or_else(|| corrupt("is too short"))?;
-    let number =
-        |at: usize| head.get(at..at + 4).and_then(|b| b.try_into().ok()).map_or(0, u32::from_le_bytes);
-    if !head.starts_with(MAGIC) {
+    let (header, body) = bytes.split_at_checked(HEADER_BYTES).ok_or_else(|| corrupt("is too short"))?;
+    let u32_at =
+        |at: usize| header.get(at..at + 4).and_then(|b| b.try_into().ok()).map_or(0, u32::from_le_bytes);
+    if !header.starts_with(MAGIC) {
         return Err(corrupt("has the wrong magic number"));
     }
-    if number(8) > FORMAT {
+    if u32_at(8) > FORMAT {
         let what = path.display().to_string();
-        return Err(StateError::NewerVersion { what, found: number(8), known: FORMAT });
+        return Err(StateError::NewerVersion { what, found: u32_at(8), known: FORMAT });
     }
-    if number(12) != crc32c::crc32c(body) {
+    if u32_at(12) != crc32c::crc32c(body) {
         return Err(corrupt("does not match its checksum"));
     }
-    postcard::from_bytes(&[body, omitted_suffix(number(8))].concat())
+    postcard::from_bytes(&[body, omitted_suffix(u32_at(8))].concat())
         .map_err(|_| corrupt("cannot be decoded"))
 }
 

@@ -11,7 +11,9 @@ use crate::core::MasterCore;
 use crate::error::{ChangeError, RepairError};
 use crate::format::comma_list;
 use crate::limits::{REPLICA_CATCH_UP_AFTER, SURVEY_STEP_VOLUMES};
-use crate::plan::{Cancelled, MemberDigests, MixedScan, Repair, catch_up, mixed, plan_member_loss, repair};
+use crate::plan::{
+    Cancelled, MemberDigests, MixedScan, Repair, catch_up, plan_member_loss, repair, scan_mixed,
+};
 use crate::state::{Command, Rejection};
 
 /// Progress of reconciliation in the current term.
@@ -37,7 +39,7 @@ impl MasterCore {
     pub(crate) async fn reconcile_mixed(&self, progress: &mut ReconcileState) {
         let MixedScan { matching, due_for_catch_up, last } = {
             let (state, live) = (self.shared.state.read(), self.live.lock());
-            mixed(&self.view(&state, &live), progress.after, SURVEY_STEP_VOLUMES)
+            scan_mixed(&self.view(&state, &live), progress.after, SURVEY_STEP_VOLUMES)
         };
         progress.after = last.unwrap_or_default();
         for (id, _) in &matching {

@@ -11,7 +11,8 @@ use crate::core::MasterCore;
 use crate::error::ChangeError;
 use crate::limits::{JOBS_LISTED_MAX, MOVES_MAX, MOVES_PER_SERVER, URGENT_PLAN_EVERY, VERSION_CHECK_TIMEOUT};
 use crate::plan::{
-    MoveRejection, Scope, View, describe_job, goal_of, jobs, plan_tiers, planned_job, pressured, tier_status,
+    MoveRejection, Scope, View, describe_job, jobs, plan_tiers, planned_job, pressured, resolve_goal,
+    tier_status,
 };
 use crate::state::{Command, Goal, MoveStep, Rejection};
 
@@ -56,8 +57,9 @@ impl From<MoveError> for Failure {
 /// When the tier planner last ran in this term.
 #[derive(Default)]
 pub(crate) struct Schedule {
-    any: Option<Duration>,
-    full: Option<Duration>,
+    last_plan: Option<Duration>,
+    /// The last plan that examined all volumes, not only the urgent ones.
+    last_full_plan: Option<Duration>,
     /// If the last full plan left volumes waiting, the number of jobs after it.
     backlog: Option<usize>,
 }
@@ -75,7 +77,7 @@ impl MasterCore {
     pub async fn start_move(&self, id: VolumeId, to: &str, dry_run: bool) -> Result<Job, MoveError> {
         let (goal, planned) = self
             .with_view(|view| {
-                let goal = goal_of(view, id, to)?;
+                let goal = resolve_goal(view, id, to)?;
                 let volume = view.state.volumes.get(&id).ok_or(MoveRejection::UnknownVolume)?;
                 let job = running_job(view, id).unwrap_or_else(|| planned_job(view, id, volume, &goal));
                 Ok((goal, job))
@@ -103,7 +105,8 @@ impl MasterCore {
         Ok(())
     }
 
-    /// The version gate. An older master would stop at the first move command in the log.
+    /// Checks that all masters support moves. An older master would stop at the first move command in the
+    /// log.
     async fn check_support(&self) -> Result<(), MoveError> {
         if self.shared.state.read().moves.in_use {
             return Ok(());
@@ -153,7 +156,9 @@ impl MasterCore {
         if !dry_run {
             let volume = found.volume;
             match action {
-                JobAction::Cancel => self.live.lock().moves.cancelled(volume, self.clock.monotonic()),
+                JobAction::Cancel => {
+                    self.live.lock().moves.record_cancellation(volume, self.clock.monotonic())
+                }
                 JobAction::Resume => self.live.lock().moves.clear(volume),
                 JobAction::Pause => {}
             }
@@ -176,23 +181,23 @@ impl MasterCore {
         let now = self.clock.monotonic();
         let has_passed =
             |since: Option<Duration>, time| since.is_none_or(|since| now.saturating_sub(since) >= time);
-        if !has_passed(schedule.any, URGENT_PLAN_EVERY) {
+        if !has_passed(schedule.last_plan, URGENT_PLAN_EVERY) {
             return false;
         }
-        schedule.any = Some(now);
+        schedule.last_plan = Some(now);
         let moves = {
             let (state, mut live) = (self.shared.state.read(), self.live.lock());
             let Some(policy) = self.view(&state, &live).tiering() else { return false };
             live.moves.pressured = pressured(&self.view(&state, &live), &policy);
             let running = state.moves.jobs.len();
-            let is_full = has_passed(schedule.full, policy.check_every)
+            let is_full_plan = has_passed(schedule.last_full_plan, policy.check_every)
                 || schedule.backlog.is_some_and(|before| running < before);
-            let scope = if is_full { Scope::All } else { Scope::Urgent };
+            let scope = if is_full_plan { Scope::All } else { Scope::Urgent };
             let mut plan =
                 plan_tiers(&self.view(&state, &live), self.clock.wall_ms(), scope, MOVES_PER_SERVER);
             plan.moves.truncate(MOVES_MAX.saturating_sub(running));
-            if is_full {
-                (schedule.full, schedule.backlog) =
+            if is_full_plan {
+                (schedule.last_full_plan, schedule.backlog) =
                     (Some(now), plan.more.then_some(running + plan.moves.len()));
             }
             plan.moves
@@ -201,8 +206,9 @@ impl MasterCore {
             return false;
         }
         if self.check_support().await.is_err() {
-            // Asking an unresponsive master takes time, which the leader's other duties need.
-            *schedule = Schedule { any: Some(now + 10 * VERSION_CHECK_TIMEOUT), backlog: None, ..*schedule };
+            // Asking an unresponsive master takes time, which would delay the planner's other work.
+            *schedule =
+                Schedule { last_plan: Some(now + 10 * VERSION_CHECK_TIMEOUT), backlog: None, ..*schedule };
             return false;
         }
         for (volume, goal) in moves {
@@ -223,7 +229,7 @@ impl MasterCore {
         }
     }
 
-    /// Publishes the gauges of the tiers. A follower resets them, so that sums over masters are right.
+    /// Publishes the gauges of the tiers. A follower resets them, so that sums over masters are correct.
     pub(crate) fn publish_tier_gauges(&self) {
         let status = self.with_view(|view| {
             (view.tiering().is_some() || view.state.moves.in_use).then(|| tier_status(view))

@@ -29,6 +29,24 @@ pub(crate) enum PlannerError {
     Configure(ChangeError),
     #[error("cannot change the volume map: {0}")]
     Change(ChangeError),
+    #[error("cannot change volume {0} in the volume map: {1}")]
+    ChangeVolume(VolumeId, ChangeError),
+}
+
+impl PlannerError {
+    fn of_command(command: &Command, error: ChangeError) -> Self {
+        match command {
+            Command::Opened { volume, .. }
+            | Command::Abandon { volume, .. }
+            | Command::Seal { volume, .. }
+            | Command::Sealed { volume, .. }
+            | Command::Remove { volume, .. }
+            | Command::Backfilled { volume, .. }
+            | Command::PartlyBackfilled { volume, .. }
+            | Command::Move { volume, .. } => Self::ChangeVolume(*volume, error),
+            _ => Self::Change(error),
+        }
+    }
 }
 
 /// All automatic planning is done by this one job, so that its plans never conflict.
@@ -66,6 +84,7 @@ impl Job for Planner {
         self.core.is_leader();
         // A failed step does not block the later ones, and is reported at the end.
         let configured = self.configure().await;
+        // An event that arrives from here on causes another run.
         self.events.mark_unchanged();
         if self.term.is_none() {
             self.last_planned = Some(self.core.clock.monotonic());
@@ -79,7 +98,7 @@ impl Job for Planner {
         self.last_planned = Some(now);
         let next = self.survey_if_due(now, progress).await;
         configured.map_err(PlannerError::Configure)?;
-        executed.map_err(PlannerError::Change)?;
+        executed?;
         Ok(next)
     }
 
@@ -111,6 +130,8 @@ impl Planner {
         }
     }
 
+    /// Restarts the heartbeat timeouts if this process was paused, so that servers are not declared dead for
+    /// heartbeats that it could not receive.
     fn detect_stall(&self) {
         let now = self.core.clock.monotonic();
         if self.last_planned.is_some_and(|planned| now.saturating_sub(planned) > HEARTBEAT_DISCONNECT_GRACE) {
@@ -141,7 +162,8 @@ impl Planner {
         Ok(())
     }
 
-    /// Advances the survey if it is due. Once it is complete, starts the repairs that need no operator.
+    /// Advances the survey, the periodic check of all volumes' health, if it is due. Once it is complete,
+    /// starts the repairs that need no operator.
     async fn survey_if_due(&mut self, now: Duration, progress: &Progress) -> Next {
         if now.saturating_sub(self.last_survey) >= SURVEY_EVERY {
             progress.set_detail("checking volume health");
@@ -184,7 +206,7 @@ impl Planner {
 }
 
 /// Plans and executes until there is nothing left to propose, or a command fails.
-async fn execute_plans(core: &MasterCore) -> Result<(), ChangeError> {
+async fn execute_plans(core: &MasterCore) -> Result<(), PlannerError> {
     // Recheck on each iteration, because a proposal can outlast the term, and reports from an earlier term
     // are invalid.
     while core.is_leader() {
@@ -200,7 +222,7 @@ async fn execute_plans(core: &MasterCore) -> Result<(), ChangeError> {
             for (volume, reason) in plan.aborted {
                 metrics::counter!("hay_master_moves_failed_total").increment(1);
                 tracing::warn!(%volume, reason, "move aborted");
-                live.moves.failed(volume, reason, now);
+                live.moves.record_failure(volume, reason, now);
             }
         }
         if plan.commands.is_empty() {
@@ -210,6 +232,7 @@ async fn execute_plans(core: &MasterCore) -> Result<(), ChangeError> {
         let outcomes = join_all(plan.commands.iter().map(|command| core.change(command))).await;
         let mut result = Ok(());
         for (command, outcome) in plan.commands.iter().zip(outcomes) {
+            let outcome = outcome.map_err(|error| PlannerError::of_command(command, error));
             result = result.and(outcome.map(|outcome| record_applied(core, command, &outcome)));
         }
         core.notify();
@@ -229,9 +252,12 @@ fn record_applied(core: &MasterCore, command: &Command, outcome: &Outcome) {
             let replicas = volumes.first().map(|volume| volume.class.replicas);
             tracing::info!(ids = comma_list(ids), replicas, "volumes created");
         }
-        (Command::Filled { volume, target, .. } | Command::PartlyFilled { volume, target, .. }, _) => {
+        (
+            Command::Backfilled { volume, target, .. } | Command::PartlyBackfilled { volume, target, .. },
+            _,
+        ) => {
             core.live.lock().mark_repaired(*target, *volume);
-            let complete = matches!(command, Command::Filled { .. });
+            let complete = matches!(command, Command::Backfilled { .. });
             tracing::info!(%volume, %target, complete, "repair finished");
         }
         (Command::Move { volume, step }, _) => core.record_move_step(*volume, step),

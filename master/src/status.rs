@@ -8,14 +8,14 @@ use hay_consensus::GroupStatus;
 use parking_lot::MutexGuard;
 
 use crate::core::{MasterCore, tier_name};
-use crate::error::describe;
+use crate::error::describe_shortage;
 use crate::format::comma_list;
 use crate::info::{ClusterStatus, NodeInfo};
 use crate::limits::{STATUS_VOLUMES_MAX, SURVEY_STEP_VOLUMES};
 use crate::live::LiveState;
 use crate::plan::{
-    Excluded, HealthTracker, StaleReplicas, Survey, View, awaited, bucket_problems, dead_empty_servers,
-    excluded, select, shortage, stale_replicas, survey, unknown,
+    Excluded, HealthTracker, StaleReplicas, Survey, View, absent_mixed_members, bucket_problems,
+    dead_empty_servers, excluded, select, shortage, stale_replicas, survey, unknown_volumes,
 };
 use crate::state::{Node, State};
 
@@ -53,7 +53,7 @@ impl MasterCore {
         let view = self.view(&state, &live);
         match shortage(&view, &select(&view, &[], 0)) {
             None => Ok(()),
-            Some(shortage) => Err(describe(&shortage)),
+            Some(shortage) => Err(describe_shortage(&shortage)),
         }
     }
 
@@ -96,7 +96,7 @@ impl MasterCore {
                 VolumeState::Writable | VolumeState::Sealed => writable += 1,
             }
         }
-        let all = u32::try_from(state.volumes.len()).unwrap_or(u32::MAX);
+        let total = u32::try_from(state.volumes.len()).unwrap_or(u32::MAX);
         let survey = health.map(|health| survey(&view, &health)).unwrap_or_default();
         let unmapped_data = !servers_unknown && has_unmapped_data(&view);
         let degraded = survey.unreadable > 0 || unmapped_data || !servers_unknown && cold_tier_fails(&view);
@@ -106,7 +106,7 @@ impl MasterCore {
             background_jobs: self.job_board.status(),
             cluster: self.key.cluster(),
             nodes: nodes.collect(),
-            volumes: (creating, writable, all - creating - writable),
+            volumes: (creating, writable, total - creating - writable),
             durability: self.durability,
             not_ready,
             servers_unknown,
@@ -173,7 +173,8 @@ impl MasterCore {
     /// Logs a warning if new volumes get only one replica although several servers are registered.
     pub(crate) fn warn_if_unreplicated(&self) {
         let (state, live) = (self.shared.state.read(), self.live.lock());
-        // Only servers that have reported can be told apart from further directories of one process.
+        // Several directories of one process count as one server. Only their reports reveal the process, so
+        // servers that have not reported are left out.
         let processes = live.nodes().count() - live.extra_directories();
         if let Some(warning) = single_replica_warning(state.configuration.replicas, processes) {
             tracing::warn!("{warning}");
@@ -212,7 +213,11 @@ fn exclusion_reason(view: &View<'_>, node: NodeId, reason: Excluded) -> String {
         Excluded::Suspected => match view.live.last_failure_report(node) {
             Some(report) => {
                 let ago = view.now.saturating_sub(report.at).as_secs();
-                format!("{} reported {ago} s ago: {}", view.state.peer(report.by).address, report.reason)
+                format!(
+                    "{} reported {ago} s ago: {}",
+                    view.state.peer(report.reporter).address,
+                    report.reason
+                )
             }
             None => "it failed as a replica".to_owned(),
         },
@@ -250,7 +255,7 @@ fn warnings(
             survey.poorly_spread
         )
     });
-    let divergent = comma_list(&survey.divergent_first);
+    let divergent = comma_list(&survey.first_divergent);
     let divergent = (survey.divergent > 0).then(|| {
         format!(
             "the replicas of {} sealed volumes still hold different needles after automatic catch-up, \
@@ -262,7 +267,7 @@ fn warnings(
     // Only the leader receives heartbeats.
     let (dead_empty_servers, stale_replicas) =
         if group.leading { (dead_empty_servers(view), stale_replicas(view)) } else { Default::default() };
-    let unknown = if group.leading { unknown(view) } else { Vec::new() };
+    let unknown = if group.leading { unknown_volumes(view) } else { Vec::new() };
     let dead_empty_servers = (!dead_empty_servers.is_empty()).then(|| {
         format!(
             "these volume servers are down and hold no volumes: {}. Restart them, or remove them with `hay \
@@ -270,7 +275,7 @@ fn warnings(
             dead_empty_servers.join(", ")
         )
     });
-    let first = [
+    let general_warnings = [
         (survey.unreadable > 0).then(|| unreadable_warning(survey)),
         (!unknown.is_empty()).then(|| unknown_volumes_warning(&unknown)),
         problem.map(|problem| format!("master leader: {problem}")),
@@ -286,11 +291,11 @@ fn warnings(
         mixed_warning(view).filter(|_| group.leading),
         dead_empty_servers,
     ];
-    let in_bucket = if group.leading { bucket_problems(view) } else { Vec::new() };
-    first
+    let bucket_warnings = if group.leading { bucket_problems(view) } else { Vec::new() };
+    general_warnings
         .into_iter()
         .flatten()
-        .chain(in_bucket)
+        .chain(bucket_warnings)
         .chain(stale_replicas.iter().map(|stale_replicas| stale_replicas_warning(view, stale_replicas)))
         .collect()
 }
@@ -302,7 +307,7 @@ fn has_unmapped_data(view: &View<'_>) -> bool {
             .nodes()
             .any(|(_, live_node)| live_node.volumes.get(id).is_some_and(|report| report.needles > 0))
     };
-    unknown(view).into_iter().any(has_needles)
+    unknown_volumes(view).into_iter().any(has_needles)
 }
 
 /// Whether the cold tier holds volumes, and its bucket fails or has lost objects.
@@ -313,9 +318,9 @@ fn cold_tier_fails(view: &View<'_>) -> bool {
 
 /// The ids of the first unreadable volumes.
 fn unreadable_ids(survey: &Survey) -> String {
-    let first: Vec<String> = survey.unreadable_first.iter().map(ToString::to_string).collect();
-    let more = if survey.unreadable > first.len() { ", …" } else { "" };
-    format!("{}{more}", first.join(", "))
+    let first_ids: Vec<String> = survey.first_unreadable.iter().map(ToString::to_string).collect();
+    let more = if survey.unreadable > first_ids.len() { ", …" } else { "" };
+    format!("{}{more}", first_ids.join(", "))
 }
 
 fn unreadable_warning(survey: &Survey) -> String {
@@ -330,15 +335,15 @@ fn unreadable_warning(survey: &Survey) -> String {
 /// The warning about mixed volumes. Lists them, and any absent members that they are waiting for.
 fn mixed_warning(view: &View<'_>) -> Option<String> {
     let mixed = &view.state.mixed;
-    let first: Vec<String> = mixed.iter().take(STATUS_VOLUMES_MAX).map(ToString::to_string).collect();
-    let more = if mixed.len() > first.len() { ", …" } else { "" };
-    let awaited: Vec<String> = awaited(view, SURVEY_STEP_VOLUMES).into_iter().collect();
-    let wait = match awaited.is_empty() {
+    let first_ids: Vec<String> = mixed.iter().take(STATUS_VOLUMES_MAX).map(ToString::to_string).collect();
+    let more = if mixed.len() > first_ids.len() { ", …" } else { "" };
+    let absent_members: Vec<String> = absent_mixed_members(view, SURVEY_STEP_VOLUMES).into_iter().collect();
+    let wait = match absent_members.is_empty() {
         true => String::new(),
         false => format!(
             ". Waiting for {}: restore the missing servers or files, or, if they are permanently lost, run \
              `hay volume repair --all --lost-server SERVER`",
-            awaited.join(", ")
+            absent_members.join(", ")
         ),
     };
     (!mixed.is_empty()).then(|| {
@@ -346,26 +351,26 @@ fn mixed_warning(view: &View<'_>) -> Option<String> {
             "{} adopted or merged volumes are mixed, so each replica may hold needles that no other has: \
              {}{more}. Their replicas are reconciled automatically, and none is replaced until then{wait}",
             mixed.len(),
-            first.join(", ")
+            first_ids.join(", ")
         )
     })
 }
 
 fn unknown_volumes_warning(unknown: &[VolumeId]) -> String {
-    let first: Vec<String> = unknown.iter().take(STATUS_VOLUMES_MAX).map(ToString::to_string).collect();
-    let more = if unknown.len() > first.len() { ", …" } else { "" };
+    let first_ids: Vec<String> = unknown.iter().take(STATUS_VOLUMES_MAX).map(ToString::to_string).collect();
+    let more = if unknown.len() > first_ids.len() { ", …" } else { "" };
     format!(
         "volume servers hold {} volumes that are not in the volume map: {}{more}. Their data is unreadable. \
          If the masters that created them are permanently lost, start with `hay cluster adopt-volumes \
          --dry-run`. Otherwise start those masters with their original directories instead of these",
         unknown.len(),
-        first.join(", ")
+        first_ids.join(", ")
     )
 }
 
 fn stale_replicas_warning(view: &View<'_>, stale_replicas: &StaleReplicas) -> String {
-    let StaleReplicas { node, count, first, bytes } = stale_replicas;
-    let first: Vec<String> = first.iter().map(ToString::to_string).collect();
+    let StaleReplicas { node, count, first_ids, bytes } = stale_replicas;
+    let first: Vec<String> = first_ids.iter().map(ToString::to_string).collect();
     let more = if *count > first.len() { ", …" } else { "" };
     let reason = match view.state.skipped_ids.is_empty() {
         true => "They were left by cancelled or completed repairs, and are never deleted automatically",
@@ -411,7 +416,7 @@ mod tests {
             leading: false,
             leader: leader.map(MemberId),
             leader_address: address.unwrap_or_default(),
-            formation: None,
+            group_id: None,
             bootstrap_wait: None,
             disk_full: false,
             term: 3,
@@ -464,7 +469,7 @@ mod tests {
         let survey = Survey {
             poorly_spread: 3,
             divergent: 1,
-            divergent_first: vec![VolumeId(7)],
+            first_divergent: vec![VolumeId(7)],
             ..Survey::default()
         };
         let found = warnings_for(&state, &full, Some(2), &survey);

@@ -38,12 +38,12 @@ fn node(n: u8) -> NodeId {
     NodeId::from_random(u128::from(n) + 50)
 }
 
-struct Rig {
+struct Harness {
     core: Arc<MasterCore>,
     clock: Arc<ManualClock>,
 }
 
-impl Rig {
+impl Harness {
     async fn start(dir: &Path) -> Self {
         Self::start_with(dir, None).await
     }
@@ -68,10 +68,10 @@ impl Rig {
         gateway.lease_write(Request::new(request)).await.map(tonic::Response::into_inner)
     }
 
-    /// Polls `what` until it returns a value.
-    async fn until<T>(&self, mut what: impl FnMut(&MasterCore) -> Option<T>) -> T {
+    /// Polls `check` until it returns a value.
+    async fn poll_until<T>(&self, mut check: impl FnMut(&MasterCore) -> Option<T>) -> T {
         loop {
-            if let Some(found) = what(&self.core) {
+            if let Some(found) = check(&self.core) {
                 return found;
             }
             tokio::task::yield_now().await;
@@ -89,10 +89,10 @@ struct Server {
 }
 
 impl Server {
-    async fn connect(rig: &Rig, n: u8, volumes: Vec<v1::VolumeReport>) -> Self {
+    async fn connect(harness: &Harness, n: u8, volumes: Vec<v1::VolumeReport>) -> Self {
         let (reports, rest) = mpsc::channel(10);
         let stream = in_process(tokio_stream::wrappers::ReceiverStream::new(rest));
-        let master = rig.as_role(Role::VolumeServer, n);
+        let master = harness.as_role(Role::VolumeServer, n);
         let commands = master.heartbeat(Request::new(stream)).await.unwrap().into_inner();
         let mut server = Self { n, reports, commands, volumes, sequence: 0 };
         server.report(true).await;
@@ -146,8 +146,8 @@ impl Server {
         self.report(true).await;
     }
 
-    /// Executes commands and reports until a fill command arrives. Returns its volume id.
-    async fn until_filling(&mut self) -> u32 {
+    /// Executes commands and reports until a backfill command arrives. Returns its volume id.
+    async fn execute_until_backfill(&mut self) -> u32 {
         loop {
             if let Ok(command) = tokio::time::timeout(Duration::from_millis(20), self.next_command()).await
                 && let Some(volume) = self.execute(command.unwrap())
@@ -158,7 +158,7 @@ impl Server {
         }
     }
 
-    /// Executes a command. A fill is not executed; its volume id is returned instead.
+    /// Executes a command. A backfill is not executed; its volume id is returned instead.
     fn execute(&mut self, command: Command) -> Option<u32> {
         match command {
             Command::Create(create) => {
@@ -180,7 +180,7 @@ impl Server {
                 // Each server reports a different needle digest.
                 volume.names = Some(self.n.into());
             }
-            Command::Fill(fill) => return Some(fill.volume),
+            Command::Fill(backfill) => return Some(backfill.volume),
             other => panic!("{other:?}"),
         }
         None
@@ -190,17 +190,17 @@ impl Server {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_cluster_is_ready_after_first_heartbeats() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
-    assert_eq!(rig.core.ready().unwrap_err(), "no volume server has reported yet");
+    let harness = Harness::start(dir.path()).await;
+    assert_eq!(harness.core.ready().unwrap_err(), "no volume server has reported yet");
     // A request made before any volume exists waits for the volumes instead of failing.
     let early = tokio::spawn({
-        let gateway = rig.as_role(Role::Gateway, 200);
+        let gateway = harness.as_role(Role::Gateway, 200);
         async move { gateway.lease_write(Request::new(v1::LeaseWriteRequest::default())).await }
     });
-    let mut server = Server::connect(&rig, 1, Vec::new()).await;
+    let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
     let lease = early.await.unwrap().unwrap().into_inner();
-    rig.core.ready().unwrap();
+    harness.core.ready().unwrap();
     assert_eq!(lease.volumes.len(), 4);
     let verifier = LeaseVerifier::new(key().cluster(), key().public());
     for volume in &lease.volumes {
@@ -209,7 +209,7 @@ async fn new_cluster_is_ready_after_first_heartbeats() {
     }
     assert_eq!(verifier.verify(&lease.token).unwrap().expires_ms, 1_000_000 + lease.ttl_ms);
 
-    let admin = rig.as_role(Role::Admin, 201);
+    let admin = harness.as_role(Role::Admin, 201);
     let status = admin.cluster_status(Request::new(v1::ClusterStatusRequest {})).await.unwrap().into_inner();
     assert!(status.ready, "{}", status.not_ready_reason);
     assert_eq!((status.volumes_writable, status.volumes_creating, status.volumes_sealed), (4, 0, 0));
@@ -225,87 +225,87 @@ async fn new_cluster_is_ready_after_first_heartbeats() {
     assert!(first.more && first.volumes[0].size_bytes == 4096 && first.volumes[0].members[0].alive);
     let rest = admin.volume_map(Request::new(page(3, 3))).await.unwrap().into_inner();
     assert_eq!((rest.volumes.len(), rest.more), (1, false));
-    let named = v1::VolumeMapRequest { volumes: vec![2, 99], ..Default::default() };
-    let named = admin.volume_map(Request::new(named)).await.unwrap().into_inner();
-    assert_eq!(named.volumes.iter().map(|v| v.id).collect::<Vec<_>>(), [2]);
-    rig.core.shutdown().await;
+    let by_id = v1::VolumeMapRequest { volumes: vec![2, 99], ..Default::default() };
+    let by_id = admin.volume_map(Request::new(by_id)).await.unwrap().into_inner();
+    assert_eq!(by_id.volumes.iter().map(|v| v.id).collect::<Vec<_>>(), [2]);
+    harness.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn avoided_volumes_are_excluded_and_replaced() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
-    let mut server = Server::connect(&rig, 1, Vec::new()).await;
+    let harness = Harness::start(dir.path()).await;
+    let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
-    let first = rig.lease(&[]).await.unwrap();
+    let first = harness.lease(&[]).await.unwrap();
     let small = first.volumes[0].volume;
-    let without = rig.lease(&[small]).await.unwrap();
+    let without = harness.lease(&[small]).await.unwrap();
     assert_eq!(without.volumes.len(), 3);
-    assert_eq!(rig.core.state().read().volumes.len(), 4, "one remaining volume of the class is enough");
+    assert_eq!(harness.core.state().read().volumes.len(), 4, "one remaining volume of the class is enough");
 
     let all: Vec<u32> = first.volumes.iter().map(|v| v.volume).collect();
-    let (others, ()) = tokio::join!(rig.lease(&all), server.execute_commands(4));
+    let (others, ()) = tokio::join!(harness.lease(&all), server.execute_commands(4));
     let others = others.unwrap();
     assert!(others.volumes.iter().all(|volume| !all.contains(&volume.volume)));
     assert_eq!(others.volumes.len(), 4);
     let many: Vec<u32> = (0..100).collect();
-    assert_eq!(to_failure(&rig.lease(&many).await.unwrap_err()).code, ErrorCode::InvalidArgument);
-    rig.core.shutdown().await;
+    assert_eq!(to_failure(&harness.lease(&many).await.unwrap_err()).code, ErrorCode::InvalidArgument);
+    harness.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_master_keeps_map_and_relearns_servers() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
-    let mut server = Server::connect(&rig, 1, Vec::new()).await;
+    let harness = Harness::start(dir.path()).await;
+    let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
-    rig.lease(&[]).await.unwrap();
-    rig.core.shutdown().await;
-    assert!(rig.lease(&[]).await.is_err());
+    harness.lease(&[]).await.unwrap();
+    harness.core.shutdown().await;
+    assert!(harness.lease(&[]).await.is_err());
     assert!(
         server.commands.next().await.is_none_or(|command| command.is_ok()),
         "the stream ends without an error"
     );
 
-    let rig = Rig::start(dir.path()).await;
-    assert_eq!(rig.core.state().read().volumes.len(), 4);
-    assert!(rig.core.ready().is_err(), "no server has reported yet");
-    assert_eq!(rig.core.status().nodes[0].since_last_contact, None);
-    let mut server = Server::connect(&rig, 1, server.volumes).await;
-    let lease = rig.lease(&[]).await.unwrap();
+    let harness = Harness::start(dir.path()).await;
+    assert_eq!(harness.core.state().read().volumes.len(), 4);
+    assert!(harness.core.ready().is_err(), "no server has reported yet");
+    assert_eq!(harness.core.status().nodes[0].since_last_contact, None);
+    let mut server = Server::connect(&harness, 1, server.volumes).await;
+    let lease = harness.lease(&[]).await.unwrap();
     assert_eq!(lease.volumes.len(), 4, "one full report is enough");
 
     // Id assignment continues where it stopped.
     let all: Vec<u32> = lease.volumes.iter().map(|v| v.volume).collect();
-    let (others, ()) = tokio::join!(rig.lease(&all), server.execute_commands(4));
+    let (others, ()) = tokio::join!(harness.lease(&all), server.execute_commands(4));
     assert!(others.unwrap().volumes.iter().all(|volume| volume.volume > 4));
-    rig.core.shutdown().await;
+    harness.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_term_resets_soft_state_once() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
-    let mut server = Server::connect(&rig, 1, Vec::new()).await;
+    let harness = Harness::start(dir.path()).await;
+    let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
-    rig.lease(&[]).await.unwrap();
+    harness.lease(&[]).await.unwrap();
     // Pretend that the soft state is from an earlier term.
-    *rig.core.live_term.lock() = Some(0);
-    assert!(rig.core.ready().is_err(), "no server has reported yet");
-    let _server = Server::connect(&rig, 1, server.volumes).await;
-    assert_eq!(rig.lease(&[]).await.unwrap().volumes.len(), 4);
-    rig.core.ready().unwrap();
-    rig.core.shutdown().await;
+    *harness.core.live_term.lock() = Some(0);
+    assert!(harness.core.ready().is_err(), "no server has reported yet");
+    let _server = Server::connect(&harness, 1, server.volumes).await;
+    assert_eq!(harness.lease(&[]).await.unwrap().volumes.len(), 4);
+    harness.core.ready().unwrap();
+    harness.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watchers_receive_latest_changes() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
-    let mut server = Server::connect(&rig, 1, Vec::new()).await;
+    let harness = Harness::start(dir.path()).await;
+    let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
-    rig.lease(&[]).await.unwrap();
-    let gateway = rig.as_role(Role::Gateway, 200);
+    harness.lease(&[]).await.unwrap();
+    let gateway = harness.as_role(Role::Gateway, 200);
     let request = Request::new(v1::WatchVolumeMapRequest { after_version: 0 });
     let mut watching = gateway.watch_volume_map(request).await.unwrap().into_inner();
 
@@ -314,11 +314,11 @@ async fn watchers_receive_latest_changes() {
     let sealed = server.volumes[0].id;
     server.report(true).await;
     server.execute_commands(2).await;
-    let mut seen = 0;
+    let mut last_version = 0;
     let last = loop {
         let page = watching.next().await.unwrap().unwrap();
-        assert!(page.version > seen, "versions grow");
-        seen = page.version;
+        assert!(page.version > last_version, "versions grow");
+        last_version = page.version;
         if let Some(volume) = page.volumes.into_iter().find(|volume| volume.id == sealed) {
             break volume;
         }
@@ -330,7 +330,7 @@ async fn watchers_receive_latest_changes() {
     let mut late = gateway.watch_volume_map(request).await.unwrap().into_inner();
     let page = late.next().await.unwrap().unwrap();
     assert!(page.volumes.len() >= 4);
-    rig.core.shutdown().await;
+    harness.core.shutdown().await;
     assert!(late.next().await.is_none(), "streams end with the master");
 }
 
@@ -338,45 +338,45 @@ async fn watchers_receive_latest_changes() {
 #[tokio::test]
 async fn watch_version_advances_past_dropped_volume() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
+    let harness = Harness::start(dir.path()).await;
     let text = |text: &str| text.to_owned();
     let info = Node { address: text("here:1"), rack: text(""), zone: text(""), tier: text("") };
-    rig.core.change(&state::Command::Register { node: node(1), info }).await.unwrap();
+    harness.core.change(&state::Command::Register { node: node(1), info }).await.unwrap();
     let class = Class { size: SizeClass::Small, replicas: 1, tier: text(""), collection: text("") };
-    let wanted = NewVolume { class, nodes: vec![node(1)] };
-    let created = rig.core.change(&state::Command::Create(vec![wanted])).await.unwrap();
+    let new_volume = NewVolume { class, nodes: vec![node(1)] };
+    let created = harness.core.change(&state::Command::Create(vec![new_volume])).await.unwrap();
     let Outcome::Created(ids) = created else { panic!("{created:?}") };
-    let made = rig.core.changes(0);
-    assert_eq!((made.volumes.len(), made.more), (1, false));
-    let gone = state::Command::Abandon { volume: ids[0], epoch: made.volumes[0].epoch };
-    rig.core.change(&gone).await.unwrap();
-    let page = rig.core.changes(0);
-    assert_eq!((page.volumes.len(), page.version), (0, made.version));
-    rig.core.shutdown().await;
+    let first_page = harness.core.changes(0);
+    assert_eq!((first_page.volumes.len(), first_page.more), (1, false));
+    let abandon = state::Command::Abandon { volume: ids[0], epoch: first_page.volumes[0].epoch };
+    harness.core.change(&abandon).await.unwrap();
+    let page = harness.core.changes(0);
+    assert_eq!((page.volumes.len(), page.version), (0, first_page.version));
+    harness.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn digest_mismatch_requests_full_report() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
-    let mut server = Server::connect(&rig, 1, Vec::new()).await;
+    let harness = Harness::start(dir.path()).await;
+    let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
-    rig.lease(&[]).await.unwrap();
+    harness.lease(&[]).await.unwrap();
     // The server lost a volume, and the report of that loss never arrived.
     let lost = server.volumes.pop().unwrap().id;
     server.report(false).await;
     assert_eq!(server.next_command().await.unwrap(), Command::FullReport(v1::FullReport {}));
     server.report(true).await;
     server.execute_commands(1).await;
-    rig.until(|core| (core.status().volumes == (0, 5, 0)).then_some(())).await;
-    let lease = rig.lease(&[]).await.unwrap();
+    harness.poll_until(|core| (core.status().volumes == (0, 5, 0)).then_some(())).await;
+    let lease = harness.lease(&[]).await.unwrap();
     assert!(lease.volumes.iter().all(|volume| volume.volume != lost));
     assert_eq!(lease.volumes.len(), 4);
     // A stream that does not start with a full report is asked for one.
     let (reports, rest) = mpsc::channel(10);
     let stream = in_process(tokio_stream::wrappers::ReceiverStream::new(rest));
     let commands =
-        rig.as_role(Role::VolumeServer, 1).heartbeat(Request::new(stream)).await.unwrap().into_inner();
+        harness.as_role(Role::VolumeServer, 1).heartbeat(Request::new(stream)).await.unwrap().into_inner();
     let mut second = Server { n: 1, reports, commands, volumes: server.volumes.clone(), sequence: 0 };
     second.report(false).await;
     assert_eq!(second.next_command().await.unwrap(), Command::FullReport(v1::FullReport {}));
@@ -384,13 +384,13 @@ async fn digest_mismatch_requests_full_report() {
     server.report(true).await;
     let refused = server.next_command().await.unwrap_err();
     assert!(refused.message().contains("newer heartbeat stream"), "{refused}");
-    rig.core.shutdown().await;
+    harness.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_or_unauthorized_heartbeats_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
+    let harness = Harness::start(dir.path()).await;
     type Change = fn(&mut v1::HeartbeatReport);
     let cases: [(ErrorCode, Change); 4] = [
         (ErrorCode::InvalidArgument, |report| report.cluster = ClusterId::from_random(1).to_wire()),
@@ -401,49 +401,54 @@ async fn invalid_or_unauthorized_heartbeats_are_rejected() {
     for (number, (code, change)) in cases.into_iter().enumerate() {
         let (reports, rest) = mpsc::channel(10);
         let stream = in_process(tokio_stream::wrappers::ReceiverStream::new(rest));
-        let commands =
-            rig.as_role(Role::VolumeServer, 1).heartbeat(Request::new(stream)).await.unwrap().into_inner();
+        let commands = harness
+            .as_role(Role::VolumeServer, 1)
+            .heartbeat(Request::new(stream))
+            .await
+            .unwrap()
+            .into_inner();
         let mut server = Server { n: 1, reports, commands, volumes: Vec::new(), sequence: 0 };
         let mut message = server.message(true);
         change(&mut message);
         server.reports.send(Ok(message)).await.unwrap();
         assert_eq!(to_failure(&server.next_command().await.unwrap_err()).code, code, "case {number}");
     }
-    assert!(rig.core.state().read().nodes.is_empty());
-    let gateway = rig.as_role(Role::Gateway, 1);
+    assert!(harness.core.state().read().nodes.is_empty());
+    let gateway = harness.as_role(Role::Gateway, 1);
     let stream = in_process(futures::stream::pending::<Result<v1::HeartbeatReport, Status>>());
     let refused = gateway.heartbeat(Request::new(stream)).await.err().unwrap();
     assert_eq!(to_failure(&refused).code, ErrorCode::Forbidden);
-    rig.core.shutdown().await;
+    harness.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_times_out_and_recovers_on_next_report() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
-    let mut server = Server::connect(&rig, 1, Vec::new()).await;
+    let harness = Harness::start(dir.path()).await;
+    let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
-    rig.lease(&[]).await.unwrap();
-    rig.clock.advance(Duration::from_secs(9));
-    rig.core.ready().unwrap();
+    harness.lease(&[]).await.unwrap();
+    harness.clock.advance(Duration::from_secs(9));
+    harness.core.ready().unwrap();
     // The master treats a clock jump as its own stall and may restart the timeout, so keep advancing.
-    rig.until(|core| {
-        rig.clock.advance(Duration::from_secs(2));
-        (core.ready().is_err() && !core.status().nodes[0].alive).then_some(())
-    })
-    .await;
+    harness
+        .poll_until(|core| {
+            harness.clock.advance(Duration::from_secs(2));
+            (core.ready().is_err() && !core.status().nodes[0].alive).then_some(())
+        })
+        .await;
     server.report(false).await;
-    rig.until(|core| core.ready().ok()).await;
-    rig.core.shutdown().await;
+    harness.poll_until(|core| core.ready().ok()).await;
+    harness.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn master_without_quorum_serves_local_map() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
-    let gateway = rig.as_role(Role::Gateway, 200);
-    let map = |as_it_stands| {
-        let request = v1::VolumeMapRequest { limit: 10, as_it_stands, ..Default::default() };
+    let harness = Harness::start(dir.path()).await;
+    let gateway = harness.as_role(Role::Gateway, 200);
+    let map = |allow_stale| {
+        let request = v1::VolumeMapRequest { limit: 10, as_it_stands: allow_stale, ..Default::default() };
         gateway.volume_map(Request::new(request))
     };
     // An empty local map is not returned, because other masters may know more.
@@ -451,75 +456,76 @@ async fn master_without_quorum_serves_local_map() {
     assert_eq!(to_failure(&nothing).code, ErrorCode::Unavailable);
     assert!(map(false).await.unwrap().into_inner().volumes.is_empty());
 
-    let mut server = Server::connect(&rig, 1, Vec::new()).await;
+    let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
-    rig.lease(&[]).await.unwrap();
-    rig.core.group.shutdown().await.unwrap();
-    rig.clock.advance(Duration::from_secs(3600));
+    harness.lease(&[]).await.unwrap();
+    harness.core.group.shutdown().await.unwrap();
+    harness.clock.advance(Duration::from_secs(3600));
     assert!(map(false).await.is_err());
     let known = map(true).await.unwrap().into_inner();
     assert_eq!(known.volumes.len(), 4);
     // It receives no heartbeats, so it reports no server as dead.
     assert!(known.volumes.iter().all(|volume| volume.members.iter().all(|member| member.alive)), "{known:?}");
-    rig.core.shutdown().await;
+    harness.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_below_reserve_is_excluded_with_reason() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
-    let mut server = Server::connect(&rig, 1, Vec::new()).await;
+    let harness = Harness::start(dir.path()).await;
+    let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
-    rig.until(|core| core.ready().ok()).await;
-    assert_eq!(rig.core.status().nodes[0].reserve_bytes, GIB, "an older server gets the default reserve");
+    harness.poll_until(|core| core.ready().ok()).await;
+    assert_eq!(harness.core.status().nodes[0].reserve_bytes, GIB, "an older server gets the default reserve");
     let message = v1::HeartbeatReport { free_space_reserve_bytes: Some(150 * GIB), ..server.message(false) };
     server.reports.send(Ok(message)).await.unwrap();
-    let reason = rig.until(|core| core.status().nodes[0].no_new_volumes.clone()).await;
+    let reason = harness.poll_until(|core| core.status().nodes[0].no_new_volumes.clone()).await;
     assert!(reason.contains("near the reserve"), "{reason}");
-    assert_eq!(rig.core.status().nodes[0].free_bytes, 100 * GIB);
-    let refused = to_failure(&rig.lease(&[1, 2, 3, 4]).await.unwrap_err());
+    assert_eq!(harness.core.status().nodes[0].free_bytes, 100 * GIB);
+    let refused = to_failure(&harness.lease(&[1, 2, 3, 4]).await.unwrap_err());
     assert_eq!(refused.code, ErrorCode::StorageFull, "{refused}");
-    rig.core.shutdown().await;
+    harness.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changed_replica_count_raises_warning() {
     let dir = tempfile::tempdir().unwrap();
-    let warned = |rig: &Rig| rig.core.status().warnings.iter().any(|text| text.contains("changed from 2"));
-    let rig = Rig::start_with(dir.path(), Some(2)).await;
-    let _server = Server::connect(&rig, 1, Vec::new()).await;
-    rig.until(|core| (!core.status().nodes.is_empty()).then_some(())).await;
-    assert!(!warned(&rig), "a new cluster gets no warning");
-    rig.core.shutdown().await;
-    let rig = Rig::start_with(dir.path(), Some(3)).await;
-    assert_eq!(rig.core.status().replicas, 3);
-    assert!(warned(&rig), "{:?}", rig.core.status().warnings);
-    rig.core.shutdown().await;
-    let rig = Rig::start_with(dir.path(), None).await;
-    assert_eq!((rig.core.status().replicas, warned(&rig)), (3, false), "the recorded count is kept");
-    rig.core.shutdown().await;
+    let warned =
+        |harness: &Harness| harness.core.status().warnings.iter().any(|text| text.contains("changed from 2"));
+    let harness = Harness::start_with(dir.path(), Some(2)).await;
+    let _server = Server::connect(&harness, 1, Vec::new()).await;
+    harness.poll_until(|core| (!core.status().nodes.is_empty()).then_some(())).await;
+    assert!(!warned(&harness), "a new cluster gets no warning");
+    harness.core.shutdown().await;
+    let harness = Harness::start_with(dir.path(), Some(3)).await;
+    assert_eq!(harness.core.status().replicas, 3);
+    assert!(warned(&harness), "{:?}", harness.core.status().warnings);
+    harness.core.shutdown().await;
+    let harness = Harness::start_with(dir.path(), None).await;
+    assert_eq!((harness.core.status().replicas, warned(&harness)), (3, false), "the recorded count is kept");
+    harness.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operator_creates_and_seals_volumes() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
-    let mut server = Server::connect(&rig, 1, Vec::new()).await;
+    let harness = Harness::start(dir.path()).await;
+    let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
-    rig.lease(&[]).await.unwrap();
-    let gateway = rig.as_role(Role::Gateway, 200);
+    harness.lease(&[]).await.unwrap();
+    let gateway = harness.as_role(Role::Gateway, 200);
     let create = |count| v1::CreateVolumesRequest { class: v1::SizeClass::Small.into(), count };
-    let (made, ()) =
+    let (new_volumes, ()) =
         tokio::join!(gateway.create_volumes(Request::new(create(2))), server.execute_commands(2));
-    let made = made.unwrap().into_inner().volumes;
-    let seen: Vec<_> = made.iter().map(|volume| (volume.id, volume.state())).collect();
+    let new_volumes = new_volumes.unwrap().into_inner().volumes;
+    let seen: Vec<_> = new_volumes.iter().map(|volume| (volume.id, volume.state())).collect();
     assert_eq!(seen, [(5, v1::VolumeState::Writable), (6, v1::VolumeState::Writable)]);
     // Creation is all or nothing, and the number of volumes per class is limited.
     for (count, code) in [(0, ErrorCode::InvalidArgument), (60, ErrorCode::PreconditionFailed)] {
         let refused = gateway.create_volumes(Request::new(create(count))).await.unwrap_err();
         assert_eq!(to_failure(&refused).code, code, "{refused}");
     }
-    assert_eq!(rig.core.state().read().volumes.len(), 6);
+    assert_eq!(harness.core.state().read().volumes.len(), 6);
 
     let seal = |volume, dry_run| gateway.seal_volume(Request::new(v1::SealVolumeRequest { volume, dry_run }));
     let found = seal(5, true).await.unwrap().into_inner().volume.unwrap();
@@ -531,10 +537,10 @@ async fn operator_creates_and_seals_volumes() {
     assert_eq!(again.epoch, 2, "sealing again changes nothing");
     assert_eq!(to_failure(&seal(99, false).await.unwrap_err()).code, ErrorCode::NotFound);
 
-    let unauthorized = rig.as_role(Role::VolumeServer, 1);
+    let unauthorized = harness.as_role(Role::VolumeServer, 1);
     let refused = unauthorized.seal_volume(Request::new(v1::SealVolumeRequest::default())).await.unwrap_err();
     assert_eq!(to_failure(&refused).code, ErrorCode::Forbidden);
-    rig.core.shutdown().await;
+    harness.core.shutdown().await;
 }
 
 /// A transport on which every call times out.
@@ -579,34 +585,34 @@ async fn single_peer_master_records_configuration() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pending_lease_fails_when_leadership_is_lost() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
-    let mut server = Server::connect(&rig, 1, Vec::new()).await;
+    let harness = Harness::start(dir.path()).await;
+    let mut server = Server::connect(&harness, 1, Vec::new()).await;
     server.execute_commands(4).await;
-    let first = rig.lease(&[]).await.unwrap();
+    let first = harness.lease(&[]).await.unwrap();
     // Avoid all volumes but one, so that the request waits for replacements but could still be granted.
     let avoid: Vec<u32> = first.volumes.iter().skip(1).map(|v| v.volume).collect();
     let waiting = tokio::spawn({
-        let gateway = rig.as_role(Role::Gateway, 200);
+        let gateway = harness.as_role(Role::Gateway, 200);
         async move { gateway.lease_write(Request::new(v1::LeaseWriteRequest { avoid })).await }
     });
     // The create command shows that the request has started waiting.
     assert!(matches!(server.next_command().await.unwrap(), Command::Create(_)));
-    rig.core.group.shutdown().await.unwrap();
+    harness.core.group.shutdown().await.unwrap();
     let refused = to_failure(&waiting.await.unwrap().unwrap_err());
     assert_eq!(refused.code, ErrorCode::NotLeader, "{refused}");
-    assert!(!rig.core.is_leader());
-    let reason = rig.core.status().not_ready.unwrap();
+    assert!(!harness.core.is_leader());
+    let reason = harness.core.status().not_ready.unwrap();
     assert!(reason.contains("stopped until the next restart"), "{reason}");
-    assert!(rig.core.status().servers_unknown, "a former leader receives no heartbeats");
-    rig.core.shutdown().await;
+    assert!(harness.core.status().servers_unknown, "a former leader receives no heartbeats");
+    harness.core.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn divergent_replicas_catch_up_automatically() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start_with(dir.path(), Some(2)).await;
+    let harness = Harness::start_with(dir.path(), Some(2)).await;
     let (mut one, mut other) =
-        (Server::connect(&rig, 1, Vec::new()).await, Server::connect(&rig, 2, Vec::new()).await);
+        (Server::connect(&harness, 1, Vec::new()).await, Server::connect(&harness, 2, Vec::new()).await);
     let writable = |core: &MasterCore| {
         let state = core.state();
         let state = state.read();
@@ -614,27 +620,27 @@ async fn divergent_replicas_catch_up_automatically() {
     };
     let mut sealed = None;
     let time_passes = async {
-        let volume = *sealed.insert(rig.until(writable).await);
-        rig.core.seal_volume(volume, false).await.unwrap();
+        let volume = *sealed.insert(harness.poll_until(writable).await);
+        harness.core.seal_volume(volume, false).await.unwrap();
         let both_reported = |core: &MasterCore| {
             let (now, live) = (core.clock.monotonic(), core.live.lock());
             let names = |n| live.report(node(n), volume, now).and_then(|report| report.names_digest);
             (names(1).is_some() && names(2).is_some()).then_some(())
         };
-        rig.until(both_reported).await;
-        rig.clock.advance(REPLICA_CATCH_UP_AFTER);
+        harness.poll_until(both_reported).await;
+        harness.clock.advance(REPLICA_CATCH_UP_AFTER);
         // Advance in steps shorter than the heartbeat timeout, and often enough for the survey to run again.
         for _ in 0..200 {
             tokio::time::sleep(Duration::from_millis(100)).await;
-            rig.clock.advance(SURVEY_EVERY / 2);
+            harness.clock.advance(SURVEY_EVERY / 2);
         }
     };
-    let filled = tokio::select! {
-        volume = one.until_filling() => volume,
-        volume = other.until_filling() => volume,
+    let backfilled = tokio::select! {
+        volume = one.execute_until_backfill() => volume,
+        volume = other.execute_until_backfill() => volume,
         () = time_passes => panic!("no catch-up repair was started"),
     };
-    assert_eq!(sealed, Some(VolumeId(filled)));
-    assert_eq!(rig.core.status().survey.divergent, 0, "no warning is due yet");
-    rig.core.shutdown().await;
+    assert_eq!(sealed, Some(VolumeId(backfilled)));
+    assert_eq!(harness.core.status().survey.divergent, 0, "no warning is due yet");
+    harness.core.shutdown().await;
 }

@@ -25,15 +25,15 @@ pub enum CreateError {
     Count(usize),
     /// The servers cannot take that many more volumes.
     #[error(
-        "only {possible} of {wanted} volumes could be placed, so none was created. A server takes at most \
+        "only {placeable} of {requested} volumes could be placed, so none was created. A server takes at most \
          {ACTIVE_VOLUMES_PER_CLASS_MAX} writable volumes of a class, needs free space for each, and must \
          not have failed recently; `hay cluster status` shows why a server gets no new volumes"
     )]
     TooFew {
         /// Number of volumes that could be created.
-        possible: usize,
+        placeable: usize,
         /// Number of volumes requested.
-        wanted: usize,
+        requested: usize,
     },
     /// The change could not be committed.
     #[error("cannot add the volumes to the volume map")]
@@ -112,14 +112,16 @@ impl MasterCore {
         if !(1..=VOLUMES_PER_CREATE_MAX).contains(&count) {
             return Err(CreateError::Count(count));
         }
-        let new = {
+        let new_volumes = {
             let (state, live) = (self.shared.state.read(), self.live.lock());
             extra_volumes(&self.view(&state, &live), size, count)
         };
-        if new.len() < count {
-            return Err(CreateError::TooFew { possible: new.len(), wanted: count });
+        if new_volumes.len() < count {
+            return Err(CreateError::TooFew { placeable: new_volumes.len(), requested: count });
         }
-        let Outcome::Created(ids) = self.change(&Command::Create(new)).await? else { return Ok(Vec::new()) };
+        let Outcome::Created(ids) = self.change(&Command::Create(new_volumes)).await? else {
+            return Ok(Vec::new());
+        };
         tracing::info!(
             ids = comma_list(&ids),
             class = size_class_name(size),

@@ -88,7 +88,7 @@ impl InstallError {
 /// Handle to the apply thread, the snapshots and the apply progress. openraft makes one call at a time.
 #[derive(Clone)]
 pub(crate) struct Applier {
-    orders: Actor<Work>,
+    actor: Actor<Work>,
     applied: Arc<Mutex<Applied>>,
     progress: Arc<watch::Sender<ApplyProgress>>,
     snapshots: Arc<Snapshots>,
@@ -110,13 +110,13 @@ impl Applier {
         let mut worker =
             ApplyWorker { machine, applied: shared, progress: notifier, snapshots: snapshots.clone() };
         let handler = move |work| worker.handle(work);
-        let orders = Actor::spawn(snapshots.disk(), format!("{name}-apply"), || Work::Stop, handler)?;
-        Ok(Self { orders, applied, progress, snapshots, disk_space })
+        let actor = Actor::spawn(snapshots.disk(), format!("{name}-apply"), || Work::Stop, handler)?;
+        Ok(Self { actor, applied, progress, snapshots, disk_space })
     }
 
     /// Stops the apply thread after its queued work and drops the state machine. Blocks.
     pub(crate) fn stop(&self) {
-        if self.orders.stop(Work::Stop).is_err() {
+        if self.actor.stop(Work::Stop).is_err() {
             tracing::error!("apply thread panicked");
         }
     }
@@ -137,7 +137,7 @@ impl Applier {
     async fn call<T>(&self, work: impl FnOnce(oneshot::Sender<T>) -> Work) -> Result<T, AnyError> {
         let stopped = || AnyError::error("the apply thread has stopped");
         let (reply, response) = oneshot::channel();
-        self.orders.send(work(reply)).map_err(|_| stopped())?;
+        self.actor.send(work(reply)).map_err(|_| stopped())?;
         response.await.map_err(|_| stopped())
     }
 }
@@ -196,10 +196,10 @@ impl ApplyWorker {
     fn apply_batch(&mut self, entries: impl Iterator<Item = Entry>) -> Result<Vec<Replies>, StateError> {
         let mut next = self.applied.lock().clone();
         let mut commands = Vec::new();
-        let mut proposed: Vec<(usize, ProposerLink)> = Vec::with_capacity(APPLY_BATCH_ENTRIES_MAX);
+        let mut entry_links: Vec<(usize, ProposerLink)> = Vec::with_capacity(APPLY_BATCH_ENTRIES_MAX);
         for entry in entries {
             next.last = Some(entry.log_id);
-            let Batch(added, link) = match entry.payload {
+            let Batch(entry_commands, link) = match entry.payload {
                 EntryPayload::Blank => Batch::default(),
                 EntryPayload::Normal(batch) => batch,
                 EntryPayload::Membership(membership) => {
@@ -207,8 +207,8 @@ impl ApplyWorker {
                     Batch::default()
                 }
             };
-            proposed.push((added.len(), link));
-            commands.extend(added);
+            entry_links.push((entry_commands.len(), link));
+            commands.extend(entry_commands);
         }
         let expected = commands.len();
         let replies = self.machine.apply(commands, next.encode()?)?;
@@ -219,7 +219,7 @@ impl ApplyWorker {
         }
         self.set_applied(next);
         let mut replies = replies.into_iter();
-        Ok(proposed
+        Ok(entry_links
             .into_iter()
             .map(|(count, link)| link.reply(replies.by_ref().take(count).collect()))
             .collect())

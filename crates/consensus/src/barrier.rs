@@ -46,12 +46,12 @@ async fn confirm(group: &str, raft: &Raft, ready: &watch::Receiver<Option<u64>>)
     loop {
         // openraft's commit index is only up to date once an entry of the current term has been applied.
         let caught_up = ready.borrow().is_some();
-        let confirmed = match raft.ensure_linearizable().await {
+        let failure = match raft.ensure_linearizable().await {
             Ok(_) if caught_up => return Ok(()),
             Ok(_) => None,
             Err(error) => Some(convert_error(group, &error)),
         };
-        match confirmed {
+        match failure {
             // A call times out after one heartbeat, including the follower's sync, so retry in case the
             // follower was busy.
             None | Some(ReadError::NoQuorum(_)) => tokio::time::sleep(RETRY_DELAY).await,

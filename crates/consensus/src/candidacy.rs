@@ -10,12 +10,12 @@ use crate::types::Raft;
 /// Whether the vote was refused by another candidate with a shorter log, such as a member that has just
 /// returned. That candidate cannot win, because this member refuses it. It still blocks this member in every
 /// term in which it campaigned first or has the higher id.
-pub(crate) fn is_blocked(request: &VoteRequest<u64>, response: &VoteResponse<u64>, by: u64) -> bool {
-    let voted = &response.vote;
+pub(crate) fn is_blocked(request: &VoteRequest<u64>, response: &VoteResponse<u64>, voter: u64) -> bool {
+    let voters_vote = &response.vote;
     !response.vote_granted
         // A committed vote means that the voter follows a leader.
-        && !voted.committed
-        && voted.leader_id.node_id == by
+        && !voters_vote.committed
+        && voters_vote.leader_id.node_id == voter
         && response.last_log_id < request.last_log_id
 }
 

@@ -20,18 +20,18 @@ pub(crate) struct LogCompactor {
     pub(crate) members: Members,
     pub(crate) log: LogHandle,
     /// Log bytes between two snapshots.
-    pub(crate) every_bytes: u64,
+    pub(crate) snapshot_every_bytes: u64,
     /// Number of entries retained below a snapshot.
     pub(crate) retained: u64,
     /// Minimum number of entries in one purge.
-    pub(crate) purged_min: u64,
+    pub(crate) purge_entries_min: u64,
 }
 
 impl LogCompactor {
     /// Watches the log until the group stops.
     pub(crate) async fn watch(self) {
         let mut metrics = self.raft.metrics();
-        let (mut newest, mut bytes_at_snapshot) = (metrics.borrow().snapshot, self.log_bytes());
+        let (mut last_snapshot, mut bytes_at_snapshot) = (metrics.borrow().snapshot, self.log_bytes());
         let mut purged = None;
         loop {
             let (snapshot, upto) = {
@@ -40,9 +40,9 @@ impl LogCompactor {
             };
             // The entry count or an operator can also trigger a snapshot, which restarts the byte count.
             let bytes = self.log_bytes();
-            if snapshot != newest {
-                (newest, bytes_at_snapshot) = (snapshot, bytes);
-            } else if bytes - bytes_at_snapshot >= self.every_bytes {
+            if snapshot != last_snapshot {
+                (last_snapshot, bytes_at_snapshot) = (snapshot, bytes);
+            } else if bytes - bytes_at_snapshot >= self.snapshot_every_bytes {
                 bytes_at_snapshot = bytes;
                 if let Err(error) = self.raft.trigger().snapshot().await {
                     tracing::warn!(group = self.group, %error, "snapshot request failed");
@@ -68,32 +68,34 @@ impl LogCompactor {
     /// The last index to purge, or `None` if too few entries can be purged.
     fn purgeable(&self, current: &RaftMetrics<u64, BasicNode>) -> Option<u64> {
         let first = current.purged.map_or(0, |purged| purged.index + 1);
-        let is_worth_purging = |upto: u64, least: u64| upto + 1 >= first + least;
+        let is_worth_purging = |upto: u64, entries_min: u64| upto + 1 >= first + entries_min;
         let snapshot_bound = current.snapshot?.index.checked_sub(self.retained)?;
-        if !is_worth_purging(snapshot_bound, self.purged_min) {
+        if !is_worth_purging(snapshot_bound, self.purge_entries_min) {
             return None;
         }
-        // Only the leader knows the other members' progress. A snapshot transfer that is silent for longer
-        // than this is abandoned.
+        // Only the leader knows the other members' progress. A member counts as responsive for as long as a
+        // snapshot transfer may stall.
         let others = current.replication.iter().flatten();
         let responsive =
             others.filter(|(id, _)| self.members.responded_within(**id, RAFT_SNAPSHOT_STALL_TIMEOUT));
-        let least = responsive.map(|(_, matched)| matched.map_or(0, |matched| matched.index)).min();
+        let slowest_index = responsive.map(|(_, matched)| matched.map_or(0, |matched| matched.index)).min();
         let entries = current.last_log_index.map_or(0, |last| last.saturating_sub(first));
         let bytes = self.log.shared.index.lock().bytes();
-        let upto = purge_upto(snapshot_bound, least, (entries, bytes));
+        let upto = purge_upto(snapshot_bound, slowest_index, (entries, bytes));
         // Appends wait for each purge, so purge rarely while a member catches up.
-        let batch_min = if upto < snapshot_bound { SNAPSHOT_EVERY_ENTRIES } else { self.purged_min };
+        let batch_min = if upto < snapshot_bound { SNAPSHOT_EVERY_ENTRIES } else { self.purge_entries_min };
         is_worth_purging(upto, batch_min).then_some(upto)
     }
 }
 
-/// Returns the last index to purge. This is `snapshot_bound`, or `least` if a lagging member has only the
-/// entries up to that index. Such a member needs the later entries, even if it first receives a snapshot. It
-/// is ignored once the log exceeds the entry or byte limit.
-fn purge_upto(snapshot_bound: u64, least: Option<u64>, (entries, bytes): (u64, u64)) -> u64 {
+/// Returns the last index to purge. This is `snapshot_bound`, or `slowest_index` if a lagging member has only
+/// the entries up to that index. Such a member needs the later entries, even if it first receives a snapshot.
+/// It is ignored once the log exceeds the entry or byte limit.
+fn purge_upto(snapshot_bound: u64, slowest_index: Option<u64>, (entries, bytes): (u64, u64)) -> u64 {
     let is_too_long = entries > LOG_RETAINED_ENTRIES_MAX || bytes > LOG_RETAINED_BYTES_MAX;
-    least.filter(|_| !is_too_long).map_or(snapshot_bound, |least| least.min(snapshot_bound))
+    slowest_index
+        .filter(|_| !is_too_long)
+        .map_or(snapshot_bound, |slowest_index| slowest_index.min(snapshot_bound))
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ pub struct GroupConfig {
     /// The group's name in messages, metrics and the identity file: `master` or `filer`.
     pub name: String,
     /// The newest command version that this member's state machine supports. Other members can query it; see
-    /// [`Group::min_state_version`](crate::Group::state_version_of_all).
+    /// [`Group::min_state_version`](crate::Group::min_state_version).
     pub state_version: u8,
     /// Whether the log is synced before an entry is acknowledged.
     pub durability: Durability,

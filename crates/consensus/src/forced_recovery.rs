@@ -4,7 +4,7 @@
 //! member. It appends a single-member membership in a new term, which also commits all earlier entries. Each
 //! step is durable before the next starts:
 //!
-//! 1. Write a new formation id. From then on this member and any former member reject each other's messages.
+//! 1. Write a new group id. From then on this member and any former member reject each other's messages.
 //! 2. Write a vote for this member in the next term.
 //! 3. Append the caller's recovery commands, then the membership.
 //!
@@ -24,8 +24,8 @@ use openraft::{BasicNode, CommittedLeaderId, EntryPayload};
 
 use crate::config::GroupConfig;
 use crate::error::StartError;
-use crate::formation::{Formation, FormationId};
 use crate::group::stop_threads;
+use crate::group_id::{BootstrapRecord, GroupId};
 use crate::identity;
 use crate::log::LogStore;
 use crate::machine::{Position, StateMachine};
@@ -47,7 +47,7 @@ pub struct Survivor {
 
 /// Inputs for performing the recovery. A dry run has none.
 pub struct ForcedRecovery<'a> {
-    /// Source of the new formation id.
+    /// Source of the new group id.
     pub random: &'a dyn Random,
     /// Recovery commands, which the state machine applies before any new command.
     pub commands: Vec<Bytes>,
@@ -94,7 +94,7 @@ async fn recover(
     last: LogId,
     recovery: Option<ForcedRecovery<'_>>,
 ) -> Result<Survivor, StartError> {
-    let Opened { log, applier, member, formation_store, .. } = opened;
+    let Opened { log, applier, member, group_id_store, .. } = opened;
     let failed = |error: StorageError| raft_failed(group, &error);
     let mut store = LogStore { log: log.clone(), progress: Some(applier.progress()) };
     let members = StorageHelper::new(&mut store, &mut applier.clone()).get_membership().await;
@@ -109,17 +109,17 @@ async fn recover(
     let Some(ForcedRecovery { random, commands }) = recovery.filter(|_| !survivor.others.is_empty()) else {
         return Ok(survivor);
     };
-    let mut record = formation_store.lock().await;
-    let formation = Formation { id: FormationId(random.u128()), members: BTreeMap::new() };
-    formation_store.persist(&mut record, formation).await.map_err(|error| raft_failed(group, &error))?;
+    let mut record = group_id_store.lock().await;
+    let bootstrap = BootstrapRecord { id: GroupId(random.u128()), members: BTreeMap::new() };
+    group_id_store.persist(&mut record, bootstrap).await.map_err(|error| raft_failed(group, &error))?;
     drop(record);
-    let voted = log.shared.vote.lock().map_or(0, |vote| vote.leader_id.term);
-    let term = voted.max(last.leader_id.term) + 1;
+    let voted_term = log.shared.vote.lock().map_or(0, |vote| vote.leader_id.term);
+    let term = voted_term.max(last.leader_id.term) + 1;
     store.save_vote(&Vote::new(term, member.0)).await.map_err(failed)?;
     let node = members.get_node(&member.0).cloned().unwrap_or_else(|| BasicNode::new(""));
-    let alone =
+    let single_member =
         openraft::Membership::new(vec![BTreeSet::from([member.0])], BTreeMap::from([(member.0, node)]));
-    let payloads = [EntryPayload::Normal(Batch::new(commands)), EntryPayload::Membership(alone)];
+    let payloads = [EntryPayload::Normal(Batch::new(commands)), EntryPayload::Membership(single_member)];
     let entries = payloads.into_iter().zip(last.index + 1..).map(|(payload, index)| {
         let log_id = LogId::new(CommittedLeaderId::new(term, member.0), index);
         Entry { log_id, payload }

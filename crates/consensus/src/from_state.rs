@@ -15,16 +15,16 @@ use crate::machine::StateError;
 use crate::snapshot::{PublishError, Snapshots};
 use crate::types::{LogId, Membership, SnapshotMeta};
 
-/// Initialises `config.dir` for a group whose state is supplied by `fill`. Like
-/// [`StateMachine::snapshot`](crate::StateMachine::snapshot), `fill` writes the state into an empty
-/// directory. The member gets a new formation id at its next start. Blocks.
+/// Initialises `config.dir` for a group whose state is supplied by `write_state`. Like
+/// [`StateMachine::snapshot`](crate::StateMachine::snapshot), `write_state` writes the state into an empty
+/// directory. The member gets a new group id at its next start. Blocks.
 ///
 /// # Errors
-/// Fails if the directory is not empty, or if the disk or `fill` fails.
+/// Fails if the directory is not empty, or if the disk or `write_state` fails.
 pub fn create_from_state(
     config: &GroupConfig,
     disk: &SharedDisk,
-    fill: impl FnOnce(&Path) -> Result<(), StateError>,
+    write_state: impl FnOnce(&Path) -> Result<(), StateError>,
 ) -> Result<(), StartError> {
     let dir = config.dir.as_path();
     let io = |what| move |source: io::Error| StartError::Io { what, path: dir.to_owned(), source };
@@ -46,9 +46,9 @@ pub fn create_from_state(
         last_membership: Membership::new(Some(first), members),
         snapshot_id: "first".to_owned(),
     };
-    let published = snapshots.publish(&meta, fill).map(drop);
+    let published = snapshots.publish(&meta, write_state).map(drop);
     published.map_err(|error| match error {
         PublishError::Io(source) => io("cannot write a snapshot in")(source),
-        PublishError::Fill(source) => StartError::State { group: config.name.clone(), source },
+        PublishError::WriteState(source) => StartError::State { group: config.name.clone(), source },
     })
 }

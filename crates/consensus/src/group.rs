@@ -70,14 +70,14 @@ impl Group {
             return Err(ProposeError::TooLarge { bytes: command.len(), max: COMMAND_BYTES_MAX });
         }
         let stopped = || {
-            let reason = self.stopped().unwrap_or_else(|| "it was shut down".to_owned());
+            let reason = self.stop_reason().unwrap_or_else(|| "it was shut down".to_owned());
             ProposeError::Stopped { group: group(), reason }
         };
         let Some(queue) = self.inner.proposals.lock().clone() else { return Err(stopped()) };
         if self.inner.log.shared.disk_space.is_full() {
             return Err(ProposeError::Full(group()));
         }
-        if !self.inner.raft.server_metrics().borrow().state.is_leader() && self.stopped().is_none() {
+        if !self.inner.raft.server_metrics().borrow().state.is_leader() && self.stop_reason().is_none() {
             // Fail now instead of queuing after proposals that are still in flight from an earlier term.
             return Err(ProposeError::NotLeader { group: group(), leader: self.leader() });
         }
@@ -100,7 +100,7 @@ impl Group {
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
         let group = || self.inner.name.clone();
         let stopped = || {
-            let reason = self.stopped().unwrap_or_else(|| "it was shut down".to_owned());
+            let reason = self.stop_reason().unwrap_or_else(|| "it was shut down".to_owned());
             ReadError::Stopped { group: group(), reason }
         };
         if self.is_only_voter_and_leader() {
@@ -268,7 +268,7 @@ impl Group {
         }
     }
 
-    pub(crate) fn stopped(&self) -> Option<String> {
+    pub(crate) fn stop_reason(&self) -> Option<String> {
         self.inner.raft.metrics().borrow().running_state.as_ref().err().map(ToString::to_string)
     }
 
@@ -286,15 +286,15 @@ impl Group {
     /// # Errors
     /// Fails if the group had already stopped because of an error.
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
-        let failed = self.stopped();
-        self.end().await;
+        let failed = self.stop_reason();
+        self.stop_tasks().await;
         match failed {
             None => Ok(()),
             Some(what) => Err(ShutdownError { group: self.inner.name.clone(), what }),
         }
     }
 
-    pub(crate) async fn end(&self) {
+    pub(crate) async fn stop_tasks(&self) {
         let inner = &self.inner;
         inner.log.shared.disk_space.close();
         drop(inner.proposals.lock().take());
@@ -325,7 +325,7 @@ impl Group {
             proposer.abort();
         }
         self.inner.tasks.iter().for_each(JoinHandle::abort);
-        self.end().await;
+        self.stop_tasks().await;
     }
 }
 

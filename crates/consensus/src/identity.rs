@@ -32,15 +32,15 @@ pub(crate) fn cluster(disk: &dyn Disk, dir: &Path) -> Result<Option<ClusterId>, 
 }
 
 /// Checks the directory's identity against `config` and returns the member id. A new directory gets the
-/// configured id, or else one from `draw`.
+/// configured id, or else one from `generate_id`.
 pub(crate) fn check(
     disk: &dyn Disk,
     config: &GroupConfig,
-    draw: impl FnOnce() -> MemberId,
+    generate_id: impl FnOnce() -> MemberId,
 ) -> Result<MemberId, StartError> {
     let path = config.dir.join("identity");
     let found = FILE_FORMAT.read::<Identity>(disk, &path)?;
-    let member = config.member.or(found.as_ref().map(|found| found.member)).unwrap_or_else(draw);
+    let member = config.member.or(found.as_ref().map(|found| found.member)).unwrap_or_else(generate_id);
     let expected = Identity { cluster: config.cluster, group: config.name.clone(), member };
     match found {
         Some(found) if found == expected => Ok(member),
@@ -67,8 +67,8 @@ fn refuse_foreign_files(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
         path: dir.to_owned(),
         source,
     })?;
-    let ours = |name: &Path| name == Path::new("lock") || name == Path::new("identity.new");
-    match names.iter().find(|name| !ours(name)) {
+    let is_expected = |name: &Path| name == Path::new("lock") || name == Path::new("identity.new");
+    match names.iter().find(|name| !is_expected(name)) {
         None => Ok(()),
         Some(name) => Err(StartError::Corrupt {
             path: dir.to_owned(),

@@ -19,7 +19,7 @@ pub(crate) struct Leadership {
     /// This member's advertised address. Empty if no other member needs to reach it.
     pub(crate) address: String,
     /// The leader stops serving if no quorum has answered for this long.
-    pub(crate) silence_max: Duration,
+    pub(crate) quorum_timeout: Duration,
     /// The term in which this member leads. Set once an entry of that term is applied locally, which implies
     /// that all acknowledged entries are applied.
     pub(crate) ready: watch::Sender<Option<u64>>,
@@ -61,7 +61,7 @@ impl Leadership {
                 }
             }
             self.publish(caught_up.filter(|_| term == caught_up && has_quorum));
-            let changed = match tokio::time::timeout(self.silence_max, metrics.changed()).await {
+            let changed = match tokio::time::timeout(self.quorum_timeout, metrics.changed()).await {
                 Ok(changed) => changed,
                 Err(_) => {
                     // openraft does nothing while it is blocked on the disk: it sends no heartbeats, and its
@@ -88,8 +88,8 @@ impl Leadership {
     /// Whether a quorum has answered recently. openraft does not make an isolated leader step down, although
     /// that leader can neither commit entries nor confirm reads.
     fn has_quorum_contact(&self, current: &RaftMetrics<u64, openraft::BasicNode>) -> bool {
-        let silence = current.millis_since_quorum_ack.map(Duration::from_millis);
-        silence.is_some_and(|silence| silence <= self.silence_max)
+        let since_quorum_ack = current.millis_since_quorum_ack.map(Duration::from_millis);
+        since_quorum_ack.is_some_and(|since_quorum_ack| since_quorum_ack <= self.quorum_timeout)
     }
 
     /// Commits an empty entry, because openraft does not report when its own first entry of the term is

@@ -87,11 +87,11 @@ impl MemoryNetwork {
     }
 
     /// The transport for the member at `address`.
-    pub fn from(&self, address: &str) -> Arc<dyn Transport> {
+    pub fn transport_for(&self, address: &str) -> Arc<dyn Transport> {
         Arc::new(MemoryTransport { network: self.clone(), address: address.to_owned() })
     }
 
-    fn at(&self, address: &str) -> Result<Group, TransportError> {
+    fn group_at(&self, address: &str) -> Result<Group, TransportError> {
         let group = self.inner.lock().groups.get(address).cloned();
         group.ok_or_else(|| TransportError::Unreachable(format!("no member at {address}")))
     }
@@ -104,12 +104,12 @@ impl MemoryNetwork {
             tokio::time::sleep(faults.delay_max.mul_f64(share)).await;
         }
         let cut = self.inner.lock().cut.contains(&(from.to_owned(), to.to_owned()));
-        if cut || self.happens(faults.lost_per_mille) {
+        if cut || self.occurs_per_mille(faults.lost_per_mille) {
             std::future::pending::<()>().await;
         }
     }
 
-    fn happens(&self, per_mille: u32) -> bool {
+    fn occurs_per_mille(&self, per_mille: u32) -> bool {
         per_mille > 0 && self.random.u32() % 1000 < per_mille
     }
 }
@@ -130,9 +130,9 @@ impl Transport for MemoryTransport {
         let (network, from, to) = (self.network.clone(), self.address.clone(), address.to_owned());
         let delivery = async move {
             network.transit(&from, &to).await;
-            let group = network.at(&to)?;
+            let group = network.group_at(&to)?;
             // A delivered message is processed even if the sender stops waiting.
-            if network.happens(network.inner.lock().faults.duplicated_per_mille) {
+            if network.occurs_per_mille(network.inner.lock().faults.duplicated_per_mille) {
                 let (group, envelope, network) = (group.clone(), envelope.clone(), network.clone());
                 let (from, to) = (from.clone(), to.clone());
                 tokio::spawn(async move {
@@ -158,7 +158,7 @@ impl Transport for MemoryTransport {
                 inner.faults.snapshot_parts_max.unwrap_or(usize::MAX)
             };
             network.transit(&from, &to).await;
-            let group = network.at(&to)?;
+            let group = network.group_at(&to)?;
             // To the receiver, an interrupted stream looks like one that ended.
             let parts = parts.take(parts_max).filter_map(|part| async move { part.ok().map(Ok) });
             let acks = group.receive_snapshot(parts.boxed()).await;

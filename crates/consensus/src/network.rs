@@ -27,7 +27,7 @@ use tokio::task::JoinHandle;
 
 use crate::candidacy::{hide_log_position, is_blocked};
 use crate::error::Malformed;
-use crate::formation::{FormationStore, PeerState};
+use crate::group_id::{GroupIdStore, PeerState};
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, RAFT_BACKOFF_FIRST, RAFT_BACKOFF_MAX};
 use crate::transfer;
 use crate::transport::{CallKind, Envelope, SharedTransport, TransportError};
@@ -55,7 +55,7 @@ pub(crate) struct Network {
     pub(crate) cluster: ClusterId,
     pub(crate) group: String,
     pub(crate) member: MemberId,
-    pub(crate) formation_store: Arc<FormationStore>,
+    pub(crate) group_id_store: Arc<GroupIdStore>,
     pub(crate) transport: SharedTransport,
     pub(crate) random: SharedRandom,
     pub(crate) clock: SharedClock,
@@ -69,7 +69,7 @@ impl Network {
         Envelope {
             cluster: self.cluster,
             group: self.group.clone(),
-            formation: self.formation_store.id(),
+            group_id: self.group_id_store.id(),
             from: self.member,
             to,
             body,
@@ -209,8 +209,9 @@ impl PeerClient {
         snapshot: Snapshot<Types>,
     ) -> Result<SnapshotResponse<u64>, TransportError> {
         let malformed = |e: Malformed| TransportError::Unreachable(e.to_string());
-        let head = wire::encode(&SnapshotHeader { vote, meta: snapshot.meta.clone() }).map_err(malformed)?;
-        let begin = self.network.envelope(Some(MemberId(self.target)), head);
+        let header =
+            wire::encode(&SnapshotHeader { vote, meta: snapshot.meta.clone() }).map_err(malformed)?;
+        let begin = self.network.envelope(Some(MemberId(self.target)), header);
         let parts = transfer::read_parts(begin, *snapshot.snapshot);
         let acks = self.network.transport.snapshot(&self.address, parts).await?;
         let response = transfer::await_done(acks, |_| self.record_result(None)).await?;
@@ -229,8 +230,8 @@ impl RaftNetwork<Types> for PeerClient {
         }
         let (vote, previous) = (rpc.vote, rpc.prev_log_id);
         let last = rpc.entries.last().map(|entry| entry.log_id);
-        let same = |client: &PendingAppend| client.vote == vote && client.previous == previous;
-        if self.pending.as_ref().is_none_or(|pending| !same(pending)) {
+        let is_retry_of = |pending: &PendingAppend| pending.vote == vote && pending.previous == previous;
+        if self.pending.as_ref().is_none_or(|pending| !is_retry_of(pending)) {
             let client = self.detached_clone();
             let body = wire::encode_append(&rpc);
             let response =

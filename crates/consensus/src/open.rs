@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::apply::{Applied, Applier, catch_up};
 use crate::config::GroupConfig;
 use crate::error::StartError;
-use crate::formation::FormationStore;
+use crate::group_id::GroupIdStore;
 use crate::identity;
 use crate::log::{self, LogConfig, LogHandle, Request};
 use crate::machine::{StateError, StateMachine};
@@ -27,10 +27,10 @@ pub(crate) struct Opened {
     pub(crate) log: LogHandle,
     pub(crate) applier: Applier,
     pub(crate) member: MemberId,
-    pub(crate) formation_store: FormationStore,
+    pub(crate) group_id_store: GroupIdStore,
     pub(crate) snapshots: Arc<Snapshots>,
     /// Whether the member has never belonged to a group.
-    pub(crate) empty: bool,
+    pub(crate) is_new: bool,
 }
 
 /// Opens or creates everything in `config.dir`. Blocks.
@@ -69,14 +69,14 @@ pub(crate) fn open(
     };
     let log = log::open(log_config, disk.clone())?;
     clear_own_leadership(&log, member);
-    let parts = check_consistency(config, &log, &applied, &snapshots).and_then(|empty| {
+    let parts = check_consistency(config, &log, &applied, &snapshots).and_then(|is_new| {
         finish_purge(&log, applied.last).map_err(io_at("cannot purge the log in", dir))?;
-        let formation_store = FormationStore::open(disk, dir, log.clone())?;
-        Ok((empty, formation_store, start_applier(config, machine, applied, snapshots.clone(), &log)?))
+        let group_id_store = GroupIdStore::open(disk, dir, log.clone())?;
+        Ok((is_new, group_id_store, start_applier(config, machine, applied, snapshots.clone(), &log)?))
     });
     match parts {
-        Ok((empty, formation_store, applier)) => {
-            Ok(Opened { lock, log, applier, member, formation_store, snapshots, empty })
+        Ok((is_new, group_id_store, applier)) => {
+            Ok(Opened { lock, log, applier, member, group_id_store, snapshots, is_new })
         }
         Err(error) => {
             log.stop();
@@ -101,8 +101,8 @@ fn random_member_id(random: &dyn Random) -> MemberId {
 /// reuse their ids. The change is not persisted; every start repeats it.
 fn clear_own_leadership(log: &LogHandle, member: MemberId) {
     let mut vote = log.shared.vote.lock();
-    if let Some(own) = vote.as_mut().filter(|vote| vote.leader_id.node_id == member.0) {
-        own.committed = false;
+    if let Some(own_vote) = vote.as_mut().filter(|vote| vote.leader_id.node_id == member.0) {
+        own_vote.committed = false;
     }
 }
 

@@ -115,12 +115,13 @@ impl Proposer {
         let handles = MetricHandles::of(&self.group);
         let mut carried_over: Option<QueuedCommand> = None;
         let mut in_flight = FuturesUnordered::new();
-        let (mut pending, mut load, mut batch_capacity) = (0, RecentLoad::default(), PROPOSAL_COMMANDS_MAX);
+        let (mut commands_in_flight, mut load, mut batch_capacity) =
+            (0, RecentLoad::default(), PROPOSAL_COMMANDS_MAX);
         loop {
             let first = tokio::select! {
                 biased;
                 Some(completed) = in_flight.next() => {
-                    pending -= completed;
+                    commands_in_flight -= completed;
                     continue;
                 }
                 first = next(&mut carried_over, &mut queue), if in_flight.len() < PROPOSALS_IN_FLIGHT => first,
@@ -132,14 +133,14 @@ impl Proposer {
                 tokio::select! {
                     biased;
                     () = self.batch_delay.wait(&queue, load.target_batch_size().min(batch_capacity).saturating_sub(1)) => {}
-                    Some(completed) = in_flight.next() => pending -= completed,
+                    Some(completed) = in_flight.next() => commands_in_flight -= completed,
                 }
             }
             let batch = take_batch(first, &mut queue, &mut carried_over);
             // Large commands fill a proposal sooner, so do not wait for more than will fit.
             batch_capacity = if carried_over.is_some() { batch.len() } else { PROPOSAL_COMMANDS_MAX };
-            pending += batch.len();
-            load.record(pending + queue.len());
+            commands_in_flight += batch.len();
+            load.record(commands_in_flight + queue.len());
             in_flight.push(self.propose(batch, &handles));
         }
         while in_flight.next().await.is_some() {}
@@ -185,7 +186,7 @@ impl Proposer {
     async fn write(&self, batch: Batch) -> Result<ClientWriteResponse<Types>, Option<WriteError>> {
         let written = self.raft.client_write(batch);
         tokio::pin!(written);
-        let lost = async {
+        let leadership_lost = async {
             let mut current = self.raft.server_metrics();
             // A former leader's write may be completed under the next leader, or never.
             if current.wait_for(|current| !current.state.is_leader()).await.is_ok() {
@@ -194,7 +195,7 @@ impl Proposer {
         };
         tokio::select! {
             written = &mut written => written.map_err(Some),
-            () = lost => Err(None),
+            () = leadership_lost => Err(None),
             () = tokio::time::sleep(PROPOSAL_TIMEOUT) => Err(None),
         }
     }
@@ -266,7 +267,7 @@ mod tests {
 
     use super::*;
 
-    fn waiting(bytes: usize) -> QueuedCommand {
+    fn queued_command(bytes: usize) -> QueuedCommand {
         QueuedCommand { command: Bytes::from(vec![0; bytes]), reply: oneshot::channel().0 }
     }
 
@@ -274,7 +275,7 @@ mod tests {
     async fn batches_respect_limits_and_lose_nothing() {
         let (tx, mut queue) = mpsc::channel(10_000);
         for n in 0..3000usize {
-            tx.try_send(waiting(if n % 700 == 0 { PROPOSAL_BYTES_MAX - 10 } else { 100 })).unwrap();
+            tx.try_send(queued_command(if n % 700 == 0 { PROPOSAL_BYTES_MAX - 10 } else { 100 })).unwrap();
         }
         drop(tx);
         let (mut carried_over, mut seen, mut proposals) = (None, 0, 0);
@@ -293,17 +294,17 @@ mod tests {
     async fn batch_delay_ends_at_threshold() {
         let (tx, queue) = mpsc::channel(10);
         let batch_delay = BatchDelay::new();
-        let join = || {
-            tx.try_send(waiting(1)).unwrap();
+        let enqueue = || {
+            tx.try_send(queued_command(1)).unwrap();
             batch_delay.on_enqueue(tx.max_capacity() - tx.capacity());
         };
         let mut wait = std::pin::pin!(batch_delay.wait(&queue, 3));
         for _ in 0..2 {
             assert_eq!(poll!(&mut wait), Poll::Pending);
-            join();
+            enqueue();
         }
         assert_eq!(poll!(&mut wait), Poll::Pending);
-        join();
+        enqueue();
         assert_eq!(poll!(&mut wait), Poll::Ready(()));
         // A lone caller does not wait.
         assert_eq!(poll!(std::pin::pin!(batch_delay.wait(&queue, 0))), Poll::Ready(()));

@@ -11,7 +11,7 @@ use openraft::storage::Snapshot;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::error::Rejection;
-use crate::formation::{Formation, FormationGuard, FormationStore, PeerState};
+use crate::group_id::{BootstrapRecord, GroupIdGuard, GroupIdStore, PeerState};
 use crate::limits::{
     RAFT_APPENDS_WAITING_MAX, RAFT_CALLS_WAITING_MAX, RAFT_SNAPSHOT_KEEPALIVE, RAFT_SNAPSHOT_STALL_TIMEOUT,
 };
@@ -31,7 +31,7 @@ pub(crate) struct Receiver {
     pub(crate) state_version: u8,
     /// The peer list, including this member's own address.
     pub(crate) peers: BTreeSet<String>,
-    pub(crate) formation_store: Arc<FormationStore>,
+    pub(crate) group_id_store: Arc<GroupIdStore>,
     pub(crate) raft: Raft,
     pub(crate) members: Members,
     pub(crate) snapshots: Arc<Snapshots>,
@@ -59,15 +59,15 @@ impl Default for Permits {
 }
 
 impl Permits {
-    fn take(semaphore: &Arc<Semaphore>, rejection: Rejection) -> Result<OwnedSemaphorePermit, Rejection> {
+    fn acquire(semaphore: &Arc<Semaphore>, rejection: Rejection) -> Result<OwnedSemaphorePermit, Rejection> {
         semaphore.clone().try_acquire_owned().map_err(|_| rejection)
     }
 }
 
 /// Runs `work` to completion in its own task. A cancelled caller therefore cannot release the permit or the
-/// formation guard while the message is still in openraft's queue.
+/// group id guard while the message is still in openraft's queue.
 async fn run_to_completion<T: Send + 'static>(
-    guard: (FormationGuard, OwnedSemaphorePermit),
+    guard: (GroupIdGuard, OwnedSemaphorePermit),
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, Rejection> {
     let task = tokio::spawn(async move {
@@ -109,20 +109,20 @@ impl Receiver {
                 Ok(Bytes::new())
             }
             CallKind::Append => {
-                let guard = self.formation_store.hold(envelope.formation).await?;
+                let guard = self.group_id_store.check_and_pin(envelope.group_id).await?;
                 let request = wire::decode_append(envelope.body)?;
                 let semaphore =
                     if request.entries.is_empty() { &self.permits.others } else { &self.permits.appends };
-                let permit = Permits::take(semaphore, Rejection::Backlogged)?;
+                let permit = Permits::acquire(semaphore, Rejection::Backlogged)?;
                 let raft = self.raft.clone();
                 let work = async move { raft.append_entries(request).await };
                 let response = run_to_completion((guard, permit), work).await?;
                 Ok(wire::encode(&response.map_err(|e| Rejection::Stopped(e.to_string()))?)?)
             }
             CallKind::Vote => {
-                let guard = self.formation_store.hold(envelope.formation).await?;
+                let guard = self.group_id_store.check_and_pin(envelope.group_id).await?;
                 let request = wire::decode(&envelope.body)?;
-                let permit = Permits::take(&self.permits.others, Rejection::Backlogged)?;
+                let permit = Permits::acquire(&self.permits.others, Rejection::Backlogged)?;
                 let raft = self.raft.clone();
                 let response =
                     run_to_completion((guard, permit), async move { raft.vote(request).await }).await?;
@@ -141,9 +141,9 @@ impl Receiver {
         PeerState {
             member: self.member.0,
             address: self.address.clone(),
-            initialised: !self.formation_store.has_no_log(),
-            voted: self.formation_store.voted(),
-            formation: self.formation_store.id(),
+            has_log: !self.group_id_store.has_no_log(),
+            voted: self.group_id_store.voted(),
+            group_id: self.group_id_store.id(),
             leader,
             members,
             state_version: self.state_version,
@@ -151,23 +151,23 @@ impl Receiver {
     }
 
     /// Handles a bootstrap promise request. Both the sender and this member must be in the proposed
-    /// formation.
+    /// group.
     async fn promise(&self, envelope: &Envelope) -> Result<Bytes, Rejection> {
-        let formation: Formation = wire::decode(&envelope.body)?;
-        let has = |member: u64| formation.members.contains_key(&member);
-        if !has(envelope.from.0) || !has(self.member.0) {
+        let bootstrap: BootstrapRecord = wire::decode(&envelope.body)?;
+        let includes = |member: u64| bootstrap.members.contains_key(&member);
+        if !includes(envelope.from.0) || !includes(self.member.0) {
             return Err(Rejection::Malformed);
         }
         // Members with different peer lists could form two groups, each with its own quorum.
-        let theirs: BTreeSet<String> = formation.members.values().cloned().collect();
+        let theirs: BTreeSet<String> = bootstrap.members.values().cloned().collect();
         if theirs != self.peers {
             let text = |list: &BTreeSet<String>| list.iter().cloned().collect::<Vec<_>>().join(",");
             return Err(Rejection::PeerListMismatch { ours: text(&self.peers), theirs: text(&theirs) });
         }
         // Spawn the write so that it cannot be cancelled halfway and race with the next promise.
-        let formation_store = self.formation_store.clone();
-        let entered = tokio::spawn(async move { formation_store.enter(formation).await }).await;
-        entered.map_err(|error| Rejection::Stopped(error.to_string()))??;
+        let group_id_store = self.group_id_store.clone();
+        let promised = tokio::spawn(async move { group_id_store.promise(bootstrap).await }).await;
+        promised.map_err(|error| Rejection::Stopped(error.to_string()))??;
         Ok(Bytes::new())
     }
 
@@ -177,15 +177,15 @@ impl Receiver {
         let first = tokio::time::timeout(RAFT_SNAPSHOT_STALL_TIMEOUT, parts.next()).await;
         let Ok(Some(Ok(SnapshotPart::Begin(envelope)))) = first else { return Err(Rejection::Malformed) };
         self.check(&envelope)?;
-        drop(self.formation_store.hold(envelope.formation).await?);
-        let head: SnapshotHeader = wire::decode(&envelope.body)?;
-        let permit = Permits::take(&self.permits.snapshots, Rejection::Busy)?;
+        drop(self.group_id_store.check_and_pin(envelope.group_id).await?);
+        let header: SnapshotHeader = wire::decode(&envelope.body)?;
+        let permit = Permits::acquire(&self.permits.snapshots, Rejection::Busy)?;
         let (acks, queue) = mpsc::channel(RPC_STREAM_DEPTH);
         // Acknowledge immediately, so that the sender knows that the transfer was accepted.
         let _ = acks.try_send(Ok(SnapshotAck::Progress(0)));
         tokio::spawn(async move {
             let done = tokio::select! {
-                done = self.take(&envelope, head, (parts, permit), &acks) => done,
+                done = self.receive_and_install(&envelope, header, (parts, permit), &acks) => done,
                 () = acks.closed() => return,
             };
             // The sender may have disconnected.
@@ -199,10 +199,10 @@ impl Receiver {
         Ok(acks.boxed())
     }
 
-    async fn take(
+    async fn receive_and_install(
         &self,
         envelope: &Envelope,
-        head: SnapshotHeader,
+        header: SnapshotHeader,
         (parts, permit): (IncomingParts, OwnedSemaphorePermit),
         acks: &mpsc::Sender<Result<SnapshotAck, TransportError>>,
     ) -> Result<SnapshotAck, TransportError> {
@@ -218,23 +218,24 @@ impl Receiver {
             tracing::warn!(group = self.group, from = %envelope.from, %error, "snapshot transfer aborted");
             failed(&error)
         })?;
-        self.install(envelope, head, (received, permit), acks).await
+        self.install(envelope, header, (received, permit), acks).await
     }
 
     async fn install(
         &self,
         envelope: &Envelope,
-        head: SnapshotHeader,
+        header: SnapshotHeader,
         (received, permit): (ReceivedSnapshot, OwnedSemaphorePermit),
         acks: &mpsc::Sender<Result<SnapshotAck, TransportError>>,
     ) -> Result<SnapshotAck, TransportError> {
         let refused =
             |rejection: Rejection| TransportError::from(hay_common::error::Failure::from(rejection));
-        let guard = self.formation_store.hold(envelope.formation).await.map_err(refused)?;
-        tracing::info!(group = self.group, from = %envelope.from, snapshot = %head.meta.snapshot_id, "installing snapshot");
-        let snapshot = Snapshot { meta: head.meta, snapshot: Box::new(SnapshotDir::Incoming(received.dir)) };
+        let guard = self.group_id_store.check_and_pin(envelope.group_id).await.map_err(refused)?;
+        tracing::info!(group = self.group, from = %envelope.from, snapshot = %header.meta.snapshot_id, "installing snapshot");
+        let snapshot =
+            Snapshot { meta: header.meta, snapshot: Box::new(SnapshotDir::Incoming(received.dir)) };
         let raft = self.raft.clone();
-        let work = async move { raft.install_full_snapshot(head.vote, snapshot).await };
+        let work = async move { raft.install_full_snapshot(header.vote, snapshot).await };
         let installing = run_to_completion((guard, permit), work);
         tokio::pin!(installing);
         loop {

@@ -181,12 +181,12 @@ impl Snapshots {
         Ok(IncomingDir { path })
     }
 
-    /// Durably publishes a snapshot that supersedes the current one. `fill` writes the state into an empty
-    /// directory.
+    /// Durably publishes a snapshot that supersedes the current one. `write_state` writes the state into an
+    /// empty directory.
     pub(crate) fn publish<E>(
         &self,
         meta: &SnapshotMeta,
-        fill: impl FnOnce(&Path) -> Result<(), E>,
+        write_state: impl FnOnce(&Path) -> Result<(), E>,
     ) -> Result<Arc<Published>, PublishError<E>> {
         let building = self.dir.join("building");
         let state = building.join("state");
@@ -195,7 +195,7 @@ impl Snapshots {
         // Write the metadata first, so that a received state has not been moved yet if this fails on a full
         // disk.
         FILE_FORMAT.publish(self.disk.as_ref(), &building.join("meta"), &MetaFile { meta: meta.clone() })?;
-        fill(&state).map_err(PublishError::Fill)?;
+        write_state(&state).map_err(PublishError::WriteState)?;
         self.disk.sync_dir(&building)?;
         let path = self.free_name(meta)?;
         self.disk.rename(&building, &path)?;
@@ -251,15 +251,15 @@ pub(crate) enum PublishError<E> {
     #[error("cannot write the snapshot")]
     Io(#[from] io::Error),
     #[error("cannot copy the state")]
-    Fill(#[source] E),
+    WriteState(#[source] E),
 }
 
 impl<E> PublishError<E> {
-    /// Whether the disk was full. `fill` makes that decision for a `Fill` error.
-    pub(crate) fn is_full(&self, fill: impl FnOnce(&E) -> bool) -> bool {
+    /// Whether the disk was full. `is_state_full` decides that for a `WriteState` error.
+    pub(crate) fn is_full(&self, is_state_full: impl FnOnce(&E) -> bool) -> bool {
         match self {
             Self::Io(error) => is_full(error),
-            Self::Fill(error) => fill(error),
+            Self::WriteState(error) => is_state_full(error),
         }
     }
 }
@@ -322,8 +322,8 @@ mod tests {
     }
 
     fn publish(snapshots: &Snapshots, index: u64) -> Arc<Published> {
-        let fill = |state: &Path| fs::write(state.join("file"), index.to_string());
-        snapshots.publish(&meta(index), fill).unwrap()
+        let write_state = |state: &Path| fs::write(state.join("file"), index.to_string());
+        snapshots.publish(&meta(index), write_state).unwrap()
     }
 
     fn names(dir: &Path) -> Vec<String> {

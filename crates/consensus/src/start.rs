@@ -25,8 +25,8 @@ use crate::candidacy::restart_blocked_elections;
 use crate::compaction::LogCompactor;
 use crate::config::GroupConfig;
 use crate::error::StartError;
-use crate::formation::{Formation, FormationId, FormationStore};
 use crate::group::{Group, Inner, stop_threads, sync_periodically};
+use crate::group_id::{BootstrapRecord, GroupId, GroupIdStore};
 use crate::leadership::Leadership;
 use crate::limits::{LOG_ENTRIES_KEPT, LOG_ENTRIES_PURGED_MIN, RAFT_PEERS_MAX, READS_WAITING_MAX};
 use crate::log::{LogHandle, LogStore};
@@ -60,13 +60,13 @@ struct Components {
     log: LogHandle,
     applier: Applier,
     lock: Box<dyn DirLock>,
-    formation_store: Arc<FormationStore>,
+    group_id_store: Arc<GroupIdStore>,
     snapshots: Arc<Snapshots>,
     network: Network,
     contacts: Contacts,
-    empty: bool,
+    is_new: bool,
     /// As in [`Bootstrapper`].
-    has_unclaimed_state: bool,
+    has_state_without_group_id: bool,
 }
 
 /// Opens the directory and starts Raft. Does not bootstrap a group.
@@ -82,16 +82,16 @@ async fn start_raft(
         hay_blocking::blocking(blocking_disk.as_ref(), move || open(&config, machine, disk, random)).await
     };
     let opened = opened.map_err(|e| raft_failed(&config.name, &e))??;
-    let Opened { lock, log, applier, member, formation_store, snapshots, empty } = opened;
+    let Opened { lock, log, applier, member, group_id_store, snapshots, is_new } = opened;
     let has_peers = config.peers.iter().any(|peer| *peer != config.address);
-    let has_unclaimed_state = has_peers && !empty && formation_store.id().is_none();
-    let raft_config = Arc::new(openraft::Config { enable_elect: !has_unclaimed_state, ..raft_config });
-    let (formation_store, contacts) = (Arc::new(formation_store), Contacts::default());
+    let has_state_without_group_id = has_peers && !is_new && group_id_store.id().is_none();
+    let raft_config = Arc::new(openraft::Config { enable_elect: !has_state_without_group_id, ..raft_config });
+    let (group_id_store, contacts) = (Arc::new(group_id_store), Contacts::default());
     let network = Network {
         cluster: config.cluster,
         group: config.name.clone(),
         member,
-        formation_store: formation_store.clone(),
+        group_id_store: group_id_store.clone(),
         transport: deps.transport.clone(),
         random: deps.random.clone(),
         clock: deps.clock.clone(),
@@ -110,12 +110,12 @@ async fn start_raft(
             log,
             applier,
             lock,
-            formation_store,
+            group_id_store,
             snapshots,
             network,
             contacts,
-            empty,
-            has_unclaimed_state,
+            is_new,
+            has_state_without_group_id,
         }),
         Err(error) => {
             stop_threads(log, applier).await;
@@ -172,11 +172,11 @@ impl Group {
     ) -> Result<Group, StartError> {
         let random = system_random(&config.dir)?;
         let deps = GroupDeps { disk, random, clock: SystemClock::shared(), transport: Arc::new(NoTransport) };
-        let parts = start_raft(&config, machine, &deps).await?;
-        let empty = parts.empty;
-        let group = assemble(&config, parts, watch::channel(None).1, None);
+        let components = start_raft(&config, machine, &deps).await?;
+        let is_new = components.is_new;
+        let group = assemble(&config, components, watch::channel(None).1, None);
         let result =
-            if empty { group.bootstrap_alone(&config).await } else { group.require_only_voter().await };
+            if is_new { group.bootstrap_alone(&config).await } else { group.require_only_voter().await };
         let result = match result {
             Ok(()) => group.become_leader().await,
             Err(error) => Err(error),
@@ -211,44 +211,44 @@ impl Group {
         deps: GroupDeps,
     ) -> Result<Group, StartError> {
         check_peers(&config)?;
-        let parts = start_raft(&config, machine, &deps).await?;
+        let components = start_raft(&config, machine, &deps).await?;
         let peers: Vec<String> =
             config.peers.iter().filter(|peer| **peer != config.address).cloned().collect();
         let (wait_reason_tx, wait_reason) = watch::channel(None);
         let bootstrapper = Bootstrapper {
-            me: parts.member,
+            me: components.member,
             address: config.address.clone(),
-            listed: config.peers.contains(&config.address),
-            has_unclaimed_state: parts.has_unclaimed_state,
+            is_in_peer_list: config.peers.contains(&config.address),
+            has_state_without_group_id: components.has_state_without_group_id,
             check: config.bootstrap_check.clone(),
-            formation_store: parts.formation_store.clone(),
-            network: parts.network.clone(),
-            raft: parts.raft.clone(),
+            group_id_store: components.group_id_store.clone(),
+            network: components.network.clone(),
+            raft: components.raft.clone(),
             random: deps.random.clone(),
             wait_reason: wait_reason_tx,
             peers,
         };
-        let (formation_store, empty, has_unclaimed_state) =
-            (parts.formation_store.clone(), parts.empty, parts.has_unclaimed_state);
+        let (group_id_store, is_new, has_state_without_group_id) =
+            (components.group_id_store.clone(), components.is_new, components.has_state_without_group_id);
         let alone = bootstrapper.peers.is_empty();
-        // A new or restored member without peers records its formation immediately.
-        let needs_formation = alone && (empty || formation_store.id().is_none());
+        // A new or restored member without peers records its group id immediately.
+        let needs_group_id = alone && (is_new || group_id_store.id().is_none());
         let bootstrapper = (!alone).then_some(bootstrapper);
-        let group = assemble(&config, parts, wait_reason, bootstrapper);
-        if needs_formation {
+        let group = assemble(&config, components, wait_reason, bootstrapper);
+        if needs_group_id {
             let members = BTreeMap::from([(group.inner.member.0, config.address.clone())]);
-            let formation = Formation { id: FormationId(deps.random.u128()), members };
-            let mut record = formation_store.lock().await;
-            let persisted = formation_store.persist(&mut record, formation).await;
+            let bootstrap = BootstrapRecord { id: GroupId(deps.random.u128()), members };
+            let mut record = group_id_store.lock().await;
+            let persisted = group_id_store.persist(&mut record, bootstrap).await;
             drop(record);
             let persisted = persisted.map_err(|e| raft_failed(&config.name, &e));
             group.clone().shut_down_on_error(persisted).await?;
         }
         let result = async {
-            if alone && empty {
+            if alone && is_new {
                 group.bootstrap_alone(&config).await?;
             }
-            if !has_unclaimed_state && group.is_only_voter().await? {
+            if !has_state_without_group_id && group.is_only_voter().await? {
                 group.become_leader().await
             } else {
                 Ok(())
@@ -292,8 +292,8 @@ impl Group {
             inner.raft.trigger().elect().await.map_err(|error| raft_failed(&inner.name, &error))?;
         }
         let mut ready = inner.ready.clone();
-        if ready.wait_for(Option::is_some).await.is_err() || self.stopped().is_some() {
-            let reason = self.stopped().unwrap_or_else(|| "it stopped during startup".to_owned());
+        if ready.wait_for(Option::is_some).await.is_err() || self.stop_reason().is_some() {
+            let reason = self.stop_reason().unwrap_or_else(|| "it stopped during startup".to_owned());
             return Err(raft_failed(&inner.name, &reason));
         }
         // Run this on the Raft task that appends entries, so that it cannot race with an entry that adds
@@ -310,7 +310,7 @@ impl Group {
         match result {
             Ok(()) => Ok(self),
             Err(error) => {
-                self.end().await;
+                self.stop_tasks().await;
                 Err(error)
             }
         }
@@ -335,13 +335,12 @@ fn check_peers(config: &GroupConfig) -> Result<(), StartError> {
 
 fn assemble(
     config: &GroupConfig,
-    parts: Components,
+    components: Components,
     wait_reason: watch::Receiver<Option<String>>,
     bootstrapper: Option<Bootstrapper>,
 ) -> Group {
-    let Components {
-        member, raft, log, applier, lock, formation_store, snapshots, contacts, network, ..
-    } = parts;
+    let Components { member, raft, log, applier, lock, group_id_store, snapshots, contacts, network, .. } =
+        components;
     let name = config.name.clone();
     let counters = Arc::new(ProposalCounters::default());
     let (ready_tx, ready) = watch::channel(None);
@@ -367,9 +366,9 @@ fn assemble(
         raft: raft.clone(),
         members: members.clone(),
         log: log.clone(),
-        every_bytes: config.snapshot_every_bytes,
+        snapshot_every_bytes: config.snapshot_every_bytes,
         retained: LOG_ENTRIES_KEPT.min(config.snapshot_every_entries),
-        purged_min: LOG_ENTRIES_PURGED_MIN.min(config.snapshot_every_entries),
+        purge_entries_min: LOG_ENTRIES_PURGED_MIN.min(config.snapshot_every_entries),
     };
     let leadership = Leadership {
         group: name.clone(),
@@ -378,7 +377,7 @@ fn assemble(
         address: config.address.clone(),
         // Long enough for a few heartbeats, but ends before any other member can be elected. The bound is
         // therefore set by the shortest election range, not by this member's own.
-        silence_max: config.heartbeat * 4,
+        quorum_timeout: config.heartbeat * 4,
         ready: ready_tx,
     };
     let receiver = Receiver {
@@ -388,7 +387,7 @@ fn assemble(
         address: config.address.clone(),
         state_version: config.state_version,
         peers: config.peers.iter().cloned().collect(),
-        formation_store,
+        group_id_store,
         raft: raft.clone(),
         members: members.clone(),
         snapshots,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hay_common::ids::MemberId;
 
-use crate::formation::FormationId;
 use crate::group::Group;
+use crate::group_id::GroupId;
 use crate::machine::Position;
 use crate::types::LogId;
 
@@ -22,8 +22,8 @@ pub struct GroupStatus {
     pub leader: Option<MemberId>,
     /// The leader's address, or empty if unknown.
     pub leader_address: String,
-    /// The id of the bootstrap that created this member's group.
-    pub formation: Option<FormationId>,
+    /// The random id that the group got at bootstrap. `None` until this member has one.
+    pub group_id: Option<GroupId>,
     /// Human-readable reason why this member is still waiting to join a group. `None` once it has joined.
     pub bootstrap_wait: Option<String>,
     /// Whether the disk is full. Commands are rejected until there is free space.
@@ -131,7 +131,7 @@ impl Group {
             leading: inner.ready.borrow().is_some(),
             leader: current.current_leader.map(MemberId),
             leader_address: leader.map(|leader| leader.address).unwrap_or_default(),
-            formation: inner.receiver.formation_store.id(),
+            group_id: inner.receiver.group_id_store.id(),
             bootstrap_wait: inner.wait_reason.borrow().clone(),
             disk_full: log.disk_space.is_full(),
             term: current.current_term,

@@ -11,7 +11,7 @@ use futures::stream::BoxStream;
 use hay_common::error::{ErrorCode, Failure};
 use hay_common::ids::{ClusterId, MemberId};
 
-use crate::formation::FormationId;
+use crate::group_id::GroupId;
 
 /// The type of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -34,8 +34,8 @@ pub struct Envelope {
     pub cluster: ClusterId,
     /// The name of the group.
     pub group: String,
-    /// The sender's formation id, or `None` if it does not have one yet.
-    pub formation: Option<FormationId>,
+    /// The sender's group id, or `None` if it does not have one yet.
+    pub group_id: Option<GroupId>,
     pub from: MemberId,
     /// The intended receiver. `None` matches any member at the address.
     pub to: Option<MemberId>,
@@ -48,13 +48,13 @@ pub struct Envelope {
 pub enum SnapshotPart {
     /// The first part. Identifies the sender and carries the snapshot's metadata.
     Begin(Envelope),
-    /// A piece of a file. The pieces of one file are consecutive.
+    /// A part of a file. The parts of one file are consecutive.
     File(FilePart),
     /// The last part. A stream that ends without it was interrupted.
     End(SnapshotEnd),
 }
 
-/// A piece of a file.
+/// A part of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilePart {
     /// The file's relative path, with `/` as the separator.
@@ -65,7 +65,7 @@ pub struct FilePart {
     pub data: Bytes,
     /// CRC32C of `data`.
     pub crc: u32,
-    /// Whether this is the file's last piece.
+    /// Whether this is the file's last part.
     pub last: bool,
 }
 

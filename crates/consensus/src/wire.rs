@@ -57,17 +57,17 @@ pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>) -> Result<Byt
         entries.push((entry.log_id, u32::try_from(payload.len()).map_err(|_| Malformed)?));
         data.push(payload);
     }
-    let head = AppendHeader {
+    let header = AppendHeader {
         vote: request.vote,
         previous: request.prev_log_id,
         committed: request.leader_commit,
         entries,
     };
-    let head = postcard::to_stdvec(&head).map_err(|_| Malformed)?;
-    let bytes = 4 + head.len() + data.iter().map(Vec::len).sum::<usize>();
+    let header = postcard::to_stdvec(&header).map_err(|_| Malformed)?;
+    let bytes = 4 + header.len() + data.iter().map(Vec::len).sum::<usize>();
     let mut body = Vec::with_capacity(bytes);
-    body.extend_from_slice(&u32::try_from(head.len()).map_err(|_| Malformed)?.to_le_bytes());
-    body.extend_from_slice(&head);
+    body.extend_from_slice(&u32::try_from(header.len()).map_err(|_| Malformed)?.to_le_bytes());
+    body.extend_from_slice(&header);
     data.iter().for_each(|data| body.extend_from_slice(data));
     Ok(body.into())
 }
@@ -77,9 +77,9 @@ pub(crate) fn decode_append(mut body: Bytes) -> Result<AppendEntriesRequest<Type
     if body.len() < length {
         return Err(Malformed);
     }
-    let head: AppendHeader = decode(&body.split_to(length))?;
-    let mut entries: Vec<Entry> = Vec::with_capacity(head.entries.len());
-    for (log_id, length) in head.entries {
+    let header: AppendHeader = decode(&body.split_to(length))?;
+    let mut entries: Vec<Entry> = Vec::with_capacity(header.entries.len());
+    for (log_id, length) in header.entries {
         let length = length as usize;
         if length > LOG_RECORD_BYTES_MAX || body.len() < length {
             return Err(Malformed);
@@ -96,9 +96,9 @@ pub(crate) fn decode_append(mut body: Bytes) -> Result<AppendEntriesRequest<Type
         return Err(Malformed);
     }
     Ok(AppendEntriesRequest {
-        vote: head.vote,
-        prev_log_id: head.previous,
-        leader_commit: head.committed,
+        vote: header.vote,
+        prev_log_id: header.previous,
+        leader_commit: header.committed,
         entries,
     })
 }

@@ -176,7 +176,7 @@ fn postgres_status(postgres: &Postgres) -> GroupStatus {
         leading: term.is_some(),
         leader: lease_status.leader,
         leader_address: leader.map(|filer| filer.address.clone()).unwrap_or_default(),
-        formation: None,
+        group_id: None,
         bootstrap_wait: None,
         disk_full: false,
         term: term.unwrap_or_default(),

@@ -110,7 +110,7 @@ mod tests {
             leading: leader == Some(1),
             leader: leader.map(MemberId),
             leader_address: leader.map(|id| format!("filer-{id}:1")).unwrap_or_default(),
-            formation: None,
+            group_id: None,
             bootstrap_wait: None,
             disk_full: false,
             term: 3,

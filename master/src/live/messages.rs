@@ -27,13 +27,13 @@ pub struct VolumeReport {
     /// Bytes that compaction would free.
     pub garbage_bytes: u64,
     /// Whether a repair is still copying needles to this replica.
-    pub filling: bool,
+    pub backfilling: bool,
     /// Whether this replica may have lost needles.
     pub incomplete: bool,
     /// What is blocking the repair, or which needles it could not fetch.
-    pub fill_problem: Option<String>,
+    pub backfill_problem: Option<String>,
     /// Consecutive repair attempts that failed because of this server.
-    pub fill_failures: u32,
+    pub backfill_failures: u32,
     /// The replica that failed an append.
     pub failed_replica: Option<NodeId>,
     /// Number of corrupt needles, excluding deleted ones.
@@ -77,8 +77,8 @@ pub struct Report {
     pub instance: Option<u128>,
     /// `None` if the server does not support moves.
     pub tiering: Option<ServerTiering>,
-    /// Finished release and purge orders.
-    pub cleaned: Vec<Cleanup>,
+    /// Release and purge commands that the server has finished.
+    pub finished_cleanups: Vec<Cleanup>,
 }
 
 /// The map's entry for a volume, sent to a server that reported it.
@@ -95,7 +95,7 @@ pub struct Confirmed {
     /// The complete replicas, primary first.
     pub members: Vec<Peer>,
     /// The map version of this entry.
-    pub changed: u64,
+    pub changed_version: u64,
 }
 
 /// A command from the master to a volume server.
@@ -113,7 +113,7 @@ pub enum ServerCommand {
     /// The map's entries for volumes that the server holds.
     Confirm(Vec<Confirmed>),
     /// Durably copy the missing needles of a sealed volume, then report it.
-    Fill {
+    Backfill {
         volume: VolumeId,
         epoch: Epoch,
         /// The size class of the contents that it stores.
@@ -128,15 +128,15 @@ pub enum ServerCommand {
         mixed: bool,
         move_options: Option<MoveOptions>,
     },
-    /// Delete a replica that has left the volume, if the members have theirs.
+    /// Delete the replica on a server that has left the volume, once the current members have their replicas.
     Release {
         volume: VolumeId,
-        /// The epoch in which it left.
+        /// The epoch in which the server left.
         epoch: Epoch,
         /// `None` if the volume has been dropped.
         members: Option<Vec<Peer>>,
     },
-    /// Delete the volume's objects up to this epoch.
+    /// Delete the volume's objects in the cold-tier bucket, up to this epoch.
     Purge { volume: VolumeId, epoch: Epoch },
     /// Persist the higher epoch and stop accepting appends.
     Seal {

@@ -32,7 +32,8 @@ use crate::state::NewVolume;
 pub use messages::{Confirmed, Report, ServerCommand, VolumeReport};
 pub use moves::MoveHistory;
 
-/// Purge orders are tracked under this epoch, because a release order may have the same one as they do.
+/// Placeholder epoch under which sent purge commands are tracked. Under their real epoch they could collide
+/// with a release command for the same volume.
 const PURGE_EPOCH: Epoch = Epoch(0);
 
 /// A server that has reported in the current term.
@@ -55,7 +56,7 @@ pub struct LiveNode {
     /// The volumes that it has reported.
     pub volumes: ReportedVolumes,
     /// Whether all parts of a full report have arrived on this stream.
-    pub complete: bool,
+    pub has_full_report: bool,
     /// The volumes listed so far by a multi-part full report. No volume is treated as missing until the last
     /// part arrives.
     full_report_ids: Option<HashSet<VolumeId>>,
@@ -65,14 +66,14 @@ pub struct LiveNode {
     instance: Option<u128>,
     /// The map version at which each volume was last confirmed to the server.
     confirmed: HashMap<VolumeId, u64>,
-    /// When a create, seal or fill command was last sent for each volume and epoch.
+    /// When a create, seal or backfill command was last sent for each volume and epoch.
     sent: HashMap<(VolumeId, Epoch), Duration>,
     /// When the server was first asked to create each volume.
     create_requested: HashMap<VolumeId, Duration>,
     /// `None` if the server does not support moves.
     pub tiering: Option<ServerTiering>,
     /// When it reported each recent release or purge as finished.
-    cleaned: HashMap<Cleanup, Duration>,
+    finished_cleanups: HashMap<Cleanup, Duration>,
 }
 
 impl LiveNode {
@@ -90,7 +91,7 @@ impl LiveNode {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailureReport {
     /// The server that reported the failure.
-    pub by: NodeId,
+    pub reporter: NodeId,
     /// The error message in its report.
     pub reason: String,
     /// When the report arrived.
@@ -130,7 +131,7 @@ pub enum ReportOutcome {
 #[derive(Debug, Default)]
 pub struct LiveState {
     /// When this term began or the leader last stalled. Heartbeat timeouts start no earlier.
-    since: Duration,
+    timeouts_start: Duration,
     nodes: BTreeMap<NodeId, LiveNode>,
     last_session: u64,
     /// Volumes that look healthy but failed for a writer, each with the time until which it does not count as
@@ -160,13 +161,13 @@ pub struct LiveState {
 impl LiveState {
     /// Resets the state at the start of a term.
     pub fn reset(&mut self, now: Duration) {
-        *self = Self { since: now, last_session: self.last_session, ..Self::default() };
+        *self = Self { timeouts_start: now, last_session: self.last_session, ..Self::default() };
     }
 
     /// Restarts all heartbeat timeouts after the leader itself has stalled, because heartbeats may still be
     /// in transit.
     pub fn restart_timeouts(&mut self, now: Duration) {
-        self.since = now;
+        self.timeouts_start = now;
     }
 
     /// Registers a new stream for a server, replacing any earlier one. Returns the session id.
@@ -180,11 +181,11 @@ impl LiveState {
             reserve_bytes: 0,
             disk_free_bytes: 0,
             total_bytes: 0,
-            volumes: ReportedVolumes::after(
+            volumes: ReportedVolumes::for_new_stream(
                 node,
                 self.nodes.remove(&node).map(|live_node| live_node.volumes),
             ),
-            complete: false,
+            has_full_report: false,
             full_report_ids: None,
             trusted_from: Duration::MAX,
             instance: None,
@@ -192,7 +193,7 @@ impl LiveState {
             sent: HashMap::new(),
             create_requested: HashMap::new(),
             tiering: None,
-            cleaned: HashMap::new(),
+            finished_cleanups: HashMap::new(),
         };
         self.nodes.insert(node, connected);
         self.suspicions.clear(node);
@@ -209,7 +210,7 @@ impl LiveState {
     }
 
     /// Whether a different process with the same server id is currently reporting.
-    pub fn is_taken(&self, node: NodeId, instance: Option<u128>, now: Duration) -> bool {
+    pub fn is_id_in_use(&self, node: NodeId, instance: Option<u128>, now: Duration) -> bool {
         self.nodes.get(&node).is_some_and(|live_node| {
             live_node.commands.is_some()
                 && now.saturating_sub(live_node.last_heartbeat) < HEARTBEAT_DISCONNECT_GRACE
@@ -252,17 +253,19 @@ impl LiveState {
         live_node.disk_free_bytes = report.free_bytes;
         live_node.total_bytes = report.total_bytes;
         live_node.tiering = report.tiering;
-        live_node.cleaned.retain(|_, at| now.saturating_sub(*at) < CLEANUP_RETENTION);
-        live_node.cleaned.extend(report.cleaned.into_iter().map(|cleanup| (cleanup, now)));
+        live_node.finished_cleanups.retain(|_, at| now.saturating_sub(*at) < CLEANUP_RETENTION);
+        live_node
+            .finished_cleanups
+            .extend(report.finished_cleanups.into_iter().map(|cleanup| (cleanup, now)));
         if report.full {
             live_node.full_report_ids = Some(HashSet::new());
         }
-        if let Some(listed) = &mut live_node.full_report_ids {
-            listed.extend(report.volumes.iter().map(|volume| volume.id));
+        if let Some(reported_ids) = &mut live_node.full_report_ids {
+            reported_ids.extend(report.volumes.iter().map(|volume| volume.id));
         }
         // The first full report does not count as a change, because a server is not evaluated until that
-        // report is complete. `complete` is unsuitable here: it is also cleared when a confirmation does not
-        // fit in the queue.
+        // report is complete. `has_full_report` is unsuitable here: it is also cleared when a confirmation
+        // does not fit in the queue.
         let track_changes = live_node.trusted_from < Duration::MAX;
         for mut volume in report.volumes {
             let id = volume.id;
@@ -276,35 +279,35 @@ impl LiveState {
         let mut removed = report.removed;
         removed.retain(|id| live_node.volumes.remove(*id));
         if !report.partial
-            && let Some(listed) = live_node.full_report_ids.take()
+            && let Some(reported_ids) = live_node.full_report_ids.take()
         {
-            removed.extend(live_node.volumes.retain_listed(&listed));
-            live_node.complete = true;
+            removed.extend(live_node.volumes.retain_listed(&reported_ids));
+            live_node.has_full_report = true;
         }
         for id in &removed {
             live_node.confirmed.remove(id);
         }
         self.changed_volumes.extend(removed.into_iter().filter(|_| track_changes));
-        if live_node.complete && !report.partial {
+        if live_node.has_full_report && !report.partial {
             live_node.trusted_from = live_node.trusted_from.min(now + HEARTBEAT_DISCONNECT_GRACE);
         }
         let is_in_sync = match report.partial {
-            true => live_node.complete || live_node.full_report_ids.is_some(),
-            false => live_node.complete && live_node.volumes.digest() == report.digest,
+            true => live_node.has_full_report || live_node.full_report_ids.is_some(),
+            false => live_node.has_full_report && live_node.volumes.digest() == report.digest,
         };
         let outcome = if is_in_sync { ReportOutcome::Accepted } else { ReportOutcome::NeedFullReport };
         for (node, volume, reason) in failures {
             // The failure of a volume that has worked before does not predict that a new one will fail.
-            let has_worked = self.has_worked(volume);
-            if let Some(class) = self.at_risk.remove(&volume).filter(|_| !has_worked) {
+            let has_stored_needles = self.has_stored_needles(volume);
+            if let Some(class) = self.at_risk.remove(&volume).filter(|_| !has_stored_needles) {
                 self.growth_backoffs.record_failure(class, GROWTH_BACKOFF, now);
             }
-            if is_trusted && !has_worked {
+            if is_trusted && !has_stored_needles {
                 self.pair_backoffs.record_failure(pair(report.node, node), PAIR_BACKOFF, now);
             }
             if is_trusted {
                 self.suspicions.record_failure(report.node, node, now);
-                self.failure_reports.insert(node, FailureReport { by: report.node, reason, at: now });
+                self.failure_reports.insert(node, FailureReport { reporter: report.node, reason, at: now });
             }
         }
         outcome
@@ -322,7 +325,7 @@ impl LiveState {
     }
 
     /// Whether every server that holds the volume has reported needles in it.
-    fn has_worked(&self, volume: VolumeId) -> bool {
+    fn has_stored_needles(&self, volume: VolumeId) -> bool {
         self.nodes
             .values()
             .filter_map(|live_node| live_node.volumes.get(volume))
@@ -415,11 +418,11 @@ impl LiveState {
         self.confirmed_version = self.confirmed_version.max(version);
     }
 
-    /// Whether a server has been sent a volume's entry at map version `changed` or later.
-    pub fn was_confirmed(&self, node: NodeId, volume: VolumeId, changed: u64) -> bool {
+    /// Whether a server has been sent a volume's entry as of this map `version` or a later one.
+    pub fn was_confirmed(&self, node: NodeId, volume: VolumeId, version: u64) -> bool {
         self.nodes
             .get(&node)
-            .is_some_and(|live_node| live_node.confirmed.get(&volume).is_some_and(|at| *at >= changed))
+            .is_some_and(|live_node| live_node.confirmed.get(&volume).is_some_and(|at| *at >= version))
     }
 
     pub fn node(&self, node: NodeId) -> Option<&LiveNode> {
@@ -429,14 +432,16 @@ impl LiveState {
     /// Whether a server is considered alive. No server counts as dead until a full timeout has passed in this
     /// term.
     pub fn alive(&self, node: NodeId, now: Duration) -> bool {
-        let last_heartbeat =
-            self.nodes.get(&node).map_or(self.since, |live_node| live_node.last_heartbeat.max(self.since));
+        let last_heartbeat = self
+            .nodes
+            .get(&node)
+            .map_or(self.timeouts_start, |live_node| live_node.last_heartbeat.max(self.timeouts_start));
         now.saturating_sub(last_heartbeat) < HEARTBEAT_TIMEOUT
     }
 
     /// Whether a server is alive and has sent a complete full report.
     pub fn is_reporting(&self, node: NodeId, now: Duration) -> bool {
-        self.nodes.get(&node).is_some_and(|live_node| live_node.complete) && self.alive(node, now)
+        self.nodes.get(&node).is_some_and(|live_node| live_node.has_full_report) && self.alive(node, now)
     }
 
     /// Whether a server has reported a volume, even if the server is now dead.
@@ -471,7 +476,7 @@ impl LiveState {
     /// Whether a command for this volume and epoch may be sent, or resent, to a connected server.
     pub fn is_command_due(&self, node: NodeId, volume: VolumeId, epoch: Epoch, now: Duration) -> bool {
         self.nodes.get(&node).is_some_and(|live_node| {
-            live_node.complete
+            live_node.has_full_report
                 && live_node.commands.is_some()
                 && live_node
                     .sent
@@ -491,13 +496,13 @@ impl LiveState {
         if let ServerCommand::Create { volume, epoch, .. }
         | ServerCommand::Seal { volume, epoch }
         | ServerCommand::Release { volume, epoch, .. }
-        | ServerCommand::Fill { volume, epoch, .. } = &command
+        | ServerCommand::Backfill { volume, epoch, .. } = &command
         {
             live_node.sent.retain(|_, at| now.saturating_sub(*at) < COMMAND_RESEND_INTERVAL);
             live_node.sent.insert((*volume, *epoch), now);
         }
-        if let ServerCommand::Fill { volume, epoch, move_options: Some(_), .. } = &command {
-            self.moves.order(*volume, *epoch, now);
+        if let ServerCommand::Backfill { volume, epoch, move_options: Some(_), .. } = &command {
+            self.moves.record_copy_request(*volume, *epoch, now);
         }
         if let ServerCommand::Purge { volume, .. } = &command {
             live_node.sent.insert((*volume, PURGE_EPOCH), now);
@@ -511,7 +516,9 @@ impl LiveState {
             self.seals.insert(*volume, now);
         }
         let confirms: Vec<(VolumeId, u64)> = match &command {
-            ServerCommand::Confirm(volumes) => volumes.iter().map(|c| (c.volume, c.changed)).collect(),
+            ServerCommand::Confirm(volumes) => {
+                volumes.iter().map(|c| (c.volume, c.changed_version)).collect()
+            }
             _ => Vec::new(),
         };
         if let Some(commands) = &live_node.commands
@@ -520,7 +527,7 @@ impl LiveState {
             tracing::debug!(%node, %error, "volume server command queue full");
             if !confirms.is_empty() {
                 // Only a full report causes confirmations to be resent, so request one at the next heartbeat.
-                live_node.complete = false;
+                live_node.has_full_report = false;
                 live_node.confirmed.clear();
             }
             return;

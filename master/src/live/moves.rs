@@ -10,13 +10,13 @@ use crate::limits::{MOVE_RETRY, MOVE_RETRY_MAX};
 /// What the leader remembers of recent moves.
 #[derive(Debug, Default)]
 pub struct MoveHistory {
-    /// Directories that passed `pressure_percent` and are not yet down to `relief_percent`.
+    /// Directories whose usage exceeded `pressure_percent` and has not yet fallen to `relief_percent`.
     pub pressured: BTreeSet<NodeId>,
     /// Why no move can start, if not all masters support them.
     pub version_problem: Option<String>,
     delays: HashMap<VolumeId, Delay>,
-    /// The epoch of each volume's latest copy, and when it was first ordered.
-    ordered: HashMap<VolumeId, (Epoch, Duration)>,
+    /// The epoch of each volume's latest copy, and when it was first requested.
+    copy_requests: HashMap<VolumeId, (Epoch, Duration)>,
 }
 
 #[derive(Debug)]
@@ -28,40 +28,40 @@ struct Delay {
 
 impl MoveHistory {
     /// Delays the volume's next copy, twice as long as after its last failure.
-    pub fn failed(&mut self, volume: VolumeId, reason: String, now: Duration) {
+    pub fn record_failure(&mut self, volume: VolumeId, reason: String, now: Duration) {
         let length =
             self.delays.get(&volume).map_or(MOVE_RETRY, |delay| MOVE_RETRY_MAX.min(delay.length * 2));
         self.delay(volume, length, reason, now);
     }
 
     /// Keeps the planner from starting the same move again at once.
-    pub fn cancelled(&mut self, volume: VolumeId, now: Duration) {
+    pub fn record_cancellation(&mut self, volume: VolumeId, now: Duration) {
         self.delay(volume, MOVE_RETRY_MAX, "an operator cancelled its move".to_owned(), now);
     }
 
     fn delay(&mut self, volume: VolumeId, length: Duration, reason: String, now: Duration) {
-        self.ordered.remove(&volume);
+        self.copy_requests.remove(&volume);
         self.delays.retain(|_, delay| now < delay.until + MOVE_RETRY_MAX);
         self.delays.insert(volume, Delay { length, until: now + length, reason });
     }
 
     pub fn clear(&mut self, volume: VolumeId) {
         self.delays.remove(&volume);
-        self.ordered.remove(&volume);
+        self.copy_requests.remove(&volume);
     }
 
-    pub(super) fn order(&mut self, volume: VolumeId, epoch: Epoch, now: Duration) {
-        let first = self.first_ordered(volume, epoch).unwrap_or(now);
-        self.ordered.insert(volume, (epoch, first));
+    pub(super) fn record_copy_request(&mut self, volume: VolumeId, epoch: Epoch, now: Duration) {
+        let first = self.copy_requested_at(volume, epoch).unwrap_or(now);
+        self.copy_requests.insert(volume, (epoch, first));
     }
 
-    /// When the copy of this epoch was first ordered.
-    pub fn first_ordered(&self, volume: VolumeId, epoch: Epoch) -> Option<Duration> {
-        self.ordered.get(&volume).filter(|(known, _)| *known == epoch).map(|(_, at)| *at)
+    /// When the copy of this epoch was first requested.
+    pub fn copy_requested_at(&self, volume: VolumeId, epoch: Epoch) -> Option<Duration> {
+        self.copy_requests.get(&volume).filter(|(known, _)| *known == epoch).map(|(_, at)| *at)
     }
 
     /// Why the volume must not be copied yet.
-    pub fn delayed(&self, volume: VolumeId, now: Duration) -> Option<&str> {
+    pub fn delay_reason(&self, volume: VolumeId, now: Duration) -> Option<&str> {
         self.delays.get(&volume).filter(|delay| now < delay.until).map(|delay| delay.reason.as_str())
     }
 }

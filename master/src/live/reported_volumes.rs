@@ -30,7 +30,7 @@ pub struct ReportedVolumes {
 impl VolumeReport {
     /// Whether the replica has no known problem.
     pub fn is_healthy(&self) -> bool {
-        !self.incomplete && !self.filling && !self.needs_rebuild()
+        !self.incomplete && !self.backfilling && !self.needs_rebuild()
     }
 
     /// Whether the replica is unwritable or corrupt, so that it must be rebuilt here or on another server.
@@ -69,7 +69,7 @@ impl ReportedVolumes {
     }
 
     /// Creates the set for a new stream. `before` is the set from the server's previous stream.
-    pub fn after(node: NodeId, before: Option<Self>) -> Self {
+    pub fn for_new_stream(node: NodeId, before: Option<Self>) -> Self {
         let Some(Self { volumes: mut previous, previous: unconfirmed, rolled_back, .. }) = before else {
             return Self::new(node);
         };
@@ -86,10 +86,10 @@ impl ReportedVolumes {
         let id = report.id;
         self.highest = self.highest.max(id);
         let is_own_fault = report.failed_replica.is_none_or(|failed| failed == self.node);
-        let has_failed = report.read_only_reason.is_some() && is_own_fault && !report.filling;
+        let has_failed = report.read_only_reason.is_some() && is_own_fault && !report.backfilling;
         let health =
             |report: &VolumeReport| (report.is_healthy(), report.has_corrupt_needles(), report.names_digest);
-        let now = health(&report);
+        let new_health = health(&report);
         set_membership(&mut self.failed, id, has_failed);
         set_membership(&mut self.empty, id, report.is_empty());
         if let Some(previous) = self.previous.get(&id).filter(|previous| report.has_shrunk(previous))
@@ -104,7 +104,7 @@ impl ReportedVolumes {
         self.digest = self.digest.wrapping_add(report.digest());
         let before = self.volumes.insert(id, report);
         self.digest = self.digest.wrapping_sub(before.as_ref().map_or(0, VolumeReport::digest));
-        before.is_none_or(|before| health(&before) != now)
+        before.is_none_or(|before| health(&before) != new_health)
     }
 
     /// Removes a volume and returns whether it was present.
@@ -118,13 +118,14 @@ impl ReportedVolumes {
     }
 
     /// Removes the volumes that a full report did not list, and returns their ids.
-    pub fn retain_listed(&mut self, listed: &HashSet<VolumeId>) -> Vec<VolumeId> {
-        let removed: Vec<VolumeId> = self.volumes.keys().copied().filter(|id| !listed.contains(id)).collect();
+    pub fn retain_listed(&mut self, reported_ids: &HashSet<VolumeId>) -> Vec<VolumeId> {
+        let removed: Vec<VolumeId> =
+            self.volumes.keys().copied().filter(|id| !reported_ids.contains(id)).collect();
         for id in &removed {
             self.remove(*id);
         }
         self.previous = HashMap::new();
-        self.rolled_back.retain(|id| listed.contains(id));
+        self.rolled_back.retain(|id| reported_ids.contains(id));
         removed
     }
 
@@ -196,24 +197,24 @@ mod tests {
         let flags = (any::<bool>(), any::<bool>(), any::<bool>());
         let numbers = (0u64..3, 0u64..2, 0u32..2);
         (0u32..6, numbers, flags, 0u128..3).prop_map(|(id, (epoch, needles, damaged), flags, failed)| {
-            let (filling, incomplete, read_only) = flags;
+            let (backfilling, incomplete, read_only) = flags;
             VolumeReport {
                 id: VolumeId(id),
                 epoch: Epoch(epoch),
                 state: if epoch == 2 { VolumeState::Sealed } else { VolumeState::Writable },
                 read_only_reason: read_only.then(|| "a fault".to_owned()),
                 needles,
-                filling,
+                backfilling,
                 incomplete,
                 failed_replica: (failed > 0).then(|| NodeId::from_random(failed)),
                 damaged,
                 names_digest: (epoch == 2).then_some(needles),
-                ..copy(64)
+                ..replica_report(64)
             }
         })
     }
 
-    fn copy(size_bytes: u64) -> VolumeReport {
+    fn replica_report(size_bytes: u64) -> VolumeReport {
         VolumeReport {
             id: VolumeId(7),
             epoch: Epoch(1),
@@ -223,10 +224,10 @@ mod tests {
             size_bytes,
             needles: size_bytes / 100,
             garbage_bytes: 0,
-            filling: false,
+            backfilling: false,
             incomplete: false,
-            fill_problem: None,
-            fill_failures: 0,
+            backfill_problem: None,
+            backfill_failures: 0,
             failed_replica: None,
             damaged: 0,
             first_damaged: 0,
@@ -241,25 +242,32 @@ mod tests {
     fn shrunken_writable_replica_is_marked_rolled_back() {
         let (node, id) = (NodeId::from_random(1), VolumeId(7));
         let cases = [
-            ("shorter", copy(900), true),
-            ("unchanged", copy(1000), false),
-            ("longer", copy(1100), false),
-            ("sealed, and compacted since", VolumeReport { state: VolumeState::Sealed, ..copy(900) }, false),
-            ("reported as incomplete", VolumeReport { incomplete: true, ..copy(900) }, false),
+            ("shorter", replica_report(900), true),
+            ("unchanged", replica_report(1000), false),
+            ("longer", replica_report(1100), false),
+            (
+                "sealed, and compacted since",
+                VolumeReport { state: VolumeState::Sealed, ..replica_report(900) },
+                false,
+            ),
+            ("reported as incomplete", VolumeReport { incomplete: true, ..replica_report(900) }, false),
         ];
-        for (what, now, is_rolled_back) in cases {
-            let mut held = ReportedVolumes::new(node);
-            held.put(copy(1000));
+        for (what, new_report, is_rolled_back) in cases {
+            let mut reported = ReportedVolumes::new(node);
+            reported.put(replica_report(1000));
             // The second stream ends without any report.
-            let mut held = ReportedVolumes::after(node, Some(ReportedVolumes::after(node, Some(held))));
-            held.put(now.clone());
-            assert_eq!(held.is_rolled_back(id), is_rolled_back, "{what}");
-            held.retain_listed(&HashSet::from([id]));
-            let mut held = ReportedVolumes::after(node, Some(held));
-            held.put(now);
-            assert_eq!(held.is_rolled_back(id), is_rolled_back, "{what}, after another report");
-            assert_eq!(held.clear_rollback(id).is_some(), is_rolled_back, "{what}");
-            assert!(!held.is_rolled_back(id), "{what}, after the repair");
+            let mut reported = ReportedVolumes::for_new_stream(
+                node,
+                Some(ReportedVolumes::for_new_stream(node, Some(reported))),
+            );
+            reported.put(new_report.clone());
+            assert_eq!(reported.is_rolled_back(id), is_rolled_back, "{what}");
+            reported.retain_listed(&HashSet::from([id]));
+            let mut reported = ReportedVolumes::for_new_stream(node, Some(reported));
+            reported.put(new_report);
+            assert_eq!(reported.is_rolled_back(id), is_rolled_back, "{what}, after another report");
+            assert_eq!(reported.clear_rollback(id).is_some(), is_rolled_back, "{what}");
+            assert!(!reported.is_rolled_back(id), "{what}, after the repair");
         }
     }
 
@@ -269,31 +277,31 @@ mod tests {
             events in prop::collection::vec((any_report(), 0u8..4), 0..60),
         ) {
             let node = NodeId::from_random(1);
-            let mut held = ReportedVolumes::new(node);
+            let mut reported = ReportedVolumes::new(node);
             for (report, what) in events {
                 let id = report.id;
-                let before = held.get(id).cloned();
+                let before = reported.get(id).cloned();
                 match what {
-                    0 => prop_assert_eq!(held.remove(id), before.is_some()),
+                    0 => prop_assert_eq!(reported.remove(id), before.is_some()),
                     1 => {
-                        let others: HashSet<VolumeId> = held.volumes.keys().copied().filter(|other| *other != id).collect();
-                        prop_assert_eq!(held.retain_listed(&others).len(), usize::from(before.is_some()));
+                        let others: HashSet<VolumeId> = reported.volumes.keys().copied().filter(|other| *other != id).collect();
+                        prop_assert_eq!(reported.retain_listed(&others).len(), usize::from(before.is_some()));
                     }
                     _ => {
                         let has_changed = before.is_none_or(|before| {
                             before.is_healthy() != report.is_healthy() || before.names_digest != report.names_digest
                         });
-                        prop_assert_eq!(held.put(report), has_changed);
+                        prop_assert_eq!(reported.put(report), has_changed);
                     }
                 }
-                let all = || held.volumes.values();
+                let all = || reported.volumes.values();
                 let is_fault = |v: &&VolumeReport| {
-                    v.read_only_reason.is_some() && v.failed_replica.is_none_or(|failed| failed == node) && !v.filling
+                    v.read_only_reason.is_some() && v.failed_replica.is_none_or(|failed| failed == node) && !v.backfilling
                 };
                 let failed: BTreeSet<VolumeId> = all().filter(is_fault).map(|v| v.id).collect();
                 let empty: BTreeSet<VolumeId> = all().filter(|v| v.is_empty()).map(|v| v.id).collect();
-                prop_assert_eq!(held.digest(), volumes_digest(all().map(|v| (v.id, v.epoch, v.state))));
-                prop_assert_eq!((&held.failed, &held.empty), (&failed, &empty));
+                prop_assert_eq!(reported.digest(), volumes_digest(all().map(|v| (v.id, v.epoch, v.state))));
+                prop_assert_eq!((&reported.failed, &reported.empty), (&failed, &empty));
             }
         }
     }

@@ -53,13 +53,13 @@ impl Period {
 }
 
 impl Suspicions {
-    /// Records that `by` reported a failure of `node`.
-    pub fn record_failure(&mut self, by: NodeId, node: NodeId, now: Duration) {
+    /// Records that `accuser` reported a failure of `node`.
+    pub fn record_failure(&mut self, accuser: NodeId, node: NodeId, now: Duration) {
         self.accused.retain(|_, accusers| {
             accusers.retain(|_, until| *until > now);
             !accusers.is_empty()
         });
-        self.accused.entry(node).or_default().insert(by, now + NODE_SUSPICION_PERIOD);
+        self.accused.entry(node).or_default().insert(accuser, now + NODE_SUSPICION_PERIOD);
         self.reevaluate(now);
     }
 
@@ -139,7 +139,7 @@ mod tests {
         NodeId::from_random(n)
     }
 
-    fn is_suspected(suspicions: &Suspicions, now: Duration) -> Vec<u128> {
+    fn suspected_servers(suspicions: &Suspicions, now: Duration) -> Vec<u128> {
         (1..=3).filter(|n| suspicions.is_suspected(node(*n), now)).collect()
     }
 
@@ -147,11 +147,11 @@ mod tests {
     fn partitioned_server_is_suspected_regardless_of_order() {
         let mut suspicions = Suspicions::default();
         suspicions.record_failure(node(1), node(2), NOW);
-        assert_eq!(is_suspected(&suspicions, NOW), [2], "only one report so far");
+        assert_eq!(suspected_servers(&suspicions, NOW), [2], "only one report so far");
         suspicions.record_failure(node(1), node(3), NOW);
         suspicions.record_failure(node(2), node(1), NOW);
         suspicions.record_failure(node(3), node(1), NOW);
-        assert_eq!(is_suspected(&suspicions, NOW), [1]);
+        assert_eq!(suspected_servers(&suspicions, NOW), [1]);
     }
 
     #[test]
@@ -159,7 +159,7 @@ mod tests {
         let mut suspicions = Suspicions::default();
         suspicions.record_failure(node(1), node(2), NOW);
         suspicions.record_failure(node(2), node(1), NOW);
-        assert_eq!(is_suspected(&suspicions, NOW), [1, 2]);
+        assert_eq!(suspected_servers(&suspicions, NOW), [1, 2]);
     }
 
     #[test]
@@ -167,17 +167,17 @@ mod tests {
         let mut suspicions = Suspicions::default();
         suspicions.record_failure(node(1), node(2), NOW);
         let cleared = NOW + NODE_SUSPICION_PERIOD;
-        assert_eq!(is_suspected(&suspicions, cleared), [0; 0]);
+        assert_eq!(suspected_servers(&suspicions, cleared), [0; 0]);
         suspicions.record_failure(node(3), node(2), cleared);
         assert_eq!(
-            (is_suspected(&suspicions, cleared), suspicions.accuser_count(node(2), cleared)),
+            (suspected_servers(&suspicions, cleared), suspicions.accuser_count(node(2), cleared)),
             (vec![2], 1)
         );
         suspicions.clear(node(2));
-        assert_eq!(is_suspected(&suspicions, cleared), [0; 0]);
+        assert_eq!(suspected_servers(&suspicions, cleared), [0; 0]);
         suspicions.record_failure(node(1), node(2), cleared);
         suspicions.clear(node(1));
-        assert_eq!(is_suspected(&suspicions, cleared), [0; 0]);
+        assert_eq!(suspected_servers(&suspicions, cleared), [0; 0]);
     }
 
     /// Has the other servers accuse server 1, and returns how long it is suspected.
@@ -187,12 +187,12 @@ mod tests {
         suspicions.record_failure(node(1), node(3), now);
         suspicions.record_failure(node(2), node(1), now);
         suspicions.record_failure(node(3), node(1), now);
-        assert_eq!(is_suspected(suspicions, now), [1]);
+        assert_eq!(suspected_servers(suspicions, now), [1]);
         let second = Duration::from_secs(1);
         let cleared =
             (1..).map(|n| now + second * n).find(|at| !suspicions.is_suspected(node(1), *at)).unwrap();
         assert_eq!(
-            is_suspected(suspicions, cleared),
+            suspected_servers(suspicions, cleared),
             [0; 0],
             "the other servers are not suspected for longer"
         );
@@ -202,18 +202,18 @@ mod tests {
     #[test]
     fn repeated_failures_lengthen_suspicion() {
         let mut suspicions = Suspicions::default();
-        let (mut now, mut suspensions) = (NOW, 0);
+        let (mut now, mut suspicion_count) = (NOW, 0);
         let mut periods = Vec::new();
         // Simulate one day of a server that can reach the masters but no other server.
         while now < NOW + Duration::from_secs(24 * 3600) {
             let period = period(&mut suspicions, now);
             periods.push(period);
             now += period + Duration::from_secs(1);
-            suspensions += 1;
+            suspicion_count += 1;
         }
         assert_eq!(periods[..4], [1, 2, 4, 8].map(|n| NODE_SUSPICION_PERIOD * n));
         assert_eq!(periods.last(), Some(&NODE_SUSPECTED_MAX));
-        assert!(suspensions < 60, "the server gets new volumes {suspensions} times a day");
+        assert!(suspicion_count < 60, "the server gets new volumes {suspicion_count} times a day");
         // After two healthy periods, the next one is half as long. Eventually it resets to the minimum.
         now += NODE_SUSPECTED_MAX * 2;
         assert_eq!(period(&mut suspicions, now), NODE_SUSPECTED_MAX / 2);

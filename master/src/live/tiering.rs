@@ -25,7 +25,8 @@ impl LiveState {
         process(one).is_some() && process(one) == process(other)
     }
 
-    /// Number of reporting servers that are further directories of some process.
+    /// Number of reporting servers beyond the first of each process. A process with three tier directories
+    /// contributes two.
     pub fn extra_directories(&self) -> usize {
         let tierings = self.nodes.values().filter_map(|live_node| live_node.tiering.as_ref());
         let processes: Vec<u128> =
@@ -33,12 +34,12 @@ impl LiveState {
         processes.len() - processes.iter().collect::<BTreeSet<_>>().len()
     }
 
-    /// Whether the server recently reported this order as finished.
-    pub fn has_cleaned(&self, node: NodeId, cleanup: Cleanup) -> bool {
-        self.nodes.get(&node).is_some_and(|live_node| live_node.cleaned.contains_key(&cleanup))
+    /// Whether the server recently reported this command as finished.
+    pub fn has_finished_cleanup(&self, node: NodeId, cleanup: Cleanup) -> bool {
+        self.nodes.get(&node).is_some_and(|live_node| live_node.finished_cleanups.contains_key(&cleanup))
     }
 
-    /// Whether a purge order may be sent, or resent, to a server.
+    /// Whether a purge command may be sent, or resent, to a server.
     pub fn is_purge_due(&self, node: NodeId, volume: VolumeId, now: Duration) -> bool {
         self.is_command_due(node, volume, PURGE_EPOCH, now)
     }

@@ -27,13 +27,13 @@ pub enum SkipReason {
     ClassMismatch,
     /// The volume must be sealed before it can be merged.
     #[error("the volume is writable; seal it with `hay volume seal` and try again")]
-    Open,
+    Writable,
     /// A repair is about to change its members.
     #[error("the volume is being repaired; try again when the repair has finished")]
     Repairing,
     /// It already has the maximum number of members.
     #[error("the volume already has the maximum number of replicas")]
-    Full,
+    TooManyReplicas,
 }
 
 /// The adoption of one volume.
@@ -124,7 +124,7 @@ fn holders<'a>(view: &View<'a>, is_wanted: impl Fn(NodeId, &VolumeReport) -> boo
 }
 
 /// The reported volumes that are unknown to these masters.
-pub fn unknown(view: &View<'_>) -> Vec<VolumeId> {
+pub fn unknown_volumes(view: &View<'_>) -> Vec<VolumeId> {
     // Avoid the scan on every status request, because servers may hold hundreds of thousands of volumes.
     if view.state.skipped_ids.is_empty() && skip_ids(view).is_none() {
         return Vec::new();
@@ -141,7 +141,7 @@ fn is_missing_member(view: &View<'_>, node: NodeId, report: &VolumeReport) -> bo
         let is_sound = replica_states.iter().any(ReplicaState::is_sound);
         match volume.state {
             VolumeState::Sealed => {
-                view.state.fills(report.id).next().is_none()
+                view.state.backfills(report.id).next().is_none()
                     && (!is_sound || volume.members.len() < usize::from(volume.class.replicas))
             }
             // No member is left to seal it, and this replica shows that it was already sealed.
@@ -160,18 +160,18 @@ fn is_missing_member(view: &View<'_>, node: NodeId, report: &VolumeReport) -> bo
         })
 }
 
-/// Whether the replica shows that the volume was sealed. Only sealed volumes are repaired, so `filling`
+/// Whether the replica shows that the volume was sealed. Only sealed volumes are repaired, so `backfilling`
 /// counts too.
 fn has_seen_seal(report: &VolumeReport) -> bool {
-    report.state == VolumeState::Sealed || report.filling
+    report.state == VolumeState::Sealed || report.backfilling
 }
 
 /// Plans the adoption of all reported volumes and replicas that are missing from the map.
 pub fn adoptions(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
-    let wanted =
+    let is_adoptable =
         |node, report: &VolumeReport| is_unknown(view.state, report) || is_missing_member(view, node, report);
-    for (id, holders) in holders(view, wanted) {
+    for (id, holders) in holders(view, is_adoptable) {
         match adoption(view, id, holders) {
             Ok(adoption) => plan.adopted.push(adoption),
             Err(reason) => plan.skipped.push((id, reason)),
@@ -207,14 +207,14 @@ fn merge(view: &View<'_>, id: VolumeId, holders: &[(NodeId, &VolumeReport)]) -> 
         return Err(SkipReason::ClassMismatch);
     }
     if volume.state != VolumeState::Sealed {
-        return Err(SkipReason::Open);
+        return Err(SkipReason::Writable);
     }
-    if view.state.fills(id).next().is_some() {
+    if view.state.backfills(id).next().is_some() {
         return Err(SkipReason::Repairing);
     }
     let free_slots = REPLICAS_MAX.saturating_sub(volume.members.len());
     if free_slots == 0 {
-        return Err(SkipReason::Full);
+        return Err(SkipReason::TooManyReplicas);
     }
     let command = Command::AdoptMixed {
         volume: id,
@@ -247,16 +247,17 @@ fn adoption(
         // volume or has lost its data.
         holders.retain(|(_, report)| report.needles > 0);
     }
-    holders
-        .sort_by_key(|(node, report)| (report.filling, Reverse(report.epoch), !report.is_healthy(), *node));
+    holders.sort_by_key(|(node, report)| {
+        (report.backfilling, Reverse(report.epoch), !report.is_healthy(), *node)
+    });
     let classes: BTreeSet<SizeClass> = holders.iter().map(|(_, report)| report.class).collect();
     let (Some(size), 1) = (classes.first().copied(), classes.len()) else {
         return Err(SkipReason::ClassMismatch);
     };
-    let first = holders.first().map(|(_, report)| (report.filling, report.epoch));
-    let is_current = |report: &VolumeReport| Some((report.filling, report.epoch)) == first;
-    let highest = holders.iter().filter(|(_, report)| is_current(report)).count();
-    let replicas = highest.clamp(usize::from(view.state.configuration.replicas).max(1), REPLICAS_MAX);
+    let best = holders.first().map(|(_, report)| (report.backfilling, report.epoch));
+    let is_current = |report: &VolumeReport| Some((report.backfilling, report.epoch)) == best;
+    let current_holders = holders.iter().filter(|(_, report)| is_current(report)).count();
+    let replicas = current_holders.clamp(usize::from(view.state.configuration.replicas).max(1), REPLICAS_MAX);
     let mut chosen: Vec<(NodeId, &VolumeReport)> = Vec::new();
     for (node, report) in &holders {
         let has_healthy = chosen.iter().any(|(_, report)| report.is_healthy());
@@ -265,18 +266,18 @@ fn adoption(
         }
     }
     chosen.truncate(REPLICAS_MAX);
-    let wanted = u8::try_from(replicas).unwrap_or(u8::MAX);
+    let target_replicas = u8::try_from(replicas).unwrap_or(u8::MAX);
     let epoch = holders.iter().map(|(_, report)| report.epoch).max().unwrap_or_default();
     let is_sealed = holders.iter().any(|(_, report)| has_seen_seal(report));
     let nodes = chosen.iter().map(|(node, _)| *node).collect();
     let existing = view.state.volumes.get(&id);
     // Replicas that differ could be two volumes with the same id, so mark the volume as mixed.
     let command = match existing.is_none() && have_same_needles(&chosen) {
-        true => Command::Adopt { volume: id, size, replicas: wanted, epoch, is_sealed, nodes },
-        false => Command::AdoptMixed { volume: id, size, replicas: wanted, epoch, is_sealed, nodes },
+        true => Command::Adopt { volume: id, size, replicas: target_replicas, epoch, is_sealed, nodes },
+        false => Command::AdoptMixed { volume: id, size, replicas: target_replicas, epoch, is_sealed, nodes },
     };
     let present = existing.map_or(0, |volume| {
-        replica_states(view, id, volume).iter().filter(|replica| replica.counts()).count()
+        replica_states(view, id, volume).iter().filter(|replica| replica.counts_as_replica()).count()
     });
     Ok(Adoption {
         volume: id,
@@ -289,17 +290,17 @@ fn adoption(
 }
 
 /// Whether all replicas report the same needle digest and count. True for a single replica.
-fn have_same_needles(replica_states: &[(NodeId, &VolumeReport)]) -> bool {
+fn have_same_needles(replicas: &[(NodeId, &VolumeReport)]) -> bool {
     let names_digest = |(_, report): &(NodeId, &VolumeReport)| {
         report.names_digest.map(|names_digest| (names_digest, report.needles))
     };
-    let all: BTreeSet<_> = replica_states.iter().map(names_digest).collect();
-    replica_states.len() == 1 || all.len() == 1 && !all.contains(&None)
+    let all: BTreeSet<_> = replicas.iter().map(names_digest).collect();
+    replicas.len() == 1 || all.len() == 1 && !all.contains(&None)
 }
 
 /// Empty volumes whose id another server holds with data. These masters assigned the id before hearing from
 /// that server. Such volumes are sealed and then dropped like any empty volume.
-pub(super) fn disputed<'a>(view: &View<'a>) -> impl Iterator<Item = (VolumeId, &'a Volume)> {
+pub(super) fn empty_duplicates<'a>(view: &View<'a>) -> impl Iterator<Item = (VolumeId, &'a Volume)> {
     let is_droppable =
         |(id, volume): &(VolumeId, &Volume)| view.writable(*id, volume) && view.is_empty(*id, volume);
     duplicate_ids(view).into_iter().filter(is_droppable)

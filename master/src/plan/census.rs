@@ -1,4 +1,7 @@
 //! Counts the open volumes by server and size class, for placement decisions.
+//!
+//! A volume is *ready* if it is writable or being created, has space, and is not being avoided after a failed
+//! write. It is *active* as long as it is neither full nor being sealed and its servers are alive.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +32,7 @@ impl Census {
         for (id, volume) in view.state.open_volumes() {
             let Some(primary) = volume.members.first() else { continue };
             let nodes: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
-            let fill = view.fill_level(id, volume);
+            let fullness = view.fill_level(id, volume);
             let all_alive = nodes.iter().all(|node| view.live.alive(*node, view.now));
             let all_available = nodes.iter().all(|node| is_available(*node));
             let is_usable = match volume.state {
@@ -37,14 +40,14 @@ impl Census {
                 VolumeState::Writable | VolumeState::Sealed => view.writable(id, volume) && all_available,
             };
             // One full member makes appends fail, even if the others have space.
-            let has_space = fill == FillLevel::Normal && nodes.iter().all(|node| view.has_space(*node));
+            let has_space = fullness == FillLevel::Normal && nodes.iter().all(|node| view.has_space(*node));
             let is_ready = is_usable && has_space && !view.live.is_avoided(id, view.now);
             let count = census.counts.entry((primary.node, volume.class.size)).or_default();
             count.ready += usize::from(is_ready);
             // A volume with a dead member may become writable again, but must not block the creation of
             // others meanwhile.
             count.all +=
-                usize::from(fill != FillLevel::Full && view.state.sealing(id).is_none() && all_alive);
+                usize::from(fullness != FillLevel::Full && view.state.sealing(id).is_none() && all_alive);
             if is_ready {
                 census.ready.push((volume.class.size, nodes));
             }

@@ -1,36 +1,36 @@
-//! Orders the deletion of what moves have left behind: the replicas of former members, and then their
-//! objects.
+//! Deletes the old data of moved volumes. A *release* deletes the replica on a former member. A *purge*
+//! deletes a volume's objects from the bucket, after its releases.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::tiers::{BUCKET_LABEL, Cleanup, CleanupKind};
 
 use super::actions::Plan;
-use super::moves::is_in;
+use super::moves::is_in_tier;
 use super::replicas::has_sealed;
 use super::view::View;
 use crate::live::ServerCommand;
-use crate::state::{Command, MoveStep, Pending};
+use crate::state::{Command, MoveStep, PendingDeletion};
 
 pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
-    for (&(id, node), &Pending { epoch, .. }) in &view.state.moves.releases {
+    for (&(id, node), &PendingDeletion { epoch, .. }) in &view.state.moves.releases {
         let volume = view.state.volumes.get(&id);
         let has_rejoined = volume.is_some_and(|volume| volume.has_member(node));
         if has_rejoined
-            || view.live.has_cleaned(node, Cleanup { kind: CleanupKind::Release, volume: id, epoch })
+            || view.live.has_finished_cleanup(node, Cleanup { kind: CleanupKind::Release, volume: id, epoch })
         {
             plan.commands.push(Command::Move { volume: id, step: MoveStep::Released { node, epoch } });
-        } else if release_obstacle(view, id, node).is_none()
+        } else if release_blocker(view, id, node).is_none()
             && view.live.is_command_due(node, id, epoch, view.now)
         {
             let members = volume.map(|volume| view.state.peers(volume));
             plan.server_commands.push((node, ServerCommand::Release { volume: id, epoch, members }));
         }
     }
-    for (&id, &Pending { epoch, .. }) in &view.state.moves.purges {
+    for (&id, &PendingDeletion { epoch, .. }) in &view.state.moves.purges {
         let done = Cleanup { kind: CleanupKind::Purge, volume: id, epoch };
-        if view.live.nodes().any(|(node, _)| view.live.has_cleaned(node, done)) {
+        if view.live.nodes().any(|(node, _)| view.live.has_finished_cleanup(node, done)) {
             plan.commands.push(Command::Move { volume: id, step: MoveStep::Purged { epoch } });
-        } else if let Ok(node) = purger(view, id)
+        } else if let Ok(node) = purge_server(view, id)
             && view.live.is_purge_due(node, id, view.now)
         {
             plan.server_commands.push((node, ServerCommand::Purge { volume: id, epoch }));
@@ -39,7 +39,7 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
 }
 
 /// Why a former member must keep its replica for now.
-pub(super) fn release_obstacle(view: &View<'_>, id: VolumeId, node: NodeId) -> Option<&'static str> {
+pub(super) fn release_blocker(view: &View<'_>, id: VolumeId, node: NodeId) -> Option<&'static str> {
     if !view.live.is_reporting(node, view.now) {
         return Some("the server does not respond; start it, or run `hay cluster forget-server`");
     }
@@ -52,11 +52,11 @@ pub(super) fn release_obstacle(view: &View<'_>, id: VolumeId, node: NodeId) -> O
             "a replica may lack needles that this old one has; see `hay volume repair` and `hay cluster adopt-volumes`",
         );
     }
-    members_obstacle(view, id)
+    unhealthy_member_blocker(view, id)
 }
 
-/// Old data may be all that is left of a volume whose members are not all healthy.
-fn members_obstacle(view: &View<'_>, id: VolumeId) -> Option<&'static str> {
+/// Blocks deletion while any member is unhealthy, because the old data may then be the only intact copy.
+fn unhealthy_member_blocker(view: &View<'_>, id: VolumeId) -> Option<&'static str> {
     let volume = view.state.volumes.get(&id)?;
     let is_healthy = |node: NodeId| {
         view.live.report(node, id, view.now).is_some_and(|report| {
@@ -73,16 +73,16 @@ fn members_obstacle(view: &View<'_>, id: VolumeId) -> Option<&'static str> {
 }
 
 /// The server that deletes a volume's objects, or why they must stay for now.
-pub(super) fn purger(view: &View<'_>, id: VolumeId) -> Result<NodeId, &'static str> {
-    let mut servers = view.state.nodes.keys().copied().filter(|node| is_in(view, *node, BUCKET_LABEL));
+pub(super) fn purge_server(view: &View<'_>, id: VolumeId) -> Result<NodeId, &'static str> {
+    let mut servers = view.state.nodes.keys().copied().filter(|node| is_in_tier(view, *node, BUCKET_LABEL));
     let is_pending = |node: NodeId| view.state.moves.releases.contains_key(&(id, node));
     // After a loss of the masters, a file that is not in the map may be another volume with this id.
     let is_unknown = |node: NodeId| !view.state.skipped_ids.is_empty() && view.live.holds(node, id);
     if servers.clone().any(|node| is_pending(node) || is_unknown(node)) {
         return Err("objects are kept while a server still has their index");
     }
-    if let Some(obstacle) = members_obstacle(view, id) {
-        return Err(obstacle);
+    if let Some(blocker) = unhealthy_member_blocker(view, id) {
+        return Err(blocker);
     }
     let can_reach_bucket = |node: &NodeId| {
         view.live.is_responsive(*node, view.now)

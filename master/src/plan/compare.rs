@@ -64,7 +64,7 @@ pub(super) fn still_needs_repair(view: &View<'_>, id: VolumeId, volume: &Volume,
     };
     let replicas = volume.members.iter().filter(|member| member.role == MemberRole::Replica);
     let mut others = replicas.filter_map(|member| names_digest(member.node));
-    names_digest(node).is_some_and(|own| others.any(|names_digest| names_digest != own))
+    names_digest(node).is_some_and(|target_digest| others.any(|names_digest| names_digest != target_digest))
 }
 
 /// The servers whose digest differs from the largest replica's. Only digests unchanged for `min_age` are
@@ -87,7 +87,7 @@ fn divergent_for(view: &View<'_>, id: VolumeId, volume: &Volume, min_age: Durati
 /// mixed volumes.
 fn comparable<'a>(view: &View<'a>, id: VolumeId, volume: &Volume) -> Vec<(NodeId, &'a VolumeReport)> {
     let is_mixed = view.state.mixed.contains(&id);
-    if volume.state != VolumeState::Sealed || is_mixed || view.state.fills(id).next().is_some() {
+    if volume.state != VolumeState::Sealed || is_mixed || view.state.backfills(id).next().is_some() {
         return Vec::new();
     }
     let (live, now) = (view.live, view.now);
@@ -95,10 +95,10 @@ fn comparable<'a>(view: &View<'a>, id: VolumeId, volume: &Volume) -> Vec<(NodeId
         report.is_healthy() && report.state == VolumeState::Sealed && report.epoch == volume.epoch
     };
     let replicas = volume.members.iter().filter(|member| member.role == MemberRole::Replica);
-    let replicas_by_size = replicas.filter_map(move |member| {
+    let reports = replicas.filter_map(move |member| {
         Some((member.node, live.report(member.node, id, now).filter(is_comparable)?))
     });
-    let mut replicas_by_size: Vec<(NodeId, &VolumeReport)> = replicas_by_size.collect();
+    let mut replicas_by_size: Vec<(NodeId, &VolumeReport)> = reports.collect();
     replicas_by_size.sort_unstable_by_key(|(node, report)| (report.needles, *node));
     replicas_by_size
 }

@@ -22,7 +22,7 @@ fn confirmed(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Confirmed> {
     let Some(volume) = view.state.volumes.get(&id) else {
         // An unassigned id may still be assigned, and a later map version is then sent.
         let dropped = view.state.is_dropped(id);
-        let (required_version, changed) =
+        let (required_version, changed_version) =
             if dropped { (DROPPED_VERSION, DROPPED_VERSION) } else { (0, view.state.version) };
         let unknown = Confirmed {
             volume: id,
@@ -32,11 +32,11 @@ fn confirmed(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Confirmed> {
             // These masters never report a volume as dropped unless they created it.
             dropped,
             members: Vec::new(),
-            changed,
+            changed_version,
         };
         return (!view.live.was_confirmed(node, id, required_version)).then_some(unknown);
     };
-    if view.live.was_confirmed(node, id, volume.changed)
+    if view.live.was_confirmed(node, id, volume.changed_version)
         && !view.live.was_confirmed(node, id, DROPPED_VERSION)
     {
         return None;
@@ -48,7 +48,7 @@ fn confirmed(view: &View<'_>, node: NodeId, id: VolumeId) -> Option<Confirmed> {
         role: volume.members.iter().find(|member| member.node == node).map(|member| member.role),
         dropped: false,
         members: view.state.peers(volume),
-        changed: volume.changed,
+        changed_version: volume.changed_version,
     })
 }
 

@@ -7,7 +7,7 @@ use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, PROPOSAL_COMMANDS_MAX};
 use hay_common::model::VolumeState;
 
 use super::actions::Plan;
-use super::adopt::{disputed, may_assign_ids, skip_ids};
+use super::adopt::{empty_duplicates, may_assign_ids, skip_ids};
 use super::compare::still_needs_repair;
 use super::garbage::due_for_seal;
 use super::growth::{growth, superseded};
@@ -35,10 +35,13 @@ pub fn decide(view: &View<'_>) -> Plan {
     for job in view.state.jobs.values() {
         match job {
             Job::Seal { volume, epoch } => plan_seal(view, *volume, *epoch, &mut plan),
-            Job::Fill { volume, target, replaces } => plan_fill(view, *volume, *target, *replaces, &mut plan),
+            Job::Backfill { volume, target, replaces } => {
+                plan_backfill(view, *volume, *target, *replaces, &mut plan)
+            }
         }
     }
-    let obsolete: BTreeMap<VolumeId, &Volume> = superseded(view).into_iter().chain(disputed(view)).collect();
+    let obsolete: BTreeMap<VolumeId, &Volume> =
+        superseded(view).into_iter().chain(empty_duplicates(view)).collect();
     for (id, volume) in obsolete.into_iter().filter(|(id, _)| !due_for_seal.contains(id)) {
         plan.commands.push(seal(view, id, volume));
     }
@@ -142,7 +145,7 @@ fn remove_empty(view: &View<'_>) -> impl Iterator<Item = Command> {
         volume.members.first().is_some_and(|member| member.node == node)
             && volume.state == VolumeState::Sealed
             && volume.members.iter().all(|member| member.role == MemberRole::Replica)
-            && view.state.fills(id).next().is_none()
+            && view.state.backfills(id).next().is_none()
             && view.is_empty(id, volume)
             && reports(view, id, volume).all(|report| has_sealed(report, volume.epoch))
     };
@@ -195,14 +198,14 @@ fn plan_seal(view: &View<'_>, id: VolumeId, epoch: Epoch, plan: &mut Plan) {
 
 /// Drives one repair. The command is resent until the target reports the volume sealed in the repair's epoch.
 /// The target replaces another member only if its copy is complete.
-fn plan_fill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option<NodeId>, plan: &mut Plan) {
+fn plan_backfill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option<NodeId>, plan: &mut Plan) {
     let Some(volume) = view.state.volumes.get(&id) else { return };
     let report = view.live.report(target, id, view.now);
     if let Some(report) = report.filter(|r| has_sealed(r, volume.epoch) && r.read_only_reason.is_none()) {
         let epoch = volume.epoch;
         plan.commands.push(match report.incomplete {
-            false => Command::Filled { volume: id, epoch, target },
-            true => Command::PartlyFilled { volume: id, epoch, target },
+            false => Command::Backfilled { volume: id, epoch, target },
+            true => Command::PartlyBackfilled { volume: id, epoch, target },
         });
         return;
     }
@@ -233,7 +236,7 @@ fn plan_fill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option<Nod
     let members = volume.members.iter().filter(|member| Some(member.node) != replaces);
     let members = members.map(|member| view.state.peer(member.node)).collect();
     let (epoch, class, size_bytes) = (volume.epoch, volume.class.size, view.size(id, volume));
-    let fill = ServerCommand::Fill {
+    let backfill = ServerCommand::Backfill {
         volume: id,
         epoch,
         class,
@@ -243,5 +246,5 @@ fn plan_fill(view: &View<'_>, id: VolumeId, target: NodeId, replaces: Option<Nod
         mixed,
         move_options: None,
     };
-    plan.server_commands.push((target, fill));
+    plan.server_commands.push((target, backfill));
 }

@@ -14,7 +14,7 @@ use crate::state::Volume;
 
 type OpenVolume<'a> = (VolumeId, &'a Volume);
 
-/// The volumes to seal for these reasons.
+/// The writable volumes to seal because of their garbage or their size.
 pub(super) fn due_for_seal(view: &View<'_>) -> BTreeSet<VolumeId> {
     let open: Vec<OpenVolume<'_>> =
         view.state.open_volumes().filter(|(id, volume)| view.writable(*id, volume)).collect();
@@ -23,7 +23,7 @@ pub(super) fn due_for_seal(view: &View<'_>) -> BTreeSet<VolumeId> {
     found
 }
 
-fn is_worthwhile(garbage: u64, total: u64) -> bool {
+fn has_much_garbage(garbage: u64, total: u64) -> bool {
     garbage.saturating_mul(100) > total.saturating_mul(COMPACT_GARBAGE_PERCENT)
 }
 
@@ -39,18 +39,18 @@ fn replaceable(view: &View<'_>, open: &[OpenVolume<'_>]) -> Vec<VolumeId> {
             by_server.entry((primary.node, volume.class.size)).or_default().push((*id, *volume));
         }
     }
-    let worst = |volumes: &Vec<OpenVolume<'_>>| {
+    let select_one = |volumes: &Vec<OpenVolume<'_>>| {
         let found = volumes.iter().filter_map(|(id, volume)| {
             let garbage = reports(view, *id, volume).map(|report| report.garbage_bytes).max()?;
-            let is_large = view.has_reached(*id, volume, view.policy.full_percent);
-            let is_found = is_large || is_worthwhile(garbage, view.target_bytes(volume));
-            is_found.then_some((is_large, garbage, *id))
+            let has_target_size = view.has_reached(*id, volume, view.policy.full_percent);
+            let is_candidate = has_target_size || has_much_garbage(garbage, view.target_bytes(volume));
+            is_candidate.then_some((has_target_size, garbage, *id))
         });
-        let (_, _, worst) = found.max()?;
-        let has_another = volumes.iter().any(|(id, volume)| *id != worst && is_ready(view, *id, volume));
-        has_another.then_some(worst)
+        let (_, _, selected) = found.max()?;
+        let has_another = volumes.iter().any(|(id, volume)| *id != selected && is_ready(view, *id, volume));
+        has_another.then_some(selected)
     };
-    by_server.values().filter_map(worst).collect()
+    by_server.values().filter_map(select_one).collect()
 }
 
 fn is_ready(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {

@@ -7,7 +7,7 @@ use hay_common::model::SizeClass;
 
 use super::census::Census;
 use super::placement::{domains, is_poorly_spread, placement};
-use super::view::{SIZES, View};
+use super::view::{SIZE_CLASSES, View};
 use crate::limits::NODE_FAILED_VOLUMES_MAX;
 use crate::state::{Class, NewVolume, Volume};
 
@@ -19,11 +19,11 @@ use crate::state::{Class, NewVolume, Volume};
 /// volumes all writes fail. Only the volumes that writers need are created then, with a growing backoff after
 /// failures: if the servers really cannot work together, every new volume fails its first append.
 pub(super) fn growth(view: &View<'_>) -> Vec<NewVolume> {
-    tiers(view).iter().flat_map(|(tier, servers)| grow_tier(view, tier, servers)).collect()
+    candidates_by_tier(view).iter().flat_map(|(tier, servers)| grow_tier(view, tier, servers)).collect()
 }
 
 /// The servers that may get new volumes, by tier.
-pub(super) fn tiers<'a>(view: &View<'a>) -> BTreeMap<&'a str, Vec<NodeId>> {
+pub(super) fn candidates_by_tier<'a>(view: &View<'a>) -> BTreeMap<&'a str, Vec<NodeId>> {
     let mut tiers: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for node in candidates(view) {
         // Only moves put volumes into the bucket.
@@ -38,18 +38,18 @@ pub(super) fn tiers<'a>(view: &View<'a>) -> BTreeMap<&'a str, Vec<NodeId>> {
 /// `growth` would no longer create them.
 pub(super) fn superseded<'a>(view: &View<'a>) -> Vec<(VolumeId, &'a Volume)> {
     let mut found = Vec::new();
-    for (tier, servers) in tiers(view) {
+    for (tier, servers) in candidates_by_tier(view) {
         let domains = domains(view, &servers);
         if domains.is_single() {
             continue;
         }
         let census = Census::of(view, |node| view.live.is_healthy(node, view.now));
         let has_better = |size: SizeClass| {
-            let is_good = |nodes: &[NodeId]| {
+            let is_well_spread = |nodes: &[NodeId]| {
                 nodes.first().is_some_and(|primary| servers.contains(primary))
                     && !is_poorly_spread(view, nodes, domains)
             };
-            census.ready.iter().any(|(class, nodes)| *class == size && is_good(nodes))
+            census.ready.iter().any(|(class, nodes)| *class == size && is_well_spread(nodes))
         };
         found.extend(view.state.open_volumes().filter(|(id, volume)| {
             let nodes: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
@@ -66,26 +66,26 @@ pub(super) fn superseded<'a>(view: &View<'a>) -> Vec<(VolumeId, &'a Volume)> {
 fn grow_tier(view: &View<'_>, tier: &str, servers: &[NodeId]) -> Vec<NewVolume> {
     let healthy: Vec<NodeId> =
         servers.iter().copied().filter(|node| view.live.is_healthy(*node, view.now)).collect();
-    let is_enough = healthy.len() >= usize::from(view.state.configuration.replicas);
-    let mut census = Census::of(view, |node| match is_enough {
+    let has_enough_healthy = healthy.len() >= usize::from(view.state.configuration.replicas);
+    let mut census = Census::of(view, |node| match has_enough_healthy {
         true => view.live.is_healthy(node, view.now),
         false => view.live.is_responsive(node, view.now),
     });
-    let mut new = Vec::new();
-    for size in SIZES {
-        if is_enough {
-            grow(view, &mut census, size, (&healthy, servers), &mut new);
+    let mut new_volumes = Vec::new();
+    for size in SIZE_CLASSES {
+        if has_enough_healthy {
+            grow(view, &mut census, size, (&healthy, servers), &mut new_volumes);
         }
-        grow_fallback(view, &mut census, (tier, size), servers, &mut new);
+        grow_fallback(view, &mut census, (tier, size), servers, &mut new_volumes);
     }
-    interleave_classes(new)
+    interleave_classes(new_volumes)
 }
 
 /// Interleaves the size classes. Servers create volumes one at a time in this order, and a writer without a
 /// lease waits for both classes.
-fn interleave_classes(new: Vec<NewVolume>) -> Vec<NewVolume> {
+fn interleave_classes(new_volumes: Vec<NewVolume>) -> Vec<NewVolume> {
     let mut counts: BTreeMap<SizeClass, usize> = BTreeMap::new();
-    let numbered = new.into_iter().map(|volume| {
+    let numbered = new_volumes.into_iter().map(|volume| {
         let count = counts.entry(volume.class.size).or_default();
         *count += 1;
         (*count, volume)
@@ -103,31 +103,34 @@ fn grow(
     census: &mut Census,
     size: SizeClass,
     (healthy, servers): (&[NodeId], &[NodeId]),
-    new: &mut Vec<NewVolume>,
+    new_volumes: &mut Vec<NewVolume>,
 ) {
     let domains = domains(view, servers);
-    let is_good = |nodes: &Vec<NodeId>| !view.live.has_blocked_pair(nodes, view.now);
+    let has_no_blocked_pair = |nodes: &Vec<NodeId>| !view.live.has_blocked_pair(nodes, view.now);
     for node in healthy {
         let count = census.count(*node, size);
-        let wanted = view.policy.active_per_class.saturating_sub(count.ready);
+        let missing = view.policy.active_per_class.saturating_sub(count.ready);
         let allowed = view.policy.active_per_class_max.saturating_sub(count.all);
-        for _ in 0..wanted.min(allowed) {
-            let Some(nodes) = placement(view, census, *node, size, healthy).filter(is_good) else { break };
+        for _ in 0..missing.min(allowed) {
+            let Some(nodes) = placement(view, census, *node, size, healthy).filter(has_no_blocked_pair)
+            else {
+                break;
+            };
             if is_poorly_spread(view, &nodes, domains) && census.has_any(size, servers) {
                 break;
             }
             census.add(size, &nodes);
-            new.push(new_volume(view, size, nodes));
+            new_volumes.push(new_volume(view, size, nodes));
         }
     }
     for node in healthy {
         if census.has_volume_avoiding(*node, size) {
             continue;
         }
-        let nodes = placement_avoiding(view, census, *node, size, healthy).filter(is_good);
+        let nodes = placement_avoiding(view, census, *node, size, healthy).filter(has_no_blocked_pair);
         if let Some(nodes) = nodes.filter(|nodes| !is_poorly_spread(view, nodes, domains)) {
             census.add(size, &nodes);
-            new.push(new_volume(view, size, nodes));
+            new_volumes.push(new_volume(view, size, nodes));
         }
     }
 }
@@ -153,7 +156,7 @@ fn grow_fallback(
     census: &mut Census,
     (tier, size): (&str, SizeClass),
     servers: &[NodeId],
-    new: &mut Vec<NewVolume>,
+    new_volumes: &mut Vec<NewVolume>,
 ) {
     if census.has_any(size, servers) {
         return;
@@ -165,7 +168,7 @@ fn grow_fallback(
             && let Some(nodes) = placement(view, census, *node, size, servers).filter(is_allowed)
         {
             census.add(size, &nodes);
-            new.push(new_volume(view, size, nodes));
+            new_volumes.push(new_volume(view, size, nodes));
         }
     }
 }
@@ -219,7 +222,7 @@ pub fn excluded(view: &View<'_>, node: NodeId) -> Option<Excluded> {
 
 /// Whether a server may get new volumes: it is registered, responsive, fully reported, has free space and has
 /// not failed recently.
-pub(super) fn usable(view: &View<'_>, node: NodeId) -> bool {
+pub(super) fn is_usable(view: &View<'_>, node: NodeId) -> bool {
     view.state.nodes.contains_key(&node) && excluded(view, node).is_none()
 }
 

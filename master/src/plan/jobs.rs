@@ -1,14 +1,15 @@
-//! Moves as operators request and see them.
+//! Validates the moves that operators request, and describes moves as jobs for `hay job list`.
 
 use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::VolumeState;
 use hay_common::tiers::{Job, JobState, MoveReason, Tier};
 
-use super::cleanup::{purger, release_obstacle};
+use super::cleanup::{purge_server, release_blocker};
 use super::moves::{
-    Next, busy_targets, bytes_in, data_bytes, misplaced, next, obstacle, spare_bytes, transfers,
+    Next, available_bytes, best_transfers, busy_targets, bytes_in_tier, copy_blocker, data_bytes,
+    misplaced_members, next_step,
 };
-use super::tiers::label;
+use super::tiers::tier_label;
 use super::view::View;
 use crate::state::{Goal, Move, Volume};
 
@@ -35,12 +36,16 @@ fn tier_of(view: &View<'_>, node: NodeId) -> Tier {
 
 /// Translates a request into a goal. `to` is a tier, or the id or address of a server. The goal equals the
 /// running job's if that already does what was requested.
-pub fn goal_of(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, MoveRejection> {
+pub fn resolve_goal(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, MoveRejection> {
     let volume = view.state.volumes.get(&id).ok_or(MoveRejection::UnknownVolume)?;
-    let mut named =
+    let mut matching_servers =
         view.state.nodes.iter().filter(|(node, info)| node.to_string() == to || info.address == to);
-    let (tier, target) = match (Tier::from_label(&to.to_ascii_lowercase()), named.next(), named.next()) {
-        (Some(tier), ..) => (label(view.state, tier).to_owned(), None),
+    let (tier, target) = match (
+        Tier::from_label(&to.to_ascii_lowercase()),
+        matching_servers.next(),
+        matching_servers.next(),
+    ) {
+        (Some(tier), ..) => (tier_label(view.state, tier).to_owned(), None),
         (None, Some((node, info)), None) => (info.tier.clone(), Some(*node)),
         _ => return Err(MoveRejection::UnknownTarget(to.chars().take(80).collect())),
     };
@@ -49,21 +54,21 @@ pub fn goal_of(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, MoveReje
         return if is_same { Ok(job.goal.clone()) } else { Err(MoveRejection::Moving(job.job)) };
     }
     let mut goal = Goal { tier, source: None, target, reason: MoveReason::Operator };
-    let mut leaving = misplaced(view, volume, &goal);
-    if target.map_or(leaving.is_empty(), |target| volume.has_member(target)) {
+    let mut leaving_members = misplaced_members(view, volume, &goal);
+    if target.map_or(leaving_members.is_empty(), |target| volume.has_member(target)) {
         return Err(MoveRejection::AlreadyThere);
     }
-    if let Some(reason) = obstacle(view, id, volume) {
+    if let Some(reason) = copy_blocker(view, id, volume) {
         return Err(MoveRejection::Blocked(reason));
     }
-    let is_within_tier = leaving.is_empty();
+    let is_within_tier = leaving_members.is_empty();
     if is_within_tier {
-        // Among equally good placements, relieve the fullest member.
-        leaving.extend(volume.members.iter().map(|member| member.node));
-        leaving.sort_by_key(|node| spare_bytes(view, *node));
+        // Among equally good placements, move the replica off the fullest member.
+        leaving_members.extend(volume.members.iter().map(|member| member.node));
+        leaving_members.sort_by_key(|node| available_bytes(view, *node));
     }
     let is_releasing = view.state.moves.releases.keys().any(|(other, _)| *other == id);
-    match transfers(view, (id, volume), &goal, &leaving) {
+    match best_transfers(view, (id, volume), &goal, &leaving_members) {
         Ok(found) => goal.source = found.first().filter(|_| is_within_tier).map(|transfer| transfer.source),
         // The target may be about to delete its old replica. The job then waits for that.
         Err(_) if is_releasing && !is_within_tier => {}
@@ -74,7 +79,7 @@ pub fn goal_of(view: &View<'_>, id: VolumeId, to: &str) -> Result<Goal, MoveReje
 
 /// Describes a move that has not started.
 pub fn planned_job(view: &View<'_>, id: VolumeId, volume: &Volume, goal: &Goal) -> Job {
-    let leaving = misplaced(view, volume, goal);
+    let leaving_members = misplaced_members(view, volume, goal);
     let replicas = if goal.source.is_some() {
         1
     } else {
@@ -85,12 +90,12 @@ pub fn planned_job(view: &View<'_>, id: VolumeId, volume: &Volume, goal: &Goal) 
     Job {
         id: None,
         volume: id,
-        from: leaving.first().map_or(to, |node| tier_of(view, *node)),
+        from: leaving_members.first().map_or(to, |node| tier_of(view, *node)),
         to,
         server: goal.target.map(|node| view.state.peer(node).address),
         reason: Some(goal.reason),
         state: JobState::Planned,
-        done_bytes: bytes * replicas.saturating_sub(leaving.len()) as u64,
+        done_bytes: bytes * replicas.saturating_sub(leaving_members.len()) as u64,
         total_bytes: bytes * replicas as u64,
         problem: None,
     }
@@ -98,35 +103,37 @@ pub fn planned_job(view: &View<'_>, id: VolumeId, volume: &Volume, goal: &Goal) 
 
 /// Describes a move in progress.
 pub fn describe_job(view: &View<'_>, id: VolumeId, volume: &Volume, job: &Move) -> Job {
-    let mut found = Job { id: Some(job.job), ..planned_job(view, id, volume, &job.goal) };
+    let mut description = Job { id: Some(job.job), ..planned_job(view, id, volume, &job.goal) };
     if let Some(transfer) = job.transfer {
-        found.state = JobState::Copying;
-        found.server = Some(view.state.peer(transfer.target).address);
+        description.state = JobState::Copying;
+        description.server = Some(view.state.peer(transfer.target).address);
         if let Some(copy) = view.live.report(transfer.target, id, view.now) {
             let source = view.live.report(transfer.source, id, view.now);
-            // Stubs have no size in common with their data, so their progress is counted in needles.
-            let (done, all) = match view.state.is_bucket_server(transfer.target) {
+            // A bucket server stores only a small stub per needle, so its file size says nothing about
+            // progress. Count needles instead.
+            let (done, total) = match view.state.is_bucket_server(transfer.target) {
                 true => (copy.needles, source.map_or(0, |source| source.needles)),
-                false => (copy.size_bytes, bytes_in(view, id, volume, &job.goal.tier)),
+                false => (copy.size_bytes, bytes_in_tier(view, id, volume, &job.goal.tier)),
             };
-            let share = done.min(all) as f64 / all.max(1) as f64;
-            found.done_bytes += (data_bytes(view, id, volume) as f64 * share) as u64;
-            found.problem.clone_from(&copy.fill_problem);
+            let fraction = done.min(total) as f64 / total.max(1) as f64;
+            description.done_bytes += (data_bytes(view, id, volume) as f64 * fraction) as u64;
+            description.problem.clone_from(&copy.backfill_problem);
         }
     } else if job.paused {
-        found.state = JobState::Paused;
+        description.state = JobState::Paused;
     } else {
-        found.state = if volume.state == VolumeState::Sealed { JobState::Waiting } else { JobState::Sealing };
-        found.problem = match next(view, (id, volume), &job.goal, &busy_targets(view)) {
+        description.state =
+            if volume.state == VolumeState::Sealed { JobState::Waiting } else { JobState::Sealing };
+        description.problem = match next_step(view, (id, volume), &job.goal, &busy_targets(view)) {
             Next::Blocked(reason) => Some(reason),
-            Next::Wait(reason) if found.state == JobState::Waiting => Some(reason.to_owned()),
+            Next::Wait(reason) if description.state == JobState::Waiting => Some(reason.to_owned()),
             Next::Wait(_) | Next::Finish | Next::Copy(_) => None,
         };
     }
-    found
+    description
 }
 
-/// Lists the moves in progress, and then the deletions that moves still owe.
+/// Lists the moves in progress, and then the pending deletions of old data.
 pub fn jobs<'a>(view: &'a View<'_>) -> impl Iterator<Item = Job> + 'a {
     let moves = &view.state.moves;
     let releasing =
@@ -152,11 +159,11 @@ pub fn jobs<'a>(view: &'a View<'_>) -> impl Iterator<Item = Job> + 'a {
         .iter()
         .filter_map(|(id, job)| Some(describe_job(view, *id, view.state.volumes.get(id)?, job)));
     let releases = moves.releases.iter().map(move |(&(id, node), pending)| {
-        releasing(pending.job, id, tier_of(view, node), Some(node), release_obstacle(view, id, node))
+        releasing(pending.job, id, tier_of(view, node), Some(node), release_blocker(view, id, node))
     });
     let purges = moves.purges.iter().map(move |(&id, pending)| {
-        let purger = purger(view, id);
-        releasing(pending.job, id, Tier::Cold, purger.ok(), purger.err())
+        let purge_server = purge_server(view, id);
+        releasing(pending.job, id, Tier::Cold, purge_server.ok(), purge_server.err())
     });
     running.chain(releases).chain(purges)
 }

@@ -7,18 +7,18 @@ use hay_common::ids::{NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
 
 use super::census::Census;
-use super::growth::{Excluded, excluded, new_volume, tiers};
+use super::growth::{Excluded, candidates_by_tier, excluded, new_volume};
 use super::placement::placement;
 use super::tiers::is_demoting;
-use super::view::{FillLevel, SIZES, View};
-use crate::limits::LAST_RESORT_SPARE_BYTES;
+use super::view::{FillLevel, SIZE_CLASSES, View};
+use crate::limits::LAST_RESORT_FREE_BYTES;
 use crate::state::{NewVolume, Volume};
 
 /// Plans one volume for each size class that has none with free space, if too few servers can get ordinary
 /// ones.
 pub(super) fn last_resort(view: &View<'_>) -> Vec<NewVolume> {
     let replicas = usize::from(view.state.configuration.replicas);
-    if is_demoting(view) || tiers(view).values().any(|servers| servers.len() >= replicas) {
+    if is_demoting(view) || candidates_by_tier(view).values().any(|servers| servers.len() >= replicas) {
         return Vec::new();
     }
     let is_eligible = |node: &NodeId| {
@@ -47,10 +47,10 @@ pub(super) fn last_resort(view: &View<'_>) -> Vec<NewVolume> {
             .find(|nodes| !view.live.has_blocked_pair(nodes, view.now))
             .map(|nodes| new_volume(view, size, nodes))
     };
-    SIZES.into_iter().filter_map(plan).collect()
+    SIZE_CLASSES.into_iter().filter_map(plan).collect()
 }
 
 /// Whether a server has enough free space for a volume of last resort.
 pub(super) fn has_some_space(view: &View<'_>, node: NodeId) -> bool {
-    view.live.node(node).is_some_and(|live| live.free_bytes >= LAST_RESORT_SPARE_BYTES)
+    view.live.node(node).is_some_and(|live| live.free_bytes >= LAST_RESORT_FREE_BYTES)
 }

@@ -12,7 +12,7 @@ use super::growth::{Excluded, excluded};
 use super::last_resort::has_some_space;
 use super::placement::{domains_by_tier, is_poorly_spread};
 use super::tiers::is_demoting;
-use super::view::{FillLevel, SIZES, View};
+use super::view::{FillLevel, SIZE_CLASSES, View};
 use crate::state::{FailureDomains, Volume};
 
 /// Why a lease does not cover every size class.
@@ -27,14 +27,14 @@ pub enum Shortage {
         /// Number of its servers that could take a volume, ignoring free space.
         available: usize,
         /// Number of servers required.
-        wanted: usize,
+        required: usize,
     },
     /// There are enough servers, but too few have free space above their reserve.
     NoSpace {
         /// Number of servers with free space.
         with_space: usize,
         /// Number of servers required.
-        wanted: usize,
+        required: usize,
         /// The address of the full server that has the most space above its reserve.
         server: String,
         /// That server's free space, including the reserve.
@@ -80,7 +80,7 @@ pub fn select_with_fallback(view: &View<'_>, avoid: &[VolumeId], rotation: usize
     let mut chosen = Selection { demoting: is_demoting(view), ..Selection::default() };
     let is_tiered = view.tiering().is_some();
     let domains = domains_by_tier(view);
-    for size in SIZES {
+    for size in SIZE_CLASSES {
         let mut by_primary: BTreeMap<NodeId, Vec<Candidate>> = BTreeMap::new();
         for (id, volume) in view.state.open_volumes() {
             let Some(primary) = volume.members.first() else { continue };
@@ -97,10 +97,10 @@ pub fn select_with_fallback(view: &View<'_>, avoid: &[VolumeId], rotation: usize
         let best = candidates.iter().map(|candidate| candidate.rank).min();
         let is_slower = |candidate: &&Candidate| best.is_some_and(|(_, tier)| candidate.rank.1 > tier);
         let fallback = candidates.iter().filter(is_slower).min_by_key(|candidate| candidate.rank);
-        let count_max = WRITE_LEASE_VOLUMES_MAX / SIZES.len() - usize::from(fallback.is_some());
+        let count_max = WRITE_LEASE_VOLUMES_MAX / SIZE_CLASSES.len() - usize::from(fallback.is_some());
         chosen.fallback.extend(fallback.map(|candidate| candidate.leased.clone()));
         candidates.retain(|candidate| Some(candidate.rank) == best);
-        chosen.volumes.extend(covering(candidates, count_max));
+        chosen.volumes.extend(pick_least_overlapping(candidates, count_max));
     }
     chosen
 }
@@ -158,7 +158,7 @@ fn round_robin(by_primary: BTreeMap<NodeId, Vec<Candidate>>, rotation: usize) ->
 
 /// Picks the first candidate, then repeatedly the one that leaves the fewest servers common to all picked
 /// volumes. Ties keep the input order.
-fn covering(mut candidates: Vec<Candidate>, count_max: usize) -> Vec<LeasedVolume> {
+fn pick_least_overlapping(mut candidates: Vec<Candidate>, count_max: usize) -> Vec<LeasedVolume> {
     let mut chosen = Vec::new();
     let mut common: Option<Vec<NodeId>> = None;
     while chosen.len() < count_max && !candidates.is_empty() {
@@ -181,14 +181,14 @@ fn covering(mut candidates: Vec<Candidate>, count_max: usize) -> Vec<LeasedVolum
 }
 
 /// Whether a lease has a volume for every size class.
-pub fn covers_all(volumes: &[LeasedVolume]) -> bool {
-    SIZES.iter().all(|size| volumes.iter().any(|volume| volume.class == *size))
+pub fn covers_all_size_classes(volumes: &[LeasedVolume]) -> bool {
+    SIZE_CLASSES.iter().all(|size| volumes.iter().any(|volume| volume.class == *size))
 }
 
 /// Why `volumes` do not cover every size class, or `None` if they do.
 pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
-    let missing = SIZES.into_iter().find(|size| volumes.iter().all(|volume| volume.class != *size))?;
-    let wanted = usize::from(view.state.configuration.replicas);
+    let missing = SIZE_CLASSES.into_iter().find(|size| volumes.iter().all(|volume| volume.class != *size))?;
+    let required = usize::from(view.state.configuration.replicas);
     let mut tiers: BTreeMap<&str, TierCounts> = BTreeMap::new();
     let (is_demoting, mut full) = (is_demoting(view), Vec::new());
     for (node, info) in view.state.nodes.iter().filter(|(node, _)| view.live.is_reporting(**node, view.now)) {
@@ -206,19 +206,19 @@ pub fn shortage(view: &View<'_>, volumes: &[LeasedVolume]) -> Option<Shortage> {
     let Some((name, largest)) = tiers.iter().max_by_key(|(_, tier)| tier.available) else {
         return Some(Shortage::NoServers);
     };
-    if largest.available < wanted {
-        return Some(Shortage::TooFew { tier: (*name).to_owned(), available: largest.available, wanted });
+    if largest.available < required {
+        return Some(Shortage::TooFew { tier: (*name).to_owned(), available: largest.available, required });
     }
     let with_space = tiers.values().map(|tier| tier.with_space).max().unwrap_or(0);
-    if with_space < wanted
+    if with_space < required
         && let Some((node, live)) = full.into_iter().max_by_key(|(_, live)| live.free_bytes)
     {
         let (server, free_bytes, reserve_bytes) =
             (view.state.peer(node).address, live.disk_free_bytes, live.reserve_bytes);
-        let no_space = Shortage::NoSpace { with_space, wanted, server, free_bytes, reserve_bytes };
+        let no_space = Shortage::NoSpace { with_space, required, server, free_bytes, reserve_bytes };
         return Some(if is_demoting { Shortage::Demoting } else { no_space });
     }
-    let paused = tiers.iter().filter(|(_, tier)| tier.with_space >= wanted);
+    let paused = tiers.iter().filter(|(_, tier)| tier.with_space >= required);
     match paused.map(|(name, _)| view.live.growth_backoff(name, missing, view.now)).min().flatten() {
         Some(wait) => Some(Shortage::Failing { size: missing, wait, reason: last_failure(view) }),
         None => Some(Shortage::Pending(missing)),
@@ -237,6 +237,6 @@ struct TierCounts {
 fn last_failure(view: &View<'_>) -> String {
     let reports = view.state.nodes.keys().filter_map(|node| view.live.last_failure_report(*node));
     let last = reports.max_by_key(|report| report.at);
-    let by = |node: NodeId| view.state.peer(node).address;
-    last.map(|report| format!("{} reported: {}", by(report.by), report.reason)).unwrap_or_default()
+    let address = |node: NodeId| view.state.peer(node).address;
+    last.map(|report| format!("{} reported: {}", address(report.reporter), report.reason)).unwrap_or_default()
 }

@@ -16,14 +16,14 @@ fn is_dead_and_empty(view: &View<'_>, node: NodeId) -> bool {
 /// Forgets dead servers without volumes whose address a new server now uses, as after a restart with an empty
 /// directory. If the old server returns elsewhere, it is registered again.
 pub(super) fn forget_replaced(view: &View<'_>) -> impl Iterator<Item = Command> {
-    let is_taken = |own: NodeId, address: &str| {
+    let is_address_reused = |dead_node: NodeId, address: &str| {
         let mut others =
-            view.state.nodes.iter().filter(|(node, info)| **node != own && info.address == address);
+            view.state.nodes.iter().filter(|(node, info)| **node != dead_node && info.address == address);
         others.any(|(node, _)| view.live.is_responsive(*node, view.now))
     };
     let dead_empty_servers = view.state.nodes.iter().filter(|(node, _)| is_dead_and_empty(view, **node));
     dead_empty_servers
-        .filter(move |(node, info)| is_taken(**node, &info.address))
+        .filter(move |(node, info)| is_address_reused(**node, &info.address))
         .map(|(node, _)| Command::Forget { node: *node })
 }
 
@@ -40,7 +40,7 @@ pub struct StaleReplicas {
     /// Number of stale replicas.
     pub count: usize,
     /// Their volume ids, up to `STATUS_VOLUMES_MAX`.
-    pub first: Vec<VolumeId>,
+    pub first_ids: Vec<VolumeId>,
     /// Total size of their files.
     pub bytes: u64,
 }
@@ -69,7 +69,7 @@ pub fn stale_replicas(view: &View<'_>) -> Vec<StaleReplicas> {
             found.push(StaleReplicas {
                 node,
                 count: stale_replicas.len(),
-                first: stale_replicas.iter().map(|report| report.id).take(STATUS_VOLUMES_MAX).collect(),
+                first_ids: stale_replicas.iter().map(|report| report.id).take(STATUS_VOLUMES_MAX).collect(),
                 bytes: stale_replicas.iter().map(|report| report.size_bytes).sum(),
             });
         }

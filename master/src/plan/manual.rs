@@ -6,7 +6,7 @@ use hay_common::model::{SizeClass, VolumeState};
 use super::adopt::may_assign_ids;
 use super::census::Census;
 use super::decide::seal;
-use super::growth::{new_volume, tiers};
+use super::growth::{candidates_by_tier, new_volume};
 use super::placement::{domains, is_poorly_spread, placement};
 use super::replicas::reports;
 use super::view::View;
@@ -21,26 +21,27 @@ pub fn extra_volumes(view: &View<'_>, size: SizeClass, count: usize) -> Vec<NewV
         return Vec::new();
     }
     let mut census = Census::of(view, |node| view.live.is_healthy(node, view.now));
-    let tiers: Vec<Vec<NodeId>> = tiers(view).into_values().collect();
-    let mut new = Vec::new();
-    while new.len() < count {
-        let Some(nodes) = next(view, &census, size, &tiers, &new) else { break };
+    let tiers: Vec<Vec<NodeId>> = candidates_by_tier(view).into_values().collect();
+    let mut new_volumes = Vec::new();
+    while new_volumes.len() < count {
+        let Some(nodes) = next_placement(view, &census, size, &tiers, &new_volumes) else { break };
         census.add(size, &nodes);
-        new.push(new_volume(view, size, nodes));
+        new_volumes.push(new_volume(view, size, nodes));
     }
-    new
+    new_volumes
 }
 
 /// Chooses the servers for the next volume.
-fn next(
+fn next_placement(
     view: &View<'_>,
     census: &Census,
     size: SizeClass,
     tiers: &[Vec<NodeId>],
-    new: &[NewVolume],
+    new_volumes: &[NewVolume],
 ) -> Option<Vec<NodeId>> {
-    let is_eligible =
-        |node: &NodeId| view.live.is_healthy(*node, view.now) && has_space_for_another(view, new, *node);
+    let is_eligible = |node: &NodeId| {
+        view.live.is_healthy(*node, view.now) && has_space_for_another(view, new_volumes, *node)
+    };
     let mut primaries = Vec::new();
     for servers in tiers {
         let healthy: Vec<NodeId> = servers.iter().copied().filter(is_eligible).collect();
@@ -60,8 +61,8 @@ fn next(
 }
 
 /// Whether a server has space for one volume more than those already planned for it.
-fn has_space_for_another(view: &View<'_>, new: &[NewVolume], node: NodeId) -> bool {
-    let planned = new.iter().filter(|volume| volume.nodes.contains(&node)).count() as u64;
+fn has_space_for_another(view: &View<'_>, new_volumes: &[NewVolume], node: NodeId) -> bool {
+    let planned = new_volumes.iter().filter(|volume| volume.nodes.contains(&node)).count() as u64;
     view.live
         .node(node)
         .is_some_and(|live| live.free_bytes >= view.headroom_bytes(live).saturating_mul(planned + 1))

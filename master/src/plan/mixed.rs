@@ -30,7 +30,7 @@ pub struct MixedScan {
 }
 
 /// Scans up to `count_max` mixed volumes with ids above `after`.
-pub fn mixed(view: &View<'_>, after: VolumeId, count_max: usize) -> MixedScan {
+pub fn scan_mixed(view: &View<'_>, after: VolumeId, count_max: usize) -> MixedScan {
     let later = (Bound::Excluded(after), Bound::Unbounded);
     let ids: Vec<VolumeId> = view.state.mixed.range(later).copied().take(count_max).collect();
     let mut scan =
@@ -62,7 +62,8 @@ fn present_replicas<'a>(
 /// A replica's needle digest, if it is sealed in the volume's current epoch. Such a replica accepts no
 /// appends and is not stale.
 fn names_digest(report: &VolumeReport, volume: &Volume) -> Option<u64> {
-    let is_closed = report.state == VolumeState::Sealed && !report.filling && report.epoch == volume.epoch;
+    let is_closed =
+        report.state == VolumeState::Sealed && !report.backfilling && report.epoch == volume.epoch;
     report.names_digest.filter(|_| is_closed)
 }
 
@@ -73,7 +74,7 @@ fn all_match(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
         .map(|(_, report)| names_digest(report, volume).map(|names_digest| (names_digest, report.needles)))
         .collect();
     volume.state == VolumeState::Sealed
-        && view.state.fills(id).next().is_none()
+        && view.state.backfills(id).next().is_none()
         && present_replicas(view, id, volume).count() == volume.members.len()
         && digests.len() == 1
         && !digests.contains(&None)
@@ -84,7 +85,7 @@ fn all_match(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
 fn can_catch_up(view: &View<'_>, report: &VolumeReport) -> bool {
     let has_capacity =
         report.size_bytes.saturating_add(2 * NEEDLE_BYTES_MAX as u64) <= view.policy.volume_bytes_max;
-    !report.filling && !report.needs_rebuild() && (!report.incomplete || has_capacity)
+    !report.backfilling && !report.needs_rebuild() && (!report.incomplete || has_capacity)
 }
 
 /// The next replica to repair: the smallest eligible one, which is certain to be missing needles that another
@@ -101,19 +102,20 @@ pub(super) fn next_catch_up(view: &View<'_>, id: VolumeId, volume: &Volume) -> O
         }
     }
     let is_due =
-        volume.state == VolumeState::Sealed && view.state.fills(id).next().is_none() && digests.len() > 1;
+        volume.state == VolumeState::Sealed && view.state.backfills(id).next().is_none() && digests.len() > 1;
     eligible.into_iter().min().filter(|_| is_due).map(|(_, node)| node)
 }
 
 /// Whether a repair target may still be missing needles that another replica has.
 pub(super) fn may_miss_needles(view: &View<'_>, id: VolumeId, volume: &Volume, node: NodeId) -> bool {
-    let own = view.live.report(node, id, view.now).and_then(|report| report.names_digest);
-    present_replicas(view, id, volume).any(|(_, report)| own.is_none() || report.names_digest != own)
+    let target_digest = view.live.report(node, id, view.now).and_then(|report| report.names_digest);
+    present_replicas(view, id, volume)
+        .any(|(_, report)| target_digest.is_none() || report.names_digest != target_digest)
 }
 
 /// The addresses of members that are absent or have lost their replica. Needles that only they hold can be
 /// neither read nor copied.
-pub fn awaited(view: &View<'_>, count_max: usize) -> BTreeSet<String> {
+pub fn absent_mixed_members(view: &View<'_>, count_max: usize) -> BTreeSet<String> {
     let volumes = view.state.mixed.iter().take(count_max);
     let volumes = volumes.filter_map(|id| view.state.volumes.get(id).map(|volume| (*id, volume)));
     let is_lost = |replica: &ReplicaState| !replica.is_present() && !is_awaiting_report(view, replica.node);
@@ -142,21 +144,22 @@ pub fn plan_member_loss(
     server: &str,
 ) -> Result<Option<(Command, Cancelled)>, Irreparable> {
     let volume = view.state.volumes.get(&id).ok_or(Irreparable::Unknown)?;
-    let is_named = |node: NodeId| node.to_string() == server || view.state.peer(node).address == server;
-    if !view.state.nodes.keys().any(|node| is_named(*node)) {
+    let matches_server = |node: NodeId| node.to_string() == server || view.state.peer(node).address == server;
+    if !view.state.nodes.keys().any(|node| matches_server(*node)) {
         return Err(Irreparable::UnknownServer);
     }
     let report = |node: NodeId| view.live.report(node, id, view.now);
     // A wiped server returns at its old address with a new id and may become the repair target. A repeated
     // command must not select it.
-    let is_new = |member: &Member| {
-        member.role == MemberRole::Filling
+    let is_replacement = |member: &Member| {
+        member.role == MemberRole::Backfilling
             && view.live.is_reporting(member.node, view.now)
             && !report(member.node).is_some_and(VolumeReport::needs_rebuild)
     };
-    let named = volume.members.iter().filter(|member| is_named(member.node) && !is_new(member));
-    let named: Vec<NodeId> = named.map(|member| member.node).collect();
-    let node = match named.as_slice() {
+    let matching =
+        volume.members.iter().filter(|member| matches_server(member.node) && !is_replacement(member));
+    let matching: Vec<NodeId> = matching.map(|member| member.node).collect();
+    let node = match matching.as_slice() {
         [only] if view.state.mixed.contains(&id) => *only,
         [] | [_] => return Ok(None),
         _ => return Err(Irreparable::AmbiguousAddress),
@@ -172,10 +175,10 @@ pub fn plan_member_loss(
         return Err(Irreparable::NoSource);
     }
     let last = view.live.node(node).and_then(|known| known.volumes.get(id));
-    let digests =
+    let lost_amount =
         last.map_or_else(|| "amount unknown".to_owned(), |last| format!("up to {} needles", last.needles));
     let reason = format!(
-        "needles that only this replica held are lost ({digests}); `hay fsck --cluster` lists the affected \
+        "needles that only this replica held are lost ({lost_amount}); `hay fsck --cluster` lists the affected \
          contents. If the server returns, `hay cluster adopt-volumes --merge` adds its replica again"
     );
     let command = Command::RemoveLostMember { volume: id, epoch: volume.epoch, node };

@@ -1,4 +1,7 @@
 //! Advances the moves in progress: chooses the next member to replace, and commits or aborts its copy.
+//!
+//! A *bucket server* is a directory of the cold tier. Its data is in an object store, and its volume file
+//! holds only a *stub* for each needle, which points to the data.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,8 +12,8 @@ use hay_common::model::VolumeState;
 use hay_common::tiers::{BUCKET_LABEL, Heat, MoveOptions, MoveReason, Tier};
 
 use super::actions::Plan;
-use super::growth::usable;
-use super::placement::{domains, shares};
+use super::growth::is_usable;
+use super::placement::{domains, shared_domains};
 use super::replicas::{has_sealed, reports, sources};
 use super::view::View;
 use crate::limits::COPY_START_TIMEOUT;
@@ -25,8 +28,9 @@ const NEEDLE_OVERHEAD_BYTES: u64 = 128;
 pub(super) enum Next {
     Finish,
     Copy(Transfer),
-    /// Something that ends by itself is in the way.
+    /// A temporary condition delays the move.
     Wait(&'static str),
+    /// A problem prevents the move until it is resolved.
     Blocked(String),
 }
 
@@ -34,18 +38,19 @@ pub(super) enum Next {
 pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
     let mut jobs: Vec<_> = view.state.moves.jobs.iter().collect();
     jobs.sort_by_key(|(_, job)| (job.goal.reason != MoveReason::Pressure, job.job));
-    let mut busy = busy_targets(view);
+    let mut busy_servers = busy_targets(view);
     for (id, job) in jobs {
         let Some(volume) = view.state.volumes.get(id).filter(|_| !job.paused) else { continue };
         let step = match job.transfer {
-            Some(transfer) => copying(view, (*id, volume), &job.goal, transfer, plan),
-            None => match next(view, (*id, volume), &job.goal, &busy) {
+            Some(transfer) => advance_copy(view, (*id, volume), &job.goal, transfer, plan),
+            None => match next_step(view, (*id, volume), &job.goal, &busy_servers) {
                 Next::Finish => Some(MoveStep::End { job: job.job }),
                 Next::Copy(transfer) => {
-                    busy.insert(transfer.target);
+                    busy_servers.insert(transfer.target);
                     Some(MoveStep::Copy { epoch: volume.epoch, transfer })
                 }
-                // The planner chooses again. A move that is half done waits instead of being undone.
+                // End a blocked automatic move, so that the tier planner can choose again. A move that is
+                // half done waits instead.
                 Next::Blocked(_)
                     if job.goal.reason != MoveReason::Operator && !is_half_done(view, volume, &job.goal) =>
                 {
@@ -59,39 +64,40 @@ pub(super) fn advance(view: &View<'_>, plan: &mut Plan) {
 }
 
 fn is_half_done(view: &View<'_>, volume: &Volume, goal: &Goal) -> bool {
-    goal.tier != volume.class.tier && volume.members.iter().any(|member| is_in(view, member.node, &goal.tier))
+    goal.tier != volume.class.tier
+        && volume.members.iter().any(|member| is_in_tier(view, member.node, &goal.tier))
 }
 
-pub(super) fn is_in(view: &View<'_>, node: NodeId, tier: &str) -> bool {
+pub(super) fn is_in_tier(view: &View<'_>, node: NodeId, tier: &str) -> bool {
     view.state.nodes.get(&node).is_some_and(|info| info.tier == tier)
 }
 
 /// The servers that are receiving a copy. Each takes one at a time.
 pub(super) fn busy_targets(view: &View<'_>) -> BTreeSet<NodeId> {
     let repairs = view.state.jobs.values().filter_map(|job| match job {
-        Job::Fill { target, .. } => Some(*target),
+        Job::Backfill { target, .. } => Some(*target),
         Job::Seal { .. } => None,
     });
     repairs.chain(view.state.moves.jobs.values().filter_map(|job| Some(job.transfer?.target))).collect()
 }
 
 /// The members that must still be replaced.
-pub(super) fn misplaced(view: &View<'_>, volume: &Volume, goal: &Goal) -> Vec<NodeId> {
+pub(super) fn misplaced_members(view: &View<'_>, volume: &Volume, goal: &Goal) -> Vec<NodeId> {
     let must_leave = |node: &NodeId| {
-        !is_in(view, *node, &goal.tier) || view.live.is_draining(*node) || goal.source == Some(*node)
+        !is_in_tier(view, *node, &goal.tier) || view.live.is_draining(*node) || goal.source == Some(*node)
     };
     let replicas = volume.members.iter().filter(|member| member.role.serves_reads());
     replicas.map(|member| member.node).filter(must_leave).collect()
 }
 
-pub(super) fn next(
+pub(super) fn next_step(
     view: &View<'_>,
     (id, volume): (VolumeId, &Volume),
     goal: &Goal,
-    busy: &BTreeSet<NodeId>,
+    busy_servers: &BTreeSet<NodeId>,
 ) -> Next {
-    let leaving = misplaced(view, volume, goal);
-    if leaving.is_empty() {
+    let leaving_members = misplaced_members(view, volume, goal);
+    if leaving_members.is_empty() {
         return Next::Finish;
     }
     if volume
@@ -101,20 +107,20 @@ pub(super) fn next(
     {
         return Next::Wait("a server has not reported its volumes yet");
     }
-    if let Some(reason) = view.live.moves.delayed(id, view.now) {
+    if let Some(reason) = view.live.moves.delay_reason(id, view.now) {
         return Next::Blocked(format!("the last copy failed and will be repeated: {reason}"));
     }
-    if let Some(reason) = obstacle(view, id, volume) {
+    if let Some(reason) = copy_blocker(view, id, volume) {
         return Next::Blocked(reason);
     }
-    if awaits_audit(view, id, volume) {
+    if awaits_bucket_check(view, id, volume) {
         return Next::Wait("the volume has not been compared with the bucket yet");
     }
     if volume.state != VolumeState::Sealed || view.is_empty(id, volume) {
         return Next::Wait("the volume is being sealed");
     }
     let has_releases = view.state.moves.releases.keys().any(|(other, node)| {
-        *other == id && is_in(view, *node, &goal.tier) && view.live.alive(*node, view.now)
+        *other == id && is_in_tier(view, *node, &goal.tier) && view.live.alive(*node, view.now)
     });
     if goal.tier == BUCKET_LABEL && view.state.moves.purges.contains_key(&id) {
         return Next::Blocked("its earlier objects have not been deleted yet".to_owned());
@@ -122,28 +128,29 @@ pub(super) fn next(
     if has_releases {
         return Next::Wait("the data of an earlier move is being deleted");
     }
-    match transfers(view, (id, volume), goal, &leaving) {
+    match best_transfers(view, (id, volume), goal, &leaving_members) {
         Err(reason) => Next::Blocked(reason),
-        Ok(found) => match found.into_iter().find(|transfer| !busy.contains(&transfer.target)) {
+        Ok(found) => match found.into_iter().find(|transfer| !busy_servers.contains(&transfer.target)) {
             Some(transfer) => Next::Copy(transfer),
             None => Next::Wait("the target is receiving another volume"),
         },
     }
 }
 
-/// Whether the size of a cold volume is still unknown, as it is after a restart.
-pub(super) fn awaits_audit(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
+/// Whether a cold volume has not been compared with the bucket since its server started, so that its size is
+/// unknown.
+pub(super) fn awaits_bucket_check(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
     let is_unaudited =
         |node| view.live.report(node, id, view.now).is_some_and(|report| report.tiering.bucket.is_none());
     volume.members.iter().any(|member| view.state.is_bucket_server(member.node) && is_unaudited(member.node))
 }
 
 /// Why the volume cannot be copied safely now.
-pub(super) fn obstacle(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option<String> {
+pub(super) fn copy_blocker(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option<String> {
     if volume.state == VolumeState::Creating {
         return Some("the volume is still being created".to_owned());
     }
-    if view.state.mixed.contains(&id) || view.state.fills(id).next().is_some() {
+    if view.state.mixed.contains(&id) || view.state.backfills(id).next().is_some() {
         return Some("the volume is being repaired".to_owned());
     }
     volume.members.iter().filter(|member| member.role.serves_reads()).find_map(|member| {
@@ -157,7 +164,7 @@ pub(super) fn obstacle(view: &View<'_>, id: VolumeId, volume: &Volume) -> Option
             Some(report) if report.needs_rebuild() && report.failed_replica.is_none() => {
                 "is damaged; run `hay volume repair`"
             }
-            Some(report) if report.filling || view.is_rolled_back(node, id) => {
+            Some(report) if report.backfilling || view.is_rolled_back(node, id) => {
                 "is incomplete; run `hay volume repair`"
             }
             Some(_) if view.live.tiering(node).is_some_and(|tiering| tiering.bucket_problem.is_some()) => {
@@ -179,7 +186,7 @@ pub(super) fn data_bytes(view: &View<'_>, id: VolumeId, volume: &Volume) -> u64 
 }
 
 /// The disk space that one replica needs in a tier.
-pub(super) fn bytes_in(view: &View<'_>, id: VolumeId, volume: &Volume, tier: &str) -> u64 {
+pub(super) fn bytes_in_tier(view: &View<'_>, id: VolumeId, volume: &Volume, tier: &str) -> u64 {
     let bytes = data_bytes(view, id, volume);
     if tier != BUCKET_LABEL {
         return bytes;
@@ -190,54 +197,58 @@ pub(super) fn bytes_in(view: &View<'_>, id: VolumeId, volume: &Volume, tier: &st
 }
 
 /// The free space that a copy may use on a server.
-pub(super) fn spare_bytes(view: &View<'_>, node: NodeId) -> u64 {
+pub(super) fn available_bytes(view: &View<'_>, node: NodeId) -> u64 {
     view.live
         .node(node)
         .map_or(0, |live_node| live_node.free_bytes.saturating_sub(view.headroom_bytes(live_node)))
 }
 
 /// The servers of a tier that can receive volumes now.
-pub(super) fn receivers<'a>(view: &'a View<'_>, tier: &'a str) -> impl Iterator<Item = NodeId> + 'a {
+pub(super) fn eligible_targets<'a>(view: &'a View<'_>, tier: &'a str) -> impl Iterator<Item = NodeId> + 'a {
     let can_receive = move |node: &NodeId| {
         let has_support = view.live.tiering(*node).is_some_and(|tiering| tiering.bucket_problem.is_none());
-        is_in(view, *node, tier) && has_support && usable(view, *node)
+        is_in_tier(view, *node, tier) && has_support && is_usable(view, *node)
     };
     view.state.nodes.keys().copied().filter(can_receive)
 }
 
-/// The best ways to replace one of the members in `leaving`. They differ only in the target's free space.
-pub(super) fn transfers(
+/// The best ways to replace one of the members in `leaving_members`. They differ only in the target's free
+/// space.
+pub(super) fn best_transfers(
     view: &View<'_>,
     (id, volume): (VolumeId, &Volume),
     goal: &Goal,
-    leaving: &[NodeId],
+    leaving_members: &[NodeId],
 ) -> Result<Vec<Transfer>, String> {
-    let bytes = bytes_in(view, id, volume, &goal.tier);
-    let named = goal.target.filter(|target| !volume.has_member(*target));
+    let bytes = bytes_in_tier(view, id, volume, &goal.tier);
+    let requested_target = goal.target.filter(|target| !volume.has_member(*target));
     let members: Vec<NodeId> = volume.members.iter().map(|member| member.node).collect();
-    let is_free = |node: &NodeId| {
-        named.is_none_or(|named| named == *node)
+    let is_eligible = |node: &NodeId| {
+        requested_target.is_none_or(|requested_target| requested_target == *node)
             && !volume.has_member(*node)
             && !view.live.holds(*node, id)
             && !view.state.moves.releases.contains_key(&(id, *node))
-            && spare_bytes(view, *node) >= bytes
+            && available_bytes(view, *node) >= bytes
     };
     let mut found = Vec::new();
-    for target in receivers(view, &goal.tier).filter(is_free) {
-        for &source in leaving {
-            let mut after: Vec<NodeId> = members.iter().copied().filter(|node| *node != source).collect();
+    for target in eligible_targets(view, &goal.tier).filter(is_eligible) {
+        for &source in leaving_members {
+            let mut members_after: Vec<NodeId> =
+                members.iter().copied().filter(|node| *node != source).collect();
             let Some(info) = view.state.nodes.get(&target) else { continue };
-            if after.iter().any(|node| view.live.share_process(*node, target)) {
+            if members_after.iter().any(|node| view.live.share_process(*node, target)) {
                 continue;
             }
-            let shared = shares(info, after.iter().filter_map(|node| view.state.nodes.get(node)));
-            after.push(target);
+            let shared =
+                shared_domains(info, members_after.iter().filter_map(|node| view.state.nodes.get(node)));
+            members_after.push(target);
             // Placement comes first. A target in the source's process needs no network.
-            let rank = (Reverse(domains(view, &after)), shared, !view.live.share_process(source, target));
-            found.push((rank, Reverse(spare_bytes(view, target)), Transfer { source, target }));
+            let rank =
+                (Reverse(domains(view, &members_after)), shared, !view.live.share_process(source, target));
+            found.push((rank, Reverse(available_bytes(view, target)), Transfer { source, target }));
         }
     }
-    found.sort_by_key(|(rank, spare, _)| (*rank, *spare));
+    found.sort_by_key(|(rank, available, _)| (*rank, *available));
     let Some(best) = found.first().map(|(rank, ..)| *rank) else {
         let tier = Tier::from_label(&goal.tier).map_or("target", Tier::name);
         return Err(format!(
@@ -249,8 +260,8 @@ pub(super) fn transfers(
     Ok(found.into_iter().filter(|(rank, ..)| *rank == best).map(|(.., transfer)| transfer).collect())
 }
 
-/// Commits or aborts a running copy, or else sends its order.
-fn copying(
+/// Commits or aborts a running copy, or else sends its command.
+fn advance_copy(
     view: &View<'_>,
     (id, volume): (VolumeId, &Volume),
     goal: &Goal,
@@ -259,7 +270,7 @@ fn copying(
 ) -> Option<MoveStep> {
     let (epoch, Transfer { source, target }) = (volume.epoch, transfer);
     let report = |node: NodeId| view.live.report(node, id, view.now);
-    if let Some(reason) = failure(view, (id, volume), goal, transfer) {
+    if let Some(reason) = copy_failure(view, (id, volume), goal, transfer) {
         plan.aborted.push((id, reason));
         return Some(MoveStep::Abort { epoch });
     }
@@ -269,9 +280,9 @@ fn copying(
     }
     // A replica is a source only once it has persisted the epoch.
     let mut replicas = volume.members.iter().filter(|member| member.role.serves_reads());
-    let are_ready =
+    let sources_are_ready =
         replicas.all(|member| report(member.node).is_some_and(|report| has_sealed(report, epoch)));
-    if are_ready && view.live.is_command_due(target, id, epoch, view.now) {
+    if sources_are_ready && view.live.is_command_due(target, id, epoch, view.now) {
         let members = volume.members.iter().filter(|member| member.node != source);
         let mut heat = report(source).map_or(Heat::default(), |report| report.tiering.heat);
         // A volume that has moved up stays there for a full idle period, unless it is only being compacted.
@@ -281,23 +292,23 @@ fn copying(
             heat.written_ms = 0;
         }
         let bytes_per_s = view.tiering().unwrap_or_default().move_bytes_per_s;
-        let fill = ServerCommand::Fill {
+        let backfill = ServerCommand::Backfill {
             volume: id,
             epoch,
             class: volume.class.size,
             sources: sources(view, id, volume, target),
             members: members.map(|member| view.state.peer(member.node)).collect(),
-            size_bytes: bytes_in(view, id, volume, &goal.tier),
+            size_bytes: bytes_in_tier(view, id, volume, &goal.tier),
             mixed: false,
             move_options: Some(MoveOptions { bytes_per_s, heat }),
         };
-        plan.server_commands.push((target, fill));
+        plan.server_commands.push((target, backfill));
     }
     None
 }
 
 /// Why a running copy must be abandoned.
-fn failure(
+fn copy_failure(
     view: &View<'_>,
     (id, volume): (VolumeId, &Volume),
     goal: &Goal,
@@ -305,7 +316,7 @@ fn failure(
 ) -> Option<String> {
     let report = |node: NodeId| view.live.report(node, id, view.now);
     let address = |node: NodeId| view.state.peer(node).address;
-    // A verified, complete copy no longer needs its sources, and may be all that is left of them.
+    // A verified, complete copy no longer needs its sources, and may be the only replica left.
     let is_complete = report(target).is_some_and(|copy| has_sealed(copy, volume.epoch) && !copy.incomplete);
     for member in volume.members.iter().filter(|member| member.role == MemberRole::Replica && !is_complete) {
         let is_lost =
@@ -325,25 +336,25 @@ fn failure(
         return Some(format!("the target {} does not support moves", address(target)));
     };
     let copied_bytes = report(target).map_or(0, |copy| copy.size_bytes);
-    let is_full = spare_bytes(view, target) + copied_bytes < bytes_in(view, id, volume, &goal.tier);
+    let is_full = available_bytes(view, target) + copied_bytes < bytes_in_tier(view, id, volume, &goal.tier);
     let Some(copy) = report(target) else {
-        let ordered = view.live.moves.first_ordered(id, volume.epoch);
-        let is_late = ordered.is_some_and(|at| view.now.saturating_sub(at) >= COPY_START_TIMEOUT);
+        let requested_at = view.live.moves.copy_requested_at(id, volume.epoch);
+        let is_late = requested_at.is_some_and(|at| view.now.saturating_sub(at) >= COPY_START_TIMEOUT);
         let problem = if is_full { "is full" } else { "cannot create the file; see its log" };
         return (is_full || is_late).then(|| format!("the target {} {problem}", address(target)));
     };
     let is_permanent = is_full || tiering.bucket_problem.is_some();
-    if copy.needs_rebuild() || copy.fill_failures >= if is_permanent { 1 } else { FILL_FAILURES_MAX } {
-        let problem = copy.fill_problem.as_ref().or(copy.read_only_reason.as_ref());
+    if copy.needs_rebuild() || copy.backfill_failures >= if is_permanent { 1 } else { FILL_FAILURES_MAX } {
+        let problem = copy.backfill_problem.as_ref().or(copy.read_only_reason.as_ref());
         return Some(format!(
             "at {}: {}",
             address(target),
             problem.map_or("the copy is damaged", String::as_str)
         ));
     }
-    // A listing skips unreadable records, and then marks the copy as incomplete.
-    let is_short = copy.incomplete
+    // The source omits unreadable records when it lists its needles, and the copy is then marked incomplete.
+    let lacks_needles = copy.incomplete
         && has_sealed(copy, volume.epoch)
         && report(source).is_some_and(|old| copy.needles < old.needles);
-    is_short.then(|| format!("the copy at {} has fewer needles than its source", address(target)))
+    lacks_needles.then(|| format!("the copy at {} has fewer needles than its source", address(target)))
 }

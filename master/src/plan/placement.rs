@@ -12,7 +12,10 @@ use crate::state::{FailureDomains, Node};
 
 /// Whether a server shares its zone, and whether it shares its rack, with any of `others`. Rack names are
 /// scoped to a zone.
-pub(super) fn shares<'a>(info: &Node, others: impl Iterator<Item = &'a Node> + Clone) -> (bool, bool) {
+pub(super) fn shared_domains<'a>(
+    info: &Node,
+    others: impl Iterator<Item = &'a Node> + Clone,
+) -> (bool, bool) {
     let same_zone = |other: &&Node| other.zone == info.zone;
     (others.clone().any(|o| same_zone(&o)), others.clone().any(|o| same_zone(&o) && o.rack == info.rack))
 }
@@ -60,12 +63,12 @@ pub(super) fn placement(
         let candidates = usable.iter().filter(|node| !placed.contains(*node)).filter_map(|node| {
             let info = nodes.get(node).filter(|info| info.tier == *tier)?;
             let free_gib = view.live.node(*node).map_or(0, |live| live.free_bytes / GIB);
-            let shared = shares(info, chosen.clone());
-            let (pairs, load) = (census.pairs(primary, *node, size), census.load(*node, size));
+            let shared = shared_domains(info, chosen.clone());
+            let (shared_volumes, load) = (census.pairs(primary, *node, size), census.load(*node, size));
             let blocked_pairs =
                 placed.iter().filter(|chosen| view.live.is_pair_blocked(**chosen, *node, view.now)).count();
             let risk = (blocked_pairs, suspicion_score(view, *node));
-            Some((risk, shared, pairs, load, std::cmp::Reverse(free_gib), *node))
+            Some((risk, shared, shared_volumes, load, std::cmp::Reverse(free_gib), *node))
         });
         let (_, _, _, _, _, next) = candidates.min()?;
         placed.push(next);

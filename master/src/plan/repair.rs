@@ -1,5 +1,6 @@
-//! Plans repairs, which restore a sealed volume's replica count. A *fill* is the job in which one target
-//! server copies the needles that it is missing.
+//! Plans repairs, which restore a sealed volume's replica count. A *backfill* is the job in which one target
+//! server copies the needles that it is missing. A replica is *sound* if every acknowledged needle is
+//! readable from it.
 //!
 //! A replica that may hold the last copy of a needle is never dropped. A member is replaced only by a
 //! complete replica. While every available replica may be incomplete, replicas are added or repaired in
@@ -16,9 +17,9 @@ use hay_common::limits::{FILL_FAILURES_MAX, REPLICAS_MAX};
 use hay_common::model::VolumeState;
 
 use super::compare::due_for_catch_up;
-use super::growth::usable;
+use super::growth::is_usable;
 use super::mixed::{is_awaiting_report, next_catch_up};
-use super::placement::shares;
+use super::placement::shared_domains;
 use super::repair_plan::{Cancelled, Irreparable, Repair, RepairStep};
 use super::replicas::{ReplicaHealth, ReplicaState, is_repairing_in_place, replica_states};
 use super::view::View;
@@ -31,21 +32,21 @@ use crate::state::{Job, Volume};
 /// See [`Irreparable`].
 pub fn repair(view: &View<'_>, id: VolumeId) -> Result<Repair, Irreparable> {
     let mut planner = Planner::new(view, id)?;
-    // Wait for every live member, including fill targets. Its replica may be complete or nearly so, and would
-    // be replaced if it were treated as lost.
+    // Wait for every live member, including backfill targets. Its replica may be complete or nearly so, and
+    // would be replaced if it were treated as lost.
     if planner.volume.members.iter().any(|member| is_awaiting_report(view, member.node)) {
         return Err(Irreparable::ReportPending);
     }
     if !planner.replicas.iter().any(ReplicaState::is_present) {
         return Err(Irreparable::NoSource);
     }
-    planner.continue_fills();
+    planner.continue_backfills();
     planner.repair_incomplete();
     planner.add_replicas();
     planner.catch_up();
-    let is_idle = planner.plan.steps.is_empty() && planner.plan.cancel.is_empty();
-    let counted = planner.replicas.iter().filter(|replica| replica.counts()).count();
-    if !is_idle || counted >= planner.plan.wanted {
+    let is_empty_plan = planner.plan.steps.is_empty() && planner.plan.cancel.is_empty();
+    let counted = planner.replicas.iter().filter(|replica| replica.counts_as_replica()).count();
+    if !is_empty_plan || counted >= planner.plan.target_replicas {
         return Ok(planner.plan);
     }
     let has_conflict = view.state.nodes.keys().any(|node| planner.has_conflicting_data(*node));
@@ -58,11 +59,11 @@ pub fn repair(view: &View<'_>, id: VolumeId) -> Result<Repair, Irreparable> {
 /// See [`Irreparable`].
 pub fn cancel_repair(view: &View<'_>, id: VolumeId) -> Result<Repair, Irreparable> {
     let mut planner = Planner::new(view, id)?;
-    planner.cancel_fills();
+    planner.cancel_backfills();
     Ok(planner.plan)
 }
 
-/// Plans only catch-up repairs between replicas that hold different needles. A server gets one fill at a
+/// Plans only catch-up repairs between replicas that hold different needles. A server gets one backfill at a
 /// time, and only if it has enough free space.
 ///
 /// # Errors
@@ -101,8 +102,8 @@ impl<'a> Planner<'a> {
         let is_mixed = view.state.mixed.contains(&id);
         let complete = replicas.iter().filter(|replica| replica.health == ReplicaHealth::Complete).count();
         let plan = Repair {
-            wanted: usize::from(volume.class.replicas),
-            complete: if is_mixed { 0 } else { complete },
+            target_replicas: usize::from(volume.class.replicas),
+            complete_replicas: if is_mixed { 0 } else { complete },
             all_incomplete: is_mixed || !replicas.iter().any(ReplicaState::has_full_index),
             ..Repair::default()
         };
@@ -111,19 +112,19 @@ impl<'a> Planner<'a> {
 
     /// Whether every acknowledged needle is readable: from any one sound replica, or for a mixed volume from
     /// all replicas together.
-    fn is_sound(&self) -> bool {
+    fn has_every_needle(&self) -> bool {
         match self.is_mixed {
             true => self.replicas.iter().all(ReplicaState::is_sound),
             false => self.replicas.iter().any(ReplicaState::is_sound),
         }
     }
 
-    /// Cancels the running fills. An existing member keeps its replica. A new target may already hold the
-    /// last copy of a needle, so its fill is cancelled only if a sound replica exists.
-    fn cancel_fills(&mut self) {
-        for (target, replaces) in self.view.state.fills(self.id) {
+    /// Cancels the running backfills. An existing member keeps its replica. A new target may already hold the
+    /// last copy of a needle, so its backfill is cancelled only if a sound replica exists.
+    fn cancel_backfills(&mut self) {
+        for (target, replaces) in self.view.state.backfills(self.id) {
             let remains_member = self.replicas.iter().any(|replica| replica.node == target);
-            if remains_member || self.is_sound() {
+            if remains_member || self.has_every_needle() {
                 let reason = "cancelled by an operator".to_owned();
                 self.plan.cancel.push(Cancelled { target, reason, remains_member });
             } else {
@@ -141,32 +142,33 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Continues the running fills. A fill is cancelled if it has no source left, if it is stuck and another
-    /// server can take over, or if an existing member lacks the space to finish. A target's partial copy is
-    /// abandoned only if a sound replica exists.
-    fn continue_fills(&mut self) {
-        for (target, replaces) in self.view.state.fills(self.id).collect::<Vec<_>>() {
+    /// Continues the running backfills. A backfill is cancelled if it has no source left, if it is stuck and
+    /// another server can take over, or if an existing member lacks the space to finish. A target's partial
+    /// copy is abandoned only if a sound replica exists.
+    fn continue_backfills(&mut self) {
+        for (target, replaces) in self.view.state.backfills(self.id).collect::<Vec<_>>() {
             let report = self.view.live.report(target, self.id, self.view.now);
             let is_unreachable = !self.view.live.is_reporting(target, self.view.now);
             let problem = match is_unreachable {
                 true => Some("its server does not respond".to_owned()),
-                false => report.and_then(|report| report.fill_problem.clone()),
+                false => report.and_then(|report| report.backfill_problem.clone()),
             };
             let is_out_of_space = !is_unreachable && self.is_stuck_for_space(target);
             let problem = problem
                 .or_else(|| is_out_of_space.then(|| "its disk does not have enough free space".to_owned()));
-            let fails =
-                is_out_of_space || report.is_some_and(|report| report.fill_failures >= FILL_FAILURES_MAX);
-            let own = self.replicas.iter().find(|replica| replica.node == target).copied();
-            let in_place = own.is_some();
-            if own.is_some_and(|own| own.is_present() && !own.needs_rebuild && !self.has_other_source(target))
-            {
+            let keeps_failing =
+                is_out_of_space || report.is_some_and(|report| report.backfill_failures >= FILL_FAILURES_MAX);
+            let target_replica = self.replicas.iter().find(|replica| replica.node == target).copied();
+            let in_place = target_replica.is_some();
+            if target_replica.is_some_and(|target_replica| {
+                target_replica.is_present() && !target_replica.needs_rebuild && !self.has_other_source(target)
+            }) {
                 let reason = "no source replica is available".to_owned();
                 self.plan.cancel.push(Cancelled { target, reason, remains_member: true });
                 continue;
             }
-            if self.is_mixed && own.is_some_and(|own| !own.is_present()) {
-                // A member of a mixed volume is never replaced. Waiting for this fill would block new
+            if self.is_mixed && target_replica.is_some_and(|target_replica| !target_replica.is_present()) {
+                // A member of a mixed volume is never replaced. Waiting for this backfill would block new
                 // replicas and catch-up among the others.
                 let reason = match is_unreachable {
                     true => "its server does not respond",
@@ -177,10 +179,11 @@ impl<'a> Planner<'a> {
             }
             let replaced = if in_place { Some(target) } else { replaces };
             let may_replace = !(self.is_mixed && in_place);
-            let alternative = match (is_unreachable || fails) && self.is_sound() && may_replace {
-                true => self.target(replaced),
-                false => None,
-            };
+            let alternative =
+                match (is_unreachable || keeps_failing) && self.has_every_needle() && may_replace {
+                    true => self.choose_target(replaced),
+                    false => None,
+                };
             if alternative.is_none() && !(in_place && is_out_of_space) {
                 self.plan.steps.push(RepairStep { target, replaces, in_place, running: true, problem });
                 continue;
@@ -188,7 +191,7 @@ impl<'a> Planner<'a> {
             let reason = problem.unwrap_or_else(|| "the copy keeps failing".to_owned());
             self.plan.cancel.push(Cancelled { target, reason, remains_member: in_place });
             if let Some(other) = alternative {
-                self.step(other, replaced, false);
+                self.add_step(other, replaced, false);
             }
         }
     }
@@ -203,17 +206,17 @@ impl<'a> Planner<'a> {
         if self.is_mixed {
             return;
         }
-        let missing_data: Vec<ReplicaState> = self
-            .idle()
+        let incomplete: Vec<ReplicaState> = self
+            .uninvolved_replicas()
             .filter(|replica| replica.health == ReplicaHealth::Incomplete && !replica.needs_rebuild)
             .collect();
-        if self.is_sound() {
-            missing_data.into_iter().for_each(|replica| self.step(replica.node, None, true));
+        if self.has_every_needle() {
+            incomplete.into_iter().for_each(|replica| self.add_step(replica.node, None, true));
         } else if self.plan.steps.is_empty()
-            && let Some(smallest) = missing_data.iter().min_by_key(|replica| replica.needles)
+            && let Some(smallest) = incomplete.iter().min_by_key(|replica| replica.needles)
             && self.has_other_source(smallest.node)
         {
-            self.step(smallest.node, None, true);
+            self.add_step(smallest.node, None, true);
         }
     }
 
@@ -221,37 +224,38 @@ impl<'a> Planner<'a> {
     /// own server, provided that the server is reporting. In a mixed volume, damaged replicas are always
     /// rebuilt eventually, however many others exist.
     fn add_replicas(&mut self) {
-        let mut replaceable: Vec<ReplicaState> = self.idle().filter(|replica| !replica.counts()).collect();
+        let mut replaceable: Vec<ReplicaState> =
+            self.uninvolved_replicas().filter(|replica| !replica.counts_as_replica()).collect();
         replaceable.sort_by_key(ReplicaState::needs_replacement);
         let may_replace = !self.plan.all_incomplete;
         for replica in replaceable {
-            let enough = self.missing() == 0;
+            let has_enough = self.missing_replica_count() == 0;
             // A damaged replica of a mixed volume must be rebuilt anyway. Otherwise it would never match the
             // others, and the volume would stay mixed.
-            if enough && !(self.is_mixed && replica.needs_rebuild) {
+            if has_enough && !(self.is_mixed && replica.needs_rebuild) {
                 continue;
             }
             // The last replica is the source, so it is not replaced.
             let has_another = self.replicas.iter().any(|other| other.node != replica.node);
             let replaces = (may_replace && has_another).then_some(replica.node);
-            let target = if enough { None } else { self.target(replaces) };
+            let target = if has_enough { None } else { self.choose_target(replaces) };
             match target {
-                Some(target) => self.step(target, replaces, false),
+                Some(target) => self.add_step(target, replaces, false),
                 None if replica.needs_replacement()
                     // A new file would be mistaken for the lost one.
                     && !(self.is_mixed && replica.health == ReplicaHealth::Missing)
                     && self.space_after_copy(replica.node, 0).is_some()
-                    // Do not take a source away from other fills; this replica may be one.
-                    && (self.is_sound() || self.plan.steps.is_empty()) =>
+                    // Do not take a source away from other backfills; this replica may be one.
+                    && (self.has_every_needle() || self.plan.steps.is_empty()) =>
                 {
-                    self.step(replica.node, None, true);
+                    self.add_step(replica.node, None, true);
                 }
                 None => {}
             }
         }
-        while self.missing() > 0 {
-            let Some(target) = self.target(None) else { return };
-            self.step(target, None, false);
+        while self.missing_replica_count() > 0 {
+            let Some(target) = self.choose_target(None) else { return };
+            self.add_step(target, None, false);
         }
     }
 
@@ -266,16 +270,16 @@ impl<'a> Planner<'a> {
             && self.plan.cancel.is_empty()
             && let Some(target) = next_target()
         {
-            self.step(target, None, true);
+            self.add_step(target, None, true);
         }
     }
 
-    fn step(&mut self, target: NodeId, replaces: Option<NodeId>, in_place: bool) {
+    fn add_step(&mut self, target: NodeId, replaces: Option<NodeId>, in_place: bool) {
         self.plan.steps.push(RepairStep { target, replaces, in_place, running: false, problem: None });
     }
 
     /// The replicas that no planned step or cancellation involves.
-    fn idle(&self) -> impl Iterator<Item = ReplicaState> {
+    fn uninvolved_replicas(&self) -> impl Iterator<Item = ReplicaState> {
         let steps = &self.plan.steps;
         let is_busy =
             |node: NodeId| steps.iter().any(|step| step.target == node || step.replaces == Some(node));
@@ -294,70 +298,74 @@ impl<'a> Planner<'a> {
     }
 
     /// Number of replicas that will still be missing after the planned steps.
-    fn missing(&self) -> usize {
+    fn missing_replica_count(&self) -> usize {
         let steps = &self.plan.steps;
         let leaves = |replica: &ReplicaState| steps.iter().any(|step| step.replaces == Some(replica.node));
-        let remaining = self.replicas.iter().filter(|replica| replica.counts() && !leaves(replica));
-        let counts =
-            |node: NodeId| self.replicas.iter().any(|replica| replica.node == node && replica.counts());
-        // In a mixed volume, a fill may have to stay although its target is absent. Do not count it, so that
-        // another replica is added.
+        let remaining =
+            self.replicas.iter().filter(|replica| replica.counts_as_replica() && !leaves(replica));
+        let counts = |node: NodeId| {
+            self.replicas.iter().any(|replica| replica.node == node && replica.counts_as_replica())
+        };
+        // In a mixed volume, a backfill may have to stay although its target is absent. Do not count it, so
+        // that another replica is added.
         let is_unreachable =
             |node: NodeId| self.is_mixed && !self.view.live.is_reporting(node, self.view.now);
         let incoming = steps.iter().filter(|step| !(step.running && is_unreachable(step.target)));
         let incoming = incoming.filter(|step| !step.in_place || !counts(step.target));
-        self.plan.wanted.saturating_sub(remaining.count() + incoming.count())
+        self.plan.target_replicas.saturating_sub(remaining.count() + incoming.count())
     }
 
     /// The free space that a server would have left after storing the whole volume, of which it already has
-    /// `held` bytes. Excludes the reserve and the headroom for writers. `None` if the volume does not fit.
-    fn space_after_copy(&self, node: NodeId, held: u64) -> Option<u64> {
-        let missing_data = self.view.size(self.id, self.volume).saturating_sub(held);
+    /// `stored_bytes` bytes. Excludes the reserve and the headroom for writers. `None` if the volume does not
+    /// fit.
+    fn space_after_copy(&self, node: NodeId, stored_bytes: u64) -> Option<u64> {
+        let missing_bytes = self.view.size(self.id, self.volume).saturating_sub(stored_bytes);
         let live_node = self.view.live.node(node)?;
-        live_node.free_bytes.checked_sub(self.view.headroom_bytes(live_node).saturating_add(missing_data))
+        live_node.free_bytes.checked_sub(self.view.headroom_bytes(live_node).saturating_add(missing_bytes))
     }
 
-    /// Whether a member has no running fill and has space for the data that it is missing.
+    /// Whether a member has no running backfill and has space for the data that it is missing.
     fn is_idle_with_space(&self, node: NodeId) -> bool {
-        let targets_node = |job: &Job| matches!(job, Job::Fill { target, .. } if *target == node);
+        let targets_node = |job: &Job| matches!(job, Job::Backfill { target, .. } if *target == node);
         let report = self.view.live.report(node, self.id, self.view.now);
         // In a mixed volume the overlap between replicas is unknown. Two of equal size may share nothing.
-        let held = |report: &VolumeReport| if self.is_mixed { 0 } else { report.size_bytes };
+        let stored_bytes = |report: &VolumeReport| if self.is_mixed { 0 } else { report.size_bytes };
         !self.view.state.jobs.values().any(targets_node)
-            && report.is_some_and(|report| self.space_after_copy(node, held(report)).is_some())
+            && report.is_some_and(|report| self.space_after_copy(node, stored_bytes(report)).is_some())
     }
 
-    /// Whether a fill's target is making no progress and is short of space. A failed rebuild has already
+    /// Whether a backfill's target is making no progress and is short of space. A failed rebuild has already
     /// deleted its partial file.
     fn is_stuck_for_space(&self, target: NodeId) -> bool {
         let report = self.view.live.report(target, self.id, self.view.now);
-        let grows = report.filter(|report| !report.needs_rebuild());
-        report.is_none_or(|report| report.fill_failures > 0)
-            && self.space_after_copy(target, grows.map_or(0, |report| report.size_bytes)).is_none()
+        let partial_copy = report.filter(|report| !report.needs_rebuild());
+        report.is_none_or(|report| report.backfill_failures > 0)
+            && self.space_after_copy(target, partial_copy.map_or(0, |report| report.size_bytes)).is_none()
     }
 
-    /// Whether a non-member holds what may be a different volume with the same id. A fill would silently
+    /// Whether a non-member holds what may be a different volume with the same id. A backfill would silently
     /// merge the two on that server, and the other replicas would be incomplete without being marked. A
     /// replica that matches a member's is merely stale, and does not count.
     fn has_conflicting_data(&self, node: NodeId) -> bool {
         let is_member = self.volume.members.iter().any(|member| member.node == node);
         let report = |node: NodeId| self.view.live.report(node, self.id, self.view.now);
-        let held =
+        let contents =
             |node: NodeId| report(node).and_then(|report| Some((report.names_digest?, report.needles)));
-        let is_known =
-            |own: (u64, u64)| self.volume.members.iter().any(|member| held(member.node) == Some(own));
+        let matches_a_member = |other_contents: (u64, u64)| {
+            self.volume.members.iter().any(|member| contents(member.node) == Some(other_contents))
+        };
         !self.view.state.skipped_ids.is_empty()
             && !is_member
             && report(node).is_some_and(|report| report.needles > 0)
-            && !held(node).is_some_and(is_known)
+            && !contents(node).is_some_and(matches_a_member)
     }
 
     /// Chooses a non-member for a new replica, preferring a different zone and rack from the remaining
     /// members.
-    fn target(&self, replaces: Option<NodeId>) -> Option<NodeId> {
+    fn choose_target(&self, replaces: Option<NodeId>) -> Option<NodeId> {
         let Self { view, volume, plan, .. } = self;
-        let new = plan.steps.iter().filter(|step| !step.in_place && !step.running).count();
-        if volume.members.len() + new >= REPLICAS_MAX {
+        let new_targets = plan.steps.iter().filter(|step| !step.in_place && !step.running).count();
+        if volume.members.len() + new_targets >= REPLICAS_MAX {
             return None;
         }
         let remaining = volume.members.iter().map(|m| m.node).filter(|node| Some(*node) != replaces);
@@ -369,26 +377,27 @@ impl<'a> Planner<'a> {
                 && !self.has_conflicting_data(*node)
                 && !remaining.iter().any(|other| view.live.share_process(*other, *node))
         };
-        let candidates = view.live.nodes().filter(|(node, _)| is_new(node) && usable(view, *node));
+        let candidates = view.live.nodes().filter(|(node, _)| is_new(node) && is_usable(view, *node));
         let ranked = candidates.filter_map(|(node, _)| {
             let info = view.state.nodes.get(&node).filter(|info| info.tier == volume.class.tier)?;
-            let space = self.space_after_copy(node, 0)?.checked_sub(self.incoming(node))?;
-            Some((shares(info, infos.clone()), std::cmp::Reverse(space), node))
+            let space = self.space_after_copy(node, 0)?.checked_sub(self.incoming_bytes(node))?;
+            Some((shared_domains(info, infos.clone()), std::cmp::Reverse(space), node))
         });
         ranked.min().map(|(_, _, node)| node)
     }
 
-    /// Bytes that fills of other volumes will still write to a server, which its free space does not reflect
-    /// yet.
-    fn incoming(&self, node: NodeId) -> u64 {
+    /// Bytes that backfills of other volumes will still write to a server, which its free space does not
+    /// reflect yet.
+    fn incoming_bytes(&self, node: NodeId) -> u64 {
         let others = self.view.state.jobs.values().filter_map(|job| match job {
-            Job::Fill { volume, target, .. } if *target == node && *volume != self.id => Some(*volume),
-            Job::Fill { .. } | Job::Seal { .. } => None,
+            Job::Backfill { volume, target, .. } if *target == node && *volume != self.id => Some(*volume),
+            Job::Backfill { .. } | Job::Seal { .. } => None,
         });
-        let missing_data = others.filter_map(|id| {
-            let held = self.view.live.report(node, id, self.view.now).map_or(0, |report| report.size_bytes);
-            Some(self.view.size(id, self.view.state.volumes.get(&id)?).saturating_sub(held))
+        let missing_bytes = others.filter_map(|id| {
+            let stored_bytes =
+                self.view.live.report(node, id, self.view.now).map_or(0, |report| report.size_bytes);
+            Some(self.view.size(id, self.view.state.volumes.get(&id)?).saturating_sub(stored_bytes))
         });
-        missing_data.sum()
+        missing_bytes.sum()
     }
 }

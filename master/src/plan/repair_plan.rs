@@ -2,7 +2,7 @@
 
 use hay_common::ids::NodeId;
 
-/// One fill in a repair.
+/// One backfill in a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RepairStep {
     /// The server that copies the needles.
@@ -11,34 +11,33 @@ pub struct RepairStep {
     pub replaces: Option<NodeId>,
     /// Whether the target is already a member, whose replica catches up or is rebuilt.
     pub in_place: bool,
-    /// Whether the fill is already in progress.
+    /// Whether the backfill is already in progress.
     pub running: bool,
     /// What has prevented it from finishing so far.
     pub problem: Option<String>,
 }
 
-/// A fill that is cancelled.
+/// A backfill that is cancelled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cancelled {
-    /// The fill's target.
+    /// The backfill's target.
     pub target: NodeId,
     /// Human-readable reason.
     pub reason: String,
-    /// Whether the target remains a member, because it was one before the fill.
+    /// Whether the target remains a member, because it was one before the backfill.
     pub remains_member: bool,
 }
 
 /// A repair plan.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Repair {
-    /// Fills to cancel first.
+    /// Backfills to cancel first.
     pub cancel: Vec<Cancelled>,
-    /// Fills to start or continue.
+    /// Backfills to start or continue.
     pub steps: Vec<RepairStep>,
     /// Current number of complete replicas.
-    pub complete: usize,
-    /// Target number of replicas.
-    pub wanted: usize,
+    pub complete_replicas: usize,
+    pub target_replicas: usize,
     /// Whether every available replica may be missing needles.
     pub all_incomplete: bool,
 }

@@ -41,7 +41,7 @@ impl ReplicaState {
         let health = match report {
             None if view.live.is_reporting(node, view.now) => ReplicaHealth::Missing,
             None => ReplicaHealth::Unreachable,
-            Some(report) if report.incomplete || report.filling => ReplicaHealth::Incomplete,
+            Some(report) if report.incomplete || report.backfilling => ReplicaHealth::Incomplete,
             Some(_) if view.is_rolled_back(node, id) => ReplicaHealth::Incomplete,
             Some(report) if report.needs_rebuild() => ReplicaHealth::Damaged,
             Some(report) if has_missed_seal(report, volume) => ReplicaHealth::MissedSeal,
@@ -67,7 +67,7 @@ impl ReplicaState {
     }
 
     /// Whether it counts towards the volume's replica count.
-    pub fn counts(&self) -> bool {
+    pub fn counts_as_replica(&self) -> bool {
         self.is_sound() || self.health == ReplicaHealth::Incomplete && !self.needs_rebuild
     }
 
@@ -103,17 +103,17 @@ pub(super) fn reports<'a>(
 
 /// Whether a member has persisted the seal for `epoch`.
 pub(super) fn has_sealed(report: &VolumeReport, epoch: Epoch) -> bool {
-    report.epoch >= epoch && report.state == VolumeState::Sealed && !report.filling
+    report.epoch >= epoch && report.state == VolumeState::Sealed && !report.backfilling
 }
 
-/// The reporting replicas from which `target` copies, those of its own kind first. Stubs need no upload, and
-/// reading from a disk needs no requests to the bucket.
+/// The reporting replicas from which `target` copies. A bucket server prefers other bucket servers, whose
+/// data is already uploaded. Any other target prefers replicas on disk, which need no requests to the bucket.
 pub(super) fn sources(view: &View<'_>, id: VolumeId, volume: &Volume, target: NodeId) -> Vec<Peer> {
     let replicas =
         volume.members.iter().filter(|member| member.role == MemberRole::Replica).map(|member| member.node);
     let mut nodes: Vec<NodeId> =
         replicas.filter(|node| *node != target && view.live.report(*node, id, view.now).is_some()).collect();
-    let has_stubs = |node: &NodeId| view.state.is_bucket_server(*node);
-    nodes.sort_by_key(|node| has_stubs(node) != has_stubs(&target));
+    let uses_bucket = |node: &NodeId| view.state.is_bucket_server(*node);
+    nodes.sort_by_key(|node| uses_bucket(node) != uses_bucket(&target));
     nodes.into_iter().map(|node| view.state.peer(node)).collect()
 }

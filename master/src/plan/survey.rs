@@ -1,4 +1,4 @@
-//! Tracks the volumes that need an operator's attention. There may be a million volumes, so the
+//! The survey tracks the volumes that need an operator's attention. There may be a million volumes, so the
 //! under-replicated set is maintained incrementally, and only volumes with changes are rechecked.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,17 +20,17 @@ pub struct Survey {
     /// Number of volumes, sealed or not, that have no intact replica on a live server.
     pub unreadable: usize,
     /// Their ids, up to `STATUS_VOLUMES_MAX`.
-    pub unreadable_first: Vec<VolumeId>,
+    pub first_unreadable: Vec<VolumeId>,
     /// Number of under-replicated sealed volumes, and of unreadable ones.
     pub under_replicated: usize,
     /// Their ids, up to `STATUS_VOLUMES_MAX`.
-    pub under_replicated_first: Vec<VolumeId>,
+    pub first_under_replicated: Vec<VolumeId>,
     /// Number of volumes whose replicas share zones or racks unnecessarily, given the available servers.
     pub poorly_spread: usize,
     /// Number of sealed volumes whose replicas still differ after catch-up repairs should have run.
     pub divergent: usize,
     /// Their ids, up to `STATUS_VOLUMES_MAX`.
-    pub divergent_first: Vec<VolumeId>,
+    pub first_divergent: Vec<VolumeId>,
 }
 
 /// Summarizes the health of all volumes.
@@ -42,9 +42,9 @@ pub fn survey(view: &View<'_>, health: &HealthTracker) -> Survey {
     };
     Survey {
         unreadable: health.unreadable.len(),
-        unreadable_first: health.unreadable.iter().copied().take(STATUS_VOLUMES_MAX).collect(),
-        under_replicated: health.volumes.len(),
-        under_replicated_first: health.volumes.iter().copied().take(STATUS_VOLUMES_MAX).collect(),
+        first_unreadable: health.unreadable.iter().copied().take(STATUS_VOLUMES_MAX).collect(),
+        under_replicated: health.under_replicated.len(),
+        first_under_replicated: health.under_replicated.iter().copied().take(STATUS_VOLUMES_MAX).collect(),
         poorly_spread: view
             .state
             .spreads()
@@ -52,15 +52,15 @@ pub fn survey(view: &View<'_>, health: &HealthTracker) -> Survey {
             .map(|(_, count)| count)
             .sum(),
         divergent: health.divergent(view).count(),
-        divergent_first: health.divergent(view).take(STATUS_VOLUMES_MAX).collect(),
+        first_divergent: health.divergent(view).take(STATUS_VOLUMES_MAX).collect(),
     }
 }
 
 /// Incrementally maintained sets of the under-replicated, unreadable and divergent volumes.
 #[derive(Debug, Default)]
 pub struct HealthTracker {
-    volumes: BTreeSet<VolumeId>,
-    /// The subset of `volumes` that has no intact replica on a live server.
+    under_replicated: BTreeSet<VolumeId>,
+    /// The subset of `under_replicated` that has no intact replica on a live server.
     unreadable: BTreeSet<VolumeId>,
     /// The number of unreadable volumes that the log last reported.
     pub(crate) unreadable_logged: usize,
@@ -68,8 +68,8 @@ pub struct HealthTracker {
     diverging: BTreeSet<VolumeId>,
     /// The map version of the last change examined.
     version: u64,
-    /// The map's count of removed volumes at the last scan.
-    removed: usize,
+    /// The map's number of ids without a volume at the last scan. It changes when a volume is removed.
+    ids_without_volume: usize,
     /// Each server's status at the last scan.
     statuses: BTreeMap<NodeId, ServerStatus>,
     /// Servers that connected, died or reconnected, each with a cursor to the last of its volumes rechecked
@@ -102,38 +102,38 @@ impl HealthTracker {
     /// servers whose status changed. Apart from `changed_reports`, it checks at most `limit` and leaves the
     /// rest for later calls, so that a large map does not block other work. Returns the number checked.
     pub fn update(&mut self, view: &View<'_>, changed_reports: BTreeSet<VolumeId>, limit: usize) -> usize {
-        let (mut due, before) = (changed_reports, self.version);
+        let (mut due, previous_version) = (changed_reports, self.version);
         for node in view.state.nodes.keys() {
-            let now = ServerStatus::of(view, *node);
+            let status = ServerStatus::of(view, *node);
             // On the first call, all volumes count as changed anyway.
-            if self.statuses.insert(*node, now) != Some(now) && before > 0 {
+            if self.statuses.insert(*node, status) != Some(status) && previous_version > 0 {
                 self.recheck_cursors.insert(*node, VolumeId(0));
             }
         }
-        let changed = view.state.changed_after(before).take(limit);
-        let changed: Vec<_> = changed.map(|(id, volume)| (id, volume.changed)).collect();
+        let changed = view.state.changed_after(previous_version).take(limit);
+        let changed: Vec<_> = changed.map(|(id, volume)| (id, volume.changed_version)).collect();
         self.version = match changed.last() {
             Some((_, last)) if changed.len() == limit => *last,
             _ => view.state.version,
         };
         let mut budget = limit - changed.len();
         due.extend(changed.into_iter().map(|(id, _)| id));
-        self.recheck_cursors.retain(|node, upto| {
-            let mut held = view.state.volumes_on_after(*node, *upto);
-            for id in held.by_ref().take(budget) {
-                *upto = id;
+        self.recheck_cursors.retain(|node, cursor| {
+            let mut volume_ids = view.state.volumes_on_after(*node, *cursor);
+            for id in volume_ids.by_ref().take(budget) {
+                *cursor = id;
                 budget -= 1;
                 due.insert(id);
             }
-            held.next().is_some()
+            volume_ids.next().is_some()
         });
-        let has_changed = self.version != before;
-        let removed = view.state.removed();
+        let has_changed = self.version != previous_version;
+        let ids_without_volume = view.state.ids_without_volume();
         // An adoption can cancel out a removal in the count, so also check after any change.
-        if removed != self.removed || has_changed {
+        if ids_without_volume != self.ids_without_volume || has_changed {
             // Removed volumes do not appear among the changes, so drop them here.
-            self.removed = removed;
-            self.volumes.retain(|id| view.state.volumes.contains_key(id));
+            self.ids_without_volume = ids_without_volume;
+            self.under_replicated.retain(|id| view.state.volumes.contains_key(id));
             self.unreadable.retain(|id| view.state.volumes.contains_key(id));
             self.diverging.retain(|id| view.state.volumes.contains_key(id));
         }
@@ -144,9 +144,9 @@ impl HealthTracker {
             }
             match view.state.volumes.get(id) {
                 Some(volume) if self.unreadable.contains(id) || is_under_replicated(view, *id, volume) => {
-                    self.volumes.insert(*id);
+                    self.under_replicated.insert(*id);
                 }
-                _ => drop(self.volumes.remove(id)),
+                _ => drop(self.under_replicated.remove(id)),
             }
             match view.state.volumes.get(id) {
                 Some(volume) if is_divergent_now(view, *id, volume) => drop(self.diverging.insert(*id)),
@@ -179,7 +179,7 @@ impl HealthTracker {
     pub fn repairable(&self, view: &View<'_>, after: VolumeId, count_max: usize) -> Vec<VolumeId> {
         let later = (Bound::Excluded(after), Bound::Unbounded);
         let divergent = self.diverging.range(later).copied().filter(|id| is_divergent(view, *id));
-        let mut found: Vec<_> = self.volumes.range(later).copied().take(count_max).collect();
+        let mut found: Vec<_> = self.under_replicated.range(later).copied().take(count_max).collect();
         found.extend(divergent.take(count_max));
         found.extend(view.state.mixed.range(later).copied().take(count_max));
         found.sort_unstable();
@@ -209,7 +209,7 @@ fn is_unreadable(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
 }
 
 fn is_under_replicated(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
-    let is_good = |node: NodeId| match ServerStatus::of(view, node) {
+    let has_healthy_replica = |node: NodeId| match ServerStatus::of(view, node) {
         ServerStatus::Reporting(_) => {
             let is_healthy = view.live.report(node, id, view.now).is_some_and(VolumeReport::is_healthy);
             is_healthy && !view.is_rolled_back(node, id)
@@ -217,12 +217,14 @@ fn is_under_replicated(view: &View<'_>, id: VolumeId, volume: &Volume) -> bool {
         ServerStatus::AwaitingReport => true,
         ServerStatus::Dead => false,
     };
-    let good =
-        volume.members.iter().filter(|member| member.role == MemberRole::Replica && is_good(member.node));
+    let healthy = volume
+        .members
+        .iter()
+        .filter(|member| member.role == MemberRole::Replica && has_healthy_replica(member.node));
     // Every member of a mixed volume is needed, because each may hold needles that no other has.
-    let wanted = match view.state.mixed.contains(&id) {
+    let required = match view.state.mixed.contains(&id) {
         true => volume.members.len().max(volume.class.replicas.into()),
         false => volume.class.replicas.into(),
     };
-    volume.state == VolumeState::Sealed && good.count() < wanted
+    volume.state == VolumeState::Sealed && healthy.count() < required
 }

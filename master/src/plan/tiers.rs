@@ -1,4 +1,5 @@
-//! Chooses the volumes that change tier.
+//! Chooses the volumes that change tier. A volume's *heat* is its recent read rate and the times of its last
+//! read and write. A directory is *pressured* if it is so full that it must demote volumes to a slower tier.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,7 +9,8 @@ use hay_common::limits::GIB;
 use hay_common::tiers::{BUCKET_LABEL, Heat, MoveReason, Tier, TieringPolicy};
 
 use super::moves::{
-    awaits_audit, bytes_in, data_bytes, is_in, misplaced, obstacle, receivers, spare_bytes, transfers,
+    available_bytes, awaits_bucket_check, best_transfers, bytes_in_tier, copy_blocker, data_bytes,
+    eligible_targets, is_in_tier, misplaced_members,
 };
 use super::replicas::reports;
 use super::view::View;
@@ -32,7 +34,7 @@ pub struct TierPlan {
     pub more: bool,
 }
 
-/// A directory's use, and the most that volumes can use of it, in bytes.
+/// A directory's used bytes, and the most bytes that volumes may occupy in it.
 fn usage(view: &View<'_>, node: NodeId) -> (u64, u64) {
     let Some(live_node) = view.live.node(node).filter(|live_node| live_node.total_bytes > 0) else {
         return (0, u64::MAX / 100);
@@ -58,7 +60,7 @@ pub fn pressured(view: &View<'_>, policy: &TieringPolicy) -> BTreeSet<NodeId> {
 }
 
 /// The label of a tier's servers. The cold tier is the bucket, if any server has one.
-pub(super) fn label(state: &State, tier: Tier) -> &'static str {
+pub(super) fn tier_label(state: &State, tier: Tier) -> &'static str {
     match tier {
         Tier::Cold if state.nodes.values().any(|info| info.tier == BUCKET_LABEL) => BUCKET_LABEL,
         tier => tier.name(),
@@ -69,7 +71,7 @@ pub(super) fn label(state: &State, tier: Tier) -> &'static str {
 pub(super) fn is_demoting(view: &View<'_>) -> bool {
     view.tiering().is_some()
         && view.live.moves.version_problem.is_none()
-        && receivers(view, BUCKET_LABEL).count() >= usize::from(view.state.configuration.replicas)
+        && eligible_targets(view, BUCKET_LABEL).count() >= usize::from(view.state.configuration.replicas)
 }
 
 /// Plans moves, up to `per_server` for the volumes of each primary, including those in progress.
@@ -92,7 +94,7 @@ pub fn plan_tiers(view: &View<'_>, wall_ms: u64, scope: Scope, per_server: usize
     let mut candidates: Vec<Candidate<'_>> =
         ids.into_iter().filter_map(|id| Candidate::of(view, id, wall_ms)).collect();
     candidates.sort_by(|one, other| {
-        one.rate.total_cmp(&other.rate).then(one.heat.written_ms.cmp(&other.heat.written_ms))
+        one.read_rate.total_cmp(&other.read_rate).then(one.heat.written_ms.cmp(&other.heat.written_ms))
     });
 
     for candidate in candidates.iter().filter(|candidate| candidate.is_misplaced(view)) {
@@ -106,7 +108,7 @@ pub fn plan_tiers(view: &View<'_>, wall_ms: u64, scope: Scope, per_server: usize
         let (used, usable) = usage(view, node);
         let excess = used.saturating_sub(usable / 100 * policy.relief_percent);
         for candidate in candidates.iter().filter(|candidate| candidate.volume.has_member(node)) {
-            if planner.leaving.get(&node).is_some_and(|leaving| *leaving >= excess) {
+            if planner.outgoing_bytes.get(&node).is_some_and(|outgoing| *outgoing >= excess) {
                 break;
             }
             planner.add(
@@ -117,7 +119,7 @@ pub fn plan_tiers(view: &View<'_>, wall_ms: u64, scope: Scope, per_server: usize
         }
     }
     if scope == Scope::All {
-        planner.by_heat(&candidates, wall_ms);
+        planner.plan_by_heat(&candidates, wall_ms);
     }
     planner.plan
 }
@@ -129,51 +131,53 @@ struct Candidate<'a> {
     tier: Tier,
     heat: Heat,
     /// Reads per GiB per day.
-    rate: f64,
+    read_rate: f64,
 }
 
 impl<'a> Candidate<'a> {
     fn of(view: &View<'a>, id: VolumeId, wall_ms: u64) -> Option<Self> {
         let volume = view.state.volumes.get(&id)?;
         let tier = Tier::from_label(&volume.class.tier)?;
-        let is_taken =
-            view.state.moves.jobs.contains_key(&id) || view.live.moves.delayed(id, view.now).is_some();
+        let is_moving_or_delayed =
+            view.state.moves.jobs.contains_key(&id) || view.live.moves.delay_reason(id, view.now).is_some();
         let is_empty = |report: &VolumeReport| {
             report.needles == 0
                 && report.tiering.bucket.as_ref().is_none_or(|bucket| bucket.stored_bytes == 0)
         };
-        if is_taken
+        if is_moving_or_delayed
             || view.is_empty(id, volume)
             || reports(view, id, volume).all(is_empty)
-            || obstacle(view, id, volume).is_some()
-            || awaits_audit(view, id, volume)
+            || copy_blocker(view, id, volume).is_some()
+            || awaits_bucket_check(view, id, volume)
         {
             return None;
         }
         let heats = || reports(view, id, volume).map(|report| report.tiering.heat);
         let heat = heats().fold(Heat::default(), Heat::sum);
-        // Unknown heat is not zero heat.
+        // If a replica's heat is unknown, treat the volume as just written, so that it is not demoted as
+        // idle.
         let heat =
             if heats().all(|heat| heat.is_known()) { heat } else { Heat { written_ms: wall_ms, ..heat } };
         let gib = data_bytes(view, id, volume).max(HEAT_VOLUME_BYTES_MIN) as f64 / GIB as f64;
-        Some(Self { id, volume, tier, heat, rate: heat.reads_per_day(wall_ms) / gib })
+        Some(Self { id, volume, tier, heat, read_rate: heat.reads_per_day(wall_ms) / gib })
     }
 
     fn is_misplaced(&self, view: &View<'_>) -> bool {
         let belongs =
-            |node: NodeId| is_in(view, node, &self.volume.class.tier) && !view.live.is_draining(node);
+            |node: NodeId| is_in_tier(view, node, &self.volume.class.tier) && !view.live.is_draining(node);
         !self.volume.members.iter().all(|member| belongs(member.node))
     }
 
     /// The time since the last write, or since the last read if reads are frequent enough to count.
-    fn idle(&self, policy: &TieringPolicy, wall_ms: u64) -> Duration {
-        let read_ms = if self.rate >= policy.demote_below as f64 { self.heat.read_ms } else { 0 };
+    fn idle_time(&self, policy: &TieringPolicy, wall_ms: u64) -> Duration {
+        let read_ms = if self.read_rate >= policy.demote_below as f64 { self.heat.read_ms } else { 0 };
         Duration::from_millis(wall_ms.saturating_sub(read_ms.max(self.heat.written_ms)))
     }
 
     fn is_half_garbage(&self, view: &View<'_>) -> bool {
-        let mut uses = reports(view, self.id, self.volume).map(|report| report.tiering.bucket.as_ref());
-        uses.all(|bucket| {
+        let mut bucket_usages =
+            reports(view, self.id, self.volume).map(|report| report.tiering.bucket.as_ref());
+        bucket_usages.all(|bucket| {
             bucket.is_some_and(|bucket| {
                 bucket.problem.is_none()
                     && bucket.stored_bytes > 0
@@ -188,35 +192,44 @@ struct Planner<'a> {
     policy: TieringPolicy,
     per_server: usize,
     /// Bytes that running and planned moves will free on each server.
-    leaving: BTreeMap<NodeId, u64>,
+    outgoing_bytes: BTreeMap<NodeId, u64>,
     /// Bytes that they will add to each server.
-    arriving: BTreeMap<NodeId, u64>,
+    incoming_bytes: BTreeMap<NodeId, u64>,
     /// Number of moves of each primary's volumes.
-    counts: BTreeMap<NodeId, usize>,
+    moves_per_primary: BTreeMap<NodeId, usize>,
     chosen: BTreeSet<VolumeId>,
     plan: TierPlan,
 }
 
 impl<'a> Planner<'a> {
     fn new(view: &'a View<'a>, policy: TieringPolicy, per_server: usize) -> Self {
-        let (leaving, arriving, counts, chosen, plan) = Default::default();
-        let mut planner = Self { view, policy, per_server, leaving, arriving, counts, chosen, plan };
+        let (outgoing_bytes, incoming_bytes, moves_per_primary, chosen, plan) = Default::default();
+        let mut planner = Self {
+            view,
+            policy,
+            per_server,
+            outgoing_bytes,
+            incoming_bytes,
+            moves_per_primary,
+            chosen,
+            plan,
+        };
         for (id, job) in view.state.moves.jobs.iter().filter(|(_, job)| !job.paused) {
             let Some(volume) = view.state.volumes.get(id) else { continue };
             let targets = planner.targets(*id, volume, &job.goal).unwrap_or_default();
             planner.reserve(*id, volume, &job.goal, &targets);
         }
         for (id, node) in view.state.moves.releases.keys() {
-            planner.record_leaving(*id, *node);
+            planner.record_outgoing(*id, *node);
         }
         planner
     }
 
     /// Demotes idle volumes, compacts cold ones, and moves popular ones up.
-    fn by_heat(&mut self, candidates: &[Candidate<'_>], wall_ms: u64) {
+    fn plan_by_heat(&mut self, candidates: &[Candidate<'_>], wall_ms: u64) {
         let policy = self.policy;
         for candidate in candidates {
-            let idle = candidate.idle(&policy, wall_ms);
+            let idle = candidate.idle_time(&policy, wall_ms);
             let due = [(Tier::Cold, policy.cold_after), (Tier::Warm, policy.warm_after)].into_iter();
             let due = due.filter(|(tier, after)| *tier > candidate.tier && idle >= *after);
             self.add(candidate, MoveReason::Idle, due.map(|(tier, _)| tier));
@@ -225,12 +238,12 @@ impl<'a> Planner<'a> {
             self.add(candidate, MoveReason::Garbage, [Tier::Warm, Tier::Hot]);
         }
         for candidate in
-            candidates.iter().rev().take_while(|candidate| candidate.rate > policy.promote_above as f64)
+            candidates.iter().rev().take_while(|candidate| candidate.read_rate > policy.promote_above as f64)
         {
             let has_settled =
                 Duration::from_millis(wall_ms.saturating_sub(candidate.heat.moved_ms)) >= MOVE_UP_AFTER;
             // A volume that is no longer read would be demoted again, however high its rate still is.
-            if has_settled && candidate.idle(&policy, wall_ms) < policy.warm_after {
+            if has_settled && candidate.idle_time(&policy, wall_ms) < policy.warm_after {
                 self.add(
                     candidate,
                     MoveReason::Popular,
@@ -247,20 +260,20 @@ impl<'a> Planner<'a> {
         if tiers.peek().is_none() || self.chosen.contains(&id) {
             return;
         }
-        let count = volume.members.first().and_then(|primary| self.counts.get(&primary.node));
+        let count = volume.members.first().and_then(|primary| self.moves_per_primary.get(&primary.node));
         if count.is_some_and(|count| *count >= self.per_server) {
             self.plan.more = true;
             return;
         }
         for tier in tiers {
-            let tier = label(self.view.state, tier).to_owned();
+            let tier = tier_label(self.view.state, tier).to_owned();
             if tier == BUCKET_LABEL && self.view.state.moves.purges.contains_key(&id) {
                 continue;
             }
             let goal = Goal { tier, source: None, target: None, reason };
-            let leaving = misplaced(self.view, volume, &goal);
+            let leaving_members = misplaced_members(self.view, volume, &goal);
             if let Some(targets) = self.targets(id, volume, &goal)
-                && transfers(self.view, (id, volume), &goal, &leaving).is_ok()
+                && best_transfers(self.view, (id, volume), &goal, &leaving_members).is_ok()
             {
                 self.reserve(id, volume, &goal, &targets);
                 self.chosen.insert(id);
@@ -272,38 +285,40 @@ impl<'a> Planner<'a> {
 
     /// Estimates which servers will receive the volume. Returns `None` if too few have space.
     fn targets(&self, id: VolumeId, volume: &Volume, goal: &Goal) -> Option<Vec<NodeId>> {
-        let (view, bytes) = (self.view, bytes_in(self.view, id, volume, &goal.tier));
-        let spare = |node: NodeId| {
+        let (view, bytes) = (self.view, bytes_in_tier(self.view, id, volume, &goal.tier));
+        let available = |node: NodeId| {
             let (used, usable) = usage(view, node);
-            let spare = match goal.reason {
+            let available = match goal.reason {
                 // Moving up must not cause the pressure that would undo it.
                 MoveReason::Popular => (usable / 100 * self.policy.relief_percent).saturating_sub(used),
-                _ => spare_bytes(view, node),
+                _ => available_bytes(view, node),
             };
-            spare.saturating_sub(self.arriving.get(&node).copied().unwrap_or(0))
+            available.saturating_sub(self.incoming_bytes.get(&node).copied().unwrap_or(0))
         };
         let is_replica =
             |node: NodeId| volume.members.iter().any(|m| m.node == node && m.role.serves_reads());
-        let mut nodes: Vec<NodeId> =
-            receivers(view, &goal.tier).filter(|node| !is_replica(*node) && spare(*node) >= bytes).collect();
-        nodes.sort_by_key(|node| std::cmp::Reverse(spare(*node)));
-        nodes.get(..misplaced(view, volume, goal).len()).map(<[NodeId]>::to_vec)
+        let mut nodes: Vec<NodeId> = eligible_targets(view, &goal.tier)
+            .filter(|node| !is_replica(*node) && available(*node) >= bytes)
+            .collect();
+        nodes.sort_by_key(|node| std::cmp::Reverse(available(*node)));
+        nodes.get(..misplaced_members(view, volume, goal).len()).map(<[NodeId]>::to_vec)
     }
 
     fn reserve(&mut self, id: VolumeId, volume: &Volume, goal: &Goal, targets: &[NodeId]) {
         for target in targets {
-            *self.arriving.entry(*target).or_default() += bytes_in(self.view, id, volume, &goal.tier);
+            *self.incoming_bytes.entry(*target).or_default() +=
+                bytes_in_tier(self.view, id, volume, &goal.tier);
         }
-        for node in misplaced(self.view, volume, goal) {
-            self.record_leaving(id, node);
+        for node in misplaced_members(self.view, volume, goal) {
+            self.record_outgoing(id, node);
         }
         if let Some(primary) = volume.members.first() {
-            *self.counts.entry(primary.node).or_default() += 1;
+            *self.moves_per_primary.entry(primary.node).or_default() += 1;
         }
     }
 
-    fn record_leaving(&mut self, id: VolumeId, node: NodeId) {
+    fn record_outgoing(&mut self, id: VolumeId, node: NodeId) {
         let bytes = self.view.live.report(node, id, self.view.now).map_or(0, |report| report.size_bytes);
-        *self.leaving.entry(node).or_default() += bytes;
+        *self.outgoing_bytes.entry(node).or_default() += bytes;
     }
 }

@@ -13,7 +13,7 @@ pub fn tier_status(view: &View<'_>) -> TierStatus {
     let reporting = |node: &NodeId| view.live.is_reporting(*node, view.now);
     let tierings =
         || view.state.nodes.keys().copied().filter(reporting).filter_map(|node| view.live.tiering(node));
-    let total = |of: fn(&ServerTiering) -> u64| tierings().map(of).sum::<u64>();
+    let total = |field: fn(&ServerTiering) -> u64| tierings().map(field).sum::<u64>();
     let mut tiers: Vec<TierUsage> = Tier::ALL.into_iter().filter_map(|tier| usage(view, tier)).collect();
     if let Some(hot) = tiers.iter_mut().find(|usage| usage.tier == Tier::Hot) {
         hot.reads += total(|tiering| tiering.promoted_reads);
@@ -23,7 +23,7 @@ pub fn tier_status(view: &View<'_>) -> TierStatus {
     let mut problems = bucket_problems(view);
     problems.extend(view.live.moves.version_problem.clone());
     problems.extend(full_directories(view));
-    problems.extend(without_promotion(view));
+    problems.extend(missing_promotion_cache_warning(view));
     TierStatus {
         automatic: view.tiering().is_some(),
         tiers,
@@ -121,21 +121,22 @@ fn full_directories(view: &View<'_>) -> Vec<String> {
     let Some(policy) = view.tiering() else { return Vec::new() };
     // The time affects only which volumes are chosen.
     let planned = plan_tiers(view, 0, Scope::Urgent, 1).moves;
-    let is_relieved = |node: &NodeId| {
+    let is_freeing_space = |node: &NodeId| {
         let moving = view.state.moves.jobs.keys().chain(planned.iter().map(|(id, _)| id));
         view.state.moves.releases.keys().any(|(_, former)| former == node)
             || moving.filter_map(|id| view.state.volumes.get(id)).any(|volume| volume.has_member(*node))
     };
     let stuck = pressured(view, &policy)
         .into_iter()
-        .filter(|node| !is_relieved(node) && view.state.volume_count_on(*node) > 0);
+        .filter(|node| !is_freeing_space(node) && view.state.volume_count_on(*node) > 0);
     stuck.map(|node| {
         let address = view.state.peer(node).address;
         format!("the directory of {address} is nearly full and no volume is leaving it; add space to a slower tier, or repair its volumes")
     }).collect()
 }
 
-fn without_promotion(view: &View<'_>) -> Option<String> {
+/// Reports slower directories whose process has no hot-tier cache for copies of frequently read needles.
+fn missing_promotion_cache_warning(view: &View<'_>) -> Option<String> {
     let promotes = |node: NodeId| {
         let has_cache =
             |hot: NodeId| view.live.tiering(hot).is_some_and(|tiering| tiering.promoted_capacity_bytes > 0);

@@ -17,7 +17,7 @@ use crate::live::{LiveNode, LiveState, VolumeReport};
 use crate::state::{State, Volume};
 
 /// The size classes that must always have a writable volume.
-pub const SIZES: [SizeClass; 2] = [SizeClass::Small, SizeClass::Large];
+pub const SIZE_CLASSES: [SizeClass; 2] = [SizeClass::Small, SizeClass::Large];
 
 /// Planning parameters. [`Policy::default`] takes them from the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,7 +102,7 @@ impl View<'_> {
             && volume.members.iter().all(|member| {
                 self.live.report(member.node, id, self.now).is_some_and(|report| {
                     report.state == VolumeState::Writable
-                        && !report.filling
+                        && !report.backfilling
                         && report.epoch == volume.epoch
                         && report.read_only_reason.is_none()
                 })

@@ -68,7 +68,7 @@ impl State {
         {
             return Err(Rejection::Invalid);
         }
-        let Some(first) = nodes.first().and_then(|node| self.nodes.get(node)) else {
+        let Some(primary) = nodes.first().and_then(|node| self.nodes.get(node)) else {
             return Err(Rejection::UnknownNode);
         };
         if !nodes.iter().all(|node| self.nodes.contains_key(node)) {
@@ -84,14 +84,14 @@ impl State {
         if self.volumes.len() >= VOLUMES_MAX {
             return Err(Rejection::Limit);
         }
-        let class = Class { size, replicas, tier: first.tier.clone(), collection: String::new() };
+        let class = Class { size, replicas, tier: primary.tier.clone(), collection: String::new() };
         self.version += 1;
         let volume = Volume {
             class,
             state: if is_sealed { VolumeState::Sealed } else { VolumeState::Writable },
             epoch: if is_sealed { skip_epochs(epoch) } else { epoch },
             members: nodes.into_iter().map(|node| Member { node, role: MemberRole::Replica }).collect(),
-            changed: self.version,
+            changed_version: self.version,
         };
         self.index.add(id, &volume, &self.nodes);
         self.volumes.insert(id, volume);
@@ -119,7 +119,7 @@ impl State {
         let free_slots = REPLICAS_MAX.saturating_sub(volume.members.len());
         let new: Vec<NodeId> = nodes.iter().filter(is_new).copied().take(free_slots).collect();
         let may_change = match volume.state {
-            VolumeState::Sealed => self.fills(id).next().is_none(),
+            VolumeState::Sealed => self.backfills(id).next().is_none(),
             VolumeState::Writable => is_sealed,
             VolumeState::Creating => false,
         };
@@ -179,8 +179,8 @@ impl State {
         self.dropped.extend(dropped);
         self.skip_ids(VolumeId(0))?;
         self.record_skipped_range(VolumeId(1), VolumeId(self.last_volume));
-        let ids_in_state = |wanted: VolumeState| {
-            let found = self.volumes.iter().filter(move |(_, volume)| volume.state == wanted);
+        let ids_in_state = |state: VolumeState| {
+            let found = self.volumes.iter().filter(move |(_, volume)| volume.state == state);
             found.map(|(id, _)| *id).collect::<Vec<VolumeId>>()
         };
         let (creating, sealed) = (ids_in_state(VolumeState::Creating), ids_in_state(VolumeState::Sealed));
@@ -193,9 +193,9 @@ impl State {
                 volume.members.iter_mut().for_each(|member| member.role = MemberRole::Replica);
             });
         }
-        let is_fill = |(_, job): &(&u64, &Job)| matches!(job, Job::Fill { .. });
-        let fills: Vec<u64> = self.jobs.iter().filter(is_fill).map(|(number, _)| *number).collect();
-        fills.into_iter().for_each(|number| self.remove_job(number));
+        let is_backfill = |(_, job): &(&u64, &Job)| matches!(job, Job::Backfill { .. });
+        let backfills: Vec<u64> = self.jobs.iter().filter(is_backfill).map(|(number, _)| *number).collect();
+        backfills.into_iter().for_each(|number| self.remove_job(number));
         for job in self.jobs.values_mut() {
             if let Job::Seal { epoch, .. } = job {
                 *epoch = skip_epochs(*epoch);
@@ -205,7 +205,7 @@ impl State {
             .open_volumes()
             .filter(|(id, volume)| volume.state == VolumeState::Writable && self.sealing(*id).is_none());
         let seals: Vec<Job> =
-            open.map(|(volume, known)| Job::Seal { volume, epoch: skip_epochs(known.epoch) }).collect();
+            open.map(|(volume, entry)| Job::Seal { volume, epoch: skip_epochs(entry.epoch) }).collect();
         seals.into_iter().for_each(|seal| self.add_job(seal));
         Ok(Outcome::Done)
     }

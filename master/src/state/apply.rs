@@ -18,7 +18,7 @@ impl State {
         // Repairs and adoptions take precedence over a move of the same volume.
         let interrupted = match command {
             Command::Repair { volume, .. }
-            | Command::Fill { volume, .. }
+            | Command::Backfill { volume, .. }
             | Command::RepairInPlace { volume, .. }
             | Command::Adopt { volume, .. }
             | Command::Merge { volume, .. }
@@ -40,14 +40,16 @@ impl State {
             Command::Seal { volume, epoch, fence } => self.seal(volume, epoch, fence),
             Command::Sealed { volume, epoch } => self.sealed(volume, epoch),
             Command::Repair { volume, epoch, target, replaces } => {
-                self.fill(volume, epoch, (target, replaces), |role| role == MemberRole::Replica)
+                self.backfill(volume, epoch, (target, replaces), |role| role == MemberRole::Replica)
             }
-            Command::Fill { volume, epoch, target, replaces } => {
-                self.fill(volume, epoch, (target, replaces), MemberRole::serves_reads)
+            Command::Backfill { volume, epoch, target, replaces } => {
+                self.backfill(volume, epoch, (target, replaces), MemberRole::serves_reads)
             }
-            Command::Filled { volume, epoch, target } => self.filled(volume, epoch, target, true),
-            Command::PartlyFilled { volume, epoch, target } => self.filled(volume, epoch, target, false),
-            Command::CancelFill { volume, target } => self.cancel_fill(volume, target),
+            Command::Backfilled { volume, epoch, target } => self.backfilled(volume, epoch, target, true),
+            Command::PartlyBackfilled { volume, epoch, target } => {
+                self.backfilled(volume, epoch, target, false)
+            }
+            Command::CancelBackfill { volume, target } => self.cancel_backfill(volume, target),
             Command::RepairInPlace { volume, epoch, target } => self.repair_in_place(volume, epoch, target),
             Command::Abandon { volume, epoch } => self.abandon(volume, epoch),
             Command::Remove { volume, epoch } => self.remove(volume, epoch, VolumeState::Sealed),
@@ -84,18 +86,18 @@ impl State {
         // Map watchers need an update for every volume of a server whose address changed, but not for a new
         // rack.
         let has_moved = known.is_some_and(|known| known.address != info.address);
-        let held: Vec<VolumeId> = self.volumes_on(node).collect();
-        for id in &held {
+        let volume_ids: Vec<VolumeId> = self.volumes_on(node).collect();
+        for id in &volume_ids {
             if let Some(volume) = self.volumes.get(id) {
                 self.index.remove(*id, volume, &self.nodes);
             }
         }
         self.nodes.insert(node, info);
-        for id in held {
+        for id in volume_ids {
             let Some(volume) = self.volumes.get_mut(&id) else { continue };
             if has_moved {
                 self.version += 1;
-                volume.changed = self.version;
+                volume.changed_version = self.version;
             }
             self.index.add(id, volume, &self.nodes);
         }
@@ -137,8 +139,8 @@ impl State {
             let members =
                 new.nodes.into_iter().map(|node| Member { node, role: MemberRole::Replica }).collect();
             self.version += 1;
-            let (state, changed) = (VolumeState::Creating, self.version);
-            let volume = Volume { class: new.class, state, epoch: FIRST_EPOCH, members, changed };
+            let (state, changed_version) = (VolumeState::Creating, self.version);
+            let volume = Volume { class: new.class, state, epoch: FIRST_EPOCH, members, changed_version };
             self.index.add(*id, &volume, &self.nodes);
             self.volumes.insert(*id, volume);
         }
@@ -165,8 +167,8 @@ impl State {
     }
 
     fn sealed(&mut self, id: VolumeId, epoch: Epoch) -> Result<Outcome, Rejection> {
-        let wanted = Job::Seal { volume: id, epoch };
-        let number = self.jobs_of(id).find(|(_, job)| **job == wanted).map(|(number, _)| number);
+        let seal_job = Job::Seal { volume: id, epoch };
+        let number = self.jobs_of(id).find(|(_, job)| **job == seal_job).map(|(number, _)| number);
         let number = number.ok_or(Rejection::Stale)?;
         self.remove_job(number);
         self.change(id, |volume| {
@@ -176,8 +178,9 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// Starts a fill. The volume must be sealed, and must keep a replica that can be a source now or later.
-    fn fill(
+    /// Starts a backfill. The volume must be sealed, and must keep a replica that can be a source now or
+    /// later.
+    fn backfill(
         &mut self,
         id: VolumeId,
         epoch: Epoch,
@@ -187,17 +190,17 @@ impl State {
         if !self.nodes.contains_key(&target) {
             return Err(Rejection::UnknownNode);
         }
-        let taken = self
-            .fills(id)
-            .any(|(filled, replaced)| filled == target || (replaced.is_some() && replaced == replaces));
+        let has_conflicting_backfill = self.backfills(id).any(|(other_target, replaced)| {
+            other_target == target || (replaced.is_some() && replaced == replaces)
+        });
         let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
-        if volume.state != VolumeState::Sealed || volume.epoch != epoch || taken {
+        if volume.state != VolumeState::Sealed || volume.epoch != epoch || has_conflicting_backfill {
             return Err(Rejection::Stale);
         }
         let is_member = |node: NodeId| volume.members.iter().any(|member| member.node == node);
         let is_source = |m: &Member| is_source_role(m.role) && m.node != target && Some(m.node) != replaces;
         if volume.members.iter().any(|m| m.role == MemberRole::RepairingInPlace && Some(m.node) == replaces) {
-            // The member to replace is a fill target itself, and that fill would be orphaned.
+            // The member to replace is a backfill target itself, and that backfill would be orphaned.
             return Err(Rejection::Stale);
         }
         if replaces.is_some() && self.mixed.contains(&id) {
@@ -217,32 +220,36 @@ impl State {
         self.change(id, |volume| {
             volume.epoch = next;
             match volume.members.iter_mut().find(|member| member.node == target) {
-                Some(member) => member.role = MemberRole::Filling,
-                None => volume.members.push(Member { node: target, role: MemberRole::Filling }),
+                Some(member) => member.role = MemberRole::Backfilling,
+                None => volume.members.push(Member { node: target, role: MemberRole::Backfilling }),
             }
         });
-        self.add_job(Job::Fill { volume: id, target, replaces });
+        self.add_job(Job::Backfill { volume: id, target, replaces });
         Ok(Outcome::Done)
     }
 
-    pub(super) fn fill_job(&self, id: VolumeId, wanted: NodeId) -> Result<(u64, Option<NodeId>), Rejection> {
+    pub(super) fn backfill_job(
+        &self,
+        id: VolumeId,
+        node: NodeId,
+    ) -> Result<(u64, Option<NodeId>), Rejection> {
         let found = self.jobs_of(id).find_map(|(number, job)| match job {
-            Job::Fill { target, replaces, .. } if *target == wanted => Some((number, *replaces)),
-            Job::Fill { .. } | Job::Seal { .. } => None,
+            Job::Backfill { target, replaces, .. } if *target == node => Some((number, *replaces)),
+            Job::Backfill { .. } | Job::Seal { .. } => None,
         });
         found.ok_or(Rejection::Stale)
     }
 
-    /// Finishes a fill. The replaced member leaves only if the target is complete, because it may otherwise
-    /// hold the last copy of a needle.
-    fn filled(
+    /// Finishes a backfill. The replaced member leaves only if the target is complete, because it may
+    /// otherwise hold the last copy of a needle.
+    fn backfilled(
         &mut self,
         id: VolumeId,
         epoch: Epoch,
         target: NodeId,
         is_complete: bool,
     ) -> Result<Outcome, Rejection> {
-        let (number, replaces) = self.fill_job(id, target)?;
+        let (number, replaces) = self.backfill_job(id, target)?;
         let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
         if volume.epoch != epoch {
             return Err(Rejection::Stale);
@@ -259,8 +266,8 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    fn cancel_fill(&mut self, id: VolumeId, target: NodeId) -> Result<Outcome, Rejection> {
-        let (number, _) = self.fill_job(id, target)?;
+    fn cancel_backfill(&mut self, id: VolumeId, target: NodeId) -> Result<Outcome, Rejection> {
+        let (number, _) = self.backfill_job(id, target)?;
         self.remove_job(number);
         self.change(id, |volume| {
             match volume
@@ -276,9 +283,11 @@ impl State {
     }
 
     fn repair_in_place(&mut self, id: VolumeId, epoch: Epoch, target: NodeId) -> Result<Outcome, Rejection> {
-        let taken = self.fills(id).any(|(filled, replaced)| filled == target || replaced == Some(target));
+        let has_conflicting_backfill = self
+            .backfills(id)
+            .any(|(other_target, replaced)| other_target == target || replaced == Some(target));
         let volume = self.volumes.get(&id).ok_or(Rejection::UnknownVolume)?;
-        if volume.state != VolumeState::Sealed || volume.epoch != epoch || taken {
+        if volume.state != VolumeState::Sealed || volume.epoch != epoch || has_conflicting_backfill {
             return Err(Rejection::Stale);
         }
         let next = Epoch(epoch.0.checked_add(1).ok_or(Rejection::Limit)?);
@@ -292,7 +301,7 @@ impl State {
                 member.role = MemberRole::RepairingInPlace;
             }
         });
-        self.add_job(Job::Fill { volume: id, target, replaces: None });
+        self.add_job(Job::Backfill { volume: id, target, replaces: None });
         Ok(Outcome::Done)
     }
 
@@ -335,7 +344,7 @@ impl State {
             self.index.remove(id, volume, &self.nodes);
             change(volume);
             self.version += 1;
-            volume.changed = self.version;
+            volume.changed_version = self.version;
             self.index.add(id, volume, &self.nodes);
         }
         if let Some(volume) = self.volumes.get(&id).filter(|volume| used_bucket && !self.uses_bucket(volume))

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::model::{Class, Configuration, MoveStep, Node};
 
 /// The format of the original commands, and of outcomes, which never leave the process.
-const FIRST: u8 = 1;
+const FIRST_FORMAT: u8 = 1;
 /// The newest format.
 pub(crate) const FORMAT: u8 = 5;
 
@@ -61,10 +61,10 @@ pub enum Command {
         /// The fencing epoch.
         epoch: Epoch,
     },
-    /// Starts a fill of a sealed volume. Raises the epoch, so that earlier reports can be recognised.
+    /// Starts a backfill of a sealed volume. Raises the epoch, so that earlier reports can be recognised.
     ///
-    /// The planner now uses [`Command::Fill`] and [`Command::RepairInPlace`] instead. With this command, a
-    /// target that is already a member stops being a replica. It is also refused while the only replica is
+    /// The planner now uses [`Command::Backfill`] and [`Command::RepairInPlace`] instead. With this command,
+    /// a target that is already a member stops being a replica. It is also refused while the only replica is
     /// being repaired in place.
     Repair {
         volume: VolumeId,
@@ -75,20 +75,20 @@ pub enum Command {
         /// The member that the target replaces once it is complete.
         replaces: Option<NodeId>,
     },
-    /// Finishes a complete fill: the target has durably stored its sources' needles, and one source knew
+    /// Finishes a complete backfill: the target has durably stored its sources' needles, and one source knew
     /// every needle.
-    Filled {
+    Backfilled {
         volume: VolumeId,
         /// The epoch that the target reported.
         epoch: Epoch,
-        /// The fill's target.
+        /// The backfill's target.
         target: NodeId,
     },
-    /// Cancels a fill. A new target leaves the volume. A member that was being repaired in place becomes an
-    /// ordinary replica again and keeps its data.
-    CancelFill {
+    /// Cancels a backfill. A new target leaves the volume. A member that was being repaired in place becomes
+    /// an ordinary replica again and keeps its data.
+    CancelBackfill {
         volume: VolumeId,
-        /// The fill's target.
+        /// The backfill's target.
         target: NodeId,
     },
     /// Starts an in-place repair, in which a member of a sealed volume catches up or is rebuilt. The member
@@ -100,13 +100,13 @@ pub enum Command {
         /// The member to repair.
         target: NodeId,
     },
-    /// Finishes a fill whose target may still be missing needles. The target becomes a replica. The member
-    /// that it was to replace stays, because it may hold those needles.
-    PartlyFilled {
+    /// Finishes a backfill whose target may still be missing needles. The target becomes a replica. The
+    /// member that it was to replace stays, because it may hold those needles.
+    PartlyBackfilled {
         volume: VolumeId,
         /// The epoch that the target reported.
         epoch: Epoch,
-        /// The fill's target.
+        /// The backfill's target.
         target: NodeId,
     },
     /// Drops a volume that was never opened. No writer knew of it, so it holds no data.
@@ -118,9 +118,9 @@ pub enum Command {
         /// The expected epoch. A mismatch means that a repair or another change has started.
         epoch: Epoch,
     },
-    /// Starts a fill of a new replica. Unlike [`Command::Repair`], it is accepted while the only replica is
-    /// being repaired in place; the fill then starts when that repair ends.
-    Fill {
+    /// Starts a backfill of a new replica. Unlike [`Command::Repair`], it is accepted while the only replica
+    /// is being repaired in place; the backfill then starts when that repair ends.
+    Backfill {
         volume: VolumeId,
         /// The expected epoch. A mismatch means that the members changed after planning.
         epoch: Epoch,
@@ -263,7 +263,7 @@ impl Command {
             Self::Merge { .. } => 3,
             Self::AdoptMixed { .. } | Self::ClearMixed(_) | Self::RemoveLostMember { .. } => 4,
             Self::Move { .. } => FORMAT,
-            _ => FIRST,
+            _ => FIRST_FORMAT,
         };
         encode(format, self)
     }
@@ -277,7 +277,7 @@ impl Command {
 impl Outcome {
     /// Encodes the outcome as a state machine reply.
     pub fn encode(&self) -> Result<Bytes, postcard::Error> {
-        encode(FIRST, self)
+        encode(FIRST_FORMAT, self)
     }
 
     /// Decodes a state machine reply.

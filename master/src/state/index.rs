@@ -26,10 +26,10 @@ impl FailureDomains {
         Self { zones: zones.len(), racks: racks.len() }
     }
 
-    /// Whether `count` servers that occupy `own` share zones or racks unnecessarily, given that `self` is
-    /// available.
-    pub fn allows_better_spread(self, own: Self, count: usize) -> bool {
-        own.zones < self.zones.min(count) || own.racks < self.racks.min(count)
+    /// Whether `count` servers in the domains `occupied` share zones or racks unnecessarily, given that the
+    /// domains `self` are available.
+    pub fn allows_better_spread(self, occupied: Self, count: usize) -> bool {
+        occupied.zones < self.zones.min(count) || occupied.racks < self.racks.min(count)
     }
 
     /// Whether there is at most one zone and rack, so that no placement is better than another.
@@ -85,7 +85,7 @@ impl Index {
 
     /// Adds a volume's current state to the indexes.
     pub fn add(&mut self, id: VolumeId, volume: &Volume, nodes: &BTreeMap<NodeId, Node>) {
-        self.changes.insert(volume.changed, id);
+        self.changes.insert(volume.changed_version, id);
         if volume.state != VolumeState::Sealed {
             self.open.insert(id);
         }
@@ -97,7 +97,7 @@ impl Index {
 
     /// Removes a volume from the indexes, before it is changed or dropped.
     pub fn remove(&mut self, id: VolumeId, volume: &Volume, nodes: &BTreeMap<NodeId, Node>) {
-        self.changes.remove(&volume.changed);
+        self.changes.remove(&volume.changed_version);
         self.open.remove(&id);
         for member in &volume.members {
             if let Some(by_server) = self.by_server.get_mut(&member.node) {

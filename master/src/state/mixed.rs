@@ -35,12 +35,12 @@ impl State {
                 && volume.is_some_and(|volume| volume.epoch == *epoch)
                 && self.jobs_of(*id).next().is_none()
         };
-        let clear_mixed: Vec<VolumeId> =
+        let eligible: Vec<VolumeId> =
             volumes.iter().filter(|entry| is_eligible(entry)).map(|(id, _)| *id).collect();
-        if clear_mixed.is_empty() {
+        if eligible.is_empty() {
             return Err(Rejection::Stale);
         }
-        for id in clear_mixed {
+        for id in eligible {
             self.mixed.remove(&id);
             // Raise the version, so that map watchers see that its replicas count as complete again.
             self.change(id, |_| {});
@@ -63,7 +63,7 @@ impl State {
             return Err(Rejection::Invalid);
         }
         let next = Epoch(epoch.0.checked_add(1).ok_or(Rejection::Limit)?);
-        if let Ok((number, _)) = self.fill_job(id, node) {
+        if let Ok((number, _)) = self.backfill_job(id, node) {
             self.remove_job(number);
         }
         self.change(id, |volume| {

@@ -26,7 +26,7 @@ pub use command::{Command, DecodeError, NewVolume, Outcome, Rejection};
 use index::Index;
 pub use index::{FailureDomains, Spread};
 pub use model::{
-    Class, Configuration, Goal, Job, Member, MemberRole, Move, MoveStep, Moves, Node, Peer, Pending,
+    Class, Configuration, Goal, Job, Member, MemberRole, Move, MoveStep, Moves, Node, Peer, PendingDeletion,
     Transfer, Volume,
 };
 
@@ -117,28 +117,28 @@ impl State {
 
     /// Number of assigned or skipped ids without a volume. It changes whenever a volume is dropped, unless
     /// another is adopted.
-    pub fn removed(&self) -> usize {
+    pub fn ids_without_volume(&self) -> usize {
         (self.last_volume as usize).saturating_sub(self.volumes.len())
     }
 
     /// A volume's jobs, with their numbers.
     fn jobs_of(&self, volume: VolumeId) -> impl Iterator<Item = (u64, &Job)> {
-        let own = self.index.jobs.range((volume, 0)..=(volume, u64::MAX));
-        own.filter_map(|(_, number)| self.jobs.get(number).map(|job| (*number, job)))
+        let entries = self.index.jobs.range((volume, 0)..=(volume, u64::MAX));
+        entries.filter_map(|(_, number)| self.jobs.get(number).map(|job| (*number, job)))
     }
 
     /// The fencing epoch, if the volume is being sealed.
     pub fn sealing(&self, volume: VolumeId) -> Option<Epoch> {
         self.jobs_of(volume).find_map(|(_, job)| match job {
             Job::Seal { epoch, .. } => Some(*epoch),
-            Job::Fill { .. } => None,
+            Job::Backfill { .. } => None,
         })
     }
 
-    /// The targets of a volume's fills, each with the member that it replaces.
-    pub fn fills(&self, volume: VolumeId) -> impl Iterator<Item = (NodeId, Option<NodeId>)> {
+    /// The targets of a volume's backfills, each with the member that it replaces.
+    pub fn backfills(&self, volume: VolumeId) -> impl Iterator<Item = (NodeId, Option<NodeId>)> {
         self.jobs_of(volume).filter_map(|(_, job)| match job {
-            Job::Fill { target, replaces, .. } => Some((*target, *replaces)),
+            Job::Backfill { target, replaces, .. } => Some((*target, *replaces)),
             Job::Seal { .. } => None,
         })
     }
@@ -151,9 +151,9 @@ impl State {
 
     /// A volume's readable replicas, primary first. Those being repaired in place come last.
     pub fn peers(&self, volume: &Volume) -> Vec<Peer> {
-        let of = |role| volume.members.iter().filter(move |member| member.role == role);
-        of(MemberRole::Replica)
-            .chain(of(MemberRole::RepairingInPlace))
+        let with_role = |role| volume.members.iter().filter(move |member| member.role == role);
+        with_role(MemberRole::Replica)
+            .chain(with_role(MemberRole::RepairingInPlace))
             .map(|member| self.peer(member.node))
             .collect()
     }

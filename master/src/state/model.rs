@@ -27,7 +27,7 @@ pub enum MemberRole {
     /// An ordinary replica.
     Replica,
     /// A new repair target that is still copying. It serves no reads and does not count towards redundancy.
-    Filling,
+    Backfilling,
     /// An incomplete or unwritable replica that is catching up or being rebuilt in place. It still serves
     /// reads, because it may hold the last copy of a needle. It is not a repair source until it has finished.
     RepairingInPlace,
@@ -65,7 +65,7 @@ pub struct Volume {
     /// Its members. They change only while the volume is sealed.
     pub members: Vec<Member>,
     /// The map version of this entry's last change.
-    pub changed: u64,
+    pub changed_version: u64,
 }
 
 impl Volume {
@@ -98,7 +98,7 @@ pub enum Job {
     },
     /// Copies a sealed volume's needles from its replicas to a target, which is a new server or a member
     /// being repaired in place.
-    Fill {
+    Backfill {
         volume: VolumeId,
         /// The server that copies the needles.
         target: NodeId,
@@ -111,7 +111,7 @@ impl Job {
     /// The volume that the job affects.
     pub fn volume(&self) -> VolumeId {
         match self {
-            Self::Seal { volume, .. } | Self::Fill { volume, .. } => *volume,
+            Self::Seal { volume, .. } | Self::Backfill { volume, .. } => *volume,
         }
     }
 }
@@ -129,16 +129,16 @@ impl Default for Configuration {
     }
 }
 
-/// All moves, and what they have left to delete.
+/// All moves in progress, and the old data that moves have yet to delete.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moves {
     /// Set by the first move, which proves that all masters support them.
     pub in_use: bool,
     pub jobs: BTreeMap<VolumeId, Move>,
     /// Former members that must delete their replica.
-    pub releases: BTreeMap<(VolumeId, NodeId), Pending>,
+    pub releases: BTreeMap<(VolumeId, NodeId), PendingDeletion>,
     /// Volumes that have left the bucket, and whose objects must be deleted.
-    pub purges: BTreeMap<VolumeId, Pending>,
+    pub purges: BTreeMap<VolumeId, PendingDeletion>,
 }
 
 /// The move of one volume, which replaces its members one at a time.
@@ -147,7 +147,7 @@ pub struct Move {
     pub job: u64,
     pub goal: Goal,
     pub paused: bool,
-    /// The copy in progress. Its target is a filling member.
+    /// The copy in progress. Its target is a backfilling member.
     pub transfer: Option<Transfer>,
 }
 
@@ -156,9 +156,9 @@ pub struct Move {
 pub struct Goal {
     /// The tier label of all members.
     pub tier: String,
-    /// A server that must have left.
+    /// A member that the move must remove, if it names one.
     pub source: Option<NodeId>,
-    /// A server that must have joined.
+    /// A server that the move must add, if it names one.
     pub target: Option<NodeId>,
     pub reason: MoveReason,
 }
@@ -172,7 +172,7 @@ pub struct Transfer {
 
 /// A deletion that a volume server has not acknowledged yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pending {
+pub struct PendingDeletion {
     pub job: u64,
     /// The epoch in which the data stopped belonging to the volume.
     pub epoch: Epoch,
@@ -182,7 +182,7 @@ pub struct Pending {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveStep {
     Begin(Goal),
-    /// Adds the target as a filling member, if the volume is still in `epoch`.
+    /// Adds the target as a backfilling member, if the volume is still in `epoch`.
     Copy {
         epoch: Epoch,
         transfer: Transfer,
@@ -204,10 +204,12 @@ pub enum MoveStep {
     End {
         job: u64,
     },
+    /// A former member has deleted its replica.
     Released {
         node: NodeId,
         epoch: Epoch,
     },
+    /// The volume's objects have been deleted from the bucket.
     Purged {
         epoch: Epoch,
     },

@@ -7,7 +7,9 @@ use hay_common::limits::REPLICAS_MAX;
 use hay_common::model::VolumeState;
 use hay_common::tiers::BUCKET_LABEL;
 
-use super::{Goal, Member, MemberRole, Move, MoveStep, Outcome, Pending, Rejection, State, Transfer, Volume};
+use super::{
+    Goal, Member, MemberRole, Move, MoveStep, Outcome, PendingDeletion, Rejection, State, Transfer, Volume,
+};
 use crate::limits::MOVES_MAX;
 
 impl State {
@@ -16,7 +18,7 @@ impl State {
         self.nodes.get(&node).is_some_and(|info| info.tier == BUCKET_LABEL)
     }
 
-    /// Whether any member, even a filling one, may refer to objects in the bucket.
+    /// Whether any member, even a backfilling one, may refer to objects in the bucket.
     pub fn uses_bucket(&self, volume: &Volume) -> bool {
         volume.members.iter().any(|member| self.is_bucket_server(member.node))
     }
@@ -27,7 +29,7 @@ impl State {
             MoveStep::Copy { epoch, transfer } => self.begin_transfer(id, epoch, transfer)?,
             MoveStep::Commit { epoch } => self.commit_transfer(id, epoch)?,
             MoveStep::Abort { epoch } => {
-                self.transfer_in(id, epoch)?;
+                self.transfer_at_epoch(id, epoch)?;
                 self.abort_transfer(id);
             }
             MoveStep::Pause { job, paused } => {
@@ -90,26 +92,26 @@ impl State {
         }
         self.job_mut(id, job)?.transfer = Some(transfer);
         self.change(id, |volume| {
-            volume.epoch = next(epoch);
-            volume.members.push(Member { node: target, role: MemberRole::Filling });
+            volume.epoch = next_epoch(epoch);
+            volume.members.push(Member { node: target, role: MemberRole::Backfilling });
         });
         Ok(())
     }
 
-    fn transfer_in(&self, id: VolumeId, epoch: Epoch) -> Result<Transfer, Rejection> {
+    fn transfer_at_epoch(&self, id: VolumeId, epoch: Epoch) -> Result<Transfer, Rejection> {
         let is_current = self.volumes.get(&id).is_some_and(|volume| volume.epoch == epoch);
         self.moves.jobs.get(&id).and_then(|job| job.transfer).filter(|_| is_current).ok_or(Rejection::Stale)
     }
 
     fn commit_transfer(&mut self, id: VolumeId, epoch: Epoch) -> Result<(), Rejection> {
-        let Transfer { source, target } = self.transfer_in(id, epoch)?;
+        let Transfer { source, target } = self.transfer_at_epoch(id, epoch)?;
         let tier_of = |node: NodeId| self.nodes.get(&node).map(|info| info.tier.clone());
         let mut members = self.volumes.get(&id).into_iter().flat_map(|volume| &volume.members);
-        let has_arrived =
+        let all_in_target_tier =
             members.all(|member| member.node == source || tier_of(member.node) == tier_of(target));
-        let tier = tier_of(target).filter(|_| has_arrived);
+        let tier = tier_of(target).filter(|_| all_in_target_tier);
         self.change(id, |volume| {
-            volume.epoch = next(epoch);
+            volume.epoch = next_epoch(epoch);
             volume.members.retain(|member| member.node != source);
             volume.members.iter_mut().filter(|m| m.node == target).for_each(|m| m.role = MemberRole::Replica);
             if let Some(tier) = tier {
@@ -123,7 +125,7 @@ impl State {
     /// Discards the running copy, if any, in a new epoch.
     fn abort_transfer(&mut self, id: VolumeId) {
         if self.moves.jobs.get(&id).is_some_and(|job| job.transfer.is_some()) {
-            self.change(id, |volume| volume.epoch = next(volume.epoch));
+            self.change(id, |volume| volume.epoch = next_epoch(volume.epoch));
             self.interrupt_transfer(id);
         }
     }
@@ -134,19 +136,19 @@ impl State {
             return;
         };
         // A repair may have chosen the same target.
-        if self.fill_job(id, target).is_ok() {
+        if self.backfill_job(id, target).is_ok() {
             return self.end_transfer(id, None);
         }
         self.change(id, |volume| volume.members.retain(|member| member.node != target));
         self.end_transfer(id, Some(target));
     }
 
-    /// Ends the running copy, and schedules the release of the member that has left.
-    fn end_transfer(&mut self, id: VolumeId, left: Option<NodeId>) {
+    /// Ends the running copy, and schedules the deletion of the replica on `former_member`.
+    fn end_transfer(&mut self, id: VolumeId, former_member: Option<NodeId>) {
         let (Some(job), Some(volume)) = (self.moves.jobs.get_mut(&id), self.volumes.get(&id)) else { return };
         job.transfer = None;
-        if let Some(node) = left {
-            self.moves.releases.insert((id, node), Pending { job: job.job, epoch: volume.epoch });
+        if let Some(node) = former_member {
+            self.moves.releases.insert((id, node), PendingDeletion { job: job.job, epoch: volume.epoch });
         }
     }
 
@@ -156,15 +158,19 @@ impl State {
             self.last_job += 1;
             self.last_job
         });
-        self.moves.purges.insert(id, Pending { job, epoch });
+        self.moves.purges.insert(id, PendingDeletion { job, epoch });
     }
 }
 
-fn next(epoch: Epoch) -> Epoch {
+fn next_epoch(epoch: Epoch) -> Epoch {
     Epoch(epoch.0.saturating_add(1))
 }
 
-fn acknowledge<K: Ord>(pending: &mut BTreeMap<K, Pending>, key: &K, epoch: Epoch) -> Result<(), Rejection> {
+fn acknowledge<K: Ord>(
+    pending: &mut BTreeMap<K, PendingDeletion>,
+    key: &K,
+    epoch: Epoch,
+) -> Result<(), Rejection> {
     pending.get(key).filter(|found| found.epoch == epoch).ok_or(Rejection::Stale)?;
     pending.remove(key);
     Ok(())

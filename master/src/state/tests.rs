@@ -47,31 +47,31 @@ fn any_move_step() -> impl Strategy<Value = MoveStep> {
 
 fn any_command() -> impl Strategy<Value = Command> {
     let (volume, epoch) = ((0u32..12).prop_map(VolumeId), (0u64..5).prop_map(Epoch));
-    let of_member = (volume.clone(), epoch.clone(), (0u8..4).prop_map(node));
-    let of_two = (of_member.clone(), prop::option::of((0u8..4).prop_map(node)));
+    let with_target = (volume.clone(), epoch.clone(), (0u8..4).prop_map(node));
+    let with_replaced = (with_target.clone(), prop::option::of((0u8..4).prop_map(node)));
     prop_oneof![
-        of_two.clone().prop_map(|((volume, epoch, target), replaces)| Command::Repair {
+        with_replaced.clone().prop_map(|((volume, epoch, target), replaces)| Command::Repair {
             volume,
             epoch,
             target,
             replaces
         }),
-        of_two.prop_map(|((volume, epoch, target), replaces)| Command::Fill {
+        with_replaced.prop_map(|((volume, epoch, target), replaces)| Command::Backfill {
             volume,
             epoch,
             target,
             replaces
         }),
-        (of_member.clone(), any::<bool>()).prop_map(|((volume, epoch, target), complete)| match complete {
-            true => Command::Filled { volume, epoch, target },
-            false => Command::PartlyFilled { volume, epoch, target },
+        (with_target.clone(), any::<bool>()).prop_map(|((volume, epoch, target), complete)| match complete {
+            true => Command::Backfilled { volume, epoch, target },
+            false => Command::PartlyBackfilled { volume, epoch, target },
         }),
-        of_member.clone().prop_map(|(volume, epoch, target)| Command::RepairInPlace {
+        with_target.clone().prop_map(|(volume, epoch, target)| Command::RepairInPlace {
             volume,
             epoch,
             target
         }),
-        of_member.prop_map(|(volume, _, target)| Command::CancelFill { volume, target }),
+        with_target.prop_map(|(volume, _, target)| Command::CancelBackfill { volume, target }),
         (volume.clone(), any_move_step()).prop_map(|(volume, step)| Command::Move { volume, step }),
         (volume.clone(), epoch.clone()).prop_map(|(volume, epoch)| Command::Remove { volume, epoch }),
         (0u8..4).prop_map(|n| Command::Forget { node: node(n) }),
@@ -141,7 +141,7 @@ proptest! {
                 prop_assert!(old.is_none_or(|old| old.members == volume.members || is_sealed));
                 prop_assert!(volume.members.iter().any(|member| member.role.serves_reads()), "the last copy is dropped");
                 prop_assert!(volume.members.iter().all(|member| one.nodes.contains_key(&member.node)));
-                prop_assert!(old.is_none_or(|old| old == volume || volume.changed > before.version));
+                prop_assert!(old.is_none_or(|old| old == volume || volume.changed_version > before.version));
                 prop_assert!(old.is_none_or(|old| old.state != VolumeState::Sealed || volume.state == VolumeState::Sealed));
                 let stays = |member: &Member| !member.role.serves_reads() || volume.members.iter().any(|now| now.node == member.node);
                 let may_leave = !before.mixed.contains(id);
@@ -152,7 +152,7 @@ proptest! {
             let mut indexed = one.clone();
             indexed.rebuild_index();
             prop_assert_eq!(&indexed, &one);
-            let all: Vec<u64> = one.changed_after(0).map(|(_, volume)| volume.changed).collect();
+            let all: Vec<u64> = one.changed_after(0).map(|(_, volume)| volume.changed_version).collect();
             prop_assert_eq!(all.len(), one.volumes.len());
             prop_assert!(all.is_sorted());
         }
@@ -185,29 +185,29 @@ fn golden_bytes_of_commands() {
     let mut expected = vec![1, 2, 1, 0, 1, 0, 0, 1, 16];
     expected.extend([9; 16]);
     assert_eq!(create.encode().unwrap().as_ref(), expected);
-    let complete = Command::RepairInPlace {
+    let repair_in_place = Command::RepairInPlace {
         volume: VolumeId(7),
         epoch: Epoch(2),
         target: NodeId::from_slice(&[9; 16]).unwrap(),
     };
     let mut expected = vec![1, 9, 7, 2, 16];
     expected.extend([9; 16]);
-    assert_eq!(complete.encode().unwrap().as_ref(), expected);
+    assert_eq!(repair_in_place.encode().unwrap().as_ref(), expected);
     let abandon = Command::Abandon { volume: VolumeId(7), epoch: Epoch(1) };
     assert_eq!(abandon.encode().unwrap().as_ref(), [1, 11, 7, 1]);
     let remove = Command::Remove { volume: VolumeId(7), epoch: Epoch(1) };
     assert_eq!(remove.encode().unwrap().as_ref(), [1, 12, 7, 1]);
     let (target, replaces) = (NodeId::from_slice(&[9; 16]).unwrap(), None);
-    let fill = Command::Fill { volume: VolumeId(7), epoch: Epoch(2), target, replaces };
+    let backfill = Command::Backfill { volume: VolumeId(7), epoch: Epoch(2), target, replaces };
     let mut expected = vec![1, 13, 7, 2, 16];
     expected.extend([9; 16]);
     expected.push(0);
-    assert_eq!(fill.encode().unwrap().as_ref(), expected);
+    assert_eq!(backfill.encode().unwrap().as_ref(), expected);
     let forget = Command::Forget { node: target };
     assert_eq!(forget.encode().unwrap().as_ref(), [&[1, 14, 16][..], &[9; 16]].concat());
     // Commands that older masters do not know have a later format.
-    let over = Command::SkipIds { upto: VolumeId(7) };
-    assert_eq!(over.encode().unwrap().as_ref(), [2, 15, 7]);
+    let skip_ids = Command::SkipIds { upto: VolumeId(7) };
+    assert_eq!(skip_ids.encode().unwrap().as_ref(), [2, 15, 7]);
     let adopt = Command::Adopt {
         volume: VolumeId(7),
         size: SizeClass::Large,
@@ -311,18 +311,18 @@ fn address_change_updates_the_servers_volumes() {
 }
 
 /// The error message for a rejected command or snapshot.
-fn refusal<T>(taken: Result<T, StateError>) -> String {
-    taken.err().map(|error| error.to_string()).unwrap_or_default()
+fn refusal<T>(result: Result<T, StateError>) -> String {
+    result.err().map(|error| error.to_string()).unwrap_or_default()
 }
 
 #[test]
 fn newer_command_is_not_reported_as_corrupt() {
     let (mut machine, _) = Machine::new(RealDisk::shared());
     let newer = bytes::Bytes::from(vec![COMMAND_FORMAT + 1, 99, 7]);
-    let entry = refusal(machine.apply(vec![newer], bytes::Bytes::new()));
+    let message = refusal(machine.apply(vec![newer], bytes::Bytes::new()));
     assert!(
-        entry.contains("a command in the masters' log") && entry.contains("upgrade this server"),
-        "{entry}"
+        message.contains("a command in the masters' log") && message.contains("upgrade this server"),
+        "{message}"
     );
     let damaged = refusal(machine.apply(vec![bytes::Bytes::from_static(&[1, 99, 7])], bytes::Bytes::new()));
     assert!(damaged.contains("cannot be decoded"), "{damaged}");
@@ -338,8 +338,8 @@ fn newer_snapshot_is_not_reported_as_corrupt() {
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[8] += 4;
     std::fs::write(&path, bytes).unwrap();
-    let entry = refusal(machine.install(dir.path(), bytes::Bytes::new()));
-    assert!(entry.contains("upgrade this server"), "{entry}");
+    let message = refusal(machine.install(dir.path(), bytes::Bytes::new()));
+    assert!(message.contains("upgrade this server"), "{message}");
 }
 
 /// Older masters can read any snapshot that uses no newer feature, because its header shows the older format.
@@ -389,7 +389,7 @@ fn forced_recovery_skips_ids_and_epochs() {
 }
 
 #[test]
-fn forced_recovery_keeps_fill_targets_as_replicas() {
+fn forced_recovery_keeps_backfill_targets_as_replicas() {
     let mut state = populated();
     state.apply(Command::Sealed { volume: VolumeId(2), epoch: Epoch(2) });
     let repair =
@@ -399,7 +399,7 @@ fn forced_recovery_keeps_fill_targets_as_replicas() {
     assert_eq!(state.apply(Command::ForceRecovery), Outcome::Done);
     let volume = &state.volumes[&VolumeId(2)];
     assert_eq!(state.peers(volume).len(), 3, "all members serve reads: {volume:?}");
-    // The writable volume is being sealed, and no fills remain.
+    // The writable volume is being sealed, and no backfills remain.
     assert!(
         state.jobs.values().all(|job| matches!(job, Job::Seal { volume: VolumeId(1), .. })),
         "{:?}",

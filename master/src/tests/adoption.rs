@@ -6,7 +6,7 @@ use crate::limits::{VOLUME_EPOCHS_SKIPPED, VOLUME_IDS_SKIPPED};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_masters_adopt_volumes_on_request() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
+    let harness = Harness::start(dir.path()).await;
     let old = v1::VolumeReport {
         id: 7,
         epoch: 4,
@@ -16,12 +16,12 @@ async fn new_masters_adopt_volumes_on_request() {
         needles: 3,
         ..v1::VolumeReport::default()
     };
-    let mut server = Server::connect(&rig, 1, vec![old]).await;
+    let mut server = Server::connect(&harness, 1, vec![old]).await;
     server.execute_commands(4).await;
-    let lease = rig.lease(&[]).await.unwrap();
+    let lease = harness.lease(&[]).await.unwrap();
     assert!(lease.volumes.iter().all(|leased| leased.volume > 7 + VOLUME_IDS_SKIPPED), "{lease:?}");
 
-    let admin = rig.as_role(Role::Admin, 201);
+    let admin = harness.as_role(Role::Admin, 201);
     let status = admin.cluster_status(Request::new(v1::ClusterStatusRequest {})).await.unwrap().into_inner();
     let warning = &status.warnings[0];
     assert!(
@@ -39,17 +39,20 @@ async fn new_masters_adopt_volumes_on_request() {
         let request = v1::AdoptVolumesRequest { dry_run, merge: false };
         admin.adopt_volumes(Request::new(request)).await.unwrap().into_inner()
     };
-    let shown = adopt(true).await;
-    assert_eq!((shown.volumes, shown.first.as_slice(), shown.needles, shown.lacking), (1, &[7][..], 3, 0));
+    let dry_run_reply = adopt(true).await;
+    assert_eq!(
+        (dry_run_reply.volumes, dry_run_reply.first.as_slice(), dry_run_reply.needles, dry_run_reply.lacking),
+        (1, &[7][..], 3, 0)
+    );
     assert_eq!(find().await.volumes.len(), 0, "the dry run changed nothing");
     {
-        let _concurrent_adoption = rig.core.adopting.lock().await;
+        let _concurrent_adoption = harness.core.adopting.lock().await;
         let request = v1::AdoptVolumesRequest { dry_run: false, merge: false };
         let refused = admin.adopt_volumes(Request::new(request)).await.unwrap_err();
         assert_eq!(to_failure(&refused).code, ErrorCode::Overloaded, "concurrent adoptions are rejected");
-        assert_eq!(adopt(true).await, shown, "a dry run needs no lock");
+        assert_eq!(adopt(true).await, dry_run_reply, "a dry run needs no lock");
     }
-    assert_eq!(adopt(false).await, shown);
+    assert_eq!(adopt(false).await, dry_run_reply);
     let found = find().await;
     let volume = &found.volumes[0];
     assert_eq!((volume.epoch, volume.state()), (4 + VOLUME_EPOCHS_SKIPPED, v1::VolumeState::Sealed));
@@ -58,5 +61,5 @@ async fn new_masters_adopt_volumes_on_request() {
     assert_eq!(adopt(false).await.volumes, 0, "a repeat has no effect");
     let status = admin.cluster_status(Request::new(v1::ClusterStatusRequest {})).await.unwrap().into_inner();
     assert_eq!(status.warnings, Vec::<String>::new());
-    rig.core.shutdown().await;
+    harness.core.shutdown().await;
 }

@@ -7,11 +7,11 @@ use super::*;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn planner_is_listed_and_stands_by_without_leadership() {
     let dir = tempfile::tempdir().unwrap();
-    let rig = Rig::start(dir.path()).await;
+    let harness = Harness::start(dir.path()).await;
     let planner = |core: &MasterCore| core.status().background_jobs.pop();
-    let job = rig.until(|core| planner(core).filter(|job| job.runs > 0)).await;
+    let job = harness.poll_until(|core| planner(core).filter(|job| job.runs > 0)).await;
     assert_eq!((job.name.as_str(), job.failures), ("planner", 0));
-    rig.core.group.shutdown().await.unwrap();
-    rig.until(|core| planner(core).filter(|job| job.state == BackgroundJobState::Standby)).await;
-    rig.core.shutdown().await;
+    harness.core.group.shutdown().await.unwrap();
+    harness.poll_until(|core| planner(core).filter(|job| job.state == BackgroundJobState::Standby)).await;
+    harness.core.shutdown().await;
 }

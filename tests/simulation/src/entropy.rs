@@ -41,10 +41,10 @@ fn next(state: u64) -> (u64, u64) {
 
 /// Fills `bytes` from the generator `state`, and returns the next state.
 pub fn fill(mut state: u64, bytes: &mut [u8]) -> u64 {
-    for piece in bytes.chunks_mut(8) {
-        let (then, number) = next(state);
-        state = then;
-        piece.copy_from_slice(&number.to_le_bytes()[..piece.len()]);
+    for word in bytes.chunks_mut(8) {
+        let (next_state, number) = next(state);
+        state = next_state;
+        word.copy_from_slice(&number.to_le_bytes()[..word.len()]);
     }
     state
 }

@@ -4,9 +4,9 @@
 //! # Fault model
 //!
 //! - **Crashes.** A process is killed and its files keep everything, or its machine loses power and any part
-//!   of the unsynced blocks, directory entries and lengths is lost. Most crashes interrupt a disk change: a
-//!   write then leaves any prefix, and other changes are atomic. The process restarts after a while, and may
-//!   crash again during recovery.
+//!   of the unsynced blocks, directory entries and lengths is lost. Most crashes interrupt a disk operation:
+//!   a write then leaves any prefix, and other operations are atomic. The process restarts after a while, and
+//!   may crash again during recovery.
 //! - **Failure detection.** A killed process's connections close. A machine without power stays silent until
 //!   it restarts.
 //! - **Network.** A link drops all messages in one or both directions, holds them and delivers them later, or

@@ -63,8 +63,9 @@ impl AsyncRead for Connection {
         if read.is_ready() {
             let received = &into.filled()[before..];
             TRACE.with_borrow(|trace| {
-                if let (Some(trace), Ok(here), Ok(there)) = (trace, self.0.local_addr(), self.0.peer_addr()) {
-                    trace.record_received(there, here, received);
+                if let (Some(trace), Ok(local), Ok(remote)) = (trace, self.0.local_addr(), self.0.peer_addr())
+                {
+                    trace.record_received(remote, local, received);
                 }
             });
         }
@@ -74,7 +75,7 @@ impl AsyncRead for Connection {
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        if self.0.local_addr().is_ok_and(|here| is_dead(here.ip())) {
+        if self.0.local_addr().is_ok_and(|local| is_dead(local.ip())) {
             return Poll::Ready(Ok(bytes.len()));
         }
         Pin::new(&mut self.0).poll_write(cx, bytes)
@@ -101,10 +102,10 @@ fn connect(uri: Uri) -> ConnectFuture {
 /// Creates channels to `address` (`MACHINE:PORT`) that connect on first use.
 pub fn dial(address: &str) -> Result<Channels, AddressError> {
     let endpoint = transport::endpoint(address)?;
-    let wire =
+    let open_connection =
         |address: String| async move { io::Result::Ok(Connection(TcpStream::connect(address).await?)) };
     Ok(Channels {
-        small: UnaryChannel::dialling(address, wire)?,
+        small: UnaryChannel::dialling(address, open_connection)?,
         bulk: endpoint.connect_with_connector_lazy(tower::service_fn(connect)),
     })
 }

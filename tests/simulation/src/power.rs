@@ -1,6 +1,6 @@
-//! Power loss on one volume server while a replica is filled by a repair or rebuilt. The power fails at each
-//! disk change in turn (before it, during it or after it), and an arbitrary part of the unsynced data is
-//! lost.
+//! Power loss on one volume server while a repair copies needles to a replica (a *fill*) or rebuilds it. The
+//! power fails at each modifying disk operation in turn (before it, during it or after it), and an arbitrary
+//! part of the unsynced data is lost.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -53,12 +53,12 @@ async fn assert_has_needles(store: &Store, keys: Range<u128>, when: &str) {
 }
 
 /// Creates a sealed replica with the needles `held`, unless that is empty.
-async fn prepare(machine: &SimulatedDisk, held: Range<u128>) {
+async fn prepare(machine: &SimulatedDisk, initial_keys: Range<u128>) {
     let store = open(machine, 1);
-    if !held.is_empty() {
+    if !initial_keys.is_empty() {
         store.create_replica(VOLUME, CREATE_EPOCH, SizeClass::Small, &members()).unwrap();
         // Use several batches, since each one records how much of the earlier data is synced.
-        for key in held {
+        for key in initial_keys {
             assert_eq!(store.append(VOLUME, needles(key..key + 1, CREATE_EPOCH)).await, [Ok(())]);
         }
         store.seal(VOLUME, Epoch(CREATE_EPOCH.0 + 1)).unwrap();
@@ -93,13 +93,13 @@ async fn fill(store: &Store, keys: Range<u128>) -> bool {
         Ok(FillStart::Filling | FillStart::Rebuilding) => {}
         Err(_) => return false,
     }
-    let is_all = keys.end == ALL.end;
+    let has_all_keys = keys.end == ALL.end;
     for key in keys.filter(|key| !store.has(VOLUME, NeedleKey(*key), COOKIE)).collect::<Vec<_>>() {
         if store.fill(VOLUME, needles(key..key + 1, FILL_EPOCH)).await != [Ok(())] {
             return false;
         }
     }
-    store.finish_fill(VOLUME, FILL_EPOCH, !is_all).is_ok()
+    store.finish_fill(VOLUME, FILL_EPOCH, !has_all_keys).is_ok()
 }
 
 fn names(machine: &SimulatedDisk, part: &str) -> Vec<PathBuf> {
@@ -107,35 +107,35 @@ fn names(machine: &SimulatedDisk, part: &str) -> Vec<PathBuf> {
     image.paths().filter(|name| name.to_string_lossy().contains(part)).map(Path::to_owned).collect()
 }
 
-/// Runs a fill on the state that `before` prepares, cutting the power at each disk change in turn and once at
-/// the end. `check` receives the restarted store and whether the fill had finished.
+/// Runs a fill on the state that `prepare_disk` prepares, cutting the power at each disk write in turn and
+/// once at the end. `check` receives the restarted store and whether the fill had finished.
 fn for_each_power_loss(
-    before: impl AsyncFn(&SimulatedDisk),
+    prepare_disk: impl AsyncFn(&SimulatedDisk),
     keys: Range<u128>,
     check: impl AsyncFn(&SimulatedDisk, &Store, bool, &str),
 ) {
     for seed in 0..SEEDS {
-        for changes in 1.. {
-            let when = format!("seed {seed}, in change {changes}");
+        for crash_write in 1.. {
+            let when = format!("seed {seed}, disk write {crash_write}");
             let run = async {
-                let machine = disk::new(seed * 1000 + u64::from(changes));
+                let machine = disk::new(seed * 1000 + u64::from(crash_write));
                 machine.set_latency(Duration::ZERO);
-                before(&machine).await;
+                prepare_disk(&machine).await;
                 let store = open(&machine, 2);
-                machine.schedule_crash(Some((changes, CrashKind::PowerLost)));
+                machine.schedule_crash(Some((crash_write, CrashKind::PowerLost)));
                 let is_done = fill(&store, keys.clone()).await;
-                let is_over = !machine.has_crashed();
+                let ended_before_crash = !machine.has_crashed();
                 machine.crash(CrashKind::PowerLost);
                 drop(store);
                 machine.power_on();
                 let store = open(&machine, 3);
                 assert_eq!(store.broken(), [], "{when}");
                 check(&machine, &store, is_done, &when).await;
-                is_over
+                ended_before_crash
             };
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
             if runtime.block_on(run) {
-                assert!(changes > 20, "{changes} changes");
+                assert!(crash_write > 20, "only {crash_write} disk writes");
                 break;
             }
         }
@@ -144,13 +144,13 @@ fn for_each_power_loss(
 
 #[test]
 fn interrupted_fill_keeps_data_and_never_looks_complete() {
-    for held in [0..0, 0..5] {
-        let before = async |machine: &SimulatedDisk| prepare(machine, held.clone()).await;
+    for initial_keys in [0..0, 0..5] {
+        let before = async |machine: &SimulatedDisk| prepare(machine, initial_keys.clone()).await;
         for_each_power_loss(before, ALL, async |_, store, is_done, when| {
             let state = store.state(VOLUME);
             let is_filled = state.is_some_and(|s| s.epoch == FILL_EPOCH && s.sealed.is_some() && !s.filling);
             assert!(is_filled || !is_done, "{when}: a finished fill was lost");
-            assert_has_needles(store, if is_filled { ALL } else { held.clone() }, when).await;
+            assert_has_needles(store, if is_filled { ALL } else { initial_keys.clone() }, when).await;
             assert!(fill(store, ALL).await, "{when}: the fill cannot be repeated");
             assert_has_needles(store, ALL, when).await;
             assert!(!store.state(VOLUME).unwrap().incomplete, "{when}");
@@ -167,21 +167,23 @@ fn interrupted_rebuild_leaves_old_or_new_file() {
     };
     // Two cases: another replica has the corrupt needle, or none does.
     for keys in [ALL, 0..last] {
-        let is_all = keys == ALL;
+        let has_all_keys = keys == ALL;
         for_each_power_loss(before, keys.clone(), async |machine, store, is_done, when| {
             let state = store.state(VOLUME).unwrap();
             let is_new = state.read_only.is_none();
             assert!(is_new || !is_done, "{when}: a finished rebuild was lost");
-            assert_eq!((state.filling, state.incomplete), (false, is_new && !is_all), "{when}");
+            assert_eq!((state.filling, state.incomplete), (false, is_new && !has_all_keys), "{when}");
             assert_has_needles(store, 0..last, when).await;
             match store.read(VOLUME, NeedleKey(last), COOKIE).await {
-                Ok(found) => assert!(is_new && is_all && found.data == data(last), "{when}"),
-                Err(ReadError::Corrupt { .. } | ReadError::Lost(_)) => assert!(!is_new || !is_all, "{when}"),
+                Ok(found) => assert!(is_new && has_all_keys && found.data == data(last), "{when}"),
+                Err(ReadError::Corrupt { .. } | ReadError::Lost(_)) => {
+                    assert!(!is_new || !has_all_keys, "{when}")
+                }
                 Err(error) => panic!("{when}: {error}"),
             }
             assert_eq!(names(machine, ".anew."), Vec::<PathBuf>::new(), "{when}");
             // If the rebuilt file is incomplete, the old one is kept for manual recovery.
-            assert_eq!(names(machine, ".replaced-").len(), usize::from(is_new && !is_all), "{when}");
+            assert_eq!(names(machine, ".replaced-").len(), usize::from(is_new && !has_all_keys), "{when}");
             assert!(fill(store, keys.clone()).await, "{when}: the rebuild cannot be repeated");
             assert_has_needles(store, keys.clone(), when).await;
         });

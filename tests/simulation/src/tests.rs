@@ -34,7 +34,7 @@ const CPU_SECONDS_MAX: u64 = 120;
 /// Wall-clock limit that detects a hang.
 const WALL_TIME_MAX: Duration = Duration::from_secs(3_600);
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name)
         .ok()
         .map(|text| text.parse().unwrap_or_else(|_| panic!("{name}: {text:?} is not a number")))
@@ -53,16 +53,16 @@ impl RunStats {
 /// Runs a single seed. The other tests start this test in child processes.
 #[test]
 fn one_seed() {
-    if let Some(limit) = number("HAY_CPU_SECONDS") {
+    if let Some(limit) = env_number("HAY_CPU_SECONDS") {
         setrlimit(Resource::Cpu, Rlimit { current: Some(limit), maximum: Some(limit) }).unwrap();
     }
-    let seed = number("HAY_SEED").unwrap_or(1);
-    let sabotage = std::env::var("HAY_SABOTAGE").ok().map(|name| Sabotage::named(&name));
+    let seed = env_number("HAY_SEED").unwrap_or(1);
+    let sabotage = std::env::var("HAY_SABOTAGE").ok().map(|name| Sabotage::from_name(&name));
     let outcome = run(seed, sabotage);
-    let Counts { kills, torn, cuts, wiped, full, stopped } = outcome.counts;
+    let Counts { kills, kills_during_write, network_faults, wiped, full, stopped } = outcome.counts;
     println!(
         "simulated digest={} events={} acknowledged={} reads={} compared={} sealed={} repairs={} fenced={} kills={kills} \
-         torn={torn} cuts={cuts} wiped={wiped} full={full} stopped={stopped} leaderships={} ms={}",
+         kills_during_write={kills_during_write} network_faults={network_faults} wiped={wiped} full={full} stopped={stopped} leader_terms={} ms={}",
         outcome.digest,
         outcome.events,
         outcome.acknowledged,
@@ -71,7 +71,7 @@ fn one_seed() {
         outcome.sealed,
         outcome.repairs,
         outcome.fenced,
-        outcome.leaderships,
+        outcome.leader_terms,
         outcome.simulated.as_millis(),
     );
     assert!(outcome.violations.is_empty(), "seed {seed}:\n  {}", outcome.violations.join("\n  "));
@@ -137,7 +137,7 @@ fn run_in_child(seed: u64, sabotage: Option<&str>) -> Result<RunStats, Failed> {
 }
 
 /// Runs `work` for each seed, with one thread per core.
-fn each(seeds: std::ops::Range<u64>, work: impl Fn(u64) + Sync) {
+fn for_each_seed(seeds: std::ops::Range<u64>, work: impl Fn(u64) + Sync) {
     let next = AtomicU64::new(seeds.start);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
@@ -157,23 +157,23 @@ fn each(seeds: std::ops::Range<u64>, work: impl Fn(u64) + Sync) {
 
 /// Checks that a passing run had enough activity to be meaningful.
 fn check_activity(stats: &RunStats) -> Result<(), String> {
-    let least = [("acknowledged", 20), ("reads", 10), ("leaderships", 1), ("kills", 6), ("compared", 20)];
-    match least.into_iter().find(|(name, least)| stats.number(name) < *least) {
+    let minimums = [("acknowledged", 20), ("reads", 10), ("leader_terms", 1), ("kills", 6), ("compared", 20)];
+    match minimums.into_iter().find(|(name, min)| stats.number(name) < *min) {
         None => Ok(()),
-        Some((name, least)) => Err(format!("{name} is less than {least}: {stats:?}")),
+        Some((name, min)) => Err(format!("{name} is less than {min}: {stats:?}")),
     }
 }
 
 /// Runs a seed. Failing seeds and a sample of the others run again, to check that the result repeats.
 fn check_seed(seed: u64) -> Result<RunStats, String> {
-    let again = || run_in_child(seed, None).unwrap_or_else(|failed| failed.stats);
+    let rerun = || run_in_child(seed, None).unwrap_or_else(|failed| failed.stats);
     match run_in_child(seed, None) {
-        Ok(stats) if seed.is_multiple_of(RERUN_EVERY) && again() != stats => {
+        Ok(stats) if seed.is_multiple_of(RERUN_EVERY) && rerun() != stats => {
             Err(format!("the run is not deterministic: {stats:?}"))
         }
         Ok(stats) => check_activity(&stats).map(|()| stats),
         Err(Failed { stats, text }) => {
-            let is_reproducible = again() == stats;
+            let is_reproducible = rerun() == stats;
             Err(format!("{text}\na second run gave the same result: {is_reproducible}"))
         }
     }
@@ -181,11 +181,11 @@ fn check_seed(seed: u64) -> Result<RunStats, String> {
 
 #[test]
 fn faults_lose_no_acknowledged_write_and_writes_resume() {
-    let first = number("HAY_FIRST_SEED").unwrap_or(1);
+    let first = env_number("HAY_FIRST_SEED").unwrap_or(1);
     let is_soak = std::env::var_os("HAY_SOAK").is_some();
-    let count = number("HAY_SEEDS").unwrap_or(if is_soak { SOAK_SEEDS } else { seed_count(4 * SEEDS) });
+    let count = env_number("HAY_SEEDS").unwrap_or(if is_soak { SOAK_SEEDS } else { seed_count(4 * SEEDS) });
     let (failed, total) = (Mutex::new(Vec::new()), Mutex::new(BTreeMap::<String, u64>::new()));
-    each(first..first + count, |seed| match check_seed(seed) {
+    for_each_seed(first..first + count, |seed| match check_seed(seed) {
         Ok(stats) => {
             let mut total = total.lock().unwrap();
             for name in stats.0.keys().filter(|name| *name != "digest") {
@@ -207,20 +207,20 @@ fn faults_lose_no_acknowledged_write_and_writes_resume() {
     // Check that enough faults and operations occurred. Skip this with few seeds, which may miss the rare
     // events.
     if count >= SEEDS {
-        let least = [
+        let minimums = [
             ("acknowledged", 100),
             ("reads", 50),
             ("compared", 50),
             ("sealed", 1),
-            ("leaderships", 1),
+            ("leader_terms", 1),
             ("kills", 8),
-            ("cuts", 2),
+            ("network_faults", 2),
         ];
-        for (name, each) in least {
-            assert!(total[name] > each * count, "{name}: {total:?}");
+        for (name, per_seed) in minimums {
+            assert!(total[name] > per_seed * count, "{name}: {total:?}");
         }
         let rare_faults_min = if count > SEEDS { count / 20 } else { 0 };
-        for name in ["fenced", "repairs", "torn", "wiped", "full", "stopped"] {
+        for name in ["fenced", "repairs", "kills_during_write", "wiped", "full", "stopped"] {
             assert!(total[name] > rare_faults_min, "{name}: {total:?}");
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::formation::{FormationId, PeerState};
+use crate::group_id::{GroupId, PeerState};
 
 /// The new member's own state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,14 +20,14 @@ pub(crate) enum Step {
     Wait(String),
     /// Bootstrap the group with these members. All are new, and this one has the lowest id among those that
     /// have not voted.
-    Form(BTreeMap<u64, String>),
-    /// Start accepting the group's messages. This member is already in its membership.
-    Enter(FormationId),
-    /// Start accepting the group's messages, and send a join request to this address.
-    Join(FormationId, String),
+    Bootstrap(BTreeMap<u64, String>),
+    /// Store the group's id and wait for its leader. This member is already in its membership.
+    AwaitLeader(GroupId),
+    /// Store the group's id, and send a join request to this address.
+    Join(GroupId, String),
 }
 
-/// Why a member that has state but no formation id, such as a restored member, must not start a group.
+/// Why a member that has state but no group id, such as a restored member, must not start a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Conflict {
     /// Another such member has a lower address and takes precedence. Poll again later.
@@ -40,11 +40,11 @@ pub(crate) enum Conflict {
     GroupExists(String),
 }
 
-/// Tells the operator that another group was found at `at`, now or on an earlier start, and how to resolve
-/// the conflict.
-pub(crate) fn conflict_message(at: &str) -> String {
+/// Tells the operator that another group was found at `peer_address`, now or on an earlier start, and how to
+/// resolve the conflict.
+pub(crate) fn conflict_message(peer_address: &str) -> String {
     format!(
-        "found another group at {at}, which does not have this member's data. To join that group, restart \
+        "found another group at {peer_address}, which does not have this member's data. To join that group, restart \
          this member with an empty directory. To keep this member's data instead, stop the others \
          permanently and start this member once with only itself in --peers"
     )
@@ -60,44 +60,55 @@ pub(crate) fn find_conflict(
 ) -> Option<Conflict> {
     let with_state: Vec<_> = peers
         .iter()
-        .filter_map(|(at, peer)| peer.as_ref().map(|peer| (at.as_str(), peer)))
-        .filter(|(_, peer)| peer.initialised)
+        .filter_map(|(peer_address, peer)| peer.as_ref().map(|peer| (peer_address.as_str(), peer)))
+        .filter(|(_, peer)| peer.has_log)
         .collect();
-    if let Some((at, _)) = with_state.iter().find(|(_, peer)| peer.formation.is_some()) {
-        return Some(Conflict::GroupExists((*at).to_owned()));
+    if let Some((peer_address, _)) = with_state.iter().find(|(_, peer)| peer.group_id.is_some()) {
+        return Some(Conflict::GroupExists((*peer_address).to_owned()));
     }
-    if let Some((at, _)) = with_state.iter().find(|(at, _)| *at < address) {
+    if let Some((peer_address, _)) = with_state.iter().find(|(peer_address, _)| *peer_address < address) {
         // That peer never starts a group by itself if it has found another group.
         return Some(Conflict::PeerHasPriority(format!(
-            "{at} also has existing state and takes precedence; if it does not start a group, see its \
+            "{peer_address} also has existing state and takes precedence; if it does not start a group, see its \
              status"
         )));
     }
-    let later = with_state.first().filter(|_| !has_waited);
-    later.map(|(at, _)| {
-        Conflict::PeerMayBePolling(format!("{at} also has existing state and may be about to start a group"))
+    let peer_with_higher_address = with_state.first().filter(|_| !has_waited);
+    peer_with_higher_address.map(|(peer_address, _)| {
+        Conflict::PeerMayBePolling(format!(
+            "{peer_address} also has existing state and may be about to start a group"
+        ))
     })
 }
 
 /// Chooses the next step. `peers` maps each other address in the peer list to its reply, or to `None` if it
 /// did not answer.
-pub(crate) fn decide(me: &LocalState, listed: bool, peers: &BTreeMap<String, Option<PeerState>>) -> Step {
+pub(crate) fn decide(
+    me: &LocalState,
+    is_in_peer_list: bool,
+    peers: &BTreeMap<String, Option<PeerState>>,
+) -> Step {
     let replies: Vec<(&String, &PeerState)> =
         peers.iter().filter_map(|(address, peer)| peer.as_ref().map(|peer| (address, peer))).collect();
-    let bootstrapped: Vec<_> = replies.iter().filter(|(_, peer)| peer.initialised).collect();
-    let formations: BTreeSet<_> = bootstrapped.iter().filter_map(|(_, peer)| peer.formation).collect();
-    if formations.len() > 1 {
-        let all: Vec<_> = bootstrapped.iter().map(|(address, _)| address.as_str()).collect();
+    let bootstrapped: Vec<_> = replies.iter().filter(|(_, peer)| peer.has_log).collect();
+    let group_ids: BTreeSet<_> = bootstrapped.iter().filter_map(|(_, peer)| peer.group_id).collect();
+    if group_ids.len() > 1 {
+        let addresses: Vec<_> = bootstrapped.iter().map(|(address, _)| address.as_str()).collect();
         return Step::Wait(format!(
             "{} belong to different groups: one was bootstrapped separately or uses the wrong directory",
-            all.join(" and ")
+            addresses.join(" and ")
         ));
     }
-    match (formations.first(), bootstrapped.first()) {
-        (Some(formation), Some((address, _))) => {
-            return enter_or_join(me, *formation, address, bootstrapped.iter().map(|(_, peer)| *peer));
+    match (group_ids.first(), bootstrapped.first()) {
+        (Some(group_id), Some((address, _))) => {
+            return step_for_existing_group(
+                me,
+                *group_id,
+                address,
+                bootstrapped.iter().map(|(_, peer)| *peer),
+            );
         }
-        // A peer with a log but no formation id is about to get one.
+        // A peer with a log but no group id is about to get one.
         (None, Some((address, _))) => return Step::Wait(format!("{address} is not ready yet")),
         (_, None) => {}
     }
@@ -107,7 +118,7 @@ pub(crate) fn decide(me: &LocalState, listed: bool, peers: &BTreeMap<String, Opt
     if let Some((unresponsive, _)) = peers.iter().find(|(_, peer)| peer.is_none()) {
         return Step::Wait(format!("{unresponsive} does not respond; bootstrap needs every peer"));
     }
-    if !listed {
+    if !is_in_peer_list {
         return Step::Wait(format!(
             "no group exists yet, and {} cannot bootstrap one because it is not in the peer list",
             me.address
@@ -119,24 +130,24 @@ pub(crate) fn decide(me: &LocalState, listed: bool, peers: &BTreeMap<String, Opt
         None if me.voted => Step::Wait("all peers have voted in a bootstrap that never completed".to_owned()),
         None => {
             let others = replies.iter().map(|(address, peer)| (peer.member, (*address).clone()));
-            Step::Form(others.chain([(me.member, me.address.clone())]).collect())
+            Step::Bootstrap(others.chain([(me.member, me.address.clone())]).collect())
         }
     }
 }
 
-fn enter_or_join<'a>(
+fn step_for_existing_group<'a>(
     me: &LocalState,
-    formation: FormationId,
+    group_id: GroupId,
     fallback_address: &str,
     bootstrapped: impl Iterator<Item = &'a PeerState> + Clone,
 ) -> Step {
     if bootstrapped.clone().any(|peer| peer.members.contains_key(&me.member)) {
-        return Step::Enter(formation);
+        return Step::AwaitLeader(group_id);
     }
     let leader =
         bootstrapped.filter_map(|peer| peer.leader.as_ref()).map(|(_, address)| address.clone()).next();
     Step::Join(
-        formation,
+        group_id,
         leader.filter(|address| !address.is_empty()).unwrap_or_else(|| fallback_address.to_owned()),
     )
 }

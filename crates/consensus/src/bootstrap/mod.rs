@@ -1,20 +1,21 @@
-//! Group bootstrap. A *formation* is one bootstrap of a group, identified by a random id.
+//! Group bootstrap. Each bootstrap creates a group with a random *group id*.
 //!
-//! A group is bootstrapped once, by the member of the peer list with the lowest id. First, **every** peer
-//! must report that it is new and durably promise to join only that formation. Every message carries the
-//! formation id and is rejected on a mismatch, so two formations can never share a vote. A new member that
-//! finds an existing group joins it as a learner. A member that has a log never changes its formation.
+//! A group is bootstrapped once, by the *initiator*: the member of the peer list with the lowest id. First,
+//! **every** peer must report that it is new and durably promise to join only the group with that id. Every
+//! message carries the group id and is rejected on a mismatch, so two groups can never share a vote. A new
+//! member that finds an existing group joins it as a learner. A member that has a log never changes its group
+//! id.
 //!
-//! A member that has only voted may change it. The candidate that it voted for either has the formation's log
-//! or lost it with its directory. In the first case the candidate refuses new promises, so no other group can
-//! form. In the second case either nothing was acknowledged, or a third member also has the log and refuses
-//! too.
+//! A member that has only voted may change it. The candidate that it voted for either has the group's log or
+//! lost it with its directory. In the first case the candidate refuses new promises, so no other group can be
+//! bootstrapped. In the second case either nothing was acknowledged, or a third member also has the log and
+//! refuses too.
 //!
-//! The formation is stored in the file `formation` in the group's directory. A restored directory, or one
-//! created by a member that did not accept connections, has no such file. The file is written when the member
-//! starts a group from its state, which it does only if no peer belongs to another group. If a peer does, the
-//! file `hindrance` records this and also blocks later starts. It applies until a formation exists, which
-//! [`Group::open`](crate::Group::open) creates if no other peer is configured.
+//! A restored directory has state but no group id, as does one created by a member that did not accept
+//! connections. Such a member generates an id and starts a group from its state, but only if no peer belongs
+//! to another group. If a peer does, the member records the conflict on disk, which also blocks later starts.
+//! The conflict applies until the member has a group id, which [`Group::open`](crate::Group::open) generates
+//! if no other peer is configured.
 
 mod check;
 pub(crate) mod decide;

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::check::{BootstrapCheck, Verdict};
 use super::decide::{Conflict, LocalState, Step, conflict_message, decide, find_conflict};
 use crate::error::Rejection;
-use crate::formation::{Formation, FormationId, FormationStore, PeerState};
+use crate::group_id::{BootstrapRecord, GroupId, GroupIdStore, PeerState};
 use crate::limits::{BOOTSTRAP_CALL_TIMEOUT, BOOTSTRAP_POLL_INTERVAL};
 use crate::network::Network;
 use crate::transport::CallKind;
@@ -26,12 +26,12 @@ pub(crate) struct Bootstrapper {
     /// The other addresses in the peer list.
     pub(crate) peers: Vec<String>,
     /// Whether this member's own address is in the peer list.
-    pub(crate) listed: bool,
-    /// Whether this member has state but no formation id, because it was restored or did not accept
+    pub(crate) is_in_peer_list: bool,
+    /// Whether this member has state but no group id, because it was restored or did not accept
     /// connections before. It does not campaign until it has started a group.
-    pub(crate) has_unclaimed_state: bool,
+    pub(crate) has_state_without_group_id: bool,
     pub(crate) check: BootstrapCheck,
-    pub(crate) formation_store: Arc<FormationStore>,
+    pub(crate) group_id_store: Arc<GroupIdStore>,
     pub(crate) network: Network,
     pub(crate) raft: Raft,
     pub(crate) random: SharedRandom,
@@ -42,25 +42,25 @@ pub(crate) struct Bootstrapper {
 impl Bootstrapper {
     /// Runs until this member belongs to a group, that is, has the group's log.
     pub(crate) async fn run(self) {
-        if self.has_unclaimed_state && !self.start_from_state().await {
+        if self.has_state_without_group_id && !self.start_from_state().await {
             return;
         }
         loop {
-            if !self.formation_store.has_no_log() {
+            if !self.group_id_store.has_no_log() {
                 self.wait_reason.send_replace(None);
-                return self.announce().await;
+                return self.announce_new_address().await;
             }
-            if let Some(waiting) = self.step().await {
-                self.report_waiting(waiting);
+            if let Some(reason) = self.step().await {
+                self.report_waiting(reason);
             }
             self.pause().await;
         }
     }
 
-    fn report_waiting(&self, waiting: String) {
-        if self.wait_reason.borrow().as_ref() != Some(&waiting) {
-            tracing::info!(group = self.network.group, member = %self.me, reason = waiting, "waiting to join a group");
-            self.wait_reason.send_replace(Some(waiting));
+    fn report_waiting(&self, reason: String) {
+        if self.wait_reason.borrow().as_ref() != Some(&reason) {
+            tracing::info!(group = self.network.group, member = %self.me, reason, "waiting to join a group");
+            self.wait_reason.send_replace(Some(reason));
         }
     }
 
@@ -73,8 +73,8 @@ impl Bootstrapper {
     /// Starts a group from this member's existing state and returns whether it did. Refuses if another group
     /// exists, because both would accept writes independently.
     async fn start_from_state(&self) -> bool {
-        if let Some(at) = &self.formation_store.conflicting_peer {
-            return self.report_conflict(at);
+        if let Some(peer_address) = &self.group_id_store.conflicting_peer {
+            return self.report_conflict(peer_address);
         }
         let mut has_waited = false;
         loop {
@@ -83,16 +83,16 @@ impl Bootstrapper {
             self.pause().await;
             let peers = self.poll_peers().await;
             match find_conflict(&self.address, &peers, has_waited) {
-                Some(Conflict::GroupExists(at)) => {
+                Some(Conflict::GroupExists(peer_address)) => {
                     // Do not poll again while retrying, because the other group may be unreachable by then.
-                    while let Err(error) = self.formation_store.record_conflict(&at).await {
+                    while let Err(error) = self.group_id_store.record_conflict(&peer_address).await {
                         self.report_waiting(format!(
                             "{}. This conflict could not be recorded yet: {error}",
-                            conflict_message(&at)
+                            conflict_message(&peer_address)
                         ));
                         self.pause().await;
                     }
-                    return self.report_conflict(&at);
+                    return self.report_conflict(&peer_address);
                 }
                 Some(Conflict::PeerHasPriority(reason)) => self.report_waiting(reason),
                 Some(Conflict::PeerMayBePolling(reason)) => {
@@ -108,28 +108,28 @@ impl Bootstrapper {
         }
     }
 
-    /// Reports that the group found at `at` blocks this member. Returns `false`, as the result for
+    /// Reports that the group found at `peer_address` blocks this member. Returns `false`, as the result for
     /// [`Self::start_from_state`].
-    fn report_conflict(&self, at: &str) -> bool {
-        let reason = conflict_message(at);
+    fn report_conflict(&self, peer_address: &str) -> bool {
+        let reason = conflict_message(peer_address);
         tracing::error!(group = self.network.group, member = %self.me, reason, "refusing to start a group");
         self.wait_reason.send_replace(Some(reason));
         false
     }
 
-    /// Records a new formation and enables elections. Even with `async` durability, the log stays synced
+    /// Records a new group id and enables elections. Even with `async` durability, the log stays synced
     /// until the next start, because other members are expected to join.
     async fn record_new_group(&self) -> Result<(), Rejection> {
         let members = BTreeMap::from([(self.me.0, self.address.clone())]);
-        let formation = Formation { id: FormationId(self.random.u128()), members };
-        let mut record = self.formation_store.lock().await;
-        self.formation_store.persist(&mut record, formation).await?;
+        let bootstrap = BootstrapRecord { id: GroupId(self.random.u128()), members };
+        let mut record = self.group_id_store.lock().await;
+        self.group_id_store.persist(&mut record, bootstrap).await?;
         self.raft.runtime_config().elect(true);
         Ok(())
     }
 
     /// If this member's address has changed, reports it to the leader until the membership is updated.
-    async fn announce(&self) {
+    async fn announce_new_address(&self) {
         loop {
             tokio::time::sleep(BOOTSTRAP_POLL_INTERVAL * 4).await;
             let (recorded, is_leader) = {
@@ -156,7 +156,7 @@ impl Bootstrapper {
     async fn step(&self) -> Option<String> {
         let peers = self.poll_peers().await;
         // Every member runs the check, so that each reports the reason. Only the initiator's verdict counts.
-        if peers.values().all(|peer| peer.as_ref().is_some_and(|peer| !peer.initialised)) {
+        if peers.values().all(|peer| peer.as_ref().is_some_and(|peer| !peer.has_log)) {
             match self.check.run().await {
                 Verdict::Allow => {}
                 Verdict::Wait(reason) => return Some(reason),
@@ -171,17 +171,17 @@ impl Bootstrapper {
         let me = LocalState {
             member: self.me.0,
             address: self.address.clone(),
-            voted: self.formation_store.voted(),
+            voted: self.group_id_store.voted(),
         };
-        match decide(&me, self.listed, &peers) {
+        match decide(&me, self.is_in_peer_list, &peers) {
             Step::Wait(reason) => Some(reason),
-            Step::Form(members) => self.form(members).await.err(),
-            Step::Enter(formation) => self
-                .enter(formation)
+            Step::Bootstrap(members) => self.bootstrap_group(members).await.err(),
+            Step::AwaitLeader(group_id) => self
+                .store_group_id(group_id)
                 .await
                 .err()
                 .or_else(|| Some("waiting for the leader to make contact".to_owned())),
-            Step::Join(formation, address) => match self.enter(formation).await {
+            Step::Join(group_id, address) => match self.store_group_id(group_id).await {
                 Ok(()) => self.join(&address).await.err(),
                 Err(reason) => Some(reason),
             },
@@ -210,12 +210,12 @@ impl Bootstrapper {
     }
 
     /// Collects a promise from every peer, then bootstraps the group. An interruption is harmless, because
-    /// promises for an uncompleted formation are not binding.
-    async fn form(&self, members: BTreeMap<u64, String>) -> Result<(), String> {
-        let formation = Formation { id: FormationId(self.random.u128()), members };
-        self.formation_store.enter(formation.clone()).await.map_err(|e| e.to_string())?;
-        let body = wire::encode(&formation).map_err(|e| e.to_string())?;
-        let others = formation.members.iter().filter(|(id, _)| **id != self.me.0);
+    /// promises for an uncompleted bootstrap are not binding.
+    async fn bootstrap_group(&self, members: BTreeMap<u64, String>) -> Result<(), String> {
+        let bootstrap = BootstrapRecord { id: GroupId(self.random.u128()), members };
+        self.group_id_store.promise(bootstrap.clone()).await.map_err(|e| e.to_string())?;
+        let body = wire::encode(&bootstrap).map_err(|e| e.to_string())?;
+        let others = bootstrap.members.iter().filter(|(id, _)| **id != self.me.0);
         let promises = others.map(|(id, address)| {
             let body = body.clone();
             async move {
@@ -225,25 +225,25 @@ impl Bootstrapper {
         });
         join_all(promises).await.into_iter().collect::<Result<Vec<_>, _>>()?;
         // The lock prevents this member from promising to another initiator.
-        let record = self.formation_store.lock().await;
-        if record.as_ref() != Some(&formation)
-            || !self.formation_store.has_no_log()
-            || self.formation_store.voted()
+        let record = self.group_id_store.lock().await;
+        if record.as_ref() != Some(&bootstrap)
+            || !self.group_id_store.has_no_log()
+            || self.group_id_store.voted()
         {
             return Err("another member has bootstrapped the group".to_owned());
         }
         let nodes: BTreeMap<u64, BasicNode> =
-            formation.members.iter().map(|(id, address)| (*id, BasicNode::new(address))).collect();
-        tracing::info!(group = self.network.group, formation = %formation.id, members = formation.members.len(), "bootstrapping group");
+            bootstrap.members.iter().map(|(id, address)| (*id, BasicNode::new(address))).collect();
+        tracing::info!(group = self.network.group, group_id = %bootstrap.id, members = bootstrap.members.len(), "bootstrapping group");
         self.raft.initialize(nodes).await.map_err(|e| e.to_string())
     }
 
-    async fn enter(&self, formation: FormationId) -> Result<(), String> {
-        if self.formation_store.id() == Some(formation) {
+    async fn store_group_id(&self, group_id: GroupId) -> Result<(), String> {
+        if self.group_id_store.id() == Some(group_id) {
             return Ok(());
         }
-        let formation = Formation { id: formation, members: BTreeMap::new() };
-        self.formation_store.enter(formation).await.map_err(|e| e.to_string())
+        let bootstrap = BootstrapRecord { id: group_id, members: BTreeMap::new() };
+        self.group_id_store.promise(bootstrap).await.map_err(|e| e.to_string())
     }
 
     async fn join(&self, address: &str) -> Result<(), String> {

@@ -40,15 +40,15 @@ pub enum Rejection {
     /// This member does not belong to a group yet.
     #[error("this member has not joined a group yet")]
     NotBootstrapped,
-    /// This member belongs to a group with the same name but a different formation id.
+    /// This member belongs to a group with the same name but a different group id.
     #[error(
-        "this member has a different formation id: it belongs to a separately bootstrapped group, and the \
+        "this member has a different group id: it belongs to a separately bootstrapped group, and the \
          two must not be merged"
     )]
-    WrongFormation,
+    WrongGroupId,
     /// This member already belongs to a group.
     #[error("this member already belongs to a group")]
-    Initialised,
+    AlreadyInGroup,
     /// The message cannot be decoded.
     #[error("cannot decode the message; check that both servers run compatible releases")]
     Malformed,
@@ -94,8 +94,8 @@ impl From<Rejection> for Failure {
             | Rejection::WrongMember { .. }
             | Rejection::DuplicateMember(_)
             | Rejection::NotBootstrapped
-            | Rejection::WrongFormation
-            | Rejection::Initialised
+            | Rejection::WrongGroupId
+            | Rejection::AlreadyInGroup
             | Rejection::PeerListMismatch { .. } => ErrorCode::PreconditionFailed,
             Rejection::Malformed => ErrorCode::InvalidArgument,
             Rejection::Busy | Rejection::Backlogged => ErrorCode::Overloaded,

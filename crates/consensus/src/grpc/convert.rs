@@ -7,15 +7,16 @@ use hay_proto::v1;
 use hay_proto::v1::raft_snapshot_part::Part;
 use tonic::Status;
 
-use crate::formation::FormationId;
+use crate::group_id::GroupId;
 use crate::transport::{Envelope, FilePart, SnapshotAck, SnapshotEnd, SnapshotPart, TransportError};
 
+/// On the wire, the group id is called `formation`.
 pub(super) fn encode_envelope(envelope: Envelope) -> v1::RaftEnvelope {
-    let formation = envelope.formation.map(|id| id.0.to_be_bytes().to_vec()).unwrap_or_default();
+    let group_id = envelope.group_id.map(|id| id.0.to_be_bytes().to_vec()).unwrap_or_default();
     v1::RaftEnvelope {
         cluster: envelope.cluster.as_bytes().to_vec().into(),
         group: envelope.group,
-        formation: formation.into(),
+        formation: group_id.into(),
         from: envelope.from.0,
         to: envelope.to.map_or(0, |to| to.0),
         body: envelope.body,
@@ -23,16 +24,14 @@ pub(super) fn encode_envelope(envelope: Envelope) -> v1::RaftEnvelope {
 }
 
 pub(super) fn decode_envelope(envelope: v1::RaftEnvelope) -> Result<Envelope, Status> {
-    let formation = match envelope.formation.as_ref() {
+    let group_id = match envelope.formation.as_ref() {
         [] => None,
-        bytes => {
-            Some(FormationId(u128::from_be_bytes(bytes.try_into().map_err(|_| malformed("formation id"))?)))
-        }
+        bytes => Some(GroupId(u128::from_be_bytes(bytes.try_into().map_err(|_| malformed("group id"))?))),
     };
     Ok(Envelope {
         cluster: ClusterId::from_slice(&envelope.cluster).ok_or_else(|| malformed("cluster id"))?,
         group: envelope.group,
-        formation,
+        group_id,
         from: MemberId(envelope.from),
         to: (envelope.to != 0).then_some(MemberId(envelope.to)),
         body: envelope.body,

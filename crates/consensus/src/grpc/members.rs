@@ -38,11 +38,11 @@ pub fn encode_members_changed(changed: MembersChanged) -> v1::ChangeMembersReply
 /// Encodes the status of all members of a group.
 pub fn encode_members(status: GroupStatus) -> Vec<v1::MemberStatus> {
     let leader = status.leader;
-    let out = |member: GroupMember| {
+    let encode = |member: GroupMember| {
         let is_leader = leader == Some(member.id);
         encode_member(member, is_leader)
     };
-    status.members.into_iter().map(out).collect()
+    status.members.into_iter().map(encode).collect()
 }
 
 fn encode_member(member: GroupMember, leader: bool) -> v1::MemberStatus {
@@ -53,6 +53,7 @@ fn encode_member(member: GroupMember, leader: bool) -> v1::MemberStatus {
         leader,
         voter: member.voter,
         lag: member.lag,
+        // Milliseconds since the last contact.
         heard_ms_ago: member.since_last_contact.map(ms),
         problem: member.problem.unwrap_or_default(),
     }

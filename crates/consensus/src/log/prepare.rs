@@ -28,18 +28,18 @@ pub(crate) fn prepare(
     disk: &SharedDisk,
     dir: &Path,
     cluster: ClusterId,
-    order: &SegmentSpec,
+    spec: &SegmentSpec,
 ) -> io::Result<Segment> {
-    let path = dir.join(segment::live_name(order.generation));
+    let path = dir.join(segment::live_name(spec.generation));
     // The spare may be missing if an earlier attempt failed after renaming it.
-    let spare = match &order.spare {
+    let spare = match &spec.spare {
         Some(spare) if disk.file_len(spare)?.is_some() => Some(spare.clone()),
         Some(_) | None => None,
     };
     match spare {
         Some(spare) => {
             let file = disk.open(&spare, OpenMode::ReadWrite)?;
-            fill(disk, dir, cluster, order, (&spare, file))
+            initialize(disk, dir, cluster, spec, (&spare, file))
         }
         None => {
             let new = path.with_extension("new");
@@ -47,7 +47,7 @@ pub(crate) fn prepare(
                 disk.remove_file(&new)?;
             }
             let file = disk.open(&new, OpenMode::CreateNew)?;
-            fill(disk, dir, cluster, order, (&new, file)).inspect_err(|_| {
+            initialize(disk, dir, cluster, spec, (&new, file)).inspect_err(|_| {
                 // Remove the partial file, which only wastes space on a full disk. If it was already renamed,
                 // it is complete.
                 let _ = disk.remove_file(&new);
@@ -56,22 +56,22 @@ pub(crate) fn prepare(
     }
 }
 
-fn fill(
+fn initialize(
     disk: &SharedDisk,
     dir: &Path,
     cluster: ClusterId,
-    order: &SegmentSpec,
+    spec: &SegmentSpec,
     (from, file): (&Path, Arc<dyn DiskFile>),
 ) -> io::Result<Segment> {
-    let path = dir.join(segment::live_name(order.generation));
-    segment::write_header(file.as_ref(), cluster, order.generation, order.salt)?;
+    let path = dir.join(segment::live_name(spec.generation));
+    segment::write_header(file.as_ref(), cluster, spec.generation, spec.salt)?;
     let written = file.len()?.max(FIRST_RECORD);
-    let capacity = order.bytes.max(written);
+    let capacity = spec.bytes.max(written);
     // Syncs the header too.
     file.preallocate_zeros(written, capacity)?;
     disk.rename(from, &path)?;
     disk.sync_dir(dir)?;
-    Ok(Segment { generation: order.generation, salt: Some(order.salt), file, path, capacity })
+    Ok(Segment { generation: spec.generation, salt: Some(spec.salt), file, path, capacity })
 }
 
 enum Task {
@@ -89,16 +89,16 @@ pub(crate) struct Preparer {
 impl Preparer {
     pub(crate) fn start(name: &str, disk: SharedDisk, dir: PathBuf, cluster: ClusterId) -> io::Result<Self> {
         let (done, ready) = mpsc::channel();
-        let own = disk.clone();
+        let thread_disk = disk.clone();
         let handler = move |task| {
             match task {
-                Task::Prepare(order) => {
-                    if done.send(prepare(&own, &dir, cluster, &order)).is_err() {
+                Task::Prepare(spec) => {
+                    if done.send(prepare(&thread_disk, &dir, cluster, &spec)).is_err() {
                         return ControlFlow::Break(());
                     }
                 }
                 Task::Remove(path) => {
-                    if let Err(error) = own.remove_file(&path) {
+                    if let Err(error) = thread_disk.remove_file(&path) {
                         tracing::warn!(path = %path.display(), %error, "cannot remove spare log segment");
                     }
                 }
@@ -111,8 +111,8 @@ impl Preparer {
     }
 
     /// Requests the next segment. Only one request may be outstanding.
-    pub(crate) fn order(&self, order: SegmentSpec) {
-        self.send(Task::Prepare(order));
+    pub(crate) fn request(&self, spec: SegmentSpec) {
+        self.send(Task::Prepare(spec));
     }
 
     pub(crate) fn remove(&self, path: PathBuf) {
@@ -126,7 +126,7 @@ impl Preparer {
 
     /// Waits for the requested segment.
     pub(crate) fn take(&self) -> io::Result<Segment> {
-        self.tasks.catch_up();
+        self.tasks.process_pending();
         self.ready.recv().map_err(|_| io::Error::other("the log preallocation thread has stopped"))?
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  0 magic "HyRl"      4 | 4 format u16 | 6 zero u16
-//!  8 mark            u64   the segment's mark; records with any other mark are ignored
+//!  8 mark            u64   identifies this use of the segment file; records with another mark are stale
 //! 16 index           u64 | 24 term u64 | 32 leader u64
 //! 40 synced          u64   bytes of this segment that were durable before this record's write
 //! 48 committed       u64   1 + the commit index known at that time; 0 if none

@@ -35,18 +35,22 @@ pub(crate) fn open(config: LogConfig, disk: SharedDisk) -> Result<LogHandle, Sta
     // A rename by a killed process is visible but may not be durable. If a vote were relied on and then lost
     // in a power failure, the member could vote twice.
     disk.sync_dir(&dir).map_err(io_at("cannot sync", &dir))?;
-    let mut hard = HardStateFile::open(disk.clone(), &dir)?;
+    let mut hard_state = HardStateFile::open(disk.clone(), &dir)?;
     let (generations, spares) = list(&disk, &dir)?;
     let mut max_generation = generations.iter().chain(spares.iter()).copied().max().unwrap_or(0);
-    let segments = generations.iter().map(|g| read(&disk, &config, *g)).collect::<Result<Vec<_>, _>>()?;
+    let segments = generations
+        .iter()
+        .map(|generation| read(&disk, &config, *generation))
+        .collect::<Result<Vec<_>, _>>()?;
 
-    let tail = reconstruct(&segments, &hard)?;
+    let recovered = reconstruct(&segments, &hard_state)?;
     let mut spares: Vec<PathBuf> = spares.iter().map(|g| dir.join(segment::spare_name(*g))).collect();
-    let was_truncating = hard.get().truncating_from.is_some();
-    let retained = repair(&disk, &dir, &segments, &tail, &mut spares, was_truncating)
+    let was_truncating = hard_state.get().truncating_from.is_some();
+    let retained = repair(&disk, &dir, &segments, &recovered, &mut spares, was_truncating)
         .map_err(io_at("cannot recover the log in", &dir))?;
     if was_truncating {
-        hard.change(|state| state.truncating_from = None)
+        hard_state
+            .change(|state| state.truncating_from = None)
             .map_err(io_at("cannot write the log's state in", &dir))?;
     }
 
@@ -59,29 +63,29 @@ pub(crate) fn open(config: LogConfig, disk: SharedDisk) -> Result<LogHandle, Sta
                 max_generation += 1;
                 let bytes = LOG_SEGMENT_BYTES_FIRST.min(config.segment_bytes);
                 let salt = config.random.u64();
-                let order = SegmentSpec { generation: max_generation, salt, bytes, spare: None };
+                let spec = SegmentSpec { generation: max_generation, salt, bytes, spare: None };
                 Arc::new(
-                    prepare(&disk, &dir, config.cluster, &order)
+                    prepare(&disk, &dir, config.cluster, &spec)
                         .map_err(io_at("cannot create a log segment in", &dir))?,
                 )
             }
         };
         live.push(first);
     }
-    let index = LogIndex::new(hard.get().purged, tail.locations);
+    let index = LogIndex::new(hard_state.get().purged, recovered.locations);
     let preparer = Preparer::start(&config.name, disk.clone(), dir.clone(), config.cluster)
         .map_err(io_at("cannot start a thread for", &dir))?;
-    let opened = RecoveredState {
-        hard,
+    let state = RecoveredState {
+        hard_state,
         index,
         live,
         prepared,
         spares,
         end: retained.end,
         max_generation,
-        committed: tail.committed,
+        committed: recovered.committed,
     };
-    LogHandle::start(config, opened, preparer, disk).map_err(io_at("cannot start a thread for", &dir))
+    LogHandle::start(config, state, preparer, disk).map_err(io_at("cannot start a thread for", &dir))
 }
 
 /// Returns the sorted generations of the segments and of the spares. Deletes unfinished files.
@@ -127,21 +131,21 @@ struct RecoveredLog {
 }
 
 /// Combines the segments' records into one log. Fails if there is a gap or corruption.
-fn reconstruct(segments: &[ScannedSegment], hard: &HardStateFile) -> Result<RecoveredLog, StartError> {
-    let purged = hard.get().purged.map(|id| id.index);
-    let truncate_from = hard.get().truncating_from.unwrap_or(u64::MAX);
+fn reconstruct(segments: &[ScannedSegment], hard_state: &HardStateFile) -> Result<RecoveredLog, StartError> {
+    let purged = hard_state.get().purged.map(|id| id.index);
+    let truncate_from = hard_state.get().truncating_from.unwrap_or(u64::MAX);
     let first = purged.map_or(0, |index| index + 1);
     let mut expected = first;
-    let mut tail = RecoveredLog { locations: Vec::new(), active: None, committed: None };
+    let mut recovered = RecoveredLog { locations: Vec::new(), active: None, committed: None };
     for (number, ScannedSegment { segment, scan }) in segments.iter().enumerate() {
         let corrupt = |what: String| StartError::Corrupt { path: segment.path.clone(), what };
-        tail.committed = tail.committed.max(scan.committed);
+        recovered.committed = recovered.committed.max(scan.committed);
         for record in &scan.records {
             if record.id.index >= truncate_from {
                 // A truncation was in progress. Ignore all records from here on, including those in later
                 // segments.
-                tail.active = Some((number, record.offset));
-                return Ok(tail);
+                recovered.active = Some((number, record.offset));
+                return Ok(recovered);
             }
             if record.id.index >= first {
                 if record.id.index != expected {
@@ -150,21 +154,24 @@ fn reconstruct(segments: &[ScannedSegment], hard: &HardStateFile) -> Result<Reco
                 }
                 let location =
                     Location { segment: segment.clone(), offset: record.offset, length: record.length };
-                tail.locations.push((record.id, location));
+                recovered.locations.push((record.id, location));
                 expected += 1;
             }
         }
         if !scan.records.is_empty() {
-            tail.active = Some((number, scan.end));
+            recovered.active = Some((number, scan.end));
         }
         check_end(segment, scan, expected >= truncate_from)?;
     }
     // Appending to a segment that ends below the purge position would leave a gap in its indexes.
-    let last = tail.active.and_then(|(number, _)| segments.get(number)).and_then(|f| f.scan.records.last());
+    let last = recovered
+        .active
+        .and_then(|(number, _)| segments.get(number))
+        .and_then(|scanned| scanned.scan.records.last());
     if purged > last.map(|record| record.id.index) {
-        tail.active = None;
+        recovered.active = None;
     }
-    Ok(tail)
+    Ok(recovered)
 }
 
 /// Rejects a newer record format, and damage below the durable offset, which cannot be a torn tail.
@@ -194,12 +201,13 @@ fn repair(
     disk: &SharedDisk,
     dir: &Path,
     segments: &[ScannedSegment],
-    tail: &RecoveredLog,
+    recovered: &RecoveredLog,
     spares: &mut Vec<PathBuf>,
     was_truncating: bool,
 ) -> io::Result<RetainedSegments> {
-    let oldest = tail.locations.first().map(|(_, location)| location.segment.generation);
-    let active = tail.active.and_then(|(number, end)| segments.get(number).map(|f| (f, end)));
+    let oldest = recovered.locations.first().map(|(_, location)| location.segment.generation);
+    let active =
+        recovered.active.and_then(|(number, end)| segments.get(number).map(|scanned| (scanned, end)));
     let mut retained = RetainedSegments { live: Vec::new(), prepared: None, end: FIRST_RECORD };
     let mut emptied = Vec::new();
     for ScannedSegment { segment, scan } in segments {
@@ -241,7 +249,7 @@ fn repair(
         // Zeros written by a killed process may exist only in the page cache, so write them again. Once the
         // truncation marker is cleared, old records that reappeared would count as corruption.
         let prepared = retained.prepared.iter().map(|segment| (segment, FIRST_RECORD));
-        for (segment, end) in active.iter().map(|(segments, end)| (&segments.segment, *end)).chain(prepared) {
+        for (segment, end) in active.iter().map(|(scanned, end)| (&scanned.segment, *end)).chain(prepared) {
             segment.file.preallocate_zeros(end, segment.capacity)?;
         }
     } else if let Some((active, end)) = active
@@ -262,10 +270,10 @@ fn rewrite_tail(active: &ScannedSegment, end: u64) -> io::Result<()> {
     };
     let file = active.segment.file.as_ref();
     let mut at = last.synced.clamp(FIRST_RECORD, end);
-    let mut piece = vec![0; MIB.min(usize::try_from(end - at).unwrap_or(MIB))];
+    let mut buffer = vec![0; MIB.min(usize::try_from(end - at).unwrap_or(MIB))];
     while at < end {
-        let length = piece.len().min(usize::try_from(end - at).unwrap_or(MIB));
-        let part = piece.get_mut(..length).unwrap_or_default();
+        let length = buffer.len().min(usize::try_from(end - at).unwrap_or(MIB));
+        let part = buffer.get_mut(..length).unwrap_or_default();
         read_exact_at(file, part, at)?;
         file.write_all_at(&[IoSlice::new(part)], at)?;
         at += length as u64;

@@ -147,7 +147,7 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let mut records = Vec::new();
-        let mut added = Vec::new();
+        let mut entries_to_index = Vec::new();
         for entry in entries {
             let id = entry.log_id;
             let failed = |e: AnyError| StorageError::from(StorageIOError::write_log_entry(id, e));
@@ -166,11 +166,11 @@ impl RaftLogStorage<Types> for LogStore {
                 }
                 EntryPayload::Membership(_) | EntryPayload::Blank => {}
             }
-            added.push((entry, data.len()));
+            entries_to_index.push((entry, data.len()));
             records.push(NewRecord { id, data });
         }
         let mut index = self.log.shared.index.lock();
-        added.into_iter().for_each(|(entry, bytes)| index.push(entry, bytes));
+        entries_to_index.into_iter().for_each(|(entry, bytes)| index.push(entry, bytes));
         drop(index);
         let sent = self.log.send(Request::Append(records, callback));
         sent.map_err(|e| StorageIOError::write_logs(AnyError::new(&e)).into())
@@ -192,11 +192,11 @@ impl LogStore {
     /// snapshot's rename would lose both, and the member could never start again.
     async fn wait_until_applied(&mut self, upto: LogId) -> Result<(), StorageError> {
         let Some(progress) = &mut self.progress else { return Ok(()) };
-        let there = progress.wait_for(|progress| match progress {
+        let applied = progress.wait_for(|progress| match progress {
             ApplyProgress::At(last) => *last >= Some(upto),
             ApplyProgress::Failed => true,
         });
-        match there.await.as_deref() {
+        match applied.await.as_deref() {
             Ok(ApplyProgress::At(_)) => Ok(()),
             Ok(ApplyProgress::Failed) | Err(_) => {
                 let what =

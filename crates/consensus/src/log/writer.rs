@@ -46,7 +46,7 @@ pub(crate) struct LogCounters {
 
 /// The state of the log after recovery.
 pub(crate) struct RecoveredState {
-    pub(crate) hard: HardStateFile,
+    pub(crate) hard_state: HardStateFile,
     pub(crate) index: LogIndex,
     /// Segments from the oldest with entries to the active one. Never empty.
     pub(crate) live: Vec<Arc<Segment>>,
@@ -101,14 +101,15 @@ pub(crate) struct LogHandle {
 impl LogHandle {
     pub(crate) fn start(
         config: LogConfig,
-        opened: RecoveredState,
+        recovered: RecoveredState,
         preparer: Preparer,
         disk: SharedDisk,
     ) -> io::Result<Self> {
-        let committed = opened.committed.and_then(|index| opened.index.id(index)).or(opened.index.purged);
+        let committed =
+            recovered.committed.and_then(|index| recovered.index.id(index)).or(recovered.index.purged);
         let shared = Arc::new(Shared {
-            vote: Mutex::new(opened.hard.get().vote),
-            index: Mutex::new(opened.index),
+            vote: Mutex::new(recovered.hard_state.get().vote),
+            index: Mutex::new(recovered.index),
             committed: Mutex::new(committed),
             is_alone: AtomicBool::new(false),
             counters: LogCounters::default(),
@@ -123,17 +124,17 @@ impl LogHandle {
         let mut writer = Writer {
             handles,
             config,
-            hard: opened.hard,
+            hard_state: recovered.hard_state,
             shared: shared.clone(),
-            live: opened.live.into(),
-            prepared: opened.prepared,
+            live: recovered.live.into(),
+            prepared: recovered.prepared,
             requested: None,
-            spares: opened.spares,
+            spares: recovered.spares,
             preparer,
-            end: opened.end,
-            synced: opened.end,
-            max_generation: opened.max_generation,
-            failed: None,
+            end: recovered.end,
+            synced: recovered.end,
+            max_generation: recovered.max_generation,
+            first_error: None,
         };
         writer.trim_spares();
         writer.request_next();
@@ -148,7 +149,7 @@ impl LogHandle {
     /// In a simulation, runs all queued requests before returning. For callers that would otherwise block the
     /// thread that has to run them.
     pub(crate) fn catch_up(&self) {
-        self.requests.catch_up();
+        self.requests.process_pending();
     }
 
     /// Stops the writer after its queued requests. Blocks.
@@ -173,7 +174,7 @@ struct MetricHandles {
 struct Writer {
     config: LogConfig,
     handles: MetricHandles,
-    hard: HardStateFile,
+    hard_state: HardStateFile,
     shared: Arc<Shared>,
     /// Segments in use. Appends go to the last one.
     live: VecDeque<Arc<Segment>>,
@@ -187,37 +188,41 @@ struct Writer {
     synced: u64,
     max_generation: u64,
     /// The first error. Nothing is written after it, and a failed sync is never retried.
-    failed: Option<String>,
+    first_error: Option<String>,
 }
 
 impl Writer {
     fn handle(&mut self, request: Request) -> ControlFlow<()> {
         match request {
             Request::Append(records, flushed) => {
-                flushed.log_io_completed(self.guarded(|writer| writer.append(&records)));
+                flushed.log_io_completed(self.run_unless_failed(|writer| writer.append(&records)));
             }
-            Request::Vote(vote, done) => respond(done, self.guarded(|writer| writer.save_vote(vote))),
-            Request::Truncate(index, done) => respond(done, self.guarded(|writer| writer.truncate(index))),
-            Request::Purge(upto, done) => respond(done, self.guarded(|writer| writer.purge(upto))),
+            Request::Vote(vote, done) => {
+                respond(done, self.run_unless_failed(|writer| writer.save_vote(vote)))
+            }
+            Request::Truncate(index, done) => {
+                respond(done, self.run_unless_failed(|writer| writer.truncate(index)))
+            }
+            Request::Purge(upto, done) => respond(done, self.run_unless_failed(|writer| writer.purge(upto))),
             Request::Sync => {
                 // A failure is recorded and returned by the next append.
-                let _ = self.guarded(Self::sync);
+                let _ = self.run_unless_failed(Self::sync);
             }
             Request::Stop => {
-                let _ = self.guarded(Self::sync);
+                let _ = self.run_unless_failed(Self::sync);
                 return ControlFlow::Break(());
             }
         }
         ControlFlow::Continue(())
     }
 
-    fn guarded(&mut self, work: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
-        if let Some(reason) = &self.failed {
+    fn run_unless_failed(&mut self, work: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
+        if let Some(reason) = &self.first_error {
             return Err(io::Error::other(format!("an earlier log write failed: {reason}")));
         }
         work(self).inspect_err(|error| {
             tracing::error!(dir = %self.config.dir.display(), %error, "log write failed, stopping this member");
-            self.failed = Some(error.to_string());
+            self.first_error = Some(error.to_string());
         })
     }
 
@@ -227,15 +232,15 @@ impl Writer {
 
     /// Durably changes the hard state, retrying while the disk is full. Retries are safe because each writes
     /// a new file, and the old state remains until one is complete.
-    fn change(&mut self, change: impl Fn(&mut HardState)) -> io::Result<()> {
-        let hard = &mut self.hard;
-        self.shared.disk_space.retry(&self.config.dir, || hard.change(&change))
+    fn update_hard_state(&mut self, change: impl Fn(&mut HardState)) -> io::Result<()> {
+        let hard_state = &mut self.hard_state;
+        self.shared.disk_space.retry(&self.config.dir, || hard_state.change(&change))
     }
 
     /// Syncs the log first. The vote is based on the log's contents, so it must not outlive them in a crash.
     fn save_vote(&mut self, vote: Vote) -> io::Result<()> {
         self.sync()?;
-        self.change(|state| state.vote = Some(vote))?;
+        self.update_hard_state(|state| state.vote = Some(vote))?;
         *self.shared.vote.lock() = Some(vote);
         Ok(())
     }
@@ -245,12 +250,12 @@ impl Writer {
         let mut locations = Vec::with_capacity(records.len());
         let mut rest = records;
         while !rest.is_empty() {
-            let (now, later) = rest.split_at(self.fitting_count(rest)?);
-            self.write(now, &mut locations)?;
-            if !later.is_empty() {
+            let (fitting, remaining) = rest.split_at(self.fitting_count(rest)?);
+            self.write(fitting, &mut locations)?;
+            if !remaining.is_empty() {
                 self.rotate()?;
             }
-            rest = later;
+            rest = remaining;
         }
         if self.config.durability == Durability::Sync || !self.shared.is_alone.load(Ordering::Relaxed) {
             self.sync()?;
@@ -268,11 +273,11 @@ impl Writer {
         }
         let capacity = active.capacity;
         let mut end = self.end;
-        let fitting_count = records.iter().take_while(|record| {
+        let fitting = records.iter().take_while(|record| {
             end += record_bytes(record.data.len());
             end <= capacity
         });
-        let count = fitting_count.count();
+        let count = fitting.count();
         Ok(if self.end == FIRST_RECORD { count.max(1) } else { count })
     }
 
@@ -362,16 +367,16 @@ impl Writer {
     /// records are not written yet. Meanwhile the group continues without this member, or rejects commands if
     /// this is the only one.
     fn take_requested(&mut self) -> io::Result<Segment> {
-        let order = self.requested.take().ok_or_else(|| io::Error::other("no log segment was requested"))?;
+        let spec = self.requested.take().ok_or_else(|| io::Error::other("no log segment was requested"))?;
         let first = self.preparer.take().or_else(|error| {
             tracing::warn!(dir = %self.config.dir.display(), %error, "log segment preallocation failed, retrying");
-            self.preparer.order(order.clone());
+            self.preparer.request(spec.clone());
             self.preparer.take()
         });
         let mut first = Some(first);
         self.shared.disk_space.retry(&self.config.dir, || {
             first.take().unwrap_or_else(|| {
-                self.preparer.order(order.clone());
+                self.preparer.request(spec.clone());
                 self.preparer.take()
             })
         })
@@ -385,16 +390,16 @@ impl Writer {
         let current = self.live.back().map_or(0, |segment| segment.capacity);
         let bytes = current.saturating_mul(4).min(self.config.segment_bytes);
         let salt = self.config.random.u64();
-        let order = SegmentSpec { generation: self.max_generation, salt, bytes, spare: self.spares.pop() };
-        self.preparer.order(order.clone());
-        self.requested = Some(order);
+        let spec = SegmentSpec { generation: self.max_generation, salt, bytes, spare: self.spares.pop() };
+        self.preparer.request(spec.clone());
+        self.requested = Some(spec);
     }
 
     /// Removes the entries at and after `index`. The intent is made durable first, so that the next start can
     /// finish the work after a crash.
     fn truncate(&mut self, index: u64) -> io::Result<()> {
         let Some(location) = self.shared.index.lock().location(index) else { return Ok(()) };
-        self.change(|state| state.truncating_from = Some(index))?;
+        self.update_hard_state(|state| state.truncating_from = Some(index))?;
         let mut dirty_end = self.end;
         while let Some(last) = self.live.back()
             && last.generation > location.segment.generation
@@ -404,39 +409,40 @@ impl Writer {
             self.recycle(&last)?;
             dirty_end = location.segment.file.len()?;
         }
-        self.hard.disk().sync_dir(&self.config.dir)?;
+        self.hard_state.disk().sync_dir(&self.config.dir)?;
         location.segment.file.preallocate_zeros(location.offset, dirty_end)?;
         self.end = location.offset;
         self.synced = location.offset;
         self.shared.index.lock().truncate(index);
-        self.change(|state| state.truncating_from = None)?;
+        self.update_hard_state(|state| state.truncating_from = None)?;
         self.trim_spares();
         Ok(())
     }
 
     /// Removes the entries up to and including `upto`, and recycles the segments that become empty.
     fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        self.change(|state| state.purged = state.purged.max(Some(upto)))?;
-        let (jumped, oldest) = {
+        self.update_hard_state(|state| state.purged = state.purged.max(Some(upto)))?;
+        let (is_past_log_end, oldest) = {
             let mut index = self.shared.index.lock();
-            let jumped = index.last().is_none_or(|last| last.index < upto.index);
+            let is_past_log_end = index.last().is_none_or(|last| last.index < upto.index);
             index.purge(upto);
-            (jumped, if index.is_empty() { None } else { index.oldest_generation() })
+            (is_past_log_end, if index.is_empty() { None } else { index.oldest_generation() })
         };
-        if jumped && self.end > FIRST_RECORD {
+        if is_past_log_end && self.end > FIRST_RECORD {
             self.rotate()?;
         }
-        let keep = oldest.or(self.live.back().map(|segment| segment.generation)).unwrap_or(u64::MAX);
-        let mut any = false;
+        let oldest_needed = oldest.or(self.live.back().map(|segment| segment.generation)).unwrap_or(u64::MAX);
+        let mut has_recycled = false;
         while self.live.len() > 1
-            && let Some(first) = self.live.front().filter(|segment| segment.generation < keep).cloned()
+            && let Some(first) =
+                self.live.front().filter(|segment| segment.generation < oldest_needed).cloned()
         {
             self.live.pop_front();
             self.recycle(&first)?;
-            any = true;
+            has_recycled = true;
         }
-        if any {
-            self.hard.disk().sync_dir(&self.config.dir)?;
+        if has_recycled {
+            self.hard_state.disk().sync_dir(&self.config.dir)?;
         }
         self.trim_spares();
         Ok(())
@@ -444,7 +450,7 @@ impl Writer {
 
     fn recycle(&mut self, segment: &Segment) -> io::Result<()> {
         let spare = self.config.dir.join(segment::spare_name(segment.generation));
-        self.hard.disk().rename(&segment.path, &spare)?;
+        self.hard_state.disk().rename(&segment.path, &spare)?;
         self.spares.push(spare);
         Ok(())
     }

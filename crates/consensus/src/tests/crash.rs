@@ -35,26 +35,30 @@ async fn live_directory_copies_keep_acknowledged_writes() {
             }
         }
     });
-    let mut taken = Vec::new();
-    while !writing.is_finished() && taken.len() < 40 {
-        let to = copies.path().join(taken.len().to_string());
-        let at_least = acknowledged.load(Ordering::SeqCst);
+    let mut finished_copies = Vec::new();
+    while !writing.is_finished() && finished_copies.len() < 40 {
+        let to = copies.path().join(finished_copies.len().to_string());
+        let acknowledged_before_copy = acknowledged.load(Ordering::SeqCst);
         let from = dir.path().join("g");
         let copied = spawn_blocking({
             let to = to.clone();
             move || copy_in_order(&from, &to)
         });
         if copied.await.unwrap() {
-            taken.push((to, at_least));
+            finished_copies.push((to, acknowledged_before_copy));
         }
     }
     writing.await.unwrap();
     group.shutdown().await.unwrap();
-    assert!(taken.len() >= 3, "only {} copies", taken.len());
-    for (copy, at_least) in taken {
+    assert!(finished_copies.len() >= 3, "only {} copies", finished_copies.len());
+    for (copy, acknowledged_before_copy) in finished_copies {
         let (group, journal) = start(config(&copy)).await.unwrap();
         let commands = journal.commands();
-        assert!(commands.len() as u64 >= at_least, "{} of {at_least} acknowledged", commands.len());
+        assert!(
+            commands.len() as u64 >= acknowledged_before_copy,
+            "{} of {acknowledged_before_copy} acknowledged",
+            commands.len()
+        );
         let expected: Vec<Bytes> = (0..commands.len() as u64).map(command).collect();
         assert_eq!(commands, expected);
         group.propose(command(1)).await.unwrap();
@@ -82,9 +86,10 @@ fn last_segment(dir: &Path) -> (std::path::PathBuf, usize) {
     let mut names: Vec<_> = fs::read_dir(dir.join("log")).unwrap().map(|e| e.unwrap().path()).collect();
     names.retain(|path| path.file_name().unwrap().to_string_lossy().starts_with("log-"));
     names.sort();
-    let used = |path: &std::path::PathBuf| fs::read(path).unwrap().iter().rposition(|b| *b != 0).unwrap() + 1;
-    let path = names.iter().rev().find(|path| used(path) > 64).unwrap().clone();
-    let end = used(&path);
+    let used_bytes =
+        |path: &std::path::PathBuf| fs::read(path).unwrap().iter().rposition(|b| *b != 0).unwrap() + 1;
+    let path = names.iter().rev().find(|path| used_bytes(path) > 64).unwrap().clone();
+    let end = used_bytes(&path);
     (path, end)
 }
 
@@ -92,7 +97,7 @@ fn last_segment(dir: &Path) -> (std::path::PathBuf, usize) {
 #[tokio::test]
 async fn torn_append_is_dropped_at_any_byte() {
     let dir = tempfile::tempdir().unwrap();
-    let intact = dir.path().join("whole");
+    let intact = dir.path().join("intact");
     let (group, _) = start(config(&intact)).await.unwrap();
     for n in 0..5 {
         group.propose(command(n)).await.unwrap();
@@ -104,12 +109,12 @@ async fn torn_append_is_dropped_at_any_byte() {
     group.shutdown().await.unwrap();
     let record_start = before.next_multiple_of(8);
     assert!(after > record_start + 72);
-    for (cut, garbage) in (record_start..after).flat_map(|cut| [(cut, false), (cut, true)]) {
+    for (cut, loses_start) in (record_start..after).flat_map(|cut| [(cut, false), (cut, true)]) {
         let torn = dir.path().join("torn");
         copy_dir(&intact, &torn);
         let file = torn.join("log").join(&name);
         let mut bytes = fs::read(&file).unwrap();
-        if garbage {
+        if loses_start {
             // The start of the record is lost but its end was written.
             bytes[record_start..=cut].fill(0);
         } else {
@@ -132,7 +137,7 @@ async fn torn_append_is_dropped_at_any_byte() {
 #[tokio::test]
 async fn corruption_in_synced_data_fails_startup() {
     let dir = tempfile::tempdir().unwrap();
-    let intact = dir.path().join("whole");
+    let intact = dir.path().join("intact");
     let (group, _) = start(config(&intact)).await.unwrap();
     for n in 0..3 {
         group.propose(command(n)).await.unwrap();
@@ -182,7 +187,7 @@ async fn missing_segment_fails_startup() {
     names.sort();
     assert!(names.len() > 4);
     for missing in [0, 2] {
-        let hidden = names[missing].with_extension("aside");
+        let hidden = names[missing].with_extension("hidden");
         fs::rename(&names[missing], &hidden).unwrap();
         let error = start(config(dir.path())).await.err().unwrap();
         assert!(matches!(error, StartError::Corrupt { .. }), "{error}");
@@ -220,7 +225,7 @@ async fn recycled_segments_hide_old_records() {
 #[tokio::test]
 async fn directories_are_synced_at_first_start() {
     let dir = tempfile::tempdir().unwrap();
-    let disk = DiskFaults::after(i64::MAX);
+    let disk = DiskFaults::none();
     let config = config(&dir.path().join("g"));
     let group = Group::start(config, Box::new(Journal::default()), FailingDisk::shared(&disk)).await.unwrap();
     group.shutdown().await.unwrap();

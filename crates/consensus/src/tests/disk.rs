@@ -11,18 +11,19 @@ use parking_lot::{Condvar, Mutex};
 /// Fault state of a test disk. After a set number of operations, either all changes fail, as after `kill -9`,
 /// or only syncs.
 pub(crate) struct DiskFaults {
-    pub(crate) left: AtomicI64,
+    /// Operations that still succeed.
+    pub(crate) operations_left: AtomicI64,
     syncs_only: bool,
     /// Remaining `preallocate_zeros` calls before they fail with a full disk.
-    pub(crate) zeros_left: AtomicI64,
-    pub(crate) zeros_refused: AtomicI64,
+    pub(crate) preallocations_left: AtomicI64,
+    pub(crate) preallocations_refused: AtomicI64,
     /// If set, files cannot be created or extended.
     full: AtomicBool,
     /// Number of operations rejected because `full` was set.
     pub(crate) full_errors: AtomicUsize,
-    /// Changes to files whose path contains this string block until `release`.
-    held: Mutex<Option<&'static str>>,
-    release: Condvar,
+    /// Changes to files whose path contains this string block until `unblock`.
+    blocked_fragment: Mutex<Option<&'static str>>,
+    unblocked: Condvar,
     waiting: AtomicUsize,
     /// The writes and syncs performed, in order.
     pub(crate) events: Mutex<Vec<Event>>,
@@ -38,26 +39,31 @@ pub(crate) enum Event {
 }
 
 impl DiskFaults {
-    /// All changes fail after the first `left`.
-    pub(crate) fn after(left: i64) -> Arc<Self> {
-        Self::of(left, false)
+    /// A disk that works until a test injects a fault.
+    pub(crate) fn none() -> Arc<Self> {
+        Self::failing_after(i64::MAX)
     }
 
-    /// Syncs fail after the first `left`.
-    pub(crate) fn syncs_after(left: i64) -> Arc<Self> {
-        Self::of(left, true)
+    /// All changes fail after the first `count`.
+    pub(crate) fn failing_after(count: i64) -> Arc<Self> {
+        Self::new(count, false)
     }
 
-    fn of(left: i64, syncs_only: bool) -> Arc<Self> {
+    /// Syncs fail after the first `count`.
+    pub(crate) fn failing_syncs_after(count: i64) -> Arc<Self> {
+        Self::new(count, true)
+    }
+
+    fn new(count: i64, syncs_only: bool) -> Arc<Self> {
         Arc::new(Self {
-            left: AtomicI64::new(left),
+            operations_left: AtomicI64::new(count),
             syncs_only,
-            zeros_left: AtomicI64::new(i64::MAX),
-            zeros_refused: AtomicI64::new(0),
+            preallocations_left: AtomicI64::new(i64::MAX),
+            preallocations_refused: AtomicI64::new(0),
             full: AtomicBool::new(false),
             full_errors: AtomicUsize::new(0),
-            held: Mutex::new(None),
-            release: Condvar::new(),
+            blocked_fragment: Mutex::new(None),
+            unblocked: Condvar::new(),
             waiting: AtomicUsize::new(0),
             events: Mutex::default(),
         })
@@ -65,23 +71,28 @@ impl DiskFaults {
 
     /// Fails all further changes, as if the process had been killed.
     pub(crate) fn kill(&self) {
-        self.left.store(0, Ordering::SeqCst);
-        self.release();
+        self.operations_left.store(0, Ordering::SeqCst);
+        self.unblock();
     }
 
     /// Sets whether the disk is full.
-    pub(crate) fn fill(&self, full: bool) {
+    pub(crate) fn set_full(&self, full: bool) {
         self.full.store(full, Ordering::SeqCst);
     }
 
-    /// Blocks changes to files whose path contains `part`. An empty string matches all files.
-    pub(crate) fn hold(&self, part: &'static str) {
-        *self.held.lock() = Some(part);
+    /// Blocks changes to files whose path contains `fragment`.
+    pub(crate) fn block_paths_containing(&self, fragment: &'static str) {
+        *self.blocked_fragment.lock() = Some(fragment);
     }
 
-    pub(crate) fn release(&self) {
-        *self.held.lock() = None;
-        self.release.notify_all();
+    /// Blocks changes to all files.
+    pub(crate) fn block_all(&self) {
+        self.block_paths_containing("");
+    }
+
+    pub(crate) fn unblock(&self) {
+        *self.blocked_fragment.lock() = None;
+        self.unblocked.notify_all();
     }
 
     /// Number of blocked operations.
@@ -94,11 +105,11 @@ impl DiskFaults {
         self.blocked_count() > 0
     }
 
-    fn wait_if_held(&self, path: &Path) {
-        let mut held = self.held.lock();
-        while held.is_some_and(|part| path.to_string_lossy().contains(part)) {
+    fn wait_while_blocked(&self, path: &Path) {
+        let mut blocked_fragment = self.blocked_fragment.lock();
+        while blocked_fragment.is_some_and(|fragment| path.to_string_lossy().contains(fragment)) {
             self.waiting.fetch_add(1, Ordering::SeqCst);
-            self.release.wait(&mut held);
+            self.unblocked.wait(&mut blocked_fragment);
             self.waiting.fetch_sub(1, Ordering::SeqCst);
         }
     }
@@ -112,12 +123,12 @@ impl DiskFaults {
     }
 
     /// Number of `preallocate_zeros` calls made while the disk was not full.
-    pub(crate) fn zeroed(&self) -> i64 {
-        i64::MAX - self.zeros_left.load(Ordering::SeqCst)
+    pub(crate) fn preallocation_count(&self) -> i64 {
+        i64::MAX - self.preallocations_left.load(Ordering::SeqCst)
     }
 
     /// The end offset of the last record write.
-    pub(crate) fn written_to(&self) -> u64 {
+    pub(crate) fn last_write_end(&self) -> u64 {
         let events = self.events.lock();
         let end = |event: &Event| match event {
             // Skip writes at offset 0, which are segment headers and small files.
@@ -135,7 +146,7 @@ impl DiskFaults {
         if self.syncs_only && !is_sync {
             return Ok(());
         }
-        if self.left.fetch_sub(1, Ordering::SeqCst) <= 0 {
+        if self.operations_left.fetch_sub(1, Ordering::SeqCst) <= 0 {
             Err(io::Error::other("the disk failed"))
         } else {
             Ok(())
@@ -156,7 +167,7 @@ struct FailingFile(Arc<dyn DiskFile>, Arc<DiskFaults>, PathBuf);
 impl Disk for FailingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         if mode == OpenMode::CreateNew {
-            self.0.wait_if_held(path);
+            self.0.wait_while_blocked(path);
             self.0.check_space(false)?;
             self.0.count_operation(false)?;
         }
@@ -172,7 +183,7 @@ impl Disk for FailingDisk {
         RealDisk.file_len(path)
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.wait_if_held(to);
+        self.0.wait_while_blocked(to);
         self.0.count_operation(false)?;
         RealDisk.rename(from, to)
     }
@@ -201,7 +212,7 @@ impl DiskFile for FailingFile {
         self.0.try_read_cached(buf, offset)
     }
     fn write_all_at(&self, parts: &[io::IoSlice<'_>], offset: u64) -> io::Result<()> {
-        self.1.wait_if_held(&self.2);
+        self.1.wait_while_blocked(&self.2);
         let bytes: u64 = parts.iter().map(|p| p.len() as u64).sum();
         self.1.check_space(offset + bytes <= self.0.len()?)?;
         self.1.count_operation(false)?;
@@ -209,17 +220,17 @@ impl DiskFile for FailingFile {
         self.0.write_all_at(parts, offset)
     }
     fn sync_data(&self) -> io::Result<()> {
-        self.1.wait_if_held(&self.2);
+        self.1.wait_while_blocked(&self.2);
         self.1.count_operation(true)?;
         self.1.record(Event::Synced);
         self.0.sync_data()
     }
     fn preallocate_zeros(&self, from: u64, to: u64) -> io::Result<()> {
-        self.1.wait_if_held(&self.2);
+        self.1.wait_while_blocked(&self.2);
         self.1.check_space(to <= self.0.len()?)?;
-        if self.1.zeros_left.fetch_sub(1, Ordering::SeqCst) <= 0 {
-            self.1.zeros_left.store(0, Ordering::SeqCst);
-            self.1.zeros_refused.fetch_add(1, Ordering::SeqCst);
+        if self.1.preallocations_left.fetch_sub(1, Ordering::SeqCst) <= 0 {
+            self.1.preallocations_left.store(0, Ordering::SeqCst);
+            self.1.preallocations_refused.fetch_add(1, Ordering::SeqCst);
             return Err(io::ErrorKind::StorageFull.into());
         }
         // On failure, half of the zeros are written.

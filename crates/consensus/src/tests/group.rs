@@ -19,7 +19,7 @@ use super::{Journal, command, config, start};
 use crate::limits::{COMMAND_BYTES_MAX, LOG_SEGMENTS_SPARE, PROPOSALS_IN_FLIGHT};
 use crate::{Group, GroupConfig, ProposeError, ReadError, StartError};
 
-fn number(reply: &Bytes) -> u64 {
+fn reply_index(reply: &Bytes) -> u64 {
     u64::from_le_bytes(reply.as_ref().try_into().unwrap())
 }
 
@@ -29,7 +29,7 @@ async fn commands_apply_in_order_and_survive_restart() {
     let (group, journal) = start(config(dir.path())).await.unwrap();
     assert!(group.status().leading);
     for n in 0..50 {
-        assert_eq!(number(&group.propose(command(n)).await.unwrap()), n);
+        assert_eq!(reply_index(&group.propose(command(n)).await.unwrap()), n);
         assert_eq!(journal.commands().len() as u64, n + 1, "a reply comes after its command was applied");
     }
     group.read_barrier().await.unwrap();
@@ -40,7 +40,7 @@ async fn commands_apply_in_order_and_survive_restart() {
     let (group, journal) = start(config(dir.path())).await.unwrap();
     let expected: Vec<Bytes> = (0..50).map(command).collect();
     assert_eq!(journal.commands(), expected, "a group that has started has caught up");
-    assert_eq!(number(&group.propose(command(50)).await.unwrap()), 50);
+    assert_eq!(reply_index(&group.propose(command(50)).await.unwrap()), 50);
     group.shutdown().await.unwrap();
 }
 
@@ -66,11 +66,11 @@ async fn concurrent_commands_share_proposals_and_syncs() {
     assert!(proposals * 2 < 1600, "{proposals} proposals for 1600 commands");
     assert!(syncs >= proposals, "{syncs} syncs for {proposals} proposals: each is acknowledged by one");
     assert!(counters.commands_per_sync() > 1.0 && counters.bytes_per_sync() > 100.0);
-    let mut seen = journal.commands();
+    let mut applied = journal.commands();
     let mut expected: Vec<Bytes> = (0..1600).map(command).collect();
-    seen.sort();
+    applied.sort();
     expected.sort();
-    assert_eq!(seen, expected);
+    assert_eq!(applied, expected);
     group.shutdown().await.unwrap();
 }
 
@@ -81,21 +81,21 @@ fn next_proposal_syncs_during_apply() {
     let (group, journal) = runtime.block_on(start(config(dir.path()))).unwrap();
     let before = group.status().counters.syncs;
     let applying = journal.0.lock();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for n in 0..PROPOSALS_IN_FLIGHT as u64 {
-        let own = group.clone();
-        answers.push(runtime.spawn(async move { own.propose(command(n)).await }));
+        let handle = group.clone();
+        responses.push(runtime.spawn(async move { handle.propose(command(n)).await }));
         let mut polls = 0;
         while group.status().counters.syncs <= before + n {
             polls += 1;
-            assert!(polls < 60_000, "proposal {n} waits for the one before it");
+            assert!(polls < 60_000, "proposal {n} was not synced while the previous one was being applied");
             std::thread::sleep(Duration::from_millis(1));
         }
     }
-    assert!(answers.iter().all(|response| !response.is_finished()));
+    assert!(responses.iter().all(|response| !response.is_finished()));
     drop(applying);
-    for (n, response) in answers.into_iter().enumerate() {
-        assert_eq!(number(&runtime.block_on(response).unwrap().unwrap()), n as u64);
+    for (n, response) in responses.into_iter().enumerate() {
+        assert_eq!(reply_index(&runtime.block_on(response).unwrap().unwrap()), n as u64);
     }
     runtime.block_on(group.shutdown()).unwrap();
 }
@@ -173,8 +173,8 @@ async fn snapshots_bound_log_and_restore_state() {
     for n in 0..1000 {
         group.propose(command(n)).await.unwrap();
     }
-    let mut metrics = group.leading();
-    assert!(metrics.borrow_and_update().is_some());
+    let mut leading = group.leading();
+    assert!(leading.borrow_and_update().is_some());
     while group.status().snapshot.is_none_or(|at| at.index < 900) {
         tokio::task::yield_now().await;
     }
@@ -219,11 +219,11 @@ async fn log_size_triggers_snapshot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_rejects_commands_until_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
-    let faults = DiskFaults::after(i64::MAX);
+    let faults = DiskFaults::none();
     let journal = Journal::default();
     let disk = FailingDisk::shared(&faults);
     let group = Group::start(config(dir.path()), Box::new(journal.clone()), disk).await.unwrap();
-    faults.zeros_left.store(0, Ordering::SeqCst);
+    faults.preallocations_left.store(0, Ordering::SeqCst);
     let writing = tokio::spawn({
         let group = group.clone();
         async move {
@@ -237,13 +237,13 @@ async fn full_disk_rejects_commands_until_space_is_freed() {
     }
     let refused = group.propose(command(1)).await.unwrap_err();
     assert!(matches!(refused, ProposeError::Full(_)), "{refused}");
-    faults.zeros_left.store(i64::MAX, Ordering::SeqCst);
+    faults.preallocations_left.store(i64::MAX, Ordering::SeqCst);
     writing.await.unwrap();
     assert!(!group.status().disk_full);
     assert_eq!(journal.commands().len(), 40);
 
     // A group that is waiting for free space can still shut down and restart.
-    faults.zeros_left.store(0, Ordering::SeqCst);
+    faults.preallocations_left.store(0, Ordering::SeqCst);
     let writing = tokio::spawn({
         let group = group.clone();
         async move { while group.propose(Bytes::from(vec![8; 3000])).await.is_ok() {} }
@@ -261,24 +261,24 @@ async fn full_disk_rejects_commands_until_space_is_freed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_and_large_command_wait_for_free_space() {
     let dir = tempfile::tempdir().unwrap();
-    let faults = DiskFaults::after(i64::MAX);
+    let faults = DiskFaults::none();
     let disk = FailingDisk::shared(&faults);
     let group = Group::start(config(dir.path()), Box::new(Journal::default()), disk).await.unwrap();
     group.propose(command(0)).await.unwrap();
-    faults.fill(true);
+    faults.set_full(true);
     group.snapshot().await.unwrap();
     while faults.full_errors.load(Ordering::SeqCst) == 0 {
         tokio::task::yield_now().await;
     }
     // Commands that fit in the preallocated log still succeed.
     group.propose(command(1)).await.unwrap();
-    faults.fill(false);
+    faults.set_full(false);
     while group.status().snapshot.is_none() {
         tokio::task::yield_now().await;
     }
 
     // This command is larger than any segment, so the file must grow.
-    faults.fill(true);
+    faults.set_full(true);
     let large = tokio::spawn({
         let group = group.clone();
         async move { group.propose(Bytes::from(vec![7; 40 << 10])).await }
@@ -286,7 +286,7 @@ async fn snapshot_and_large_command_wait_for_free_space() {
     while !group.status().disk_full {
         tokio::task::yield_now().await;
     }
-    faults.fill(false);
+    faults.set_full(false);
     large.await.unwrap().unwrap();
     group.shutdown().await.unwrap();
 }
@@ -392,7 +392,7 @@ async fn durable_state_machine_applies_commands_once() {
         let machine = Box::new(journal.clone());
         let group = Group::start(config(dir.path()), machine, RealDisk::shared()).await.unwrap();
         for n in 0..20 {
-            assert_eq!(number(&group.propose(command(n)).await.unwrap()), round * 20 + n);
+            assert_eq!(reply_index(&group.propose(command(n)).await.unwrap()), round * 20 + n);
         }
         group.shutdown().await.unwrap();
     }

@@ -17,8 +17,8 @@ pub(super) fn safe_name(name: &str) -> Option<PathBuf> {
         return None;
     }
     let path = Path::new(name);
-    let plain = path.components().all(|part| matches!(part, Component::Normal(_)));
+    let is_relative = path.components().all(|part| matches!(part, Component::Normal(_)));
     // `a//b` and `a/./b` have the same components as `a/b`. Accept only the canonical spelling.
     let components = path.components().map(|part| part.as_os_str().to_string_lossy()).collect::<Vec<_>>();
-    (plain && components.join("/") == name).then(|| path.to_owned())
+    (is_relative && components.join("/") == name).then(|| path.to_owned())
 }

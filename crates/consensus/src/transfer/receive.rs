@@ -102,7 +102,7 @@ fn write_all(
             None => return Err(ReceiveError::Interrupted),
             Some(SnapshotPart::Begin(_)) => return Err(ReceiveError::Corrupt("duplicate header")),
             Some(SnapshotPart::File(part)) => {
-                files.take(&part)?;
+                files.write_part(&part)?;
                 written.send_replace(files.totals.bytes + files.open.as_ref().map_or(0, |open| open.length));
             }
             Some(SnapshotPart::End(end)) => {
@@ -128,13 +128,13 @@ struct FileWriter {
 }
 
 impl FileWriter {
-    fn take(&mut self, part: &FilePart) -> Result<(), ReceiveError> {
+    fn write_part(&mut self, part: &FilePart) -> Result<(), ReceiveError> {
         if part.data.len() > RPC_BULK_PART_BYTES || crc32c::crc32c(&part.data) != part.crc {
             return Err(ReceiveError::Corrupt("checksum mismatch in a part"));
         }
         let mut open = match self.open.take() {
             Some(open) if open.name == part.name && open.length == part.offset => open,
-            None if part.offset == 0 => self.begin(&part.name)?,
+            None if part.offset == 0 => self.create_file(&part.name)?,
             Some(_) | None => return Err(ReceiveError::Corrupt("parts out of order")),
         };
         open.file.write_all(&part.data)?;
@@ -151,7 +151,7 @@ impl FileWriter {
         Ok(())
     }
 
-    fn begin(&self, name: &str) -> Result<OpenFile, ReceiveError> {
+    fn create_file(&self, name: &str) -> Result<OpenFile, ReceiveError> {
         let path = safe_name(name).ok_or(ReceiveError::Corrupt("invalid file name"))?;
         if self.totals.files >= RAFT_SNAPSHOT_FILES_MAX {
             return Err(ReceiveError::Corrupt("too many files"));

@@ -19,10 +19,10 @@ use crate::types::SnapshotMeta;
 fn begin() -> Envelope {
     let cluster = ClusterId::from_random(1);
     let (from, body) = (MemberId(1), Bytes::new());
-    Envelope { cluster, group: "g".to_owned(), formation: None, from, to: None, body }
+    Envelope { cluster, group: "g".to_owned(), group_id: None, from, to: None, body }
 }
 
-fn fill(state: &Path) -> std::io::Result<()> {
+fn write_state(state: &Path) -> std::io::Result<()> {
     fs::create_dir_all(state.join("deep/er"))?;
     fs::write(state.join("deep/er/large"), vec![7; 2 * MIB + 100])?;
     fs::write(state.join("exact"), vec![8; MIB])?;
@@ -30,9 +30,9 @@ fn fill(state: &Path) -> std::io::Result<()> {
     fs::write(state.join("small"), b"small")
 }
 
-async fn sent(from: &Path) -> Vec<SnapshotPart> {
+async fn snapshot_parts(from: &Path) -> Vec<SnapshotPart> {
     let snapshots = Snapshots::open(from.to_owned(), RealDisk::shared()).unwrap();
-    let published = snapshots.publish(&SnapshotMeta::default(), fill).unwrap();
+    let published = snapshots.publish(&SnapshotMeta::default(), write_state).unwrap();
     read_parts(begin(), SnapshotDir::Published(published)).map(Result::unwrap).collect().await
 }
 
@@ -60,7 +60,7 @@ async fn receive_parts(parts: Vec<SnapshotPart>) -> Result<Vec<(String, usize)>,
 #[tokio::test]
 async fn files_of_all_sizes_round_trip() {
     let dir = tempfile::tempdir().unwrap();
-    let parts = sent(dir.path()).await;
+    let parts = snapshot_parts(dir.path()).await;
     assert_eq!(parts.len(), 1 + 3 + 1 + 1 + 1 + 1);
     let found = receive_parts(parts).await.unwrap();
     let lengths: Vec<usize> = found.into_iter().map(|(_, length)| length).collect();
@@ -70,27 +70,27 @@ async fn files_of_all_sizes_round_trip() {
 #[tokio::test]
 async fn faulty_transfers_are_detected_and_cleaned_up() {
     let dir = tempfile::tempdir().unwrap();
-    let complete = sent(dir.path()).await;
+    let complete = snapshot_parts(dir.path()).await;
     for cut in 1..complete.len() {
         let error = receive_parts(complete[..cut].to_vec()).await.unwrap_err();
         assert!(matches!(error, ReceiveError::Interrupted), "cut at {cut}: {error}");
     }
-    for missing in 1..complete.len() - 1 {
+    for position in 1..complete.len() - 1 {
         let mut parts = complete.clone();
-        parts.remove(missing);
+        parts.remove(position);
         receive_parts(parts).await.expect_err("a part is missing");
         let mut parts = complete.clone();
-        parts.insert(missing, complete[missing].clone());
+        parts.insert(position, complete[position].clone());
         receive_parts(parts).await.expect_err("a part is duplicated");
-        if missing + 2 < complete.len() {
+        if position + 2 < complete.len() {
             let mut parts = complete.clone();
-            parts.swap(missing, missing + 1);
+            parts.swap(position, position + 1);
             let error = receive_parts(parts).await;
             // The overall checksum depends on the order, so it also detects swapped files.
             error.expect_err("parts are swapped");
         }
         let mut parts = complete.clone();
-        let SnapshotPart::File(file) = &mut parts[missing] else { panic!() };
+        let SnapshotPart::File(file) = &mut parts[position] else { panic!() };
         let mut data = file.data.to_vec();
         data.push(1);
         *file = FilePart { data: data.into(), ..file.clone() };

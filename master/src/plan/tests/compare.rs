@@ -5,7 +5,7 @@ use crate::limits::{DIVERGENCE_WARN_AFTER, REPLICA_CATCH_UP_AFTER};
 use crate::plan::{catch_up, divergent, repair};
 
 /// A sealed volume with two identical replicas, and the numbers of their servers.
-fn sealed(servers: u8) -> (World, VolumeId, u8, u8) {
+fn with_sealed_volume(servers: u8) -> (World, VolumeId, u8, u8) {
     let mut world = World::new(servers, 2);
     let (volume, a, b) = world.seal_one();
     (world, volume, a, b)
@@ -16,9 +16,9 @@ impl World {
     fn seal_one(&mut self) -> (VolumeId, u8, u8) {
         let mut writable = self.state.volumes.iter().filter(|(_, v)| v.state == VolumeState::Writable);
         let (volume, members) = writable.next().map(|(id, volume)| (*id, volume.members.clone())).unwrap();
-        let number = |at: usize| *self.servers.keys().find(|n| id(**n) == members[at].node).unwrap();
-        let (a, b) = (number(0), number(1));
-        self.change(a, volume, |report| report.state = VolumeState::Sealed);
+        let server_number = |at: usize| *self.servers.keys().find(|n| id(**n) == members[at].node).unwrap();
+        let (a, b) = (server_number(0), server_number(1));
+        self.change_report(a, volume, |report| report.state = VolumeState::Sealed);
         self.settle();
         [a, b].into_iter().for_each(|n| self.set_needles(n, volume, 5, 77));
         (volume, a, b)
@@ -31,7 +31,7 @@ impl World {
     }
 
     fn set_needles(&mut self, n: u8, volume: VolumeId, needles: u64, names_digest: u64) {
-        self.change(n, volume, |report| {
+        self.change_report(n, volume, |report| {
             (report.needles, report.names_digest) = (needles, Some(names_digest))
         });
     }
@@ -49,7 +49,7 @@ impl World {
 
 #[test]
 fn delayed_delete_is_not_divergence() {
-    let (mut world, volume, a, b) = sealed(3);
+    let (mut world, volume, a, b) = with_sealed_volume(3);
     world.advance(DIVERGENCE_WARN_AFTER);
     world.set_needles(a, volume, 4, 78);
     assert!(world.divergent(volume).is_empty());
@@ -63,7 +63,7 @@ fn delayed_delete_is_not_divergence() {
 
 #[test]
 fn divergent_replicas_catch_up_then_warn() {
-    let (mut world, volume, a, b) = sealed(3);
+    let (mut world, volume, a, b) = with_sealed_volume(3);
     world.set_needles(a, volume, 4, 78);
     assert!(world.due_for_catch_up().is_empty(), "a delete may be in progress");
     world.advance(REPLICA_CATCH_UP_AFTER);
@@ -79,25 +79,25 @@ fn divergent_replicas_catch_up_then_warn() {
     // The catch-up repair did not run or did not help.
     world.advance(DIVERGENCE_WARN_AFTER);
     assert_eq!(world.divergent(volume), [id(a)]);
-    let seen = world.survey();
-    assert_eq!((seen.divergent, seen.divergent_first, seen.under_replicated), (1, vec![volume], 0));
+    let summary = world.survey();
+    assert_eq!((summary.divergent, summary.first_divergent, summary.under_replicated), (1, vec![volume], 0));
     assert_eq!(world.health.repairable(&world.view(), VolumeId(0), 9), [volume]);
     assert_eq!(world.health.repairable(&world.view(), volume, 9), []);
     let epoch = world.state.volumes[&volume].epoch;
     assert_eq!(world.state.apply(Command::RepairInPlace { volume, epoch, target: id(a) }), Outcome::Done);
     assert!(world.divergent(volume).is_empty(), "a repair target is not compared");
     let is_sent = |(node, server_command): &(NodeId, ServerCommand)| {
-        *node == id(a) && matches!(server_command, ServerCommand::Fill { .. })
+        *node == id(a) && matches!(server_command, ServerCommand::Backfill { .. })
     };
     assert!(
         decide(&world.view()).server_commands.iter().any(is_sent),
-        "the fill is sent although the target reports no loss"
+        "the backfill is sent although the target reports no loss"
     );
     world.settle();
     assert_eq!(world.state.volumes[&volume].members.len(), 2);
     // The other replica takes the repair's epoch from its confirmation.
     let epoch = world.state.volumes[&volume].epoch;
-    world.change(b, volume, |report| report.epoch = epoch);
+    world.change_report(b, volume, |report| report.epoch = epoch);
     // The repaired replica had a needle that the larger one was missing.
     world.set_needles(a, volume, 6, 79);
     world.advance(DIVERGENCE_WARN_AFTER);
@@ -113,11 +113,11 @@ fn rolled_back(servers: u8) -> (World, VolumeId, u8, u8) {
     let mut world = World::new(servers, 2);
     let volume = world.leased(&[])[0];
     let members = world.state.volumes[&volume].members.clone();
-    let number = |at: usize| (0..servers).find(|n| id(*n) == members[at].node).unwrap();
-    let (a, b) = (number(0), number(1));
+    let server_number = |at: usize| (0..servers).find(|n| id(*n) == members[at].node).unwrap();
+    let (a, b) = (server_number(0), server_number(1));
     let old = world.servers[&a].volumes.clone();
     for n in [a, b] {
-        world.change(n, volume, |report| (report.needles, report.size_bytes) = (9, 9000));
+        world.change_report(n, volume, |report| (report.needles, report.size_bytes) = (9, 9000));
     }
     assert!(!world.step(), "both replicas are complete");
     world.connect(a, old);
@@ -130,21 +130,21 @@ fn rolled_back(servers: u8) -> (World, VolumeId, u8, u8) {
 fn rolled_back_replica_catches_up_immediately() {
     let (mut world, volume, a, b) = rolled_back(3);
     assert_eq!(
-        (world.due_for_catch_up(), world.survey().under_replicated_first),
+        (world.due_for_catch_up(), world.survey().first_under_replicated),
         (vec![volume], vec![volume])
     );
     let plan = repair(&world.view(), volume).unwrap();
-    assert_eq!((plan.complete, plan.all_incomplete, plan.steps.len()), (1, false, 1));
+    assert_eq!((plan.complete_replicas, plan.all_incomplete, plan.steps.len()), (1, false, 1));
     assert_eq!((plan.steps[0].target, plan.steps[0].in_place), (id(a), true));
     assert_eq!(catch_up(&world.view(), volume).unwrap().steps, plan.steps, "the repair is automatic");
     world.execute(volume, plan);
     world.settle();
     // The other replica takes the repair's epoch from its confirmation.
     let epoch = world.state.volumes[&volume].epoch;
-    world.change(b, volume, |report| report.epoch = epoch);
+    world.change_report(b, volume, |report| report.epoch = epoch);
     assert_eq!((world.due_for_catch_up(), world.survey().under_replicated), (vec![], 0));
     let plan = repair(&world.view(), volume).unwrap();
-    assert_eq!((plan.complete, plan.steps.len()), (2, 0));
+    assert_eq!((plan.complete_replicas, plan.steps.len()), (2, 0));
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn rolled_back_source_replaces_no_member() {
     (0..3).filter(|n| *n != b).for_each(|n| world.report(n));
     world.settle();
     let plan = repair(&world.view(), volume).unwrap();
-    assert_eq!((plan.complete, plan.all_incomplete, plan.steps.len()), (0, true, 1));
+    assert_eq!((plan.complete_replicas, plan.all_incomplete, plan.steps.len()), (0, true, 1));
     assert_eq!(plan.steps[0].replaces, None);
     assert!(![id(a), id(b)].contains(&plan.steps[0].target));
 }
@@ -163,23 +163,23 @@ fn rolled_back_source_replaces_no_member() {
 #[test]
 fn fully_rolled_back_volume_is_not_dropped() {
     let mut world = World::new(2, 2);
-    world.is_written = false;
+    world.seals_with_data = false;
     let volume = world.leased(&[])[0];
     let old = [0u8, 1].map(|n| (n, world.servers[&n].volumes.clone()));
     for n in [0, 1] {
-        world.change(n, volume, |report| (report.needles, report.size_bytes) = (9, 9000));
+        world.change_report(n, volume, |report| (report.needles, report.size_bytes) = (9, 9000));
     }
     for (n, volumes) in old {
         world.connect(n, volumes);
     }
     world.settle();
     assert_eq!(world.state.volumes[&volume].state, VolumeState::Sealed);
-    assert_eq!((world.due_for_catch_up(), world.survey().under_replicated_first), (vec![], vec![volume]));
+    assert_eq!((world.due_for_catch_up(), world.survey().first_under_replicated), (vec![], vec![volume]));
 }
 
 #[test]
 fn catch_up_needs_idle_server_with_space() {
-    let (mut world, volume, a, _) = sealed(2);
+    let (mut world, volume, a, _) = with_sealed_volume(2);
     let (other, _, _) = world.seal_one();
     [volume, other].into_iter().for_each(|id| world.set_needles(a, id, 4, 78));
     world.advance(REPLICA_CATCH_UP_AFTER);
@@ -188,7 +188,7 @@ fn catch_up_needs_idle_server_with_space() {
     assert!(is_due(&world));
     let epoch = world.state.volumes[&volume].epoch;
     assert_eq!(world.state.apply(Command::RepairInPlace { volume, epoch, target: id(a) }), Outcome::Done);
-    assert!(!is_due(&world), "one fill at a time on each server");
+    assert!(!is_due(&world), "one backfill at a time on each server");
     world.settle();
     assert!(is_due(&world));
     let server = world.servers.get_mut(&a).unwrap();
@@ -202,27 +202,27 @@ fn only_healthy_sealed_replicas_are_compared() {
     type Change = fn(&mut VolumeReport);
     let changes: [Change; 6] = [
         |report| report.incomplete = true,
-        |report| report.filling = true,
+        |report| report.backfilling = true,
         |report| report.damaged = 1,
         |report| report.read_only_reason = Some("a sync failed".to_owned()),
         |report| report.epoch = Epoch(report.epoch.0 - 1),
         |report| report.names_digest = None,
     ];
-    for (number, change) in changes.into_iter().enumerate() {
-        let (mut world, volume, a, _) = sealed(3);
+    for (server_number, change) in changes.into_iter().enumerate() {
+        let (mut world, volume, a, _) = with_sealed_volume(3);
         world.set_needles(a, volume, 4, 78);
         world.advance(DIVERGENCE_WARN_AFTER);
         assert_eq!(world.divergent(volume), [id(a)]);
-        world.change(a, volume, change);
-        assert!(world.divergent(volume).is_empty(), "change {number}");
+        world.change_report(a, volume, change);
+        assert!(world.divergent(volume).is_empty(), "change {server_number}");
     }
 }
 
 #[test]
 fn corrupt_replica_is_replaced_only_on_request() {
     for servers in [2, 3] {
-        let (mut world, volume, a, _) = sealed(servers);
-        world.change(a, volume, |report| report.damaged = 2);
+        let (mut world, volume, a, _) = with_sealed_volume(servers);
+        world.change_report(a, volume, |report| report.damaged = 2);
         assert_eq!(world.survey().under_replicated, 1);
         assert!(!world.step(), "its server rebuilds it without the master");
         let steps = repair(&world.view(), volume).unwrap().steps;
@@ -230,7 +230,7 @@ fn corrupt_replica_is_replaced_only_on_request() {
         // It is replaced if another server has space, and otherwise rebuilt in place.
         let replaced = (servers == 3).then_some(id(a));
         assert_eq!((steps[0].in_place, steps[0].replaces), (servers == 2, replaced));
-        world.change(a, volume, |report| report.damaged = 0);
+        world.change_report(a, volume, |report| report.damaged = 0);
         assert_eq!(world.survey().under_replicated, 0);
         assert!(repair(&world.view(), volume).unwrap().steps.is_empty());
     }
@@ -242,8 +242,8 @@ fn corrupt_writable_volume_is_sealed() {
         let mut world = World::new(servers, replicas);
         let volume = world.leased(&[])[0];
         let member = world.state.volumes[&volume].members[0].node;
-        let number = (0..servers).find(|n| id(*n) == member).unwrap();
-        world.change(number, volume, |report| {
+        let server_number = (0..servers).find(|n| id(*n) == member).unwrap();
+        world.change_report(server_number, volume, |report| {
             report.damaged = 1;
             report.read_only_reason = Some("1 needle is damaged, at offset 4128".to_owned());
         });

@@ -14,14 +14,14 @@ use crate::state::Member;
 
 /// The rule that is broken deliberately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Broken {
+enum BrokenRule {
     Nothing,
     /// An append is acknowledged once only the primary has it.
-    OwnSyncOnly,
+    AckedByPrimaryOnly,
     /// The map shows the seal before any member has persisted the epoch.
     PublishedBeforeSeal,
     /// Replicas accept lower epochs, even after a seal.
-    LowerEpochTaken,
+    LowerEpochAccepted,
     /// An empty volume is removed from the map before its members have fenced it.
     RemovedBeforeSeal,
 }
@@ -37,42 +37,42 @@ struct Replica {
 struct InFlight {
     needle: u64,
     epoch: Epoch,
-    missing: VecDeque<NodeId>,
+    remaining_members: VecDeque<NodeId>,
     failed: bool,
 }
 
 struct Model {
     random: SharedRandom,
-    broken: Broken,
+    broken: BrokenRule,
     state: State,
     live: LiveState,
     policy: Policy,
     now: Duration,
     volume: VolumeId,
     members: Vec<Member>,
-    copies: BTreeMap<NodeId, Replica>,
+    replicas: BTreeMap<NodeId, Replica>,
     sessions: BTreeMap<NodeId, (u64, mpsc::Receiver<ServerCommand>)>,
-    cut: BTreeSet<NodeId>,
+    partitioned: BTreeSet<NodeId>,
     in_flight: Vec<InFlight>,
     /// The epoch in each writer's lease. Some writers never learn a newer one.
     leases: Vec<Epoch>,
-    next: u64,
+    last_needle: u64,
     acknowledged: BTreeSet<u64>,
     /// The needles on each possible repair source when the map first showed the volume as sealed.
-    at_seal: Option<Vec<BTreeSet<u64>>>,
+    source_needles_at_seal: Option<Vec<BTreeSet<u64>>>,
 }
 
 impl Model {
-    fn new(seed: u64, broken: Broken) -> Self {
+    fn new(seed: u64, broken: BrokenRule) -> Self {
         let random = SeededRandom::shared(seed);
-        let replicas = 2 + (random.u32() % 2) as u8;
-        let world = World::new(replicas, replicas);
+        let replica_count = 2 + (random.u32() % 2) as u8;
+        let world = World::new(replica_count, replica_count);
         let (volume, members) = {
             let (id, volume) = world.state.volumes.iter().next().unwrap();
             (*id, volume.members.clone())
         };
-        let copy = Replica { epoch: Epoch(1), ..Replica::default() };
-        let copies = members.iter().map(|m| (m.node, copy.clone())).collect();
+        let replica = Replica { epoch: Epoch(1), ..Replica::default() };
+        let replicas = members.iter().map(|m| (m.node, replica.clone())).collect();
         let mut model = Self {
             random,
             broken,
@@ -82,17 +82,17 @@ impl Model {
             now: world.now,
             volume,
             members,
-            copies,
+            replicas,
             sessions: BTreeMap::new(),
-            cut: BTreeSet::new(),
+            partitioned: BTreeSet::new(),
             in_flight: Vec::new(),
             leases: vec![Epoch(1); 3],
-            next: 0,
+            last_needle: 0,
             acknowledged: BTreeSet::new(),
-            at_seal: None,
+            source_needles_at_seal: None,
         };
         model.live.reset(model.now);
-        for node in model.copies.keys().copied().collect::<Vec<_>>() {
+        for node in model.replicas.keys().copied().collect::<Vec<_>>() {
             model.connect(node);
         }
         model
@@ -106,20 +106,20 @@ impl Model {
     }
 
     fn report(&mut self, node: NodeId, failed: Option<NodeId>) {
-        let (copy, session) = (&self.copies[&node], self.sessions[&node].0);
-        let state = if copy.sealed { VolumeState::Sealed } else { VolumeState::Writable };
+        let (replica, session) = (&self.replicas[&node], self.sessions[&node].0);
+        let state = if replica.sealed { VolumeState::Sealed } else { VolumeState::Writable };
         let report = VolumeReport {
             state,
             failed_replica: failed,
             read_only_reason: failed.map(|_| "a replica failed".to_owned()),
-            needles: copy.needles.len() as u64,
-            ..fresh(self.volume, copy.epoch, SizeClass::Small)
+            needles: replica.needles.len() as u64,
+            ..empty_report(self.volume, replica.epoch, SizeClass::Small)
         };
         let report = Report {
             full: true,
             node,
             info: Node { address: "x".to_owned(), ..Node::default() },
-            digest: volumes_digest([(self.volume, copy.epoch, state)]),
+            digest: volumes_digest([(self.volume, replica.epoch, state)]),
             volumes: vec![report],
             removed: Vec::new(),
             free_bytes: 0,
@@ -129,7 +129,7 @@ impl Model {
             partial: false,
             instance: None,
             tiering: None,
-            cleaned: Vec::new(),
+            finished_cleanups: Vec::new(),
         };
         let _ = self.live.process_report(session, report, self.now);
     }
@@ -143,20 +143,20 @@ impl Model {
         self.pick(0, 10) < tenths
     }
 
-    fn member(&self) -> NodeId {
+    fn random_member(&self) -> NodeId {
         let at = self.pick(0, self.members.len());
         self.members[at].node
     }
 
     /// Offers an append to a replica and returns whether it was stored.
-    fn stores(&mut self, node: NodeId, needle: u64, epoch: Epoch) -> bool {
-        let rule_broken = self.broken == Broken::LowerEpochTaken;
-        let copy = self.copies.get_mut(&node).unwrap();
-        if !rule_broken && (copy.sealed || epoch < copy.epoch) {
+    fn try_store(&mut self, node: NodeId, needle: u64, epoch: Epoch) -> bool {
+        let rule_broken = self.broken == BrokenRule::LowerEpochAccepted;
+        let replica = self.replicas.get_mut(&node).unwrap();
+        if !rule_broken && (replica.sealed || epoch < replica.epoch) {
             return false;
         }
-        copy.epoch = copy.epoch.max(epoch);
-        copy.needles.insert(needle);
+        replica.epoch = replica.epoch.max(epoch);
+        replica.needles.insert(needle);
         true
     }
 
@@ -166,25 +166,25 @@ impl Model {
             0..30 => self.begin_append(),
             30..60 => self.deliver_append(),
             60..75 => {
-                let node = self.member();
-                if !self.cut.contains(&node) {
-                    let failed = self.chance(2).then(|| self.member());
+                let node = self.random_member();
+                if !self.partitioned.contains(&node) {
+                    let failed = self.chance(2).then(|| self.random_member());
                     self.report(node, failed.filter(|failed| *failed != node));
                 }
             }
             75..85 => self.deliver(),
             85..90 => {
-                let node = self.member();
-                if !self.cut.remove(&node) {
-                    self.cut.insert(node);
+                let node = self.random_member();
+                if !self.partitioned.remove(&node) {
+                    self.partitioned.insert(node);
                 } else {
                     self.connect(node);
                 }
             }
             90..93 => {
                 // After a full disk or a failed sync, a replica seals itself without raising the epoch.
-                let (node, seals) = (self.member(), self.chance(3));
-                self.copies.get_mut(&node).unwrap().sealed |= seals;
+                let (node, seals) = (self.random_member(), self.chance(3));
+                self.replicas.get_mut(&node).unwrap().sealed |= seals;
             }
             _ => {
                 let writer = self.pick(0, self.leases.len());
@@ -199,17 +199,17 @@ impl Model {
     fn begin_append(&mut self) {
         let writer = self.pick(0, self.leases.len());
         let epoch = self.leases[writer];
-        let primary = self.member();
-        self.next += 1;
-        let needle = self.next;
-        if !self.stores(primary, needle, epoch) {
+        let primary = self.random_member();
+        self.last_needle += 1;
+        let needle = self.last_needle;
+        if !self.try_store(primary, needle, epoch) {
             return;
         }
-        if self.broken == Broken::OwnSyncOnly {
+        if self.broken == BrokenRule::AckedByPrimaryOnly {
             self.acknowledge(needle);
         }
-        let missing = self.members.iter().map(|m| m.node).filter(|node| *node != primary).collect();
-        self.in_flight.push(InFlight { needle, epoch, missing, failed: false });
+        let remaining_members = self.members.iter().map(|m| m.node).filter(|node| *node != primary).collect();
+        self.in_flight.push(InFlight { needle, epoch, remaining_members, failed: false });
     }
 
     /// Tries to deliver one append in flight to its next member.
@@ -220,13 +220,13 @@ impl Model {
         let at = self.pick(0, self.in_flight.len());
         let (needle, epoch, node) = {
             let flight = &mut self.in_flight[at];
-            (flight.needle, flight.epoch, flight.missing.pop_front().unwrap())
+            (flight.needle, flight.epoch, flight.remaining_members.pop_front().unwrap())
         };
-        let lost = self.pick(0, 10);
+        let delivery = self.pick(0, 10);
         // The request is lost (0), or it is stored and the reply is lost (1), or both arrive.
-        let stored = lost != 0 && self.stores(node, needle, epoch);
-        self.in_flight[at].failed |= !stored || lost == 1;
-        if self.in_flight[at].missing.is_empty() {
+        let stored = delivery != 0 && self.try_store(node, needle, epoch);
+        self.in_flight[at].failed |= !stored || delivery == 1;
+        if self.in_flight[at].remaining_members.is_empty() {
             let flight = self.in_flight.swap_remove(at);
             if !flight.failed {
                 self.acknowledge(needle);
@@ -240,24 +240,24 @@ impl Model {
 
     /// One server executes its queued commands and reports.
     fn deliver(&mut self) {
-        let node = self.member();
-        if self.cut.contains(&node) {
+        let node = self.random_member();
+        if self.partitioned.contains(&node) {
             return;
         }
         while let Ok(server_command) = self.sessions.get_mut(&node).unwrap().1.try_recv() {
-            let copy = self.copies.get_mut(&node).unwrap();
+            let replica = self.replicas.get_mut(&node).unwrap();
             match server_command {
                 ServerCommand::Seal { volume, epoch } if volume == self.volume => {
-                    copy.epoch = copy.epoch.max(epoch);
-                    copy.sealed = true;
+                    replica.epoch = replica.epoch.max(epoch);
+                    replica.sealed = true;
                 }
                 ServerCommand::Confirm(confirmed) => {
                     let is_sealed = |c: &&crate::live::Confirmed| {
                         c.volume == self.volume && c.state == VolumeState::Sealed
                     };
                     if let Some(confirmed) = confirmed.iter().find(is_sealed) {
-                        copy.epoch = copy.epoch.max(confirmed.epoch);
-                        copy.sealed = true;
+                        replica.epoch = replica.epoch.max(confirmed.epoch);
+                        replica.sealed = true;
                     }
                 }
                 _ => {}
@@ -279,26 +279,27 @@ impl Model {
             }
             self.state.apply(command);
         }
-        if self.broken == Broken::PublishedBeforeSeal
+        if self.broken == BrokenRule::PublishedBeforeSeal
             && let Some(epoch) = self.state.sealing(self.volume)
         {
             self.state.apply(Command::Sealed { volume: self.volume, epoch });
         }
-        if self.broken == Broken::RemovedBeforeSeal
-            && self.copies.keys().all(|node| {
+        if self.broken == BrokenRule::RemovedBeforeSeal
+            && self.replicas.keys().all(|node| {
                 self.live.report(*node, self.volume, self.now).is_some_and(VolumeReport::is_empty)
             })
         {
             self.state.volumes.remove(&self.volume);
         }
         let Some(volume) = self.state.volumes.get(&self.volume) else { return };
-        if self.at_seal.is_none() && volume.state == VolumeState::Sealed {
-            let has_sealed = |copy: &&Replica| copy.sealed && copy.epoch >= volume.epoch;
-            let mut sources: Vec<&Replica> = self.copies.values().filter(has_sealed).collect();
+        if self.source_needles_at_seal.is_none() && volume.state == VolumeState::Sealed {
+            let has_sealed = |replica: &&Replica| replica.sealed && replica.epoch >= volume.epoch;
+            let mut sources: Vec<&Replica> = self.replicas.values().filter(has_sealed).collect();
             if sources.is_empty() {
-                sources.extend(self.copies.values());
+                sources.extend(self.replicas.values());
             }
-            self.at_seal = Some(sources.into_iter().map(|copy| copy.needles.clone()).collect());
+            self.source_needles_at_seal =
+                Some(sources.into_iter().map(|report| report.needles.clone()).collect());
         }
     }
 
@@ -310,14 +311,14 @@ impl Model {
             return Err(format!("needle {needle} was acknowledged, but its volume was removed from the map"));
         }
         for needle in &self.acknowledged {
-            for (node, copy) in &self.copies {
-                if !copy.needles.contains(needle) {
+            for (node, replica) in &self.replicas {
+                if !replica.needles.contains(needle) {
                     return Err(format!("needle {needle} was acknowledged and is not on {node}"));
                 }
             }
         }
-        for copy in self.at_seal.iter().flatten() {
-            if let Some(lost) = self.acknowledged.difference(copy).next() {
+        for replica in self.source_needles_at_seal.iter().flatten() {
+            if let Some(lost) = self.acknowledged.difference(replica).next() {
                 return Err(format!("needle {lost} was acknowledged, and a repair would not have copied it"));
             }
         }
@@ -326,7 +327,7 @@ impl Model {
 }
 
 /// The first seed that violates an invariant, with the violation.
-fn first_violation(broken: Broken, seeds: u64) -> Option<(u64, String)> {
+fn first_violation(broken: BrokenRule, seeds: u64) -> Option<(u64, String)> {
     let (mut sealed, mut removed, mut acknowledged) = (0, 0, 0);
     for seed in 0..seeds {
         let mut model = Model::new(seed, broken);
@@ -336,7 +337,7 @@ fn first_violation(broken: Broken, seeds: u64) -> Option<(u64, String)> {
                 return Some((seed, violation));
             }
         }
-        sealed += u64::from(model.at_seal.is_some());
+        sealed += u64::from(model.source_needles_at_seal.is_some());
         removed += u64::from(!model.state.volumes.contains_key(&model.volume));
         acknowledged += model.acknowledged.len();
     }
@@ -350,14 +351,17 @@ fn first_violation(broken: Broken, seeds: u64) -> Option<(u64, String)> {
 fn epoch_disagreements_lose_no_needles() {
     // Removals are rare, so fewer seeds would not cover one.
     let seeds = hay_simulated_disk::seed_count(10_000).max(2_500);
-    assert_eq!(first_violation(Broken::Nothing, seeds), None);
+    assert_eq!(first_violation(BrokenRule::Nothing, seeds), None);
 }
 
 #[test]
 fn model_detects_each_broken_rule() {
-    for broken in
-        [Broken::OwnSyncOnly, Broken::PublishedBeforeSeal, Broken::LowerEpochTaken, Broken::RemovedBeforeSeal]
-    {
+    for broken in [
+        BrokenRule::AckedByPrimaryOnly,
+        BrokenRule::PublishedBeforeSeal,
+        BrokenRule::LowerEpochAccepted,
+        BrokenRule::RemovedBeforeSeal,
+    ] {
         assert!(first_violation(broken, 500).is_some(), "{broken:?} was not detected");
     }
 }

@@ -2,7 +2,7 @@
 
 use hay_common::limits::{FREE_SPACE_RESERVE_BYTES, NODE_SUSPICION_PERIOD};
 
-use super::spread::{labelled, unlabelled, world_of};
+use super::spread::{labelled_server, unlabelled_world, world_of};
 use super::*;
 use crate::limits::GROWTH_BACKOFF_MAX;
 
@@ -13,7 +13,7 @@ fn size_classes_are_created_alternately() {
     let world = World::new(2, 2);
     let classes: Vec<SizeClass> = world.state.volumes.values().map(|volume| volume.class.size).collect();
     assert_eq!(classes.len(), 8);
-    assert!(classes.chunks(2).all(|pair| pair == SIZES), "{classes:?}");
+    assert!(classes.chunks(2).all(|pair| pair == SIZE_CLASSES), "{classes:?}");
 }
 
 fn server(node: NodeId) -> u8 {
@@ -24,17 +24,17 @@ fn members(world: &World, volume: VolumeId) -> Vec<u8> {
     world.state.volumes[&volume].members.iter().map(|member| server(member.node)).collect()
 }
 
-/// Simulates one second with a write to every leased volume. An append fails if `cut` returns true for the
-/// primary and a replica.
-fn write(world: &mut World, cut: impl Fn(u8, u8) -> bool) {
+/// Simulates one second with a write to every leased volume. An append fails if `is_partitioned` returns true
+/// for the primary and a replica.
+fn write(world: &mut World, is_partitioned: impl Fn(u8, u8) -> bool) {
     world.now += SECOND;
     for n in world.servers.keys().copied().collect::<Vec<_>>() {
         world.report(n);
     }
     for volume in world.leased(&[]) {
         let (primary, others) = members(world, volume).split_first().map(|(p, o)| (*p, o.to_vec())).unwrap();
-        if let Some(failed) = others.into_iter().find(|other| cut(primary, *other)) {
-            world.change(primary, volume, |report| {
+        if let Some(failed) = others.into_iter().find(|other| is_partitioned(primary, *other)) {
+            world.change_report(primary, volume, |report| {
                 report.read_only_reason = Some(format!("replica {failed}: connection refused"));
                 report.failed_replica = Some(id(failed));
             });
@@ -50,16 +50,19 @@ fn write(world: &mut World, cut: impl Fn(u8, u8) -> bool) {
 #[test]
 fn failing_appends_back_off_volume_creation() {
     for (servers, replicas) in [(2, 2), (3, 2), (6, 3)] {
-        let mut world = unlabelled(servers, replicas);
-        let mut made = Vec::new();
+        let mut world = unlabelled_world(servers, replicas);
+        let mut created_per_round = Vec::new();
         for _ in 0..6 {
             let before = world.state.volumes.len();
             (0..600).for_each(|_| write(&mut world, |_, _| true));
-            made.push(world.state.volumes.len() - before);
+            created_per_round.push(world.state.volumes.len() - before);
         }
         // By the last ten minutes of the hour, the backoff is five minutes. Servers also get volumes whenever
         // their suspicion expires.
-        assert!(made[5] <= usize::from(servers) * 30, "{servers} servers, {replicas} replicas: {made:?}");
+        assert!(
+            created_per_round[5] <= usize::from(servers) * 30,
+            "{servers} servers, {replicas} replicas: {created_per_round:?}"
+        );
         let reason = (0..600).find_map(|_| {
             write(&mut world, |_, _| true);
             match shortage(&world.view(), &select(&world.view(), &[], 0)) {
@@ -69,39 +72,39 @@ fn failing_appends_back_off_volume_creation() {
         });
         assert!(reason.unwrap().contains("connection refused"));
         // After the network heals, writes resume within the maximum backoff.
-        let is_served = (0..=GROWTH_BACKOFF_MAX.as_secs()).any(|_| {
+        let can_write = (0..=GROWTH_BACKOFF_MAX.as_secs()).any(|_| {
             write(&mut world, |_, _| false);
-            covers_all(&select(&world.view(), &[], 0))
+            covers_all_size_classes(&select(&world.view(), &[], 0))
         });
-        assert!(is_served, "{servers} servers, {replicas} replicas");
+        assert!(can_write, "{servers} servers, {replicas} replicas");
     }
 }
 
 #[test]
 fn partitioned_pair_does_not_stop_writes() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     for second in 0..3600 {
         write(&mut world, |one, other| one != 2 && other != 2);
-        assert!(covers_all(&select(&world.view(), &[], 0)), "after {second} s");
+        assert!(covers_all_size_classes(&select(&world.view(), &[], 0)), "after {second} s");
     }
     assert!(world.state.volumes.len() < 200, "{}", world.state.volumes.len());
 }
 
 #[test]
 fn partitioned_halves_each_stay_writable() {
-    let mut world = unlabelled(6, 3);
+    let mut world = unlabelled_world(6, 3);
     for second in 0..3600 {
         write(&mut world, |one, other| (one < 3) != (other < 3));
-        let is_served = covers_all(&select(&world.view(), &[], 0));
-        assert!(is_served || second < 60, "after {second} s");
+        let can_write = covers_all_size_classes(&select(&world.view(), &[], 0));
+        assert!(can_write || second < 60, "after {second} s");
     }
     assert!(world.state.volumes.len() < 600, "{}", world.state.volumes.len());
 }
 
 #[test]
 fn server_at_its_reserve_gets_no_volumes() {
-    let mut world = unlabelled(3, 2);
-    let own = |world: &mut World, n: u8, free: u64, reserve: u64| {
+    let mut world = unlabelled_world(3, 2);
+    let set_space = |world: &mut World, n: u8, free: u64, reserve: u64| {
         let server = world.servers.get_mut(&n).unwrap();
         (server.free_bytes, server.reserve_bytes) = (free, reserve);
         world.report(n);
@@ -109,7 +112,7 @@ fn server_at_its_reserve_gets_no_volumes() {
     // Free space is above the default reserve but below this server's own.
     let (free, reserve) = (8 * GIB, 10 * GIB);
     assert!(free > FREE_SPACE_RESERVE_BYTES + world.policy.free_bytes_min);
-    own(&mut world, 2, free, reserve);
+    set_space(&mut world, 2, free, reserve);
     assert_eq!(excluded(&world.view(), id(2)), Some(Excluded::NoSpace));
     let leased = world.leased(&[]);
     assert!(!leased.is_empty() && leased.iter().all(|volume| !members(&world, *volume).contains(&2)));
@@ -119,28 +122,31 @@ fn server_at_its_reserve_gets_no_volumes() {
     let new: Vec<VolumeId> = world.state.volumes.keys().skip(before).copied().collect();
     assert!(!new.is_empty() && new.iter().all(|volume| !members(&world, *volume).contains(&2)));
     // Now only one server has free space.
-    own(&mut world, 1, free, reserve);
+    set_space(&mut world, 1, free, reserve);
     let volumes = world.state.volumes.len();
     world.state.volumes.keys().for_each(|volume| world.live.avoid(*volume, world.now));
     world.settle();
     assert_eq!(world.state.volumes.len(), volumes);
-    assert!(matches!(shortage(&world.view(), &[]), Some(Shortage::NoSpace { with_space: 1, wanted: 2, .. })));
+    assert!(matches!(
+        shortage(&world.view(), &[]),
+        Some(Shortage::NoSpace { with_space: 1, required: 2, .. })
+    ));
     // A reserve below the default is honoured too.
-    own(&mut world, 1, FREE_SPACE_RESERVE_BYTES, 0);
+    set_space(&mut world, 1, FREE_SPACE_RESERVE_BYTES, 0);
     assert_eq!(excluded(&world.view(), id(1)), None);
 }
 
 #[test]
 fn leases_avoid_full_servers() {
     for full in [[0, 1], [0, 2], [0, 3], [1, 2], [1, 3], [2, 3]] {
-        let mut world = unlabelled(4, 2);
+        let mut world = unlabelled_world(4, 2);
         for n in full {
             world.servers.get_mut(&n).unwrap().free_bytes = GIB;
             world.report(n);
         }
         world.settle();
         let leased = select(&world.view(), &[], 0);
-        assert!(covers_all(&leased));
+        assert!(covers_all_size_classes(&leased));
         for volume in leased {
             let members = members(&world, volume.volume);
             assert!(!members.iter().any(|n| full.contains(n)), "{full:?} are full, {members:?} get a volume");
@@ -150,19 +156,19 @@ fn leases_avoid_full_servers() {
 
 #[test]
 fn shortage_reports_too_few_servers() {
-    let few = |world: &World| match shortage(&world.view(), &[]) {
-        Some(Shortage::TooFew { tier, available, wanted }) => (tier, available, wanted),
+    let too_few = |world: &World| match shortage(&world.view(), &[]) {
+        Some(Shortage::TooFew { tier, available, required }) => (tier, available, required),
         other => panic!("{other:?}"),
     };
-    assert_eq!(few(&unlabelled(2, 3)), (String::new(), 2, 3));
+    assert_eq!(too_few(&unlabelled_world(2, 3)), (String::new(), 2, 3));
     let tiered = |n: u8, tier: &str| (n, Node { tier: tier.to_owned(), ..info(n) });
     let world = world_of(vec![tiered(0, "hot"), tiered(1, "hot"), tiered(2, "warm")], 3);
-    assert_eq!(few(&world), ("hot".to_owned(), 2, 3));
+    assert_eq!(too_few(&world), ("hot".to_owned(), 2, 3));
 }
 
 #[test]
 fn tier_falls_back_to_suspected_servers() {
-    let tiered = |n: u8, tier: &str| (n, Node { tier: tier.to_owned(), ..labelled(n, "", "").1 });
+    let tiered = |n: u8, tier: &str| (n, Node { tier: tier.to_owned(), ..labelled_server(n, "", "").1 });
     let mut world = world_of(vec![tiered(0, "hot"), tiered(1, "hot"), tiered(2, "warm")], 2);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..3).for_each(|n| world.report(n));
@@ -172,7 +178,7 @@ fn tier_falls_back_to_suspected_servers() {
         let failing = members(&world, volume)[0];
         let failed = members(&world, volume)[1];
         if failing == 0 {
-            world.change(0, volume, |report| {
+            world.change_report(0, volume, |report| {
                 report.read_only_reason = Some("replica failed".to_owned());
                 report.failed_replica = Some(id(failed));
             });
@@ -183,56 +189,59 @@ fn tier_falls_back_to_suspected_servers() {
     assert!(!world.live.is_healthy(id(1), world.now) && world.live.is_healthy(id(2), world.now));
     world.settle();
     let leased = select(&world.view(), &hot, 0);
-    assert!(covers_all(&leased), "the two healthy servers are in different tiers: {leased:?}");
+    assert!(covers_all_size_classes(&leased), "the two healthy servers are in different tiers: {leased:?}");
 }
 
 #[test]
 fn suspicion_causes_minimal_poor_placement() {
-    let mut world = world_of(vec![labelled(0, "a", "1"), labelled(1, "a", "2"), labelled(2, "b", "3")], 2);
-    let spread = world.state.volumes.len();
+    let mut world = world_of(
+        vec![labelled_server(0, "a", "1"), labelled_server(1, "a", "2"), labelled_server(2, "b", "3")],
+        2,
+    );
+    let initial_count = world.state.volumes.len();
     assert_eq!(world.survey().poorly_spread, 0);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..3).for_each(|n| world.report(n));
-    let with = |world: &World, primary: u8| {
+    let volume_with_primary = |world: &World, primary: u8| {
         let found = world.state.volumes.keys().find(|volume| members(world, **volume)[0] == primary);
         *found.unwrap()
     };
-    let volume = with(&world, 0);
-    world.change(0, volume, |report| {
+    let volume = volume_with_primary(&world, 0);
+    world.change_report(0, volume, |report| {
         report.read_only_reason = Some("replica failed".to_owned());
         report.failed_replica = Some(id(2));
     });
     assert!(!world.live.is_healthy(id(2), world.now));
     world.settle();
     let poorly_spread = |world: &World, volume: VolumeId| !members(world, volume).contains(&2);
-    let close: Vec<VolumeId> =
+    let badly_placed: Vec<VolumeId> =
         world.state.volumes.keys().copied().filter(|volume| poorly_spread(&world, *volume)).collect();
-    assert_eq!(close.len(), SIZES.len(), "only one volume of each class is created");
-    assert_eq!(world.survey().poorly_spread, close.len());
-    assert!(covers_all(&select(&world.view(), &[], 0)));
+    assert_eq!(badly_placed.len(), SIZE_CLASSES.len(), "only one volume of each class is created");
+    assert_eq!(world.survey().poorly_spread, badly_placed.len());
+    assert!(covers_all_size_classes(&select(&world.view(), &[], 0)));
     // Once the suspicion expires, the badly placed volumes are no longer leased.
     for _ in 0..=NODE_SUSPICION_PERIOD.as_secs() {
         write(&mut world, |_, _| false);
     }
     assert!(world.live.is_healthy(id(2), world.now));
     assert!(world.leased(&[]).iter().all(|volume| !poorly_spread(&world, *volume)));
-    assert!(world.state.volumes.len() > spread);
+    assert!(world.state.volumes.len() > initial_count);
 }
 
 #[test]
 fn append_rejected_by_seal_is_not_a_failure() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..3).for_each(|n| world.report(n));
     let volume = world.leased(&[])[0];
     let [primary, other] = members(&world, volume)[..] else { panic!("two replicas") };
     world.paused.extend([primary, other]);
     let full = world.policy.volume_bytes_max;
-    world.change(primary, volume, |report| report.size_bytes = full);
+    world.change_report(primary, volume, |report| report.size_bytes = full);
     world.settle();
     assert!(world.state.sealing(volume).is_some());
     // The other replica sealed first and rejects the primary's appends in flight.
-    world.change(primary, volume, |report| {
+    world.change_report(primary, volume, |report| {
         report.read_only_reason = Some("replica failed: the volume is sealed".to_owned());
         report.failed_replica = Some(id(other));
     });
@@ -245,39 +254,43 @@ fn volumes_without_an_intact_replica_are_unreadable_even_if_writable() {
     world.settle();
     let all: Vec<VolumeId> = world.state.volumes.keys().copied().collect();
     let volume = all[0];
-    world.change(0, volume, |report| (report.damaged, report.first_damaged) = (1, 0));
+    world.change_report(0, volume, |report| (report.damaged, report.first_damaged) = (1, 0));
     assert_eq!(world.survey().unreadable, 0, "reads do not need the superblock");
-    world.change(0, volume, |report| report.damaged = 2);
-    assert_eq!(world.survey().unreadable_first, [volume]);
-    world.change(0, volume, |report| report.damaged = 0);
+    world.change_report(0, volume, |report| report.damaged = 2);
+    assert_eq!(world.survey().first_unreadable, [volume]);
+    world.change_report(0, volume, |report| report.damaged = 0);
     assert_eq!(world.survey(), Survey::default());
 
     world.now += HEARTBEAT_TIMEOUT;
-    let seen = world.survey();
-    assert_eq!((&seen.unreadable_first, &seen.under_replicated_first), (&all, &all), "the server is dead");
+    let summary = world.survey();
+    assert_eq!(
+        (&summary.first_unreadable, &summary.first_under_replicated),
+        (&all, &all),
+        "the server is dead"
+    );
     assert_eq!(repair(&world.view(), volume), Err(Irreparable::NoSource));
-    let mut readable_needles = world.servers[&0].volumes.clone();
-    readable_needles.remove(&volume);
-    world.connect(0, readable_needles);
-    assert_eq!(world.survey().unreadable_first, [volume], "the server is back without it");
+    let mut remaining_volumes = world.servers[&0].volumes.clone();
+    remaining_volumes.remove(&volume);
+    world.connect(0, remaining_volumes);
+    assert_eq!(world.survey().first_unreadable, [volume], "the server is back without it");
 }
 
 #[test]
 fn survey_lists_under_replicated_volumes() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     assert_eq!(world.survey(), Survey::default());
     let volume = *world.state.volumes.keys().find(|volume| members(&world, **volume).contains(&2)).unwrap();
     let full = world.policy.volume_bytes_max;
-    world.change(2, volume, |report| report.size_bytes = full);
+    world.change_report(2, volume, |report| report.size_bytes = full);
     world.settle();
     assert_eq!(world.state.volumes[&volume].state, VolumeState::Sealed);
     assert_eq!(world.survey().under_replicated, 0, "both replicas are healthy");
-    world.change(2, volume, |report| report.incomplete = true);
-    let seen = world.survey();
-    assert_eq!((seen.under_replicated, seen.under_replicated_first), (1, vec![volume]));
-    world.change(2, volume, |report| report.incomplete = false);
+    world.change_report(2, volume, |report| report.incomplete = true);
+    let summary = world.survey();
+    assert_eq!((summary.under_replicated, summary.first_under_replicated), (1, vec![volume]));
+    world.change_report(2, volume, |report| report.incomplete = false);
     world.now += HEARTBEAT_TIMEOUT;
     (0..2).for_each(|n| world.report(n));
-    assert!(world.survey().under_replicated_first.contains(&volume), "its server is dead");
+    assert!(world.survey().first_under_replicated.contains(&volume), "its server is dead");
     assert_eq!(excluded(&world.view(), id(2)), Some(Excluded::Unresponsive));
 }

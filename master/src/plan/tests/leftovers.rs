@@ -1,17 +1,17 @@
 //! Tests that leftovers are reported, and removed only when certainly useless.
 
-use super::spread::unlabelled;
+use super::spread::unlabelled_world;
 use super::*;
 
-fn at(address: &str, n: u8) -> Node {
+fn info_with_address(address: &str, n: u8) -> Node {
     Node { address: address.to_owned(), ..info(n) }
 }
 
 #[test]
 fn dead_empty_server_is_removed_when_address_is_reused() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     for (n, address) in [(10, "server-2"), (11, "elsewhere")] {
-        world.state.apply(Command::Register { node: id(n), info: at(address, n) });
+        world.state.apply(Command::Register { node: id(n), info: info_with_address(address, n) });
     }
     world.settle();
     assert_eq!(world.state.nodes.len(), 5, "no server is dead yet");
@@ -23,7 +23,7 @@ fn dead_empty_server_is_removed_when_address_is_reused() {
     // A server with volumes may hold the last copy of a needle, so it stays registered even if its address is
     // reused.
     world.connect(12, BTreeMap::new());
-    world.state.apply(Command::Register { node: id(12), info: at("server-1", 12) });
+    world.state.apply(Command::Register { node: id(12), info: info_with_address("server-1", 12) });
     world.paused.insert(1);
     world.now += HEARTBEAT_TIMEOUT;
     [0, 2, 12].into_iter().for_each(|n| world.report(n));
@@ -33,21 +33,21 @@ fn dead_empty_server_is_removed_when_address_is_reused() {
 
 #[test]
 fn stale_replicas_are_reported_and_kept() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     assert_eq!(stale_replicas(&world.view()), []);
     let is_on = |volume: &Volume| volume.members.iter().any(|member| member.node == id(0));
     let volume = *world.state.volumes.iter().find(|(_, volume)| !is_on(volume)).unwrap().0;
     // A partial replica left by a cancelled repair.
-    let role = VolumeReport {
-        filling: true,
+    let partial_replica = VolumeReport {
+        backfilling: true,
         needles: 3,
         size_bytes: 900,
-        ..fresh(volume, Epoch(1), SizeClass::Small)
+        ..empty_report(volume, Epoch(1), SizeClass::Small)
     };
-    world.servers.get_mut(&0).unwrap().volumes.insert(volume, role);
+    world.servers.get_mut(&0).unwrap().volumes.insert(volume, partial_replica);
     world.report(0);
     world.settle();
-    let expected = StaleReplicas { node: id(0), count: 1, first: vec![volume], bytes: 900 };
+    let expected = StaleReplicas { node: id(0), count: 1, first_ids: vec![volume], bytes: 900 };
     assert_eq!(stale_replicas(&world.view()), [expected]);
     world.now += HEARTBEAT_TIMEOUT;
     assert_eq!(stale_replicas(&world.view()), [], "dead servers are ignored");

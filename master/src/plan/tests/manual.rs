@@ -1,6 +1,6 @@
 //! Tests of the operator commands that create and seal volumes.
 
-use super::spread::{labelled, unlabelled, world_of};
+use super::spread::{labelled_server, unlabelled_world, world_of};
 use super::*;
 use crate::plan::{Unsealable, extra_volumes, seal_now};
 use crate::state::NewVolume;
@@ -18,7 +18,7 @@ fn primaries(new: &[NewVolume]) -> BTreeSet<NodeId> {
 
 #[test]
 fn extra_volumes_are_balanced_and_limited() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     let new = extra_volumes(&world.view(), SMALL, 3);
     assert_eq!((new.len(), primaries(&new).len()), (3, 3), "one each: {new:?}");
     assert!(new.iter().all(|volume| volume.nodes.len() == 2 && volume.class.size == SMALL));
@@ -34,7 +34,7 @@ fn extra_volumes_are_balanced_and_limited() {
 
 #[test]
 fn extra_volumes_need_healthy_servers_with_space() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..2).for_each(|n| world.report(n));
     let new = extra_volumes(&world.view(), SMALL, 4);
@@ -51,7 +51,10 @@ fn extra_volumes_need_healthy_servers_with_space() {
 
 #[test]
 fn extra_volumes_are_never_poorly_spread() {
-    let mut world = world_of(vec![labelled(0, "a", "1"), labelled(1, "a", "2"), labelled(2, "b", "3")], 2);
+    let mut world = world_of(
+        vec![labelled_server(0, "a", "1"), labelled_server(1, "a", "2"), labelled_server(2, "b", "3")],
+        2,
+    );
     let is_spread = |volume: &NewVolume| volume.nodes.contains(&id(2));
     assert!(extra_volumes(&world.view(), SMALL, 2).iter().all(is_spread));
     world.now += HEARTBEAT_DISCONNECT_GRACE;
@@ -59,7 +62,7 @@ fn extra_volumes_are_never_poorly_spread() {
     let nodes = |volume: &Volume| volume.members.iter().map(|member| member.node).collect::<Vec<_>>();
     let shared = world.state.volumes.iter().find(|(_, volume)| nodes(volume) == [id(0), id(2)]);
     let volume = *shared.unwrap().0;
-    world.change(0, volume, |report| {
+    world.change_report(0, volume, |report| {
         report.read_only_reason = Some("replica failed".to_owned());
         report.failed_replica = Some(id(2));
     });
@@ -73,7 +76,7 @@ fn extra_volumes_are_never_poorly_spread() {
 
 #[test]
 fn operator_seal_removes_volume_from_leases() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     let leased = world.leased(&[]);
     for volume in leased.iter().copied() {
         let command = seal_now(&world.view(), volume).unwrap().unwrap();
@@ -82,7 +85,7 @@ fn operator_seal_removes_volume_from_leases() {
         assert!(!world.leased(&[]).contains(&volume), "the volume is no longer leased");
     }
     world.settle();
-    assert!(covers_all(&select(&world.view(), &[], 0)), "replacements were created");
+    assert!(covers_all_size_classes(&select(&world.view(), &[], 0)), "replacements were created");
     let sealed = world.state.volumes.values().filter(|volume| volume.state == VolumeState::Sealed);
     assert_eq!(sealed.count(), leased.len());
     assert_eq!(seal_now(&world.view(), leased[0]), Ok(None), "the volume is already sealed");
@@ -90,7 +93,7 @@ fn operator_seal_removes_volume_from_leases() {
 
 #[test]
 fn unsealable_volume_reports_reason() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     assert_eq!(seal_now(&world.view(), VolumeId(999)), Err(Unsealable::Unknown));
     let new = extra_volumes(&world.view(), SMALL, 1);
     let Outcome::Created(ids) = world.state.apply(Command::Create(new)) else {

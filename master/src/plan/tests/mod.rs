@@ -37,7 +37,7 @@ struct World {
     /// Servers that do not execute commands.
     paused: BTreeSet<u8>,
     /// Whether volumes are treated as non-empty when they are sealed.
-    is_written: bool,
+    seals_with_data: bool,
     health: HealthTracker,
     /// The tier label and report of each server that supports moves.
     directories: BTreeMap<u8, (&'static str, ServerTiering)>,
@@ -50,7 +50,7 @@ struct Server {
     free_bytes: u64,
     reserve_bytes: u64,
     total_bytes: u64,
-    cleaned: Vec<Cleanup>,
+    finished_cleanups: Vec<Cleanup>,
 }
 
 fn id(n: u8) -> NodeId {
@@ -61,7 +61,7 @@ fn info(n: u8) -> Node {
     Node { address: format!("server-{n}"), rack: format!("rack-{}", n / 2), ..Node::default() }
 }
 
-fn fresh(volume: VolumeId, epoch: Epoch, class: SizeClass) -> VolumeReport {
+fn empty_report(volume: VolumeId, epoch: Epoch, class: SizeClass) -> VolumeReport {
     VolumeReport {
         id: volume,
         epoch,
@@ -71,10 +71,10 @@ fn fresh(volume: VolumeId, epoch: Epoch, class: SizeClass) -> VolumeReport {
         size_bytes: 64,
         needles: 0,
         garbage_bytes: 0,
-        filling: false,
+        backfilling: false,
         incomplete: false,
-        fill_problem: None,
-        fill_failures: 0,
+        backfill_problem: None,
+        backfill_failures: 0,
         failed_replica: None,
         damaged: 0,
         first_damaged: 0,
@@ -94,7 +94,7 @@ impl World {
             now: Duration::from_secs(100),
             servers: BTreeMap::new(),
             paused: BTreeSet::new(),
-            is_written: true,
+            seals_with_data: true,
             health: HealthTracker::default(),
             directories: BTreeMap::new(),
         };
@@ -120,7 +120,7 @@ impl World {
             free_bytes,
             reserve_bytes,
             total_bytes,
-            cleaned: Vec::new(),
+            finished_cleanups: Vec::new(),
         };
         self.servers.insert(n, server);
         self.report(n);
@@ -147,7 +147,7 @@ impl World {
             partial: false,
             instance: None,
             tiering: self.directories.get(&n).map(|(_, tiering)| tiering.clone()),
-            cleaned: server.cleaned.clone(),
+            finished_cleanups: server.finished_cleanups.clone(),
         };
         assert_eq!(self.live.process_report(server.session, report, self.now), ReportOutcome::Accepted);
     }
@@ -172,8 +172,8 @@ impl World {
                     .zip(volumes)
                     .for_each(|(id, volume)| self.live.record_created(*id, volume, self.now));
             }
-            if let Command::Filled { volume, target, .. } | Command::PartlyFilled { volume, target, .. } =
-                command
+            if let Command::Backfilled { volume, target, .. }
+            | Command::PartlyBackfilled { volume, target, .. } = command
             {
                 self.live.mark_repaired(target, volume);
             }
@@ -191,13 +191,13 @@ impl World {
             executed = true;
             match server_command {
                 ServerCommand::Create { volume, epoch, class, .. } => {
-                    server.volumes.insert(volume, fresh(volume, epoch, class));
+                    server.volumes.insert(volume, empty_report(volume, epoch, class));
                 }
                 ServerCommand::Seal { volume, epoch } => {
                     let known = server.volumes.get_mut(&volume).unwrap();
                     known.epoch = epoch;
                     known.state = VolumeState::Sealed;
-                    known.needles = known.needles.max(u64::from(self.is_written));
+                    known.needles = known.needles.max(u64::from(self.seals_with_data));
                 }
                 ServerCommand::Confirm(confirmed) => {
                     // A server never deletes a non-empty volume, even if the master reports it as dropped.
@@ -208,14 +208,14 @@ impl World {
                 ServerCommand::FullReport | ServerCommand::Acknowledge { .. } => {}
                 ServerCommand::Release { volume, epoch, .. } => {
                     server.volumes.remove(&volume);
-                    server.cleaned.push(Cleanup { kind: CleanupKind::Release, volume, epoch });
+                    server.finished_cleanups.push(Cleanup { kind: CleanupKind::Release, volume, epoch });
                 }
                 ServerCommand::Purge { volume, epoch } => {
-                    server.cleaned.push(Cleanup { kind: CleanupKind::Purge, volume, epoch });
+                    server.finished_cleanups.push(Cleanup { kind: CleanupKind::Purge, volume, epoch });
                 }
-                ServerCommand::Fill { volume, epoch, class, .. } => {
-                    let (state, needles) = (VolumeState::Sealed, u64::from(self.is_written));
-                    let report = VolumeReport { state, needles, ..fresh(volume, epoch, class) };
+                ServerCommand::Backfill { volume, epoch, class, .. } => {
+                    let (state, needles) = (VolumeState::Sealed, u64::from(self.seals_with_data));
+                    let report = VolumeReport { state, needles, ..empty_report(volume, epoch, class) };
                     server.volumes.insert(volume, report);
                 }
             }
@@ -238,24 +238,24 @@ impl World {
     fn update_survey(&mut self) -> (Survey, usize) {
         let (changed, mut health) = (self.live.take_changed_volumes(), std::mem::take(&mut self.health));
         let checked = health.update(&self.view(), changed, usize::MAX);
-        let seen = survey(&self.view(), &health);
+        let summary = survey(&self.view(), &health);
         self.health = health;
-        (seen, checked)
+        (summary, checked)
     }
 
     fn survey(&mut self) -> Survey {
-        let (seen, _) = self.update_survey();
+        let (summary, _) = self.update_survey();
         let mut full_scan = HealthTracker::default();
         full_scan.update(&self.view(), BTreeSet::new(), usize::MAX);
-        assert_eq!(seen, survey(&self.view(), &full_scan), "the incremental survey matches a full scan");
-        seen
+        assert_eq!(summary, survey(&self.view(), &full_scan), "the incremental survey matches a full scan");
+        summary
     }
 
     fn leased(&self, avoid: &[VolumeId]) -> Vec<VolumeId> {
         select(&self.view(), avoid, 0).into_iter().map(|leased| leased.volume).collect()
     }
 
-    fn change(&mut self, n: u8, volume: VolumeId, change: impl FnOnce(&mut VolumeReport)) {
+    fn change_report(&mut self, n: u8, volume: VolumeId, change: impl FnOnce(&mut VolumeReport)) {
         change(self.servers.get_mut(&n).unwrap().volumes.get_mut(&volume).unwrap());
         self.report(n);
     }
@@ -266,7 +266,7 @@ fn first_server_gets_volumes_of_each_class() {
     let mut world = World::new(1, 1);
     assert_eq!(world.state.volumes.len(), 4);
     let leased = select(&world.view(), &[], 0);
-    assert!(covers_all(&leased));
+    assert!(covers_all_size_classes(&leased));
     assert_eq!(leased.len(), 4);
     assert_eq!(leased[0].replicas, ["server-0"]);
     assert_eq!(shortage(&world.view(), &leased), None);
@@ -280,11 +280,11 @@ fn nearly_full_volume_gets_successor_and_full_one_is_sealed() {
     let mut world = World::new(1, 1);
     let volume = world.leased(&[])[0];
     let max = world.policy.volume_bytes_max;
-    world.change(0, volume, |report| report.size_bytes = max / 100 * 86);
+    world.change_report(0, volume, |report| report.size_bytes = max / 100 * 86);
     world.settle();
     assert_eq!(world.state.volumes.len(), 5, "a successor is created in advance");
     assert!(world.leased(&[]).contains(&volume), "it is still written to");
-    world.change(0, volume, |report| report.size_bytes = max / 100 * 96);
+    world.change_report(0, volume, |report| report.size_bytes = max / 100 * 96);
     assert!(!world.leased(&[]).contains(&volume));
     world.settle();
     let sealed = &world.state.volumes[&volume];
@@ -298,14 +298,14 @@ fn unwritable_volumes_are_replaced_up_to_limit() {
     let mut world = World::new(1, 1);
     for _ in 0..40 {
         let Some(volume) = world.leased(&[]).first().copied() else { break };
-        world.change(0, volume, |report| report.read_only_reason = Some("a failed sync".to_owned()));
+        world.change_report(0, volume, |report| report.read_only_reason = Some("a failed sync".to_owned()));
         assert!(!world.leased(&[]).contains(&volume));
         world.settle();
     }
     // Each failed volume is sealed for repair and replaced, until the server has too many failures.
     let failed = world.state.volumes.values().filter(|volume| volume.state == VolumeState::Sealed);
     assert_eq!(failed.count(), world.state.volumes.len());
-    let others = SIZES.len() * world.policy.active_per_class - 1;
+    let others = SIZE_CLASSES.len() * world.policy.active_per_class - 1;
     assert_eq!(world.state.volumes.len(), NODE_FAILED_VOLUMES_MAX + others);
 }
 
@@ -315,13 +315,13 @@ fn unwritable_only_replica_is_sealed_and_repaired() {
     let volume = world.leased(&[])[0];
     let holder = world.state.volumes[&volume].members[0].node;
     let n = if holder == id(0) { 0 } else { 1 };
-    world.change(n, volume, |report| {
+    world.change_report(n, volume, |report| {
         report.read_only_reason = Some("a sync failed".to_owned());
         report.needles = 7;
     });
     world.settle();
     assert_eq!(world.state.volumes[&volume].state, VolumeState::Sealed);
-    assert_eq!(world.survey().under_replicated_first, [volume]);
+    assert_eq!(world.survey().first_under_replicated, [volume]);
     let plan = repair(&world.view(), volume).unwrap();
     assert_eq!((plan.steps.len(), plan.steps[0].target, plan.steps[0].replaces), (1, id(1 - n), None));
     // While its only server is absent, a volume cannot be fenced, and it may still be healthy.
@@ -358,16 +358,16 @@ fn avoided_volumes_are_replaced_but_kept() {
     all.iter().for_each(|volume| world.live.avoid(*volume, now));
     assert_eq!(world.leased(&all), []);
     world.settle();
-    let fresh = world.leased(&all);
-    assert_eq!(fresh.len(), 4);
-    assert!(fresh.iter().all(|volume| !all.contains(volume)));
+    let replacements = world.leased(&all);
+    assert_eq!(replacements.len(), 4);
+    assert!(replacements.iter().all(|volume| !all.contains(volume)));
     assert!(all.iter().all(|volume| world.state.volumes.contains_key(volume)));
 }
 
 #[test]
 fn full_disk_blocks_creation_and_reports_shortage() {
     let mut world = World::new(1, 1);
-    world.servers.get_mut(&0).unwrap().free_bytes = GIB + crate::limits::LAST_RESORT_SPARE_BYTES - 1;
+    world.servers.get_mut(&0).unwrap().free_bytes = GIB + crate::limits::LAST_RESORT_FREE_BYTES - 1;
     world.report(0);
     let all = world.leased(&[]);
     assert_eq!(all.len(), 4, "existing volumes stay leased; the server enforces its own reserve");
@@ -375,8 +375,8 @@ fn full_disk_blocks_creation_and_reports_shortage() {
     all.iter().for_each(|volume| world.live.avoid(*volume, now));
     assert!(!world.step());
     let short = shortage(&world.view(), &[]).unwrap();
-    assert!(matches!(short, Shortage::NoSpace { with_space: 0, wanted: 1, .. }), "{short:?}");
-    let message = crate::error::describe(&short);
+    assert!(matches!(short, Shortage::NoSpace { with_space: 0, required: 1, .. }), "{short:?}");
+    let message = crate::error::describe_shortage(&short);
     assert!(
         message.contains("1040 MiB are free, and 1024 MiB are reserved (--free-space-reserve)"),
         "{message}"
@@ -393,7 +393,7 @@ fn dead_server_is_excluded_and_commands_are_resent() {
     assert!(world.live.alive(id(0), world.now) && !world.live.alive(id(1), world.now));
     let leased = select(&world.view(), &[], 0);
     assert!(leased.iter().all(|leased| leased.replicas == ["server-0"]), "{leased:?}");
-    assert!(covers_all(&leased));
+    assert!(covers_all_size_classes(&leased));
     assert!(!world.live.alive(id(9), world.now), "no heartbeat in this term");
     assert!(world.live.alive(id(9), Duration::from_secs(101)), "no server is dead before the first timeout");
 
@@ -433,7 +433,7 @@ fn seal_waits_only_for_live_members() {
         world.state.volumes.iter().map(|(id, v)| (*id, v.members.clone())).next().unwrap();
     let server = |member: usize| if members[member].node == id(0) { 0 } else { 1 };
     // One replica has sealed itself; the other still accepts appends.
-    world.change(server(0), volume, |report| report.state = VolumeState::Sealed);
+    world.change_report(server(0), volume, |report| report.state = VolumeState::Sealed);
     let plan = decide(&world.view());
     assert!(plan.commands.contains(&Command::Seal { volume, epoch: Epoch(1), fence: Epoch(1) }));
     plan.commands.into_iter().for_each(|command| drop(world.state.apply(command)));
@@ -445,7 +445,7 @@ fn seal_waits_only_for_live_members() {
         .map(|(n, _)| *n)
         .collect();
     assert_eq!(sent.len(), 2);
-    world.change(server(0), volume, |report| report.epoch = Epoch(2));
+    world.change_report(server(0), volume, |report| report.epoch = Epoch(2));
     assert!(!decide(&world.view()).commands.contains(&Command::Sealed { volume, epoch: Epoch(2) }));
     // The other replica dies instead of answering.
     world.now += HEARTBEAT_TIMEOUT;
@@ -459,13 +459,13 @@ fn seal_does_not_wait_for_failed_disk() {
     let volume = *world.state.volumes.keys().next().unwrap();
     // This server is alive but can no longer persist anything.
     world.paused.insert(2);
-    world.change(2, volume, |report| report.read_only_reason = Some("a write failed".to_owned()));
+    world.change_report(2, volume, |report| report.read_only_reason = Some("a write failed".to_owned()));
     let plan = decide(&world.view());
     plan.commands.into_iter().for_each(|command| drop(world.state.apply(command)));
     assert_eq!(world.state.sealing(volume), Some(Epoch(2)));
     let sealed = Command::Sealed { volume, epoch: Epoch(2) };
     let seal = |world: &mut World, n| {
-        world.change(n, volume, |report| {
+        world.change_report(n, volume, |report| {
             report.epoch = Epoch(2);
             report.state = VolumeState::Sealed;
         });
@@ -476,7 +476,7 @@ fn seal_does_not_wait_for_failed_disk() {
     seal(&mut world, 1);
     assert!(decide(&world.view()).commands.contains(&sealed));
     // A replica that stopped because of another's failure can still seal, so the master waits for it.
-    world.change(2, volume, |report| report.failed_replica = Some(id(1)));
+    world.change_report(2, volume, |report| report.failed_replica = Some(id(1)));
     assert!(!decide(&world.view()).commands.contains(&sealed));
 }
 
@@ -487,12 +487,12 @@ fn report_in_parts(world: &mut World, n: u8, parts: usize, delivered: usize) -> 
     let digest = volumes_digest(volumes.iter().map(|v| (v.id, v.epoch, v.state)));
     let (session, size) = (server.session, volumes.len().div_ceil(parts));
     let mut outcomes = Vec::new();
-    for (at, role) in volumes.chunks(size).enumerate().take(delivered) {
+    for (at, part) in volumes.chunks(size).enumerate().take(delivered) {
         let report = Report {
             full: at == 0,
             node: id(n),
             info: info(n),
-            volumes: role.to_vec(),
+            volumes: part.to_vec(),
             removed: Vec::new(),
             free_bytes: 100 * GIB,
             reserve_bytes: GIB,
@@ -502,7 +502,7 @@ fn report_in_parts(world: &mut World, n: u8, parts: usize, delivered: usize) -> 
             partial: at + 1 < parts,
             instance: None,
             tiering: None,
-            cleaned: Vec::new(),
+            finished_cleanups: Vec::new(),
         };
         outcomes.push(world.live.process_report(session, report, world.now));
     }
@@ -512,7 +512,7 @@ fn report_in_parts(world: &mut World, n: u8, parts: usize, delivered: usize) -> 
 #[test]
 fn partial_report_marks_no_volume_lost() {
     let mut world = World::new(2, 2);
-    let held = world.servers[&1].volumes.clone();
+    let reported = world.servers[&1].volumes.clone();
     for is_new in [false, true] {
         if is_new {
             let (tx, commands) = mpsc::channel(100);
@@ -520,11 +520,11 @@ fn partial_report_marks_no_volume_lost() {
             let server = Server {
                 session,
                 commands,
-                volumes: held.clone(),
+                volumes: reported.clone(),
                 free_bytes: 100 * GIB,
                 reserve_bytes: GIB,
                 total_bytes: 0,
-                cleaned: Vec::new(),
+                finished_cleanups: Vec::new(),
             };
             world.servers.insert(1, server);
         }
@@ -539,7 +539,7 @@ fn partial_report_marks_no_volume_lost() {
         assert_eq!(decide(&world.view()), Plan::default());
     }
     // A volume that is still unlisted after the last part counts as lost.
-    let gone = *held.keys().next().unwrap();
+    let gone = *reported.keys().next().unwrap();
     world.servers.get_mut(&1).unwrap().volumes.remove(&gone);
     report_in_parts(&mut world, 1, 3, 3);
     let seal = Command::Seal { volume: gone, epoch: Epoch(1), fence: Epoch(1) };
@@ -568,15 +568,15 @@ proptest! {
         replicas in 1u8..3,
     ) {
         let mut world = World::new(3, replicas);
-        for (server, what, which) in events {
-            let held: Vec<VolumeId> = world.servers[&server].volumes.keys().copied().collect();
-            let Some(volume) = held.get(which % held.len().max(1)).copied() else { continue };
+        for (server, event, choice) in events {
+            let reported: Vec<VolumeId> = world.servers[&server].volumes.keys().copied().collect();
+            let Some(volume) = reported.get(choice % reported.len().max(1)).copied() else { continue };
             let max = world.policy.volume_bytes_max;
-            match what {
-                0 => world.change(server, volume, |r| r.size_bytes = max),
-                1 => world.change(server, volume, |r| r.size_bytes = max / 100 * 90),
-                2 => world.change(server, volume, |r| r.read_only_reason = Some("x".to_owned())),
-                3 => world.change(server, volume, |r| r.state = VolumeState::Sealed),
+            match event {
+                0 => world.change_report(server, volume, |r| r.size_bytes = max),
+                1 => world.change_report(server, volume, |r| r.size_bytes = max / 100 * 90),
+                2 => world.change_report(server, volume, |r| r.read_only_reason = Some("x".to_owned())),
+                3 => world.change_report(server, volume, |r| r.state = VolumeState::Sealed),
                 4 => {
                     let volumes = world.servers[&server].volumes.clone();
                     world.connect(server, volumes);
@@ -585,7 +585,7 @@ proptest! {
                     world.servers.get_mut(&server).unwrap().volumes.remove(&volume);
                     world.report(server);
                 }
-                6 => world.change(server, volume, |r| r.garbage_bytes = max / 2),
+                6 => world.change_report(server, volume, |r| r.garbage_bytes = max / 2),
                 _ => {
                     let now = world.now;
                     world.live.avoid(volume, now);
@@ -594,7 +594,7 @@ proptest! {
             world.settle();
             world.survey();
             let avoid = world.leased(&[]).into_iter().take(1).collect::<Vec<_>>();
-            for leased in select(&world.view(), &avoid, which) {
+            for leased in select(&world.view(), &avoid, choice) {
                 prop_assert!(!avoid.contains(&leased.volume));
                 let volume = &world.state.volumes[&leased.volume];
                 prop_assert_eq!((volume.epoch, volume.state), (leased.epoch, VolumeState::Writable));

@@ -10,7 +10,8 @@ pub(super) const WARM: u8 = 1;
 pub(super) const COLD: u8 = 2;
 
 impl World {
-    /// `processes` with three directories each, numbered from `3 * process`.
+    /// A cluster of `processes` processes. Each has a hot, a warm and a cold directory, which are the servers
+    /// numbered from `3 * process`.
     pub(super) fn tiered(processes: u8, replicas: u8) -> Self {
         let mut world = Self::new(0, replicas);
         for n in 0..3 * processes {
@@ -37,7 +38,7 @@ impl World {
             |volume: &VolumeId| self.servers[&self.servers_of(*volume)[0]].volumes[volume].needles == 0;
         let volume = self.leased(&[]).into_iter().find(is_empty).unwrap();
         for n in self.servers_of(volume) {
-            self.change(n, volume, |report| report.needles = 1);
+            self.change_report(n, volume, |report| report.needles = 1);
         }
         volume
     }
@@ -47,12 +48,12 @@ impl World {
     }
 
     pub(super) fn request(&mut self, volume: VolumeId, to: &str) {
-        let goal = goal_of(&self.view(), volume, to).unwrap();
+        let goal = resolve_goal(&self.view(), volume, to).unwrap();
         assert_eq!(self.apply(volume, MoveStep::Begin(goal)), Outcome::Done);
     }
 
     /// Executes plans, checking after each that no volume has lost a replica. Running servers also persist
-    /// new epochs and audit their stubs.
+    /// new epochs and report their bucket usage.
     pub(super) fn run_moves(&mut self) {
         for _ in 0..40 {
             self.step();
@@ -92,7 +93,7 @@ impl World {
         jobs(&self.view()).map(|job| job.state).collect()
     }
 
-    /// A volume whose copy to the warm tier has been ordered, but has not run.
+    /// A volume whose copy to the warm tier has been requested, but has not run.
     fn copying() -> (Self, VolumeId) {
         let mut world = Self::tiered(1, 1);
         let volume = world.write();
@@ -110,7 +111,12 @@ fn every_replica_moves_within_its_process_and_the_bucket_is_purged_last() {
     let volume = world.write();
     for (to, expected) in [("warm", [1, 4]), ("COLD", [2, 5]), ("hot", [0, 3])] {
         let purges = |world: &World| {
-            world.servers.values().flat_map(|s| &s.cleaned).filter(|c| c.kind == CleanupKind::Purge).count()
+            world
+                .servers
+                .values()
+                .flat_map(|s| &s.finished_cleanups)
+                .filter(|c| c.kind == CleanupKind::Purge)
+                .count()
         };
         world.request(volume, to);
         world.run_moves();
@@ -138,7 +144,7 @@ fn replica_moves_to_named_server() {
 fn empty_volume_is_dropped_instead_of_moved() {
     let mut world = World::tiered(1, 1);
     let volume = world.leased(&[])[0];
-    world.is_written = false;
+    world.seals_with_data = false;
     world.request(volume, "warm");
     world.run_moves();
     assert!(!world.state.volumes.contains_key(&volume));
@@ -149,7 +155,7 @@ fn empty_volume_is_dropped_instead_of_moved() {
 fn impossible_requests_are_refused() {
     let mut world = World::tiered(1, 1);
     let volume = world.write();
-    let refusal = |world: &World, volume, to| goal_of(&world.view(), volume, to).unwrap_err();
+    let refusal = |world: &World, volume, to| resolve_goal(&world.view(), volume, to).unwrap_err();
     assert_eq!(refusal(&world, VolumeId(999), "warm"), MoveRejection::UnknownVolume);
     assert_eq!(refusal(&world, volume, "tepid"), MoveRejection::UnknownTarget("tepid".to_owned()));
     assert_eq!(refusal(&world, volume, "hot"), MoveRejection::AlreadyThere);
@@ -194,13 +200,13 @@ fn copy_is_committed_only_when_verified_and_complete() {
         |world: &World, step| decide(&world.view()).commands.contains(&Command::Move { volume, step });
     world.execute_commands(WARM);
     assert!(proposes(&world, MoveStep::Commit { epoch }));
-    world.change(WARM, volume, |report| report.filling = true);
+    world.change_report(WARM, volume, |report| report.backfilling = true);
     assert!(!proposes(&world, MoveStep::Commit { epoch }));
-    world.change(WARM, volume, |report| {
-        (report.filling, report.incomplete, report.needles) = (false, true, 0)
+    world.change_report(WARM, volume, |report| {
+        (report.backfilling, report.incomplete, report.needles) = (false, true, 0)
     });
     assert!(proposes(&world, MoveStep::Abort { epoch }));
-    assert_eq!(world.state.volumes[&volume].members[1].role, MemberRole::Filling);
+    assert_eq!(world.state.volumes[&volume].members[1].role, MemberRole::Backfilling);
 }
 
 #[test]
@@ -231,11 +237,11 @@ fn old_replica_is_kept_while_new_one_is_damaged() {
     world.step();
     assert_eq!(world.servers_of(volume), [WARM]);
     world.paused.clear();
-    world.change(WARM, volume, |report| report.read_only_reason = Some("a read failed".to_owned()));
+    world.change_report(WARM, volume, |report| report.read_only_reason = Some("a read failed".to_owned()));
     world.run_moves();
     assert_eq!((world.holders(volume), world.job_states()), (vec![HOT, WARM], vec![JobState::Releasing]));
 
-    world.change(WARM, volume, |report| report.read_only_reason = None);
+    world.change_report(WARM, volume, |report| report.read_only_reason = None);
     world.run_moves();
     assert_eq!(world.holders(volume), [WARM]);
 }

@@ -2,27 +2,27 @@
 
 use hay_common::limits::{HEARTBEAT_VOLUMES_MAX, PROPOSAL_COMMANDS_MAX};
 
-use super::spread::{labelled, unlabelled, world_of};
+use super::spread::{labelled_server, unlabelled_world, world_of};
 use super::*;
 use crate::limits::VOLUME_CREATE_TIMEOUT;
 use crate::state::NewVolume;
 
 /// Total number of replicas on all servers.
-fn held(world: &World) -> usize {
+fn replica_count(world: &World) -> usize {
     world.servers.values().map(|server| server.volumes.len()).sum()
 }
 
 #[test]
 fn abandoned_volume_is_deleted_from_servers() {
-    let mut world = unlabelled(3, 2);
-    let before = held(&world);
+    let mut world = unlabelled_world(3, 2);
+    let before = replica_count(&world);
     // One of the three servers cannot create volumes. The other member creates its replica.
     for _ in 0..3 {
         world.paused.insert(2);
         let class = world.state.volumes.values().next().unwrap().class.clone();
         world.state.apply(Command::Create(vec![NewVolume { class, nodes: vec![id(0), id(2)] }]));
-        let over = world.now + VOLUME_CREATE_TIMEOUT + HEARTBEAT_TIMEOUT;
-        while world.now < over {
+        let deadline = world.now + VOLUME_CREATE_TIMEOUT + HEARTBEAT_TIMEOUT;
+        while world.now < deadline {
             world.now += HEARTBEAT_TIMEOUT / 2;
             (0..3).for_each(|n| world.report(n));
             world.step();
@@ -30,13 +30,13 @@ fn abandoned_volume_is_deleted_from_servers() {
         world.settle();
     }
     let open = world.state.open_volumes().filter(|(_, volume)| volume.state == VolumeState::Creating);
-    assert_eq!((open.count(), held(&world)), (0, before));
+    assert_eq!((open.count(), replica_count(&world)), (0, before));
 }
 
 #[test]
 fn sealed_volume_is_removed_only_if_all_replicas_are_empty() {
-    let mut world = unlabelled(3, 2);
-    world.is_written = false;
+    let mut world = unlabelled_world(3, 2);
+    world.seals_with_data = false;
     let volume = world.leased(&[])[0];
     let members: Vec<u8> =
         (0..3).filter(|n| world.state.volumes[&volume].members.iter().any(|m| m.node == id(*n))).collect();
@@ -46,7 +46,7 @@ fn sealed_volume_is_removed_only_if_all_replicas_are_empty() {
     (0..3).filter(|n| *n != members[1]).for_each(|n| world.report(n));
     world.settle();
     assert_eq!(world.state.volumes[&volume].state, VolumeState::Sealed);
-    let mut had = world.servers[&members[1]].volumes.clone();
+    let mut old_reports = world.servers[&members[1]].volumes.clone();
     let epoch = world.state.volumes[&volume].epoch;
     type Change = fn(&mut VolumeReport);
     let cases: [(&str, Change); 5] = [
@@ -56,18 +56,20 @@ fn sealed_volume_is_removed_only_if_all_replicas_are_empty() {
         ("one replica is not sealed", |report| report.state = VolumeState::Writable),
         ("one replica has an old epoch", |report| report.epoch = Epoch(1)),
     ];
-    let sealed = VolumeReport { state: VolumeState::Sealed, ..fresh(volume, epoch, had[&volume].class) };
+    let sealed = VolumeReport {
+        state: VolumeState::Sealed,
+        ..empty_report(volume, epoch, old_reports[&volume].class)
+    };
     for (reason, change) in cases {
         let mut report = sealed.clone();
         change(&mut report);
-        had.insert(volume, report);
-        world.connect(members[1], had.clone());
-        let stop_server =
-            |command: &Command| matches!(command, Command::Remove { volume: gone, .. } if *gone == volume);
-        assert!(!decide(&world.view()).commands.iter().any(stop_server), "{reason}");
+        old_reports.insert(volume, report);
+        world.connect(members[1], old_reports.clone());
+        let is_removal = |command: &Command| matches!(command, Command::Remove { volume: removed, .. } if *removed == volume);
+        assert!(!decide(&world.view()).commands.iter().any(is_removal), "{reason}");
     }
-    had.insert(volume, sealed);
-    world.connect(members[1], had);
+    old_reports.insert(volume, sealed);
+    world.connect(members[1], old_reports);
     world.paused.clear();
     world.settle();
     assert!(!world.state.volumes.contains_key(&volume));
@@ -77,32 +79,35 @@ fn sealed_volume_is_removed_only_if_all_replicas_are_empty() {
 
 #[test]
 fn empty_poorly_spread_volumes_are_replaced() {
-    let mut world = world_of(vec![labelled(0, "a", "1"), labelled(1, "a", "2"), labelled(2, "b", "3")], 2);
-    world.is_written = false;
+    let mut world = world_of(
+        vec![labelled_server(0, "a", "1"), labelled_server(1, "a", "2"), labelled_server(2, "b", "3")],
+        2,
+    );
+    world.seals_with_data = false;
     // The only server in the other zone is temporarily absent.
     world.paused.insert(2);
     world.now += HEARTBEAT_TIMEOUT;
     (0..2).for_each(|n| world.report(n));
     world.settle();
-    let close = world.leased(&[]);
-    assert!(!close.is_empty() && world.survey().poorly_spread == 0, "no better placement exists");
-    let used = close[0];
-    world.change(0, used, |report| report.needles = 1);
+    let poorly_spread = world.leased(&[]);
+    assert!(!poorly_spread.is_empty() && world.survey().poorly_spread == 0, "no better placement exists");
+    let used = poorly_spread[0];
+    world.change_report(0, used, |report| report.needles = 1);
     world.paused.clear();
-    let had = world.servers[&2].volumes.clone();
-    world.connect(2, had);
-    let (_, info) = labelled(2, "b", "3");
+    let old_reports = world.servers[&2].volumes.clone();
+    world.connect(2, old_reports);
+    let (_, info) = labelled_server(2, "b", "3");
     world.state.apply(Command::Register { node: id(2), info });
     world.settle();
-    let left: Vec<VolumeId> =
-        close.iter().copied().filter(|volume| world.state.volumes.contains_key(volume)).collect();
-    assert_eq!((left, world.survey().poorly_spread), (vec![used], 1));
-    assert!(covers_all(&select(&world.view(), &[], 0)));
+    let remaining: Vec<VolumeId> =
+        poorly_spread.iter().copied().filter(|volume| world.state.volumes.contains_key(volume)).collect();
+    assert_eq!((remaining, world.survey().poorly_spread), (vec![used], 1));
+    assert!(covers_all_size_classes(&select(&world.view(), &[], 0)));
 }
 
 /// Three servers with `count` sealed volumes, in addition to the writable ones.
 fn with_sealed(count: usize) -> World {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     let class = world.state.volumes.values().next().unwrap().class.clone();
     let new = |at: usize| NewVolume {
         class: class.clone(),
@@ -119,7 +124,7 @@ fn with_sealed(count: usize) -> World {
         for member in world.state.volumes[&volume].members.clone() {
             let n = (0..3).find(|n| id(*n) == member.node).unwrap();
             let (state, needles) = (VolumeState::Sealed, 9);
-            let report = VolumeReport { state, needles, ..fresh(volume, Epoch(2), SizeClass::Small) };
+            let report = VolumeReport { state, needles, ..empty_report(volume, Epoch(2), SizeClass::Small) };
             world.servers.get_mut(&n).unwrap().volumes.insert(volume, report);
         }
     }
@@ -132,14 +137,14 @@ fn with_sealed(count: usize) -> World {
 fn survey_rechecks_only_changed_volumes() {
     let work = |count: usize| {
         let mut world = with_sealed(count);
-        let (seen, first) = world.update_survey();
-        assert!(seen.under_replicated == 0 && first >= count, "the first survey checks every volume");
+        let (summary, first) = world.update_survey();
+        assert!(summary.under_replicated == 0 && first >= count, "the first survey checks every volume");
         let idle = world.update_survey().1;
         let volume = *world.state.volumes.keys().next_back().unwrap();
         let n = (0..3).find(|n| world.servers[n].volumes.contains_key(&volume)).unwrap();
-        world.change(n, volume, |report| report.read_only_reason = Some("a sync failed".to_owned()));
-        let (seen, changed) = world.update_survey();
-        assert_eq!(seen.under_replicated_first, [volume]);
+        world.change_report(n, volume, |report| report.read_only_reason = Some("a sync failed".to_owned()));
+        let (summary, changed) = world.update_survey();
+        assert_eq!(summary.first_under_replicated, [volume]);
         // These are queried for every server on every heartbeat.
         let failed = world.live.node(id(n)).unwrap().volumes.failed().len();
         let empty = world.live.empty_replicas().count();
@@ -151,7 +156,7 @@ fn survey_rechecks_only_changed_volumes() {
 }
 
 /// Makes all servers report their sealed volumes as empty.
-fn emptied(world: &mut World) {
+fn empty_sealed_volumes(world: &mut World) {
     for server in world.servers.values_mut() {
         let sealed = server.volumes.values_mut().filter(|volume| volume.state == VolumeState::Sealed);
         sealed.for_each(|volume| volume.needles = 0);
@@ -169,10 +174,10 @@ fn removals_are_split_into_several_proposals() {
     let mut world = with_sealed(PROPOSAL_COMMANDS_MAX + 50);
     let open = world.state.open_volumes().count();
     assert_eq!(removals(&world), 0);
-    emptied(&mut world);
+    empty_sealed_volumes(&mut world);
     assert_eq!(removals(&world), PROPOSAL_COMMANDS_MAX, "one command for each volume, not for each replica");
     world.settle();
-    assert_eq!((world.state.volumes.len(), held(&world)), (open, open * 2));
+    assert_eq!((world.state.volumes.len(), replica_count(&world)), (open, open * 2));
 }
 
 #[test]
@@ -185,7 +190,7 @@ fn empty_volume_is_kept_while_it_has_jobs() {
     for report in world.servers.values_mut().filter_map(|server| server.volumes.get_mut(&volume)) {
         report.epoch = Epoch(known.epoch.0 + 1);
     }
-    emptied(&mut world);
+    empty_sealed_volumes(&mut world);
     assert_eq!(removals(&world), 0);
     world.settle();
     assert!(!world.state.volumes.contains_key(&volume), "the volume is removed once its job ends");
@@ -193,42 +198,46 @@ fn empty_volume_is_kept_while_it_has_jobs() {
 
 #[test]
 fn dropped_volume_is_confirmed_once_per_stream() {
-    let mut world = unlabelled(1, 1);
-    let never = VolumeId(world.state.last_volume + 1);
-    let sent = confirm(&world.view(), id(0), [never]);
+    let mut world = unlabelled_world(1, 1);
+    let next_id = VolumeId(world.state.last_volume + 1);
+    let sent = confirm(&world.view(), id(0), [next_id]);
     assert_eq!((sent[0].role, sent[0].dropped), (None, false), "an unassigned id is not reported as dropped");
     let class = world.state.volumes.values().next().unwrap().class.clone();
     world.state.apply(Command::Create(vec![NewVolume { class, nodes: vec![id(0)] }]));
-    let abandoned = world.state.apply(Command::Abandon { volume: never, epoch: Epoch(1) });
+    let abandoned = world.state.apply(Command::Abandon { volume: next_id, epoch: Epoch(1) });
     assert_eq!(abandoned, Outcome::Done);
-    let sent = confirm(&world.view(), id(0), [never]);
+    let sent = confirm(&world.view(), id(0), [next_id]);
     assert!(sent[0].dropped);
     let now = world.now;
     world.live.send(id(0), ServerCommand::Confirm(sent), now);
-    assert_eq!(confirm(&world.view(), id(0), [never]), []);
-    let had = world.servers[&0].volumes.clone();
-    world.connect(0, had);
-    assert!(confirm(&world.view(), id(0), [never])[0].dropped, "every new stream is notified");
+    assert_eq!(confirm(&world.view(), id(0), [next_id]), []);
+    let old_reports = world.servers[&0].volumes.clone();
+    world.connect(0, old_reports);
+    assert!(confirm(&world.view(), id(0), [next_id])[0].dropped, "every new stream is notified");
 }
 
 #[test]
 fn confirmations_are_resent_after_queue_overflow() {
-    let mut world = unlabelled(1, 1);
-    let held: Vec<VolumeId> = world.servers[&0].volumes.keys().copied().collect();
+    let mut world = unlabelled_world(1, 1);
+    let volume_ids: Vec<VolumeId> = world.servers[&0].volumes.keys().copied().collect();
     let (tx, commands) = mpsc::channel(1);
     let session = world.live.connect(id(0), tx, world.now);
     let server = world.servers.get_mut(&0).unwrap();
     (server.session, server.commands) = (session, commands);
     world.report(0);
-    let sent = confirm(&world.view(), id(0), held.clone());
-    assert_eq!(sent.len(), held.len());
+    let sent = confirm(&world.view(), id(0), volume_ids.clone());
+    assert_eq!(sent.len(), volume_ids.len());
     let now = world.now;
     // Fill the queue's only slot.
     world.live.send(id(0), ServerCommand::FullReport, now);
     world.live.send(id(0), ServerCommand::Confirm(sent), now);
     assert!(!world.live.is_reporting(id(0), now), "a full report will be requested");
     world.report(0);
-    assert_eq!(confirm(&world.view(), id(0), held.clone()).len(), held.len(), "all confirmations are resent");
+    assert_eq!(
+        confirm(&world.view(), id(0), volume_ids.clone()).len(),
+        volume_ids.len(),
+        "all confirmations are resent"
+    );
 }
 
 #[test]
@@ -253,19 +262,19 @@ fn survey_runs_in_bounded_steps() {
     let mut world = with_sealed(100);
     let mut health = HealthTracker::default();
     let mut finish_survey = |world: &mut World| {
-        let mut pieces = 0;
+        let mut steps = 0;
         loop {
             let changed = world.live.take_changed_volumes();
-            let most = STEP_VOLUMES + changed.len();
-            assert!(health.update(&world.view(), changed, STEP_VOLUMES) <= most);
-            pieces += 1;
+            let checked_max = STEP_VOLUMES + changed.len();
+            assert!(health.update(&world.view(), changed, STEP_VOLUMES) <= checked_max);
+            steps += 1;
             if health.is_complete(&world.view()) {
                 assert_eq!(
                     survey(&world.view(), &health),
                     world.survey(),
                     "the incremental survey matches a full scan"
                 );
-                return pieces;
+                return steps;
             }
         }
     };
@@ -280,8 +289,8 @@ fn survey_runs_in_bounded_steps() {
     );
     assert!(world.survey().under_replicated > 60);
     world.paused.clear();
-    let had = world.servers[&0].volumes.clone();
-    world.connect(0, had);
+    let old_reports = world.servers[&0].volumes.clone();
+    world.connect(0, old_reports);
     assert!(finish_survey(&mut world) > 60 / STEP_VOLUMES, "after the server returns");
     assert_eq!(world.survey().under_replicated, 0);
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub(super) fn labelled(n: u8, zone: &str, rack: &str) -> (u8, Node) {
+pub(super) fn labelled_server(n: u8, zone: &str, rack: &str) -> (u8, Node) {
     let info = Node { zone: zone.to_owned(), rack: rack.to_owned(), ..info(n) };
     (n, info)
 }
@@ -17,18 +17,20 @@ pub(super) fn world_of(servers: Vec<(u8, Node)>, replicas: u8) -> World {
     world
 }
 
-pub(super) fn unlabelled(servers: u8, replicas: u8) -> World {
-    world_of((0..servers).map(|n| labelled(n, "", "")).collect(), replicas)
+pub(super) fn unlabelled_world(servers: u8, replicas: u8) -> World {
+    world_of((0..servers).map(|n| labelled_server(n, "", "")).collect(), replicas)
 }
 
 /// Asserts that for every server, each lease has a volume of each class that avoids it.
 fn assert_no_server_is_essential(world: &World) {
     for rotation in 0..12 {
         let leased = select(&world.view(), &[], rotation);
-        assert!(covers_all(&leased) && leased.len() <= hay_common::limits::WRITE_LEASE_VOLUMES_MAX);
+        assert!(
+            covers_all_size_classes(&leased) && leased.len() <= hay_common::limits::WRITE_LEASE_VOLUMES_MAX
+        );
         for node in world.servers.keys() {
             let address = format!("server-{node}");
-            for size in SIZES {
+            for size in SIZE_CLASSES {
                 let other = leased.iter().find(|l| l.class == size && !l.replicas.contains(&address));
                 assert!(
                     other.is_some(),
@@ -42,13 +44,13 @@ fn assert_no_server_is_essential(world: &World) {
 #[test]
 fn no_lease_depends_on_one_server() {
     for (servers, replicas) in [(2, 1), (3, 1), (3, 2), (4, 2), (4, 3), (5, 3), (7, 2), (9, 3)] {
-        assert_no_server_is_essential(&unlabelled(servers, replicas));
+        assert_no_server_is_essential(&unlabelled_world(servers, replicas));
     }
 }
 
 #[test]
 fn leases_start_on_different_servers() {
-    let world = unlabelled(3, 2);
+    let world = unlabelled_world(3, 2);
     let first = |rotation| select(&world.view(), &[], rotation)[0].replicas[0].clone();
     let firsts: BTreeSet<String> = (0..3).map(first).collect();
     assert_eq!(firsts.len(), 3);
@@ -57,19 +59,23 @@ fn leases_start_on_different_servers() {
 #[test]
 fn replicas_spread_over_zones_then_racks() {
     let servers = vec![
-        labelled(0, "a", "1"),
-        labelled(1, "a", "2"),
-        labelled(2, "b", "1"),
-        labelled(3, "b", "2"),
-        labelled(4, "b", "2"),
+        labelled_server(0, "a", "1"),
+        labelled_server(1, "a", "2"),
+        labelled_server(2, "b", "1"),
+        labelled_server(3, "b", "2"),
+        labelled_server(4, "b", "2"),
     ];
     let world = world_of(servers, 2);
     for volume in world.state.volumes.values() {
         let zones: BTreeSet<_> = volume.members.iter().map(|m| &world.state.nodes[&m.node].zone).collect();
         assert_eq!(zones.len(), 2, "{volume:?}");
     }
-    let one_zone =
-        vec![labelled(0, "a", "1"), labelled(1, "a", "1"), labelled(2, "a", "2"), labelled(3, "a", "2")];
+    let one_zone = vec![
+        labelled_server(0, "a", "1"),
+        labelled_server(1, "a", "1"),
+        labelled_server(2, "a", "2"),
+        labelled_server(3, "a", "2"),
+    ];
     let world = world_of(one_zone, 2);
     for volume in world.state.volumes.values() {
         let racks: BTreeSet<_> = volume.members.iter().map(|m| &world.state.nodes[&m.node].rack).collect();
@@ -77,14 +83,19 @@ fn replicas_spread_over_zones_then_racks() {
     }
     assert_no_server_is_essential(&world);
     // Only one server is in the other zone. Spreading over zones takes priority over avoiding that server.
-    let lone = world_of(vec![labelled(0, "a", "1"), labelled(1, "a", "1"), labelled(2, "b", "1")], 2);
-    let far = id(2);
-    assert!(lone.state.volumes.values().all(|v| v.members.iter().any(|m| m.node == far)));
+    let uneven_zones = world_of(
+        vec![labelled_server(0, "a", "1"), labelled_server(1, "a", "1"), labelled_server(2, "b", "1")],
+        2,
+    );
+    let other_zone_server = id(2);
+    assert!(
+        uneven_zones.state.volumes.values().all(|v| v.members.iter().any(|m| m.node == other_zone_server))
+    );
 }
 
 #[test]
 fn writes_continue_when_a_server_dies() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     let before = world.state.volumes.len();
     world.paused.insert(2);
     for _ in 0..11 {
@@ -92,18 +103,18 @@ fn writes_continue_when_a_server_dies() {
         world.report(0);
         world.report(1);
         let leased = select(&world.view(), &[], 0);
-        assert!(covers_all(&leased), "at any time");
+        assert!(covers_all_size_classes(&leased), "a complete lease is available throughout");
     }
     world.settle();
     let dead = id(2);
     for (volume, state) in world.state.volumes.iter().map(|(id, v)| (id, v.state)) {
         let members = &world.state.volumes[volume].members;
-        let needs_it = members.iter().any(|m| m.node == dead);
-        assert_eq!(state == VolumeState::Sealed, needs_it, "{volume}");
+        let is_on_dead_server = members.iter().any(|m| m.node == dead);
+        assert_eq!(state == VolumeState::Sealed, is_on_dead_server, "{volume}");
     }
     assert!(world.state.volumes.len() > before, "replacements were created on the survivors");
     let leased = select(&world.view(), &[], 0);
-    assert!(covers_all(&leased) && leased.len() == 8);
+    assert!(covers_all_size_classes(&leased) && leased.len() == 8);
     // If it was only paused, it finds every seal in its queue when it resumes.
     let paused = &mut world.servers.get_mut(&2).unwrap().commands;
     let mut seals = 0;
@@ -112,11 +123,12 @@ fn writes_continue_when_a_server_dies() {
             seals += confirmed.iter().filter(|c| c.state == VolumeState::Sealed).count();
         }
     }
-    let with_it = |v: &&Volume| v.state == VolumeState::Sealed && v.members.iter().any(|m| m.node == dead);
-    assert_eq!(seals, world.state.volumes.values().filter(with_it).count());
+    let is_sealed_on_dead_server =
+        |v: &&Volume| v.state == VolumeState::Sealed && v.members.iter().any(|m| m.node == dead);
+    assert_eq!(seals, world.state.volumes.values().filter(is_sealed_on_dead_server).count());
     // It returns with stale replicas, and the confirmations carry the seals.
-    let had = world.servers[&2].volumes.clone();
-    world.connect(2, had);
+    let old_reports = world.servers[&2].volumes.clone();
+    world.connect(2, old_reports);
     let mut sent = Vec::new();
     for server_command in decide(&world.view()).server_commands {
         if let (node, ServerCommand::Seal { .. }) = &server_command {
@@ -124,8 +136,8 @@ fn writes_continue_when_a_server_dies() {
         }
     }
     assert!(sent.is_empty(), "the seal has finished; the server learns of it when it reports");
-    let held: Vec<VolumeId> = world.servers[&2].volumes.keys().copied().collect();
-    let confirmed = confirm(&world.view(), dead, held);
+    let volume_ids: Vec<VolumeId> = world.servers[&2].volumes.keys().copied().collect();
+    let confirmed = confirm(&world.view(), dead, volume_ids);
     assert!(!confirmed.is_empty());
     assert!(confirmed.iter().all(|c| c.state == VolumeState::Sealed && c.epoch == Epoch(2)));
 }
@@ -141,13 +153,16 @@ fn suspected_server_gets_no_volumes_and_is_not_awaited() {
     let (primary, failed) = (server(members[0].node), members[1].node);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..4).for_each(|n| world.report(n));
-    world.change(primary, volume, |report| {
+    world.change_report(primary, volume, |report| {
         report.read_only_reason = Some("replica failed".to_owned());
         report.failed_replica = Some(failed);
     });
     let leased = select(&world.view(), &[], 0);
     let address = format!("server-{}", server(failed));
-    assert!(covers_all(&leased) && leased.iter().all(|l| !l.replicas.contains(&address)), "{leased:?}");
+    assert!(
+        covers_all_size_classes(&leased) && leased.iter().all(|l| !l.replicas.contains(&address)),
+        "{leased:?}"
+    );
     let plan = decide(&world.view());
     assert!(plan.commands.contains(&Command::Seal { volume, epoch: Epoch(1), fence: Epoch(1) }));
     for command in plan.commands {
@@ -162,25 +177,25 @@ fn suspected_server_gets_no_volumes_and_is_not_awaited() {
     // The seal is not published until a member has persisted it. The primary alone then suffices, although
     // the failed server still reports.
     assert!(!decide(&world.view()).commands.contains(&Command::Sealed { volume, epoch: Epoch(2) }));
-    world.change(primary, volume, |report| {
+    world.change_report(primary, volume, |report| {
         report.epoch = Epoch(2);
         report.state = VolumeState::Sealed;
     });
     assert!(decide(&world.view()).commands.contains(&Command::Sealed { volume, epoch: Epoch(2) }));
     assert!(!world.live.is_healthy(failed, world.now));
-    let had = world.servers[&server(failed)].volumes.clone();
-    world.connect(server(failed), had);
+    let old_reports = world.servers[&server(failed)].volumes.clone();
+    world.connect(server(failed), old_reports);
     assert!(world.live.is_healthy(failed, world.now), "it has come back");
 }
 
-/// Makes server `by` report that `failed` failed as a replica of a volume that they share.
-fn accuse(world: &mut World, by: u8, failed: u8) {
+/// Makes server `accuser` report that `failed` failed as a replica of a volume that they share.
+fn accuse(world: &mut World, accuser: u8, failed: u8) {
     let shared = |v: &&VolumeReport| {
         let members = &world.state.volumes[&v.id].members;
         v.failed_replica.is_none() && members.iter().any(|m| m.node == id(failed))
     };
-    let volume = world.servers[&by].volumes.values().find(shared).unwrap().id;
-    world.change(by, volume, |report| {
+    let volume = world.servers[&accuser].volumes.values().find(shared).unwrap().id;
+    world.change_report(accuser, volume, |report| {
         report.read_only_reason = Some("replica failed".to_owned());
         report.failed_replica = Some(id(failed));
     });
@@ -188,19 +203,19 @@ fn accuse(world: &mut World, by: u8, failed: u8) {
 
 #[test]
 fn failure_reports_from_an_outage_are_ignored() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     accuse(&mut world, 0, 2);
     accuse(&mut world, 1, 2);
     world.settle();
     assert!(!world.live.is_healthy(id(2), world.now));
     // Its own calls failed too. It reports them when it returns, on a new stream or on the old one.
-    let mut had = world.servers[&2].volumes.clone();
-    for report in had.values_mut() {
+    let mut old_reports = world.servers[&2].volumes.clone();
+    for report in old_reports.values_mut() {
         report.read_only_reason = Some("replica failed".to_owned());
         report.failed_replica = Some(id(0));
     }
-    world.connect(2, had);
+    world.connect(2, old_reports);
     assert!((0..3).all(|n| world.live.is_healthy(id(n), world.now)), "a new stream");
     world.settle();
     for _ in 0..3 {
@@ -213,12 +228,12 @@ fn failure_reports_from_an_outage_are_ignored() {
     (0..3).for_each(|n| world.report(n));
     world.settle();
     accuse(&mut world, 2, 1);
-    assert!(!world.live.is_healthy(id(1), world.now), "it has been back for a while");
+    assert!(!world.live.is_healthy(id(1), world.now), "its reports count again after the grace period");
 }
 
 #[test]
 fn resumed_server_is_trusted_on_old_or_new_stream() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..3).for_each(|n| world.report(n));
     world.paused.insert(2);
@@ -241,7 +256,7 @@ fn resumed_server_is_trusted_on_old_or_new_stream() {
 
 #[test]
 fn writes_continue_when_all_servers_are_suspected() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     for (by, failed) in [(0, 1), (1, 2), (2, 0)] {
         accuse(&mut world, by, failed);
@@ -250,7 +265,7 @@ fn writes_continue_when_all_servers_are_suspected() {
     let avoid = world.leased(&[]);
     avoid.iter().for_each(|volume| world.live.avoid(*volume, world.now));
     world.settle();
-    assert!(covers_all(&select(&world.view(), &avoid, 0)));
+    assert!(covers_all_size_classes(&select(&world.view(), &avoid, 0)));
 }
 
 #[test]
@@ -268,11 +283,11 @@ fn failing_disk_gets_limited_number_of_volumes() {
         else {
             break;
         };
-        world.change(2, volume, |report| report.read_only_reason = Some("a sync failed".to_owned()));
+        world.change_report(2, volume, |report| report.read_only_reason = Some("a sync failed".to_owned()));
         world.settle();
     }
     assert!(world.state.volumes.len() < 80, "{}", world.state.volumes.len());
-    assert!(covers_all(&select(&world.view(), &[], 0)), "the other servers stay writable");
+    assert!(covers_all_size_classes(&select(&world.view(), &[], 0)), "the other servers stay writable");
 }
 
 #[test]
@@ -296,31 +311,31 @@ fn duplicate_server_id_is_distinguished_from_restart() {
             partial: false,
             instance: Some(instance),
             tiering: None,
-            cleaned: Vec::new(),
+            finished_cleanups: Vec::new(),
         };
         let session = server.session;
         world.live.process_report(session, report, now)
     };
     assert_eq!(deliver_report(&mut world, 7), ReportOutcome::Accepted);
-    assert!(world.live.is_taken(id(0), Some(8), now));
-    assert!(!world.live.is_taken(id(0), Some(7), now), "its own second stream");
+    assert!(world.live.is_id_in_use(id(0), Some(8), now));
+    assert!(!world.live.is_id_in_use(id(0), Some(7), now), "its own second stream");
     assert!(
-        !world.live.is_taken(id(0), Some(8), now + hay_common::limits::HEARTBEAT_DISCONNECT_GRACE),
-        "silent"
+        !world.live.is_id_in_use(id(0), Some(8), now + hay_common::limits::HEARTBEAT_DISCONNECT_GRACE),
+        "the first process has stopped sending heartbeats"
     );
     let session = world.servers[&0].session;
     world.live.disconnect(id(0), session);
-    assert!(!world.live.is_taken(id(0), Some(8), now), "killed and started again");
+    assert!(!world.live.is_id_in_use(id(0), Some(8), now), "killed and started again");
 }
 
 #[test]
 fn paused_server_with_open_stream_gets_no_volumes() {
-    let mut world = unlabelled(3, 2);
+    let mut world = unlabelled_world(3, 2);
     world.now += HEARTBEAT_DISCONNECT_GRACE;
     (0..2).for_each(|n| world.report(n));
     assert!(world.live.alive(id(2), world.now) && !world.live.is_responsive(id(2), world.now));
     let leased = select(&world.view(), &[], 0);
-    assert!(covers_all(&leased));
+    assert!(covers_all_size_classes(&leased));
     let paused = |volume: &VolumeId| world.state.volumes[volume].members.iter().any(|m| m.node == id(2));
     assert!(!leased.iter().any(|leased| paused(&leased.volume)), "writers go elsewhere first");
     let before = world.state.volumes.len();

@@ -20,13 +20,13 @@ fn heat(written: u64, reads: u64, read: u64) -> Heat {
 
 impl World {
     fn set_heat(&mut self, volume: VolumeId, heat: Heat) {
-        self.change(self.servers_of(volume)[0], volume, |report| {
+        self.change_report(self.servers_of(volume)[0], volume, |report| {
             (report.size_bytes, report.tiering.heat) = (GIB, heat)
         });
     }
 
-    /// Gives a directory 100 GiB that volumes can use, and fills `percent` of that.
-    fn set_use(&mut self, n: u8, percent: u64) {
+    /// Gives a directory 100 GiB that volumes can use, and uses `percent` of that.
+    fn set_usage(&mut self, n: u8, percent: u64) {
         let server = self.servers.get_mut(&n).unwrap();
         server.total_bytes = 100 * GIB + server.reserve_bytes + self.policy.free_bytes_min;
         server.free_bytes = server.total_bytes - percent * GIB;
@@ -82,13 +82,13 @@ fn pressure_demotes_the_least_read_volumes_down_to_the_relief_level() {
     });
     // The same use of 72 % demotes volumes only after the directory has passed 85 %.
     for (percent, expected) in [(72, &[][..]), (86, &[1, 0, 2]), (72, &[1, 0]), (69, &[]), (84, &[])] {
-        world.set_use(HOT, percent);
+        world.set_usage(HOT, percent);
         let expected =
             expected.iter().map(|at: &usize| (volumes[*at], "warm".to_owned(), MoveReason::Pressure));
         assert_eq!(world.planned(), Vec::from_iter(expected), "{percent} %");
     }
-    world.set_use(HOT, 90);
-    world.set_use(WARM, 100);
+    world.set_usage(HOT, 90);
+    world.set_usage(WARM, 100);
     assert_eq!(world.planned()[0], (volumes[1], BUCKET_LABEL.to_owned(), MoveReason::Pressure));
 }
 
@@ -103,7 +103,7 @@ fn popular_volume_moves_up_given_space_and_no_recent_move() {
     assert_eq!(world.planned(), []);
     world.set_heat(volume, popular);
     assert_eq!(world.planned(), [(volume, "hot".to_owned(), MoveReason::Popular)]);
-    world.set_use(HOT, 70);
+    world.set_usage(HOT, 70);
     assert_eq!(world.planned(), []);
 }
 
@@ -116,7 +116,7 @@ fn cold_volume_is_compacted_at_half_garbage() {
     for (live_bytes, expected) in [(501, None), (500, Some((volume, "warm".to_owned(), MoveReason::Garbage)))]
     {
         let usage = BucketUse { live_bytes, stored_bytes: 1_000, problem: None };
-        world.change(COLD, volume, |report| report.tiering.bucket = Some(usage));
+        world.change_report(COLD, volume, |report| report.tiering.bucket = Some(usage));
         assert_eq!(world.planned(), Vec::from_iter(expected));
     }
 }
@@ -130,10 +130,10 @@ fn writes_go_to_the_hot_tier_and_spill_to_the_warm_one() {
     let lease = select_with_fallback(&world.view(), &[], 0);
     assert_eq!(servers(&lease.volumes), ["server-0".to_owned()].into());
     assert_eq!(servers(&lease.fallback), ["server-1".to_owned()].into());
-    assert!(lease.demoting && covers_all(&lease.fallback));
+    assert!(lease.demoting && covers_all_size_classes(&lease.fallback));
     assert!(world.servers[&COLD].volumes.is_empty());
 
-    world.set_use(HOT, 101);
+    world.set_usage(HOT, 101);
     assert_eq!(servers(&select(&world.view(), &[], 0)), ["server-1".to_owned()].into());
     world.directories.get_mut(&COLD).unwrap().1.bucket_problem = Some("access denied".to_owned());
     world.report(COLD);

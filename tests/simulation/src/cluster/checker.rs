@@ -20,7 +20,7 @@ use hay_common::model::VolumeState;
 use super::clients::Client;
 use super::compare::{self, NeedlesByReplica, complete_members};
 use super::history::Needle;
-use super::writers::is_definite;
+use super::writers::reports_data_loss;
 use super::{Stage, World};
 
 /// Time limit for writes to resume. The longest delay is the 30 s for which a suspected server is avoided.
@@ -44,13 +44,13 @@ pub async fn run_checks(world: Arc<World>) -> turmoil::Result {
     // Reads through the services are expensive, so they are done only after the power loss.
     let all = world.history.acknowledged();
     check_acknowledged(&world, &client, ReadPath::Stores, all, "after everything was healed").await;
-    let held = compare::held(&world);
+    let before_power_loss = compare::all_needles(&world);
     world.enter(Stage::PowerLoss);
     while world.stage() < Stage::Restarted {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     wait_until_settled(&world, &client).await;
-    compare::check_nothing_lost(&world, &held);
+    compare::check_nothing_lost(&world, &before_power_loss);
     let all = world.history.acknowledged();
     check_acknowledged(&world, &client, ReadPath::Services, all, "after the cluster-wide power loss").await;
     let repaired = repair_all(&world, &client).await;
@@ -58,7 +58,7 @@ pub async fn run_checks(world: Arc<World>) -> turmoil::Result {
     copied.retain(|needle| repaired.contains(&needle.volume));
     check_acknowledged(&world, &client, ReadPath::Services, copied, "after the repairs").await;
     compare::check_masters_converge(&world).await;
-    if let Ok(volumes) = map(&client).await {
+    if let Ok(volumes) = volume_map(&client).await {
         compare::check_replica_contents(&world, &volumes).await;
     }
     world.enter(Stage::Done);
@@ -112,7 +112,7 @@ async fn wait_until_settled(world: &World, client: &Client) {
     }
 }
 
-async fn map(client: &Client) -> Result<BTreeMap<VolumeId, VolumeInfo>, Failure> {
+async fn volume_map(client: &Client) -> Result<BTreeMap<VolumeId, VolumeInfo>, Failure> {
     let (mut volumes, mut after) = (BTreeMap::new(), VolumeId(0));
     loop {
         let page = client.master.volumes(after, 0).await?;
@@ -128,13 +128,13 @@ async fn check_acknowledged(
     world: &World,
     client: &Client,
     path: ReadPath,
-    mut missing: Vec<Needle>,
-    when: &str,
+    mut unverified: Vec<Needle>,
+    phase: &str,
 ) {
     let mut last_error = String::new();
     // Retry, because a server may have just restarted, or a volume may have lost a member during the check.
     for _ in 0..20 {
-        let volumes = match map(client).await {
+        let volumes = match volume_map(client).await {
             Ok(volumes) => volumes,
             Err(failure) => {
                 last_error = format!("the map cannot be read: {failure}");
@@ -142,31 +142,31 @@ async fn check_acknowledged(
                 continue;
             }
         };
-        let results: Vec<_> = futures::stream::iter(&missing)
+        let results: Vec<_> = futures::stream::iter(&unverified)
             .map(|needle| async { (*needle, check_needle(world, client, path, &volumes, needle).await) })
             .buffered(READ_CONCURRENCY)
             .collect()
             .await;
-        missing.clear();
+        unverified.clear();
         for (needle, result) in results {
             match result {
                 Ok(()) => {}
                 Err(ReadFailure::Transient(reason)) => {
                     last_error = reason;
-                    missing.push(needle);
+                    unverified.push(needle);
                 }
                 Err(ReadFailure::Definite(reason)) => {
-                    world.history.violation(format_args!("{when}: {needle:?}: {reason}"));
+                    world.history.violation(format_args!("{phase}: {needle:?}: {reason}"));
                 }
             }
         }
-        if missing.is_empty() {
+        if unverified.is_empty() {
             return;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    let (count, first) = (missing.len(), missing.first());
-    world.history.violation(format_args!("{when}: {count} needles, {first:?} among them: {last_error}"));
+    let (count, first) = (unverified.len(), unverified.first());
+    world.history.violation(format_args!("{phase}: {count} needles, {first:?} among them: {last_error}"));
 }
 
 /// How the replicas of a needle are read.
@@ -187,13 +187,14 @@ enum ReadFailure {
 }
 
 /// Returns the members that must serve every acknowledged needle: the complete ones or, if the last of those
-/// lost its disk, those that were being completed from it (see docs/design/replication.md).
-fn readable<'a>(world: &World, info: &'a VolumeInfo) -> Vec<&'a VolumeMember> {
+/// lost its disk, those that were catching up from it (see docs/design/replication.md).
+fn readable_members<'a>(world: &World, info: &'a VolumeInfo) -> Vec<&'a VolumeMember> {
     let complete_members = complete_members(world, info);
     if !complete_members.is_empty() {
         return complete_members;
     }
     let wiped = *world.wiped.lock();
+    // `completing` marks a member that is being repaired in place.
     info.members.iter().filter(|member| member.completing && Some(member.node) != wiped).collect()
 }
 
@@ -207,14 +208,14 @@ async fn check_needle(
 ) -> Result<(), ReadFailure> {
     let not_in_map = || ReadFailure::Definite("its volume is not in the map".to_owned());
     let info = volumes.get(&needle.volume).ok_or_else(not_in_map)?;
-    let complete_members = readable(world, info);
-    if complete_members.is_empty() {
+    let members = readable_members(world, info);
+    if members.is_empty() {
         return Err(ReadFailure::Transient("its volume has no member that can be read".to_owned()));
     }
     let data = needle.data();
     // All replicas run the same service code, so each serves only a share of the needles over the network.
-    let remote = needle.key.0 as usize % complete_members.len();
-    for (position, member) in complete_members.into_iter().enumerate() {
+    let remote = needle.key.0 as usize % members.len();
+    for (position, member) in members.into_iter().enumerate() {
         let read = match path {
             ReadPath::Services if position == remote => {
                 client.read_at(std::slice::from_ref(&member.address), needle).await
@@ -227,7 +228,7 @@ async fn check_needle(
             Err(failure) => {
                 let VolumeInfo { epoch, state, .. } = info;
                 let reason = format!("{}, {state:?} in epoch {epoch}: {failure}", member.address);
-                return Err(if is_definite(&failure) {
+                return Err(if reports_data_loss(&failure) {
                     ReadFailure::Definite(reason)
                 } else {
                     ReadFailure::Transient(reason)
@@ -243,7 +244,7 @@ async fn repair_all(world: &World, client: &Client) -> BTreeSet<VolumeId> {
     let started = world.time.now();
     let mut before: BTreeMap<VolumeId, NeedlesByReplica> = BTreeMap::new();
     loop {
-        let under_replicated: Vec<VolumeId> = match map(client).await {
+        let under_replicated: Vec<VolumeId> = match volume_map(client).await {
             Ok(volumes) => {
                 let is_sealed = |info: &&VolumeInfo| info.state == VolumeState::Sealed;
                 world.history.sealed.store(volumes.values().filter(is_sealed).count(), Ordering::Relaxed);

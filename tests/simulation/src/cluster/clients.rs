@@ -56,11 +56,11 @@ impl Client {
         match self.volumes.read(addresses, needle.range()).await? {
             Data::Whole(bytes) => Ok(bytes),
             Data::Parts(mut parts) => {
-                let mut whole = BytesMut::new();
+                let mut buffer = BytesMut::new();
                 while let Some(part) = parts.next().await {
-                    whole.extend_from_slice(&part?);
+                    buffer.extend_from_slice(&part?);
                 }
-                Ok(whole.freeze())
+                Ok(buffer.freeze())
             }
         }
     }
@@ -70,7 +70,7 @@ impl Client {
         let addresses = self.master.locate(needle.volume).await?;
         let read = self.read_at(&addresses, needle).await;
         if read.is_err() {
-            self.master.forget(needle.volume);
+            self.master.mark_location_stale(needle.volume);
         }
         read
     }

@@ -33,7 +33,7 @@ fn server(world: &World, node: NodeId) -> Option<Arc<VolumeServer>> {
     running.into_iter().find(|server| server.node() == node)
 }
 
-fn held_by(world: &World, member: &VolumeMember, volume: VolumeId) -> Option<Names> {
+fn needles_of_member(world: &World, member: &VolumeMember, volume: VolumeId) -> Option<Names> {
     server(world, member.node).and_then(|server| names(&server, volume))
 }
 
@@ -61,19 +61,19 @@ pub async fn read(world: &World, member: &VolumeMember, needle: &Needle) -> Resu
 }
 
 /// Returns the needle names held by all running servers.
-pub fn held(world: &World) -> NeedlesByReplica {
-    let mut held = NeedlesByReplica::new();
+pub fn all_needles(world: &World) -> NeedlesByReplica {
+    let mut needles = NeedlesByReplica::new();
     for server in world.servers.iter().filter_map(|machine| machine.server.lock().clone()) {
         for info in server.store().infos() {
-            held.extend(names(&server, info.id).map(|names| ((server.node(), info.id), names)));
+            needles.extend(names(&server, info.id).map(|names| ((server.node(), info.id), names)));
         }
     }
-    held
+    needles
 }
 
 /// Checks that every server still has all needles that it had in `before`.
 pub fn check_nothing_lost(world: &World, before: &NeedlesByReplica) {
-    let now = held(world);
+    let now = all_needles(world);
     for (id, before) in before {
         let lost = now.get(id).map_or(before.len(), |now| before.difference(now).count());
         if lost > 0 {
@@ -86,18 +86,21 @@ pub fn check_nothing_lost(world: &World, before: &NeedlesByReplica) {
 }
 
 /// Returns the needle names of a volume's healthy replicas: those that are writable and, as far as their
-/// servers know, complete. Other replicas are completed or rebuilt during the repair and are not used as
+/// servers know, complete. Other replicas catch up or are rebuilt during the repair and are not used as
 /// sources (see docs/design/replication.md). A needle that only they hold was never acknowledged, since
 /// acknowledged needles are on every healthy replica.
 pub fn healthy_replica_needles(world: &World, info: &VolumeInfo) -> NeedlesByReplica {
-    let is_sound = |member: &&VolumeMember| {
+    let is_healthy = |member: &&VolumeMember| {
         let infos = server(world, member.node).map(|server| server.store().infos()).unwrap_or_default();
-        let own = infos.into_iter().find(|own| own.id == info.id);
-        own.is_some_and(|own| !own.incomplete && !own.filling && !own.damaged && own.read_only.is_none())
+        let replica = infos.into_iter().find(|replica| replica.id == info.id);
+        replica.is_some_and(|replica| {
+            !replica.incomplete && !replica.filling && !replica.damaged && replica.read_only.is_none()
+        })
     };
-    let held =
-        |member: &VolumeMember| held_by(world, member, info.id).map(|names| ((member.node, info.id), names));
-    complete_members(world, info).into_iter().filter(is_sound).filter_map(held).collect()
+    let with_needles = |member: &VolumeMember| {
+        needles_of_member(world, member, info.id).map(|names| ((member.node, info.id), names))
+    };
+    complete_members(world, info).into_iter().filter(is_healthy).filter_map(with_needles).collect()
 }
 
 /// Checks that each repaired replica has every needle that any healthy replica had. `before` holds those
@@ -112,11 +115,11 @@ pub fn check_repaired_replicas(
         let all: Names = before.values().flatten().copied().collect();
         let is_new = |member: &&VolumeMember| !before.contains_key(&(member.node, *volume));
         for member in complete_members(world, info).into_iter().filter(is_new) {
-            let present = held_by(world, member, *volume).unwrap_or_default();
+            let present = needles_of_member(world, member, *volume).unwrap_or_default();
             let missing = all.difference(&present).count();
             if missing > 0 {
                 world.history.violation(format_args!(
-                    "{} was filled with volume {volume} and lacks {missing} needles of it",
+                    "{} lacks {missing} needles of volume {volume} after its repair",
                     member.address
                 ));
             }

@@ -106,7 +106,7 @@ impl History {
     }
 
     /// Picks a random acknowledged needle, if there is one.
-    pub fn any(&self, rng: &mut StdRng) -> Option<Needle> {
+    pub fn random_needle(&self, rng: &mut StdRng) -> Option<Needle> {
         let acknowledged = self.acknowledged.lock();
         (!acknowledged.is_empty()).then(|| acknowledged[rng.random_range(0..acknowledged.len())])
     }
@@ -137,7 +137,7 @@ impl History {
         }
     }
 
-    pub fn leaderships(&self) -> usize {
+    pub fn leader_terms(&self) -> usize {
         self.leaders.lock().len()
     }
 
@@ -152,7 +152,7 @@ impl History {
         self.busy.load(Ordering::Relaxed)
     }
 
-    pub fn read(&self) {
+    pub fn record_read(&self) {
         self.reads.fetch_add(1, Ordering::Relaxed);
     }
 }

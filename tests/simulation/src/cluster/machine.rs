@@ -88,13 +88,13 @@ impl Machine {
     }
 
     /// Drops the references to a process that has crashed or is about to.
-    pub fn forget(&self) {
+    pub fn forget_process(&self) {
         self.master.lock().take();
         self.server.lock().take();
     }
 
     /// Marks a graceful shutdown as complete, then waits for the simulation loop to remove the process.
-    pub async fn ended(&self) -> turmoil::Result {
+    pub async fn finish_shutdown(&self) -> turmoil::Result {
         self.has_stopped.store(true, Ordering::Relaxed);
         std::future::pending().await
     }

@@ -32,7 +32,7 @@ pub const MASTERS: usize = 3;
 pub const WRITERS: usize = 2;
 
 /// Cluster sizes as (volume servers, replicas per volume). A repeated entry is chosen more often.
-const SIZES: [(usize, u8); 4] = [(3, 2), (3, 2), (4, 3), (5, 3)];
+const CLUSTER_SIZES: [(usize, u8); 4] = [(3, 2), (3, 2), (4, 3), (5, 3)];
 
 /// The phase of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,7 +81,7 @@ impl World {
         let time = Arc::new(Time::default());
         let trace = Trace::new(time.clone());
         let mut rng = StdRng::seed_from_u64(seed);
-        let (server_count, replica_count) = SIZES[rng.random_range(0..SIZES.len())];
+        let (server_count, replica_count) = CLUSTER_SIZES[rng.random_range(0..CLUSTER_SIZES.len())];
         let mut machine = |name: String, port| Arc::new(Machine::new(name, port, rng.random(), time.clone()));
         let mut several =
             |name: &str, port, count| (0..count).map(|n| machine(format!("{name}-{n}"), port)).collect();

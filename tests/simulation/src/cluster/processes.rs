@@ -38,14 +38,14 @@ pub fn members(world: &World) -> Members {
         let channels = net::dial(&address).unwrap();
         (address, channels)
     });
-    Members::over(dialled.collect()).unwrap()
+    Members::from_channels(dialled.collect()).unwrap()
 }
 
 /// Handles a process's exit. An error caused by the machine's simulated crash is not reported.
-async fn handle_exit(machine: &Machine, ended: turmoil::Result) -> turmoil::Result {
-    match ended {
+async fn handle_exit(machine: &Machine, result: turmoil::Result) -> turmoil::Result {
+    match result {
         Err(_) if machine.disk.has_crashed() => std::future::pending().await,
-        ended => ended,
+        result => result,
     }
 }
 
@@ -66,12 +66,12 @@ async fn run_master(world: Arc<World>, machine: &Machine, n: usize) -> turmoil::
     let Process { disk, clock, random, stop } = machine.start();
     // Give each master its own election timeout range and draw from it here, because openraft would use the
     // system's randomness.
-    let draw = Duration::from_millis(600 + 250 * n as u64 + u64::from(random.u32() % 100));
+    let election_timeout = Duration::from_millis(600 + 250 * n as u64 + u64::from(random.u32() % 100));
     let config = MasterConfig {
         address: machine.address(),
         replicas: Some(world.replica_count),
         policy: Policy { volume_bytes_max: VOLUME_BYTES_MAX, ..Policy::default() },
-        election: Some((draw, draw + Duration::from_millis(1))),
+        election: Some((election_timeout, election_timeout + Duration::from_millis(1))),
         ..MasterConfig::standalone("/master")
     };
     let deps = MasterDeps { disk, clock: clock.clone(), key: world.key.clone() };
@@ -84,19 +84,19 @@ async fn run_master(world: Arc<World>, machine: &Machine, n: usize) -> turmoil::
     let endpoint = RaftEndpoint::new();
     endpoint.add(Role::Master, core.group().clone());
     let guard = Arc::new(Guard::new(&world.key, clock));
-    let watched = Arc::new(grants::RecordingMaster {
+    let recording = Arc::new(grants::RecordingMaster {
         inner: core.clone(),
         world: world.clone(),
         name: machine.name.clone(),
     });
     let services = transport::server()
-        .add_service(serve_master(watched, guard.clone()))
+        .add_service(serve_master(recording, guard.clone()))
         .add_service(serve_raft(endpoint, guard));
     tokio::select! {
         served = services.serve_with_incoming(incoming) => Ok(served?),
         () = stop.notified() => {
             core.shutdown().await;
-            machine.ended().await
+            machine.finish_shutdown().await
         }
     }
 }
@@ -142,7 +142,7 @@ async fn run_volume_server(world: Arc<World>, machine: &Machine) -> turmoil::Res
         served = services.serve_with_incoming(incoming) => Ok(served?),
         () = stop.notified() => {
             core.shutdown().await;
-            machine.ended().await
+            machine.finish_shutdown().await
         }
     }
 }

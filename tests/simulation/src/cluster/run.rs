@@ -42,7 +42,7 @@ pub struct Outcome {
     pub repairs: usize,
     pub fenced: usize,
     pub compared: usize,
-    pub leaderships: usize,
+    pub leader_terms: usize,
     pub counts: Counts,
     pub simulated: Duration,
     /// The invariant violations found.
@@ -103,14 +103,14 @@ fn simulate(seed: u64, sabotage: Option<Sabotage>) -> Outcome {
         }
     }
     let simulated = sim.elapsed();
-    world.machines().for_each(|machine| machine.forget());
+    world.machines().for_each(|machine| machine.forget_process());
     drop(sim);
     if PANICKED.get() {
         world.history.violation(format_args!("a task panicked"));
     }
     net::set_trace(None);
     let (mut digest, events) = world.trace.digest();
-    world.machines().for_each(|machine| disk::add(&machine.disk, &mut digest));
+    world.machines().for_each(|machine| disk::add_to_digest(&machine.disk, &mut digest));
     let History { reads, sealed, repairs, fenced, compared, .. } = &world.history;
     Outcome {
         digest,
@@ -121,7 +121,7 @@ fn simulate(seed: u64, sabotage: Option<Sabotage>) -> Outcome {
         repairs: repairs.load(Ordering::Relaxed),
         fenced: fenced.load(Ordering::Relaxed),
         compared: compared.load(Ordering::Relaxed),
-        leaderships: world.history.leaderships(),
+        leader_terms: world.history.leader_terms(),
         counts: faults.counts,
         simulated,
         violations: world.history.violations(),
@@ -160,8 +160,8 @@ fn build(world: &Arc<World>) -> Sim<'static> {
         let world = world.clone();
         sim.host(machine.name.as_str(), move || writers::writer(world.clone(), n));
     }
-    let own = world.clone();
-    sim.host(world.checker.name.as_str(), move || checker::run_checks(own.clone()));
+    let checker_world = world.clone();
+    sim.host(world.checker.name.as_str(), move || checker::run_checks(checker_world.clone()));
     for machine in world.machines() {
         net::mute_after_crash(sim.lookup(machine.name.as_str()), machine.disk.clone());
     }

@@ -22,7 +22,7 @@ impl Sabotage {
         ("lying-masters", Self::LyingMasters),
     ];
 
-    pub fn named(name: &str) -> Self {
+    pub fn from_name(name: &str) -> Self {
         Self::ALL.into_iter().find(|(known, _)| *known == name).expect("a known planted bug").1
     }
 }

@@ -73,7 +73,7 @@ async fn read(world: Arc<World>, client: Arc<Client>) {
     let mut rng = rng(client.random.as_ref());
     while world.stage() <= Stage::Healed {
         pause(&mut rng, 50..500).await;
-        let Some(needle) = world.history.any(&mut rng) else { continue };
+        let Some(needle) = world.history.random_needle(&mut rng) else { continue };
         if rng.random_bool(0.5) {
             check_read(&world, &client, "a replica", &needle, client.read(&needle).await);
             continue;
@@ -83,7 +83,7 @@ async fn read(world: Arc<World>, client: Arc<Client>) {
         for address in addresses.all() {
             let read = client.read_at(std::slice::from_ref(address), &needle).await;
             if !check_read(&world, &client, address, &needle, read) {
-                client.master.forget(needle.volume);
+                client.master.mark_location_stale(needle.volume);
             }
         }
     }
@@ -101,13 +101,13 @@ fn check_read(
     let name = &client.name;
     match read {
         Ok(bytes) if bytes == needle.data() => {
-            world.history.read();
+            world.history.record_read();
             return true;
         }
         Ok(_) => {
             world.history.violation(format_args!("{name} read wrong bytes for {needle:?} from {replica}"));
         }
-        Err(failure) if is_definite(&failure) => {
+        Err(failure) if reports_data_loss(&failure) => {
             world.history.violation(format_args!("{name} read {needle:?} from {replica}: {failure}"));
         }
         // All replicas may be unavailable.
@@ -117,7 +117,7 @@ fn check_read(
 }
 
 /// Whether the failure reports a needle as absent or corrupt.
-pub fn is_definite(failure: &Failure) -> bool {
+pub fn reports_data_loss(failure: &Failure) -> bool {
     matches!(failure.code, ErrorCode::NotFound | ErrorCode::Corrupt)
 }
 
@@ -126,7 +126,7 @@ async fn repair(world: Arc<World>, client: Arc<Client>) {
     let mut rng = rng(client.random.as_ref());
     while world.stage() == Stage::Faults {
         pause(&mut rng, 1_000..6_000).await;
-        if let Some(needle) = world.history.any(&mut rng)
+        if let Some(needle) = world.history.random_needle(&mut rng)
             && client.master.repair_volume(needle.volume, false).await.is_ok()
         {
             world.trace.record(format_args!("{}: volume {} is to be repaired", client.name, needle.volume));

@@ -44,14 +44,14 @@ async fn forged_records_are_ignored() {
             }
             log.purge(entry(1, 3, 0).log_id).await.unwrap();
             // The last entry starts a reused segment and ends exactly at the first forged record.
-            let kept = [entry(1, 4, 3), entry(1, 5, 1850), entry(1, 6, 3)];
-            for one in &kept {
-                log.blocking_append([one.clone()]).await.unwrap();
+            let expected = [entry(1, 4, 3), entry(1, 5, 1850), entry(1, 6, 3)];
+            for expected_entry in &expected {
+                log.blocking_append([expected_entry.clone()]).await.unwrap();
             }
             log.log.stop();
             let mut log = store(dir.path(), RealDisk::shared());
             let found = log.try_get_log_entries(..).await.unwrap();
-            assert_eq!(found, kept, "generation {generation}, index {index}");
+            assert_eq!(found, expected, "generation {generation}, index {index}");
             log.log.stop();
         }
     }
@@ -104,19 +104,19 @@ async fn unsalted_segments_are_read_but_not_appended_to() {
     all.push(entry(1, 5, 10));
     log.blocking_append([all[5].clone()]).await.unwrap();
     log.log.stop();
-    let (mut kept, mut new) = (0, 0);
+    let (mut unsalted, mut salted) = (0, 0);
     for (path, (_, bytes)) in segments(dir.path()) {
         if bytes[8] == 1 {
             assert_eq!(old[&path].1, bytes, "format 1 segments are never appended to");
-            kept += 1;
+            unsalted += 1;
         } else {
             // The first checksum is where format 1 has it, so an older release reports a newer format instead
             // of corruption.
             assert_eq!((bytes[8], &bytes[40..44]), (2, &crc32c::crc32c(&bytes[..40]).to_le_bytes()[..]));
-            new += 1;
+            salted += 1;
         }
     }
-    assert!(kept == 2 && new > 0, "{kept} old, {new} new");
+    assert!(unsalted == 2 && salted > 0, "{unsalted} old, {salted} new");
 
     // After a truncation within an old segment, appends also go to a new one.
     let mut log = store(dir.path(), RealDisk::shared());

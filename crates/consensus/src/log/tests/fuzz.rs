@@ -53,16 +53,20 @@ fn fix_checksums(bytes: &mut [u8]) {
 /// Asserts that the scanned entries are consecutive, intact and within the file.
 fn assert_scan_is_valid(bytes: &[u8]) {
     let found = scan(bytes, MARK);
-    let most = (bytes.len() as u64).next_multiple_of(ALIGN as u64).max(FIRST_RECORD);
-    assert!((FIRST_RECORD..=most).contains(&found.end) && found.stale_end >= found.end, "{found:?}");
-    let mut before: Option<u64> = None;
+    let end_max = (bytes.len() as u64).next_multiple_of(ALIGN as u64).max(FIRST_RECORD);
+    assert!((FIRST_RECORD..=end_max).contains(&found.end) && found.stale_end >= found.end, "{found:?}");
+    let mut previous_index: Option<u64> = None;
     for record in &found.records {
-        assert!(before.is_none_or(|before| before.checked_add(1) == Some(record.id.index)), "{found:?}");
-        before = Some(record.id.index);
+        assert!(
+            previous_index
+                .is_none_or(|previous_index| previous_index.checked_add(1) == Some(record.id.index)),
+            "{found:?}"
+        );
+        previous_index = Some(record.id.index);
         let data = &bytes[record.offset as usize + HEADER_BYTES..][..record.length as usize];
         if let Ok(payload) = payload::decode(Bytes::copy_from_slice(data)) {
-            let again = payload::encode(&payload).unwrap();
-            assert_eq!(payload::decode(again.into()).unwrap(), payload);
+            let reencoded = payload::encode(&payload).unwrap();
+            assert_eq!(payload::decode(reencoded.into()).unwrap(), payload);
         }
     }
 }

@@ -55,7 +55,7 @@ struct Model {
 }
 
 impl Model {
-    fn next(&self) -> u64 {
+    fn next_index(&self) -> u64 {
         self.last().map_or(0, |id| id.index + 1)
     }
 
@@ -80,7 +80,7 @@ async fn step(store: &mut LogStore, model: &mut Model, random: &mut StdRng) {
     match random.random_range(0..20) {
         0..12 => {
             let count = random.random_range(1..6u64);
-            let first = model.next();
+            let first = model.next_index();
             let new: Vec<Entry> =
                 (first..first + count).map(|i| entry(model.term, i, random.random_range(0..400))).collect();
             store.blocking_append(new.clone()).await.unwrap();
@@ -93,14 +93,14 @@ async fn step(store: &mut LogStore, model: &mut Model, random: &mut StdRng) {
         }
         14..17 if !model.entries.is_empty() => {
             let low = *model.entries.keys().next().unwrap();
-            let at = random.random_range(low..model.next());
+            let at = random.random_range(low..model.next_index());
             store.truncate(model.entries[&at].log_id).await.unwrap();
             model.entries.retain(|index, _| *index < at);
             model.term += 1;
         }
         17..19 if !model.entries.is_empty() => {
             let low = *model.entries.keys().next().unwrap();
-            let at = random.random_range(low..model.next());
+            let at = random.random_range(low..model.next_index());
             let id = model.entries[&at].log_id;
             store.purge(id).await.unwrap();
             model.entries.retain(|index, _| *index > at);
@@ -108,8 +108,10 @@ async fn step(store: &mut LogStore, model: &mut Model, random: &mut StdRng) {
         }
         // Simulate a received snapshot, which purges past the end of the log.
         19 if random.random_bool(0.3) => {
-            let id =
-                LogId::new(CommittedLeaderId::new(model.term, 1), model.next() + random.random_range(0..50));
+            let id = LogId::new(
+                CommittedLeaderId::new(model.term, 1),
+                model.next_index() + random.random_range(0..50),
+            );
             store.purge(id).await.unwrap();
             model.entries.clear();
             model.purged = Some(id);
@@ -159,17 +161,17 @@ async fn entries_and_commit_index_survive_reopen() {
 /// Crashes after every possible number of disk operations. Acknowledged changes must survive.
 #[tokio::test]
 async fn crash_at_any_step_keeps_acknowledged_changes() {
-    for after in 0..120 {
+    for crash_point in 0..120 {
         let dir = tempfile::tempdir().unwrap();
         let before = store(dir.path(), RealDisk::shared());
         before.log.stop();
-        let faults = DiskFaults::after(after);
+        let faults = DiskFaults::failing_after(crash_point);
         let Ok(log) = open(log_config(dir.path()), FailingDisk::shared(&faults)) else { continue };
         let mut log = LogStore { log, progress: None };
-        let history = play(&mut log).await;
+        let valid_states = run_rounds(&mut log).await;
         log.log.stop();
         let mut log = store(dir.path(), RealDisk::shared());
-        check_crashed(&mut log, &history, after).await;
+        check_crashed(&mut log, &valid_states, crash_point).await;
         // The log still accepts appends.
         let next = log.get_log_state().await.unwrap().last_log_id.map_or(0, |id| id.index + 1);
         log.blocking_append([entry(99, next, 10)]).await.unwrap();
@@ -178,36 +180,37 @@ async fn crash_at_any_step_keeps_acknowledged_changes() {
         assert_eq!(
             log.get_log_state().await.unwrap().last_log_id,
             Some(entry(99, next, 0).log_id),
-            "after {after}"
+            "crash point {crash_point}"
         );
         log.log.stop();
     }
 }
 
 /// The two valid outcomes after a disk failure: without and with the failed step.
-struct History {
-    done: Model,
+struct ValidStates {
+    /// The state before the failed step.
+    before: Model,
     /// The state if the failed step took effect anyway.
-    or: Model,
+    after: Model,
 }
 
 /// Runs appends, a truncation, a purge and a vote. Stops at the first failure.
-async fn play(log: &mut LogStore) -> History {
+async fn run_rounds(log: &mut LogStore) -> ValidStates {
     let mut done = Model { term: 1, ..Model::default() };
     for round in 0..ROUNDS {
-        let (next, result) = play_round(log, &done, round).await;
+        let (next, result) = run_round(log, &done, round).await;
         if result.is_err() {
-            return History { done, or: next };
+            return ValidStates { before: done, after: next };
         }
         done = next;
     }
-    History { or: done.clone(), done }
+    ValidStates { before: done.clone(), after: done }
 }
 
 const ROUNDS: u64 = 12;
 
 /// Runs one round. Returns the expected contents afterwards and the operation's result.
-async fn play_round(log: &mut LogStore, done: &Model, round: u64) -> (Model, Result<(), StorageError>) {
+async fn run_round(log: &mut LogStore, done: &Model, round: u64) -> (Model, Result<(), StorageError>) {
     let mut next = done.clone();
     let result = match round {
         5 => {
@@ -227,7 +230,7 @@ async fn play_round(log: &mut LogStore, done: &Model, round: u64) -> (Model, Res
             log.save_vote(&Vote::new(3, 1)).await
         }
         _ => {
-            let first = next.next();
+            let first = next.next_index();
             let new: Vec<Entry> = (first..first + 3).map(|i| entry(next.term, i, 300)).collect();
             next.entries.extend(new.iter().cloned().map(|e| (e.log_id.index, e)));
             log.blocking_append(new).await
@@ -236,24 +239,34 @@ async fn play_round(log: &mut LogStore, done: &Model, round: u64) -> (Model, Res
     (next, result)
 }
 
-async fn check_crashed(log: &mut LogStore, history: &History, after: i64) {
+async fn check_crashed(log: &mut LogStore, valid_states: &ValidStates, crash_point: i64) {
     let state = log.get_log_state().await.unwrap();
     let entries = log.try_get_log_entries(..).await.unwrap();
     let purged = state.last_purged_log_id;
-    assert!(purged == history.done.purged || purged == history.or.purged, "after {after}: {purged:?}");
+    assert!(
+        purged == valid_states.before.purged || purged == valid_states.after.purged,
+        "crash point {crash_point}: {purged:?}"
+    );
     let vote = log.read_vote().await.unwrap();
-    assert!(vote == history.done.vote || vote == history.or.vote, "after {after}: {vote:?}");
+    assert!(
+        vote == valid_states.before.vote || vote == valid_states.after.vote,
+        "crash point {crash_point}: {vote:?}"
+    );
     let first = purged.map_or(0, |id| id.index + 1);
     for (offset, found) in entries.iter().enumerate() {
         let index = first + offset as u64;
-        assert_eq!(found.log_id.index, index, "after {after}: no gap");
-        let known = history.done.entries.get(&index).or(history.or.entries.get(&index));
-        assert_eq!(Some(found), known, "after {after}");
+        assert_eq!(found.log_id.index, index, "crash point {crash_point}: no gap");
+        let known = valid_states.before.entries.get(&index).or(valid_states.after.entries.get(&index));
+        assert_eq!(Some(found), known, "crash point {crash_point}");
     }
     // Only a truncation may remove entries, and it may or may not have happened.
-    let kept = |model: &Model| model.entries.keys().filter(|i| **i >= first).count();
-    let least = kept(&history.done).min(kept(&history.or));
-    assert!(entries.len() >= least, "after {after}: {} entries of at least {least}", entries.len());
+    let entry_count = |model: &Model| model.entries.keys().filter(|i| **i >= first).count();
+    let entries_min = entry_count(&valid_states.before).min(entry_count(&valid_states.after));
+    assert!(
+        entries.len() >= entries_min,
+        "crash point {crash_point}: {} entries of at least {entries_min}",
+        entries.len()
+    );
 }
 
 #[tokio::test]
@@ -274,8 +287,8 @@ async fn async_log_skips_sync_only_for_single_member() {
     assert_eq!(syncs(), 2, "still a single member");
     let nodes = BTreeMap::from([1, 2].map(|id| (id, openraft::BasicNode::new("a:1"))));
     let members = openraft::Membership::new(vec![std::collections::BTreeSet::from([1])], nodes);
-    let joins = Entry { payload: EntryPayload::Membership(members), ..entry(2, 3, 0) };
-    log.blocking_append([joins]).await.unwrap();
+    let learner_entry = Entry { payload: EntryPayload::Membership(members), ..entry(2, 3, 0) };
+    log.blocking_append([learner_entry]).await.unwrap();
     assert_eq!(syncs(), 3, "a learner joins");
     log.blocking_append([entry(2, 4, 10)]).await.unwrap();
     assert_eq!(syncs(), 4);
@@ -286,14 +299,14 @@ async fn async_log_skips_sync_only_for_single_member() {
 async fn failed_sync_is_never_retried() {
     let dir = tempfile::tempdir().unwrap();
     store(dir.path(), RealDisk::shared()).log.stop();
-    let faults = DiskFaults::syncs_after(i64::MAX);
+    let faults = DiskFaults::failing_syncs_after(i64::MAX);
     let disk = FailingDisk::shared(&faults);
     let mut log = store(dir.path(), disk);
     log.blocking_append([entry(1, 0, 10)]).await.unwrap();
-    faults.left.store(0, Ordering::SeqCst);
+    faults.operations_left.store(0, Ordering::SeqCst);
     log.blocking_append([entry(1, 1, 10)]).await.unwrap_err();
     // The disk works again, but its contents are unknown.
-    faults.left.store(i64::MAX, Ordering::SeqCst);
+    faults.operations_left.store(i64::MAX, Ordering::SeqCst);
     let error = log.blocking_append([entry(1, 2, 10)]).await.unwrap_err();
     assert!(error.to_string().contains("an earlier log write failed"), "{error}");
     log.save_vote(&Vote::new(9, 1)).await.unwrap_err();
@@ -305,26 +318,26 @@ async fn failed_sync_is_never_retried() {
 async fn unsynced_tail_is_rewritten_at_startup() {
     let dir = tempfile::tempdir().unwrap();
     store(dir.path(), RealDisk::shared()).log.stop();
-    let faults = DiskFaults::syncs_after(i64::MAX);
+    let faults = DiskFaults::failing_syncs_after(i64::MAX);
     let mut log = store(dir.path(), FailingDisk::shared(&faults));
     log.blocking_append([entry(1, 0, 10)]).await.unwrap();
-    let durable = faults.written_to();
-    faults.left.store(0, Ordering::SeqCst);
+    let durable = faults.last_write_end();
+    faults.operations_left.store(0, Ordering::SeqCst);
     log.blocking_append([entry(1, 1, 300), entry(1, 2, 10)]).await.unwrap_err();
-    let end = faults.written_to();
+    let end = faults.last_write_end();
     assert!(durable < end);
     log.log.stop();
 
-    let healthy = DiskFaults::after(i64::MAX);
+    let healthy = DiskFaults::none();
     let mut log = store(dir.path(), FailingDisk::shared(&healthy));
     let events = healthy.events.lock().clone();
-    let again = events.iter().position(|e| *e == Event::Wrote(durable, end - durable));
-    let again = again.unwrap_or_else(|| panic!("{durable}..{end} was not written again: {events:?}"));
-    assert!(events[again..].contains(&Event::Synced), "{events:?}");
+    let rewrite = events.iter().position(|e| *e == Event::Wrote(durable, end - durable));
+    let rewrite = rewrite.unwrap_or_else(|| panic!("{durable}..{end} was not written again: {events:?}"));
+    assert!(events[rewrite..].contains(&Event::Synced), "{events:?}");
     assert_eq!(log.try_get_log_entries(..).await.unwrap().len(), 3);
     log.log.stop();
     // Opening fails if the tail cannot be made durable.
-    let faults = DiskFaults::syncs_after(1);
+    let faults = DiskFaults::failing_syncs_after(1);
     assert!(open(log_config(dir.path()), FailingDisk::shared(&faults)).is_err());
 }
 
@@ -332,21 +345,21 @@ async fn unsynced_tail_is_rewritten_at_startup() {
 #[tokio::test]
 async fn failed_preallocation_is_retried() {
     let dir = tempfile::tempdir().unwrap();
-    let faults = DiskFaults::after(i64::MAX);
+    let faults = DiskFaults::none();
     let mut log = store(dir.path(), FailingDisk::shared(&faults));
-    while faults.zeroed() < 2 {
+    while faults.preallocation_count() < 2 {
         tokio::task::yield_now().await;
     }
     // The first append fills a segment and the second uses the prepared one. Preparing the next one then
     // fails.
-    faults.zeros_left.store(0, Ordering::SeqCst);
+    faults.preallocations_left.store(0, Ordering::SeqCst);
     for index in 0..2 {
         log.blocking_append([entry(1, index, 1800)]).await.unwrap();
     }
-    while faults.zeros_refused.load(Ordering::SeqCst) == 0 {
+    while faults.preallocations_refused.load(Ordering::SeqCst) == 0 {
         tokio::task::yield_now().await;
     }
-    faults.zeros_left.store(i64::MAX, Ordering::SeqCst);
+    faults.preallocations_left.store(i64::MAX, Ordering::SeqCst);
     for index in 2..5 {
         log.blocking_append([entry(1, index, 1800)]).await.unwrap();
     }

@@ -9,30 +9,30 @@ use hay_common::ids::ClusterId;
 use hay_common::random::SeededRandom;
 
 use super::{Cluster, eventually, fast_heartbeat};
-use crate::formation::{Formation, FormationId};
+use crate::group_id::{BootstrapRecord, GroupId, RECORD_FILE};
 use crate::memory_network::NetworkFaults;
 use crate::transport::{CallKind, Envelope};
 use crate::{Group, GroupConfig, ProposeError, Rejection};
 
-/// The formation ids of the running members that have a log.
-fn formed(cluster: &Cluster) -> BTreeSet<String> {
+/// The group ids of the running members that have a log.
+fn group_ids(cluster: &Cluster) -> BTreeSet<String> {
     let groups = cluster.running().into_iter().map(|n| cluster.group(n));
-    let with_log = groups.filter(|group| !group.inner.receiver.formation_store.has_no_log());
-    with_log.filter_map(|group| group.status().formation.map(|id| id.to_string())).collect()
+    let with_log = groups.filter(|group| !group.inner.receiver.group_id_store.has_no_log());
+    with_log.filter_map(|group| group.status().group_id.map(|id| id.to_string())).collect()
 }
 
 /// One bootstrap race. Members start in random order, and are killed and restarted midway, some with an empty
 /// directory.
 async fn race(seed: u64) {
     let mut cluster = Cluster::new(3, seed);
-    cluster.change = fast_heartbeat;
+    cluster.adjust_config = fast_heartbeat;
     let random = SeededRandom::shared(seed ^ 0x000f_04ed);
     let below = |n: u32| random.u32() % n;
     cluster.network.set_faults(NetworkFaults {
         delay_max: Duration::from_millis(u64::from(below(40))),
         ..NetworkFaults::default()
     });
-    let mut all_formations = BTreeSet::new();
+    let mut all_group_ids = BTreeSet::new();
     let mut acknowledged = BTreeSet::new();
     // Wipe at most one member, because no group survives the loss of a quorum's data.
     let mut may_wipe = true;
@@ -47,10 +47,10 @@ async fn race(seed: u64) {
             }
             (true, 2) => {
                 let command = format!("{step}");
-                let write = cluster.group(n);
+                let group = cluster.group(n);
                 let written = tokio::time::timeout(
                     Duration::from_millis(100),
-                    write.propose(Bytes::from(command.clone())),
+                    group.propose(Bytes::from(command.clone())),
                 );
                 if written.await.is_ok_and(|written| written.is_ok()) {
                     acknowledged.insert(command);
@@ -58,8 +58,8 @@ async fn race(seed: u64) {
             }
             (true, _) => tokio::time::sleep(Duration::from_millis(u64::from(below(250)))).await,
         }
-        all_formations.extend(formed(&cluster));
-        assert!(formed(&cluster).len() <= 1, "seed {seed}: {:?} at once", formed(&cluster));
+        all_group_ids.extend(group_ids(&cluster));
+        assert!(group_ids(&cluster).len() <= 1, "seed {seed}: {:?} at once", group_ids(&cluster));
     }
     cluster.network.set_faults(NetworkFaults::default());
     for n in 0..3 {
@@ -72,9 +72,9 @@ async fn race(seed: u64) {
     })
     .await;
     cluster.write_among(&[0, 1, 2], "the end").await;
-    all_formations.extend(formed(&cluster));
-    assert_eq!(formed(&cluster).len(), 1, "seed {seed}");
-    // A formation known only to the wiped member may have existed, but all acknowledged writes must be in the
+    all_group_ids.extend(group_ids(&cluster));
+    assert_eq!(group_ids(&cluster).len(), 1, "seed {seed}");
+    // A group known only to the wiped member may have existed, but all acknowledged writes must be in the
     // surviving one.
     if !acknowledged.is_empty() {
         let applied_commands: BTreeSet<String> = cluster.applied_commands(leader).into_iter().collect();
@@ -83,8 +83,8 @@ async fn race(seed: u64) {
             "seed {seed}: {acknowledged:?} of {applied_commands:?}"
         );
     }
-    assert!(all_formations.len() <= 2, "seed {seed}: {all_formations:?}");
-    cluster.end().await;
+    assert!(all_group_ids.len() <= 2, "seed {seed}: {all_group_ids:?}");
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -116,20 +116,20 @@ async fn bootstrap_waits_for_every_peer() {
         (reports_peer(0) && reports_peer(1)).then_some(())
     })
     .await;
-    assert!(formed(&cluster).is_empty());
+    assert!(group_ids(&cluster).is_empty());
     let error = cluster.group(0).propose(Bytes::from_static(b"x")).await.unwrap_err();
     assert!(matches!(error, ProposeError::NotLeader { leader: None, .. }), "{error}");
     cluster.start(2).await;
     cluster.write_among(&[0, 1, 2], "x").await;
     assert!(
-        (0..3).all(|n| cluster.group(n).status().bootstrap_wait.is_none()) || formed(&cluster).len() == 1
+        (0..3).all(|n| cluster.group(n).status().bootstrap_wait.is_none()) || group_ids(&cluster).len() == 1
     );
-    cluster.end().await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_member_rejoins_as_learner_with_new_id() {
-    let mut cluster = Cluster::formed(3, 2).await;
+    let mut cluster = Cluster::bootstrapped(3, 2).await;
     cluster.write_among(&[0, 1, 2], "before").await;
     let leader = cluster.leader().await;
     let lost = (leader + 1) % 3;
@@ -172,16 +172,16 @@ async fn wiped_member_rejoins_as_learner_with_new_id() {
     let third = (0..3).find(|n| *n != leader && *n != lost).unwrap();
     cluster.kill(third).await;
     cluster.write_among(&[leader, lost], "after").await;
-    cluster.end().await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn separate_groups_reject_each_other() {
     // Two independently bootstrapped groups with the same cluster and name. One member is then pointed at the
     // other group.
-    let mut ours = Cluster::formed(3, 3).await;
+    let mut ours = Cluster::bootstrapped(3, 3).await;
     ours.write_among(&[0, 1, 2], "ours").await;
-    let theirs = Cluster::formed(3, 4).await;
+    let theirs = Cluster::bootstrapped(3, 4).await;
     theirs.write_among(&[0, 1, 2], "theirs").await;
     // Members of `theirs` take over all addresses of `ours` except one.
     for n in [1, 2] {
@@ -191,7 +191,7 @@ async fn separate_groups_reject_each_other() {
     let envelope = Envelope {
         cluster: ClusterId::from_random(super::CLUSTER),
         group: "test".to_owned(),
-        formation: ours.group(0).status().formation,
+        group_id: ours.group(0).status().group_id,
         from: ours.group(0).member(),
         to: Some(theirs.group(1).member()),
         body: crate::wire::encode_vote(&openraft::raft::VoteRequest::new(
@@ -201,20 +201,20 @@ async fn separate_groups_reject_each_other() {
         .unwrap(),
     };
     let term = theirs.group(1).status().term;
-    let voted = theirs.group(1).receive(CallKind::Vote, envelope.clone()).await;
-    assert_eq!(voted, Err(Rejection::WrongFormation));
-    let elsewhere = Envelope { to: Some(ours.group(0).member()), ..envelope.clone() };
-    let voted = theirs.group(1).receive(CallKind::Vote, elsewhere).await;
-    assert!(matches!(voted, Err(Rejection::WrongMember { .. })), "{voted:?}");
-    let foreign = Envelope { cluster: ClusterId::from_random(7), ..envelope.clone() };
-    let voted = theirs.group(1).receive(CallKind::Vote, foreign).await;
-    assert!(matches!(voted, Err(Rejection::WrongCluster { .. })), "{voted:?}");
-    let twin = Envelope { from: theirs.group(1).member(), ..envelope.clone() };
-    let voted = theirs.group(1).receive(CallKind::Vote, twin).await;
-    assert!(matches!(voted, Err(Rejection::DuplicateMember(_))), "{voted:?}");
-    let other = Envelope { group: "filer".to_owned(), ..envelope };
-    let voted = theirs.group(1).receive(CallKind::Vote, other).await;
-    assert!(matches!(voted, Err(Rejection::WrongGroup { .. })), "{voted:?}");
+    let reply = theirs.group(1).receive(CallKind::Vote, envelope.clone()).await;
+    assert_eq!(reply, Err(Rejection::WrongGroupId));
+    let wrong_member = Envelope { to: Some(ours.group(0).member()), ..envelope.clone() };
+    let reply = theirs.group(1).receive(CallKind::Vote, wrong_member).await;
+    assert!(matches!(reply, Err(Rejection::WrongMember { .. })), "{reply:?}");
+    let wrong_cluster = Envelope { cluster: ClusterId::from_random(7), ..envelope.clone() };
+    let reply = theirs.group(1).receive(CallKind::Vote, wrong_cluster).await;
+    assert!(matches!(reply, Err(Rejection::WrongCluster { .. })), "{reply:?}");
+    let same_member_id = Envelope { from: theirs.group(1).member(), ..envelope.clone() };
+    let reply = theirs.group(1).receive(CallKind::Vote, same_member_id).await;
+    assert!(matches!(reply, Err(Rejection::DuplicateMember(_))), "{reply:?}");
+    let wrong_group = Envelope { group: "filer".to_owned(), ..envelope };
+    let reply = theirs.group(1).receive(CallKind::Vote, wrong_group).await;
+    assert!(matches!(reply, Err(Rejection::WrongGroup { .. })), "{reply:?}");
     assert_eq!(theirs.group(1).status().term, term, "rejected votes do not change the term");
     eventually("the other group rejects the messages", || {
         let members = ours.group(0).status().members;
@@ -225,8 +225,8 @@ async fn separate_groups_reject_each_other() {
     })
     .await;
     assert!(ours.applied_commands(0) == ["ours"] && theirs.applied_commands(0) == ["theirs"]);
-    ours.end().await;
-    theirs.end().await;
+    ours.stop().await;
+    theirs.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -234,17 +234,17 @@ async fn new_member_joins_neither_of_two_groups() {
     let mut cluster = Cluster::new(3, 5);
     for n in [0, 1] {
         let config = cluster.config(n);
-        cluster.change = |config| GroupConfig { peers: Vec::new(), ..config };
+        cluster.adjust_config = |config| GroupConfig { peers: Vec::new(), ..config };
         drop(config);
         cluster.start(n).await;
         cluster.group(n).propose(Bytes::from(format!("{n}"))).await.unwrap();
     }
-    cluster.change = |config| config;
+    cluster.adjust_config = |config| config;
     cluster.start(2).await;
     let reason = eventually("the status reports it", || cluster.group(2).status().bootstrap_wait).await;
     assert!(reason.contains("different groups"), "{reason}");
-    assert_eq!(formed(&cluster).len(), 2);
-    cluster.end().await;
+    assert_eq!(group_ids(&cluster).len(), 2);
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -268,7 +268,7 @@ async fn standalone_directory_accepts_new_members() {
     .await;
     let is_known = || cluster.group(0).leader_address().as_ref() == Some(&cluster.slots[0].address);
     eventually("the first member's address is recorded", || is_known().then_some(())).await;
-    cluster.end().await;
+    cluster.stop().await;
 }
 
 /// Two members with the same state, like two filers restored from one backup. The first has started a group,
@@ -308,20 +308,20 @@ async fn only_one_restored_member_starts_a_group() {
     assert!(matches!(refused, ProposeError::NotLeader { leader: None, .. }), "{refused}");
     cluster.start(0).await;
     cluster.write_among(&[0], "newer").await;
-    assert_eq!(cluster.group(1).status().formation, None);
+    assert_eq!(cluster.group(1).status().group_id, None);
     // With an empty directory, it can join.
     cluster.wipe(1).await;
     cluster.start(1).await;
     cluster.wait_converged(&[0, 1]).await;
     assert_eq!(cluster.applied_commands(1), ["old", "new", "newer"]);
-    cluster.end().await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recorded_conflict_blocks_start_until_overridden() {
     let mut cluster = two_restored_members(10).await;
     cluster.kill(0).await;
-    // Restart twice, to check that reading the `hindrance` file does not clear it.
+    // Restart twice, to check that reading the recorded conflict does not clear it.
     for _ in 0..2 {
         cluster.kill(1).await;
         cluster.start(1).await;
@@ -333,38 +333,38 @@ async fn recorded_conflict_blocks_start_until_overridden() {
                 .filter(|reason| reason.contains("found another group at m0:1"))
         })
         .await;
-        assert_eq!(cluster.group(1).status().formation, None);
+        assert_eq!(cluster.group(1).status().group_id, None);
     }
     // Follow the message's advice: start once with itself as the only peer, then with the full list.
     cluster.kill(1).await;
-    cluster.change = |config| GroupConfig { peers: vec![config.address.clone()], ..config };
+    cluster.adjust_config = |config| GroupConfig { peers: vec![config.address.clone()], ..config };
     cluster.start(1).await;
     cluster.write_among(&[1], "chosen").await;
     cluster.kill(1).await;
-    cluster.change = |config| config;
+    cluster.adjust_config = |config| config;
     cluster.start(1).await;
     cluster.write_among(&[1], "as before").await;
     cluster.wipe(0).await;
     cluster.start(0).await;
     cluster.wait_converged(&[0, 1]).await;
     assert_eq!(cluster.applied_commands(0), ["old", "chosen", "as before"]);
-    cluster.end().await;
+    cluster.stop().await;
 }
 
-fn promise(cluster: &Cluster, to: usize, id: u128, list: &[&str]) -> Envelope {
+fn promise(cluster: &Cluster, to: usize, id: u128, peer_list: &[&str]) -> Envelope {
     let me = cluster.group(to).member();
     let ids = [me.0, 5, 6, 7];
-    let others = list.iter().filter(|address| **address != cluster.slots[to].address);
+    let others = peer_list.iter().filter(|address| **address != cluster.slots[to].address);
     let members = std::iter::once((me.0, cluster.slots[to].address.clone()))
         .chain(others.zip(&ids[1..]).map(|(address, id)| (*id, (*address).to_owned())));
-    let formation = Formation { id: FormationId(id), members: members.collect() };
+    let bootstrap = BootstrapRecord { id: GroupId(id), members: members.collect() };
     Envelope {
         cluster: ClusterId::from_random(super::CLUSTER),
         group: "test".to_owned(),
-        formation: None,
+        group_id: None,
         from: hay_common::ids::MemberId(5),
         to: Some(me),
-        body: crate::wire::encode(&formation).unwrap(),
+        body: crate::wire::encode(&bootstrap).unwrap(),
     }
 }
 
@@ -377,11 +377,11 @@ async fn promise_requires_identical_peer_list() {
         let refused = cluster.group(2).receive(CallKind::Promise, promise(&cluster, 2, 1, other)).await;
         assert!(matches!(&refused, Err(Rejection::PeerListMismatch { .. })), "{other:?}: {refused:?}");
     }
-    assert_eq!(cluster.group(2).status().formation, None);
+    assert_eq!(cluster.group(2).status().group_id, None);
     let own = promise(&cluster, 2, 2, &["m0:1", "m1:1", "m2:1"]);
     cluster.group(2).receive(CallKind::Promise, own).await.unwrap();
-    assert_eq!(cluster.group(2).status().formation, Some(FormationId(2)));
-    cluster.end().await;
+    assert_eq!(cluster.group(2).status().group_id, Some(GroupId(2)));
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -389,7 +389,7 @@ async fn cancelled_promise_is_written_before_the_next() {
     let mut cluster = Cluster::new(3, 8);
     cluster.start(2).await;
     let disk = cluster.slots[2].disk.clone();
-    disk.hold("formation");
+    disk.block_paths_containing(RECORD_FILE);
     let list = ["m0:1", "m1:1", "m2:1"];
     let request = |id| {
         let (group, envelope) = (cluster.group(2), promise(&cluster, 2, id, &list));
@@ -402,45 +402,45 @@ async fn cancelled_promise_is_written_before_the_next() {
     let second = request(2);
     // Allow enough time for a second, concurrent write to start.
     tokio::time::sleep(Duration::from_millis(200)).await;
-    let written = disk.blocked_count();
-    disk.release();
-    assert_eq!(written, 1);
+    let blocked_writes = disk.blocked_count();
+    disk.unblock();
+    assert_eq!(blocked_writes, 1);
     second.await.unwrap().unwrap();
-    assert_eq!(cluster.group(2).status().formation, Some(FormationId(2)));
+    assert_eq!(cluster.group(2).status().group_id, Some(GroupId(2)));
     cluster.kill(2).await;
     cluster.start(2).await;
-    assert_eq!(cluster.group(2).status().formation, Some(FormationId(2)));
-    cluster.end().await;
+    assert_eq!(cluster.group(2).status().group_id, Some(GroupId(2)));
+    cluster.stop().await;
 }
 
 mod decisions {
     use std::collections::BTreeMap;
 
     use crate::bootstrap::decide::{Conflict, LocalState, Step, decide, find_conflict};
-    use crate::formation::{FormationId, PeerState};
+    use crate::group_id::{GroupId, PeerState};
 
     fn me(member: u64) -> LocalState {
         LocalState { member, address: "a:1".to_owned(), voted: false }
     }
 
-    fn new(member: u64) -> Option<PeerState> {
+    fn new_peer(member: u64) -> Option<PeerState> {
         let members = BTreeMap::new();
         Some(PeerState {
             member,
             address: String::new(),
-            initialised: false,
+            has_log: false,
             voted: false,
-            formation: None,
+            group_id: None,
             leader: None,
             members,
             state_version: 1,
         })
     }
 
-    fn old(member: u64, formation: u128, members: &[u64]) -> Option<PeerState> {
+    fn peer_in_group(member: u64, group_id: u128, members: &[u64]) -> Option<PeerState> {
         let members = members.iter().map(|id| (*id, format!("{id}:1"))).collect();
-        let formation = Some(FormationId(formation));
-        new(member).map(|new| PeerState { initialised: true, formation, members, ..new })
+        let group_id = Some(GroupId(group_id));
+        new_peer(member).map(|peer| PeerState { has_log: true, group_id, members, ..peer })
     }
 
     fn peers(replies: [Option<PeerState>; 2]) -> BTreeMap<String, Option<PeerState>> {
@@ -449,64 +449,76 @@ mod decisions {
 
     #[test]
     fn lowest_id_bootstraps_when_all_peers_are_new() {
-        let Step::Form(members) = decide(&me(1), true, &peers([new(2), new(3)])) else { panic!() };
+        let Step::Bootstrap(members) = decide(&me(1), true, &peers([new_peer(2), new_peer(3)])) else {
+            panic!()
+        };
         assert_eq!(members.into_keys().collect::<Vec<_>>(), [1, 2, 3]);
-        for (me_id, replies) in
-            [(2, [new(1), new(3)]), (1, [new(2), None]), (1, [None, None]), (1, [new(1), new(2)])]
-        {
+        for (me_id, replies) in [
+            (2, [new_peer(1), new_peer(3)]),
+            (1, [new_peer(2), None]),
+            (1, [None, None]),
+            (1, [new_peer(1), new_peer(2)]),
+        ] {
             assert!(matches!(decide(&me(me_id), true, &peers(replies)), Step::Wait(_)));
         }
-        assert!(matches!(decide(&me(1), false, &peers([new(2), new(3)])), Step::Wait(_)));
+        assert!(matches!(decide(&me(1), false, &peers([new_peer(2), new_peer(3)])), Step::Wait(_)));
     }
 
     #[test]
     fn restored_member_with_lowest_address_has_priority() {
-        let restored = || old(1, 0, &[1]).map(|old| PeerState { formation: None, ..old });
+        let restored = || peer_in_group(1, 0, &[1]).map(|peer| PeerState { group_id: None, ..peer });
         let conflict = |address, replies| find_conflict(address, &peers(replies), true);
         for (address, replies) in [
             ("a:1", [None, None]),
-            ("d:1", [None, new(2)]),
+            ("d:1", [None, new_peer(2)]),
             ("a:1", [restored(), restored()]),
-            ("b:1", [new(2), restored()]),
+            ("b:1", [new_peer(2), restored()]),
         ] {
             assert_eq!(conflict(address, replies.clone()), None, "{address}: {replies:?}");
         }
         for (address, replies) in [("d:1", [None, restored()]), ("b:2", [restored(), restored()])] {
-            let earlier = conflict(address, replies.clone());
+            let found_conflict = conflict(address, replies.clone());
             assert!(
-                matches!(earlier, Some(Conflict::PeerHasPriority(_))),
-                "{address}: {replies:?}: {earlier:?}"
+                matches!(found_conflict, Some(Conflict::PeerHasPriority(_))),
+                "{address}: {replies:?}: {found_conflict:?}"
             );
         }
         // The other member may have polled before this one started.
-        let first = |replies| find_conflict("a:1", &peers(replies), false);
-        assert_eq!(first([None, new(2)]), None);
-        let asking = first([None, restored()]);
+        let first_poll = |replies| find_conflict("a:1", &peers(replies), false);
+        assert_eq!(first_poll([None, new_peer(2)]), None);
+        let found = first_poll([None, restored()]);
         assert!(
-            matches!(&asking, Some(Conflict::PeerMayBePolling(reason)) if reason.starts_with("c:1")),
-            "{asking:?}"
+            matches!(&found, Some(Conflict::PeerMayBePolling(reason)) if reason.starts_with("c:1")),
+            "{found:?}"
         );
-        let existing = conflict("d:1", [restored(), old(1, 9, &[1])]);
+        let existing = conflict("d:1", [restored(), peer_in_group(1, 9, &[1])]);
         assert_eq!(existing, Some(Conflict::GroupExists("c:1".to_owned())));
     }
 
     #[test]
     fn member_that_voted_does_not_initiate() {
-        let voted = |member| new(member).map(|new| PeerState { voted: true, ..new });
+        let voted = |member| new_peer(member).map(|peer| PeerState { voted: true, ..peer });
         let step = decide(&me(3), true, &peers([voted(1), voted(2)]));
-        assert!(matches!(step, Step::Form(members) if members.len() == 3));
-        let old = LocalState { voted: true, ..me(1) };
-        assert!(matches!(decide(&old, true, &peers([new(2), new(3)])), Step::Wait(_)));
+        assert!(matches!(step, Step::Bootstrap(members) if members.len() == 3));
+        let me_after_voting = LocalState { voted: true, ..me(1) };
+        assert!(matches!(decide(&me_after_voting, true, &peers([new_peer(2), new_peer(3)])), Step::Wait(_)));
     }
 
     #[test]
     fn existing_group_is_joined_despite_unreachable_peers() {
-        let formation = FormationId(9);
-        assert_eq!(decide(&me(1), true, &peers([old(2, 9, &[1, 2, 3]), None])), Step::Enter(formation));
-        let Step::Join(found, _) = decide(&me(1), true, &peers([old(2, 9, &[2, 3]), new(3)])) else {
+        let group_id = GroupId(9);
+        assert_eq!(
+            decide(&me(1), true, &peers([peer_in_group(2, 9, &[1, 2, 3]), None])),
+            Step::AwaitLeader(group_id)
+        );
+        let Step::Join(found, _) = decide(&me(1), true, &peers([peer_in_group(2, 9, &[2, 3]), new_peer(3)]))
+        else {
             panic!()
         };
-        assert_eq!(found, formation);
-        assert!(matches!(decide(&me(1), true, &peers([old(2, 9, &[1]), old(3, 8, &[1])])), Step::Wait(_)));
+        assert_eq!(found, group_id);
+        assert!(matches!(
+            decide(&me(1), true, &peers([peer_in_group(2, 9, &[1]), peer_in_group(3, 8, &[1])])),
+            Step::Wait(_)
+        ));
     }
 }

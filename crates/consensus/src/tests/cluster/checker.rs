@@ -22,9 +22,9 @@ pub(super) enum OperationKind {
 
 /// Returns the first violation as an error.
 pub(super) fn check(log: &[String], history: &[Operation]) -> Result<(), String> {
-    let mut at = std::collections::HashMap::new();
+    let mut index_of = std::collections::HashMap::new();
     for (index, command) in log.iter().enumerate() {
-        if let Some(before) = at.insert(command, index) {
+        if let Some(before) = index_of.insert(command, index) {
             return Err(format!("{command} was applied twice, at {before} and {index}"));
         }
     }
@@ -33,7 +33,7 @@ pub(super) fn check(log: &[String], history: &[Operation]) -> Result<(), String>
     let mut events = Vec::new();
     for operation in history {
         let (lowest, highest) = match &operation.kind {
-            OperationKind::Append(command, acked_index) => match (at.get(command), acked_index) {
+            OperationKind::Append(command, acked_index) => match (index_of.get(command), acked_index) {
                 (Some(index), Some(acked_index)) if index != acked_index => {
                     return Err(format!("{command} is at {index}, but its client received {acked_index}"));
                 }
@@ -42,7 +42,7 @@ pub(super) fn check(log: &[String], history: &[Operation]) -> Result<(), String>
                 // After an append at index i, the log has length i + 1.
                 (Some(index), _) => (index + 1, index + 1),
             },
-            OperationKind::Refused(command) => match at.get(command) {
+            OperationKind::Refused(command) => match index_of.get(command) {
                 Some(index) => return Err(format!("{command} was refused, and is at {index}")),
                 None => continue,
             },
@@ -53,11 +53,11 @@ pub(super) fn check(log: &[String], history: &[Operation]) -> Result<(), String>
         };
         events.push((operation, lowest, highest));
     }
-    for (a, _, after_a) in &events {
+    for (a, _, length_after_a) in &events {
         let Some(ended) = a.ended else { continue };
-        for (b, before_b, _) in &events {
-            let strictly = matches!(b.kind, OperationKind::Append(..)) as usize;
-            if ended < b.started && *before_b < after_a + strictly {
+        for (b, length_at_b, _) in &events {
+            let added_by_b = matches!(b.kind, OperationKind::Append(..)) as usize;
+            if ended < b.started && *length_at_b < length_after_a + added_by_b {
                 return Err(format!("{b:?} came after {a:?} and does not see it"));
             }
         }
@@ -102,15 +102,15 @@ mod tests {
         assert!(check(&log(), &lost).is_err());
         let twice = ["a", "b", "a"].map(str::to_owned);
         assert!(check(&twice, &[]).is_err());
-        let back = [read(2, 0, 1), read(1, 2, 3)];
-        assert!(check(&log(), &back).is_err());
-        let order = [append("b", Some(1), 0, Some(1)), append("a", Some(0), 2, Some(3))];
-        assert!(check(&log(), &order).is_err());
-        let future = [read(3, 0, 1), append("c", Some(2), 2, Some(3))];
-        assert!(check(&log(), &future).is_err());
+        let shrinking_reads = [read(2, 0, 1), read(1, 2, 3)];
+        assert!(check(&log(), &shrinking_reads).is_err());
+        let reordered = [append("b", Some(1), 0, Some(1)), append("a", Some(0), 2, Some(3))];
+        assert!(check(&log(), &reordered).is_err());
+        let read_before_write = [read(3, 0, 1), append("c", Some(2), 2, Some(3))];
+        assert!(check(&log(), &read_before_write).is_err());
         let refused = Operation { started: 0, ended: Some(1), kind: OperationKind::Refused("a".to_owned()) };
         assert!(check(&log(), &[refused]).is_err());
-        let acked_index = [append("a", Some(1), 0, Some(1))];
-        assert!(check(&log(), &acked_index).is_err());
+        let wrong_index = [append("a", Some(1), 0, Some(1))];
+        assert!(check(&log(), &wrong_index).is_err());
     }
 }

@@ -11,7 +11,7 @@ use crate::{GroupConfig, ProposeError, ReadError};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_keeps_acknowledged_writes() {
-    let mut cluster = Cluster::formed(3, 1).await;
+    let mut cluster = Cluster::bootstrapped(3, 1).await;
     let all = [0, 1, 2];
     let mut expected = Vec::new();
     for round in 0..4 {
@@ -33,35 +33,35 @@ async fn failover_keeps_acknowledged_writes() {
     let mut applied_commands = cluster.applied_commands(0);
     applied_commands.dedup();
     assert_eq!(applied_commands, expected);
-    cluster.end().await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_reports_leader_address() {
-    let cluster = Cluster::formed(3, 2).await;
+    let cluster = Cluster::bootstrapped(3, 2).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
     let address = cluster.slots[leader].address.clone();
     eventually("the follower knows the leader", || cluster.group(follower).leader()).await;
     let error = cluster.group(follower).propose(Bytes::from_static(b"x")).await.unwrap_err();
-    let ProposeError::NotLeader { leader: Some(named), .. } = &error else { panic!("{error}") };
-    assert_eq!((named.member, &named.address), (cluster.group(leader).member(), &address));
+    let ProposeError::NotLeader { leader: Some(hint), .. } = &error else { panic!("{error}") };
+    assert_eq!((hint.member, &hint.address), (cluster.group(leader).member(), &address));
     let error = cluster.group(follower).read_barrier().await.unwrap_err();
     assert!(
-        matches!(&error, ReadError::NotLeader { leader: Some(named), .. } if named.address == address),
+        matches!(&error, ReadError::NotLeader { leader: Some(hint), .. } if hint.address == address),
         "{error}"
     );
     assert_eq!(cluster.group(follower).leader_address(), Some(address));
     let status = cluster.group(leader).status();
     assert_eq!(status.members.len(), 3);
     assert!(status.members.iter().all(|m| m.voter));
-    cluster.end().await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitioned_leader_serves_no_writes_or_reads() {
     for seed in 0..3 {
-        let cluster = Cluster::formed(3, seed).await;
+        let cluster = Cluster::bootstrapped(3, seed).await;
         let all = [0, 1, 2];
         cluster.write_among(&all, "before").await;
         let old = cluster.leader().await;
@@ -73,8 +73,8 @@ async fn partitioned_leader_serves_no_writes_or_reads() {
         let read = tokio::spawn(async move { read.read_barrier().await });
         cluster.write_among(&others, "majority").await;
         // The old leader must not serve a stale read.
-        let late = cluster.group(old).read_barrier().await;
-        assert!(late.is_err(), "seed {seed}: a read without a majority");
+        let stale_read = cluster.group(old).read_barrier().await;
+        assert!(stale_read.is_err(), "seed {seed}: a read without a majority");
         eventually("the old leader stops leading", || {
             cluster.group(old).leading().borrow().is_none().then_some(())
         })
@@ -88,13 +88,13 @@ async fn partitioned_leader_serves_no_writes_or_reads() {
         cluster.write_among(&all, "after").await;
         cluster.wait_converged(&all).await;
         assert_eq!(cluster.applied_commands(old), ["before", "majority", "after"], "seed {seed}");
-        cluster.end().await;
+        cluster.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_restart_keeps_all_writes() {
-    let mut cluster = Cluster::formed(3, 4).await;
+    let mut cluster = Cluster::bootstrapped(3, 4).await;
     for round in 0..3 {
         for n in 0..20 {
             cluster.write_among(&[0, 1, 2], &format!("{round}.{n}")).await;
@@ -108,12 +108,12 @@ async fn full_restart_keeps_all_writes() {
         }
         assert_eq!(cluster.read_among(&[0, 1, 2]).await, acknowledged);
     }
-    cluster.end().await;
+    cluster.stop().await;
 }
 
 /// A group of three in which every member has applied ten commands.
 async fn cluster_with_ten_commands(seed: u64) -> Cluster {
-    let cluster = Cluster::formed(3, seed).await;
+    let cluster = Cluster::bootstrapped(3, seed).await;
     for n in 0..10 {
         cluster.write_among(&[0, 1, 2], &format!("{n}")).await;
     }
@@ -146,7 +146,7 @@ async fn restarted_leader_does_not_resume_its_term() {
         cluster.start(n).await;
     }
     assert_all_commands_replicated(&cluster).await;
-    cluster.end().await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -159,13 +159,13 @@ async fn follower_refetches_lost_entries() {
     cluster.start(follower).await;
     assert_all_commands_replicated(&cluster).await;
     assert_eq!(cluster.group(leader).status().stopped, None, "the leader keeps running");
-    cluster.end().await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_is_alone_until_another_joins() {
     let mut cluster = Cluster::new(1, 8);
-    cluster.change = |config| GroupConfig { durability: Durability::Async, ..config };
+    cluster.adjust_config = |config| GroupConfig { durability: Durability::Async, ..config };
     let is_alone = |cluster: &Cluster, n| cluster.group(n).inner.log.shared.is_alone.load(Ordering::Relaxed);
     cluster.start(0).await;
     assert!(is_alone(&cluster, 0));
@@ -178,12 +178,12 @@ async fn member_is_alone_until_another_joins() {
     cluster.kill(0).await;
     cluster.start(0).await;
     assert!(!is_alone(&cluster, 0), "the only voter has a learner");
-    cluster.end().await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_reads_share_confirmations() {
-    let cluster = Cluster::formed(3, 5).await;
+    let cluster = Cluster::bootstrapped(3, 5).await;
     let leader = cluster.group(cluster.leader().await);
     let reads = (0..200).map(|_| {
         let leader = leader.clone();
@@ -195,5 +195,5 @@ async fn waiting_reads_share_confirmations() {
     // Sharing is not otherwise observable from outside, and latency is not asserted.
     let done = tokio::time::timeout(Duration::from_secs(20), leader.read_barrier()).await;
     done.unwrap().unwrap();
-    cluster.end().await;
+    cluster.stop().await;
 }

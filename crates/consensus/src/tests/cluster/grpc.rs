@@ -114,9 +114,9 @@ async fn bootstrap_failover_and_snapshots_work_over_grpc() {
     }
     // One entry with a command of the maximum size.
     write(&servers, Bytes::from(vec![7; crate::limits::COMMAND_BYTES_MAX])).await;
-    let first = leader(&servers).await;
-    first.read_barrier().await.unwrap();
-    let dead = servers.iter().position(|s| s.group.member() == first.member()).unwrap();
+    let first_leader = leader(&servers).await;
+    first_leader.read_barrier().await.unwrap();
+    let dead = servers.iter().position(|s| s.group.member() == first_leader.member()).unwrap();
     let dead = servers.remove(dead).stop().await;
     for n in 0..10u8 {
         write(&servers, Bytes::from(vec![n; MIB / 2])).await;
@@ -144,10 +144,11 @@ async fn bootstrap_failover_and_snapshots_work_over_grpc() {
         }
     };
     let n = addresses.iter().position(|address| *address == dead).unwrap();
-    let back = serve(&dir, n, listener, &addresses).await;
-    eventually("the member has all commands", || (back.journal.commands() == expected).then_some(())).await;
-    assert!(back.group.status().snapshot.is_some());
-    for server in servers.into_iter().chain([back]) {
+    let restarted = serve(&dir, n, listener, &addresses).await;
+    eventually("the member has all commands", || (restarted.journal.commands() == expected).then_some(()))
+        .await;
+    assert!(restarted.group.status().snapshot.is_some());
+    for server in servers.into_iter().chain([restarted]) {
         server.stop().await;
     }
 }
@@ -161,7 +162,7 @@ async fn other_roles_and_clusters_are_rejected() {
     let envelope = |cluster| Envelope {
         cluster,
         group: "master".to_owned(),
-        formation: None,
+        group_id: None,
         from: MemberId(5),
         to: None,
         body: Bytes::new(),
@@ -170,18 +171,18 @@ async fn other_roles_and_clusters_are_rejected() {
         let transport = GrpcTransport::shared(credentials(&key, role, &clock));
         transport.call(&server.address, CallKind::Describe, envelope, Duration::from_secs(5))
     };
-    let ours = key(1).cluster();
-    request(key(1), Role::Master, envelope(ours)).await.unwrap();
-    for (key, role, named) in [
-        (key(1), Role::Filer, ours),
-        (key(1), Role::Gateway, ours),
-        (key(2), Role::Master, ours),
+    let own_cluster = key(1).cluster();
+    request(key(1), Role::Master, envelope(own_cluster)).await.unwrap();
+    for (key, role, cluster_id) in [
+        (key(1), Role::Filer, own_cluster),
+        (key(1), Role::Gateway, own_cluster),
+        (key(2), Role::Master, own_cluster),
         (key(1), Role::Master, ClusterId::from_random(9)),
     ] {
-        let error = request(key, role, envelope(named)).await.unwrap_err();
+        let error = request(key, role, envelope(cluster_id)).await.unwrap_err();
         assert!(matches!(error, TransportError::Refused(_)), "{role:?}: {error}");
     }
-    let unknown = Envelope { group: "filer".to_owned(), ..envelope(ours) };
+    let unknown = Envelope { group: "filer".to_owned(), ..envelope(own_cluster) };
     let error = request(key(1), Role::Filer, unknown).await.unwrap_err();
     assert!(matches!(error, TransportError::Unreachable(_)), "{error}");
     server.stop().await;

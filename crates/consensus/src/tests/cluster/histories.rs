@@ -34,7 +34,7 @@ impl SharedState {
         *self.members.lock() = cluster.slots.iter().map(member).collect();
     }
 
-    fn any(&self, random: &dyn Random) -> Option<(Group, Journal)> {
+    fn random_member(&self, random: &dyn Random) -> Option<(Group, Journal)> {
         let members = self.members.lock();
         members[random.u32() as usize % members.len()].clone()
     }
@@ -46,7 +46,7 @@ async fn client(shared: Arc<SharedState>, name: u32, seed: u64) {
         if shared.stopping.load(Ordering::SeqCst) {
             return;
         }
-        let Some((group, journal)) = shared.any(random.as_ref()) else { continue };
+        let Some((group, journal)) = shared.random_member(random.as_ref()) else { continue };
         let started = shared.now();
         let operation = if random.u32().is_multiple_of(2) {
             let command = format!("{name}.{n}");
@@ -117,7 +117,7 @@ impl Cluster {
 
 async fn run(seed: u64, faults: usize) -> usize {
     let mut cluster = Cluster::new(3, seed);
-    cluster.change = fast_heartbeat;
+    cluster.adjust_config = fast_heartbeat;
     for n in 0..3 {
         cluster.start(n).await;
     }
@@ -146,16 +146,16 @@ async fn run(seed: u64, faults: usize) -> usize {
     log.truncate(log.iter().position(|command| command == "the end").unwrap());
     let history = shared.history.lock().clone();
     check(&log, &history).unwrap_or_else(|reason| panic!("seed {seed}: {reason}"));
-    cluster.end().await;
+    cluster.stop().await;
     history.iter().filter(|operation| operation.ended.is_some()).count()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn histories_under_faults_are_linearizable() {
     let rounds = std::env::var("HAY_RAFT_HISTORIES").ok().and_then(|n| n.parse().ok()).unwrap_or(6);
-    let mut operation = 0;
+    let mut completed = 0;
     for seed in 0..rounds {
-        operation += run(seed, 15).await;
+        completed += run(seed, 15).await;
     }
-    assert!(operation > 20 * rounds as usize, "only {operation} operations completed");
+    assert!(completed > 20 * rounds as usize, "only {completed} operations completed");
 }

@@ -7,7 +7,7 @@ use crate::MembersError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_added_promoted_and_removed_online() {
-    let mut cluster = Cluster::formed(1, 1).await;
+    let mut cluster = Cluster::bootstrapped(1, 1).await;
     cluster.write_among(&[0], "one").await;
     for _ in 0..2 {
         let n = cluster.add_slot();
@@ -39,12 +39,12 @@ async fn members_are_added_promoted_and_removed_online() {
     cluster.wait_converged(&[1, 2]).await;
     assert_eq!(cluster.applied_commands(1), ["one", "with 1", "with 2", "without"]);
     assert_eq!(cluster.group(cluster.leader_among(&[1, 2]).await).status().members.len(), 2);
-    cluster.end().await;
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsafe_membership_changes_are_rejected() {
-    let mut cluster = Cluster::formed(3, 2).await;
+    let mut cluster = Cluster::bootstrapped(3, 2).await;
     let leader = cluster.leader().await;
     let others: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
     let group = cluster.group(leader);
@@ -65,12 +65,12 @@ async fn unsafe_membership_changes_are_rejected() {
     let refused = remove_without_quorum(&cluster, leader, live_member).await;
     assert!(matches!(refused, MembersError::NoQuorum { voters: 2, reachable: 1 }), "{refused}");
     cluster.write_among(&[leader, others[1]], "still").await;
-    cluster.end().await;
+    cluster.stop().await;
 
-    let alone = Cluster::formed(1, 3).await;
+    let alone = Cluster::bootstrapped(1, 3).await;
     let id = alone.group(0).member();
     assert_eq!(alone.group(0).remove_member(id).await, Err(MembersError::LastVoter(id)));
-    alone.end().await;
+    alone.stop().await;
 }
 
 /// Tries to remove `live_member`. A dead member counts as reachable for a short time, so its contact is
@@ -89,7 +89,7 @@ async fn remove_without_quorum(cluster: &Cluster, leader: usize, live_member: Me
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_learners_do_not_accumulate() {
-    let mut cluster = Cluster::formed(1, 4).await;
+    let mut cluster = Cluster::bootstrapped(1, 4).await;
     let n = cluster.add_slot();
     cluster.peers.push(cluster.slots[n].address.clone());
     cluster.write_among(&[0], "x").await;
@@ -100,5 +100,5 @@ async fn replaced_learners_do_not_accumulate() {
         cluster.wipe(n).await;
     }
     assert_eq!(cluster.group(0).status().members.len(), 2);
-    cluster.end().await;
+    cluster.stop().await;
 }

@@ -40,13 +40,13 @@ pub(super) struct Slot {
     /// The disk of the current or most recent run.
     pub(super) disk: Arc<DiskFaults>,
     /// On the next start, the disk blocks changes to files whose path contains this string.
-    pub(super) hold: Option<&'static str>,
+    pub(super) blocked_path_fragment: Option<&'static str>,
 }
 
 impl Slot {
-    fn at(address: &str) -> Self {
-        let (disk, journal) = (DiskFaults::after(i64::MAX), Journal::default());
-        Self { address: address.to_owned(), group: None, journal, disk, hold: None }
+    fn new(address: &str) -> Self {
+        let (disk, journal) = (DiskFaults::none(), Journal::default());
+        Self { address: address.to_owned(), group: None, journal, disk, blocked_path_fragment: None }
     }
 }
 
@@ -57,7 +57,8 @@ pub(super) struct Cluster {
     pub(super) random: SharedRandom,
     pub(super) slots: Vec<Slot>,
     pub(super) peers: Vec<String>,
-    pub(super) change: fn(GroupConfig) -> GroupConfig,
+    /// Applied to each member's configuration when it starts.
+    pub(super) adjust_config: fn(GroupConfig) -> GroupConfig,
 }
 
 /// A temporary directory in memory, if there is enough space. These tests are about messages, so syncs should
@@ -88,7 +89,7 @@ impl Cluster {
     /// requested explicitly: openraft only starts one when an entry arrives, and skips it if another is in
     /// progress.
     pub(super) async fn purge(&self, members: &[usize], index: u64) {
-        let all = async {
+        let all_purged = async {
             while !members.iter().all(|n| self.has_purged(*n, index)) {
                 for n in members {
                     clear_contacts(&self.group(*n));
@@ -97,7 +98,7 @@ impl Cluster {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(TIMEOUT, all).await.expect("the log is never purged");
+        tokio::time::timeout(TIMEOUT, all_purged).await.expect("the log is never purged");
     }
 
     /// Creates slots for `count` members without starting them.
@@ -107,15 +108,15 @@ impl Cluster {
         Self {
             dir: fast_dir(),
             network: MemoryNetwork::new(random.clone()),
-            slots: peers.iter().map(|address| Slot::at(address)).collect(),
+            slots: peers.iter().map(|address| Slot::new(address)).collect(),
             random,
             peers,
-            change: |config| config,
+            adjust_config: |config| config,
         }
     }
 
     /// Starts a group of `count` members and waits for a leader.
-    pub(super) async fn formed(count: usize, seed: u64) -> Self {
+    pub(super) async fn bootstrapped(count: usize, seed: u64) -> Self {
         let mut cluster = Self::new(count, seed);
         for n in 0..count {
             cluster.start(n).await;
@@ -127,7 +128,7 @@ impl Cluster {
     /// Adds a slot that is not in the peer list.
     pub(super) fn add_slot(&mut self) -> usize {
         let address = format!("m{}:1", self.slots.len());
-        self.slots.push(Slot::at(&address));
+        self.slots.push(Slot::new(&address));
         self.slots.len() - 1
     }
 
@@ -135,16 +136,16 @@ impl Cluster {
         let cluster = ClusterId::from_random(CLUSTER);
         let dir = self.dir.path().join(n.to_string());
         let config = GroupConfig::member_of("test", dir, cluster, &self.slots[n].address, &self.peers);
-        (self.change)(GroupConfig { segment_bytes: 16 << 10, ..config }).with_slot(n)
+        (self.adjust_config)(GroupConfig { segment_bytes: 16 << 10, ..config }).with_slot(n)
     }
 
     pub(super) async fn try_start(&mut self, n: usize) -> Result<(), StartError> {
         let config = self.config(n);
         let address = self.slots[n].address.clone();
-        let transport = self.network.from(&address);
-        let disk = DiskFaults::after(i64::MAX);
-        if let Some(part) = self.slots[n].hold {
-            disk.hold(part);
+        let transport = self.network.transport_for(&address);
+        let disk = DiskFaults::none();
+        if let Some(fragment) = self.slots[n].blocked_path_fragment {
+            disk.block_paths_containing(fragment);
         }
         self.slots[n].disk = disk.clone();
         let deps = GroupDeps {
@@ -211,8 +212,8 @@ impl Cluster {
 
     pub(super) async fn leader_among(&self, among: &[usize]) -> usize {
         eventually("a leader", || {
-            let leads = |n: &usize| self.group(*n).leading().borrow().is_some();
-            let mut leaders: Vec<usize> = among.iter().copied().filter(leads).collect();
+            let is_leader = |n: &usize| self.group(*n).leading().borrow().is_some();
+            let mut leaders: Vec<usize> = among.iter().copied().filter(is_leader).collect();
             leaders.sort_by_key(|n| self.group(*n).status().term);
             leaders.pop()
         })
@@ -258,7 +259,7 @@ impl Cluster {
         .await;
     }
 
-    pub(super) async fn end(mut self) {
+    pub(super) async fn stop(mut self) {
         for n in 0..self.slots.len() {
             self.kill(n).await;
         }

@@ -108,15 +108,15 @@ impl Links {
     /// Crashes a machine that lost power. Messages already sent are delivered, but peers are not notified
     /// that its connections closed.
     pub fn crash_silently(&mut self, sim: &mut Sim<'_>, world: &World, index: MachineIndex) {
-        let own = name(world, index);
+        let own_name = name(world, index);
         let all = world.machines().map(|machine| machine.name.as_str()).chain([world.checker.name.as_str()]);
-        let is_passable = |(other, _): &(usize, &str)| {
+        let delivers_messages = |(other, _): &(usize, &str)| {
             self.between(index, *other)
                 .is_none_or(|link| matches!(self.faults.get(&link), Some((LinkFault::Slow(_), _))))
         };
-        let others = all.enumerate().filter(|(other, _)| *other != index).filter(is_passable);
+        let others = all.enumerate().filter(|(other, _)| *other != index).filter(delivers_messages);
         let others: BTreeSet<String> = others.map(|(_, name)| name.to_owned()).collect();
-        let own_ip = sim.lookup(own);
+        let own_ip = sim.lookup(own_name);
         let peer_ips: BTreeSet<_> = others.iter().map(|other| sim.lookup(other.as_str())).collect();
         let is_held = |(a, b): (IpAddr, IpAddr)| {
             (a == own_ip && peer_ips.contains(&b)) || (b == own_ip && peer_ips.contains(&a))
@@ -126,8 +126,8 @@ impl Links {
             let held = links.filter(|link| is_held(link.pair()));
             sent.extend(held.map(|link| (link.pair(), link.count())));
         });
-        others.iter().for_each(|other| sim.hold(own, other.as_str()));
-        sim.crash(own);
+        others.iter().for_each(|other| sim.hold(own_name, other.as_str()));
+        sim.crash(own_name);
         let sent: BTreeMap<_, _> = sent.into_iter().collect();
         sim.links(|links| {
             for link in links.filter(|link| is_held(link.pair())) {
@@ -141,18 +141,18 @@ impl Links {
     /// Releases the links of a machine that has power again. Peers of its previous process now see their
     /// connections reset.
     pub fn end_silence(&mut self, sim: &mut Sim<'_>, world: &World, index: MachineIndex) {
-        let own = name(world, index);
+        let own_name = name(world, index);
         for other in self.silent.remove(&index).unwrap_or_default() {
-            let at = world.machines().position(|machine| machine.name == other);
-            let others = at.and_then(|at| self.silent.get_mut(&at));
+            let other_index = world.machines().position(|machine| machine.name == other);
+            let links_held_by_other = other_index.and_then(|other_index| self.silent.get_mut(&other_index));
             // If the peer is silent too, it must release the link later. It may not be holding the link yet,
             // if it went silent while the link was faulty.
-            let is_silent = others.map(|held| held.insert(own.to_owned())).is_some();
-            let is_faulty = at
-                .and_then(|at| self.between(index, at))
+            let is_silent = links_held_by_other.map(|held| held.insert(own_name.to_owned())).is_some();
+            let is_faulty = other_index
+                .and_then(|other_index| self.between(index, other_index))
                 .is_some_and(|link| !matches!(self.faults.get(&link), Some((LinkFault::Slow(_), _))));
             if !is_silent && !is_faulty {
-                sim.release(own, other.as_str());
+                sim.release(own_name, other.as_str());
             }
         }
     }

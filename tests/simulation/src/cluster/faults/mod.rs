@@ -1,4 +1,5 @@
-//! The fault schedule, derived from the seed. The fault model is in the crate documentation.
+//! The fault schedule, derived from the seed. The fault model is in the crate documentation. A "disk write"
+//! here is any operation that modifies the disk, including a sync or a rename.
 
 mod links;
 mod profile;
@@ -29,7 +30,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 const FINAL_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delay between the end of all faults and the graceful shutdown of one process.
 const FINAL_STOP_DELAY: Duration = Duration::from_secs(3);
-/// A process that is scheduled to crash during a disk change, but makes none, is killed after this time.
+/// A process that is scheduled to crash during a disk write, but makes none, is killed after this time.
 const CRASH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A scheduled crash.
@@ -49,10 +50,10 @@ struct ScheduledCrash {
 pub struct Counts {
     /// Processes that were killed or lost power.
     pub kills: usize,
-    /// The subset of `kills` that happened during a disk change.
-    pub torn: usize,
+    /// The subset of `kills` that happened during a disk write.
+    pub kills_during_write: usize,
     /// Link faults, and machines partitioned from the masters.
-    pub cuts: usize,
+    pub network_faults: usize,
     /// Disks that were lost.
     pub wiped: usize,
     /// Disks that were temporarily full.
@@ -65,12 +66,14 @@ pub struct Counts {
 pub struct Faults {
     rng: StdRng,
     profile: FaultProfile,
-    next: Duration,
+    next_fault_at: Duration,
     links: Links,
     crashes: BTreeMap<MachineIndex, ScheduledCrash>,
+    /// Machines that are down, and when each restarts.
     down: BTreeMap<MachineIndex, Duration>,
     /// Processes that were asked to shut down gracefully, and when each will be killed.
     stopping: BTreeMap<MachineIndex, Duration>,
+    /// Machines with a slow or full disk, and when each recovers.
     bad_disks: BTreeMap<MachineIndex, Duration>,
     /// When to request the graceful shutdown in the fault-free phase.
     final_stop: Option<Duration>,
@@ -91,7 +94,7 @@ impl Faults {
             rng,
             profile,
             // Leave time for the cluster to bootstrap.
-            next: Duration::from_secs(4),
+            next_fault_at: Duration::from_secs(4),
             links: Links::default(),
             crashes: BTreeMap::new(),
             down: BTreeMap::new(),
@@ -103,20 +106,20 @@ impl Faults {
         }
     }
 
-    fn ms(&mut self, range: std::ops::Range<u64>) -> Duration {
+    fn random_ms(&mut self, range: std::ops::Range<u64>) -> Duration {
         Duration::from_millis(self.rng.random_range(range))
     }
 
     /// Starts and ends the faults that are due at `now`, during the fault phase.
     pub fn step(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         self.end_expired(sim, world, now);
-        if now < self.next {
+        if now < self.next_fault_at {
             return;
         }
         if self.profile.partitions_only {
             return self.partition_server(sim, world, now);
         }
-        self.next = now + self.ms(100..self.profile.pause_ms);
+        self.next_fault_at = now + self.random_ms(100..self.profile.pause_ms);
         let is_kill = self.rng.random_range(0..100) < self.profile.kills_percent;
         match self.rng.random_range(0..100) {
             0..3 => self.kill_all(world, now),
@@ -124,27 +127,27 @@ impl Faults {
             3..25 => self.partition_one(sim, world, now),
             25..80 => self.inject_link_fault(sim, world, now),
             80..83 => {
-                let until = now + self.ms(20..3_000);
+                let until = now + self.random_ms(20..3_000);
                 let index = self.rng.random_range(world.stateful_count()..world.machines().count());
                 self.kill(sim, world, index, CrashKind::Killed, until);
             }
             83..87 => self.stop_one(world, now),
             87..91 => {
                 let index = self.rng.random_range(0..world.machines().count());
-                let off = self.rng.random_range(-1..=1);
+                let skew_hours = self.rng.random_range(-1..=1);
                 let name = &machine(world, index).name;
-                world.trace.record(format_args!("the clock of {name} is off by {off} h"));
+                world.trace.record(format_args!("the clock of {name} is off by {skew_hours} h"));
                 // Any two clocks must differ by less than two hours.
-                machine(world, index).clock.set_skew_ms(off * 3_500_000);
+                machine(world, index).clock.set_skew_ms(skew_hours * 3_500_000);
             }
-            91..94 if self.profile.fills_up => self.fill_disk(world, now),
+            91..94 if self.profile.fills_disks => self.fill_disk(world, now),
             94..97 if self.profile.wipes => self.wipe_one(sim, world, now),
             _ => {
                 let index = self.rng.random_range(0..world.stateful_count());
-                let (slowness, until) = (self.ms(20..800), now + self.ms(1_000..8_000));
+                let (latency, until) = (self.random_ms(20..800), now + self.random_ms(1_000..8_000));
                 let name = &machine(world, index).name;
-                world.trace.record(format_args!("the disk of {name} takes {slowness:?}"));
-                machine(world, index).disk.set_latency(slowness);
+                world.trace.record(format_args!("the disk of {name} takes {latency:?}"));
+                machine(world, index).disk.set_latency(latency);
                 self.bad_disks.insert(index, until);
             }
         }
@@ -184,7 +187,7 @@ impl Faults {
             return world.enter(Stage::Restarted);
         }
         for index in 0..world.stateful_count() {
-            let until = now + self.ms(20..1_000);
+            let until = now + self.random_ms(20..1_000);
             self.kill(sim, world, index, CrashKind::PowerLost, until);
         }
     }
@@ -206,13 +209,13 @@ impl Faults {
     fn execute_crash(&mut self, sim: &mut Sim<'_>, world: &World, index: MachineIndex, now: Duration) {
         let Some(scheduled_crash) = self.crashes.remove(&index) else { return };
         if machine(world, index).disk.has_crashed() && !self.down.contains_key(&index) {
-            world.trace.record(format_args!("{} crashes during a disk change", machine(world, index).name));
-            self.counts.torn += 1;
+            world.trace.record(format_args!("{} crashes during a disk write", machine(world, index).name));
+            self.counts.kills_during_write += 1;
         }
         self.kill(sim, world, index, scheduled_crash.kind, now + scheduled_crash.downtime);
         if scheduled_crash.crashes_all {
             for other in self.profile.crashable.clone() {
-                let until = now + self.ms(20..3_000);
+                let until = now + self.random_ms(20..3_000);
                 self.kill(sim, world, other, CrashKind::PowerLost, until);
             }
         }
@@ -238,12 +241,12 @@ impl Faults {
         for index in ended {
             self.stopping.remove(&index);
             // A graceful shutdown syncs everything, so a power loss afterwards must be harmless.
-            let until = now.saturating_add(self.ms(20..2_000));
+            let until = now.saturating_add(self.random_ms(20..2_000));
             self.kill(sim, world, index, CrashKind::PowerLost, until);
         }
-        let up: Vec<_> =
+        let restarting: Vec<_> =
             self.down.iter().filter(|(_, until)| **until <= now).map(|(index, _)| *index).collect();
-        for index in up {
+        for index in restarting {
             self.down.remove(&index);
             self.start(sim, world, index, now);
         }
@@ -271,14 +274,14 @@ impl Faults {
         }
     }
 
-    /// Schedules a crash during one of the process's next disk changes.
+    /// Schedules a crash during one of the process's next disk writes.
     fn schedule_crash(&mut self, world: &World, index: MachineIndex, now: Duration, crashes_all: bool) {
         let is_short = self.rng.random_bool(0.5);
-        let downtime = if is_short { self.ms(20..500) } else { self.ms(500..14_000) };
+        let downtime = if is_short { self.random_ms(20..500) } else { self.random_ms(500..14_000) };
         let kind =
             if crashes_all || self.rng.random_bool(0.6) { CrashKind::PowerLost } else { CrashKind::Killed };
         // Masters rarely write to their disks.
-        let changes = self.rng.random_range(1..if index < FIRST_SERVER { 6 } else { 30 });
+        let writes_before_crash = self.rng.random_range(1..if index < FIRST_SERVER { 6 } else { 30 });
         if index < world.stateful_count()
             && !self.down.contains_key(&index)
             && !self.crashes.contains_key(&index)
@@ -286,7 +289,7 @@ impl Faults {
             // The process uses its disk from its first step.
             self.crashes
                 .insert(index, ScheduledCrash { kind, deadline: now + CRASH_TIMEOUT, downtime, crashes_all });
-            machine(world, index).disk.schedule_crash(Some((changes, kind)));
+            machine(world, index).disk.schedule_crash(Some((writes_before_crash, kind)));
         }
     }
 
@@ -305,7 +308,7 @@ impl Faults {
         self.stopping.remove(&index);
         let machine = machine(world, index);
         world.trace.record(format_args!("{}: {kind:?}", machine.name));
-        machine.forget();
+        machine.forget_process();
         // Stop the disk first, so that writes made by destructors are not kept.
         machine.disk.crash(kind);
         match kind {
@@ -331,7 +334,7 @@ impl Faults {
         let index = self.rng.random_range(FIRST_SERVER..world.stateful_count());
         let node = machine(world, index).server.lock().as_ref().map(|server| server.node());
         if let Some(node) = node.filter(|_| world.wiped.lock().is_none()) {
-            let until = now + self.ms(20..8_000);
+            let until = now + self.random_ms(20..8_000);
             self.kill(sim, world, index, CrashKind::PowerLost, until);
             world.trace.record(format_args!("{} has lost its disk", machine(world, index).name));
             machine(world, index).disk.wipe();
@@ -342,7 +345,7 @@ impl Faults {
 
     fn fill_disk(&mut self, world: &World, now: Duration) {
         let index = self.rng.random_range(FIRST_SERVER..world.stateful_count());
-        let until = now + self.ms(1_000..15_000);
+        let until = now + self.random_ms(1_000..15_000);
         if !self.down.contains_key(&index) {
             world.trace.record(format_args!("the disk of {} is full", machine(world, index).name));
             machine(world, index).disk.set_full(true);
@@ -354,16 +357,17 @@ impl Faults {
     fn inject_link_fault(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         let all = world.machines().count();
         let link = (self.rng.random_range(0..all), self.rng.random_range(0..all));
-        let slow = LinkFault::Slow(self.ms(50..900));
+        let slow = LinkFault::Slow(self.random_ms(50..900));
         let fault = [LinkFault::Cut, LinkFault::OneWay, LinkFault::Held, slow][self.rng.random_range(0..4)];
-        let until = now + if fault == LinkFault::Held { self.ms(200..6_000) } else { self.ms(500..20_000) };
-        self.counts.cuts += usize::from(self.links.inject(sim, world, link, fault, until));
+        let until = now
+            + if fault == LinkFault::Held { self.random_ms(200..6_000) } else { self.random_ms(500..20_000) };
+        self.counts.network_faults += usize::from(self.links.inject(sim, world, link, fault, until));
     }
 
     /// Partitions one machine from the masters, in one or both directions.
     fn partition_one(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         let index = self.rng.random_range(0..world.machines().count());
-        let until = now + self.ms(1_000..25_000);
+        let until = now + self.random_ms(1_000..25_000);
         let fault = if self.rng.random_bool(0.6) { LinkFault::Cut } else { LinkFault::OneWay };
         let is_outbound = self.rng.random_bool(0.5);
         self.partition_from_masters(sim, world, (index, is_outbound), fault, until);
@@ -377,7 +381,7 @@ impl Faults {
         fault: LinkFault,
         until: Duration,
     ) {
-        self.counts.cuts += 1;
+        self.counts.network_faults += 1;
         for other in (0..MASTERS).filter(|other| *other != index) {
             let link = if is_outbound { (index, other) } else { (other, index) };
             self.links.replace(sim, world, link, fault, until);
@@ -389,14 +393,14 @@ impl Faults {
     /// appends.
     fn partition_server(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration) {
         let server = self.rng.random_range(FIRST_SERVER..world.stateful_count());
-        let until = now + self.ms(12_000..25_000);
+        let until = now + self.random_ms(12_000..25_000);
         let fault = if self.rng.random_bool(0.6) { LinkFault::Cut } else { LinkFault::OneWay };
         self.partition_from_masters(sim, world, (server, true), fault, until);
         if self.rng.random_bool(0.5) {
             let writer = self.rng.random_range(world.stateful_count()..world.machines().count());
             self.partition_from_masters(sim, world, (writer, true), LinkFault::Cut, until);
         }
-        self.next = until + self.ms(500..4_000);
+        self.next_fault_at = until + self.random_ms(500..4_000);
     }
 }
 

@@ -16,7 +16,7 @@ pub struct FaultProfile {
     /// Percentage of crashes among the faults that can be either a crash or a link fault.
     pub kills_percent: u32,
     /// Whether volume servers' disks may fill up.
-    pub fills_up: bool,
+    pub fills_disks: bool,
     /// Whether a disk may be lost.
     pub wipes: bool,
 }
@@ -30,7 +30,7 @@ impl FaultProfile {
             pause_ms: [1_000, 3_000, 6_000][rng.random_range(0..3)],
             crashable: [all.clone(), all, masters, servers][rng.random_range(0..4)].clone(),
             kills_percent: [10, 40, 70][rng.random_range(0..3)],
-            fills_up: rng.random_bool(0.25),
+            fills_disks: rng.random_bool(0.25),
             wipes: rng.random_bool(0.25),
         }
     }

@@ -1,4 +1,5 @@
-//! The formation id, which identifies one [bootstrap](crate::bootstrap) of a group, and its storage.
+//! The group id, which distinguishes separately [bootstrapped](crate::bootstrap) groups of the same name, and
+//! its storage.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,30 +15,34 @@ use crate::checked_file::FileFormat;
 use crate::error::{Rejection, StartError};
 use crate::log::LogHandle;
 
+/// The file that holds the [`BootstrapRecord`]. Both file names are part of the on-disk format.
+pub(crate) const RECORD_FILE: &str = "formation";
+/// The file that holds the address at which another group was found.
+const CONFLICT_FILE: &str = "hindrance";
+
 const FILE_FORMAT: FileFormat = FileFormat { magic: *b"hayForm.", version: 1 };
-/// File that records the address at which another group was found.
 const CONFLICT_FORMAT: FileFormat = FileFormat { magic: *b"hayHindr", version: 1 };
 
 /// Identifies one bootstrap of a group. Chosen at random by the initiator.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct FormationId(pub u128);
+pub struct GroupId(pub u128);
 
-impl fmt::Display for FormationId {
+impl fmt::Display for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)
     }
 }
 
-impl fmt::Debug for FormationId {
+impl fmt::Debug for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-/// One bootstrap of a group. Each peer promises to join exactly one.
+/// A group's id and initial members. Each peer promises to join exactly one such group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Formation {
-    pub(crate) id: FormationId,
+pub(crate) struct BootstrapRecord {
+    pub(crate) id: GroupId,
     /// The initial voters and their addresses. Empty if this member joined later.
     pub(crate) members: BTreeMap<u64, String>,
 }
@@ -49,10 +54,10 @@ pub(crate) struct PeerState {
     /// The address that it advertises.
     pub(crate) address: String,
     /// Whether it has a log.
-    pub(crate) initialised: bool,
+    pub(crate) has_log: bool,
     /// Whether it has voted. If so, it cannot initiate a bootstrap.
     pub(crate) voted: bool,
-    pub(crate) formation: Option<FormationId>,
+    pub(crate) group_id: Option<GroupId>,
     /// The leader's id and address.
     pub(crate) leader: Option<(u64, String)>,
     /// All members that it knows of, including learners.
@@ -61,39 +66,39 @@ pub(crate) struct PeerState {
     pub(crate) state_version: u8,
 }
 
-/// Guard that prevents this member from changing its formation.
-pub(crate) struct FormationGuard(
-    #[expect(dead_code, reason = "held, not read")] OwnedRwLockReadGuard<Option<Formation>>,
+/// Guard that prevents this member from changing its group id.
+pub(crate) struct GroupIdGuard(
+    #[expect(dead_code, reason = "held, not read")] OwnedRwLockReadGuard<Option<BootstrapRecord>>,
 );
 
-/// The formation that this member belongs to.
-pub(crate) struct FormationStore {
+/// Stores the id of the group that this member belongs to.
+pub(crate) struct GroupIdStore {
     disk: SharedDisk,
     path: PathBuf,
     log: LogHandle,
-    /// Read-locked while a message is processed, so that a message from one formation cannot reach the log
-    /// while this member switches to another.
-    record: Arc<RwLock<Option<Formation>>>,
-    id: Mutex<Option<FormationId>>,
+    /// Read-locked while a message is processed, so that a message from one group cannot reach the log while
+    /// this member switches to another.
+    record: Arc<RwLock<Option<BootstrapRecord>>>,
+    id: Mutex<Option<GroupId>>,
     /// The address of another group that an earlier start found. If set, this member must not start a group.
     pub(crate) conflicting_peer: Option<String>,
 }
 
-impl FormationStore {
-    /// Reads the `formation` and `hindrance` files. Blocks.
+impl GroupIdStore {
+    /// Reads the bootstrap record and any recorded conflict. Blocks.
     pub(crate) fn open(disk: SharedDisk, dir: &std::path::Path, log: LogHandle) -> Result<Self, StartError> {
-        let path = dir.join("formation");
-        let record: Option<Formation> = FILE_FORMAT.read(disk.as_ref(), &path)?;
+        let path = dir.join(RECORD_FILE);
+        let record: Option<BootstrapRecord> = FILE_FORMAT.read(disk.as_ref(), &path)?;
         let conflicting_peer = match record {
-            None => CONFLICT_FORMAT.read(disk.as_ref(), &dir.join("hindrance"))?,
+            None => CONFLICT_FORMAT.read(disk.as_ref(), &dir.join(CONFLICT_FILE))?,
             Some(_) => None,
         };
         let id = Mutex::new(record.as_ref().map(|record| record.id));
         Ok(Self { disk, path, log, record: Arc::new(RwLock::new(record)), id, conflicting_peer })
     }
 
-    /// The formation id to put in outgoing messages.
-    pub(crate) fn id(&self) -> Option<FormationId> {
+    /// The group id to put in outgoing messages.
+    pub(crate) fn id(&self) -> Option<GroupId> {
         *self.id.lock()
     }
 
@@ -107,65 +112,66 @@ impl FormationStore {
         self.log.shared.vote.lock().is_some()
     }
 
-    /// Checks that a message's formation id, `theirs`, matches. The formation cannot change while the
-    /// returned guard is held.
-    pub(crate) async fn hold(&self, theirs: Option<FormationId>) -> Result<FormationGuard, Rejection> {
+    /// Checks that a message's group id, `theirs`, matches. The id cannot change while the returned
+    /// guard is held.
+    pub(crate) async fn check_and_pin(&self, theirs: Option<GroupId>) -> Result<GroupIdGuard, Rejection> {
         let record = self.record.clone().read_owned().await;
         let ours = record.as_ref().map(|record| record.id);
         match (ours, theirs) {
-            (Some(ours), Some(theirs)) if ours == theirs => Ok(FormationGuard(record)),
+            (Some(ours), Some(theirs)) if ours == theirs => Ok(GroupIdGuard(record)),
             (None, _) => Err(Rejection::NotBootstrapped),
-            (Some(_), _) => Err(Rejection::WrongFormation),
+            (Some(_), _) => Err(Rejection::WrongGroupId),
         }
     }
 
-    /// Locks the formation exclusively, which blocks incoming messages and promises.
-    pub(crate) async fn lock(&self) -> RwLockWriteGuard<'_, Option<Formation>> {
+    /// Locks the record exclusively, which blocks incoming messages and promises.
+    pub(crate) async fn lock(&self) -> RwLockWriteGuard<'_, Option<BootstrapRecord>> {
         self.record.write().await
     }
 
-    /// Durably joins `formation`. Fails if this member has a log. Not cancel-safe: the file write would
-    /// continue and race with the write of the next promise.
-    pub(crate) async fn enter(&self, formation: Formation) -> Result<(), Rejection> {
+    /// Durably promises to join the group that `bootstrap` describes. Fails if this member has a log. Not
+    /// cancel-safe: the file write would continue and race with the write of the next promise.
+    pub(crate) async fn promise(&self, bootstrap: BootstrapRecord) -> Result<(), Rejection> {
         let mut record = self.record.write().await;
-        if record.as_ref() == Some(&formation) {
+        if record.as_ref() == Some(&bootstrap) {
             return Ok(());
         }
         if !self.has_no_log() {
-            return Err(Rejection::Initialised);
+            return Err(Rejection::AlreadyInGroup);
         }
-        self.persist(&mut record, formation).await
+        self.persist(&mut record, bootstrap).await
     }
 
-    /// Durably records `formation` without checks. Used directly when this member bootstraps alone, so that
-    /// no other formation can conflict.
+    /// Durably records `bootstrap` without checks. Used directly when this member bootstraps alone, so that
+    /// no other group can conflict.
     pub(crate) async fn persist(
         &self,
-        record: &mut Option<Formation>,
-        formation: Formation,
+        record: &mut Option<BootstrapRecord>,
+        bootstrap: BootstrapRecord,
     ) -> Result<(), Rejection> {
-        self.publish(FILE_FORMAT, self.path.clone(), formation.clone()).await?;
-        *self.id.lock() = Some(formation.id);
-        *record = Some(formation);
+        self.publish(FILE_FORMAT, self.path.clone(), bootstrap.clone()).await?;
+        *self.id.lock() = Some(bootstrap.id);
+        *record = Some(bootstrap);
         Ok(())
     }
 
-    /// Durably records that another group was found at address `at`.
-    pub(crate) async fn record_conflict(&self, at: &str) -> Result<(), Rejection> {
-        self.publish(CONFLICT_FORMAT, self.path.with_file_name("hindrance"), at.to_owned()).await
+    /// Durably records that another group was found at address `address`.
+    pub(crate) async fn record_conflict(&self, address: &str) -> Result<(), Rejection> {
+        self.publish(CONFLICT_FORMAT, self.path.with_file_name(CONFLICT_FILE), address.to_owned()).await
     }
 
     async fn publish<T: Serialize + Send + 'static>(
         &self,
-        kind: FileFormat,
+        format: FileFormat,
         path: PathBuf,
         body: T,
     ) -> Result<(), Rejection> {
-        let (disk, to) = (self.disk.clone(), path.clone());
+        let (disk, target) = (self.disk.clone(), path.clone());
         let blocking_disk = disk.clone();
-        let written =
-            hay_blocking::blocking(blocking_disk.as_ref(), move || kind.publish(disk.as_ref(), &to, &body))
-                .await;
+        let written = hay_blocking::blocking(blocking_disk.as_ref(), move || {
+            format.publish(disk.as_ref(), &target, &body)
+        })
+        .await;
         let written = written.map_err(std::io::Error::other).and_then(|written| written);
         written.map_err(|error| Rejection::Disk(format!("{}: {error}", path.display())))
     }
