@@ -61,7 +61,7 @@ pub(super) struct Context<'c, 'b> {
     pub batch: &'c mut Batch<'b>,
     /// The proposer's wall-clock time.
     pub wall_ms: u64,
-    /// The log time.
+    /// The log time: a replicated clock that never decreases, in ms since the Unix epoch.
     pub log_ms: u64,
     /// The active state-machine version. Behaviour that a release changes applies only from that release's
     /// version.
@@ -87,8 +87,8 @@ impl Context<'_, '_> {
     /// the wall clock, so the lifetime starts at the wall-clock time. That start is capped, so that a briefly
     /// wrong clock cannot extend a lifetime by years.
     pub fn expiry_after(&self, lifetime: Duration) -> u64 {
-        let lead = self.log_ms.saturating_add(LOG_TIME_LEAD_MAX.as_millis() as u64);
-        self.wall_ms.clamp(self.log_ms, lead).saturating_add(lifetime.as_millis() as u64)
+        let latest_start = self.log_ms.saturating_add(LOG_TIME_LEAD_MAX.as_millis() as u64);
+        self.wall_ms.clamp(self.log_ms, latest_start).saturating_add(lifetime.as_millis() as u64)
     }
 
     /// The timestamp shown to users: the proposer's clock, but never before the log time or far ahead of it.
@@ -423,7 +423,7 @@ pub(super) fn require_write(auth: &TokenRow) -> OpResult<()> {
 }
 
 fn tick(context: &mut Context<'_, '_>) -> Reply {
-    let ms = advance(context.log_ms, context.wall_ms);
+    let ms = next_log_time(context.log_ms, context.wall_ms);
     if ms > context.log_ms {
         context.batch.put(keys::log_time(), &LogTimeRow { ms, version: context.version });
     }
@@ -446,7 +446,7 @@ fn activate_version(context: &mut Context<'_, '_>, version: u8) -> Result<Reply,
 
 /// Log time never decreases, and follows a clock jump only in bounded steps. A briefly wrong clock must not
 /// expire every session.
-fn advance(log_ms: u64, wall_ms: u64) -> u64 {
+fn next_log_time(log_ms: u64, wall_ms: u64) -> u64 {
     wall_ms.clamp(log_ms, log_ms.saturating_add(LOG_TIME_JUMP_MAX.as_millis() as u64))
 }
 

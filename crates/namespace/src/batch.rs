@@ -10,8 +10,8 @@ use crate::schema::hot_rows::HotRow;
 use crate::schema::keys::Key;
 use crate::schema::values::{Row, STATE_VERSION};
 
-/// Maximum number of hot rows cached in decoded form. The cache is searched linearly, and commands from one
-/// gateway for one tenant need eight.
+/// Maximum number of hot rows (those that nearly every command uses) cached in decoded form. The cache is
+/// searched linearly. A batch of commands from one gateway for one tenant uses eight.
 const HOT_ROWS_MAX: usize = 16;
 
 /// Pending changes over unchanging base rows, until [`Batch::into_changes`] returns them for one atomic
@@ -308,15 +308,15 @@ impl Rows for StoredView<'_, '_> {
     }
 
     fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
-        let mut at = Position::new(range, order);
+        let mut position = Position::new(range, order);
         let mut stopped = false;
         self.0.base.walk(range, order, &mut |key, value| {
             // Visit the changes that precede this row, then the row itself or its replacement.
             loop {
-                match at.next_in(&self.0.changes) {
+                match position.next_in(&self.0.changes) {
                     Some((changed, change)) if is_before(changed, key, order) => {
                         let step = self.visit_change((changed, change), visit)?;
-                        if !at.step(changed, step.clone()) {
+                        if !position.step(changed, step.clone()) {
                             stopped = true;
                             return Ok(Walk::Stop);
                         }
@@ -333,16 +333,16 @@ impl Rows for StoredView<'_, '_> {
                             }
                             _ => visit(key, value)?,
                         };
-                        stopped = !at.step(key, step.clone());
+                        stopped = !position.step(key, step.clone());
                         return Ok(step);
                     }
                 }
             }
         })?;
         while !stopped {
-            let Some((changed, change)) = at.next_in(&self.0.changes) else { break };
+            let Some((changed, change)) = position.next_in(&self.0.changes) else { break };
             let step = self.visit_change((changed, change), visit)?;
-            stopped = !at.step(changed, step);
+            stopped = !position.step(changed, step);
         }
         Ok(())
     }
@@ -362,51 +362,51 @@ mod tests {
     #[test]
     fn hot_row_cache_matches_uncached_batch() {
         let random = SeededRandom::shared(5);
-        let below = |max: u64| random.u64() % max;
+        let random_below = |max: u64| random.u64() % max;
         let all = keys::all(keys::Family::Feed);
         for _ in 0..300 {
-            let key = || keys::feed(TenantId::from_random(u128::from(below(24))));
-            let row = || FeedRow { last: below(1 << 40), expired: below(3) };
+            let key = || keys::feed(TenantId::from_random(u128::from(random_below(24))));
+            let row = || FeedRow { last: random_below(1 << 40), expired: random_below(3) };
             let base: MemoryRows = (0..12).map(|_| (key(), row().encode())).collect();
             let mut batch = Batch::over(&base);
-            let (mut committed, mut now) = (base.clone(), base.clone());
+            let (mut committed, mut expected) = (base.clone(), base.clone());
             for _ in 0..100 {
                 let (key, row) = (key(), row());
-                match below(10) {
+                match random_below(10) {
                     0..4 => {
                         batch.put(key.clone(), &row);
-                        now.insert(key, row.encode());
+                        expected.insert(key, row.encode());
                     }
                     4 => {
                         batch.remove(key.clone());
-                        now.remove(&key);
+                        expected.remove(&key);
                     }
                     5 => {
                         batch.move_row(key.clone(), key.clone(), row.encode());
-                        now.insert(key, row.encode());
+                        expected.insert(key, row.encode());
                     }
                     6 => {
                         batch.commit();
-                        committed = now.clone();
+                        committed = expected.clone();
                     }
                     7 => {
                         batch.rollback();
-                        now = committed.clone();
+                        expected = committed.clone();
                     }
                     _ => {
-                        let existing = now.get(&key).map(|row| FeedRow::decode(row).unwrap());
+                        let existing = expected.get(&key).map(|row| FeedRow::decode(row).unwrap());
                         assert_eq!(read::<FeedRow>(&batch, &key).unwrap(), existing);
                     }
                 }
-                let key = keys::feed(TenantId::from_random(u128::from(below(24))));
-                assert_eq!(batch.get(&key).unwrap().as_ref(), now.get(&key));
-                let mut shown = MemoryRows::new();
-                let mut visit_change = |key: &[u8], value: &[u8]| {
-                    shown.insert(key.to_vec(), value.to_vec());
+                let key = keys::feed(TenantId::from_random(u128::from(random_below(24))));
+                assert_eq!(batch.get(&key).unwrap().as_ref(), expected.get(&key));
+                let mut scanned = MemoryRows::new();
+                let mut collect_row = |key: &[u8], value: &[u8]| {
+                    scanned.insert(key.to_vec(), value.to_vec());
                     Ok(Walk::Continue)
                 };
-                batch.walk(&all, Order::Forward, &mut visit_change).unwrap();
-                assert_eq!(shown, now);
+                batch.walk(&all, Order::Forward, &mut collect_row).unwrap();
+                assert_eq!(scanned, expected);
             }
             let mut written = base.clone();
             for (key, value) in batch.into_changes() {
@@ -415,7 +415,7 @@ mod tests {
                     None => written.remove(&key),
                 };
             }
-            assert_eq!(written, now);
+            assert_eq!(written, expected);
         }
     }
 }

@@ -41,7 +41,7 @@ pub struct Proposal {
 pub enum Op {
     /// A command that a gateway sends on behalf of a principal. Applied at most once.
     Client(ClientCommand),
-    /// Opens ingest sessions under these ids.
+    /// Opens ingest sessions, in which gateways number their commands, under these ids.
     OpenSessions {
         /// Random ids.
         sessions: Vec<SessionId>,

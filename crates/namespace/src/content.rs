@@ -1,5 +1,7 @@
 //! Reference counting for contents. References are never undercounted: each exists before anything relies on
 //! it, and a copy enters the delete queue only when no tenant's row points to it.
+//!
+//! A *content* is a chunk of file data, identified by its hash. A *copy* is one stored instance of it.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -17,14 +19,16 @@ use crate::schema::encryption::{EncryptedNeedleRow, encrypted_needle};
 use crate::schema::keys;
 use crate::schema::values::{Answer, ContentRefRow, CopyRow, Mark, TokenRow};
 
-/// Returns the tenant's row for a content, if its copy is live.
-pub(super) fn owns(
+/// Returns the tenant's reference row for a content, if its copy is live.
+pub(super) fn live_reference(
     rows: &dyn Rows,
     tenant: TenantId,
     hash: &ContentHash,
 ) -> Result<Option<ContentRefRow>, RowsError> {
-    let Some(own) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, hash))? else { return Ok(None) };
-    Ok(is_live(rows, hash, own.copy)?.then_some(own))
+    let Some(reference_row) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, hash))? else {
+        return Ok(None);
+    };
+    Ok(is_live(rows, hash, reference_row.copy)?.then_some(reference_row))
 }
 
 fn is_live(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Result<bool, RowsError> {
@@ -64,14 +68,15 @@ pub(super) fn add_reference_with_mode(
     }
     let key = keys::content_ref(tenant, &hash);
     match context.read::<ContentRefRow>(&key)? {
-        Some(own) if own.size != size => {
-            refuse(ErrorCode::InvalidArgument, format!("content {hash} has {} bytes, not {size}", own.size))
-        }
-        Some(mut own) => {
-            let (is_usable, current_mode) = copy_status(context.batch, &hash, own.copy)?;
-            let used = match &chunk_ref.new_copy {
+        Some(reference_row) if reference_row.size != size => refuse(
+            ErrorCode::InvalidArgument,
+            format!("content {hash} has {} bytes, not {size}", reference_row.size),
+        ),
+        Some(mut reference_row) => {
+            let (is_usable, current_mode) = copy_status(context.batch, &hash, reference_row.copy)?;
+            let used_mode = match &chunk_ref.new_copy {
                 // The row already names this copy, so the commit is a retry.
-                Some(new) if new.id == own.copy => is_usable.then_some(current_mode),
+                Some(new) if new.id == reference_row.copy => is_usable.then_some(current_mode),
                 Some(new) if is_usable && current_mode >= min_mode.max(new.codec.encryption()) => {
                     // Two uploads raced. Keep the first copy, and queue the second so that its needle does
                     // not leak.
@@ -85,26 +90,26 @@ pub(super) fn add_reference_with_mode(
                     check_encryption_mode(context, tenant, new, required)?;
                     add_copy(context, &hash, new)?;
                     context.batch.put(keys::holder(new.id, tenant), &Mark);
-                    let old = std::mem::replace(&mut own.copy, new.id);
+                    let old = std::mem::replace(&mut reference_row.copy, new.id);
                     release_copy(context, tenant, &hash, old)?;
                     Some(new.codec.encryption())
                 }
                 None => (is_usable && current_mode >= min_mode).then_some(current_mode),
             };
-            let Some(used) = used else { return copy_gone(&hash) };
-            own.references += 1;
-            context.batch.put(key, &own);
+            let Some(used_mode) = used_mode else { return copy_gone(&hash) };
+            reference_row.references += 1;
+            context.batch.put(key, &reference_row);
             context.update_counters(|c| c.references += 1)?;
-            Ok(used)
+            Ok(used_mode)
         }
         None => {
             let new = match chunk_ref.new_copy {
                 None if context.across_tenants => {
                     let source_ref = cross_tenant::find_shareable_copy(context.batch, &hash)?;
-                    let fits = |(copy, chunk): &(Copy, Chunk)| {
+                    let is_suitable = |(copy, chunk): &(Copy, Chunk)| {
                         *chunk == chunk_ref.chunk && copy.codec.encryption() >= min_mode
                     };
-                    source_ref.filter(fits).map(|(copy, _)| copy)
+                    source_ref.filter(is_suitable).map(|(copy, _)| copy)
                 }
                 new => new,
             };
@@ -137,7 +142,7 @@ pub(super) fn add_imported_reference(
             format!("internal error: content {hash} is missing; see the filer's log"),
         );
     };
-    let mut own = match context.read::<ContentRefRow>(&key)? {
+    let mut reference_row = match context.read::<ContentRefRow>(&key)? {
         None => {
             context.batch.put(keys::holder(source_ref.copy, tenant), &Mark);
             encryption::add_dependency(context, (from, tenant), (hash, source_ref.copy))?;
@@ -146,20 +151,20 @@ pub(super) fn add_imported_reference(
         }
         // Replace a damaged copy only with a live one. If both are damaged, either may be the last that is
         // readable.
-        Some(own)
-            if own.copy != source_ref.copy
-                && !is_live(context.batch, hash, own.copy)?
+        Some(reference_row)
+            if reference_row.copy != source_ref.copy
+                && !is_live(context.batch, hash, reference_row.copy)?
                 && is_live(context.batch, hash, source_ref.copy)? =>
         {
             context.batch.put(keys::holder(source_ref.copy, tenant), &Mark);
-            release_copy(context, tenant, hash, own.copy)?;
+            release_copy(context, tenant, hash, reference_row.copy)?;
             encryption::add_dependency(context, (from, tenant), (hash, source_ref.copy))?;
-            ContentRefRow { references: own.references + 1, copy: source_ref.copy, ..own }
+            ContentRefRow { references: reference_row.references + 1, copy: source_ref.copy, ..reference_row }
         }
-        Some(own) => ContentRefRow { references: own.references + 1, ..own },
+        Some(reference_row) => ContentRefRow { references: reference_row.references + 1, ..reference_row },
     };
-    shared::record_import(context, (from, tenant), (chunk, source), &mut own)?;
-    context.batch.put(key, &own);
+    shared::record_import(context, (from, tenant), (chunk, source), &mut reference_row)?;
+    context.batch.put(key, &reference_row);
     Ok(context.update_counters(|c| c.references += 1)?)
 }
 
@@ -205,11 +210,11 @@ fn add_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> Op
             ErrorCode::InvalidArgument,
             format!("copy {} of content {hash} is already recorded with a different location", new.id),
         ),
-        None => Ok(record(context, hash, new)?),
+        None => Ok(record_copy(context, hash, new)?),
     }
 }
 
-fn record(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> Result<(), RowsError> {
+fn record_copy(context: &mut Context<'_, '_>, hash: &ContentHash, new: &Copy) -> Result<(), RowsError> {
     let mut row = CopyRow { copy: *new, key: None };
     if let Some(seal) = new.codec.seal() {
         // A copy encrypted with a tenant's own secret is private to that tenant.
@@ -232,7 +237,7 @@ pub(super) fn record_unused_copy(
     if context.exists(&keys::copy(hash, new.id))? {
         return Ok(());
     }
-    record(context, hash, new)?;
+    record_copy(context, hash, new)?;
     queue(context, hash, new.id)
 }
 
@@ -248,7 +253,7 @@ pub(super) fn queue_unused(
     if new.state != CopyState::Live || !is_needle || context.exists(&keys::copy(&chunk.hash, new.id))? {
         return Ok(0);
     }
-    record(context, &chunk.hash, new)?;
+    record_copy(context, &chunk.hash, new)?;
     queue_at(context, until_ms, &chunk.hash, new.id)?;
     Ok(new.stored_bytes.into())
 }
@@ -285,28 +290,28 @@ pub(super) fn release(
     hash: &ContentHash,
 ) -> Result<(), RowsError> {
     let key = keys::content_ref(tenant, hash);
-    let Some(mut own) = context.read::<ContentRefRow>(&key)? else {
+    let Some(mut reference_row) = context.read::<ContentRefRow>(&key)? else {
         // Only log this: halting the filer would make every other file unavailable too.
         tracing::error!(%tenant, %hash, "released reference was never counted");
         return Ok(());
     };
-    own.references = own.references.saturating_sub(1);
+    reference_row.references = reference_row.references.saturating_sub(1);
     context.update_counters(|c| c.references = c.references.saturating_sub(1))?;
-    if own.references > 0 {
-        context.batch.put(key, &own);
+    if reference_row.references > 0 {
+        context.batch.put(key, &reference_row);
         return Ok(());
     }
     context.batch.remove(key);
-    if let Some(from) = own.from {
+    if let Some(from) = reference_row.from {
         shared::remove_import(context, (from, tenant), hash);
     }
     context.update_counters(|c| c.contents_owned = c.contents_owned.saturating_sub(1))?;
-    release_copy(context, tenant, hash, own.copy)
+    release_copy(context, tenant, hash, reference_row.copy)
 }
 
-/// Removes the link from `tenant` to a copy, and queues the copy if no tenant references it any more. A
-/// damaged copy is also queued only at this point, since until now it may have been the only one. A marked
-/// copy is already being collected, and a staged copy is removed immediately.
+/// Removes `tenant` from a copy's holders, and queues the copy if no tenant references it any more. A
+/// damaged copy is also queued only at this point, since until now it may have been the only one. A copy
+/// marked for deletion is already being collected, and a staged copy is removed immediately.
 pub(super) fn release_copy(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -337,8 +342,8 @@ pub(super) fn report_damaged(
     hash: &ContentHash,
     copy: CopyId,
 ) -> OpResult<Answer> {
-    let own: Option<ContentRefRow> = context.read(&keys::content_ref(auth.tenant, hash))?;
-    if own.is_none_or(|own| own.copy != copy) {
+    let reference_row: Option<ContentRefRow> = context.read(&keys::content_ref(auth.tenant, hash))?;
+    if reference_row.is_none_or(|reference_row| reference_row.copy != copy) {
         return Ok(Answer::Reported);
     }
     let key = keys::copy(hash, copy);

@@ -7,7 +7,7 @@ use hay_common::model::{Chunk, Copy, CopyState, Location};
 
 use super::apply::OpResult;
 use super::command::{Action, Caller};
-use super::content::owns;
+use super::content::live_reference;
 use super::permissions::identify;
 use super::rows::{Order, Rows, RowsError, Walk, first, read};
 use crate::limits::MERGE_COPIES_MAX;
@@ -18,7 +18,7 @@ use crate::schema::values::{ContentRefRow, CopyRow, Row};
 pub const SINCE: u8 = 4;
 
 /// Finds a live copy of a content that is stored in a volume and referenced by some tenant, and returns it
-/// with the content's size. Skips copies that have their own key, which are private to their tenant.
+/// with the content's size. Skips copies encrypted with a tenant's own secret, which are private to it.
 pub(super) fn find_shareable_copy(
     rows: &dyn Rows,
     hash: &ContentHash,
@@ -34,8 +34,8 @@ pub(super) fn find_shareable_copy(
         // An unreferenced copy is about to be collected.
         let Some((holder, _)) = first(rows, &keys::holders(copy.id), Order::Forward)? else { continue };
         let tenant = keys::holder_tenant(&holder).ok_or_else(|| RowsError::truncated_key(Family::Holder))?;
-        if let Some(own) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, hash))? {
-            return Ok(Some((copy, Chunk { hash: *hash, size: own.size })));
+        if let Some(reference_row) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, hash))? {
+            return Ok(Some((copy, Chunk { hash: *hash, size: reference_row.size })));
         }
     }
     Ok(None)
@@ -52,12 +52,13 @@ pub fn contents_exist(rows: &dyn Rows, caller: Caller, hashes: &[ContentHash]) -
         return Ok(vec![false; hashes.len()]);
     }
     let exists = |hash: &ContentHash| {
-        Ok(owns(rows, requester.auth.tenant, hash)?.is_some() || find_shareable_copy(rows, hash)?.is_some())
+        Ok(live_reference(rows, requester.auth.tenant, hash)?.is_some()
+            || find_shareable_copy(rows, hash)?.is_some())
     };
     hashes.iter().map(exists).collect()
 }
 
 /// Whether an action references a content without supplying a new copy of it.
 pub fn references_existing_copy(action: &Action) -> bool {
-    action.chunks().iter().any(|request| request.new_copy.is_none())
+    action.chunks().iter().any(|chunk| chunk.new_copy.is_none())
 }

@@ -57,18 +57,18 @@ pub(super) fn delete(
     shared_namespaces::check_removable(context.batch, tenant, path, &existing)?;
     let id = existing.id;
     let range = keys::under(keys::entry(tenant, path.as_str().as_bytes()));
-    let victims = match (path.is_directory(), request.recursive) {
+    let to_remove = match (path.is_directory(), request.recursive) {
         (false, _) => vec![(range.start, existing)],
         // Delete in reverse order, so that a directory goes after everything below it and every remaining
         // entry always has its parents.
         (true, true) => last_entries(context.batch, &range, DELETE_BATCH_MAX)?,
         (true, false) => last_entries(context.batch, &range, 2)?,
     };
-    if path.is_directory() && !request.recursive && victims.len() > 1 {
+    if path.is_directory() && !request.recursive && to_remove.len() > 1 {
         return refuse(ErrorCode::DirectoryNotEmpty, format!("directory {:?} is not empty", request.path));
     }
-    let more = !victims.iter().any(|(key, _)| keys::entry_path(key) == path.as_str().as_bytes());
-    let removed = u32::try_from(victims.len()).unwrap_or(u32::MAX);
+    let more = !to_remove.iter().any(|(key, _)| keys::entry_path(key) == path.as_str().as_bytes());
+    let removed = u32::try_from(to_remove.len()).unwrap_or(u32::MAX);
     if more {
         // The client may never continue, which leaves the rest in place. Each removed entry therefore gets
         // its own feed record.
@@ -76,11 +76,11 @@ pub(super) fn delete(
             let path = String::from_utf8_lossy(keys::entry_path(key)).into_owned();
             TreeChange::Removed { id: entry.id, path }
         };
-        append_changes(context, tenant, victims.iter().map(removal))?;
+        append_changes(context, tenant, to_remove.iter().map(removal))?;
     } else {
         append_changes(context, tenant, [TreeChange::Removed { id, path: request.path.clone() }])?;
     }
-    remove_all(context, tenant, victims)?;
+    remove_all(context, tenant, to_remove)?;
     Ok(match more {
         true if context.version >= SINCE => Answer::PartlyDeleted(id, removed),
         _ => Answer::Deleted { removed, more },
@@ -103,11 +103,11 @@ pub(super) fn last_entries(
 pub(super) fn remove_all(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    victims: Vec<(Key, EntryRow)>,
+    to_remove: Vec<(Key, EntryRow)>,
 ) -> Result<(), RowsError> {
     let (mut files, mut directories, mut bytes) = (0u64, 0u64, 0u64);
     let mut deleted_directories = Vec::new();
-    for (key, entry) in victims {
+    for (key, entry) in to_remove {
         match entry.content {
             Content::Directory => {
                 directories += 1;

@@ -41,6 +41,8 @@ pub(super) fn missing_parents<'p>(
     Ok(missing)
 }
 
+/// Checks that no file or link has the name of a directory.
+///
 /// # Errors
 /// `not_directory` if a file has the path of `directory` without its slash; `is_link` if a link does.
 pub(super) fn check_no_file_conflict(rows: &dyn Rows, tenant: TenantId, directory: &str) -> OpResult<()> {
@@ -53,6 +55,8 @@ pub(super) fn check_no_file_conflict(rows: &dyn Rows, tenant: TenantId, director
     }
 }
 
+/// Checks that no directory has the name of a file.
+///
 /// # Errors
 /// `is_directory` if a directory has the path of `file` plus a slash.
 pub(super) fn check_no_directory_conflict(rows: &dyn Rows, tenant: TenantId, file: &str) -> OpResult<()> {
@@ -80,16 +84,16 @@ pub(super) fn check_unused_name<'p>(rows: &dyn Rows, tenant: TenantId, target: &
     Ok(file)
 }
 
-/// Creates the directories that [`missing_parents`] returned.
+/// Creates the directories that [`missing_parents`] returned, with consecutive ids from `id_base`.
 pub(super) fn make_parents(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     missing: &[&str],
-    seed: u128,
+    id_base: u128,
 ) -> Result<(), RowsError> {
     let mut created = Vec::with_capacity(missing.len());
     for (nth, parent) in missing.iter().enumerate() {
-        let id = EntryId::from_random(seed.wrapping_add(nth as u128));
+        let id = EntryId::from_random(id_base.wrapping_add(nth as u128));
         let row = EntryRow::directory(id, context.wall_ms);
         context.batch.put(keys::entry(tenant, parent.as_bytes()), &row);
         created.push(TreeChange::DirectoryCreated { id, path: (*parent).to_owned() });
@@ -101,6 +105,8 @@ pub(super) fn make_parents(
     append_changes(context, tenant, created.into_iter().rev())
 }
 
+/// Checks `If-Match` and `If-None-Match` preconditions.
+///
 /// # Errors
 /// `precondition_failed` if the condition does not hold for the entry `existing`.
 pub(super) fn check_condition(

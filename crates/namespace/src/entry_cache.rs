@@ -27,7 +27,7 @@ impl Rows for EntryCache<'_> {
         if key.first() != Some(&(Family::Entry as u8)) {
             return self.rows.get(key);
         }
-        if let Some((_, value)) = self.entries.borrow().iter().find(|(cache, _)| cache == key) {
+        if let Some((_, value)) = self.entries.borrow().iter().find(|(cached_key, _)| cached_key == key) {
             return Ok(value.clone());
         }
         let value = self.rows.get(key)?;

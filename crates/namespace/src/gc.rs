@@ -39,9 +39,10 @@ fn due_until(rows: &dyn Rows, grace_ms: u64) -> Result<Option<u64>, RowsError> {
 
 /// Narrows a range of the delete queue to exclude its already consumed front. An engine scans over tombstones
 /// until they are compacted away, and after a large tree is deleted there are millions of them.
-fn queued(rows: &dyn Rows, range: Range<Key>) -> Result<Range<Key>, RowsError> {
-    let begin = read::<QueueStartRow>(rows, &keys::queue_start())?.map(|row| row.key).unwrap_or_default();
-    Ok(begin.max(range.start).min(range.end.clone())..range.end)
+fn unprocessed(rows: &dyn Rows, range: Range<Key>) -> Result<Range<Key>, RowsError> {
+    let queue_start =
+        read::<QueueStartRow>(rows, &keys::queue_start())?.map(|row| row.key).unwrap_or_default();
+    Ok(queue_start.max(range.start).min(range.end.clone())..range.end)
 }
 
 /// Processes up to `max` queued copies whose grace period `grace_ms` has passed, and marks them for deletion.
@@ -55,7 +56,7 @@ pub(super) fn mark_garbage(
         return Ok(Reply::Progress { done: 0, more: false });
     };
     let max = max as usize;
-    let range = queued(context.batch, keys::until(Family::DeleteQueue, until_ms))?;
+    let range = unprocessed(context.batch, keys::until(Family::DeleteQueue, until_ms))?;
     let mut due = collect_keys(context.batch, &range, Order::Forward, max.saturating_add(1))?;
     let next = if due.len() > max { due.pop() } else { None };
     let more = next.is_some();
@@ -154,11 +155,11 @@ fn update_gc_counters(
     Ok(())
 }
 
-/// Whether any copy is due to be marked. Checking first avoids a command, which costs a sync.
+/// Whether any copy is due to be marked. Checking first avoids proposing a command, which costs an fsync.
 pub fn is_due(rows: &dyn Rows, grace_ms: u64) -> Result<bool, RowsError> {
     match due_until(rows, grace_ms)? {
         Some(until_ms) => {
-            let due = queued(rows, keys::until(Family::DeleteQueue, until_ms))?;
+            let due = unprocessed(rows, keys::until(Family::DeleteQueue, until_ms))?;
             Ok(first(rows, &due, Order::Forward)?.is_some())
         }
         None => Ok(false),
@@ -229,7 +230,7 @@ pub struct Garbage {
 
 /// Returns the garbage collection statistics.
 pub fn garbage(rows: &dyn Rows) -> Result<Garbage, RowsError> {
-    let oldest = first(rows, &queued(rows, keys::all(Family::DeleteQueue))?, Order::Forward)?;
+    let oldest = first(rows, &unprocessed(rows, keys::all(Family::DeleteQueue))?, Order::Forward)?;
     let since = oldest.and_then(|(key, _)| keys::time_in(&key));
     let now = log_time(rows)?;
     Ok(Garbage {

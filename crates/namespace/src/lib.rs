@@ -2,6 +2,19 @@
 //!
 //! This crate does no I/O. A command reads rows and returns changed rows and a reply. Time, ids and
 //! randomness arrive with the command. [`schema`] defines the stored keys and values.
+//!
+//! # Terms
+//!
+//! - A *row* is one key-value pair of the metadata. Its *family* is its kind, comparable to a table.
+//! - A *tree* is the directory hierarchy of a tenant or shared namespace, identified by a tenant id. An
+//!   *entry* is a file, directory or link in it.
+//! - A *content* is a chunk of file data, identified by its hash. A *copy* is one stored instance of a
+//!   content, and the copy's *holders* are the tenants that reference it.
+//! - A *manifest* is the chunk list of a large file. To *drain* one is to release its chunk references in
+//!   the background once no file uses it.
+//! - *Log time* is a clock that is replicated through the log and never decreases.
+//! - A *restricted caller* has only the access that permission tuples grant it. It is either from another
+//!   tenant or an *ordinary user*, one who does not manage the tenant. Its *home* is its own tenant.
 
 pub mod apply;
 pub mod audit;

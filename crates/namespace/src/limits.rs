@@ -19,9 +19,9 @@ pub const SESSIONS_PER_GRANT_MAX: u32 = 16;
 pub const SESSIONS_MAX: u64 = 4_096;
 /// At `SESSIONS_MAX`, a session that has been idle this long (in log time) may be evicted for a new one.
 pub const SESSION_IDLE_MIN: Duration = Duration::from_secs(3600);
-/// An unpublished manifest is abandoned after this long without a batch.
+/// An unpublished manifest is abandoned after this long without a new batch of chunks.
 pub const MANIFEST_TTL: Duration = Duration::from_secs(24 * 3600);
-/// References dropped by one drain command.
+/// Chunk references of unused manifests that one `Drain` command releases.
 pub const DRAIN_BATCH_MAX: usize = 1_024;
 /// Largest step of log time in one tick.
 pub const LOG_TIME_JUMP_MAX: Duration = Duration::from_secs(60);
@@ -47,7 +47,8 @@ pub const LIST_PAGE_BYTES_MAX: usize = 2 * MIB;
 /// Bytes of entries that one rename command moves, not counting the last entry. One write may apply many such
 /// commands.
 pub const RENAME_BATCH_BYTES_MAX: usize = 512 * KIB;
-/// Paths checked when a directory rename might make a path too long. All other commands wait for the check.
+/// Paths checked when a directory rename might make a path too long. Commands are applied serially, so
+/// the check delays all others.
 pub const RENAME_CHECKED_MAX: usize = 10_000;
 /// Pending renames of large directories per tenant.
 pub const PENDING_RENAMES_MAX: usize = 16;
@@ -59,7 +60,8 @@ pub const IDENTITIES_PER_USER_MAX: usize = 8;
 pub const IDENTITIES_PER_TENANT_MAX: usize = 5_000;
 /// Groups of one tenant. A user may be in all of them, and each request looks up the user's groups.
 pub const GROUPS_PER_TENANT_MAX: usize = 1_000;
-/// Days that one command closes on a tenant's meter. Older days are skipped. Log time never jumps that far.
+/// Daily usage rows that one command writes when it advances a tenant's meter. Older days are skipped, but
+/// log time never jumps that far in practice.
 pub const USAGE_DAYS_CLOSED_MAX: u64 = 400;
 /// Days in one usage report.
 pub const USAGE_REPORT_DAYS_MAX: u64 = 1_100;
@@ -72,11 +74,12 @@ pub const TENANTS_REPORTED_MAX: usize = 1_000;
 
 /// Shares of one tenant.
 pub const SHARES_PER_TENANT_MAX: usize = 10_000;
-/// Total bytes of one tenant's share rows. Creating a share scans them all, while other commands wait.
+/// Total bytes of one tenant's share rows. Creating a share scans them all, which delays other commands.
 pub const SHARES_BYTES_MAX: usize = 4 * MIB;
-/// Shares that the row of one imported content names. With more it names none.
+/// Source shares listed in the index row of one imported content. Beyond this, the row lists none.
 pub const IMPORT_SOURCES_MAX: usize = 16;
-/// Entries and chunks that one listing of imported contents scans for rows that name no shares.
+/// Entries and chunks that one listing of imported contents may scan to find the source shares of index rows
+/// that list none.
 pub const IMPORTER_SCAN_ROWS_MAX: usize = 100_000;
 /// Tenants that one share names.
 pub const SHARE_TENANTS_MAX: usize = 64;
@@ -154,7 +157,7 @@ pub const UPLOAD_METADATA_BYTES_MAX: usize = 8 * KIB;
 /// Uploads concatenated into one file.
 pub const UPLOAD_PARTS_MAX: usize = 256;
 /// Manifest rows of the concatenated uploads, each with up to `REFS_PER_ROW_MAX` chunks. One command moves
-/// them all, while other commands wait.
+/// them all, which delays other commands.
 pub const UPLOAD_JOINED_ROWS_MAX: usize = 2_048;
 /// Chunks in one page of an upload's chunk list.
 pub const UPLOAD_PAGE_CHUNKS: usize = 32 * 1_024;

@@ -1,5 +1,5 @@
-//! Manifests, the chunk lists of large files. A manifest grows in batches, is published by an entry, and is
-//! drained in the background once no entry uses it.
+//! Manifests, the chunk lists of large files. A manifest grows in batches, is *published* when an entry first
+//! uses it, and is *drained* (its chunk references are released in the background) once no entry does.
 
 use hay_common::encryption::Encryption;
 use hay_common::error::ErrorCode;
@@ -177,10 +177,10 @@ pub(super) fn publish(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     id: ManifestId,
-    request: (ContentHash, u32, u64),
+    expected: (ContentHash, u32, u64),
     required: Encryption,
 ) -> OpResult<()> {
-    let (root, chunk_count, size) = request;
+    let (root, chunk_count, size) = expected;
     let key = keys::manifest(tenant, id);
     let row = context.read::<ManifestRow>(&key)?;
     let (source_share, min_encryption) =
@@ -217,7 +217,7 @@ pub(super) fn publish(
             0
         }
         Some(ManifestState::Published { entries, root: r, chunk_count: c, size: s }) => {
-            if (r, c, s) != request {
+            if (r, c, s) != expected {
                 return refuse(
                     ErrorCode::InvalidArgument,
                     format!("manifest {id} is already published with different content"),

@@ -51,7 +51,7 @@ pub struct DuplicateScan {
 impl Duplicates {
     /// The key at which to rescan after merging, if the content may have more copies than were returned.
     pub fn rescan_from(&self) -> Option<Key> {
-        // The first copy took a slot even if it was unreferenced.
+        // The first copy counted towards the limit even if it was unreferenced and is not in `copies`.
         (self.copies.len() + 1 >= MERGE_COPIES_MAX).then(|| keys::copies(&self.chunk.hash).start)
     }
 }
@@ -74,10 +74,10 @@ pub fn duplicates(rows: &dyn Rows, from: Option<Key>, max: usize) -> Result<Dupl
         scan.scanned += 1;
         let (_, copies) = group.get_or_insert_with(|| (hash, Vec::new()));
         let row = CopyRow::decode(value)?;
-        // Unreferenced copies must not use up the slots. Most contents have one copy, so the first is not
-        // checked.
-        let has_slot = may_merge(&row) && copies.len() < MERGE_COPIES_MAX;
-        if has_slot && (copies.is_empty() || is_held(rows, row.copy.id)?) {
+        // Unreferenced copies must not count towards `MERGE_COPIES_MAX`. Most contents have one copy, so the
+        // first is not checked.
+        let is_candidate = may_merge(&row) && copies.len() < MERGE_COPIES_MAX;
+        if is_candidate && (copies.is_empty() || is_held(rows, row.copy.id)?) {
             copies.push(row.copy);
         }
         Ok(Walk::Continue)
@@ -88,7 +88,8 @@ pub fn duplicates(rows: &dyn Rows, from: Option<Key>, max: usize) -> Result<Dupl
     Ok(scan)
 }
 
-/// Whether a copy may replace another or be replaced. A copy with its own key is private to its tenant.
+/// Whether a copy may replace another or be replaced. A copy encrypted with a tenant's own secret is
+/// private to that tenant.
 fn may_merge(row: &CopyRow) -> bool {
     row.key.is_none()
         && row.copy.state != CopyState::PendingDeletion
@@ -107,8 +108,8 @@ fn referenced_copies(
     for copy in copies {
         let Some((key, _)) = first(rows, &keys::holders(copy.id), Order::Forward)? else { continue };
         let tenant = keys::holder_tenant(&key).ok_or_else(|| RowsError::truncated_key(Family::Holder))?;
-        if let Some(own) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, &hash))? {
-            size = own.size;
+        if let Some(reference_row) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, &hash))? {
+            size = reference_row.size;
             referenced.push(copy);
         }
     }
@@ -142,14 +143,17 @@ pub(super) fn merge(context: &mut Context<'_, '_>, merge: &Merge) -> Result<Repl
     for key in holders {
         let tenant: TenantId =
             keys::holder_tenant(&key).ok_or_else(|| RowsError::truncated_key(Family::Holder))?;
-        let own_key = keys::content_ref(tenant, hash);
-        let Some(mut own) = context.read::<ContentRefRow>(&own_key)?.filter(|own| own.copy == *loser) else {
+        let reference_key = keys::content_ref(tenant, hash);
+        let Some(mut reference_row) = context
+            .read::<ContentRefRow>(&reference_key)?
+            .filter(|reference_row| reference_row.copy == *loser)
+        else {
             // An error here would stop every filer at this command, and merging is optional.
             tracing::error!(%tenant, copy = %loser, "merge skipped a holder that does not use the copy");
             continue;
         };
-        own.copy = *winner;
-        context.batch.put(own_key, &own);
+        reference_row.copy = *winner;
+        context.batch.put(reference_key, &reference_row);
         context.batch.put(keys::holder(*winner, tenant), &Mark);
         release_copy(context, tenant, hash, *loser)?;
         done += 1;

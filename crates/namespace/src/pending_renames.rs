@@ -62,9 +62,9 @@ impl RenameOverlay {
     /// Maps a visible key to its stored key. Returns `None` if no row can exist under that key.
     pub(super) fn stored_key(&self, key: &[u8]) -> Option<Key> {
         for mapping in &self.moves {
-            if let Some(below) = key.strip_prefix(mapping.to.as_slice()) {
-                let is_unmoved = below >= mapping.next.as_slice();
-                return Some(if is_unmoved { [&mapping.from, below].concat() } else { key.to_vec() });
+            if let Some(suffix) = key.strip_prefix(mapping.to.as_slice()) {
+                let is_unmoved = suffix >= mapping.next.as_slice();
+                return Some(if is_unmoved { [&mapping.from, suffix].concat() } else { key.to_vec() });
             }
             if key.starts_with(&mapping.from) {
                 return None;
@@ -77,9 +77,9 @@ impl RenameOverlay {
     #[cfg(any(test, feature = "testing"))]
     pub(super) fn visible_key(&self, key: &[u8]) -> Key {
         for mapping in &self.moves {
-            if let Some(below) = key.strip_prefix(mapping.from.as_slice()) {
-                assert!(below >= mapping.next.as_slice(), "row before the rename cursor was not moved");
-                return [&mapping.to, below].concat();
+            if let Some(suffix) = key.strip_prefix(mapping.from.as_slice()) {
+                assert!(suffix >= mapping.next.as_slice(), "row before the rename cursor was not moved");
+                return [&mapping.to, suffix].concat();
             }
         }
         key.to_vec()
@@ -112,25 +112,25 @@ impl RenameOverlay {
         order: Order,
         visit: &mut Visit<'_>,
     ) -> Result<(), RowsError> {
-        let mut pieces = Vec::new();
+        let mut subranges = Vec::new();
         let mut at = range.start.clone();
         while at < range.end {
             let (storage, until) = self.storage_at(&at, &range.end);
-            pieces.push((storage, at..until.clone()));
+            subranges.push((storage, at..until.clone()));
             at = until;
         }
         if order == Order::Reverse {
-            pieces.reverse();
+            subranges.reverse();
         }
         // The last seek target. The scan resumes there, past everything already visited or skipped.
         let mut seek_target: Option<Key> = None;
-        for (storage, piece) in pieces {
-            let piece = match (&seek_target, order) {
-                (Some(to), Order::Forward) => piece.start.max(to.clone())..piece.end,
-                (Some(to), Order::Reverse) => piece.start..piece.end.min(just_after(to)),
-                (None, _) => piece,
+        for (storage, subrange) in subranges {
+            let subrange = match (&seek_target, order) {
+                (Some(to), Order::Forward) => subrange.start.max(to.clone())..subrange.end,
+                (Some(to), Order::Reverse) => subrange.start..subrange.end.min(just_after(to)),
+                (None, _) => subrange,
             };
-            if piece.start >= piece.end {
+            if subrange.start >= subrange.end {
                 continue;
             }
             let mapping = match storage {
@@ -138,7 +138,8 @@ impl RenameOverlay {
                 Storage::InPlace => None,
                 Storage::AtOldPath(mapping) => Some(mapping),
             };
-            let stored_range = mapping.map_or_else(|| piece.clone(), |mapping| mapping.old_range(&piece));
+            let stored_range =
+                mapping.map_or_else(|| subrange.clone(), |mapping| mapping.old_range(&subrange));
             let mut stopped = false;
             rows.walk(&stored_range, order, &mut |key, value| {
                 let step = match mapping {
@@ -152,7 +153,7 @@ impl RenameOverlay {
                         Walk::Stop
                     }
                     Walk::Seek(to) => {
-                        let inside = piece.contains(&to);
+                        let inside = subrange.contains(&to);
                         seek_target = Some(to.clone());
                         match mapping {
                             _ if !inside => Walk::Stop,
@@ -252,7 +253,7 @@ pub(super) fn check_name_available(rows: &dyn Rows, tenant: TenantId, path: &str
     check_available(rows, tenant, |old| path.starts_with(old))
 }
 
-/// Like `check_name_available`, for a directory that arrives with its descendants.
+/// Like `check_name_available`, for a directory that is renamed to `directory` with its descendants.
 pub(super) fn check_subtree_available(rows: &dyn Rows, tenant: TenantId, directory: &str) -> OpResult<()> {
     check_available(rows, tenant, |old| directory.starts_with(old) || old.starts_with(directory))
 }
@@ -318,10 +319,10 @@ pub(super) fn move_entries(
             Ok(if is_finished { Walk::Continue } else { Walk::Stop })
         })?;
         for (key, value) in &unmoved {
-            let below = key.get(old.len()..).ok_or_else(|| RowsError::truncated_key(Family::Entry))?;
-            let new = [keys::entry(tenant, mapping.to.as_bytes()).as_slice(), below].concat();
+            let suffix = key.get(old.len()..).ok_or_else(|| RowsError::truncated_key(Family::Entry))?;
+            let new = [keys::entry(tenant, mapping.to.as_bytes()).as_slice(), suffix].concat();
             context.batch.move_row(key.clone(), new, value.clone());
-            mapping.next = just_after(&below.to_vec());
+            mapping.next = just_after(&suffix.to_vec());
         }
     }
     if is_finished && !row.moves.is_empty() {

@@ -79,8 +79,8 @@ pub struct PutCheck {
     pub seal: Option<RequiredEncryption>,
     /// The chunking policy. Looked up only if the content is not yet known.
     pub chunking: Chunking,
-    /// A request with this `Idempotency-Key` was already answered. It is not yet known whether it was this
-    /// one.
+    /// A reply is stored under this `Idempotency-Key`. Until the content has been read, it is unknown whether
+    /// that reply was for the same request.
     pub is_key_used: bool,
 }
 
@@ -98,7 +98,7 @@ impl PutCheck {
     }
 }
 
-/// The advance information about a put's content.
+/// What is known about a put's content before it is uploaded.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ContentHint<'k> {
     /// The complete content, if the gateway has already read it.
@@ -135,11 +135,13 @@ pub fn check_put<'k>(
         return Ok(PutCheck::stored_answer(tenant, answer));
     }
     let mut is_key_used = false;
-    if let Some(request) = &request.idempotency {
+    if let Some(idempotency) = &request.idempotency {
         let log_ms = log_time(rows)?;
-        if request.fingerprint == Idempotency::UNKNOWN_FINGERPRINT {
-            is_key_used = is_answered(rows, &auth, &request.key, log_ms)?;
-        } else if let IdempotencyState::Answered(answer) = lookup_idempotency(rows, &auth, request, log_ms)? {
+        if idempotency.fingerprint == Idempotency::UNKNOWN_FINGERPRINT {
+            is_key_used = is_answered(rows, &auth, &idempotency.key, log_ms)?;
+        } else if let IdempotencyState::Answered(answer) =
+            lookup_idempotency(rows, &auth, idempotency, log_ms)?
+        {
             return Ok(PutCheck::stored_answer(tenant, answer));
         }
     }
@@ -150,7 +152,7 @@ pub fn check_put<'k>(
     let target = requester.redact(put::check_target(&tree, tenant, request))?;
     let ContentHint { known, size } = hint.into();
     let size = match known {
-        Some(NewContent::Chunk(request)) => Some(u64::from(request.chunk.size)),
+        Some(NewContent::Chunk(chunk_ref)) => Some(u64::from(chunk_ref.chunk.size)),
         Some(NewContent::Empty) => Some(0),
         Some(NewContent::Manifest { .. }) | None => size,
     };
@@ -168,13 +170,13 @@ pub fn check_put<'k>(
         }
     }
     let chunk = match known {
-        Some(NewContent::Chunk(request)) => Some((&request.chunk.hash, request.chunk.size)),
+        Some(NewContent::Chunk(chunk_ref)) => Some((&chunk_ref.chunk.hash, chunk_ref.chunk.size)),
         _ => None,
     };
     let (exists, seal) = encryption::query::prepare_write(rows, tenant, Some(&request.path), chunk)?;
     // Restricted callers must not learn which contents the tenant has.
-    let is_reported = exists && requester.restricted_home.is_none();
-    let needs_no_upload = is_reported || matches!(known, Some(NewContent::Empty));
+    let is_known_stored = exists && requester.restricted_home.is_none();
+    let needs_no_upload = is_known_stored || matches!(known, Some(NewContent::Empty));
     Ok(PutCheck { tenant, stored_answer: None, needs_no_upload, seal, chunking, is_key_used })
 }
 
@@ -229,7 +231,7 @@ fn with_chunks(
     let chunks = match entry.content {
         _ if request.count == 0 || offset >= size => Vec::new(),
         Content::Directory | Content::Empty | Content::Link | Content::Mount => Vec::new(),
-        Content::Chunk(chunk) => vec![located(rows, tenant, 0, 0, chunk)?],
+        Content::Chunk(chunk) => vec![locate_chunk(rows, tenant, 0, 0, chunk)?],
         Content::Manifest { id, chunk_count, .. } => {
             let number = chunk_at(rows, tenant, (id, chunk_count, size), offset)?;
             chunks_from(rows, tenant, id, number, request.count)?
@@ -248,23 +250,23 @@ pub(super) fn not_found<T>(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_
     refuse(ErrorCode::NotFound, format!("{:?} not found", path.as_str()))
 }
 
-fn located(
+fn locate_chunk(
     rows: &dyn Rows,
     tenant: TenantId,
     number: u32,
     offset: u64,
     chunk: Chunk,
 ) -> OpResult<LocatedChunk> {
-    let own: Option<ContentRefRow> = read(rows, &keys::content_ref(tenant, &chunk.hash))?;
-    let copy: Option<CopyRow> = match own {
-        Some(own) => read(rows, &keys::copy(&chunk.hash, own.copy))?,
+    let reference_row: Option<ContentRefRow> = read(rows, &keys::content_ref(tenant, &chunk.hash))?;
+    let copy: Option<CopyRow> = match reference_row {
+        Some(reference_row) => read(rows, &keys::copy(&chunk.hash, reference_row.copy))?,
         None => None,
     };
     match copy {
         Some(row) => {
             let staged = staged_data(rows, &row.copy)?;
-            let lock = encryption::lock(rows, tenant, &chunk.hash, &row.copy)?;
-            Ok(LocatedChunk { number, offset, chunk, copy: row.copy, staged, lock })
+            let key_material = encryption::key_material_for(rows, tenant, &chunk.hash, &row.copy)?;
+            Ok(LocatedChunk { number, offset, chunk, copy: row.copy, staged, key_material })
         }
         None => {
             Err(RowsError::Contradiction(format!("content {} is referenced but has no copy", chunk.hash))
@@ -284,8 +286,8 @@ fn chunk_at(
     let inconsistent = || RowsError::Contradiction(format!("manifest {id} does not cover byte {offset}"));
     let (mut low, mut high) = (0u32, chunk_count);
     // Chunks usually have equal sizes, so the first guess is usually right.
-    let share = u128::from(offset) * u128::from(chunk_count) / u128::from(size.max(1));
-    let mut guess = u32::try_from(share).unwrap_or(u32::MAX);
+    let estimate = u128::from(offset) * u128::from(chunk_count) / u128::from(size.max(1));
+    let mut guess = u32::try_from(estimate).unwrap_or(u32::MAX);
     while low < high {
         let probe = guess.clamp(low, high - 1);
         let (first, row) = row_before(rows, tenant, id, probe)?.ok_or_else(inconsistent)?;
@@ -317,8 +319,11 @@ fn chunks_from(
     count: u32,
 ) -> OpResult<Vec<LocatedChunk>> {
     let count = (count as usize).min(REFS_PER_ROW_MAX);
-    let request = leaves::chunks_from(rows, tenant, id, number, count)?;
-    request.into_iter().map(|(this, offset, chunk)| located(rows, tenant, this, offset, chunk)).collect()
+    let chunks = leaves::chunks_from(rows, tenant, id, number, count)?;
+    chunks
+        .into_iter()
+        .map(|(number, offset, chunk)| locate_chunk(rows, tenant, number, offset, chunk))
+        .collect()
 }
 
 /// Returns chunks of a manifest in the addressed tree, fewer than `count` at the end of the file.
@@ -386,7 +391,7 @@ pub fn contents_owned(
         return Ok(vec![false; hashes.len()]);
     }
     let tenant = requester.auth.tenant;
-    hashes.iter().map(|hash| Ok(content::owns(rows, tenant, hash)?.is_some())).collect()
+    hashes.iter().map(|hash| Ok(content::live_reference(rows, tenant, hash)?.is_some())).collect()
 }
 
 /// Returns one page of entries, and whether there are more. A linked directory's entries are listed under the

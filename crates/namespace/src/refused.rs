@@ -25,6 +25,7 @@ pub use hay_metadata::lookup::IncomingBytes;
 /// First state-machine version that counts refused uploads.
 pub const SINCE: u8 = 4;
 
+/// Queues the chunks and manifest of an upload that the gateway gave up on for garbage collection.
 pub(super) fn discard(
     context: &mut Context<'_, '_>,
     (token, auth): (&TokenHash, &TokenRow),

@@ -105,6 +105,8 @@ fn check_names(from: EntryPath<'_>, to: EntryPath<'_>) -> OpResult<()> {
     refuse(ErrorCode::InvalidArgument, message)
 }
 
+/// Checks that a name is not used by a file where a directory is expected, or the reverse.
+///
 /// # Errors
 /// `not_directory` or `is_directory` if an entry of the other kind has the name.
 fn check_no_kind_conflict(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>) -> OpResult<()> {
@@ -131,14 +133,14 @@ fn remove_target(
         true => keys::under(key),
         false => key.clone()..[key.as_slice(), &[0]].concat(),
     };
-    let victims = last_entries(context.batch, &range, 2)?;
-    if victims.len() > 1 {
+    let to_remove = last_entries(context.batch, &range, 2)?;
+    if to_remove.len() > 1 {
         return refuse(ErrorCode::DirectoryNotEmpty, format!("directory {:?} is not empty", to.as_str()));
     }
     if !replace {
         return refuse(ErrorCode::AlreadyExists, format!("{:?} already exists", to.as_str()));
     }
-    remove_all(context, tenant, victims)?;
+    remove_all(context, tenant, to_remove)?;
     Ok(true)
 }
 
@@ -152,9 +154,9 @@ fn begin_move(
     let (from, to) = (from.as_str(), to.as_str());
     let mut moves = pending(context.batch, tenant)?;
     let overlap = |a: &str, b: &str| a.starts_with(b) || b.starts_with(a);
-    let touches =
+    let overlaps =
         |m: &&PendingRename| [from, to].iter().any(|name| overlap(&m.from, name) || overlap(&m.to, name));
-    if let Some(other) = moves.moves.iter().find(touches) {
+    if let Some(other) = moves.moves.iter().find(overlaps) {
         return refuse(
             ErrorCode::Overloaded,
             format!(
@@ -175,18 +177,18 @@ fn begin_move(
     let Some(mut row) = context.read::<TenantRow>(&keys::tenant(tenant))? else {
         return refuse(ErrorCode::NotFound, format!("tenant {tenant} not found"));
     };
-    let (bytes, depth) = match longest_after(from, to, (row.path_bytes_max.into(), row.path_depth_max.into()))
-    {
-        Some(fits) => fits,
-        // The tenant's longest path would not fit, but it may lie outside this directory.
-        None => {
-            let longest = longest_below(context.batch, tenant, from)?;
-            match longest.and_then(|longest| longest_after(from, to, longest)) {
-                Some(fits) => fits,
-                None => return too_long(from, to, longest.is_none()),
+    let (bytes, depth) =
+        match path_size_after(from, to, (row.path_bytes_max.into(), row.path_depth_max.into())) {
+            Some(limits) => limits,
+            // The tenant's longest path would not fit, but it may lie outside this directory.
+            None => {
+                let longest = max_path_size_below(context.batch, tenant, from)?;
+                match longest.and_then(|longest| path_size_after(from, to, longest)) {
+                    Some(limits) => limits,
+                    None => return too_long(from, to, longest.is_none()),
+                }
             }
-        }
-    };
+        };
     row.path_bytes_max = row.path_bytes_max.max(bytes as u16);
     row.path_depth_max = row.path_depth_max.max(depth as u16);
     row.has_pending_renames = true;
@@ -196,8 +198,8 @@ fn begin_move(
     Ok(())
 }
 
-fn too_long(from: &str, to: &str, unknown: bool) -> OpResult<()> {
-    let verb = if unknown { "might" } else { "would" };
+fn too_long(from: &str, to: &str, is_uncertain: bool) -> OpResult<()> {
+    let verb = if is_uncertain { "might" } else { "would" };
     refuse(
         ErrorCode::InvalidPath,
         format!(
@@ -208,29 +210,29 @@ fn too_long(from: &str, to: &str, unknown: bool) -> OpResult<()> {
 }
 
 /// The greatest path length and depth after renaming `from` to `to`, or `None` if either exceeds its limit.
-fn longest_after(from: &str, to: &str, (bytes, depth): (usize, usize)) -> Option<(usize, usize)> {
+fn path_size_after(from: &str, to: &str, (bytes, depth): (usize, usize)) -> Option<(usize, usize)> {
     let bytes = (bytes + to.len()).saturating_sub(from.len());
     let depth = (depth + segments(to)).saturating_sub(segments(from));
     (bytes <= PATH_BYTES_MAX && depth <= PATH_DEPTH_MAX).then_some((bytes, depth))
 }
 
 /// The greatest path length and depth in a directory, or `None` if it has too many entries to scan.
-fn longest_below(
+fn max_path_size_below(
     rows: &dyn Rows,
     tenant: TenantId,
     directory: &str,
 ) -> Result<Option<(usize, usize)>, RowsError> {
-    let (mut bytes, mut depth, mut seen) = (0, 0, 0);
+    let (mut bytes, mut depth, mut scanned) = (0, 0, 0);
     let range = keys::under(keys::entry(tenant, directory.as_bytes()));
     rows.walk(&range, Order::Forward, &mut |key, _| {
         let path = keys::entry_path(key);
         let inner = path.strip_suffix(b"/").unwrap_or(path);
         bytes = bytes.max(path.len());
         depth = depth.max(1 + inner.iter().filter(|b| **b == b'/').count());
-        seen += 1;
-        Ok(if seen > RENAME_CHECKED_MAX { Walk::Stop } else { Walk::Continue })
+        scanned += 1;
+        Ok(if scanned > RENAME_CHECKED_MAX { Walk::Stop } else { Walk::Continue })
     })?;
-    Ok((seen <= RENAME_CHECKED_MAX).then_some((bytes, depth)))
+    Ok((scanned <= RENAME_CHECKED_MAX).then_some((bytes, depth)))
 }
 
 fn segments(path: &str) -> usize {

@@ -12,8 +12,8 @@ fn due_until(rows: &dyn Rows, kept_ms: u64) -> Result<Option<u64>, RowsError> {
     Ok(log_time(rows)?.checked_sub(kept_ms))
 }
 
-/// Whether any sequence in the index `family` has expired rows. Checking first avoids a command, which costs
-/// a sync.
+/// Whether any sequence in the index `family` has expired rows. Checking first avoids proposing a command,
+/// which costs an fsync.
 pub(super) fn is_due(rows: &dyn Rows, family: Family, kept_ms: u64) -> Result<bool, RowsError> {
     match due_until(rows, kept_ms)? {
         Some(until_ms) => Ok(first(rows, &keys::until(family, until_ms), Order::Forward)?.is_some()),

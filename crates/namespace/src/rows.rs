@@ -187,10 +187,10 @@ impl Rows for MemoryRows {
     }
 
     fn walk(&self, range: &Range<Key>, order: Order, visit: &mut Visit<'_>) -> Result<(), RowsError> {
-        let mut at = Position::new(range, order);
-        while let Some((key, value)) = at.next_in(self) {
+        let mut position = Position::new(range, order);
+        while let Some((key, value)) = position.next_in(self) {
             let step = visit(key, value)?;
-            if !at.step(key, step) {
+            if !position.step(key, step) {
                 break;
             }
         }

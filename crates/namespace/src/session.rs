@@ -1,9 +1,10 @@
 //! At-most-once execution of commands: sessions, stored replies and `Idempotency-Key`s.
 //!
 //! The reply of every applied command is stored. A refused command had no effect, so its sequence number may
-//! be reused and still applies at most once. For example, a `Begin` that found no copy is followed by a
-//! commit with the same number. If copies were stored for a refused command, its refusal is recorded too. The
-//! command can then never succeed, so the copies can be collected.
+//! be reused and still applies at most once. For example, a put that is refused because the tenant has no
+//! copy of its content is resent under the same number once the bytes are uploaded. If copies were stored for
+//! a refused command, its refusal is recorded too. The command can then never succeed, so the copies can be
+//! collected.
 
 use hay_common::error::ErrorCode;
 use hay_common::ids::SessionId;
@@ -60,9 +61,9 @@ pub(super) fn open(context: &mut Context<'_, '_>, sessions: &[SessionId]) -> OpR
 }
 
 /// Ensures that one more session can be opened. At the limit, evicts the least recently used idle session,
-/// whose gateway has presumably gone away. Its rows are removed like those of any expired session. Sessions
-/// in `granted` do not evict each other.
-fn ensure_capacity(context: &mut Context<'_, '_>, granted: &[SessionId]) -> OpResult<()> {
+/// whose gateway has presumably stopped. Its rows are removed like those of any expired session. Sessions
+/// in `new_sessions` do not evict each other.
+fn ensure_capacity(context: &mut Context<'_, '_>, new_sessions: &[SessionId]) -> OpResult<()> {
     let counters = context.counters()?;
     if counters.sessions < SESSIONS_MAX {
         return Ok(());
@@ -80,11 +81,12 @@ fn ensure_capacity(context: &mut Context<'_, '_>, granted: &[SessionId]) -> OpRe
         if row.expires_ms > context.log_ms {
             open += 1;
             let is_evictable = row.highest == 0 || Some(row.used_ms) <= idle_since;
-            let id = keys::session_in(key).filter(|id| is_evictable && !granted.contains(id));
-            let unused = id.map(|id| (row.used_ms, id));
-            if let Some(unused) = unused.filter(|unused| least_recent.is_none_or(|longest| *unused < longest))
+            let id = keys::session_in(key).filter(|id| is_evictable && !new_sessions.contains(id));
+            let candidate = id.map(|id| (row.used_ms, id));
+            if let Some(candidate) =
+                candidate.filter(|candidate| least_recent.is_none_or(|oldest| *candidate < oldest))
             {
-                least_recent = Some(unused);
+                least_recent = Some(candidate);
             }
         }
         Ok(Walk::Continue)
@@ -301,7 +303,8 @@ fn trim_answers(
     if last < first {
         return Ok(());
     }
-    // The step is usually 1, and blind removal is cheaper than a scan.
+    // `highest` usually rises by 1, and removing keys without checking that they exist is cheaper than a
+    // scan.
     if last - first < 64 {
         for sequence in first..=last {
             context.batch.remove(keys::answer(session, sequence));

@@ -34,7 +34,7 @@ pub struct Packed {
     /// The copy with its new location.
     pub copy: Copy,
     /// A random id under which the needle is recorded for collection if the copy no longer needs it.
-    pub spare: CopyId,
+    pub fallback_copy_id: CopyId,
 }
 
 fn location(number: u64) -> Location {
@@ -51,8 +51,8 @@ pub fn authorize_put(rows: &dyn Rows, caller: Caller) -> OpResult<TenantId> {
     Ok(auth.tenant)
 }
 
-/// Whether the token and quota certainly allow a put that adds at most `max_usage` bytes and objects. This
-/// check alone admits a typical put to the log. It reads two rows, which the command reads too.
+/// Whether the token and quota certainly allow a put that adds at most `max_usage` bytes and objects. A
+/// typical put is proposed after only this check. It reads two rows, which the command reads too.
 ///
 /// # Errors
 /// As [`authorize_put`].
@@ -129,7 +129,7 @@ pub(super) fn remove_if_staged(
 /// Points staged copies at their new needles. Copies that are no longer staged are left unchanged.
 pub(super) fn pack(context: &mut Context<'_, '_>, packed: &[Packed]) -> Result<Reply, RowsError> {
     let mut done = 0;
-    for Packed { hash, number, copy, spare } in packed {
+    for Packed { hash, number, copy, fallback_copy_id } in packed {
         let key = keys::copy(hash, copy.id);
         match context.read::<CopyRow>(&key)? {
             Some(mut row) if row.copy.location == location(*number) => {
@@ -141,7 +141,7 @@ pub(super) fn pack(context: &mut Context<'_, '_>, packed: &[Packed]) -> Result<R
             // The command is a retry.
             Some(row) if row.copy.location == copy.location => {}
             // The copy was packed into another needle first, or the tenant has dropped the content.
-            _ => record_unused_copy(context, hash, &Copy { id: *spare, ..*copy })?,
+            _ => record_unused_copy(context, hash, &Copy { id: *fallback_copy_id, ..*copy })?,
         }
     }
     Ok(Reply::Progress { done, more: false })

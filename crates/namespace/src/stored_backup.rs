@@ -60,20 +60,20 @@ pub fn is_retained_part(rows: &dyn Rows, hash: &ContentHash, copy: CopyId) -> Re
 
 /// Marks up to `remaining` parts of expired or released backups for deletion, and decrements `remaining`.
 pub(super) fn expire(context: &mut Context<'_, '_>, remaining: &mut usize) -> Result<(), RowsError> {
-    let mut rest = keys::backup_parts(None);
-    if first(context.batch, &rest, Order::Forward)?.is_none() {
+    let mut unscanned = keys::backup_parts(None);
+    if first(context.batch, &unscanned, Order::Forward)?.is_none() {
         return Ok(());
     }
     let retained: Vec<u64> =
         backups(context.batch)?.iter().map(|retained| BackupPart::new(retained.id, 0).backup).collect();
     while *remaining > 0 {
-        let Some((key, _)) = first(context.batch, &rest, Order::Forward)? else { return Ok(()) };
+        let Some((key, _)) = first(context.batch, &unscanned, Order::Forward)? else { return Ok(()) };
         let Some(part) = BackupPart::from_hash(&hash_of_key(&key)?) else {
             // An ordinary content whose hash happens to have the same prefix.
-            rest.start = keys::copies(&hash_of_key(&key)?).end;
+            unscanned.start = keys::copies(&hash_of_key(&key)?).end;
             continue;
         };
-        rest.start = keys::backup_parts(Some(part)).end;
+        unscanned.start = keys::backup_parts(Some(part)).end;
         if !retained.contains(&part.backup) {
             mark_parts(context, part, remaining)?;
         }
@@ -105,13 +105,13 @@ fn first_unmarked(rows: &dyn Rows, last: BackupPart) -> Result<BackupPart, RowsE
     let (mut from, mut to) = (0, last.number);
     while from < to {
         let number = from + (to - from) / 2;
-        let mut is_remaining = false;
+        let mut is_unmarked = false;
         let copies = keys::copies(&BackupPart { number, ..last }.hash());
         each_part(rows, &copies, Order::Forward, &mut |_, row| {
-            is_remaining = row.copy.state != CopyState::PendingDeletion;
-            if is_remaining { Walk::Stop } else { Walk::Continue }
+            is_unmarked = row.copy.state != CopyState::PendingDeletion;
+            if is_unmarked { Walk::Stop } else { Walk::Continue }
         })?;
-        if is_remaining { to = number } else { from = number + 1 }
+        if is_unmarked { to = number } else { from = number + 1 }
     }
     Ok(BackupPart { number: from, ..last })
 }
@@ -127,8 +127,8 @@ fn mark_parts(
     // their volumes.
     let mut last = None;
     each_part(context.batch, &parts, Order::Reverse, &mut |key, row| {
-        let is_remaining = row.copy.state != CopyState::PendingDeletion;
-        last = keys::copy_in(key).filter(|_| is_remaining).and_then(|(hash, _)| BackupPart::from_hash(&hash));
+        let is_unmarked = row.copy.state != CopyState::PendingDeletion;
+        last = keys::copy_in(key).filter(|_| is_unmarked).and_then(|(hash, _)| BackupPart::from_hash(&hash));
         Walk::Stop
     })?;
     let Some(last) = last else { return Ok(()) };

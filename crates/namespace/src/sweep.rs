@@ -12,7 +12,7 @@ use crate::schema::keys::{self, Family, Key};
 use crate::schema::leaves::Part;
 use crate::schema::values::{ManifestRow, ManifestState, Row};
 
-/// Drops references of draining manifests.
+/// Releases a batch of the chunk references of manifests that no file uses any more.
 pub(super) fn drain(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
     let queue = keys::all(Family::DrainQueue);
     let queued = collect_keys(context.batch, &queue, Order::Forward, DRAIN_BATCH_MAX + 1)?;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use crate::goals::{Search, Truth};
 use crate::model::{Definition, Model, Rewrite, SubjectType};
-use crate::tuple::{Grant, Id, Subject, Tuple, Tuples, Userset, Which};
+use crate::tuple::{Grant, Id, Subject, SubjectFilter, Tuple, Tuples, Userset};
 
 /// Number of subjects read per page.
 const PAGE: usize = 64;
@@ -52,7 +52,7 @@ pub struct Permissions<'a, T: ?Sized> {
 }
 
 impl<T: Tuples + ?Sized> Permissions<'_, T> {
-    /// Checks whether `principal` is in the userset `userset`.
+    /// Checks whether `principal` is a member of `userset`.
     pub fn check(&self, principal: Id, userset: &Userset) -> Result<Decision, T::Error> {
         Checker::new(self, QuerySubject::Principal(principal)).check(userset)
     }
@@ -186,7 +186,7 @@ impl<'a, T: Tuples + ?Sized> Checker<'a, T> {
             // Read one more than the limit, to detect whether it is exceeded.
             let max = PAGE.min(breadth.saturating_add(1).saturating_sub(seen));
             page.clear();
-            self.tuples.subjects(userset, Which::Sets, after.as_ref(), max, &mut page)?;
+            self.tuples.subjects(userset, SubjectFilter::Sets, after.as_ref(), max, &mut page)?;
             seen += page.len();
             let in_limits = self.spend(1 + page.len()) && seen <= breadth;
             let valid =

@@ -2,7 +2,7 @@
 
 use crate::check::Permissions;
 use crate::model::Rewrite;
-use crate::tuple::{Grant, Object, Subject, Tuples, Userset, Which};
+use crate::tuple::{Grant, Object, Subject, SubjectFilter, Tuples, Userset};
 
 /// Subjects with the conditions of their grants.
 type Named = Vec<(Subject, Grant)>;
@@ -38,14 +38,17 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
     /// Expands `userset` by one level. Returns `None` if the model does not define the relation.
     pub fn expand(&self, userset: &Userset) -> Result<Option<Expanded>, T::Error> {
         match self.model.get(userset.object.kind, userset.relation) {
-            Some(definition) => self.expanded(&definition.rewrite, userset).map(Some),
+            Some(definition) => self.expand_rewrite(&definition.rewrite, userset).map(Some),
             None => Ok(None),
         }
     }
 
-    fn expanded(&self, rewrite: &Rewrite, userset: &Userset) -> Result<Expanded, T::Error> {
+    fn expand_rewrite(&self, rewrite: &Rewrite, userset: &Userset) -> Result<Expanded, T::Error> {
         let both = |left, right| -> Result<_, T::Error> {
-            Ok((Box::new(self.expanded(left, userset)?), Box::new(self.expanded(right, userset)?)))
+            Ok((
+                Box::new(self.expand_rewrite(left, userset)?),
+                Box::new(self.expand_rewrite(right, userset)?),
+            ))
         };
         Ok(match rewrite {
             Rewrite::Direct => {
@@ -63,7 +66,10 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
                 Expanded::Through { sets: objects.collect(), more }
             }
             Rewrite::Union(operands) => Expanded::Union(
-                operands.iter().map(|operand| self.expanded(operand, userset)).collect::<Result<_, _>>()?,
+                operands
+                    .iter()
+                    .map(|operand| self.expand_rewrite(operand, userset))
+                    .collect::<Result<_, _>>()?,
             ),
             Rewrite::Intersection(left, right) => {
                 let (left, right) = both(left, right)?;
@@ -79,7 +85,7 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
     /// Returns the subjects of `userset`, and whether they exceed the breadth limit.
     fn direct_subjects(&self, userset: &Userset) -> Result<(Named, bool), T::Error> {
         let (mut subjects, breadth) = (Vec::new(), self.limits.breadth as usize);
-        self.tuples.subjects(userset, Which::All, None, breadth.saturating_add(1), &mut subjects)?;
+        self.tuples.subjects(userset, SubjectFilter::All, None, breadth.saturating_add(1), &mut subjects)?;
         let more = subjects.len() > breadth;
         subjects.truncate(breadth);
         let definition = self.model.get(userset.object.kind, userset.relation);

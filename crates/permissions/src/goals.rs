@@ -1,5 +1,5 @@
-//! The graph search that evaluates a check. Goals (`object#relation`) depend on each other, and each is read
-//! once.
+//! The graph search that evaluates a check. A *goal* is the question whether the subject is in one userset
+//! (`object#relation`). Goals depend on each other, and the tuples of each are read once.
 //!
 //! Values only rise, from `No` through `Unknown` to `Yes`, until nothing changes. The result is the least
 //! fixpoint, so cycles terminate and grant nothing. The search is breadth first and stops as soon as the root
@@ -203,9 +203,9 @@ impl<'m> Search<'m> {
         target: u32,
     ) -> Result<(), T::Error> {
         let Some(definition) = checker.definition(userset) else { return Ok(()) };
-        let named = checker.is_named(definition, userset)?;
-        self.raise(target, named);
-        if named == Truth::Yes {
+        let direct_match = checker.is_named(definition, userset)?;
+        self.raise(target, direct_match);
+        if direct_match == Truth::Yes {
             return Ok(());
         }
         let (subjects, is_complete) = checker.sets(definition, userset)?;

@@ -15,7 +15,9 @@ pub use check::{Decision, Limits, Permissions};
 pub use expand::Expanded;
 pub use list::{ObjectsFound, SubjectsFound};
 pub use model::Model;
-pub use tuple::{Grant, Id, Kind, Object, Relation, ReverseTuples, Subject, Tuple, Tuples, Userset, Which};
+pub use tuple::{
+    Grant, Id, Kind, Object, Relation, ReverseTuples, Subject, SubjectFilter, Tuple, Tuples, Userset,
+};
 
 #[cfg(test)]
 mod tests;

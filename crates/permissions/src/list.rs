@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use crate::check::{Checker, Decision, Permissions, QuerySubject};
 use crate::model::Rewrite;
-use crate::tuple::{Grant, Id, Kind, Object, Relation, ReverseTuples, Subject, Tuples, Userset, Which};
+use crate::tuple::{
+    Grant, Id, Kind, Object, Relation, ReverseTuples, Subject, SubjectFilter, Tuples, Userset,
+};
 
 /// Number of tuples read per page.
 const PAGE: usize = 256;
@@ -35,19 +37,19 @@ pub struct SubjectsFound {
 /// A traversal of the tuple graph that visits each node once.
 struct Walk<N> {
     visited: BTreeSet<N>,
-    open: Vec<N>,
+    pending: Vec<N>,
     reads_left: u32,
     complete: bool,
 }
 
 impl<N: Ord + Copy> Walk<N> {
     fn new(reads_left: u32) -> Self {
-        Self { visited: BTreeSet::new(), open: Vec::new(), reads_left, complete: true }
+        Self { visited: BTreeSet::new(), pending: Vec::new(), reads_left, complete: true }
     }
 
     fn visit(&mut self, item: N) {
         if self.visited.insert(item) {
-            self.open.push(item);
+            self.pending.push(item);
         }
     }
 
@@ -94,7 +96,7 @@ impl<T: ReverseTuples + ?Sized> Permissions<'_, T> {
         for subject in [Subject::Principal(principal), Subject::Everybody] {
             self.visit_usersets_of(&mut walk, &subject, None)?;
         }
-        while let Some(userset) = walk.open.pop() {
+        while let Some(userset) = walk.pending.pop() {
             self.visit_usersets_of(&mut walk, &Subject::Set(userset), None)?;
             for definition in self.model.definitions() {
                 let mut tuplesets = Vec::new();
@@ -156,9 +158,9 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
     ///
     /// The read limit applies once to collecting candidates and once to all checks together.
     pub fn list_subjects(&self, userset: &Userset) -> Result<SubjectsFound, T::Error> {
-        let (mut walk, mut named) = (Walk::new(self.limits.reads), BTreeSet::new());
+        let (mut walk, mut candidates) = (Walk::new(self.limits.reads), BTreeSet::new());
         walk.visit(*userset);
-        while let Some(userset) = walk.open.pop() {
+        while let Some(userset) = walk.pending.pop() {
             let Some(definition) = self.model.get(userset.object.kind, userset.relation) else { continue };
             let mut leaves = Vec::new();
             // Follow excluded branches too: they supply the exceptions when everyone else has the relation.
@@ -168,7 +170,7 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
                     Rewrite::Direct => {
                         self.visit_subjects(&mut walk, &userset, |walk, subject| match subject {
                             Subject::Principal(id) => {
-                                named.insert(id);
+                                candidates.insert(id);
                             }
                             Subject::Set(set) => walk.visit(set),
                             Subject::Everybody | Subject::Object(_) => {}
@@ -187,7 +189,7 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
                 }
             }
         }
-        self.checked(userset, named, walk.complete)
+        self.check_candidates(userset, candidates, walk.complete)
     }
 
     fn visit_subjects(
@@ -197,7 +199,7 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
         mut each: impl FnMut(&mut Walk<Userset>, Subject),
     ) -> Result<(), T::Error> {
         walk.pages(
-            |after, max, page| self.tuples.subjects(userset, Which::All, after, max, page),
+            |after, max, page| self.tuples.subjects(userset, SubjectFilter::All, after, max, page),
             |walk, subject, grant| {
                 if grant.holds(self.now_ms) {
                     each(walk, subject);
@@ -206,10 +208,10 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
         )
     }
 
-    fn checked(
+    fn check_candidates(
         &self,
         userset: &Userset,
-        named: BTreeSet<Id>,
+        candidates: BTreeSet<Id>,
         complete: bool,
     ) -> Result<SubjectsFound, T::Error> {
         let mut found = SubjectsFound { complete, ..SubjectsFound::default() };
@@ -222,7 +224,7 @@ impl<T: Tuples + ?Sized> Permissions<'_, T> {
             decision
         };
         let unnamed = check(QuerySubject::Unnamed)?;
-        for id in named {
+        for id in candidates {
             match check(QuerySubject::Principal(id))? {
                 Decision::Allowed => found.principals.push(id),
                 Decision::Denied => found.except.push(id),

@@ -80,13 +80,13 @@ impl Model {
             }
             let mut missing = None;
             current.rewrite.leaves(true, &mut |leaf, _| {
-                let named = match leaf {
+                let referenced = match leaf {
                     Rewrite::Computed(relation) => *relation,
                     Rewrite::Through { tupleset, .. } => *tupleset,
                     _ => return,
                 };
-                if model.get(kind, named).is_none() {
-                    missing = Some(ModelError::Undefined(kind, named));
+                if model.get(kind, referenced).is_none() {
+                    missing = Some(ModelError::Undefined(kind, referenced));
                 }
             });
             if let Some(error) = missing {
@@ -150,9 +150,9 @@ impl Model {
             }
             next += 1;
             let Some(definition) = self.get(at.0, at.1) else { continue };
-            for (further, _) in self.dependencies(definition) {
-                if !seen.contains(&further) {
-                    seen.push(further);
+            for (dependency, _) in self.dependencies(definition) {
+                if !seen.contains(&dependency) {
+                    seen.push(dependency);
                 }
             }
         }
@@ -214,15 +214,15 @@ pub fn haystore() -> Result<Model, ModelError> {
             Direct,
         ),
     ];
-    let stronger = [
+    let relations_with_stronger = [
         (Relation::OWNER, None),
         (Relation::EDITOR, Some(Relation::OWNER)),
         (Relation::VIEWER, Some(Relation::EDITOR)),
     ];
-    for (relation, implied_by) in stronger {
+    for (relation, implied_by) in relations_with_stronger {
         let mut accepts = grantees.clone();
         if relation == Relation::VIEWER {
-            // Public access is read-only: a world-writable tree would soon be destroyed.
+            // Public access is read-only: otherwise any caller could overwrite or delete the files.
             accepts.push(SubjectType::Everybody);
         }
         let local: Vec<Rewrite> = [Direct].into_iter().chain(implied_by.map(Computed)).collect();

@@ -133,7 +133,7 @@ impl Grant {
 
 /// Selects the subjects to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Which {
+pub enum SubjectFilter {
     /// All subjects.
     All,
     /// All subjects except individual principals.
@@ -154,7 +154,7 @@ pub trait Tuples {
     fn subjects(
         &self,
         userset: &Userset,
-        which: Which,
+        filter: SubjectFilter,
         after: Option<&Subject>,
         max: usize,
         page: &mut Vec<(Subject, Grant)>,

@@ -297,7 +297,7 @@ mod tests {
                 stored_bytes: 5,
                 state: CopyState::Live,
             },
-            spare: CopyId::from_random(100),
+            fallback_copy_id: CopyId::from_random(100),
         };
         let all: Vec<Packed> = (0..3).map(packed).collect();
         let predicted: Vec<Key> = all.iter().map(|one| keys::copy(&one.hash, one.copy.id)).collect();

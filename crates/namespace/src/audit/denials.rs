@@ -1,4 +1,5 @@
-//! Counts denied requests in bounded memory, so that a flood produces a few audit records.
+//! Counts denied requests in groups, so that a flood of them needs bounded memory and only a few audit
+//! records.
 //!
 //! A denial in another tenant's tree is counted twice, independently. The caller's log groups by the tenant
 //! name as the caller wrote it, so it does not reveal which tenants exist. The owner's log groups by the
@@ -54,7 +55,7 @@ pub enum Target {
     Named(String),
     /// A tenant or shared namespace that the caller had already opened.
     Opened(TenantId),
-    /// Any trees. Used once there are too many groups.
+    /// Several trees counted together. Used once there are too many groups.
     Various,
 }
 
@@ -82,7 +83,8 @@ pub struct DenialGroup {
 pub struct Denial {
     pub group: DenialGroup,
     pub count: u64,
-    /// The first request's path within the tree, or its other object. Truncated if it is long.
+    /// The first request's path within the tree, or the name of whatever else it addressed. Truncated if it
+    /// is long.
     pub path: String,
 }
 
@@ -146,8 +148,8 @@ impl PendingDenials {
 
     /// Removes and returns all counts.
     pub fn take(&mut self) -> Vec<Denial> {
-        let counted = std::mem::take(&mut self.0).into_iter();
-        counted.map(|(group, (count, path))| Denial { group, count, path }).collect()
+        let groups = std::mem::take(&mut self.0).into_iter();
+        groups.map(|(group, (count, path))| Denial { group, count, path }).collect()
     }
 
     pub fn is_empty(&self) -> bool {

@@ -41,7 +41,7 @@ pub fn attribute_to(
 ) -> (Chain, Event) {
     let request = context.audited_caller.and_then(|(_, request)| request);
     let principal = auth.map(|auth| auth.principal);
-    let other = auth.map(|auth| auth.tenant).filter(|own| *own != tenant);
+    let other = auth.map(|auth| auth.tenant).filter(|caller_tenant| *caller_tenant != tenant);
     (Chain { tenant, stream: Stream::Admin }, Event { principal, request, other, ..event })
 }
 
@@ -50,7 +50,7 @@ pub fn in_permissions_stream((chain, event): (Chain, Event)) -> (Chain, Event) {
 }
 
 /// Returns the caller's token row with the caller's own tenant. For commands in another tenant's tree, the
-/// usual row names that tenant instead.
+/// row passed to the operation has the tree's tenant instead.
 fn caller_row(context: &Context<'_, '_>) -> Result<Option<TokenRow>, RowsError> {
     match context.audited_caller {
         Some((token, _)) => context.read(&keys::token(&token)),
@@ -64,7 +64,7 @@ pub fn foreign_caller_tenant(
     tree: TenantId,
 ) -> Result<Option<TenantId>, RowsError> {
     let caller = if context.version < CROSS_TENANT_SINCE { None } else { caller_row(context)? };
-    Ok(caller.map(|caller| caller.tenant).filter(|own| *own != tree))
+    Ok(caller.map(|caller| caller.tenant).filter(|caller_tenant| *caller_tenant != tree))
 }
 
 /// Returns the event for beginning or releasing a backup.
@@ -113,6 +113,8 @@ pub fn share_event(
 
 /// Returns the event for an administrator token that a filer registered at startup.
 pub fn administrator_event(row: &TokenRow) -> (Chain, Event) {
+    // This text is stored in the audit log and must not change. It means that the token was registered at
+    // filer startup.
     let detail = format!("principal {} administers the cluster: a filer's start brought it", row.principal);
     let event = Event { detail, ..new_event(Action::CreateKey, String::new()) };
     (Chain { tenant: row.tenant, stream: Stream::Admin }, event)
@@ -142,11 +144,11 @@ fn record_cross_tenant(
 /// Records a cross-tenant read.
 pub fn record_read(context: &mut Context<'_, '_>, read: &CrossTenantRead) -> Result<Reply, RowsError> {
     let event = Event { entry: Some(read.entry), ..new_event(Action::Read, read.path.clone()) };
-    let is_reported = match context.audited_caller {
+    let is_recorded = match context.audited_caller {
         Some((token, _)) => record_cross_tenant(context, (token, read.tree), event)?,
         None => false,
     };
-    Ok(Reply::Progress { done: is_reported.into(), more: false })
+    Ok(Reply::Progress { done: is_recorded.into(), more: false })
 }
 
 /// Records a batch of cross-tenant reads in one tree.
@@ -218,8 +220,8 @@ pub fn record_legacy_denials(
     if context.version < SINCE {
         return Ok(Reply::Progress { done: 0, more: false });
     }
-    for Denied { who: auth, action, outcome, count, object } in denied {
-        let auth = match auth {
+    for Denied { who: token, action, outcome, count, object } in denied {
+        let auth = match token {
             Some(token) => context.read::<TokenRow>(&keys::token(token))?,
             None => None,
         };

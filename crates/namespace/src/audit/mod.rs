@@ -36,8 +36,9 @@ pub const READS_SINCE: u8 = 4;
 /// First version that records cross-tenant writes in a separate stream from reads, and omits writes that
 /// change nothing.
 pub const CROSS_TENANT_WRITES_SINCE: u8 = 5;
-/// First version that records the removal of a closed mount in the caller's own tenant's log.
-pub const CLOSED_MOUNTS_SINCE: u8 = 5;
+/// First version that records the removal of an inactive mount (one that a former member of a shared
+/// namespace still has) in the log of the caller's own tenant.
+pub const INACTIVE_MOUNTS_SINCE: u8 = 5;
 
 /// A read of a file in another tenant's tree.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +80,8 @@ pub(super) fn record(context: &mut Context<'_, '_>, (chain, event): (Chain, Even
     Ok(())
 }
 
-/// Like `record`, for a chain that any client can grow. Drops the oldest records beyond `kept_max`.
+/// Like `record`, for a chain to which clients can add records without limit. Drops the oldest records beyond
+/// `kept_max`.
 pub(super) fn record_bounded(
     context: &mut Context<'_, '_>,
     (chain, event): (Chain, Event),

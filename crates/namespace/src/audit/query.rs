@@ -58,7 +58,7 @@ pub fn audit(rows: &dyn Rows, token: &TokenHash, query: &AuditQuery) -> OpResult
         chains.start = chains.start.max(start);
     }
     let mut page =
-        Page { query, limit: limit_of(query), scanned: 0, bytes: 0, parts: Vec::new(), next: None };
+        Page { query, limit: page_limit(query), scanned: 0, bytes: 0, parts: Vec::new(), next: None };
     let (chains, more) = chains_in(rows, chains, page.limit)?;
     for (chain, row) in &chains {
         page.add(rows, *chain, row)?;
@@ -75,7 +75,7 @@ pub fn audit(rows: &dyn Rows, token: &TokenHash, query: &AuditQuery) -> OpResult
     Ok(AuditPage { parts: page.parts, next: page.next })
 }
 
-fn limit_of(query: &AuditQuery) -> usize {
+fn page_limit(query: &AuditQuery) -> usize {
     match query.limit {
         0 => AUDIT_PAGE_DEFAULT,
         limit => limit.min(LIST_PAGE_MAX),
@@ -131,7 +131,7 @@ impl Page<'_> {
             .map_or(0, |(_, number)| number);
         let from = keys::audit_record(chain, after.max(row.dropped.number).saturating_add(1));
         // Include any records past the chain's head, which tampering could have put there.
-        let (range, mut at) = (from..keys::audit_record(chain, u64::MAX), after);
+        let (range, mut last_scanned) = (from..keys::audit_record(chain, u64::MAX), after);
         let (mut records, mut is_end) = (Vec::new(), true);
         let collected = self.parts.iter().map(|part| part.records.len()).sum::<usize>();
         if range.start < range.end {
@@ -141,7 +141,8 @@ impl Page<'_> {
                     is_end = false;
                     return Ok(Walk::Stop);
                 }
-                at = keys::audit_number(key).ok_or_else(|| RowsError::truncated_key(Family::AuditRecord))?;
+                last_scanned =
+                    keys::audit_number(key).ok_or_else(|| RowsError::truncated_key(Family::AuditRecord))?;
                 self.scanned += 1;
                 let row = decode_record(value);
                 if matches_query(self.query, &row) {
@@ -152,7 +153,7 @@ impl Page<'_> {
             })?;
         }
         if !is_end {
-            self.next = Some((chain, at));
+            self.next = Some((chain, last_scanned));
         }
         self.bytes += 128;
         self.parts.push(ChainPage { chain, dropped: row.dropped, head: row.head, records, is_end });

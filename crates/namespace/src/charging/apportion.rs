@@ -89,9 +89,9 @@ impl Contents {
             if self.end.is_some_and(|end| hash >= end) {
                 return Ok(Walk::Stop);
             }
-            let own = ContentRefRow::decode(value)?;
-            let (_, holders) = self.by_hash.entry(hash).or_insert_with(|| (own.size, Vec::new()));
-            holders.push(Holder { since_ms: own.since_ms, tenant });
+            let content_ref_row = ContentRefRow::decode(value)?;
+            let (_, holders) = self.by_hash.entry(hash).or_insert_with(|| (content_ref_row.size, Vec::new()));
+            holders.push(Holder { since_ms: content_ref_row.since_ms, tenant });
             self.count += 1;
             if self.count > max {
                 self.halve();
@@ -105,8 +105,8 @@ impl Contents {
     fn halve(&mut self) {
         let middle = self.by_hash.keys().nth(self.by_hash.len() / 2).copied();
         if let Some(middle) = middle.filter(|_| self.by_hash.len() > 1) {
-            let later = self.by_hash.split_off(&middle);
-            self.count -= later.values().map(|(_, holders)| holders.len()).sum::<usize>();
+            let deferred = self.by_hash.split_off(&middle);
+            self.count -= deferred.values().map(|(_, holders)| holders.len()).sum::<usize>();
             self.end = Some(middle);
         }
     }
@@ -115,10 +115,10 @@ impl Contents {
 /// Estimates where a page of `max / 2` references ends, assuming uniformly distributed hashes. A page that
 /// turns out too large is shortened during the scan.
 fn estimate_end(rows: &dyn Rows, from: &ContentHash, max: usize) -> Result<Option<ContentHash>, RowsError> {
-    let all = read::<Counters>(rows, &keys::counters())?.unwrap_or_default().contents_owned;
-    let pages = all / (max as u64 / 2).max(1);
-    let begin = from.0.first_chunk().map_or(0, |first| u64::from_be_bytes(*first));
-    let end = u64::MAX.checked_div(pages).and_then(|width| begin.checked_add(width));
+    let total_references = read::<Counters>(rows, &keys::counters())?.unwrap_or_default().contents_owned;
+    let pages = total_references / (max as u64 / 2).max(1);
+    let start = from.0.first_chunk().map_or(0, |first| u64::from_be_bytes(*first));
+    let end = u64::MAX.checked_div(pages).and_then(|width| start.checked_add(width));
     Ok(end.map(|end| {
         let mut hash = [0; 32];
         hash.iter_mut().zip(end.to_be_bytes()).for_each(|(to, byte)| *to = byte);
@@ -142,9 +142,9 @@ mod tests {
             (Charging::Split, 12, [4, 4, 4]),
             (Charging::Split, 1, [1, 0, 0]),
         ] {
-            let paid = apportion_charge(mode, size, &mut holders.clone());
+            let charges = apportion_charge(mode, size, &mut holders.clone());
             assert_eq!(
-                paid,
+                charges,
                 [1, 2, 3].map(id).into_iter().zip(expected).collect::<Vec<_>>(),
                 "{mode}, {size}"
             );

@@ -44,9 +44,9 @@ pub fn content(rows: &dyn Rows, token: &TokenHash, hash: &ContentHash) -> OpResu
         .iter()
         .map(|(tenant, reference)| Holder { since_ms: reference.since_ms, tenant: *tenant })
         .collect();
-    let paid = apportion_charge(charging, size.into(), &mut holders);
+    let charges = apportion_charge(charging, size.into(), &mut holders);
     let mut tenants = Vec::with_capacity(tenant_refs.len());
-    for (tenant, bytes) in paid {
+    for (tenant, bytes) in charges {
         let Some((_, reference)) = tenant_refs.iter().find(|(owner, _)| *owner == tenant) else { continue };
         let multiplier = if charging == Charging::Full { reference.references } else { 1 };
         let (name, charged_bytes) = (name_of(rows, tenant)?, bytes.saturating_mul(multiplier));

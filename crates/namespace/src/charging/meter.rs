@@ -13,8 +13,8 @@ pub fn day_of(ms: u64) -> u64 {
 }
 
 /// Advances the meter to `now_ms`, assuming that the row's byte count has applied since the last run. Calls
-/// `ended` with the start time and totals of each day that has ended since then.
-pub fn run(usage: &mut UsageRow, now_ms: u64, mut ended: impl FnMut(u64, DailyUsage)) {
+/// `on_day_end` with the start time and totals of each day that has ended since then.
+pub fn run(usage: &mut UsageRow, now_ms: u64, mut on_day_end: impl FnMut(u64, DailyUsage)) {
     let UsageRow { logical_bytes: bytes, files, .. } = *usage;
     let meter = usage.meter.get_or_insert(Meter::since(now_ms));
     let oldest_ms = day_of(now_ms).saturating_sub(USAGE_DAYS_CLOSED_MAX * DAY_MS);
@@ -26,7 +26,7 @@ pub fn run(usage: &mut UsageRow, now_ms: u64, mut ended: impl FnMut(u64, DailyUs
     while day_of(meter.until_ms) < day_of(now_ms) {
         let day_ms = day_of(meter.until_ms);
         accumulate(meter, bytes, day_ms + DAY_MS);
-        ended(day_ms, DailyUsage { bytes, files, ..std::mem::take(&mut meter.day) });
+        on_day_end(day_ms, DailyUsage { bytes, files, ..std::mem::take(&mut meter.day) });
     }
     accumulate(meter, bytes, now_ms);
 }
@@ -50,7 +50,7 @@ mod tests {
 
     const NOON: u64 = 20_000 * DAY_MS + DAY_MS / 2;
 
-    fn ran(usage: &mut UsageRow, now_ms: u64) -> Vec<(u64, DailyUsage)> {
+    fn run_meter(usage: &mut UsageRow, now_ms: u64) -> Vec<(u64, DailyUsage)> {
         let mut days = Vec::new();
         run(usage, now_ms, |day_ms, day| days.push((day_ms, day)));
         days
@@ -59,32 +59,32 @@ mod tests {
     #[test]
     fn days_close_exactly_at_midnight() {
         let mut usage = UsageRow { logical_bytes: 10, files: 2, ..UsageRow::default() };
-        assert_eq!(ran(&mut usage, NOON), [], "usage before the meter started is not counted");
-        assert_eq!(ran(&mut usage, NOON + 5), []);
+        assert_eq!(run_meter(&mut usage, NOON), [], "usage before the meter started is not counted");
+        assert_eq!(run_meter(&mut usage, NOON + 5), []);
         assert_eq!(current_day(&usage).unwrap().1.stored, 50);
         usage.logical_bytes = 3;
         usage.meter.as_mut().unwrap().chargeable_bytes = Some(1);
-        let days = ran(&mut usage, NOON + 2 * DAY_MS);
+        let days = run_meter(&mut usage, NOON + 2 * DAY_MS);
         let half = u128::from(DAY_MS / 2);
-        let whole = 2 * half;
+        let full_day = 2 * half;
         let totals = |day: &DailyUsage| (day.stored, day.charged, day.bytes, day.files);
         assert_eq!(
             days.iter().map(|(ms, _)| *ms).collect::<Vec<_>>(),
             [0, 1].map(|n| day_of(NOON) + n * DAY_MS)
         );
         assert_eq!(totals(&days[0].1), (50 + 3 * (half - 5), 50 + half - 5, 3, 2));
-        assert_eq!(totals(&days[1].1), (3 * whole, whole, 3, 2));
+        assert_eq!(totals(&days[1].1), (3 * full_day, full_day, 3, 2));
         assert_eq!(totals(&current_day(&usage).unwrap().1), (3 * half, half, 3, 2));
         // Like log time, a meter never runs backwards.
-        assert_eq!(ran(&mut usage, NOON), []);
+        assert_eq!(run_meter(&mut usage, NOON), []);
         assert_eq!(current_day(&usage).unwrap().1.stored, 3 * half);
     }
 
     #[test]
     fn time_jump_writes_only_recent_days() {
         let mut usage = UsageRow { logical_bytes: 1, ..UsageRow::default() };
-        ran(&mut usage, NOON);
-        let days = ran(&mut usage, NOON + 10_000 * DAY_MS);
+        run_meter(&mut usage, NOON);
+        let days = run_meter(&mut usage, NOON + 10_000 * DAY_MS);
         assert_eq!(days.len() as u64, USAGE_DAYS_CLOSED_MAX);
         assert!(days.iter().all(|(_, day)| day.stored == u128::from(DAY_MS)));
     }

@@ -49,7 +49,7 @@ pub struct ChargeBatch {
     /// The charging mode used.
     pub mode: Charging,
     /// The expected cursor of the round, or `None` to start a round. If it differs from the stored cursor,
-    /// the command does nothing: another filer has led in between, or the mode has changed.
+    /// the command does nothing: another filer was the leader in the meantime, or the mode has changed.
     pub cursor: Option<RoundCursor>,
     /// The bytes to add to each tenant's charge.
     pub charges: Vec<(TenantId, u64)>,
@@ -60,7 +60,7 @@ pub struct ChargeBatch {
 /// Where a charging round continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Next {
-    /// At the same contents, with charges for further tenants.
+    /// At the same page of contents, whose charges did not all fit in this command.
     Same,
     /// At this content.
     From(ContentHash),
@@ -75,8 +75,8 @@ pub fn state(rows: &dyn Rows) -> Result<ChargingRow, RowsError> {
     Ok(read(rows, &charging())?.unwrap_or_default())
 }
 
-/// Advances a tenant's meter. Call this before changing the usage. A new meter adopts the last round, so that
-/// new data is charged from the next round on, as for other tenants.
+/// Advances a tenant's meter. Call this before changing the usage. A new meter starts at the last completed
+/// round, so that its tenant's data is charged from the next round on, like other tenants' new data.
 pub(super) fn advance_meter(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -106,14 +106,14 @@ fn advance_meters(context: &mut Context<'_, '_>, tenants: &[TenantId]) -> Result
     context.batch.prefetch(tenants.iter().map(|tenant| keys::usage(*tenant)).collect())?;
     let (state, mut done) = (state(context.batch)?, 0);
     for tenant in tenants {
-        done += u64::from(change(context, &state, *tenant, |_| {})?);
+        done += u64::from(update_meter(context, &state, *tenant, |_| {})?);
     }
     Ok(Reply::Progress { done, more: false })
 }
 
 /// Advances a tenant's meter, applies the last round's result, and then calls `change`. Does not recreate the
 /// row of a deleted tenant.
-fn change(
+fn update_meter(
     context: &mut Context<'_, '_>,
     state: &ChargingRow,
     tenant: TenantId,
@@ -134,9 +134,10 @@ fn apply_round(state: &ChargingRow, meter: &mut Meter) {
     if meter.round == state.effective_round {
         return;
     }
-    let found = meter.pending.take_if(|found| found.round <= state.effective_round);
-    let found = found.filter(|found| found.round == state.effective_round).map_or(0, |found| found.bytes);
-    meter.chargeable_bytes = (state.effective_mode != Charging::Full).then_some(found);
+    let pending = meter.pending.take_if(|charge| charge.round <= state.effective_round);
+    let bytes =
+        pending.filter(|charge| charge.round == state.effective_round).map_or(0, |charge| charge.bytes);
+    meter.chargeable_bytes = (state.effective_mode != Charging::Full).then_some(bytes);
     meter.round = state.effective_round;
 }
 
@@ -148,14 +149,14 @@ fn record_charges(context: &mut Context<'_, '_>, batch: &ChargeBatch) -> Result<
     }
     let round_cursor = cursor.unwrap_or_else(|| start_round(&mut state));
     context.batch.prefetch(charges.iter().map(|(tenant, _)| keys::usage(*tenant)).collect())?;
-    for (tenant, more) in charges {
-        change(context, &state, *tenant, |meter| {
+    for (tenant, bytes) in charges {
+        update_meter(context, &state, *tenant, |meter| {
             let before = meter
                 .pending
-                .filter(|found| found.round == round_cursor.round)
-                .map_or(0, |found| found.bytes);
+                .filter(|charge| charge.round == round_cursor.round)
+                .map_or(0, |charge| charge.bytes);
             meter.pending =
-                Some(PartialCharge { round: round_cursor.round, bytes: before.saturating_add(*more) });
+                Some(PartialCharge { round: round_cursor.round, bytes: before.saturating_add(*bytes) });
         })?;
     }
     state.cursor = match next {
@@ -201,7 +202,7 @@ pub fn stale_meters(
     after: Option<TenantId>,
     max: usize,
 ) -> Result<(Vec<TenantId>, Option<TenantId>), RowsError> {
-    let (now_ms, done) = (log_time(rows)?, state(rows)?.effective_round);
+    let (now_ms, effective_round) = (log_time(rows)?, state(rows)?.effective_round);
     let mut range = keys::all(Family::Usage);
     if let Some(after) = after {
         range.start = [keys::usage(after).as_slice(), &[0]].concat();
@@ -210,7 +211,7 @@ pub fn stale_meters(
     rows.walk(&range, Order::Forward, &mut |key, value| {
         let tenant = keys::tenant_in(key).ok_or_else(|| RowsError::truncated_key(Family::Usage))?;
         let is_up_to_date = UsageRow::decode(value)?.meter.is_some_and(|meter| {
-            meter::day_of(meter.until_ms) == meter::day_of(now_ms) && meter.round == done
+            meter::day_of(meter.until_ms) == meter::day_of(now_ms) && meter.round == effective_round
         });
         if !is_up_to_date {
             found.push(tenant);
@@ -226,7 +227,7 @@ fn due_until(rows: &dyn Rows, kept_ms: u64) -> Result<Option<u64>, RowsError> {
     Ok(log_time(rows)?.checked_sub(kept_ms.saturating_add(meter::DAY_MS)))
 }
 
-/// Whether any daily rows have expired. Checking first avoids a command, which costs a sync.
+/// Whether any daily rows have expired. Checking first avoids proposing a command, which costs an fsync.
 pub fn is_due(rows: &dyn Rows, kept_ms: u64) -> Result<bool, RowsError> {
     match due_until(rows, kept_ms)? {
         Some(until_ms) => {
@@ -268,11 +269,11 @@ pub(super) fn record_import(
     if context.version < SINCE || bytes == 0 {
         return Ok(());
     }
-    let day = |usage: &mut UsageRow, count: fn(&mut Meter, u64)| {
+    let add_bytes = |usage: &mut UsageRow, count: fn(&mut Meter, u64)| {
         if let Some(meter) = &mut usage.meter {
             count(meter, bytes);
         }
     };
-    context.update_usage(tenant, |usage| day(usage, |meter, bytes| meter.day.shared_in += bytes))?;
-    context.update_usage(owner, |usage| day(usage, |meter, bytes| meter.day.shared_out += bytes))
+    context.update_usage(tenant, |usage| add_bytes(usage, |meter, bytes| meter.day.shared_in += bytes))?;
+    context.update_usage(owner, |usage| add_bytes(usage, |meter, bytes| meter.day.shared_out += bytes))
 }

@@ -1,5 +1,5 @@
-//! Decides whether an imported content is still open to its importer. A revocation writes only one marker, so
-//! the rows of [`super::shared`] outlive it and are filtered when they are listed.
+//! Decides whether an imported content is still readable by its importer. A revocation writes only one
+//! marker, so the rows of [`super::shared`] outlive it and are filtered when they are listed.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,13 +20,14 @@ pub(super) fn is_unrevoked(rows: &dyn Rows, source: &Source) -> Result<bool, Row
     source.revocable.map_or(Ok(true), |share| Ok(!is_share_revoked(rows, share)?))
 }
 
-/// For each content of a tenant's revocable files, their shares. `None` stands for those that are revoked.
-type Readable = BTreeMap<ContentHash, BTreeSet<Option<ShareId>>>;
+/// Maps each content of a tenant's revocable files to the shares that it came from. `None` represents a
+/// revoked share.
+type SharesByContent = BTreeMap<ContentHash, BTreeSet<Option<ShareId>>>;
 
 /// The revocation checks of one query.
 pub(super) struct Revocations<'r> {
     rows: &'r dyn Rows,
-    scanned: BTreeMap<TenantId, Readable>,
+    scanned: BTreeMap<TenantId, SharesByContent>,
     rows_left: usize,
 }
 
@@ -43,12 +44,12 @@ impl<'r> Revocations<'r> {
         row: &ImportedRow,
     ) -> Result<Option<ShareType>, RowsError> {
         if row.sources.is_empty() {
-            // The row does not name its shares, but the importer's files do.
-            let readable = match self.scanned.entry(importer) {
+            // The row does not list its shares, so find them in the importer's entries.
+            let shares_by_content = match self.scanned.entry(importer) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(scan(self.rows, importer, &mut self.rows_left)?),
             };
-            let Some(shares) = readable.get(hash).filter(|shares| shares.contains(&None)) else {
+            let Some(shares) = shares_by_content.get(hash).filter(|shares| shares.contains(&None)) else {
                 return Ok(Some(row.first.share_type));
             };
             // Another owner's share must not count, or this owner would learn of it.
@@ -68,9 +69,9 @@ impl<'r> Revocations<'r> {
     }
 }
 
-/// Scans a tenant's revocable files. Returns nothing if `rows_left` runs out, because an unseen file could be
-/// readable.
-fn scan(rows: &dyn Rows, tenant: TenantId, rows_left: &mut usize) -> Result<Readable, RowsError> {
+/// Scans a tenant's revocable files. Returns an empty map if the budget `rows_left` runs out, because a file
+/// that was not scanned could still be readable.
+fn scan(rows: &dyn Rows, tenant: TenantId, rows_left: &mut usize) -> Result<SharesByContent, RowsError> {
     let mut imported = Vec::new();
     rows.walk(&keys::under(keys::entry(tenant, b"")), Order::Forward, &mut |_, value| {
         let entry = EntryRow::decode(value)?;
@@ -78,7 +79,7 @@ fn scan(rows: &dyn Rows, tenant: TenantId, rows_left: &mut usize) -> Result<Read
         *rows_left = rows_left.saturating_sub(1);
         Ok(if *rows_left == 0 { Walk::Stop } else { Walk::Continue })
     })?;
-    let mut readable = Readable::new();
+    let mut shares_by_content = SharesByContent::new();
     for (share, content) in imported {
         if *rows_left == 0 {
             break;
@@ -94,8 +95,8 @@ fn scan(rows: &dyn Rows, tenant: TenantId, rows_left: &mut usize) -> Result<Read
             Content::Directory | Content::Empty | Content::Link | Content::Mount => Vec::new(),
         };
         for chunk in chunks {
-            readable.entry(chunk.hash).or_default().insert(is_unrevoked.then_some(share));
+            shares_by_content.entry(chunk.hash).or_default().insert(is_unrevoked.then_some(share));
         }
     }
-    Ok(if *rows_left == 0 { Readable::new() } else { readable })
+    Ok(if *rows_left == 0 { SharesByContent::new() } else { shares_by_content })
 }

@@ -38,10 +38,10 @@ pub(crate) fn record_import(
     context: &mut Context<'_, '_>,
     (owner, tenant): (TenantId, TenantId),
     (chunk, source): (&Chunk, Source),
-    own: &mut ContentRefRow,
+    reference_row: &mut ContentRefRow,
 ) -> Result<(), RowsError> {
     let has_sources = context.version >= SOURCES_SINCE;
-    if context.version < SINCE || (own.from.is_some() && !has_sources) {
+    if context.version < SINCE || (reference_row.from.is_some() && !has_sources) {
         return Ok(());
     }
     let first = SharedContentRow {
@@ -50,24 +50,27 @@ pub(crate) fn record_import(
         since_ms: context.timestamp_ms(),
     };
     let mut row = ImportedRow { first, sources: has_sources.then_some(source).into_iter().collect() };
-    if let Some(earlier) = own.from {
-        let known = context.read::<ImportedRow>(&shared_content(tenant, Side::From, &chunk.hash, earlier))?;
-        let Some(known) = known.filter(|known| !known.sources.is_empty()) else { return Ok(()) };
-        if earlier == owner && known.sources.contains(&source) {
+    if let Some(earlier_owner) = reference_row.from {
+        let existing =
+            context.read::<ImportedRow>(&shared_content(tenant, Side::From, &chunk.hash, earlier_owner))?;
+        let Some(existing) = existing.filter(|existing| !existing.sources.is_empty()) else { return Ok(()) };
+        if earlier_owner == owner && existing.sources.contains(&source) {
             return Ok(());
         }
         let mut sources = Vec::new();
-        for known in known.sources {
-            sources.extend(is_unrevoked(context.batch, &known)?.then_some(known));
+        for existing in existing.sources {
+            sources.extend(is_unrevoked(context.batch, &existing)?.then_some(existing));
         }
-        match (sources.len(), earlier == owner) {
-            (0, _) => remove_import(context, (earlier, tenant), &chunk.hash),
+        match (sources.len(), earlier_owner == owner) {
+            (0, _) => remove_import(context, (earlier_owner, tenant), &chunk.hash),
             (_, false) => return Ok(()),
-            (IMPORT_SOURCES_MAX.., true) => row = ImportedRow { first: known.first, sources: Vec::new() },
-            (_, true) => row = ImportedRow { first: known.first, sources: [sources, row.sources].concat() },
+            (IMPORT_SOURCES_MAX.., true) => row = ImportedRow { first: existing.first, sources: Vec::new() },
+            (_, true) => {
+                row = ImportedRow { first: existing.first, sources: [sources, row.sources].concat() }
+            }
         }
     }
-    own.from = Some(owner);
+    reference_row.from = Some(owner);
     context.batch.put(shared_content(tenant, Side::From, &chunk.hash, owner), &row);
     context.batch.put(shared_content(owner, Side::To, &chunk.hash, tenant), &row);
     Ok(())
@@ -111,11 +114,11 @@ fn in_namespaces(
     let mut found = Vec::new();
     for key in collect_keys(rows, &memberships(tenant, true), Order::Forward, NAMESPACES_PER_TENANT_MAX)? {
         let namespace = last_id(&key).ok_or_else(|| RowsError::truncated_key(Family::Membership))?;
-        if let Some(own) = read::<ContentRefRow>(rows, &content_ref(namespace, hash))? {
+        if let Some(reference_row) = read::<ContentRefRow>(rows, &content_ref(namespace, hash))? {
             let row = SharedContentRow {
-                size: own.size,
+                size: reference_row.size,
                 share_type: ShareType::Consortium,
-                since_ms: own.since_ms,
+                since_ms: reference_row.since_ms,
             };
             found.push(SharedContent { hash: *hash, other: namespace, row });
         }

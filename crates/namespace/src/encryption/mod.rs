@@ -3,7 +3,7 @@
 //! The filer never sees an unwrapped key or the plaintext of an encrypted content. It stores the
 //! per-directory policies and the secrets, wrapped by master keys, from which content keys are derived. It
 //! also ensures that no content is stored with weaker encryption than its writer's policy requires. Tenants
-//! without policies pay nothing for this: a flag in the tenant's row shows whether there is anything to look
+//! without policies incur no extra reads: a flag in the tenant's row shows whether there is anything to look
 //! up.
 
 use hay_common::encryption::{Encryption, KeyMaterial, RequiredEncryption, WrappedKey};
@@ -125,7 +125,7 @@ pub(super) fn seal_with(
 }
 
 /// Returns the wrapped keys that `tenant` needs to decrypt a copy, or `None` for plaintext.
-pub(super) fn lock(
+pub(super) fn key_material_for(
     rows: &dyn Rows,
     tenant: TenantId,
     hash: &ContentHash,

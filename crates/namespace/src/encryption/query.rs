@@ -4,7 +4,7 @@ use hay_common::encryption::{Encryption, RequiredEncryption, WrappedKey};
 use hay_common::ids::{ContentHash, TenantId};
 use hay_common::model::{Codec, CopyState};
 
-use super::{lock, mode_for_new_copy, required_mode, seal_with, secret_for, tree_row};
+use super::{key_material_for, mode_for_new_copy, required_mode, seal_with, secret_for, tree_row};
 use crate::apply::{OpResult, authenticate};
 use crate::command::{Caller, TokenHash};
 use crate::cross_tenant::find_shareable_copy;
@@ -29,9 +29,11 @@ fn content_status(
     tenant: TenantId,
     hash: &ContentHash,
 ) -> Result<Option<(ContentRefRow, bool, Encryption)>, RowsError> {
-    let Some(own) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, hash))? else { return Ok(None) };
-    let copy = read::<CopyRow>(rows, &keys::copy(hash, own.copy))?.map(|row| row.copy);
-    Ok(copy.map(|copy| (own, copy.state == CopyState::Live, copy.codec.encryption())))
+    let Some(reference_row) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, hash))? else {
+        return Ok(None);
+    };
+    let copy = read::<CopyRow>(rows, &keys::copy(hash, reference_row.copy))?.map(|row| row.copy);
+    Ok(copy.map(|copy| (reference_row, copy.state == CopyState::Live, copy.codec.encryption())))
 }
 
 /// Prepares a write to `path`. Returns whether the tenant already has the content `known` with sufficient
@@ -43,11 +45,13 @@ pub fn prepare_write(
     known: Option<(&ContentHash, u32)>,
 ) -> Result<(bool, Option<RequiredEncryption>), RowsError> {
     let required = required_mode(rows, tenant, path)?;
-    let own = match known {
-        Some((hash, size)) => content_status(rows, tenant, hash)?.filter(|(own, ..)| own.size == size),
+    let existing = match known {
+        Some((hash, size)) => {
+            content_status(rows, tenant, hash)?.filter(|(reference_row, ..)| reference_row.size == size)
+        }
         None => None,
     };
-    let (exists, upload_mode) = match own {
+    let (exists, upload_mode) = match existing {
         Some((_, is_live, current_mode)) => {
             (is_live && current_mode >= required, mode_for_new_copy(rows, tenant, required, current_mode)?)
         }
@@ -56,8 +60,8 @@ pub fn prepare_write(
     Ok((exists, seal_with(rows, tenant, upload_mode)?))
 }
 
-/// Clears the flag of each found content whose encryption is too weak for `path`. Also returns the secret
-/// with which to encrypt the contents that must be uploaded.
+/// Takes contents with a flag for whether each is already stored, and clears it for those whose encryption
+/// is too weak for `path`. Also returns the secret with which to encrypt the contents that must be uploaded.
 pub fn filter_by_encryption(
     rows: &dyn Rows,
     caller: Caller,
@@ -97,11 +101,14 @@ pub fn required_secrets(
     let mut required_secrets = Vec::new();
     for hash in hashes {
         let copy = match read::<ContentRefRow>(rows, &keys::content_ref(tenant, &hash))? {
-            Some(own) => read::<CopyRow>(rows, &keys::copy(&hash, own.copy))?.map(|row| row.copy),
+            Some(reference_row) => {
+                read::<CopyRow>(rows, &keys::copy(&hash, reference_row.copy))?.map(|row| row.copy)
+            }
             None => find_shareable_copy(rows, &hash)?.map(|(copy, _)| copy),
         };
         if let Some(copy) = copy {
-            required_secrets.extend(lock(rows, tenant, &hash, &copy)?.map(|lock| lock.key));
+            required_secrets
+                .extend(key_material_for(rows, tenant, &hash, &copy)?.map(|material| material.key));
         }
     }
     Ok(required_secrets)
@@ -195,10 +202,10 @@ pub fn retired_secret_dependencies(
 ) -> Result<(Vec<SecretDependency>, Option<Key>), RowsError> {
     let all = keys::all(Family::SecretDependency);
     let truncated_key = || RowsError::truncated_key(Family::SecretDependency);
-    let (mut at, mut pending) = (start_after(&all.start, after), Vec::new());
+    let (mut cursor, mut pending) = (start_after(&all.start, after), Vec::new());
     // For a secret whose tenant still exists, read only the first row and skip the rest.
     for _ in 0..KEY_MAINTENANCE_BATCH_MAX {
-        let Some((key, _)) = first(rows, &(at.clone()..all.end.clone()), Order::Forward)? else {
+        let Some((key, _)) = first(rows, &(cursor.clone()..all.end.clone()), Order::Forward)? else {
             return Ok((load_dependencies(rows, pending)?, None));
         };
         let (id, ..) = parse_secret_dependency(&key).ok_or_else(truncated_key)?;
@@ -207,16 +214,16 @@ pub fn retired_secret_dependencies(
             rows.walk(&(key..end.clone()), Order::Forward, &mut |key, _| {
                 let (_, tenant, hash) = parse_secret_dependency(key).ok_or_else(truncated_key)?;
                 pending.push((tenant, hash));
-                at = key.to_vec();
+                cursor = key.to_vec();
                 Ok(if pending.len() < KEY_MAINTENANCE_BATCH_MAX { Walk::Continue } else { Walk::Stop })
             })?;
             if pending.len() >= KEY_MAINTENANCE_BATCH_MAX {
                 break;
             }
         }
-        at = end;
+        cursor = end;
     }
-    Ok((load_dependencies(rows, pending)?, Some(at)))
+    Ok((load_dependencies(rows, pending)?, Some(cursor)))
 }
 
 fn load_dependencies(
@@ -238,18 +245,21 @@ fn load_dependency(
     tenant: TenantId,
     hash: ContentHash,
 ) -> Result<Option<SecretDependency>, RowsError> {
-    let Some(own) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, &hash))? else { return Ok(None) };
-    let Some(row) = read::<CopyRow>(rows, &keys::copy(&hash, own.copy))? else { return Ok(None) };
-    let Some((seal, lock)) = row.copy.codec.seal().zip(lock(rows, tenant, &hash, &row.copy)?) else {
+    let Some(reference_row) = read::<ContentRefRow>(rows, &keys::content_ref(tenant, &hash))? else {
+        return Ok(None);
+    };
+    let Some(row) = read::<CopyRow>(rows, &keys::copy(&hash, reference_row.copy))? else { return Ok(None) };
+    let Some((seal, material)) = row.copy.codec.seal().zip(key_material_for(rows, tenant, &hash, &row.copy)?)
+    else {
         return Ok(None);
     };
     let key = secret_for(rows, tenant, Encryption::Tenant)?;
     Ok(Some(SecretDependency {
         tenant,
         hash,
-        copy: own.copy,
+        copy: reference_row.copy,
         original_secret: seal.key,
-        key_material: *lock,
+        key_material: *material,
         own_secret: key,
     }))
 }

@@ -133,7 +133,8 @@ fn has_dependents(context: &Context<'_, '_>, id: DomainKeyId) -> Result<bool, Ro
     Ok(first(context.batch, &secret_dependencies(id), Order::Forward)?.is_some())
 }
 
-/// Destroys a deleted tenant's secret, or retires it if importers still depend on it.
+/// Destroys a deleted tenant's secret, or retires it (keeps it for decryption only) if tenants that
+/// imported its contents still depend on it.
 pub(crate) fn on_tenant_deleted(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
@@ -160,9 +161,9 @@ pub(crate) fn apply_key_maintenance(
 ) -> Result<Reply, RowsError> {
     let mut count = 0;
     for (tenant, key) in &results.new_secrets {
-        let exists = context.exists(&keys::tenant(*tenant))? && !context.exists(&domain_key(key.id))?;
+        let is_storable = context.exists(&keys::tenant(*tenant))? && !context.exists(&domain_key(key.id))?;
         let row: EncryptionRow = context.read(&encryption(Some(*tenant)))?.unwrap_or_default();
-        if exists && row.key.is_none() {
+        if is_storable && row.key.is_none() {
             mark_encrypted(context, *tenant)?;
             store_secret(context, Some(*tenant), row, key);
             count += 1;
@@ -186,9 +187,9 @@ pub(crate) fn apply_key_maintenance(
 /// another key.
 fn store_content_key(context: &mut Context<'_, '_>, item: &RewrappedContentKey) -> Result<bool, RowsError> {
     let RewrappedContentKey { tenant, hash, copy, old_secret, new_secret, content_key } = item;
-    let own = context.read::<ContentRefRow>(&keys::content_ref(*tenant, hash))?;
+    let reference_row = context.read::<ContentRefRow>(&keys::content_ref(*tenant, hash))?;
     let imported = context.read::<ImportedKeyRow>(&imported_key(*tenant, hash))?;
-    if own.is_none_or(|own| own.copy != *copy)
+    if reference_row.is_none_or(|reference_row| reference_row.copy != *copy)
         || imported.is_none_or(|row| row.secret != *old_secret)
         || !is_owned_by(context, *new_secret, *tenant)?
     {

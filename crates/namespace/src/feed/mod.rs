@@ -40,7 +40,7 @@ pub(super) fn append_changes(
     Ok(())
 }
 
-/// Whether any records have expired. Checking first avoids a command, which costs a sync.
+/// Whether any records have expired. Checking first avoids proposing a command, which costs an fsync.
 pub fn is_due(rows: &dyn Rows, kept_ms: u64) -> Result<bool, RowsError> {
     retention::is_due(rows, Family::ChangeExpiry, kept_ms)
 }
@@ -92,6 +92,6 @@ pub(super) fn drop_oldest(
 }
 
 /// Returns the numbers of a tenant's newest and last expired changes.
-fn feed_of(rows: &dyn Rows, tenant: TenantId) -> Result<FeedRow, RowsError> {
+fn read_feed(rows: &dyn Rows, tenant: TenantId) -> Result<FeedRow, RowsError> {
     Ok(read(rows, &keys::feed(tenant))?.unwrap_or_default())
 }

@@ -5,7 +5,7 @@ use hay_common::ids::TenantId;
 use hay_common::limits::{CHANGE_CURSOR_BYTES, CHANGES_PAGE_DEFAULT, LIST_PAGE_MAX, PATH_BYTES_MAX};
 use sha2::{Digest, Sha256};
 
-use super::{feed_of, truncated};
+use super::{read_feed, truncated};
 use crate::apply::{OpResult, refuse};
 use crate::command::Caller;
 use crate::limits::{CHANGES_SCANNED_MAX, LIST_PAGE_BYTES_MAX};
@@ -33,7 +33,7 @@ pub struct FeedRecord {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangesPage {
     pub tenant: TenantId,
-    /// When the caller's key expires, in ms. No row changes at that moment.
+    /// When the caller's key expires, in ms. Expiry changes no row, so a waiting reader needs a timer for it.
     pub ends_ms: Option<u64>,
     /// Whether the caller keeps its access to the feed as long as the rows of [`dependencies`] are unchanged.
     pub is_access_stable: bool,
@@ -47,9 +47,9 @@ pub struct ChangesPage {
 }
 
 /// Creates and verifies the cursors of one feed.
-struct Signer(Sha256);
+struct CursorSigner(Sha256);
 
-impl Signer {
+impl CursorSigner {
     fn new(rows: &dyn Rows, tenant: TenantId) -> Result<Self, RowsError> {
         let root: Option<EntryRow> = read(rows, &keys::entry(tenant, b""))?;
         let root =
@@ -81,8 +81,8 @@ impl Signer {
 pub const DEPENDENCY_FAMILIES: [Family; 4] =
     [Family::Tenant, Family::Token, Family::Feed, Family::NamespaceMember];
 
-/// Returns the keys of the rows on which an up-to-date caller's empty page depends. If the page
-/// [`is_access_stable`](ChangesPage::is_for_good), it stays valid until one of these rows changes.
+/// Returns the keys of the rows to watch for a caller that has read all changes. If its empty page
+/// [`is_access_stable`](ChangesPage::is_access_stable), it stays valid until one of these rows changes.
 pub fn dependencies(rows: &dyn Rows, caller: &Caller, tenant: TenantId) -> Result<Vec<Key>, RowsError> {
     let token = keys::token(&caller.token);
     let mut all = vec![keys::feed(tenant)];
@@ -121,8 +121,8 @@ pub fn changes(rows: &dyn Rows, caller: impl Into<Caller>, query: &ChangesQuery)
         0 => CHANGES_PAGE_DEFAULT,
         limit => limit.min(LIST_PAGE_MAX),
     };
-    let (feed, signer) = (feed_of(rows, tenant)?, Signer::new(rows, tenant)?);
-    let mut at = match &query.since {
+    let (feed, signer) = (read_feed(rows, tenant)?, CursorSigner::new(rows, tenant)?);
+    let mut position = match &query.since {
         Since::Now => feed.last,
         Since::Oldest => feed.expired,
         Since::Cursor(cursor) => match signer.number(cursor) {
@@ -134,16 +134,17 @@ pub fn changes(rows: &dyn Rows, caller: impl Into<Caller>, query: &ChangesQuery)
         },
     };
     let (mut changes, mut scanned, mut bytes) = (Vec::new(), 0, 0);
-    let range = keys::change(tenant, at.saturating_add(1))..keys::change(tenant, feed.last.saturating_add(1));
+    let range =
+        keys::change(tenant, position.saturating_add(1))..keys::change(tenant, feed.last.saturating_add(1));
     rows.walk(&range, Order::Forward, &mut |key, value| {
         if changes.len() == limit || scanned == CHANGES_SCANNED_MAX || bytes >= LIST_PAGE_BYTES_MAX {
             return Ok(Walk::Stop);
         }
         let number = keys::change_number(key).ok_or_else(|| truncated("Change"))?;
-        if number != at + 1 {
-            return Err(missing_change(tenant, at + 1));
+        if number != position + 1 {
+            return Err(missing_change(tenant, position + 1));
         }
-        (at, scanned) = (number, scanned + 1);
+        (position, scanned) = (number, scanned + 1);
         let row = ChangeRow::decode(value)?;
         if row.change.affects(&query.prefix) {
             bytes += value.len() + 128;
@@ -151,10 +152,10 @@ pub fn changes(rows: &dyn Rows, caller: impl Into<Caller>, query: &ChangesQuery)
         }
         Ok(Walk::Continue)
     })?;
-    if at < feed.last && scanned == 0 {
-        return Err(missing_change(tenant, at + 1).into());
+    if position < feed.last && scanned == 0 {
+        return Err(missing_change(tenant, position + 1).into());
     }
-    let (next, more) = (signer.cursor(at), at < feed.last);
+    let (next, more) = (signer.cursor(position), position < feed.last);
     Ok(ChangesPage { tenant, ends_ms, is_access_stable, changes, next, more })
 }
 

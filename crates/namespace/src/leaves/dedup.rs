@@ -25,7 +25,7 @@ struct ChunkRun {
     overflow: Vec<Chunk>,
 }
 
-fn bytes_of(chunks: &[Chunk]) -> u64 {
+fn total_bytes(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
@@ -75,32 +75,32 @@ fn read_run(
 ) -> Result<Option<ChunkRun>, RowsError> {
     let mut run =
         ChunkRun { rows: Vec::new(), offset: 0, chunks: Vec::with_capacity(count), overflow: Vec::new() };
-    let (mut fits, mut end) = (count > 0, None);
+    let (mut is_contiguous, mut end) = (count > 0, None);
     let range = keys::refs(tenant, id, next)..keys::all_refs(tenant, id).end;
     rows.walk(&range, Order::Forward, &mut |key, value| {
         let Part::Chunks(row) = Part::decode(value)? else {
-            fits = false;
+            is_contiguous = false;
             return Ok(Walk::Stop);
         };
         if end.is_none() {
             run.offset = row.offset;
         }
         let number = next.saturating_add(run.chunks.len() as u32);
-        fits &= refs_number(key)? == number && end.is_none_or(|end| end == row.offset);
+        is_contiguous &= refs_number(key)? == number && end.is_none_or(|end| end == row.offset);
         end = Some(row.end_offset());
         run.rows.push(key.to_vec());
         run.chunks.extend(row.chunks);
-        Ok(if fits && run.chunks.len() < count { Walk::Continue } else { Walk::Stop })
+        Ok(if is_contiguous && run.chunks.len() < count { Walk::Continue } else { Walk::Stop })
     })?;
-    if !fits || run.chunks.len() < count {
+    if !is_contiguous || run.chunks.len() < count {
         return Ok(None);
     }
     run.overflow = run.chunks.split_off(count);
     Ok(Some(run))
 }
 
-/// Replaces the chunks with a reference to a shared leaf. Returns `false` if a leaf with that id is still
-/// being drained; the caller retries once it is gone.
+/// Replaces the chunks with a reference to a shared leaf. Returns `false` if a leaf with that id was deleted
+/// and its chunk references are still being released; the caller retries once it is gone.
 fn share_leaf(
     context: &mut Context<'_, '_>,
     (tenant, id): (TenantId, ManifestId),
@@ -108,8 +108,8 @@ fn share_leaf(
     run: ChunkRun,
 ) -> Result<bool, RowsError> {
     let ChunkRun { rows, offset, chunks, overflow } = run;
-    let bytes = bytes_of(&chunks);
-    let root = hash_of(&chunks);
+    let bytes = total_bytes(&chunks);
+    let root = leaf_hash(&chunks);
     let (leaf, chunk_count) = (leaf_id(&root), chunks.len() as u32);
     let key = keys::manifest(tenant, leaf);
     let files = match context.read::<ManifestRow>(&key)?.map(|row| row.state) {
@@ -142,7 +142,7 @@ fn share_leaf(
     Ok(true)
 }
 
-fn hash_of(chunks: &[Chunk]) -> ContentHash {
+fn leaf_hash(chunks: &[Chunk]) -> ContentHash {
     let child = |chunk: &Chunk| Child { hash: chunk.hash, size: chunk.size.into() };
     Node { level: 0, children: chunks.iter().map(child).collect() }.hash()
 }

@@ -85,8 +85,8 @@ pub(super) fn row_before(
         Some((start, Part::Chunks(row))) => return Ok(Some((start, row))),
         Some((start, Part::Leaf(leaf))) => (start, leaf),
     };
-    let within = number.saturating_sub(start).min(leaf.chunks.saturating_sub(1));
-    match part_before(rows, tenant, leaf.leaf, within)? {
+    let number_in_leaf = number.saturating_sub(start).min(leaf.chunks.saturating_sub(1));
+    match part_before(rows, tenant, leaf.leaf, number_in_leaf)? {
         Some((nth, Part::Chunks(row))) => {
             let offset = leaf.offset.saturating_add(row.offset);
             Ok(Some((start.saturating_add(nth), RefsRow { offset, ..row })))
@@ -128,10 +128,10 @@ pub(super) fn chunks_from(
                 collect_chunks(rows, (tenant, id), (start, number), (max, &mut found))?
             }
             Some((start, Part::Leaf(leaf))) => {
-                let within = number.saturating_sub(start);
+                let number_in_leaf = number.saturating_sub(start);
                 let count_before = found.len();
-                if let Some((first, _)) = part_before(rows, tenant, leaf.leaf, within)? {
-                    collect_chunks(rows, (tenant, leaf.leaf), (first, within), (max, &mut found))?;
+                if let Some((first, _)) = part_before(rows, tenant, leaf.leaf, number_in_leaf)? {
+                    collect_chunks(rows, (tenant, leaf.leaf), (first, number_in_leaf), (max, &mut found))?;
                 }
                 for (number, offset, _) in found.iter_mut().skip(count_before) {
                     (*number, *offset) = (*number + start, *offset + leaf.offset);
@@ -162,9 +162,9 @@ fn collect_chunks(
         };
         let mut offset = row.offset;
         for (nth, chunk) in row.chunks.iter().enumerate() {
-            let this = start.saturating_add(nth as u32);
-            if this >= number && found.len() < max {
-                found.push((this, offset, *chunk));
+            let chunk_number = start.saturating_add(nth as u32);
+            if chunk_number >= number && found.len() < max {
+                found.push((chunk_number, offset, *chunk));
             }
             offset += u64::from(chunk.size);
         }

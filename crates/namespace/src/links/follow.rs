@@ -20,7 +20,7 @@ use crate::shared_namespaces::{invited_at, is_shared_namespace, not_joined};
 
 /// The resolved target of a path that contains a link.
 pub struct ResolvedLink {
-    /// The caller in the target's tree, with read access already checked.
+    /// The caller, addressing the target's tree, with read access already checked.
     pub requester: Requester,
     /// The path in the target's tree.
     pub path: String,
@@ -56,13 +56,15 @@ pub(crate) fn destination_of(
 ) -> OpResult<Option<(TenantId, String)>> {
     let link = find_link(&TreeView::new(rows, tenant)?, tenant, EntryPath::parse(path)?)?;
     Ok(link.map(|(link_path, to)| {
-        let below = path.get(link_path.len()..).unwrap_or_default();
+        let relative_path = path.get(link_path.len()..).unwrap_or_default();
         let is_directory = to.path.is_empty() || to.path.ends_with('/');
-        let below = if is_directory { below.trim_start_matches('/') } else { "" };
-        (to.tenant, format!("{}{below}", to.path))
+        let relative_path = if is_directory { relative_path.trim_start_matches('/') } else { "" };
+        (to.tenant, format!("{}{relative_path}", to.path))
     }))
 }
 
+/// Checks that a path contains no link.
+///
 /// # Errors
 /// `is_link` if the path leads through a link. Deletes and renames never follow links.
 pub(crate) fn check_no_link(rows: &dyn Rows, tenant: TenantId, path: EntryPath<'_>) -> OpResult<()> {
@@ -100,10 +102,10 @@ pub(crate) fn follow(
     let Some((link_path, to)) = find_link(&TreeView::new(rows, tenant)?, tenant, path)? else {
         return Ok(None);
     };
-    let below = path.as_str().get(link_path.len()..).unwrap_or_default();
-    let below = below.strip_prefix('/').unwrap_or(below);
+    let relative_path = path.as_str().get(link_path.len()..).unwrap_or_default();
+    let relative_path = relative_path.strip_prefix('/').unwrap_or(relative_path);
     let is_directory = to.path.is_empty() || to.path.ends_with('/');
-    let target_path = if is_directory { format!("{}{below}", to.path) } else { to.path.clone() };
+    let target_path = if is_directory { format!("{}{relative_path}", to.path) } else { to.path.clone() };
     let authorized = identify(rows, Caller { tree: Some(to.tenant), ..caller });
     let authorized = authorized.and_then(|at_target| {
         at_target.authorize_now(rows, RequiredAccess::Read(&target_path)).map(|()| at_target)
@@ -115,7 +117,7 @@ pub(crate) fn follow(
         }
         Err(error) => return Err(error),
     };
-    if !is_directory && !below.is_empty() {
+    if !is_directory && !relative_path.is_empty() {
         return refuse(
             ErrorCode::NotDirectory,
             format!("{link_path:?} is a link to a file, not to a directory"),
@@ -134,8 +136,8 @@ fn inaccessible_target<T>(
     (link_path, to): (&str, &StoredTarget),
     refused: Failure,
 ) -> OpResult<T> {
-    let is_closed = matches!(refused.code, ErrorCode::NotFound | ErrorCode::Forbidden);
-    if requester.restricted_home.is_some() || !is_closed {
+    let is_denied = matches!(refused.code, ErrorCode::NotFound | ErrorCode::Forbidden);
+    if requester.restricted_home.is_some() || !is_denied {
         return Err(refused.into());
     }
     let exists = rows.get(&keys::tenant(to.tenant))?.is_some();

@@ -1,7 +1,7 @@
 //! Links: entries in one tenant's tree that point into another's.
 //!
 //! A link grants nothing. The caller is checked at the target, in the same snapshot, as if it had named the
-//! target directly. A revocation therefore closes the link in the same commit, and a link reveals nothing
+//! target directly. A revocation therefore disables the link in the same commit, and a link reveals nothing
 //! that the caller could not otherwise see. Links are followed only once, so there are no cycles
 //! (docs/design/sharing.md).
 

@@ -4,7 +4,7 @@
 use hay_common::audit::{Action as AuditAction, Chain, Denied, Fault, Outcome, Record, Stream, Verifier};
 
 use super::*;
-use crate::audit::query::{AuditQuery, audit as log_of};
+use crate::audit::query::{AuditQuery, audit as read_audit_log};
 use crate::audit::{
     Attempt, AuditedRead, CrossTenantRead, Denial, DenialGroup, DenialLog, SINCE, Target, is_due,
 };
@@ -20,11 +20,11 @@ pub fn verified(rows: &dyn Rows, limit: usize) -> Log {
     let mut request = AuditQuery { limit, ..AuditQuery::default() };
     let (mut pending, mut all) = (BTreeMap::new(), Log::new());
     loop {
-        let page = log_of(rows, &TOKEN, &request).unwrap();
+        let page = read_audit_log(rows, &TOKEN, &request).unwrap();
         for part in page.parts {
             let begin = || (Verifier::after(part.chain, part.dropped), Vec::new());
             let (mut verifier, mut records) = pending.remove(&part.chain).unwrap_or_else(begin);
-            records.extend(part.records.iter().filter_map(|sealed| verifier.take(sealed)));
+            records.extend(part.records.iter().filter_map(|record| verifier.take(record)));
             if part.is_end {
                 all.insert(part.chain, verifier.end(part.head).map(|()| records));
             } else {
@@ -69,11 +69,11 @@ impl<'e> AdminDriver<'e> {
 
     pub fn change(&mut self, change: Change) -> Result<Answer, ErrorCode> {
         self.sequence += 1;
-        self.again(change)
+        self.resend(change)
     }
 
     /// Sends a change with the previous command's sequence number.
-    fn again(&mut self, change: Change) -> Result<Answer, ErrorCode> {
+    fn resend(&mut self, change: Change) -> Result<Answer, ErrorCode> {
         let action = Action::Administer(Administer { change, idempotency: None });
         let (session, sequence) = (SessionId::from_random(9), self.sequence);
         match self.audited(Op::Client(ClientCommand { token: TOKEN, session, sequence, action })) {
@@ -142,7 +142,7 @@ pub fn check_audit_log(engine: &mut dyn Engine) {
     let mut admin = AdminDriver::open(engine);
     admin.change(create(1)).unwrap();
     // A retry and a refused command write no record.
-    admin.again(create(1)).unwrap();
+    admin.resend(create(1)).unwrap();
     assert_eq!(admin.change(create(1)), Err(ErrorCode::AlreadyExists));
     admin.change(key(1, "laptop")).unwrap();
     let quota = Quota { hard_bytes: Some(300), ..Quota::default() };
@@ -164,8 +164,8 @@ pub fn check_audit_log(engine: &mut dyn Engine) {
     assert_eq!(admin.chain_text(CLUSTER, Stream::Denials).1, ["Read a/b Unauthenticated 300"]);
     assert_eq!(admin.chain_text(other(1), Stream::Denials).1, ["Read a/b Forbidden 2"]);
     let log = admin.log();
-    let made = &log[&Chain { tenant: other(1), stream: Stream::Admin }].as_ref().unwrap()[1];
-    let event = &made.event;
+    let key_record = &log[&Chain { tenant: other(1), stream: Stream::Admin }].as_ref().unwrap()[1];
+    let event = &key_record.event;
     assert_eq!((event.principal, event.request), (Some(PrincipalId::from_random(3)), Some(0xfe)));
     assert_eq!(event.other, Some(tenant()));
     assert!(event.detail.ends_with("may read"), "{}", event.detail);
@@ -181,19 +181,19 @@ pub fn check_audit_log(engine: &mut dyn Engine) {
     assert!(!due(&admin));
     admin.advance(KEPT_MS / 2);
     assert!(due(&admin));
-    let forget = |admin: &mut AdminDriver<'_>, max| admin.op(Op::ExpireAudit { kept_ms: KEPT_MS, max });
-    assert_eq!(forget(&mut admin, 1), Reply::Progress { done: 1, more: true });
+    let expire = |admin: &mut AdminDriver<'_>, max| admin.op(Op::ExpireAudit { kept_ms: KEPT_MS, max });
+    assert_eq!(expire(&mut admin, 1), Reply::Progress { done: 1, more: true });
     admin.log();
-    assert!(matches!(forget(&mut admin, 100), Reply::Progress { more: false, .. }));
+    assert!(matches!(expire(&mut admin, 100), Reply::Progress { more: false, .. }));
     assert!(!due(&admin));
     assert_eq!(admin.chain_text(other(1), Stream::Admin), (4, vec!["DeleteTenant t1 Done 1".to_owned()]));
     assert_eq!(admin.chain_text(CLUSTER, Stream::Admin), (0, vec![]));
     admin.audited(Op::BeginBackup { id, keep_ms: 1_000 });
     assert_eq!(admin.chain_text(CLUSTER, Stream::Admin).0, 3, "numbering continues");
     admin.advance(KEPT_MS);
-    assert!(matches!(forget(&mut admin, 100), Reply::Progress { more: false, .. }));
-    let left: Vec<TenantId> = admin.log().keys().map(|chain| chain.tenant).collect();
-    assert_eq!(left, [CLUSTER, CLUSTER, other(2)], "no records of the deleted tenant remain");
+    assert!(matches!(expire(&mut admin, 100), Reply::Progress { more: false, .. }));
+    let remaining_tenants: Vec<TenantId> = admin.log().keys().map(|chain| chain.tenant).collect();
+    assert_eq!(remaining_tenants, [CLUSTER, CLUSTER, other(2)], "no records of the deleted tenant remain");
 
     // Cross-tenant reads are recorded once all filers support the command.
     let read = |tree| {
@@ -217,8 +217,12 @@ pub fn check_audit_log(engine: &mut dyn Engine) {
     };
     let reads = vec![read(1), AuditedRead { token: TokenHash([9; 32]), ..read(2) }, read(3)];
     assert_eq!(admin.op(Op::RecordReads { tree: other(2), reads }), Reply::Progress { done: 2, more: false });
-    let reported = admin.chain_text(other(2), Stream::CrossTenantReads).1;
-    assert_eq!(reported[2..], ["Read c/1 Done 1", "Read c/3 Done 1"], "a revoked token cannot be attributed");
+    let records_text = admin.chain_text(other(2), Stream::CrossTenantReads).1;
+    assert_eq!(
+        records_text[2..],
+        ["Read c/1 Done 1", "Read c/3 Done 1"],
+        "a revoked token cannot be attributed"
+    );
     let cross_tenant_chains =
         admin.log().into_keys().filter(|chain| chain.stream == Stream::CrossTenantReads).count();
     assert_eq!(cross_tenant_chains, 1, "a tenant's own reads and deleted trees are not recorded");

@@ -15,7 +15,7 @@ use crate::shares::CreateShare;
 
 pub const DAY_MS: u64 = 24 * 3_600_000;
 
-fn swept(reply: Reply) -> u64 {
+fn progress_count(reply: Reply) -> u64 {
     match reply {
         Reply::Progress { done, .. } => done,
         other => panic!("{other:?}"),
@@ -27,7 +27,7 @@ fn charging_state(driver: &MultiTenant<'_>) -> ChargingRow {
 }
 
 /// Sets the charging mode.
-pub fn charge(driver: &mut MultiTenant<'_>, mode: Charging) {
+pub fn set_charging_mode(driver: &mut MultiTenant<'_>, mode: Charging) {
     driver.administer(Change::SetCharging { mode }).unwrap();
 }
 
@@ -47,9 +47,9 @@ pub fn run_metering(driver: &mut MultiTenant<'_>, max: usize) {
             let found = parts.next().unwrap_or_default().to_vec();
             let next = if parts.peek().is_some() { Next::Same } else { end };
             let step = Op::Meter(Metering::Apportion(ChargeBatch { mode, cursor, charges: found, next }));
-            assert_eq!(swept(driver.op(step.clone())), 1);
+            assert_eq!(progress_count(driver.op(step.clone())), 1);
             if cursor.is_some() {
-                assert_eq!(swept(driver.op(step)), 0, "a repeated command counts once");
+                assert_eq!(progress_count(driver.op(step)), 0, "a repeated command counts once");
             }
             cursor = charging_state(driver).cursor;
             if next != Next::Same {
@@ -63,7 +63,7 @@ pub fn run_metering(driver: &mut MultiTenant<'_>, max: usize) {
     let mut after = None;
     loop {
         let (tenants, next) = view(driver.engine, |rows| stale_meters(rows, after, 2).unwrap());
-        swept(driver.op(Op::Meter(Metering::Run { tenants })));
+        progress_count(driver.op(Op::Meter(Metering::Run { tenants })));
         after = next;
         if after.is_none() {
             break;
@@ -80,12 +80,12 @@ pub fn tick(driver: &mut MultiTenant<'_>, ms: u64) {
 
 /// Completes all pending cleanup without advancing log time.
 pub fn clear(driver: &mut MultiTenant<'_>) {
-    while [Op::Drain, Op::ClearTenants].map(|op| swept(driver.op(op))) != [0, 0] {}
+    while [Op::Drain, Op::ClearTenants].map(|op| progress_count(driver.op(op))) != [0, 0] {}
     audit(driver.engine);
 }
 
 /// Each tenant's chargeable bytes according to its meter. `None` means that it pays for its own files.
-pub fn paid(driver: &MultiTenant<'_>) -> BTreeMap<TenantId, Option<u64>> {
+pub fn chargeable_by_tenant(driver: &MultiTenant<'_>) -> BTreeMap<TenantId, Option<u64>> {
     let usage = rows_of::<UsageRow>(&dump(driver.engine), Family::Usage);
     usage.into_iter().filter_map(|(key, row)| Some((tenant_in(&key), row.meter?.chargeable_bytes))).collect()
 }
@@ -129,20 +129,27 @@ pub fn check_charging(engine: &mut dyn Engine) {
     driver.put(3, "own", with_copy(8, 200));
     let charged_bytes = |driver: &mut MultiTenant<'_>| {
         run_metering(driver, 2);
-        let paid = paid(driver);
-        [1, 2, 3].map(|n| paid[&tenant_id(n)])
+        let chargeable_by_tenant = chargeable_by_tenant(driver);
+        [1, 2, 3].map(|n| chargeable_by_tenant[&tenant_id(n)])
     };
-    assert_eq!(charged_bytes(&mut driver), [None; 3], "a tenant cannot query other tenants' contents");
-    charge(&mut driver, Charging::FirstOwner);
-    assert_eq!(paid(&driver)[&tenant_id(1)], None, "charges are unchanged until a round completes");
+    assert_eq!(charged_bytes(&mut driver), [None; 3], "in mode `full`, each tenant pays for its own files");
+    set_charging_mode(&mut driver, Charging::FirstOwner);
+    assert_eq!(
+        chargeable_by_tenant(&driver)[&tenant_id(1)],
+        None,
+        "charges are unchanged until a round completes"
+    );
     assert_eq!(charged_bytes(&mut driver), [Some(107), Some(0), Some(108)]);
 
     // Only an administrator can see who has a content.
-    let auth = view(driver.engine, |rows| code(content(rows, &TOKEN, &chunk(7).hash))).unwrap();
-    let refs: Vec<_> =
-        auth.tenants.iter().map(|t| (t.name.clone().unwrap(), t.references, t.charged_bytes)).collect();
+    let content_report = view(driver.engine, |rows| code(content(rows, &TOKEN, &chunk(7).hash))).unwrap();
+    let refs: Vec<_> = content_report
+        .tenants
+        .iter()
+        .map(|t| (t.name.clone().unwrap(), t.references, t.charged_bytes))
+        .collect();
     assert_eq!(refs, [("t1".into(), 1, 107), ("t2".into(), 1, 0), ("t3".into(), 2, 0)]);
-    assert_eq!((auth.size, auth.copies.len()), (107, 3));
+    assert_eq!((content_report.size, content_report.copies.len()), (107, 3));
     let refused = view(driver.engine, |rows| code(content(rows, &token(1), &chunk(7).hash)));
     assert_eq!(refused, Err(ErrorCode::Forbidden));
     let unknown = view(driver.engine, |rows| code(content(rows, &TOKEN, &chunk(99).hash)));
@@ -150,7 +157,7 @@ pub fn check_charging(engine: &mut dyn Engine) {
 
     // Merging copies does not change the charges.
     let merge = Merge { hash: chunk(7).hash, winner: copy(102).id, loser: copy(101).id, max: 9 };
-    assert_eq!(swept(driver.op(Op::Merge(merge))), 1);
+    assert_eq!(progress_count(driver.op(Op::Merge(merge))), 1);
     driver.engine.restart(true);
     assert_eq!(charged_bytes(&mut driver), [Some(107), Some(0), Some(108)]);
     driver.act(1, delete("same", false)).unwrap();
@@ -158,7 +165,7 @@ pub fn check_charging(engine: &mut dyn Engine) {
     driver.wall_ms += 10;
     driver.put(1, "same", with_copy(7, 300));
     assert_eq!(charged_bytes(&mut driver), [Some(0), Some(107), Some(108)], "a returning holder sorts last");
-    charge(&mut driver, Charging::Split);
+    set_charging_mode(&mut driver, Charging::Split);
     assert_eq!(charged_bytes(&mut driver), [Some(35), Some(36), Some(36 + 108)]);
 
     // Metering is exact to the millisecond across midnight.
@@ -192,8 +199,8 @@ pub fn check_charging(engine: &mut dyn Engine) {
     assert_eq!(view(driver.engine, |rows| code(report(rows, &token(3), own))).unwrap().days, days);
 
     // An imported content is indexed for both tenants as long as the importer has it.
-    let for_second = CreateShare { allowed: vec!["t2".to_owned()], ..share_of("own", 1) };
-    driver.share(3, for_second).unwrap();
+    let share_with_t2 = CreateShare { allowed: vec!["t2".to_owned()], ..share_of("own", 1) };
+    driver.share(3, share_with_t2).unwrap();
     driver.import(2, 1, "theirs").unwrap();
     assert_eq!(usage_report(&driver, 2, now_ms).days[0].1.shared_in, 108);
     assert_eq!(usage_report(&driver, 3, now_ms).days[0].1.shared_out, 108);
@@ -210,10 +217,17 @@ pub fn check_charging(engine: &mut dyn Engine) {
     // A deleted tenant's usage records remain for the retention period.
     driver.administer(Change::DeleteTenant { tenant: tenant_id(3) }).unwrap();
     clear(&mut driver);
-    let left = usage_report(&driver, 3, started_ms);
-    assert_eq!((left.name, left.days[0], left.days[1].1.bytes), (None, days[0], 0));
+    let deleted_report = usage_report(&driver, 3, started_ms);
+    assert_eq!(
+        (deleted_report.name, deleted_report.days[0], deleted_report.days[1].1.bytes),
+        (None, days[0], 0)
+    );
     run_metering(&mut driver, 9);
-    assert_eq!(paid(&driver)[&tenant_id(2)], Some(54), "the remaining holders split the charge");
+    assert_eq!(
+        chargeable_by_tenant(&driver)[&tenant_id(2)],
+        Some(54),
+        "the remaining holders split the charge"
+    );
     let is_due = |driver: &MultiTenant<'_>| view(driver.engine, |rows| is_due(rows, DAY_MS).unwrap());
     assert!(!is_due(&driver), "a day is retained for the retention period after it ends");
     while driver.wall_ms < now_ms + DAY_MS {
@@ -221,10 +235,13 @@ pub fn check_charging(engine: &mut dyn Engine) {
     }
     run_metering(&mut driver, 9);
     assert!(is_due(&driver));
-    while swept(driver.op(Op::Meter(Metering::Expire { kept_ms: 0, max: 1 }))) > 0 {}
+    while progress_count(driver.op(Op::Meter(Metering::Expire { kept_ms: 0, max: 1 }))) > 0 {}
     assert_eq!(usage_report(&driver, 2, started_ms).days.len(), 1, "only today is left");
-    let nothing = Period { tenant: Some(tenant_id(3)), from_ms: started_ms, to_ms: now_ms };
-    assert_eq!(view(driver.engine, |rows| code(report(rows, &TOKEN, nothing))), Err(ErrorCode::NotFound));
-    let kept = rows_of::<DailyUsage>(&dump(driver.engine), Family::UsageDay);
-    assert!(kept.is_empty(), "{kept:?}");
+    let deleted_period = Period { tenant: Some(tenant_id(3)), from_ms: started_ms, to_ms: now_ms };
+    assert_eq!(
+        view(driver.engine, |rows| code(report(rows, &TOKEN, deleted_period))),
+        Err(ErrorCode::NotFound)
+    );
+    let remaining_days = rows_of::<DailyUsage>(&dump(driver.engine), Family::UsageDay);
+    assert!(remaining_days.is_empty(), "{remaining_days:?}");
 }

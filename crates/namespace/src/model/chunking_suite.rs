@@ -6,7 +6,7 @@ use hay_common::ids::UploadId;
 use hay_common::limits::{CDC_CHUNK_BYTES_MIN, CHUNK_BYTES_MAX};
 
 use super::multi_tenant::{MultiTenant, code, tenant_id, token};
-use super::upload_history::{cut, part};
+use super::upload_history::{part, split_into_chunks};
 use super::*;
 use crate::chunking::{SetChunking, at_path};
 use crate::query::{ContentHint, check_put};
@@ -56,9 +56,9 @@ fn check_nearest_policy_applies(driver: &mut MultiTenant<'_>) {
     assert_eq!((at(driver, "x"), at(driver, "a/b/x")), (Chunking::Content, Chunking::Fixed));
     assert_eq!(driver.chunking_for(2, "x", None), Chunking::Fixed, "the tree belongs to another tenant");
     // A file that is one chunk under any policy needs no lookup.
-    let least = CDC_CHUNK_BYTES_MIN as u64;
-    assert_eq!(driver.chunking_for(1, "x", Some(least)), Chunking::Fixed);
-    assert_eq!(driver.chunking_for(1, "x", Some(least + 1)), Chunking::Content);
+    let min_chunk_bytes = CDC_CHUNK_BYTES_MIN as u64;
+    assert_eq!(driver.chunking_for(1, "x", Some(min_chunk_bytes)), Chunking::Fixed);
+    assert_eq!(driver.chunking_for(1, "x", Some(min_chunk_bytes + 1)), Chunking::Content);
 
     let rename = Rename {
         from: "a/".to_owned(),
@@ -106,16 +106,21 @@ fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
     };
     let act = |driver: &mut MultiTenant<'_>, request| driver.act(2, Action::Upload(request));
     act(driver, UploadOp::Begin(begin)).unwrap();
-    let one = |(nth, chunk): (usize, Chunk)| ChunkRef { chunk, new_copy: Some(copy(5_100 + nth as u128)) };
-    let received = cut(51, 2 * CHUNK).into_iter().enumerate().map(one).collect();
-    let take =
+    let with_new_copy =
+        |(nth, chunk): (usize, Chunk)| ChunkRef { chunk, new_copy: Some(copy(5_100 + nth as u128)) };
+    let received = split_into_chunks(51, 2 * CHUNK).into_iter().enumerate().map(with_new_copy).collect();
+    let add_chunks =
         AddChunks { upload, offset: 0, expected_bytes: Some(0), chunks: ChunkSource::Inline(received) };
-    act(driver, UploadOp::AddChunks(take)).unwrap();
+    act(driver, UploadOp::AddChunks(add_chunks)).unwrap();
 
     // The tenant already has the second chunk.
     let chunks = [part(61, CHUNK / 2), part(52, CHUNK), part(62, CHUNK / 2)];
     let manifest = ManifestId::from_random(0x52);
-    let stored = [one((10, chunks[0])), ChunkRef { chunk: chunks[1], new_copy: None }, one((11, chunks[2]))];
+    let stored = [
+        with_new_copy((10, chunks[0])),
+        ChunkRef { chunk: chunks[1], new_copy: None },
+        with_new_copy((11, chunks[2])),
+    ];
     let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks: stored.to_vec() };
     driver.act(2, Action::AddReferences(add)).unwrap();
     let content =
@@ -127,22 +132,26 @@ fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
     };
     let complete = |progress, size| complete_with(progress, content(size));
     // A single chunk that was stored only for this command.
-    let only = |n: usize| NewContent::Chunk(one((n, part(63, 5))));
+    let single_chunk = |n: usize| NewContent::Chunk(with_new_copy((n, part(63, 5))));
     let queued = |driver: &MultiTenant<'_>| driver.counters().delete_queue;
     let stale = UploadProgress { replaced: 1, ..progress };
     assert_eq!(act(driver, complete(stale, 2 * CHUNK)), Err(ErrorCode::UploadConflict));
     assert_eq!(act(driver, complete(progress, CHUNK)), Err(ErrorCode::InvalidArgument));
     let before = queued(driver);
-    assert_eq!(act(driver, complete_with(progress, only(20))), Err(ErrorCode::InvalidArgument));
-    assert_eq!(queued(driver), before + 1, "it is collected");
+    assert_eq!(act(driver, complete_with(progress, single_chunk(20))), Err(ErrorCode::InvalidArgument));
+    assert_eq!(queued(driver), before + 1, "the unused copy is queued for collection");
     let answer = act(driver, complete(progress, 2 * CHUNK)).unwrap();
     assert_eq!(act(driver, complete(progress, 2 * CHUNK)), Ok(answer), "retry after a lost reply");
     let before = queued(driver);
-    assert_eq!(act(driver, complete_with(progress, only(21))), Ok(answer), "another gateway was slower");
+    assert_eq!(
+        act(driver, complete_with(progress, single_chunk(21))),
+        Ok(answer),
+        "another gateway was slower"
+    );
     assert_eq!(queued(driver), before + 1, "the slower gateway's copy is collected");
     let Ok(UploadState::Done(done)) = view(driver.engine, |rows| find(rows, (&token(2)).into(), upload))
     else {
-        panic!("it is complete")
+        panic!("the upload is not complete")
     };
     assert_eq!((done.answer, done.client_metadata.as_str()), (answer, "after"));
 
@@ -156,6 +165,6 @@ fn check_rechunked_completion(driver: &mut MultiTenant<'_>) {
     let request = ChunkRange { count: 9, ..ChunkRange::default() };
     let (entry, located) =
         view(driver.engine, |rows| code(query::resolve(rows, &token(2), "large", request))).unwrap();
-    assert_eq!(located.iter().map(|one| one.chunk).collect::<Vec<_>>(), chunks);
+    assert_eq!(located.iter().map(|with_new_copy| with_new_copy.chunk).collect::<Vec<_>>(), chunks);
     assert_eq!(entry.content_hash, Some(content_hash(&chunks)));
 }

@@ -106,13 +106,16 @@ fn check_copies_share_manifest(driver: &mut MultiTenant<'_>) {
 
 fn check_changed_source_refused(driver: &mut MultiTenant<'_>) {
     driver.put(1, "a", with_copy(1, 1_001));
-    let (before, once) = (driver.copy_of(1, "a", "b"), driver.copy_of(1, "a", "c"));
+    let (before, idempotent_copy) = (driver.copy_of(1, "a", "b"), driver.copy_of(1, "a", "c"));
     let idempotency = Idempotency { key: "once".to_owned(), fingerprint: [1; 32] };
-    let once = Compose { file: PutFile { idempotency: Some(idempotency), ..once.file }, ..once };
-    let done = driver.act(1, Action::Compose(once.clone())).unwrap();
+    let idempotent_copy = Compose {
+        file: PutFile { idempotency: Some(idempotency), ..idempotent_copy.file },
+        ..idempotent_copy
+    };
+    let done = driver.act(1, Action::Compose(idempotent_copy.clone())).unwrap();
     driver.put(1, "a", with_copy(2, 1_002));
     assert_eq!(driver.act(1, Action::Compose(before.clone())), Err(ErrorCode::SourceChanged));
-    assert_eq!(driver.act(1, Action::Compose(once)), Ok(done), "a retry gets the stored reply");
+    assert_eq!(driver.act(1, Action::Compose(idempotent_copy)), Ok(done), "a retry gets the stored reply");
     // A different file with the same content now has the name.
     driver.act(1, delete("a", false)).unwrap();
     assert_eq!(driver.act(1, Action::Compose(before.clone())), Err(ErrorCode::SourceChanged));
@@ -125,23 +128,24 @@ fn check_changed_source_refused(driver: &mut MultiTenant<'_>) {
 
 fn check_copy_requires_read_access(driver: &mut MultiTenant<'_>) {
     driver.put(1, "theirs/f", with_copy(3, 1_003));
-    let mut taken = driver.copy_of(1, "theirs/f", "mine");
-    taken.sources[0].tree = Some(tenant_id(1));
+    let mut foreign_copy = driver.copy_of(1, "theirs/f", "mine");
+    foreign_copy.sources[0].tree = Some(tenant_id(1));
     // The bytes were uploaded separately: knowing a hash gives no access to them.
-    taken.file.content = with_copy(3, 2_003);
-    let take = |driver: &mut MultiTenant<'_>| driver.act(2, Action::Compose(taken.clone())).map(drop);
-    assert_eq!(take(driver), Err(ErrorCode::NotFound));
+    foreign_copy.file.content = with_copy(3, 2_003);
+    let try_copy =
+        |driver: &mut MultiTenant<'_>| driver.act(2, Action::Compose(foreign_copy.clone())).map(drop);
+    assert_eq!(try_copy(driver), Err(ErrorCode::NotFound));
     driver.act(1, grant("theirs", 2, Relation::VIEWER)).unwrap();
-    assert_eq!(take(driver), Ok(()));
+    assert_eq!(try_copy(driver), Ok(()));
     assert_eq!(driver.reads(2, "mine"), Ok(vec![copy(2_003).id]));
     // A viewer cannot write there.
-    let mut existing = driver.copy_of(1, "theirs/f", "theirs/g");
-    existing.sources[0].tree = Some(tenant_id(1));
-    assert_eq!(driver.act_in(2, 1, Action::Compose(existing.clone())), Err(ErrorCode::Forbidden));
+    let mut in_foreign_tree = driver.copy_of(1, "theirs/f", "theirs/g");
+    in_foreign_tree.sources[0].tree = Some(tenant_id(1));
+    assert_eq!(driver.act_in(2, 1, Action::Compose(in_foreign_tree.clone())), Err(ErrorCode::Forbidden));
     driver.act(1, revoke("theirs", 2)).unwrap();
-    assert_eq!(take(driver), Err(ErrorCode::NotFound), "revoked before the commit");
+    assert_eq!(try_copy(driver), Err(ErrorCode::NotFound), "revoked before the commit");
     driver.act(1, grant("theirs", 2, Relation::EDITOR)).unwrap();
-    driver.act_in(2, 1, Action::Compose(existing)).unwrap();
+    driver.act_in(2, 1, Action::Compose(in_foreign_tree)).unwrap();
     assert_eq!(driver.reads(1, "theirs/g"), Ok(vec![copy(1_003).id]));
 }
 
@@ -156,9 +160,9 @@ fn check_copies_inherit_share(driver: &mut MultiTenant<'_>) {
 
     driver.copy(2, "in/large", "large").unwrap();
     driver.copy(2, "in/small", "small").unwrap();
-    let recreated = driver.copy_with_new_manifest(2, "in/large", "anew");
+    let recreated = driver.copy_with_new_manifest(2, "in/large", "rebuilt");
     driver.act(2, Action::Compose(recreated)).unwrap();
-    assert_eq!(driver.reads(2, "anew"), driver.reads(1, "shared/large"));
+    assert_eq!(driver.reads(2, "rebuilt"), driver.reads(1, "shared/large"));
     let mut both = driver.copy_of(2, "in/small", "both");
     both.sources.push(driver.copy_of(2, "other", "both").sources.remove(0));
     assert_eq!(
@@ -172,14 +176,14 @@ fn check_copies_inherit_share(driver: &mut MultiTenant<'_>) {
     out.file.content = with_copy(14, 2_014);
     assert_eq!(driver.act_in(2, 3, Action::Compose(out)), Err(ErrorCode::Forbidden));
 
-    let manifest = driver.manifest_of(2, "anew");
+    let manifest = driver.manifest_of(2, "rebuilt");
     let pages = |driver: &MultiTenant<'_>| {
         view(driver.engine, |r| code(query::read_manifest(r, &token(2), manifest, 0, 9)))
     };
     assert_eq!(pages(driver).map(|chunks| chunks.len()), Ok(3));
     let late = driver.copy_of(2, "in/small", "late");
     driver.revoke(1, 1).unwrap();
-    for path in ["large", "small", "anew"] {
+    for path in ["large", "small", "rebuilt"] {
         assert_eq!(driver.reads(2, path), Err(ErrorCode::ShareWithdrawn), "{path}");
     }
     assert_eq!(pages(driver), Err(ErrorCode::ShareWithdrawn));

@@ -6,7 +6,7 @@ use hay_common::ids::{DomainKeyId, NeedleKey, UploadId};
 use hay_common::limits::CHUNK_BYTES_MAX;
 
 use super::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
-use super::upload_history::cut;
+use super::upload_history::split_into_chunks;
 use super::*;
 use crate::encryption::query::{
     all_keys, cluster_encryption, filter_by_encryption, retired_secret_dependencies,
@@ -36,8 +36,8 @@ fn encrypted_copy(id: u128, encryption: Encryption, n: u8) -> Copy {
 }
 
 /// Content `n` with a new encrypted copy.
-pub fn sealed(n: u64, (id, encryption, by): (u128, Encryption, u8)) -> NewContent {
-    let new_copy = Some(encrypted_copy(id, encryption, by));
+pub fn sealed(n: u64, (id, encryption, secret_id): (u128, Encryption, u8)) -> NewContent {
+    let new_copy = Some(encrypted_copy(id, encryption, secret_id));
     NewContent::Chunk(ChunkRef { chunk: chunk(n), new_copy })
 }
 
@@ -58,10 +58,10 @@ pub fn audit_encryption(all: &BTreeMap<Vec<u8>, Vec<u8>>) {
     assert!(needles.is_empty(), "index rows without a needle");
     let mut imported_keys: BTreeSet<_> =
         all.range(keys::all(Family::ImportedKey)).map(|(key, _)| key.clone()).collect();
-    let mut imported_rows: BTreeSet<_> =
+    let mut dependency_rows: BTreeSet<_> =
         all.range(keys::all(Family::SecretDependency)).map(|(key, _)| key.clone()).collect();
-    for (place, own) in rows_of::<ContentRefRow>(all, Family::ContentRef) {
-        let (tenant, hash) = (tenant_in(&place), hash_in(&place, 17));
+    for (row_key, own) in rows_of::<ContentRefRow>(all, Family::ContentRef) {
+        let (tenant, hash) = (tenant_in(&row_key), hash_in(&row_key, 17));
         let copy = CopyRow::decode(&all[&keys::copy(&hash, own.copy)]).unwrap().copy;
         let exists = all.contains_key(&keys::tenant(tenant));
         match copy.codec.encryption() {
@@ -77,9 +77,9 @@ pub fn audit_encryption(all: &BTreeMap<Vec<u8>, Vec<u8>>) {
                 }
                 Some(row) => {
                     imported_keys.remove(&imported_key(tenant, &hash));
-                    let by = ImportedKeyRow::decode(row).unwrap().secret;
-                    let is_imported = imported_rows.remove(&secret_dependency(by, tenant, &hash));
-                    let row = secret(by);
+                    let secret_id = ImportedKeyRow::decode(row).unwrap().secret;
+                    let is_imported = dependency_rows.remove(&secret_dependency(secret_id, tenant, &hash));
+                    let row = secret(secret_id);
                     assert!(!exists || row.is_some(), "{hash} can no longer be decrypted");
                     assert!(row.is_none_or(|row| is_imported == (row.owner != Some(tenant))), "{hash}");
                 }
@@ -87,18 +87,19 @@ pub fn audit_encryption(all: &BTreeMap<Vec<u8>, Vec<u8>>) {
         }
     }
     assert!(
-        imported_keys.is_empty() && imported_rows.is_empty(),
+        imported_keys.is_empty() && dependency_rows.is_empty(),
         "stale dependency on another tenant's secret"
     );
-    for (place, row) in rows_of::<DomainKeyRow>(all, Family::DomainKey) {
-        let id = domain_key_in(&place).unwrap();
-        let of = all.get(&encryption(row.owner)).map(|row| EncryptionRow::decode(row).unwrap().key);
-        assert_eq!(of == Some(Some(id)), !row.is_retired, "owner of secret {id}");
+    for (row_key, row) in rows_of::<DomainKeyRow>(all, Family::DomainKey) {
+        let id = domain_key_in(&row_key).unwrap();
+        let current_secret =
+            all.get(&encryption(row.owner)).map(|row| EncryptionRow::decode(row).unwrap().key);
+        assert_eq!(current_secret == Some(Some(id)), !row.is_retired, "owner of secret {id}");
         let is_imported = all.range(secret_dependencies(id)).next().is_some();
         assert!(is_imported || !row.is_retired, "unused secret remains");
     }
-    for (place, row) in rows_of::<TenantRow>(all, Family::Tenant) {
-        assert_eq!(all.contains_key(&encryption(Some(tenant_in(&place)))), row.is_encrypted);
+    for (row_key, row) in rows_of::<TenantRow>(all, Family::Tenant) {
+        assert_eq!(all.contains_key(&encryption(Some(tenant_in(&row_key)))), row.is_encrypted);
     }
 }
 
@@ -122,11 +123,11 @@ impl MultiTenant<'_> {
     }
 
     /// The copy of a file of tenant `n`, and the keys that decrypt it.
-    fn copy_and_lock(&self, n: u8, path: &str) -> (CopyId, Option<KeyMaterial>) {
+    fn copy_and_keys(&self, n: u8, path: &str) -> (CopyId, Option<KeyMaterial>) {
         let request = ChunkRange { count: 9, ..ChunkRange::default() };
         let (_, chunks) =
             view(self.engine, |rows| code(query::resolve(rows, &token(n), path, request))).unwrap();
-        (chunks[0].copy.id, chunks[0].lock.as_deref().cloned())
+        (chunks[0].copy.id, chunks[0].key_material.as_deref().cloned())
     }
 
     fn maintain_keys(&mut self, done: KeyMaintenance) -> u64 {
@@ -138,7 +139,7 @@ impl MultiTenant<'_> {
     }
 }
 
-fn with(key: WrappedKey) -> Option<KeyMaterial> {
+fn derived_from(key: WrappedKey) -> Option<KeyMaterial> {
     Some(KeyMaterial { key, content_key: Vec::new() })
 }
 
@@ -166,28 +167,28 @@ fn check_needles_collected_without_secret(driver: &mut MultiTenant<'_>) {
 }
 
 fn check_tenant_contents_encrypted(driver: &mut MultiTenant<'_>) {
-    let tenants = Some(Encryption::Tenant);
+    let tenant_mode = Some(Encryption::Tenant);
     driver.put(1, "before", with_copy(1, 100));
-    assert_eq!(driver.set_encryption(1, "", tenants, None), Err(ErrorCode::KeyUnavailable));
-    assert_eq!(driver.set_encryption(1, "nowhere/", tenants, Some(key(1))), Err(ErrorCode::NotFound));
+    assert_eq!(driver.set_encryption(1, "", tenant_mode, None), Err(ErrorCode::KeyUnavailable));
+    assert_eq!(driver.set_encryption(1, "nowhere/", tenant_mode, Some(key(1))), Err(ErrorCode::NotFound));
     let request = SetEncryption { tenant: tenant_id(1), path: String::new(), encryption: None, key: None };
     let change = Administer { change: Change::Encryption(request), idempotency: None };
     assert_eq!(driver.act(1, Action::Administer(change)), Err(ErrorCode::Forbidden));
-    assert_eq!(driver.set_encryption(1, "", tenants, Some(key(1))), Ok(Answer::Done));
+    assert_eq!(driver.set_encryption(1, "", tenant_mode, Some(key(1))), Ok(Answer::Done));
     assert_eq!(
-        driver.set_encryption(1, "", tenants, Some(key(9))),
+        driver.set_encryption(1, "", tenant_mode, Some(key(9))),
         Ok(Answer::Done),
         "the tenant already has a secret"
     );
 
     // Plaintext writes are now refused, and existing plaintext copies cannot be used for deduplication.
-    assert_eq!(driver.copy_and_lock(1, "before"), (copy(100).id, None));
+    assert_eq!(driver.copy_and_keys(1, "before"), (copy(100).id, None));
     assert_eq!(driver.try_put(1, "plain", with_copy(2, 200)), Err(ErrorCode::Overloaded));
     let weaker = sealed(2, (201, Encryption::Content, 1));
     assert_eq!(driver.try_put(1, "weaker", weaker), Err(ErrorCode::Overloaded));
     let foreign = sealed(2, (202, Encryption::Tenant, 9));
     assert_eq!(
-        driver.try_put(1, "anothers", foreign),
+        driver.try_put(1, "foreign", foreign),
         Err(ErrorCode::Overloaded),
         "the copy could not be decrypted"
     );
@@ -202,19 +203,19 @@ fn check_tenant_contents_encrypted(driver: &mut MultiTenant<'_>) {
                 .unwrap();
         (owned, seal.map(|seal| (seal.encryption, seal.key.id)))
     };
-    let request = Some((Encryption::Tenant, key(1).id));
-    assert_eq!(found(driver, Some("again")), (vec![false, false], request));
+    let required = Some((Encryption::Tenant, key(1).id));
+    assert_eq!(found(driver, Some("again")), (vec![false, false], required));
 
     // The tenant's row switches to the encrypted copy, for existing files too.
     driver.try_put(1, "again", sealed(1, (101, Encryption::Tenant, 1))).unwrap();
     for path in ["before", "again"] {
-        assert_eq!(driver.copy_and_lock(1, path), (copy(101).id, with(key(1))), "{path}");
+        assert_eq!(driver.copy_and_keys(1, path), (copy(101).id, derived_from(key(1))), "{path}");
     }
-    assert_eq!(found(driver, None), (vec![true, false], request));
+    assert_eq!(found(driver, None), (vec![true, false], required));
     let PutStaged { file, data, staged_bytes_max, .. } = staged("staged", 3, 300);
     let Copy { id, codec, .. } = encrypted_copy(300, Encryption::Tenant, 1);
     driver.act(1, Action::PutStaged(PutStaged { file, copy: id, codec, data, staged_bytes_max })).unwrap();
-    assert_eq!(driver.copy_and_lock(1, "staged"), (id, with(key(1))));
+    assert_eq!(driver.copy_and_keys(1, "staged"), (id, derived_from(key(1))));
     driver.act(1, delete("staged", false)).unwrap();
 }
 
@@ -254,21 +255,21 @@ fn check_per_directory_policies(driver: &mut MultiTenant<'_>) {
 
 /// Covers multi-chunk files of which some chunks arrived before the policy was set.
 fn check_policy_change_during_upload(driver: &mut MultiTenant<'_>) {
-    let chunks = cut(41, 2 * u64::from(CHUNK));
+    let chunks = split_into_chunks(41, 2 * u64::from(CHUNK));
     let plain = |nth: usize| ChunkRef { chunk: chunks[nth], new_copy: Some(copy(4100 + nth as u128)) };
     let secret = |nth: usize| {
         let new_copy = Some(encrypted_copy(4200 + nth as u128, Encryption::Tenant, 4));
         ChunkRef { chunk: chunks[nth], new_copy }
     };
     driver.put(4, "late/e", NewContent::Empty);
-    let [large, wholly, upload] = [0x41, 0x42, 0x43];
+    let [large, fully_encrypted, upload] = [0x41, 0x42, 0x43];
     let add = |driver: &mut MultiTenant<'_>, manifest, nth: usize, chunk| {
         let (manifest, first_offset) = (ManifestId::from_random(manifest), nth as u64 * u64::from(CHUNK));
         let add = AddReferences { manifest, first_number: nth as u32, first_offset, chunks: vec![chunk] };
         driver.act(4, Action::AddReferences(add)).unwrap();
     };
-    let resume = |driver: &mut MultiTenant<'_>, change| driver.act(4, Action::Upload(change));
-    let take = |nth: usize, chunk| {
+    let upload_op = |driver: &mut MultiTenant<'_>, change| driver.act(4, Action::Upload(change));
+    let add_chunk = |nth: usize, chunk| {
         let offset = nth as u64 * u64::from(CHUNK);
         let chunks = ChunkSource::Inline(vec![chunk]);
         UploadOp::AddChunks(AddChunks {
@@ -287,11 +288,11 @@ fn check_policy_change_during_upload(driver: &mut MultiTenant<'_>) {
         client_metadata: String::new(),
         ttl_ms: 60_000,
     };
-    resume(driver, UploadOp::Begin(begin)).unwrap();
-    resume(driver, take(0, plain(0))).unwrap();
+    upload_op(driver, UploadOp::Begin(begin)).unwrap();
+    upload_op(driver, add_chunk(0, plain(0))).unwrap();
     add(driver, large, 0, plain(0));
     driver.set_encryption(4, "late/", Some(Encryption::Tenant), Some(key(4))).unwrap();
-    resume(driver, take(1, secret(1))).unwrap();
+    upload_op(driver, add_chunk(1, secret(1))).unwrap();
     add(driver, large, 1, secret(1));
     let file = |id| {
         let (id, root) = (ManifestId::from_random(id), ContentHash([9; 32]));
@@ -305,18 +306,18 @@ fn check_policy_change_during_upload(driver: &mut MultiTenant<'_>) {
         progress: UploadProgress { chunks: 2, bytes: 2 * u64::from(CHUNK), replaced: 0 },
         root: ContentHash([9; 32]),
     });
-    assert_eq!(resume(driver, complete), Err(ErrorCode::UploadIncomplete));
+    assert_eq!(upload_op(driver, complete), Err(ErrorCode::UploadIncomplete));
     let abort = UploadOp::Abort { upload: UploadId::from_random(upload), started_by: None };
-    resume(driver, abort).unwrap();
+    upload_op(driver, abort).unwrap();
     // When the file is resent, all of it is encrypted.
-    (0..2).for_each(|nth| add(driver, wholly, nth, secret(nth)));
-    driver.try_put(4, "late/large", file(wholly)).unwrap();
+    (0..2).for_each(|nth| add(driver, fully_encrypted, nth, secret(nth)));
+    driver.try_put(4, "late/large", file(fully_encrypted)).unwrap();
 }
 
 fn check_equal_contents_share_copy(driver: &mut MultiTenant<'_>) {
-    let contents = Some(Encryption::Content);
-    driver.set_encryption(2, "", contents, Some(key(5))).unwrap();
-    driver.set_encryption(3, "", contents, Some(key(6))).unwrap();
+    let content_mode = Some(Encryption::Content);
+    driver.set_encryption(2, "", content_mode, Some(key(5))).unwrap();
+    driver.set_encryption(3, "", content_mode, Some(key(6))).unwrap();
     // Both tenants use the cluster's secret, so their ciphertexts are equal.
     driver.try_put(2, "same", sealed(21, (2100, Encryption::Content, 5))).unwrap();
     assert_eq!(
@@ -326,21 +327,21 @@ fn check_equal_contents_share_copy(driver: &mut MultiTenant<'_>) {
     driver.try_put(3, "same", sealed(21, (2101, Encryption::Content, 5))).unwrap();
     driver.put(4, "plain", with_copy(21, 2102));
     let [second, third, plain] = [2100, 2101, 2102].map(|id| copy(id).id);
-    let join = |driver: &mut MultiTenant<'_>, winner, loser| {
+    let merge_copies = |driver: &mut MultiTenant<'_>, winner, loser| {
         driver.op(Op::Merge(Merge { hash: chunk(21).hash, winner, loser, max: 9 }))
     };
-    let nothing = Reply::Progress { done: 0, more: false };
-    assert_eq!(join(driver, plain, second), nothing, "the content would be stored as plaintext");
-    assert_eq!(join(driver, second, plain), nothing);
-    assert_eq!(join(driver, second, third), Reply::Progress { done: 1, more: false });
+    let no_change = Reply::Progress { done: 0, more: false };
+    assert_eq!(merge_copies(driver, plain, second), no_change, "the content would be stored as plaintext");
+    assert_eq!(merge_copies(driver, second, plain), no_change);
+    assert_eq!(merge_copies(driver, second, third), Reply::Progress { done: 1, more: false });
     for n in [2, 3] {
-        assert_eq!(driver.copy_and_lock(n, "same"), (second, with(key(5))));
+        assert_eq!(driver.copy_and_keys(n, "same"), (second, derived_from(key(5))));
     }
-    let Location::Volume { volume, cookie } = copy(2100).location else { panic!("staged") };
+    let Location::Volume { volume, cookie } = copy(2100).location else { panic!("the copy is staged") };
     let needle = encrypted_copy(2100, Encryption::Content, 5).codec.needle_key(&chunk(21).hash);
     let names = [(needle, cookie), (chunk(21).hash.needle_key(), cookie)];
-    let named = view(driver.engine, |rows| needles_referenced(rows, volume, &names).unwrap());
-    assert_eq!(named, [true, false], "fsck must not treat it as an orphan");
+    let is_referenced = view(driver.engine, |rows| needles_referenced(rows, volume, &names).unwrap());
+    assert_eq!(is_referenced, [true, false], "fsck must not treat it as an orphan");
 }
 
 fn check_secret_destroyed_with_tenant(driver: &mut MultiTenant<'_>) {
@@ -349,7 +350,11 @@ fn check_secret_destroyed_with_tenant(driver: &mut MultiTenant<'_>) {
     driver.share(1, CreateShare { keep: true, ..share_of("give/", 1) }).unwrap();
     for n in [2, 3] {
         driver.import(n, 1, "got").unwrap();
-        assert_eq!(driver.copy_and_lock(n, "got/it"), (copy(3100).id, with(key(1))), "no bytes are copied");
+        assert_eq!(
+            driver.copy_and_keys(n, "got/it"),
+            (copy(3100).id, derived_from(key(1))),
+            "no bytes are copied"
+        );
     }
     // An importer can share the content onward.
     driver.share(3, CreateShare { keep: true, ..share_of("got/", 2) }).unwrap();
@@ -357,72 +362,75 @@ fn check_secret_destroyed_with_tenant(driver: &mut MultiTenant<'_>) {
     driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
     driver.sweep();
     driver.engine.restart(true);
-    assert_eq!(driver.copy_and_lock(2, "got/it"), (copy(3100).id, with(key(1))));
-    let left = |driver: &MultiTenant<'_>| {
+    assert_eq!(driver.copy_and_keys(2, "got/it"), (copy(3100).id, derived_from(key(1))));
+    let pending_dependencies = |driver: &MultiTenant<'_>| {
         let (found, next) = view(driver.engine, |rows| retired_secret_dependencies(rows, &[]).unwrap());
         assert_eq!(next, None);
         found
     };
-    let found = left(driver);
+    let found = pending_dependencies(driver);
     assert_eq!(
         found.iter().map(|one| one.tenant).collect::<BTreeSet<_>>(),
         [tenant_id(2), tenant_id(3)].into()
     );
     // Gateways rewrap the content key with the importers' own secrets.
-    let rewrap_content_key = |n: u8, by: u8| RewrappedContentKey {
+    let rewrap_content_key = |n: u8, secret_id: u8| RewrappedContentKey {
         tenant: tenant_id(n),
         hash: chunk(31).hash,
         copy: copy(3100).id,
         old_secret: key(1).id,
-        new_secret: key(by).id,
+        new_secret: key(secret_id).id,
         content_key: vec![n],
     };
-    let nothing = KeyMaintenance { new_secrets: Vec::new(), content_keys: Vec::new(), rewrapped: Vec::new() };
-    let early = KeyMaintenance { content_keys: vec![rewrap_content_key(2, 7)], ..nothing.clone() };
+    let no_change =
+        KeyMaintenance { new_secrets: Vec::new(), content_keys: Vec::new(), rewrapped: Vec::new() };
+    let early = KeyMaintenance { content_keys: vec![rewrap_content_key(2, 7)], ..no_change.clone() };
     assert_eq!(driver.maintain_keys(early), 0, "there is no such secret");
     let elsewhere = RewrappedContentKey { copy: copy(9).id, ..rewrap_content_key(2, 7) };
     let done = KeyMaintenance {
         new_secrets: vec![(tenant_id(2), key(7))],
         content_keys: vec![elsewhere, rewrap_content_key(2, 7)],
-        ..nothing.clone()
+        ..no_change.clone()
     };
     assert_eq!(driver.maintain_keys(done.clone()), 2);
     assert_eq!(driver.maintain_keys(done), 0, "already applied");
-    assert_eq!(driver.copy_and_lock(2, "got/it").1, Some(KeyMaterial { key: key(7), content_key: vec![2] }));
-    assert_eq!(left(driver).len(), 1);
-    let known = |driver: &MultiTenant<'_>| {
+    assert_eq!(driver.copy_and_keys(2, "got/it").1, Some(KeyMaterial { key: key(7), content_key: vec![2] }));
+    assert_eq!(pending_dependencies(driver).len(), 1);
+    let master_key_by_secret = |driver: &MultiTenant<'_>| {
         let (keys, next) = view(driver.engine, |rows| all_keys(rows, &[]).unwrap());
         assert_eq!(next, None);
         keys.into_iter().map(|key| (key.id, key.master)).collect::<BTreeMap<_, _>>()
     };
-    assert!(known(driver).contains_key(&key(1).id), "an importer still depends on the secret");
+    assert!(master_key_by_secret(driver).contains_key(&key(1).id), "an importer still depends on the secret");
     let done = KeyMaintenance {
         new_secrets: vec![(tenant_id(3), key(8))],
         content_keys: vec![rewrap_content_key(3, 8)],
-        ..nothing.clone()
+        ..no_change.clone()
     };
     assert_eq!(driver.maintain_keys(done), 2);
     // Contents that only the deleted tenant had can no longer be decrypted.
-    assert!(!known(driver).contains_key(&key(1).id) && left(driver).is_empty());
+    assert!(
+        !master_key_by_secret(driver).contains_key(&key(1).id) && pending_dependencies(driver).is_empty()
+    );
 
     // A tenant that imports from an importer uses that importer's secret, which stays as long as it is
     // needed.
     driver.import(4, 2, "third").unwrap();
-    let as_third = Some(KeyMaterial { key: key(8), content_key: vec![3] });
-    assert_eq!(driver.copy_and_lock(4, "third/it").1, as_third);
+    let third_tenant_keys = Some(KeyMaterial { key: key(8), content_key: vec![3] });
+    assert_eq!(driver.copy_and_keys(4, "third/it").1, third_tenant_keys);
     driver.administer(Change::DeleteTenant { tenant: tenant_id(3) }).unwrap();
     driver.sweep();
-    assert_eq!(driver.copy_and_lock(4, "third/it").1, as_third);
+    assert_eq!(driver.copy_and_keys(4, "third/it").1, third_tenant_keys);
     driver.act(4, delete("third/", true)).unwrap();
-    assert!(!known(driver).contains_key(&key(8).id), "the last dependency is gone");
+    assert!(!master_key_by_secret(driver).contains_key(&key(8).id), "the last dependency is gone");
 
     // Rotate the master key.
     let new = WrappedKey { master: "new".to_owned(), secret: vec![1], ..key(7) };
     let rewrap = |before: &str| RewrappedSecret { old_master_key: before.to_owned(), key: new.clone() };
-    let done = KeyMaintenance { rewrapped: vec![rewrap("other")], ..nothing.clone() };
+    let done = KeyMaintenance { rewrapped: vec![rewrap("other")], ..no_change.clone() };
     assert_eq!(driver.maintain_keys(done), 0);
-    assert_eq!(driver.maintain_keys(KeyMaintenance { rewrapped: vec![rewrap("old")], ..nothing }), 1);
-    assert_eq!(driver.copy_and_lock(2, "got/it").1, Some(KeyMaterial { key: new, content_key: vec![2] }));
+    assert_eq!(driver.maintain_keys(KeyMaintenance { rewrapped: vec![rewrap("old")], ..no_change }), 1);
+    assert_eq!(driver.copy_and_keys(2, "got/it").1, Some(KeyMaterial { key: new, content_key: vec![2] }));
     driver.act(2, delete("got/", true)).unwrap();
     driver.sweep();
     driver.counters();

@@ -12,7 +12,7 @@ type Expected = (EntryId, Option<FileSummary>);
 pub struct Follower {
     token: TokenHash,
     tree: BTreeMap<String, Expected>,
-    at: ChangeCursor,
+    cursor: ChangeCursor,
 }
 
 /// Lists the tree from the rows.
@@ -45,7 +45,7 @@ impl Follower {
         view(engine, |rows| {
             let now = page(rows, &token, Since::Now, "", 1).unwrap();
             assert!(now.changes.is_empty() && !now.more);
-            Self { token, tree: tree(rows, &token), at: now.next }
+            Self { token, tree: tree(rows, &token), cursor: now.next }
         })
     }
 
@@ -55,15 +55,15 @@ impl Follower {
     /// `changes_gone` if the cursor has expired.
     pub fn catch_up(&mut self, engine: &dyn Engine, limit: usize) -> Result<(), ErrorCode> {
         loop {
-            let since = Since::Cursor(self.at);
+            let since = Since::Cursor(self.cursor);
             let page = view(engine, |rows| page(rows, &self.token, since, "", limit))?;
             assert!(page.changes.len() == limit || !page.more);
-            for reported in &page.changes {
-                self.apply(&reported.row.change);
+            for record in &page.changes {
+                self.apply(&record.row.change);
             }
-            let last = page.changes.last().map_or(self.at, |reported| reported.cursor);
+            let last = page.changes.last().map_or(self.cursor, |record| record.cursor);
             assert_eq!(page.next, last, "an unfiltered read skips no changes");
-            self.at = page.next;
+            self.cursor = page.next;
             if !page.more {
                 return Ok(());
             }
@@ -97,10 +97,10 @@ impl Follower {
             TreeChange::Renamed { id, from, path, file } => {
                 assert_eq!(self.tree.get(from), Some(&(*id, *file)), "{change:?}");
                 self.tree.remove(path);
-                let (moved, stays): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(&mut self.tree)
+                let (moved, unaffected): (BTreeMap<_, _>, BTreeMap<_, _>) = std::mem::take(&mut self.tree)
                     .into_iter()
                     .partition(|(existing, _)| is_below(existing, from));
-                self.tree = stays;
+                self.tree = unaffected;
                 self.tree
                     .extend(moved.into_iter().map(|(old, known)| (path.clone() + &old[from.len()..], known)));
             }
@@ -110,19 +110,22 @@ impl Follower {
 
 /// Checks that every feed has no gaps, and that its oldest record is queued for expiry.
 pub fn audit_feeds(all: &MemoryRows) {
-    let mut kept: BTreeMap<TenantId, Vec<(u64, u64)>> = BTreeMap::new();
+    let mut retained_changes: BTreeMap<TenantId, Vec<(u64, u64)>> = BTreeMap::new();
     for (key, row) in rows_of::<ChangeRow>(all, Family::Change) {
-        kept.entry(tenant_in(&key)).or_default().push((keys::change_number(&key).unwrap(), row.ms));
+        retained_changes
+            .entry(tenant_in(&key))
+            .or_default()
+            .push((keys::change_number(&key).unwrap(), row.ms));
     }
     let mut queued: Vec<Vec<u8>> = Vec::new();
     for (key, feed) in rows_of::<FeedRow>(all, Family::Feed) {
         let tenant = tenant_in(&key);
-        let changes = kept.remove(&tenant).unwrap_or_default();
+        let changes = retained_changes.remove(&tenant).unwrap_or_default();
         let numbers: Vec<u64> = changes.iter().map(|(number, _)| *number).collect();
         assert_eq!(numbers, (feed.expired + 1..=feed.last).collect::<Vec<_>>(), "changes of {tenant}");
         queued.extend(changes.first().map(|(_, ms)| keys::change_expiry(*ms, tenant)));
     }
-    assert!(kept.is_empty(), "changes without a feed: {kept:?}");
+    assert!(retained_changes.is_empty(), "changes without a feed: {retained_changes:?}");
     queued.sort();
     let found: Vec<Vec<u8>> =
         rows_of::<Mark>(all, Family::ChangeExpiry).into_iter().map(|(key, _)| key).collect();

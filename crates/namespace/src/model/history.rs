@@ -41,7 +41,7 @@ impl Reference {
     }
 
     /// Predicts whether a chunk can be referenced, and records the copy in use afterwards.
-    fn hold(&mut self, request: &ChunkRef) -> Predicted {
+    fn reference_chunk(&mut self, request: &ChunkRef) -> Predicted {
         match (self.copies.get(&request.chunk.hash), request.new_copy) {
             (Some((_, false)), _) => Ok(()),
             (Some((_, true)) | None, Some(new)) if self.unusable.contains(&new.id) => {
@@ -68,7 +68,7 @@ impl Reference {
     }
 
     /// Drops the copies of unreferenced contents.
-    fn forget(&mut self) {
+    fn drop_unreferenced_copies(&mut self) {
         let owned = self.owned();
         self.copies.retain(|hash, _| owned.contains_key(hash));
     }
@@ -86,10 +86,10 @@ impl Reference {
         let existing = self.files.contains_key(path) || self.directories.contains(path);
         let hash = self.files.get(path).map(|chunks| content_hash(chunks));
         let one_of = |list: &[ContentHash]| hash.is_some_and(|h| list.contains(&h));
-        let must = condition.if_match_any || !condition.if_match.is_empty();
+        let must_match = condition.if_match_any || !condition.if_match.is_empty();
         let matched = existing && (condition.if_match_any || one_of(&condition.if_match));
         let unmatched = one_of(&condition.if_none_match) || (condition.if_none_match_any && existing);
-        (!must || matched) && !unmatched
+        (!must_match || matched) && !unmatched
     }
 
     fn put(&mut self, put: &PutFile) -> Predicted {
@@ -109,7 +109,7 @@ impl Reference {
         let (chunks, manifest) = match &put.content {
             NewContent::Empty => (Vec::new(), None),
             NewContent::Chunk(request) => {
-                self.hold(request)?;
+                self.reference_chunk(request)?;
                 (vec![request.chunk], None)
             }
             NewContent::Manifest { id, .. } => {
@@ -264,10 +264,10 @@ impl Reference {
     fn client(&mut self, action: &Action) -> Predicted {
         let (before, (bytes, objects)) = (self.clone(), self.usage());
         self.act(action)?;
-        let (more_bytes, more_objects) = self.usage();
-        let beyond = |max: Option<u64>, before, after| max.is_some_and(|max| after > max && after > before);
-        if beyond(self.quota.hard_bytes, bytes, more_bytes)
-            || beyond(self.quota.hard_objects, objects, more_objects)
+        let (bytes_after, objects_after) = self.usage();
+        let exceeds = |max: Option<u64>, before, after| max.is_some_and(|max| after > max && after > before);
+        if exceeds(self.quota.hard_bytes, bytes, bytes_after)
+            || exceeds(self.quota.hard_objects, objects, objects_after)
         {
             *self = before;
             return Err(ErrorCode::QuotaExceeded);
@@ -283,11 +283,11 @@ impl Reference {
             Action::Delete(delete) | Action::ContinueDelete(_, delete) => self.delete(delete),
             Action::AddReferences(add) => {
                 let before = self.copies.clone();
-                let held = add.chunks.iter().try_for_each(|request| self.hold(request));
-                if held.is_err() {
+                let result = add.chunks.iter().try_for_each(|request| self.reference_chunk(request));
+                if result.is_err() {
                     self.copies = before;
                 }
-                held?;
+                result?;
                 let chunks = add.chunks.iter().map(|c| c.chunk);
                 self.unpublished.entry(add.manifest).or_default().extend(chunks);
                 Ok(())
@@ -339,8 +339,8 @@ pub struct History<'e> {
     /// Refused puts that supplied new copies, with their errors. A final refusal repeats on retry. Otherwise
     /// a retry with the same copies may succeed while the session lives.
     refused: Vec<(ClientCommand, ErrorCode)>,
-    /// Copies that were named by a command other than the one that supplied them.
-    named_again: BTreeSet<CopyId>,
+    /// Copies that were referenced by a command other than the one that supplied them.
+    reused_copies: BTreeSet<CopyId>,
     /// Copies whose needles were deleted.
     deleted: BTreeSet<CopyId>,
     /// Feed followers. Some lag behind.
@@ -355,8 +355,8 @@ impl<'e> History<'e> {
     pub fn new(engine: &'e mut dyn Engine, seed: u64) -> Self {
         let session = SessionId::from_random(9);
         let open = Proposal { wall_ms: START_MS, op: Op::OpenSessions { sessions: vec![session] } };
-        let agree = Proposal { wall_ms: START_MS, op: Op::ActivateVersion { version: STATE_VERSION } };
-        let replies = engine.apply(&[bootstrap(), open, agree]);
+        let activate = Proposal { wall_ms: START_MS, op: Op::ActivateVersion { version: STATE_VERSION } };
+        let replies = engine.apply(&[bootstrap(), open, activate]);
         assert!(matches!(replies[1], Reply::Sessions(Ok(_))));
         let followers = vec![Follower::begin(engine, TOKEN)];
         Self {
@@ -369,7 +369,7 @@ impl<'e> History<'e> {
             wall_ms: START_MS,
             done: Vec::new(),
             refused: Vec::new(),
-            named_again: BTreeSet::new(),
+            reused_copies: BTreeSet::new(),
             deleted: BTreeSet::new(),
             backups: BTreeMap::new(),
             packed: Vec::new(),
@@ -405,7 +405,7 @@ impl<'e> History<'e> {
     /// Picks a previously named copy in any state. Naming it again may give it a new reference.
     ///
     /// Excludes copies with which a refused put may be retried, and no put is later retried with the copy
-    /// picked here. In production, a copy id is drawn for one upload, which names it in one command at a
+    /// picked here. In production, a copy id is generated for one upload, which names it in one command at a
     /// time. No other command can therefore use and release the copy between two attempts, and it lives as
     /// long as the put's session.
     fn known_copy(&mut self, hash: &ContentHash) -> Option<Copy> {
@@ -416,15 +416,15 @@ impl<'e> History<'e> {
         let copy = CopyRow::decode(row).unwrap().copy;
         // A command cannot name a staged copy.
         let is_stored = matches!(copy.location, Location::Volume { .. });
-        let brings = |command: &ClientCommand| {
+        let supplies_copy = |command: &ClientCommand| {
             command.action.chunks().iter().any(|chunk| chunk.new_copy.is_some_and(|new| new.id == copy.id))
         };
-        let check_early =
-            self.refused.iter().any(|(put, code)| code.remedy() != Remedy::FixRequest && brings(put));
-        if !is_stored || check_early {
+        let may_be_retried =
+            self.refused.iter().any(|(put, code)| code.remedy() != Remedy::FixRequest && supplies_copy(put));
+        if !is_stored || may_be_retried {
             return None;
         }
-        self.named_again.insert(copy.id);
+        self.reused_copies.insert(copy.id);
         Some(Copy { state: CopyState::Live, ..copy })
     }
 
@@ -473,15 +473,15 @@ impl<'e> History<'e> {
                 idempotency: None,
             }),
             7 => {
-                let (manifest, had) = match self.reference.unpublished.first_key_value() {
+                let (manifest, existing_chunks) = match self.reference.unpublished.first_key_value() {
                     Some((id, chunks)) if self.rng.random() => (*id, chunks.clone()),
                     _ => (ManifestId::from_random(self.rng.random()), Vec::new()),
                 };
                 let count = self.rng.random_range(1..5);
                 Action::AddReferences(AddReferences {
                     manifest,
-                    first_number: had.len() as u32,
-                    first_offset: had.iter().map(|c| u64::from(c.size)).sum(),
+                    first_number: existing_chunks.len() as u32,
+                    first_offset: existing_chunks.iter().map(|c| u64::from(c.size)).sum(),
                     chunks: (0..count).map(|_| self.chunk_ref(true)).collect(),
                 })
             }
@@ -554,14 +554,14 @@ impl<'e> History<'e> {
             self.sequence += 1;
             let action = again.map_or_else(|| self.action(), |(command, _)| command.action);
             let predicted = self.reference.client(&action);
-            self.reference.forget();
+            self.reference.drop_unreferenced_copies();
             let command =
                 ClientCommand { token: TOKEN, session: self.session, sequence: self.sequence, action };
             if let (Err(code), Action::PutFile(PutFile { content: NewContent::Chunk(chunk), .. })) =
                 (&predicted, &command.action)
                 && let Some(new) = chunk.new_copy
                 // See [`History::known_copy`].
-                && (code.remedy() == Remedy::FixRequest || !self.named_again.contains(&new.id))
+                && (code.remedy() == Remedy::FixRequest || !self.reused_copies.contains(&new.id))
             {
                 self.refused.push((command.clone(), *code));
             }
@@ -569,10 +569,10 @@ impl<'e> History<'e> {
             expected.push((Some(predicted), None));
         }
         let replies = self.engine.apply(&proposals);
-        for ((proposal, reply), (predicted, kept)) in proposals.iter().zip(replies).zip(expected) {
+        for ((proposal, reply), (predicted, stored_answer)) in proposals.iter().zip(replies).zip(expected) {
             let Reply::Client(result) = reply else { panic!("{reply:?}") };
-            if let Some(kept) = kept {
-                assert_eq!(result, Ok(kept), "a repeated command: {proposal:?}");
+            if let Some(stored_answer) = stored_answer {
+                assert_eq!(result, Ok(stored_answer), "a repeated command: {proposal:?}");
                 continue;
             }
             let got = result.as_ref().map(|_| ()).map_err(|f| f.code);
@@ -609,16 +609,16 @@ impl<'e> History<'e> {
         let existing =
             view(self.engine, |rows| query::resolve(rows, &TOKEN, &path, ChunkRange::default()).ok());
         let same = existing.map(|(entry, _)| entry.id).filter(|_| self.rng.random_range(0..4) > 0);
-        let begun = same.unwrap_or_else(|| EntryId::from_random(self.rng.random()));
+        let directory_id = same.unwrap_or_else(|| EntryId::from_random(self.rng.random()));
         let delete = Delete { path, condition: self.condition(), recursive: true, idempotency: None };
-        let action = Action::ContinueDelete(begun, delete);
+        let action = Action::ContinueDelete(directory_id, delete);
         let predicted = if same.is_some() { self.reference.client(&action) } else { Ok(()) };
         self.apply_single(action, predicted);
     }
 
     /// Applies one command in its own batch.
     fn apply_single(&mut self, action: Action, predicted: Predicted) {
-        self.reference.forget();
+        self.reference.drop_unreferenced_copies();
         self.sequence += 1;
         let command = ClientCommand { token: TOKEN, session: self.session, sequence: self.sequence, action };
         let op = Op::Client(command.clone());
@@ -642,7 +642,7 @@ impl<'e> History<'e> {
         };
         if op == Op::Drain {
             self.reference.draining.clear();
-            self.reference.forget();
+            self.reference.drop_unreferenced_copies();
         }
         self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op }]);
         let pending = view(self.engine, |rows| pending(rows, tenant()).unwrap());
@@ -653,7 +653,7 @@ impl<'e> History<'e> {
     fn collect(&mut self) {
         let grace_ms = self.rng.random_range(0..200);
         let steps = self.rng.random_range(1..4);
-        let mut cut = |of: u32| self.rng.random_range(0..of) == 0;
+        let mut one_in = |n: u32| self.rng.random_range(0..n) == 0;
         let mark = Op::MarkGarbage { grace_ms, max: 3 };
         for _ in 0..steps {
             self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: mark.clone() }]);
@@ -661,17 +661,17 @@ impl<'e> History<'e> {
         self.engine.apply(&[Proposal { wall_ms: self.wall_ms, op: Op::Unpin { max: 2 } }]);
         let mut from = gc::Cursor::start();
         while let Some((copies, next)) =
-            view(self.engine, |rows| gc::marked_copies(rows, &from, 2).unwrap()).filter(|_| !cut(6))
+            view(self.engine, |rows| gc::marked_copies(rows, &from, 2).unwrap()).filter(|_| !one_in(6))
         {
             from = next;
             self.deleted.extend(copies.iter().map(|copy| copy.copy));
-            if cut(4) {
+            if one_in(4) {
                 break;
             }
             let op = Op::RemoveCopies { copies };
-            let forget = Proposal { wall_ms: self.wall_ms, op };
-            let times = 1 + usize::from(cut(3));
-            self.engine.apply(&vec![forget; times]);
+            let remove = Proposal { wall_ms: self.wall_ms, op };
+            let times = 1 + usize::from(one_in(3));
+            self.engine.apply(&vec![remove; times]);
         }
         let missing = self.backups.values().flatten().find(|copy| self.deleted.contains(copy));
         assert_eq!(missing, None, "a backup references a copy whose needle was deleted");
@@ -686,8 +686,8 @@ impl<'e> History<'e> {
         let from = self.rng.random_range(0..3);
         for (number, row) in view(self.engine, |rows| staging::oldest(rows, from, 3, 120).unwrap()) {
             let copy = Copy { id: row.copy, ..copy(self.rng.random()) };
-            let spare = CopyId::from_random(self.rng.random());
-            self.packed.push(Packed { hash: row.hash, number, copy, spare });
+            let fallback_copy_id = CopyId::from_random(self.rng.random());
+            self.packed.push(Packed { hash: row.hash, number, copy, fallback_copy_id });
         }
         let packed: Vec<Packed> = self.packed.drain(..self.rng.random_range(0..=self.packed.len())).collect();
         self.reference.staged.retain(|copy, _| packed.iter().all(|packed| packed.copy.id != *copy));
@@ -832,9 +832,9 @@ impl<'e> History<'e> {
             direct.iter().filter_map(|(path, _)| below(path)).chain(["~".into()]).collect();
         let name = names[self.rng.random_range(0..names.len())].trim_end_matches('/');
         let prefix: String = name.chars().take(self.rng.random_range(1..4)).collect();
-        for (recursive, mut request) in [(false, direct), (true, deep)] {
-            request.retain(|(path, _)| path[directory.len()..].starts_with(&prefix));
-            assert_eq!(self.pages(&directory, &prefix, recursive), request, "{prefix:?} in {directory:?}");
+        for (recursive, mut expected) in [(false, direct), (true, deep)] {
+            expected.retain(|(path, _)| path[directory.len()..].starts_with(&prefix));
+            assert_eq!(self.pages(&directory, &prefix, recursive), expected, "{prefix:?} in {directory:?}");
         }
     }
 

@@ -81,14 +81,14 @@ impl<'e> LeafHistory<'e> {
             let new = copy(u128::from(*content) + u128::from(n) * 100_000);
             ChunkRef { chunk: chunk(*content), new_copy: Some(new) }
         };
-        for some in contents.chunks(batch_size) {
-            let chunks: Vec<ChunkRef> = some.iter().map(one).collect();
+        for subset in contents.chunks(batch_size) {
+            let chunks: Vec<ChunkRef> = subset.iter().map(one).collect();
             let size: u64 = chunks.iter().map(|one| u64::from(one.chunk.size)).sum();
             let add = AddReferences { manifest: id, first_number: number, first_offset: offset, chunks };
             let command = self.driver.command(Action::AddReferences(add));
             let reply = self.driver.op(Op::Client(ClientCommand { token: token(n), ..command }));
             assert_eq!(reply, Reply::Client(Ok(Answer::Added)));
-            (number, offset) = (number + some.len() as u32, offset + size);
+            (number, offset) = (number + subset.len() as u32, offset + size);
         }
         let chunks: Vec<Chunk> = contents.iter().map(|n| chunk(*n)).collect();
         let root = content_hash(&chunks);
@@ -116,7 +116,7 @@ impl<'e> LeafHistory<'e> {
         let Some((tenant, manifest)) = next else { return false };
         self.last = next;
         match self.driver.op(Op::DedupLeaf { tenant, manifest }) {
-            // The same leaf is being drained.
+            // An identical leaf was deleted and its references are still being released.
             Reply::Progress { done: 0, more } => {
                 assert!(more && self.driver.counters().manifests_draining > 0);
                 self.drain();
@@ -143,7 +143,7 @@ impl<'e> LeafHistory<'e> {
             let contents = file.contents();
             let any = self.rng.random_range(0..contents.len());
             for at in [0, any, MANIFEST_FANOUT - 2, contents.len() - 1] {
-                let size = |some: &[u64]| some.iter().map(|n| u64::from(chunk(*n).size)).sum::<u64>();
+                let size = |subset: &[u64]| subset.iter().map(|n| u64::from(chunk(*n).size)).sum::<u64>();
                 let offset = size(&contents[..at]);
                 let request = ChunkRange { offset: offset + 3, suffix: None, count: 5 };
                 let inspect = |rows: &dyn Rows| code(query::resolve(rows, &token(*n), path, request));
@@ -180,8 +180,11 @@ impl<'e> LeafHistory<'e> {
             self.remove(n, &path);
         }
         self.driver.sweep();
-        let left = self.driver.counters();
-        assert_eq!((left.references, left.manifests_published, left.manifests_draining), (0, 0, 0));
+        let counters = self.driver.counters();
+        assert_eq!(
+            (counters.references, counters.manifests_published, counters.manifests_draining),
+            (0, 0, 0)
+        );
     }
 }
 
@@ -193,8 +196,8 @@ pub fn run_leaf_history(engine: &mut dyn Engine, seed: u64, steps: usize) {
         match leaf_history.rng.random_range(0..12) {
             0..3 => leaf_history.store_any(),
             3 => {
-                let some = leaf_history.files.keys().next().cloned();
-                some.into_iter().for_each(|(n, path)| leaf_history.remove(n, &path));
+                let subset = leaf_history.files.keys().next().cloned();
+                subset.into_iter().for_each(|(n, path)| leaf_history.remove(n, &path));
             }
             4..9 => {
                 leaf_history.dedup_step();
@@ -221,14 +224,14 @@ pub fn check_revoked_leaves(engine: &mut dyn Engine) {
     leaf_history.store(2, "own", file, REFS_PER_ROW_MAX);
     leaf_history.driver.share(1, share_of("theirs", 1)).unwrap();
     // The owner's manifest is deduplicated during the import.
-    let (import, _, mut more) = leaf_history.driver.import_by(2, 1, "came", (None, 300)).unwrap();
+    let (import, _, mut more) = leaf_history.driver.import_by(2, 1, "imported", (None, 300)).unwrap();
     while more {
         leaf_history.dedup_step();
         more = leaf_history.driver.resume(2, import, 300).unwrap().1;
     }
-    let read = leaf_history.driver.reads(2, "came").unwrap();
+    let read = leaf_history.driver.reads(2, "imported").unwrap();
     leaf_history.dedup_all();
-    assert_eq!(leaf_history.driver.reads(2, "came").as_ref(), Ok(&read));
+    assert_eq!(leaf_history.driver.reads(2, "imported").as_ref(), Ok(&read));
     assert_eq!(
         leaf_history.driver.counters().references,
         leaf_history.references() + 70,
@@ -236,12 +239,12 @@ pub fn check_revoked_leaves(engine: &mut dyn Engine) {
     );
 
     leaf_history.driver.revoke(1, 1).unwrap();
-    assert_eq!(leaf_history.driver.reads(2, "came"), Err(ErrorCode::ShareWithdrawn));
+    assert_eq!(leaf_history.driver.reads(2, "imported"), Err(ErrorCode::ShareWithdrawn));
     assert_eq!(leaf_history.driver.reads(2, "own").as_ref(), Ok(&read));
     leaf_history.remove(2, "own");
     leaf_history.drain();
     assert_eq!(
-        leaf_history.driver.reads(2, "came"),
+        leaf_history.driver.reads(2, "imported"),
         Err(ErrorCode::ShareWithdrawn),
         "the import stays revoked"
     );
@@ -249,7 +252,7 @@ pub fn check_revoked_leaves(engine: &mut dyn Engine) {
     let leaf = leaf_id(&content_hash(&leaf(0).map(chunk).collect::<Vec<_>>()));
     let inspect = |rows: &dyn Rows| code(query::read_manifest(rows, &token(2), leaf, 0, 1));
     assert_eq!(view(leaf_history.driver.engine, inspect), Err(ErrorCode::NotFound));
-    leaf_history.driver.act(2, delete("came", false)).unwrap();
+    leaf_history.driver.act(2, delete("imported", false)).unwrap();
     // Nothing remains of a tenant that is deleted during leaf deduplication.
     leaf_history.store(2, "last", File { leaves: vec![0, 0, 1], tail: 1 }, REFS_PER_ROW_MAX);
     assert!(leaf_history.dedup_step() && leaf_history.dedup_step());

@@ -54,8 +54,9 @@ impl MultiTenant<'_> {
         let caller = Caller { token: token(n), tree: Some(tenant_id(tree)) };
         let query = ListQuery { directory: directory.to_owned(), recursive: true, ..ListQuery::default() };
         let (entries, _) = view(self.engine, |rows| code(query::list(rows, caller, &query)))?;
-        let led = |e: EntryInfo| (e.path, e.link.map(|link| format!("{}:{}", link.tenant_name, link.path)));
-        Ok(entries.into_iter().map(led).collect())
+        let with_target =
+            |e: EntryInfo| (e.path, e.link.map(|link| format!("{}:{}", link.tenant_name, link.path)));
+        Ok(entries.into_iter().map(with_target).collect())
     }
 }
 
@@ -78,9 +79,9 @@ pub fn check_links(engine: &mut dyn Engine) {
     driver.act(2, link(1, "dir", "theirs/", 4)).unwrap();
     driver.engine.restart(true);
     assert_eq!(driver.reads(2, "theirs/sub/large"), driver.reads(1, "dir/sub/large"));
-    let shown = [("theirs/f", None), ("theirs/sub/", None), ("theirs/sub/large", None)];
-    let shown = shown.map(|(path, to): (_, Option<String>)| (path.to_owned(), to));
-    assert_eq!(driver.list_with_targets(2, 2, "theirs/"), Ok(shown.to_vec()));
+    let expected = [("theirs/f", None), ("theirs/sub/", None), ("theirs/sub/large", None)];
+    let expected = expected.map(|(path, to): (_, Option<String>)| (path.to_owned(), to));
+    assert_eq!(driver.list_with_targets(2, 2, "theirs/"), Ok(expected.to_vec()));
     let after = driver.counters();
     assert_eq!(
         (after.references, after.copies),
@@ -93,7 +94,10 @@ pub fn check_links(engine: &mut dyn Engine) {
     assert_eq!(driver.reads(2, "in/f"), Ok(vec![copy(700).id]));
     driver.act(1, revoke("dir", 2)).unwrap();
     assert_eq!(driver.reads(2, "theirs/sub/large"), Err(ErrorCode::LinkRevoked));
-    assert!(driver.reads(2, "in/f").is_ok() && driver.reads(2, "theirs/f").is_ok(), "it has its own grant");
+    assert!(
+        driver.reads(2, "in/f").is_ok() && driver.reads(2, "theirs/f").is_ok(),
+        "the file has its own grant"
+    );
     driver.act(1, delete("dir/f", false)).unwrap();
     assert_eq!(driver.reads(2, "in/f"), Err(ErrorCode::LinkDangling));
 

@@ -113,7 +113,7 @@ pub fn dump(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
 /// and the record of the refusal.
 pub fn dump_without_copies(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut all = dump(engine);
-    const OF_COPIES: [Family; 6] = [
+    const REFUSAL_FAMILIES: [Family; 6] = [
         Family::Copy,
         Family::DeleteQueue,
         Family::Counters,
@@ -121,8 +121,8 @@ pub fn dump_without_copies(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
         Family::Session,
         Family::Refused,
     ];
-    let of_copies = OF_COPIES.map(|family| family as u8);
-    all.retain(|key, _| !of_copies.contains(&key[0]));
+    let refusal_families = REFUSAL_FAMILIES.map(|family| family as u8);
+    all.retain(|key, _| !refusal_families.contains(&key[0]));
     all
 }
 
@@ -221,7 +221,7 @@ fn hash_in(key: &[u8], at: usize) -> ContentHash {
 /// Returns the rows with pending renames applied, so that each entry is keyed by its visible path.
 fn with_visible_paths(stored: &MemoryRows) -> MemoryRows {
     let mut overlays = HashMap::new();
-    let mut named = MemoryRows::new();
+    let mut visible_rows = MemoryRows::new();
     for (key, value) in stored {
         let mut name = key.clone();
         if key[0] == Family::Entry as u8 {
@@ -237,9 +237,9 @@ fn with_visible_paths(stored: &MemoryRows) -> MemoryRows {
                 );
             }
         }
-        assert!(named.insert(name, value.clone()).is_none(), "two rows for one path");
+        assert!(visible_rows.insert(name, value.clone()).is_none(), "two rows for one path");
     }
-    named
+    visible_rows
 }
 
 /// Checks that all rows are consistent with each other. Every count must be exact after every command.
@@ -253,7 +253,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
     let entries: Vec<(Vec<u8>, EntryRow)> = rows_of(&all, Family::Entry);
     let mut expected_refs: HashMap<(TenantId, ContentHash), u64> = HashMap::new();
     let mut usage: HashMap<TenantId, UsageRow> = HashMap::new();
-    let mut on_manifest: HashMap<(TenantId, ManifestId), u64> = HashMap::new();
+    let mut manifest_references: HashMap<(TenantId, ManifestId), u64> = HashMap::new();
     for (key, entry) in &entries {
         let (tenant, path) = (tenant_in(key), std::str::from_utf8(keys::entry_path(key)).unwrap());
         let used = usage.entry(tenant).or_default();
@@ -270,7 +270,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
         }
         match entry.content {
             Content::Chunk(chunk) => *expected_refs.entry((tenant, chunk.hash)).or_default() += 1,
-            Content::Manifest { id, .. } => *on_manifest.entry((tenant, id)).or_default() += 1,
+            Content::Manifest { id, .. } => *manifest_references.entry((tenant, id)).or_default() += 1,
             Content::Directory | Content::Empty | Content::Link | Content::Mount => {}
         }
     }
@@ -281,7 +281,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
                     *expected_refs.entry((tenant_in(&key), chunk.hash)).or_default() += 1;
                 }
             }
-            Part::Leaf(row) => *on_manifest.entry((tenant_in(&key), row.leaf)).or_default() += 1,
+            Part::Leaf(row) => *manifest_references.entry((tenant_in(&key), row.leaf)).or_default() += 1,
         }
     }
     for (key, row) in rows_of::<ManifestRow>(&all, Family::Manifest) {
@@ -293,9 +293,13 @@ pub fn audit(engine: &dyn Engine) -> Counters {
         let counted = usage.remove(&tenant_in(&key)).unwrap_or_default();
         assert_eq!(row, UsageRow { quota: row.quota, meter: row.meter, ..counted }, "usage");
     }
-    let moving =
+    let tenants_with_renames =
         rows_of::<TenantRow>(&all, Family::Tenant).iter().filter(|(_, row)| row.has_pending_renames).count();
-    assert_eq!(moving, rows_of::<PendingRenamesRow>(&all, Family::PendingRenames).len(), "moves");
+    assert_eq!(
+        tenants_with_renames,
+        rows_of::<PendingRenamesRow>(&all, Family::PendingRenames).len(),
+        "pending renames"
+    );
     for (key, token) in rows_of::<TokenRow>(&all, Family::Token) {
         let tenant = all.get(&keys::tenant(token.tenant)).map(|row| TenantRow::decode(row).unwrap());
         let is_suspended = tenant.map(|row| row.suspended_ms.is_some());
@@ -335,10 +339,10 @@ pub fn audit(engine: &dyn Engine) -> Counters {
             // The tenant is being deleted.
             continue;
         }
-        let named = principals::principal_name(tenant_in(&key), row.is_group(), &row.name);
-        let named = all.get(&named).map(|row| PrincipalNameRow::decode(row).unwrap().principal);
+        let visible_rows = principals::principal_name(tenant_in(&key), row.is_group(), &row.name);
+        let visible_rows = all.get(&visible_rows).map(|row| PrincipalNameRow::decode(row).unwrap().principal);
         assert_eq!(
-            named.map(|id| principals::principal(tenant_in(&key), id)),
+            visible_rows.map(|id| principals::principal(tenant_in(&key), id)),
             Some(key),
             "a principal and its name"
         );
@@ -346,7 +350,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
     let names = rows_of::<PrincipalNameRow>(&all, Family::PrincipalName).len();
     assert!(names <= rows_of::<PrincipalRow>(&all, Family::Principal).len(), "names without a principal");
     let mut counted = Counters::default();
-    let mut held = BTreeSet::new();
+    let mut held_copies = BTreeSet::new();
     let mut shared: BTreeSet<_> =
         all.range(keys::all(Family::SharedContent)).map(|(key, _)| key.clone()).collect();
     for (key, own) in rows_of::<ContentRefRow>(&all, Family::ContentRef) {
@@ -364,7 +368,7 @@ pub fn audit(engine: &dyn Engine) -> Counters {
             );
             shared.remove(&shared_content(from, Side::To, &hash, tenant));
         }
-        held.insert(own.copy);
+        held_copies.insert(own.copy);
         counted.contents_owned += 1;
         counted.references += own.references;
     }
@@ -376,8 +380,8 @@ pub fn audit(engine: &dyn Engine) -> Counters {
         .map(|(key, _)| CopyId::from_slice(&key[1 + 8 + 32..]).unwrap())
         .collect();
     let begin = all.get(&keys::queue_start()).map(|bytes| QueueStartRow::decode(bytes).unwrap().key);
-    let passed = all.range(keys::all(Family::DeleteQueue)).find(|(key, _)| Some(*key) < begin.as_ref());
-    assert_eq!(passed, None, "queue row lies before the queue's start {begin:?}");
+    let skipped_row = all.range(keys::all(Family::DeleteQueue)).find(|(key, _)| Some(*key) < begin.as_ref());
+    assert_eq!(skipped_row, None, "queue row lies before the queue's start {begin:?}");
     let pinned = rows_of::<MarkedRow>(&all, Family::Pinned);
     let pinned = pinned.into_iter().map(|(key, row)| (keys::unpinned(&key).unwrap(), row));
     let mut marked: BTreeMap<CopyId, (VolumeId, Cookie)> = rows_of::<MarkedRow>(&all, Family::Marked)
@@ -403,18 +407,18 @@ pub fn audit(engine: &dyn Engine) -> Counters {
                 staged.remove(&number).expect("a staged copy has data");
             assert_eq!((hash, copy, codec), (hash_in(&key, 1), row.copy.id, row.copy.codec));
             assert_eq!(data.length(), row.copy.stored_bytes);
-            assert!(held.contains(&copy), "staged copy {copy} has no holder");
+            assert!(held_copies.contains(&copy), "staged copy {copy} has no holder");
         }
-        let (held, queued) = (held.contains(&row.copy.id), queued.contains(&row.copy.id));
+        let (held_copies, queued) = (held_copies.contains(&row.copy.id), queued.contains(&row.copy.id));
         if row.copy.state == CopyState::PendingDeletion {
             let Location::Volume { volume, cookie } = row.copy.location else { panic!("{row:?}") };
             assert_eq!(marked.remove(&row.copy.id), Some((volume, cookie)), "{row:?}");
-            assert!(!held, "copy {} is marked for deletion but still referenced", row.copy.id);
+            assert!(!held_copies, "copy {} is marked for deletion but still referenced", row.copy.id);
             collected.marked += 1;
             collected.marked_bytes += u64::from(row.copy.stored_bytes);
         } else {
             let is_of_backup = BackupPart::from_hash(&hash_in(&key, 1)).is_some();
-            assert!(held || queued || is_of_backup, "copy {} leaks", row.copy.id);
+            assert!(held_copies || queued || is_of_backup, "copy {} leaks", row.copy.id);
         }
         counted.copies += 1;
         counted.copy_bytes += u64::from(row.copy.stored_bytes);
@@ -434,20 +438,20 @@ pub fn audit(engine: &dyn Engine) -> Counters {
                 counted.manifests_unpublished += 1;
             }
             ManifestState::Published { entries, .. } => {
-                assert_eq!(on_manifest.remove(&(tenant, id)), Some(entries));
+                assert_eq!(manifest_references.remove(&(tenant, id)), Some(entries));
                 counted.manifests_published += 1;
             }
             ManifestState::Draining => counted.manifests_draining += 1,
         }
     }
-    assert!(on_manifest.is_empty(), "entries without their manifest");
+    assert!(manifest_references.is_empty(), "entries without their manifest");
     let uploads = rows_of::<UploadRow>(&all, Family::Upload);
     let done = rows_of::<UploadDoneRow>(&all, Family::UploadDone);
-    let ends = uploads.iter().map(|(key, row)| UploadKey::in_key(key).unwrap().expiry(row.expires_ms));
-    let ends =
-        ends.chain(done.iter().map(|(key, row)| UploadKey::in_key(key).unwrap().expiry(row.expires_ms)));
+    let expiry_keys = uploads.iter().map(|(key, row)| UploadKey::in_key(key).unwrap().expiry(row.expires_ms));
+    let expiry_keys = expiry_keys
+        .chain(done.iter().map(|(key, row)| UploadKey::in_key(key).unwrap().expiry(row.expires_ms)));
     let expiring = rows_of::<Mark>(&all, Family::UploadExpiry).into_iter().map(|(key, _)| key);
-    assert_eq!(ends.collect::<BTreeSet<_>>(), expiring.collect(), "uploads and their expiry");
+    assert_eq!(expiry_keys.collect::<BTreeSet<_>>(), expiring.collect(), "uploads and their expiry");
     let expiring = rows_of::<Mark>(&all, Family::ManifestExpiry).len() + uploads.len();
     assert_eq!(expiring as u64, counted.manifests_unpublished);
     assert_eq!(rows_of::<Mark>(&all, Family::DrainQueue).len() as u64, counted.manifests_draining);

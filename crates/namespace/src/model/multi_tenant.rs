@@ -102,7 +102,7 @@ impl<'e> MultiTenant<'e> {
             None => Op::Client(command),
             Some(tree) => Op::ClientIn { tree: tenant_id(tree), command },
         });
-        let reply = self.op(Op::Audited(Audited { token: token, request: None, op }));
+        let reply = self.op(Op::Audited(Audited { token, request: None, op }));
         audit(self.engine);
         match reply {
             Reply::Client(result) => result.map_err(|failure| failure.code),
@@ -140,12 +140,12 @@ impl<'e> MultiTenant<'e> {
     pub fn put_chunks(&mut self, n: u8, path: &str, chunks: &[ChunkRef]) {
         let id = ManifestId::from_random(u128::from(self.sequence + 1) << 90);
         let (mut number, mut offset) = (0, 0);
-        for some in chunks.chunks(REFS_PER_ROW_MAX) {
-            let chunks = some.to_vec();
+        for batch in chunks.chunks(REFS_PER_ROW_MAX) {
+            let chunks = batch.to_vec();
             let add = AddReferences { manifest: id, first_number: number, first_offset: offset, chunks };
             self.act(n, Action::AddReferences(add)).unwrap();
-            number += some.len() as u32;
-            offset += some.iter().map(|one| u64::from(one.chunk.size)).sum::<u64>();
+            number += batch.len() as u32;
+            offset += batch.iter().map(|one| u64::from(one.chunk.size)).sum::<u64>();
         }
         let root = ContentHash([9; 32]);
         self.put(n, path, NewContent::Manifest { id, root, chunk_count: number, size: offset });
@@ -159,8 +159,8 @@ impl<'e> MultiTenant<'e> {
     }
 
     pub fn share(&mut self, n: u8, request: CreateShare) -> Result<(), ErrorCode> {
-        let made = SharingAnswer::Created(request.share);
-        assert_eq!(self.sharing(n, SharingChange::Create(request))?, made);
+        let created = SharingAnswer::Created(request.share);
+        assert_eq!(self.sharing(n, SharingChange::Create(request))?, created);
         Ok(())
     }
 
@@ -260,8 +260,8 @@ pub fn check_shares(engine: &mut dyn Engine) {
     assert_eq!(large.len(), 3);
     let before = driver.counters();
 
-    let for_second = CreateShare { allowed: vec!["t2".to_owned()], ..share_of("d/", 1) };
-    driver.share(1, for_second).unwrap();
+    let share_with_t2 = CreateShare { allowed: vec!["t2".to_owned()], ..share_of("d/", 1) };
+    driver.share(1, share_with_t2).unwrap();
     assert_eq!(driver.import(3, 1, "in"), Err(ErrorCode::Forbidden));
     let totals = ImportTotals { files: 3, directories: 2, bytes: 101 + 102 + 103 + 104, skipped: 0 };
     assert_eq!(driver.import(2, 1, "in/theirs"), Ok((totals, false)));
@@ -306,9 +306,9 @@ pub fn check_shares(engine: &mut dyn Engine) {
     assert_eq!(driver.reads(2, "same"), Ok(vec![copy(200).id]));
     assert_eq!(driver.import(2, 1, "more"), Err(ErrorCode::NotFound));
     assert_eq!(driver.revoke(1, 1), Err(ErrorCode::NotFound));
-    let listed = driver.lists(2);
-    assert!(listed.contains(&("in/theirs/f".to_owned(), 101, false)), "{listed:?}");
-    assert!(listed.contains(&("same".to_owned(), 101, true)), "{listed:?}");
+    let entries = driver.lists(2);
+    assert!(entries.contains(&("in/theirs/f".to_owned(), 101, false)), "{entries:?}");
+    assert!(entries.contains(&("same".to_owned(), 101, true)), "{entries:?}");
     // Revoked files can be overwritten and deleted.
     driver.put(2, "in/theirs/f", without_copy(1));
     assert_eq!(driver.reads(2, "in/theirs/f"), Ok(vec![copy(200).id]));
@@ -317,13 +317,13 @@ pub fn check_shares(engine: &mut dyn Engine) {
     }
     driver.act(2, delete("same", false)).unwrap();
     driver.sweep();
-    let left = driver.counters();
-    assert_eq!((left.references, left.contents_owned, left.delete_queue), (0, 0, 0));
+    let counters = driver.counters();
+    assert_eq!((counters.references, counters.contents_owned, counters.delete_queue), (0, 0, 0));
 
-    let (made, import_result) =
+    let (created, imported) =
         ((AuditAction::CreateShare, "d/".to_owned()), (AuditAction::ImportShare, "d/".to_owned()));
-    let reported = driver.share_events(1);
-    assert_eq!(reported, [made, import_result, (AuditAction::RevokeShare, "d/".to_owned())]);
+    let events = driver.share_events(1);
+    assert_eq!(events, [created, imported, (AuditAction::RevokeShare, "d/".to_owned())]);
     assert_eq!(driver.share_events(2), [(AuditAction::ImportShare, "in/theirs/".to_owned())]);
     assert!(driver.share_events(3).is_empty());
 }

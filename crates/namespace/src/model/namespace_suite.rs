@@ -24,7 +24,7 @@ pub fn change_namespace(name: &str, op: NamespaceOp) -> Action {
     Action::Administer(Administer { change, idempotency: None })
 }
 
-fn member_named(n: u8, relation: Option<Relation>) -> NewMember {
+fn new_member(n: u8, relation: Option<Relation>) -> NewMember {
     NewMember { tenant: tenant_id(n).to_string(), relation }
 }
 
@@ -34,7 +34,7 @@ pub fn create(name: &str, id: TenantId, members: &[(u8, Option<Relation>)], n: u
         id,
         root: EntryId::from_random(seed(n) + 90),
         owner: None,
-        members: members.iter().map(|(n, relation)| member_named(*n, *relation)).collect(),
+        members: members.iter().map(|(n, relation)| new_member(*n, *relation)).collect(),
         default: Relation::VIEWER,
         seed: seed(n),
         key: None,
@@ -42,11 +42,11 @@ pub fn create(name: &str, id: TenantId, members: &[(u8, Option<Relation>)], n: u
     change_namespace(name, NamespaceOp::Create(new))
 }
 
-pub fn admit(name: &str, n: u8, relation: Option<Relation>, nth: u64) -> Action {
-    change_namespace(name, NamespaceOp::AddMember { member: member_named(n, relation), seed: seed(nth) })
+pub fn add_member(name: &str, n: u8, relation: Option<Relation>, nth: u64) -> Action {
+    change_namespace(name, NamespaceOp::AddMember { member: new_member(n, relation), seed: seed(nth) })
 }
 
-pub fn dismiss(name: &str, n: u8) -> Action {
+pub fn remove_member(name: &str, n: u8) -> Action {
     change_namespace(name, NamespaceOp::RemoveMember { member: tenant_id(n).to_string() })
 }
 
@@ -85,13 +85,13 @@ pub fn audit_namespaces(all: &MemoryRows) {
             mounts.insert((to.tenant, tenant_in(&key), path));
         }
     }
-    let mut belong = 0;
+    let mut member_count = 0;
     for (key, row) in rows_of::<MemberRow>(all, Family::NamespaceMember) {
         let (namespace, tenant) = (tenant_in(&key), last_id(&key).unwrap());
         if !exists(tenant) || !exists(namespace) {
             continue;
         }
-        belong += 1;
+        member_count += 1;
         assert!(
             all.contains_key(&membership(tenant, row.has_joined, namespace)),
             "member has no membership index row"
@@ -111,10 +111,14 @@ pub fn audit_namespaces(all: &MemoryRows) {
             assert_eq!(has_grant, row.has_joined && relation == row.relation, "{relation}");
         }
     }
-    let known = rows_of::<Mark>(all, Family::Membership).into_iter();
-    let known = known.filter(|(key, _)| exists(tenant_in(key)) && exists(last_id(key).unwrap()));
-    let known: Vec<_> = known.map(|(key, _)| member(last_id(&key).unwrap(), tenant_in(&key))).collect();
-    assert!(known.len() == belong && known.iter().all(|key| all.contains_key(key)), "memberships");
+    let index_keys = rows_of::<Mark>(all, Family::Membership).into_iter();
+    let index_keys = index_keys.filter(|(key, _)| exists(tenant_in(key)) && exists(last_id(key).unwrap()));
+    let index_keys: Vec<_> =
+        index_keys.map(|(key, _)| member(last_id(&key).unwrap(), tenant_in(&key))).collect();
+    assert!(
+        index_keys.len() == member_count && index_keys.iter().all(|key| all.contains_key(key)),
+        "memberships"
+    );
 }
 
 /// Runs the shared namespace conformance tests on an engine.
@@ -164,7 +168,7 @@ pub fn check_shared_namespaces(engine: &mut dyn Engine) {
     driver.put(3, "more", with_copy(24, 24));
 
     // A removed member immediately loses all its grants there.
-    driver.act(1, dismiss("c", 2)).unwrap();
+    driver.act(1, remove_member("c", 2)).unwrap();
     assert_eq!(driver.resolved_size(2, NAMESPACE, "dir/g"), Err(ErrorCode::NotFound));
     assert_eq!(driver.resolved_size(2, 2, "shared/c/dir/g"), Err(ErrorCode::LinkRevoked));
     assert_eq!(
@@ -172,7 +176,7 @@ pub fn check_shared_namespaces(engine: &mut dyn Engine) {
         Err(ErrorCode::IsLink),
         "not in the caller's own tree"
     );
-    driver.act(1, admit("c", 2, None, 30)).unwrap();
+    driver.act(1, add_member("c", 2, None, 30)).unwrap();
     driver.act(2, join("c", 31)).unwrap();
     assert_eq!(driver.act_in(2, NAMESPACE, file("dir/g", 32)), Err(ErrorCode::Forbidden));
     driver.administer(Change::DeleteTenant { tenant: tenant_id(3) }).unwrap();

@@ -28,28 +28,28 @@ pub fn group(name: &str) -> PrincipalRef {
     PrincipalRef::Group(name.to_owned())
 }
 
-fn in_first(change: PrincipalChange) -> Change {
+fn in_tenant_1(change: PrincipalChange) -> Change {
     Change::Principals { tenant: tenant_id(1), change }
 }
 
 pub fn create(n: u8, name: &str, kind: PrincipalKind) -> Change {
-    in_first(PrincipalChange::Create { id: principal_id(n), name: name.to_owned(), kind })
+    in_tenant_1(PrincipalChange::Create { id: principal_id(n), name: name.to_owned(), kind })
 }
 
 pub fn delete_principal(removed: PrincipalRef) -> Change {
-    in_first(PrincipalChange::Delete(removed))
+    in_tenant_1(PrincipalChange::Delete(removed))
 }
 
 pub fn set_role(user: &str, role: Role) -> Change {
-    in_first(PrincipalChange::SetRole { user: user.to_owned(), role })
+    in_tenant_1(PrincipalChange::SetRole { user: user.to_owned(), role })
 }
 
 pub fn add(group: &str, member: PrincipalRef) -> Change {
-    in_first(PrincipalChange::AddMember { group: group.to_owned(), member })
+    in_tenant_1(PrincipalChange::AddMember { group: group.to_owned(), member })
 }
 
 pub fn remove(group: &str, member: PrincipalRef) -> Change {
-    in_first(PrincipalChange::RemoveMember { group: group.to_owned(), member })
+    in_tenant_1(PrincipalChange::RemoveMember { group: group.to_owned(), member })
 }
 
 pub fn identity(subject: &str) -> Identity {
@@ -62,7 +62,7 @@ pub fn identity_token(subject: &str) -> TokenHash {
 }
 
 pub fn add_identity(user: &str, subject: &str) -> Change {
-    in_first(PrincipalChange::AddIdentity { user: user.to_owned(), identity: identity(subject) })
+    in_tenant_1(PrincipalChange::AddIdentity { user: user.to_owned(), identity: identity(subject) })
 }
 
 /// Secret `n`, whose token is `user_token(n)`.
@@ -84,7 +84,7 @@ pub fn key(n: u8, user: Option<&str>, access: Access) -> NewKey {
     }
 }
 
-pub fn give_key(n: u8, user: &str, access: Access) -> Change {
+pub fn create_user_key(n: u8, user: &str, access: Access) -> Change {
     Change::MakeKey(key(n, Some(user), access))
 }
 
@@ -94,9 +94,13 @@ pub fn permit(path: &str, to: Grantee, relation: Relation) -> Action {
 }
 
 impl MultiTenant<'_> {
-    /// Changes the first tenant's users, with the token `by`.
-    pub fn change_principals(&mut self, by: TokenHash, change: Change) -> Result<Answer, ErrorCode> {
-        self.act_as(by, Action::Administer(Administer { change, idempotency: None }))
+    /// Changes the first tenant's users, with the token `caller`.
+    pub fn change_principals(
+        &mut self,
+        caller_token: TokenHash,
+        change: Change,
+    ) -> Result<Answer, ErrorCode> {
+        self.act_as(caller_token, Action::Administer(Administer { change, idempotency: None }))
     }
 
     /// Applies an action in the tree that `caller` names.
@@ -116,7 +120,7 @@ impl MultiTenant<'_> {
     }
 
     /// Stores content number `content` at `path`, with ids that no other put uses.
-    pub fn stores(&mut self, token: TokenHash, path: &str, content: u64) -> Result<Answer, ErrorCode> {
+    pub fn store_file(&mut self, token: TokenHash, path: &str, content: u64) -> Result<Answer, ErrorCode> {
         let ids = u128::from(content) << 100;
         let file = put(path, with_copy(content, u128::from(content) + 9_000));
         let file = PutFile { entry_id: EntryId::from_random(ids), directory_seed: ids + 1, ..file };
@@ -130,26 +134,29 @@ pub fn check_principals(engine: &mut dyn Engine) {
     const EVE: TokenHash = TokenHash([2; 32]);
     let mut driver = MultiTenant::open(engine, 2);
     for (n, path) in (1..).zip(["d/a", "d/sub/b", "own"]) {
-        driver.stores(token(1), path, n).unwrap();
+        driver.store_file(token(1), path, n).unwrap();
     }
-    driver.stores(token(2), "theirs", 4).unwrap();
-    let nothing = Err(ErrorCode::NotFound);
+    driver.store_file(token(2), "theirs", 4).unwrap();
+    let not_found = Err(ErrorCode::NotFound);
 
     assert_eq!(
         driver.change_principals(TOKEN, create(1, "ann", PrincipalKind::User(Role::Member))),
         Ok(Answer::Key { id: principal_id(1) })
     );
     driver.change_principals(TOKEN, create(2, "eve", PrincipalKind::User(Role::Manager))).unwrap();
-    driver.change_principals(TOKEN, give_key(1, "ann", Access::Write)).unwrap();
-    driver.change_principals(TOKEN, give_key(2, "eve", Access::Write)).unwrap();
+    driver.change_principals(TOKEN, create_user_key(1, "ann", Access::Write)).unwrap();
+    driver.change_principals(TOKEN, create_user_key(2, "eve", Access::Write)).unwrap();
     // A manager has full access and manages users. A new user has no access.
     assert_eq!((driver.visible_size(EVE, 1, "own"), driver.visible_size(EVE, 1, "d/a")), (Ok(103), Ok(101)));
     for path in ["d/a", "own", "d/", "", "nowhere"] {
-        assert_eq!(driver.visible_size(ANN, 1, path), nothing, "{path:?}");
+        assert_eq!(driver.visible_size(ANN, 1, path), not_found, "{path:?}");
     }
-    assert_eq!(driver.stores(ANN, "d/new", 5), Err(ErrorCode::NotFound));
-    for (by, refused) in [(ANN, ErrorCode::Forbidden), (token(1), ErrorCode::Forbidden)] {
-        assert_eq!(driver.change_principals(by, create(9, "nine", PrincipalKind::Group)), Err(refused));
+    assert_eq!(driver.store_file(ANN, "d/new", 5), Err(ErrorCode::NotFound));
+    for (caller_token, refused) in [(ANN, ErrorCode::Forbidden), (token(1), ErrorCode::Forbidden)] {
+        assert_eq!(
+            driver.change_principals(caller_token, create(9, "nine", PrincipalKind::Group)),
+            Err(refused)
+        );
     }
     driver.change_principals(EVE, create(3, "staff", PrincipalKind::Group)).unwrap();
     driver.change_principals(EVE, create(4, "all", PrincipalKind::Group)).unwrap();
@@ -157,22 +164,25 @@ pub fn check_principals(engine: &mut dyn Engine) {
     // Grant to the user directly, and through a nested group.
     driver.act(1, permit("d", Grantee::Named(user("ann")), Relation::VIEWER)).unwrap();
     driver.act(1, permit("d/sub", Grantee::Named(group("all")), Relation::EDITOR)).unwrap();
-    assert_eq!((driver.visible_size(ANN, 1, "d/a"), driver.visible_size(ANN, 1, "own")), (Ok(101), nothing));
-    assert_eq!(driver.stores(ANN, "d/sub/new", 5), Err(ErrorCode::Forbidden));
+    assert_eq!(
+        (driver.visible_size(ANN, 1, "d/a"), driver.visible_size(ANN, 1, "own")),
+        (Ok(101), not_found)
+    );
+    assert_eq!(driver.store_file(ANN, "d/sub/new", 5), Err(ErrorCode::Forbidden));
     driver.change_principals(EVE, add("all", group("staff"))).unwrap();
     driver.change_principals(EVE, add("staff", user("ann"))).unwrap();
     driver.engine.restart(true);
-    driver.stores(ANN, "d/sub/new", 5).unwrap();
-    assert_eq!(driver.stores(ANN, "d/new", 6), Err(ErrorCode::Forbidden));
+    driver.store_file(ANN, "d/sub/new", 5).unwrap();
+    assert_eq!(driver.store_file(ANN, "d/new", 6), Err(ErrorCode::Forbidden));
     driver.change_principals(EVE, remove("all", group("staff"))).unwrap();
-    assert_eq!(driver.stores(ANN, "d/sub/newer", 6), Err(ErrorCode::Forbidden));
+    assert_eq!(driver.store_file(ANN, "d/sub/newer", 6), Err(ErrorCode::Forbidden));
 
     // A grant to another tenant applies to its managers. A grant to one of its groups applies to the group's
     // members.
     driver.act(2, permit("theirs", Grantee::Tenant { name: "t1".into() }, Relation::VIEWER)).unwrap();
     assert_eq!(
         (driver.visible_size(EVE, 2, "theirs"), driver.visible_size(ANN, 2, "theirs")),
-        (Ok(104), nothing)
+        (Ok(104), not_found)
     );
     let staff = Grantee::Key { tenant: "t1".into(), principal: principal_id(3) };
     driver.act(2, permit("theirs", staff, Relation::VIEWER)).unwrap();
@@ -188,39 +198,39 @@ pub fn check_principals(engine: &mut dyn Engine) {
             driver.visible_size(identity_token("a-1"), 1, "d/a"),
             driver.visible_size(identity_token("a-1"), 1, "own")
         ),
-        (Ok(101), nothing)
+        (Ok(101), not_found)
     );
     assert_eq!(driver.change_principals(EVE, add_identity("eve", "a-1")), Err(ErrorCode::AlreadyExists));
 
     // Access ends with the commit.
     driver.change_principals(EVE, delete_principal(group("staff"))).unwrap();
-    assert_eq!(driver.visible_size(ANN, 2, "theirs"), nothing);
+    assert_eq!(driver.visible_size(ANN, 2, "theirs"), not_found);
     driver.change_principals(TOKEN, set_role("eve", Role::Member)).unwrap();
     assert_eq!(
         (driver.visible_size(EVE, 1, "own"), driver.visible_size(EVE, 2, "theirs")),
-        (nothing, nothing)
+        (not_found, not_found)
     );
     driver.change_principals(TOKEN, delete_principal(user("ann"))).unwrap();
     for removed in [ANN, identity_token("a-1")] {
         assert_eq!(driver.visible_size(removed, 1, "d/a"), Err(ErrorCode::Unauthenticated));
     }
     driver.change_principals(TOKEN, create(5, "ann", PrincipalKind::User(Role::Member))).unwrap();
-    driver.change_principals(TOKEN, give_key(1, "ann", Access::Write)).unwrap();
+    driver.change_principals(TOKEN, create_user_key(1, "ann", Access::Write)).unwrap();
     driver.change_principals(TOKEN, add_identity("ann", "a-1")).unwrap();
     for again in [ANN, identity_token("a-1")] {
-        assert_eq!(driver.visible_size(again, 1, "d/a"), nothing, "a reused name inherits no access");
+        assert_eq!(driver.visible_size(again, 1, "d/a"), not_found, "a reused name inherits no access");
     }
 
     driver.administer(Change::SuspendTenant { tenant: tenant_id(1) }).unwrap();
     driver.administer(Change::RenameTenant { tenant: tenant_id(1), name: "renamed".to_owned() }).unwrap();
     driver.engine.restart(true);
-    for mine in [ANN, identity_token("a-1"), token(1)] {
-        assert_eq!(driver.visible_size(mine, 1, "own"), Err(ErrorCode::Forbidden));
+    for tenant_token in [ANN, identity_token("a-1"), token(1)] {
+        assert_eq!(driver.visible_size(tenant_token, 1, "own"), Err(ErrorCode::Forbidden));
     }
     driver.administer(Change::ResumeTenant { tenant: tenant_id(1) }).unwrap();
     assert_eq!(
         (driver.visible_size(token(1), 1, "own"), driver.visible_size(ANN, 1, "own")),
-        (Ok(103), nothing)
+        (Ok(103), not_found)
     );
 
     driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
@@ -232,7 +242,7 @@ pub fn check_principals(engine: &mut dyn Engine) {
     for family in
         [Family::Principal, Family::PrincipalName, Family::Identity, Family::Grant, Family::GrantIndex]
     {
-        let left = all.range(keys::all(family)).count();
-        assert_eq!(left, 0, "rows of {family:?} are left");
+        let row_count = all.range(keys::all(family)).count();
+        assert_eq!(row_count, 0, "rows of {family:?} are left");
     }
 }

@@ -23,7 +23,7 @@ struct File {
     /// The revocable share that the file came from.
     source_share: Option<u8>,
     /// Distinguishes files that have had the same name.
-    stamp: u128,
+    generation: u128,
 }
 
 impl File {
@@ -36,7 +36,7 @@ impl File {
 struct Shared {
     owner: u8,
     path: String,
-    stamp: u128,
+    generation: u128,
     keep: bool,
 }
 
@@ -50,10 +50,10 @@ struct SharingHistory<'e> {
     links: BTreeSet<(u8, String)>,
     shares: BTreeMap<u8, Shared>,
     last_share: u8,
-    revoked_share: BTreeSet<u8>,
+    revoked_shares: BTreeSet<u8>,
     /// Copies whose needles were deleted.
     deleted: BTreeSet<CopyId>,
-    drawn: u128,
+    last_id: u128,
 }
 
 /// Runs one history, then deletes what is left.
@@ -66,9 +66,9 @@ pub fn run_sharing_history(engine: &mut dyn Engine, seed: u64, steps: usize) {
         links: BTreeSet::new(),
         shares: BTreeMap::new(),
         last_share: 0,
-        revoked_share: BTreeSet::new(),
+        revoked_shares: BTreeSet::new(),
         deleted: BTreeSet::new(),
-        drawn: 1_000_000,
+        last_id: 1_000_000,
     };
     for _ in 0..steps {
         sharing_history.step();
@@ -78,13 +78,13 @@ pub fn run_sharing_history(engine: &mut dyn Engine, seed: u64, steps: usize) {
 }
 
 impl SharingHistory<'_> {
-    fn draw(&mut self) -> u128 {
-        self.drawn += 1;
-        self.drawn
+    fn next_id(&mut self) -> u128 {
+        self.last_id += 1;
+        self.last_id
     }
 
     fn content(&mut self) -> (u64, ChunkRef) {
-        let (content, id) = (self.rng.random_range(0..CONTENTS), self.draw());
+        let (content, id) = (self.rng.random_range(0..CONTENTS), self.next_id());
         (content, ChunkRef { chunk: chunk(content), new_copy: Some(copy(id)) })
     }
 
@@ -101,7 +101,7 @@ impl SharingHistory<'_> {
             8..11 => self.import(at),
             11 => self.revoke(),
             12 => self.link(n),
-            13 => _ = self.join(1),
+            13 => _ = self.merge_copies(1),
             14 => self.collect(true),
             15 => self.driver.sweep(),
             16 => {
@@ -121,40 +121,45 @@ impl SharingHistory<'_> {
             [one] => self.driver.put(at.0, &at.1, NewContent::Chunk(*one)),
             several => self.driver.put_chunks(at.0, &at.1, several),
         }
-        let stamp = self.files.get(&at).map(|file| file.stamp).unwrap_or_else(|| self.draw());
-        self.files.insert(at, File { contents, source_share: None, stamp });
+        let generation = self.files.get(&at).map(|file| file.generation).unwrap_or_else(|| self.next_id());
+        self.files.insert(at, File { contents, source_share: None, generation });
     }
 
     fn share(&mut self, (owner, path): (u8, String)) {
         let (share, keep) = (self.last_share + 1, self.rng.random());
-        let made = self.driver.share(owner, CreateShare { keep, ..share_of(&path, share) });
+        let created = self.driver.share(owner, CreateShare { keep, ..share_of(&path, share) });
         let own = self.files.get(&(owner, path.clone())).filter(|file| file.source_share.is_none());
-        assert_eq!(made.is_ok(), own.is_some(), "{owner} shares {path}");
-        if let Some(File { stamp, .. }) = own {
-            self.shares.insert(share, Shared { owner, path, stamp: *stamp, keep });
+        assert_eq!(created.is_ok(), own.is_some(), "{owner} shares {path}");
+        if let Some(File { generation, .. }) = own {
+            self.shares.insert(share, Shared { owner, path, generation: *generation, keep });
             self.last_share = share;
         }
     }
 
     fn import(&mut self, at: (u8, String)) {
-        let Some(place) = self.shares.len().checked_sub(1) else { return };
-        let share = *self.shares.keys().nth(self.rng.random_range(0..=place)).unwrap();
-        let Shared { owner, path, stamp, keep } = &self.shares[&share];
-        let theirs = self.files.get(&(*owner, path.clone())).filter(|file| file.stamp == *stamp);
-        let theirs = theirs.filter(|_| *owner != at.0 && !self.files.contains_key(&at)).cloned();
+        let Some(last_index) = self.shares.len().checked_sub(1) else { return };
+        let share = *self.shares.keys().nth(self.rng.random_range(0..=last_index)).unwrap();
+        let Shared { owner, path, generation, keep } = &self.shares[&share];
+        let source_file =
+            self.files.get(&(*owner, path.clone())).filter(|file| file.generation == *generation);
+        let source_file = source_file.filter(|_| *owner != at.0 && !self.files.contains_key(&at)).cloned();
         let source_share = (!keep).then_some(share);
         let import_result = self.driver.import(at.0, share, &at.1);
-        assert_eq!(import_result.is_ok(), theirs.is_some(), "{at:?} by share {share}: {import_result:?}");
-        if let Some(file) = theirs {
-            let stamp = self.draw();
-            self.files.insert(at, File { source_share, stamp, ..file });
+        assert_eq!(
+            import_result.is_ok(),
+            source_file.is_some(),
+            "{at:?} by share {share}: {import_result:?}"
+        );
+        if let Some(file) = source_file {
+            let generation = self.next_id();
+            self.files.insert(at, File { source_share, generation, ..file });
         }
     }
 
     fn revoke(&mut self) {
         if let Some((share, Shared { owner, keep, .. })) = self.shares.pop_first() {
             self.driver.revoke(owner, share).unwrap();
-            self.revoked_share.extend((!keep).then_some(share));
+            self.revoked_shares.extend((!keep).then_some(share));
         }
     }
 
@@ -165,10 +170,11 @@ impl SharingHistory<'_> {
             self.driver.act(n, delete(&at.1, false)).unwrap();
             return;
         }
-        let theirs = self.files.iter().find(|((owner, _), file)| *owner != n && file.source_share.is_none());
-        let Some((owner, path)) = theirs.map(|(existing, _)| existing.clone()) else { return };
+        let source_file =
+            self.files.iter().find(|((owner, _), file)| *owner != n && file.source_share.is_none());
+        let Some((owner, path)) = source_file.map(|(existing, _)| existing.clone()) else { return };
         self.driver.act(owner, grant(&path, n, Relation::VIEWER)).unwrap();
-        let ids = self.draw() as u64;
+        let ids = self.next_id() as u64;
         self.driver.act(n, link(owner, &path, &at.1, ids)).unwrap();
         self.links.insert(at);
     }
@@ -186,7 +192,7 @@ impl SharingHistory<'_> {
     }
 
     /// Merges two copies of a content. Returns whether any content had several.
-    fn join(&mut self, max: u32) -> bool {
+    fn merge_copies(&mut self, max: u32) -> bool {
         let scan = view(self.driver.engine, |rows| duplicates(rows, None, 10_000).unwrap());
         let Some(found) = scan.found else { return false };
         let (winner, loser) = (found.copies[0].id, found.copies[1].id);
@@ -215,7 +221,7 @@ impl SharingHistory<'_> {
     }
 
     fn is_revoked(&self, file: &File) -> bool {
-        file.source_share.is_some_and(|share| self.revoked_share.contains(&share))
+        file.source_share.is_some_and(|share| self.revoked_shares.contains(&share))
     }
 
     fn check(&self) {
@@ -237,31 +243,35 @@ impl SharingHistory<'_> {
         for n in &self.tenants {
             let own = self.files.iter().filter(|((owner, _), _)| owner == n);
             let links = self.links.iter().filter(|(owner, _)| owner == n);
-            let mut listed: Vec<_> =
+            let mut expected_entries: Vec<_> =
                 own.map(|((_, path), file)| (path.clone(), file.size(), !self.is_revoked(file))).collect();
-            listed.extend(links.map(|(_, path)| (path.clone(), 0, false)));
-            assert_eq!(self.driver.lists(*n), listed, "tenant {n}");
+            expected_entries.extend(links.map(|(_, path)| (path.clone(), 0, false)));
+            assert_eq!(self.driver.lists(*n), expected_entries, "tenant {n}");
             let used: Option<UsageRow> =
                 view(self.driver.engine, |rows| read(rows, &keys::usage(tenant_id(*n))).unwrap());
             let used = used.unwrap_or_default();
-            let bytes = listed.iter().map(|(_, size, _)| size).sum::<u64>();
-            assert_eq!((used.logical_bytes, used.files), (bytes, listed.len() as u64), "tenant {n}");
+            let bytes = expected_entries.iter().map(|(_, size, _)| size).sum::<u64>();
+            assert_eq!(
+                (used.logical_bytes, used.files),
+                (bytes, expected_entries.len() as u64),
+                "tenant {n}"
+            );
         }
     }
 
     /// Checks that each referenced content has exactly one copy, and that no other copies remain.
     fn finish(mut self) {
         self.driver.sweep();
-        while self.join(100) {}
+        while self.merge_copies(100) {}
         self.collect(false);
         self.check();
         let existing: Vec<ContentHash> = rows_of::<CopyRow>(&dump(self.driver.engine), Family::Copy)
             .iter()
             .map(|(key, _)| hash_in(key, 1))
             .collect();
-        let had: BTreeSet<ContentHash> =
+        let referenced: BTreeSet<ContentHash> =
             self.files.values().flat_map(|file| &file.contents).map(|content| chunk(*content).hash).collect();
-        assert_eq!(existing, had.into_iter().collect::<Vec<_>>());
+        assert_eq!(existing, referenced.into_iter().collect::<Vec<_>>());
 
         let all: Vec<_> = self.files.keys().chain(&self.links).cloned().collect();
         for (n, path) in all {
@@ -269,7 +279,10 @@ impl SharingHistory<'_> {
         }
         self.driver.sweep();
         self.collect(false);
-        let left = self.driver.counters();
-        assert_eq!((left.references, left.contents_owned, left.copies, left.copy_bytes), (0, 0, 0, 0));
+        let counters = self.driver.counters();
+        assert_eq!(
+            (counters.references, counters.contents_owned, counters.copies, counters.copy_bytes),
+            (0, 0, 0, 0)
+        );
     }
 }

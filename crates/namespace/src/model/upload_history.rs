@@ -6,7 +6,7 @@ use hay_common::limits::{CHUNK_BYTES_MAX, REFS_PER_ROW_MAX};
 use super::*;
 use crate::limits::LOG_TIME_JUMP_MAX;
 use crate::schema::uploads::UploadMode;
-use crate::uploads::query::{UploadState, chunks as reported, find};
+use crate::uploads::query::{UploadState, chunks as received_chunks, find};
 use crate::uploads::{
     AddChunks, BeginUpload, ChunkSource, CompleteUpload, ConcatPart, JoinUploads, UploadOp, UploadProgress,
 };
@@ -22,12 +22,12 @@ pub fn part(n: u64, size: u64) -> Chunk {
     Chunk { hash: ContentHash(hash), size: size as u32 }
 }
 
-fn bytes_of(chunks: &[Chunk]) -> u64 {
+fn total_bytes(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
 /// Splits `bytes` into chunks. All but the last are full.
-pub fn cut(n: u64, bytes: u64) -> Vec<Chunk> {
+pub fn split_into_chunks(n: u64, bytes: u64) -> Vec<Chunk> {
     (0..bytes.div_ceil(CHUNK)).map(|nth| part(n + nth, CHUNK.min(bytes - nth * CHUNK))).collect()
 }
 
@@ -49,21 +49,21 @@ impl UploadModel {
     }
 
     fn bytes(&self) -> u64 {
-        bytes_of(&self.chunks())
+        total_bytes(&self.chunks())
     }
 
     fn progress(&self) -> UploadProgress {
         let chunks = self.chunks();
-        UploadProgress { chunks: chunks.len() as u32, bytes: bytes_of(&chunks), replaced: self.replaced }
+        UploadProgress { chunks: chunks.len() as u32, bytes: total_bytes(&chunks), replaced: self.replaced }
     }
 
     /// Whether a piece of this size is accepted. Only the last piece may be short.
-    fn takes(&self, offset: u64, bytes: u64) -> bool {
+    fn accepts_piece(&self, offset: u64, bytes: u64) -> bool {
         let UploadMode::Pieces { bytes: piece } = self.mode else { return true };
         let is_full = |bytes| bytes == u64::from(piece);
         self.size.is_some()
             || match self.rows.last_key_value() {
-                Some((last, chunks)) if *last < offset => is_full(bytes_of(chunks)),
+                Some((last, chunks)) if *last < offset => is_full(total_bytes(chunks)),
                 Some((last, _)) if *last > offset => is_full(bytes),
                 _ => true,
             }
@@ -75,7 +75,7 @@ impl UploadModel {
             if *offset != end || (self.mode == UploadMode::Sequential && chunks.len() > 1) {
                 return false;
             }
-            end += bytes_of(chunks);
+            end += total_bytes(chunks);
         }
         self.size.is_none_or(|size| size == end)
     }
@@ -152,12 +152,12 @@ impl<'e> UploadHistory<'e> {
 
     fn any(&mut self) -> Option<(u128, UploadModel)> {
         let at = self.rng.random_range(0..self.open.len().max(1));
-        self.open.iter().nth(at).map(|(id, sent)| (*id, sent.clone()))
+        self.open.iter().nth(at).map(|(id, upload_model)| (*id, upload_model.clone()))
     }
 
     /// Sends the chunks inline, or collects them in a temporary manifest first. The tenant already has some
     /// of them.
-    fn arrived(&mut self, chunks: &[Chunk]) -> ChunkSource {
+    fn chunk_source(&mut self, chunks: &[Chunk]) -> ChunkSource {
         let refs: Vec<ChunkRef> = chunks
             .iter()
             .map(|chunk| ChunkRef { chunk: *chunk, new_copy: Some(copy(self.rng.random())) })
@@ -167,122 +167,135 @@ impl<'e> UploadHistory<'e> {
         }
         let manifest = ManifestId::from_random(self.rng.random());
         let (mut first_number, mut first_offset) = (0, 0);
-        for some in refs.chunks(2) {
-            let add = AddReferences { manifest, first_number, first_offset, chunks: some.to_vec() };
+        for batch in refs.chunks(2) {
+            let add = AddReferences { manifest, first_number, first_offset, chunks: batch.to_vec() };
             assert_eq!(self.act(Action::AddReferences(add)), Ok(Answer::Added));
-            first_number += some.len() as u32;
-            first_offset += some.iter().map(|one| u64::from(one.chunk.size)).sum::<u64>();
+            first_number += batch.len() as u32;
+            first_offset += batch.iter().map(|one| u64::from(one.chunk.size)).sum::<u64>();
         }
         ChunkSource::Manifest(manifest)
     }
 
     fn send(&mut self) {
-        let Some((id, mut sent)) = self.any() else { return self.begin() };
+        let Some((id, mut upload_model)) = self.any() else { return self.begin() };
         let n = self.rng.random_range(0..6);
-        let (offset, expected_bytes, chunks) = match sent.mode {
+        let (offset, expected_bytes, chunks) = match upload_model.mode {
             UploadMode::Pieces { bytes } => {
                 let piece = u64::from(bytes);
                 let offset = self.rng.random_range(0..4) * piece;
-                let length = match sent.size {
+                let length = match upload_model.size {
                     Some(size) if offset >= size => return,
                     Some(size) => piece.min(size - offset),
                     None if self.rng.random() => piece,
                     None => self.rng.random_range(1..=piece),
                 };
-                (offset, None, cut(n, length))
+                (offset, None, split_into_chunks(n, length))
             }
             UploadMode::Sequential => {
-                let had = sent.bytes();
-                let most = sent.size.unwrap_or(3 * CHUNK).saturating_sub(had);
-                if most == 0 {
+                let received_bytes = upload_model.bytes();
+                let max_bytes = upload_model.size.unwrap_or(3 * CHUNK).saturating_sub(received_bytes);
+                if max_bytes == 0 {
                     return;
                 }
-                let more = if self.rng.random() { most } else { self.rng.random_range(1..=most) };
-                let full = had - had % CHUNK;
-                let parts = sent.rows.get(&full).map_or(0, Vec::len);
-                let is_small = had > full && had - full + more < CHUNK && parts < REFS_PER_ROW_MAX;
+                let more = if self.rng.random() { max_bytes } else { self.rng.random_range(1..=max_bytes) };
+                let full = received_bytes - received_bytes % CHUNK;
+                let parts = upload_model.rows.get(&full).map_or(0, Vec::len);
+                let is_small =
+                    received_bytes > full && received_bytes - full + more < CHUNK && parts < REFS_PER_ROW_MAX;
                 match is_small && self.rng.random() {
-                    true => (had, Some(had), vec![part(n, more)]),
-                    false => (full, Some(had), cut(n, had - full + more)),
+                    true => (received_bytes, Some(received_bytes), vec![part(n, more)]),
+                    false => (full, Some(received_bytes), split_into_chunks(n, received_bytes - full + more)),
                 }
             }
         };
-        if !sent.takes(offset, bytes_of(&chunks)) {
+        if !upload_model.accepts_piece(offset, total_bytes(&chunks)) {
             let refs = chunks.into_iter().map(|chunk| ChunkRef { chunk, new_copy: Some(copy(1)) });
             let chunks = ChunkSource::Inline(refs.collect());
-            let take = AddChunks { upload: UploadId::from_random(id), offset, expected_bytes, chunks };
+            let add_chunks = AddChunks { upload: UploadId::from_random(id), offset, expected_bytes, chunks };
             let before = dump_without_copies(self.engine);
-            assert_eq!(self.upload(UploadOp::AddChunks(take)), Err(ErrorCode::InvalidArgument), "{sent:?}");
+            assert_eq!(
+                self.upload(UploadOp::AddChunks(add_chunks)),
+                Err(ErrorCode::InvalidArgument),
+                "{upload_model:?}"
+            );
             assert_eq!(dump_without_copies(self.engine), before);
             return;
         }
-        let chunks_here = self.arrived(&chunks);
-        let take =
-            AddChunks { upload: UploadId::from_random(id), offset, expected_bytes, chunks: chunks_here };
-        assert_eq!(self.upload(UploadOp::AddChunks(take)), Ok(Answer::Added), "{sent:?}");
-        match sent.mode {
+        let source = self.chunk_source(&chunks);
+        let add_chunks =
+            AddChunks { upload: UploadId::from_random(id), offset, expected_bytes, chunks: source };
+        assert_eq!(self.upload(UploadOp::AddChunks(add_chunks)), Ok(Answer::Added), "{upload_model:?}");
+        match upload_model.mode {
             UploadMode::Pieces { .. } => {
-                let before = sent.rows.insert(offset, chunks.clone());
-                sent.replaced += u64::from(before.is_some_and(|before| before != chunks));
+                let before = upload_model.rows.insert(offset, chunks.clone());
+                upload_model.replaced += u64::from(before.is_some_and(|before| before != chunks));
             }
             UploadMode::Sequential if offset % CHUNK != 0 => {
-                sent.rows.entry(offset - offset % CHUNK).or_default().extend(chunks);
+                upload_model.rows.entry(offset - offset % CHUNK).or_default().extend(chunks);
             }
             UploadMode::Sequential => {
-                sent.replaced += u64::from(sent.rows.remove(&offset).is_some());
+                upload_model.replaced += u64::from(upload_model.rows.remove(&offset).is_some());
                 let rows = chunks.iter().enumerate();
-                sent.rows.extend(rows.map(|(nth, chunk)| (offset + nth as u64 * CHUNK, vec![*chunk])));
+                upload_model
+                    .rows
+                    .extend(rows.map(|(nth, chunk)| (offset + nth as u64 * CHUNK, vec![*chunk])));
             }
         }
-        self.open.insert(id, sent);
+        self.open.insert(id, upload_model);
     }
 
     /// Sends an invalid request, which must leave no trace.
     fn send_invalid(&mut self) {
-        let Some((id, sent)) = self.any() else { return };
-        let (upload, had) = (UploadId::from_random(id), sent.bytes());
-        let here = |chunks: Vec<Chunk>| {
+        let Some((id, upload_model)) = self.any() else { return };
+        let (upload, received_bytes) = (UploadId::from_random(id), upload_model.bytes());
+        let inline_source = |chunks: Vec<Chunk>| {
             ChunkSource::Inline(
                 chunks.into_iter().map(|chunk| ChunkRef { chunk, new_copy: Some(copy(1)) }).collect(),
             )
         };
-        let take = |offset, expected_bytes, chunks| {
-            UploadOp::AddChunks(AddChunks { upload, offset, expected_bytes, chunks: here(chunks) })
+        let add_chunks = |offset, expected_bytes, chunks| {
+            UploadOp::AddChunks(AddChunks { upload, offset, expected_bytes, chunks: inline_source(chunks) })
         };
-        let (request, code) = match sent.mode {
-            UploadMode::Pieces { bytes } => {
-                (take(u64::from(bytes) / 2, None, cut(1, 1_000)), ErrorCode::InvalidArgument)
-            }
-            UploadMode::Sequential if self.rng.random() => {
-                (take(had, Some(had + 1), vec![part(1, 5)]), ErrorCode::UploadConflict)
-            }
-            UploadMode::Sequential => {
-                (take(had + 1, Some(had), vec![part(1, 5)]), ErrorCode::InvalidArgument)
-            }
+        let (request, code) = match upload_model.mode {
+            UploadMode::Pieces { bytes } => (
+                add_chunks(u64::from(bytes) / 2, None, split_into_chunks(1, 1_000)),
+                ErrorCode::InvalidArgument,
+            ),
+            UploadMode::Sequential if self.rng.random() => (
+                add_chunks(received_bytes, Some(received_bytes + 1), vec![part(1, 5)]),
+                ErrorCode::UploadConflict,
+            ),
+            UploadMode::Sequential => (
+                add_chunks(received_bytes + 1, Some(received_bytes), vec![part(1, 5)]),
+                ErrorCode::InvalidArgument,
+            ),
         };
         let before = dump_without_copies(self.engine);
-        assert_eq!(self.upload(request), Err(code), "{sent:?}");
+        assert_eq!(self.upload(request), Err(code), "{upload_model:?}");
         assert_eq!(dump_without_copies(self.engine), before);
     }
 
     fn complete(&mut self) {
-        let Some((id, sent)) = self.any().filter(|(_, sent)| !sent.path.is_empty()) else { return };
-        let (upload, progress) = (UploadId::from_random(id), sent.progress());
-        let stale = UploadProgress { replaced: sent.replaced + 1, ..progress };
+        let Some((id, upload_model)) = self.any().filter(|(_, upload_model)| !upload_model.path.is_empty())
+        else {
+            return;
+        };
+        let (upload, progress) = (UploadId::from_random(id), upload_model.progress());
+        let stale = UploadProgress { replaced: upload_model.replaced + 1, ..progress };
         let complete = |progress| CompleteUpload {
             upload,
-            path: sent.path.clone(),
+            path: upload_model.path.clone(),
             progress,
-            root: content_hash(&sent.chunks()),
+            root: content_hash(&upload_model.chunks()),
         };
         assert_eq!(self.upload(UploadOp::Complete(complete(stale))), Err(ErrorCode::UploadConflict));
         let result = self.upload(UploadOp::Complete(complete(progress)));
-        if !sent.is_complete() {
-            assert_eq!(result, Err(ErrorCode::UploadIncomplete), "{sent:?}");
+        if !upload_model.is_complete() {
+            assert_eq!(result, Err(ErrorCode::UploadIncomplete), "{upload_model:?}");
             return;
         }
-        let answer = result.unwrap_or_else(|code| panic!("{code}: {sent:?}"));
-        self.files.insert(sent.path.clone(), sent.chunks());
+        let answer = result.unwrap_or_else(|code| panic!("{code}: {upload_model:?}"));
+        self.files.insert(upload_model.path.clone(), upload_model.chunks());
         self.done.push((upload, complete(progress), answer));
         self.open.remove(&id);
     }
@@ -296,23 +309,29 @@ impl<'e> UploadHistory<'e> {
         assert_eq!(self.upload(UploadOp::Complete(complete)), Ok(answer));
         assert_eq!(self.upload(UploadOp::Abort { upload, started_by: None }), Err(ErrorCode::UploadConflict));
         let chunks = ChunkSource::Inline(vec![ChunkRef { chunk: part(1, 5), new_copy: Some(copy(1)) }]);
-        let take = AddChunks { upload, offset: 0, expected_bytes: None, chunks };
-        assert_eq!(self.upload(UploadOp::AddChunks(take)), Err(ErrorCode::UploadConflict));
+        let add_chunks = AddChunks { upload, offset: 0, expected_bytes: None, chunks };
+        assert_eq!(self.upload(UploadOp::AddChunks(add_chunks)), Err(ErrorCode::UploadConflict));
     }
 
     /// Concatenates the complete parts into a file.
     fn join(&mut self) {
-        let whole = |sent: &UploadModel| sent.path.is_empty() && sent.size == Some(sent.bytes());
-        let parts: Vec<(u128, UploadModel)> =
-            self.open.iter().filter(|(_, sent)| whole(sent)).map(|(id, sent)| (*id, sent.clone())).collect();
+        let is_complete_part = |upload_model: &UploadModel| {
+            upload_model.path.is_empty() && upload_model.size == Some(upload_model.bytes())
+        };
+        let parts: Vec<(u128, UploadModel)> = self
+            .open
+            .iter()
+            .filter(|(_, upload_model)| is_complete_part(upload_model))
+            .map(|(id, upload_model)| (*id, upload_model.clone()))
+            .collect();
         if parts.is_empty() {
             return;
         }
         let upload = UploadId::from_random(self.rng.random());
-        let chunks: Vec<Chunk> = parts.iter().flat_map(|(_, sent)| sent.chunks()).collect();
-        let part = |(id, sent): &(u128, UploadModel)| ConcatPart {
+        let chunks: Vec<Chunk> = parts.iter().flat_map(|(_, upload_model)| upload_model.chunks()).collect();
+        let part = |(id, upload_model): &(u128, UploadModel)| ConcatPart {
             upload: UploadId::from_random(*id),
-            progress: sent.progress(),
+            progress: upload_model.progress(),
         };
         let join = JoinUploads {
             upload,
@@ -372,31 +391,34 @@ impl<'e> UploadHistory<'e> {
     fn check(&mut self) {
         while matches!(self.op(Op::Drain), Reply::Progress { more: true, .. }) {}
         audit(self.engine);
-        let mut request: BTreeMap<ContentHash, u64> = BTreeMap::new();
+        let mut expected: BTreeMap<ContentHash, u64> = BTreeMap::new();
         let files = self.files.values().flatten().copied();
         for chunk in files.chain(self.open.values().flat_map(UploadModel::chunks)) {
-            *request.entry(chunk.hash).or_default() += 1;
+            *expected.entry(chunk.hash).or_default() += 1;
         }
         let owned = rows_of::<ContentRefRow>(&dump(self.engine), Family::ContentRef);
         let owned = owned.into_iter().map(|(key, own)| (hash_in(&key, 17), own.references));
-        assert_eq!(owned.collect::<BTreeMap<_, _>>(), request, "references");
+        assert_eq!(owned.collect::<BTreeMap<_, _>>(), expected, "references");
         let open = &self.open;
         view(self.engine, |rows| {
-            for (id, sent) in open {
+            for (id, upload_model) in open {
                 let id = UploadId::from_random(*id);
                 let Ok(UploadState::Open(found)) = find(rows, (&TOKEN).into(), id) else {
-                    panic!("{sent:?}")
+                    panic!("{upload_model:?}")
                 };
-                assert_eq!((found.chunks, found.bytes), (sent.chunks().len() as u32, sent.bytes()));
-                let page = reported(rows, (&TOKEN).into(), (id, 0), true).unwrap();
-                assert_eq!((page.chunks, page.next), (sent.chunks(), None));
+                assert_eq!(
+                    (found.chunks, found.bytes),
+                    (upload_model.chunks().len() as u32, upload_model.bytes())
+                );
+                let page = received_chunks(rows, (&TOKEN).into(), (id, 0), true).unwrap();
+                assert_eq!((page.chunks, page.next), (upload_model.chunks(), None));
             }
         });
         for (path, chunks) in &self.files {
             view(self.engine, |rows| {
                 let request = ChunkRange { count: 64, ..ChunkRange::default() };
                 let (entry, located) = query::resolve(rows, &TOKEN, path, request).unwrap();
-                assert_eq!(entry.size, bytes_of(chunks), "{path}");
+                assert_eq!(entry.size, total_bytes(chunks), "{path}");
                 assert_eq!(located.iter().map(|l| l.chunk).collect::<Vec<_>>(), *chunks, "{path}");
             });
         }

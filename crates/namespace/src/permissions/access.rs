@@ -1,4 +1,5 @@
-//! Access checks for restricted callers: other tenants, and ordinary users within their own tenant's tree.
+//! Access checks for *restricted callers*, who have only the access that permission tuples grant them: other
+//! tenants, and ordinary (non-manager) users within their own tenant's tree.
 //! Each check runs in the same snapshot or command as the operation.
 //!
 //! A caller without any grant gets the same error as for a nonexistent tenant, before the tree is read.
@@ -46,8 +47,8 @@ pub enum RequiredAccess<'p> {
     Replace(&'p str),
     /// Grant access to others.
     Share(&'p str),
-    /// Continue a transfer that was authorised for some path. Holding this relation anywhere in the tree
-    /// suffices, because only the gateway knows the transfer's unguessable ids.
+    /// Continue an upload or download that was authorised for some path. Holding this relation anywhere in
+    /// the tree suffices, because only the gateway knows the transfer's unguessable ids.
     Transfer(Relation),
     /// Manage the tree, as one of the tenant's own keys or managers. A shared namespace is managed by its
     /// owner tenants.
@@ -302,7 +303,7 @@ impl Requester {
         // Most callers have no grant in the tree at all. Refuse them before reading it, so that timing
         // reveals nothing.
         let minimum = if let RequiredAccess::Transfer(relation) = need { relation } else { Relation::VIEWER };
-        let Some(held) = tuples.any(minimum, now_ms)? else { return no_access() };
+        let Some(known_grant) = tuples.any(minimum, now_ms)? else { return no_access() };
         if !is_open(rows, tenant)? {
             return no_access();
         }
@@ -316,10 +317,10 @@ impl Requester {
         let relation = need.relation();
         let path = EntryPath::parse(path)?;
         let existing = tuples.at(path, include_self)?;
-        if existing.has_given(&held, relation, now_ms)? {
+        if existing.has_with_known_grant(&known_grant, relation, now_ms)? {
             return Ok(());
         }
-        match relation != Relation::VIEWER && tuples.at(path, true)?.is_visible(&held, now_ms)? {
+        match relation != Relation::VIEWER && tuples.at(path, true)?.is_visible(&known_grant, now_ms)? {
             true => refuse(
                 ErrorCode::Forbidden,
                 format!("this operation on {:?} requires more than `viewer` access", path.as_str()),

@@ -1,5 +1,5 @@
 //! Keys and values of the permission decision cache. Decisions are cached per directory, because a caller
-//! that reads one file usually reads others beside it (docs/design/access-control.md).
+//! that reads one file usually reads others in the same directory (docs/design/access-control.md).
 
 use hay_common::ids::{PrincipalId, TenantId};
 use hay_permissions::Relation;

@@ -62,9 +62,9 @@ pub(crate) fn join(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
     granter: &TokenRow,
-    joined: (PrincipalId, Subject),
+    (group_id, member): (PrincipalId, Subject),
 ) {
-    let tuple = membership(joined);
+    let tuple = membership((group_id, member));
     let row = GrantRow {
         expires_ms: None,
         created_ms: context.timestamp_ms(),
@@ -80,9 +80,9 @@ pub(crate) fn join(
 pub(crate) fn leave(
     context: &mut Context<'_, '_>,
     tenant: TenantId,
-    remaining: (PrincipalId, Subject),
+    (group_id, member): (PrincipalId, Subject),
 ) -> Result<bool, RowsError> {
-    remove(context, grants::grant(tenant, &membership(remaining)))
+    remove(context, grants::grant(tenant, &membership((group_id, member))))
 }
 
 /// Removes a deleted user's or group's memberships and its grants in its own tenant's tree, up to one
@@ -93,8 +93,8 @@ pub(crate) fn remove_principal_grants(
     tenant: TenantId,
     deleted: (PrincipalId, bool),
 ) -> Result<(), RowsError> {
-    let held = grants::of_subject(tenant, tenant, &subject_of(deleted));
-    for key in collect_keys(context.batch, &held, Order::Forward, DELETE_BATCH_MAX)? {
+    let index_range = grants::subject_range(tenant, tenant, &subject_of(deleted));
+    for key in collect_keys(context.batch, &index_range, Order::Forward, DELETE_BATCH_MAX)? {
         let (_, tuple) =
             grants::parse_subject_index(&key).ok_or_else(|| RowsError::truncated_key(Family::GrantIndex))?;
         remove(context, grants::grant(tenant, &tuple))?;
@@ -108,7 +108,7 @@ pub(crate) fn remove_principal_grants(
 
 /// Returns the groups that contain a subject directly or through other groups, sorted by id. Each group is
 /// visited once, so cycles terminate and the tenant's number of groups bounds the result. Each membership row
-/// counts against the read budget `budget`, and the search stops when that is exhausted.
+/// counts against `budget`, and the search stops when that is exhausted.
 pub(super) fn groups_of(
     rows: &dyn Rows,
     home: TenantId,

@@ -64,7 +64,7 @@ fn grantee_subjects(
     rows: &dyn Rows,
     tree: TenantId,
 ) -> OpResult<(TenantId, Vec<Subject>)> {
-    let known = |name: &str| -> OpResult<TenantId> {
+    let require_tenant = |name: &str| -> OpResult<TenantId> {
         match find_tenant(rows, name)? {
             Some(tenant) => Ok(tenant),
             None => refuse(ErrorCode::NotFound, format!("tenant {name:?} not found")),
@@ -73,14 +73,14 @@ fn grantee_subjects(
     Ok(match grantee {
         Grantee::Everybody => (NO_TENANT, vec![Subject::Everybody]),
         Grantee::Tenant { name } => {
-            let tenant = known(name)?;
+            let tenant = require_tenant(name)?;
             (tenant, vec![Subject::Set(subjects::members_of(tenant))])
         }
         Grantee::Key { tenant, principal } => {
-            (known(tenant)?, vec![subject_of((*principal, false)), subject_of((*principal, true))])
+            (require_tenant(tenant)?, vec![subject_of((*principal, false)), subject_of((*principal, true))])
         }
-        Grantee::Named(named) => {
-            let (id, row) = find_principal(named, rows, tree)?;
+        Grantee::Named(reference) => {
+            let (id, row) = find_principal(reference, rows, tree)?;
             (tree, vec![subject_of((id, row.is_group()))])
         }
     })
@@ -260,7 +260,7 @@ pub(super) fn set_member_relation(
 
 /// The key range of all grants to the tenant `holder` in another tree.
 pub(super) fn grants_to_tenant(tree: TenantId, holder: TenantId) -> Range<Key> {
-    grants::of_subject(holder, tree, &Subject::Set(subjects::members_of(holder)))
+    grants::subject_range(holder, tree, &Subject::Set(subjects::members_of(holder)))
 }
 
 /// Revokes all of a member's grants in a shared namespace. Their number is limited to fit one command.
@@ -312,9 +312,9 @@ pub(super) fn expire(context: &mut Context<'_, '_>, remaining: &mut usize) -> Re
         }
         let range = grants::expiring_grants(&expiry_key)
             .ok_or_else(|| RowsError::truncated_key(Family::GrantExpiry))?;
-        let victims = collect_keys(context.batch, &range, Order::Forward, *remaining)?;
-        *remaining -= victims.len();
-        for key in victims {
+        let to_remove = collect_keys(context.batch, &range, Order::Forward, *remaining)?;
+        *remaining -= to_remove.len();
+        for key in to_remove {
             remove(context, key)?;
         }
         if *remaining > 0 {
@@ -338,9 +338,10 @@ pub(super) fn remove_tenant_grants(
         remove(context, key)?;
     }
     if done == 0 {
-        let held = collect_keys(context.batch, &grants::of_holder(tenant), Order::Forward, DELETE_BATCH_MAX)?;
-        done = held.len();
-        for key in held {
+        let index_keys =
+            collect_keys(context.batch, &grants::holder_range(tenant), Order::Forward, DELETE_BATCH_MAX)?;
+        done = index_keys.len();
+        for key in index_keys {
             let (tree, tuple) = grants::parse_subject_index(&key)
                 .ok_or_else(|| RowsError::truncated_key(Family::GrantIndex))?;
             remove(context, grants::grant(tree, &tuple))?;

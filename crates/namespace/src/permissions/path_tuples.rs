@@ -5,7 +5,8 @@ use std::sync::LazyLock;
 use hay_common::ids::TenantId;
 use hay_permissions::model::haystore;
 use hay_permissions::{
-    Grant, Id, Kind, Limits, Model, Object, Permissions, Relation, Subject, Tuple, Tuples, Userset, Which,
+    Grant, Id, Kind, Limits, Model, Object, Permissions, Relation, Subject, SubjectFilter, Tuple, Tuples,
+    Userset,
 };
 
 use super::subjects::{BOUNDED_SINCE, SubjectSet, members_of};
@@ -39,53 +40,60 @@ pub(super) struct PathTuples<'r> {
     tenant: TenantId,
     subject_set: &'r SubjectSet,
     /// The existing entries from the path, or its nearest ancestor, up to the root.
-    steps: Vec<PathEntry>,
+    path_entries: Vec<PathEntry>,
 }
 
 impl<'r> PathTuples<'r> {
     /// Creates the view for a principal in the tree of `tenant`, without a path yet.
     pub fn new(rows: &'r dyn Rows, tenant: TenantId, subject_set: &'r SubjectSet) -> Self {
-        Self { rows, tenant, subject_set, steps: Vec::new() }
+        Self { rows, tenant, subject_set, path_entries: Vec::new() }
     }
 
     /// Returns the view for `path`. Without `include_self`, only the path's ancestors are included.
     pub fn at(&self, path: EntryPath<'_>, include_self: bool) -> Result<Self, RowsError> {
         let found = entries_on_path(self.rows, self.tenant, path, include_self)?;
-        let steps = found
+        let path_entries = found
             .iter()
             .map(|(_, row)| PathEntry { id: Id(*row.id.as_bytes()), is_granted: row.is_granted() });
-        Ok(Self { steps: steps.collect(), ..*self })
+        Ok(Self { path_entries: path_entries.collect(), ..*self })
     }
 
-    /// Whether the principal has `relation` to the first step.
+    /// Whether the principal has `relation` to the innermost entry of the path.
     pub fn has(&self, relation: Relation, now_ms: u64) -> Result<bool, RowsError> {
-        let (Some(model), Some(first)) = (MODEL.as_ref(), self.steps.first()) else { return Ok(false) };
+        let (Some(model), Some(first)) = (MODEL.as_ref(), self.path_entries.first()) else {
+            return Ok(false);
+        };
         let userset = Userset { object: Object { kind: Kind::Entry, id: first.id }, relation };
         let permissions = Permissions { model, tuples: self, now_ms, limits: LIMITS };
         Ok(permissions.check(self.subject_set.principal(), &userset)?.is_allowed())
     }
 
-    /// Like `has`, given the grant `held` that [`PathTuples::any`] found. Grants are inherited from
+    /// Like `has`, given the grant `known_grant` that [`PathTuples::any`] found. Grants are inherited from
     /// directories, and stronger relations imply weaker ones. That settles most checks without a search.
-    pub fn has_given(&self, held: &Userset, relation: Relation, now_ms: u64) -> Result<bool, RowsError> {
-        let is_below = held.relation <= relation && self.is_granted(&held.object);
-        Ok(is_below || self.has(relation, now_ms)?)
+    pub fn has_with_known_grant(
+        &self,
+        known_grant: &Userset,
+        relation: Relation,
+        now_ms: u64,
+    ) -> Result<bool, RowsError> {
+        let is_implied = known_grant.relation <= relation && self.is_granted(&known_grant.object);
+        Ok(is_implied || self.has(relation, now_ms)?)
     }
 
-    /// Whether a principal that was denied the requested access may still see the first step.
-    pub fn is_visible(&self, held: &Userset, now_ms: u64) -> Result<bool, RowsError> {
-        // Older versions searched for `held` again, and could miss it among very many other grants.
+    /// Whether a principal that was denied the requested access may still see the innermost entry.
+    pub fn is_visible(&self, known_grant: &Userset, now_ms: u64) -> Result<bool, RowsError> {
+        // Older versions searched for `known_grant` again, and could miss it among very many other grants.
         match active_version(self.rows, u8::MAX)? < BOUNDED_SINCE {
             true => self.has(Relation::VIEWER, now_ms),
-            false => self.has_given(held, Relation::VIEWER, now_ms),
+            false => self.has_with_known_grant(known_grant, Relation::VIEWER, now_ms),
         }
     }
 
     /// Finds a grant of `relation`, or a stronger one, that the principal holds on any entry of the tree.
     pub fn any(&self, relation: Relation, now_ms: u64) -> Result<Option<Userset>, RowsError> {
-        let (mut found, mut seen) = (None, 0);
+        let (mut found, mut scanned) = (None, 0);
         for (holder, subject) in self.subject_set.subjects() {
-            let range = grants::of_subject(holder, self.tenant, &subject);
+            let range = grants::subject_range(holder, self.tenant, &subject);
             self.rows.walk(&range, Order::Forward, &mut |key, value| {
                 let (_, tuple) = grants::parse_subject_index(key)
                     .ok_or_else(|| RowsError::truncated_key(Family::GrantIndex))?;
@@ -93,10 +101,10 @@ impl<'r> PathTuples<'r> {
                     return Ok(Walk::Seek(grants::memberships(holder, &subject).end));
                 }
                 // Tuples sort by relation, strongest first.
-                if tuple.userset.relation > relation || seen == PERMISSION_BREADTH_MAX {
+                if tuple.userset.relation > relation || scanned == PERMISSION_BREADTH_MAX {
                     return Ok(Walk::Stop);
                 }
-                seen += 1;
+                scanned += 1;
                 let holds = Grant { expires_ms: GrantIndexRow::decode(value)?.expires_ms }.holds(now_ms);
                 found = holds.then_some(tuple.userset);
                 Ok(if holds { Walk::Stop } else { Walk::Continue })
@@ -167,16 +175,17 @@ impl Tuples for PathTuples<'_> {
     fn subjects(
         &self,
         userset: &Userset,
-        which: Which,
+        filter: SubjectFilter,
         after: Option<&Subject>,
         max: usize,
         page: &mut Vec<(Subject, Grant)>,
     ) -> Result<(), RowsError> {
         if userset.relation == Relation::PARENT {
-            let index = self.steps.iter().position(|step| step.id == userset.object.id);
-            let parent = index.and_then(|index| self.steps.get(index + 1)).filter(|_| after.is_none());
-            let subject = |step: &PathEntry| Subject::Object(Object { kind: Kind::Entry, id: step.id });
-            page.extend(parent.map(|step| (subject(step), Grant::default())));
+            let index = self.path_entries.iter().position(|path_entry| path_entry.id == userset.object.id);
+            let parent = index.and_then(|index| self.path_entries.get(index + 1)).filter(|_| after.is_none());
+            let subject =
+                |path_entry: &PathEntry| Subject::Object(Object { kind: Kind::Entry, id: path_entry.id });
+            page.extend(parent.map(|path_entry| (subject(path_entry), Grant::default())));
             return Ok(());
         }
         // Look up only this principal's subjects, so that a check's cost does not depend on the number of
@@ -186,7 +195,7 @@ impl Tuples for PathTuples<'_> {
         }
         let mut is_exhausted = false;
         for (_, subject) in self.subject_set.subjects() {
-            let is_selected = which == Which::All || !matches!(subject, Subject::Principal(_));
+            let is_selected = filter == SubjectFilter::All || !matches!(subject, Subject::Principal(_));
             if !is_selected || page.len() >= max || after.is_some_and(|after| *after >= subject) {
                 continue;
             }
@@ -211,6 +220,7 @@ impl PathTuples<'_> {
     }
 
     fn is_granted(&self, object: &Object) -> bool {
-        object.kind == Kind::Entry && self.steps.iter().any(|step| step.id == object.id && step.is_granted)
+        object.kind == Kind::Entry
+            && self.path_entries.iter().any(|path_entry| path_entry.id == object.id && path_entry.is_granted)
     }
 }

@@ -95,20 +95,20 @@ pub fn check(
     let (path, tree) = (EntryPath::parse(path)?, TreeView::new(rows, auth.tenant)?);
     let tuples = PathTuples::new(&tree, auth.tenant, &subject_set);
     // Use the same steps as the real access check, so that the results agree.
-    let Some(held) = tuples.any(Relation::VIEWER, now_ms)? else { return Ok(false) };
-    Ok(tuples.at(path, true)?.has_given(&held, relation, now_ms)?)
+    let Some(known_grant) = tuples.any(Relation::VIEWER, now_ms)? else { return Ok(false) };
+    Ok(tuples.at(path, true)?.has_with_known_grant(&known_grant, relation, now_ms)?)
 }
 
-/// The access limit of a tenant's own key. Users, groups and tenants count as writable, since they can get
-/// new keys.
+/// The access limit of a tenant's own key. Users, groups and tenants count as having write access, since
+/// they can get new keys.
 fn access_of(rows: &dyn Rows, home: TenantId, grantee: &Grantee) -> Result<Access, RowsError> {
     let Grantee::Key { principal, .. } = grantee else { return Ok(Access::Write) };
     if rows.get(&principals::principal(home, *principal))?.is_some() {
         return Ok(Access::Write);
     }
     let keys = keys_of_principal(rows, home, *principal)?;
-    let require_write = keys.iter().any(|(_, key)| key.access == Access::Write);
-    Ok(if require_write { Access::Write } else { Access::Read })
+    let can_write = keys.iter().any(|(_, key)| key.access == Access::Write);
+    Ok(if can_write { Access::Write } else { Access::Read })
 }
 
 /// Lists grants. An owner from another tenant sees none above the directories that it owns.
@@ -169,17 +169,17 @@ fn page(
     max: usize,
     found: &mut Vec<GrantInfo>,
 ) -> Result<Option<Key>, RowsError> {
-    let (mut raw, mut more) = (Vec::new(), false);
+    let (mut grant_rows, mut more) = (Vec::new(), false);
     rows.walk(&range, Order::Forward, &mut |key, value| {
-        more = raw.len() == max;
+        more = grant_rows.len() == max;
         if more {
             return Ok(Walk::Stop);
         }
-        raw.push((key.to_vec(), GrantRow::decode(value)?));
+        grant_rows.push((key.to_vec(), GrantRow::decode(value)?));
         Ok(Walk::Continue)
     })?;
-    let last = raw.last().map(|(key, _)| key.clone()).filter(|_| more);
-    for (key, row) in raw {
+    let last = grant_rows.last().map(|(key, _)| key.clone()).filter(|_| more);
+    for (key, row) in grant_rows {
         let (_, tuple) = grants::parse_grant(&key).ok_or_else(|| RowsError::truncated_key(Family::Grant))?;
         let to = match (tuple.subject, principal_in(&tuple.subject)) {
             (Subject::Everybody, _) => Grantee::Everybody,

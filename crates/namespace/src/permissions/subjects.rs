@@ -13,7 +13,7 @@ use crate::schema::grants::NO_TENANT;
 use crate::schema::principals::principal;
 use crate::schema::values::{PrincipalKind, PrincipalRow, Role, TokenRow};
 
-/// First state-machine version that enforces the [`ReadBudget`] budget.
+/// First state-machine version that enforces the [`ReadBudget`].
 pub(super) const BOUNDED_SINCE: u8 = 5;
 
 /// The set of principals that act for a tenant: its own keys and its managers.

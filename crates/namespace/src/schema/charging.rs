@@ -77,7 +77,7 @@ impl ContentRefRow {
 }
 
 impl Row for ContentRefRow {
-    const NAME: &'static str = "own";
+    const NAME: &'static str = "content-reference";
     const VERSION: u8 = 2;
 
     /// A row without an acquisition time or origin is still encoded as version 1, so that older filers in the
@@ -144,7 +144,8 @@ pub struct ChargingRow {
     pub mode: Charging,
     /// The number of the last round that was started.
     pub last_started: u64,
-    /// The last round that completed, or the number taken by a switch to `full`. Tenants pay according to it.
+    /// The last round that completed, or a number allocated when the mode was set to `full`. Tenants are
+    /// charged by its result.
     pub effective_round: u64,
     /// The mode of round `effective_round`.
     pub effective_mode: Charging,

@@ -12,7 +12,7 @@ use super::keys::{Family, HASH_BYTES, ID_BYTES, Key, key, under};
 use super::policy;
 use super::values::{EncryptedSecret, Row};
 
-/// The row key of a secret (*domain key*).
+/// The row key of a secret. The stored schema calls a secret a *domain key*.
 pub fn domain_key(id: DomainKeyId) -> Key {
     key(Family::DomainKey, &[id.as_bytes()])
 }
@@ -102,7 +102,7 @@ pub type EncryptionPolicy = policy::DirectoryPolicy<Encryption>;
 /// The keys with which a tenant decrypts a content that another tenant encrypted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportedKeyRow {
-    /// The secret.
+    /// The secret from which the content key is derived or with which it is wrapped.
     pub secret: DomainKeyId,
     /// The content key, wrapped with `secret`. Empty if the content key is derived from `secret`.
     pub content_key: EncryptedSecret,
@@ -123,11 +123,11 @@ impl Row for EncryptionRow {
 }
 
 impl Row for ImportedKeyRow {
-    const NAME: &'static str = "opener";
+    const NAME: &'static str = "imported-key";
 }
 
 impl Row for EncryptedNeedleRow {
-    const NAME: &'static str = "sealed-needle";
+    const NAME: &'static str = "encrypted-needle";
 }
 
 #[cfg(test)]
@@ -155,23 +155,26 @@ mod tests {
     fn golden_encryption_keys() {
         let (id, tenant, copy, hash) = ids();
         let h = "ab".repeat(32);
-        let one = domain_key(id);
-        assert_eq!((hex(&one), domain_key_in(&one)), (format!("70{K}"), Some(id)));
-        let one = encrypted_needle(NeedleKey(258), copy);
-        assert_eq!((hex(&one), encrypted_copy(&one)), (format!("71{}0102{T}", "00".repeat(14)), Some(copy)));
+        let row_key = domain_key(id);
+        assert_eq!((hex(&row_key), domain_key_in(&row_key)), (format!("70{K}"), Some(id)));
+        let row_key = encrypted_needle(NeedleKey(258), copy);
+        assert_eq!(
+            (hex(&row_key), encrypted_copy(&row_key)),
+            (format!("71{}0102{T}", "00".repeat(14)), Some(copy))
+        );
         assert!(
-            encrypted_needles(NeedleKey(258)).contains(&one)
-                && !encrypted_needles(NeedleKey(3)).contains(&one)
+            encrypted_needles(NeedleKey(258)).contains(&row_key)
+                && !encrypted_needles(NeedleKey(3)).contains(&row_key)
         );
         assert_eq!(hex(encryption(Some(tenant))), format!("72{T}"));
         assert_eq!(hex(encryption(None)), format!("72{}", "00".repeat(16)));
         assert_eq!(hex(imported_key(tenant, &hash)), format!("73{T}{h}"));
-        let one = secret_dependency(id, tenant, &hash);
+        let row_key = secret_dependency(id, tenant, &hash);
         assert_eq!(
-            (hex(&one), parse_secret_dependency(&one)),
+            (hex(&row_key), parse_secret_dependency(&row_key)),
             (format!("76{K}{T}{h}"), Some((id, tenant, hash)))
         );
-        assert!(secret_dependencies(id).contains(&one));
+        assert!(secret_dependencies(id).contains(&row_key));
     }
 
     #[test]

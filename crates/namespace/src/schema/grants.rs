@@ -2,9 +2,9 @@
 //! [`super::keys`].
 //!
 //! ```text
-//! Grant     │ tenant of the object │ object │ relation │ subject                → GrantRow
-//! Held      │ tenant of the subject │ tenant of the object │ subject │ relation │ object → HeldRow
-//! GrantEnds │ ms │ prefix of a Grant key, without its family byte    → empty: matching tuples expire at ms
+//! Grant       │ tenant of the object │ object │ relation │ subject                → GrantRow
+//! GrantIndex  │ tenant of the subject │ tenant of the object │ subject │ relation │ object → GrantIndexRow
+//! GrantExpiry │ ms │ prefix of a Grant key, without its family byte    → empty: matching tuples expire at ms
 //!
 //! object: kind (1), id (16)    relation: 1
 //! subject: 0 everybody │ 1 set: object, relation │ 2 object │ 3 principal: id
@@ -50,7 +50,7 @@ pub struct GrantIndexRow {
 }
 
 impl Row for GrantIndexRow {
-    const NAME: &'static str = "held-grant";
+    const NAME: &'static str = "grant-index";
 }
 
 fn push_object(key: &mut Key, object: &Object) {
@@ -77,7 +77,7 @@ fn push_subject(key: &mut Key, subject: &Subject) {
     }
 }
 
-fn of_object(tenant: TenantId, object: &Object) -> Key {
+fn object_prefix(tenant: TenantId, object: &Object) -> Key {
     let mut key = vec![Family::Grant as u8];
     key.extend_from_slice(tenant.as_bytes());
     push_object(&mut key, object);
@@ -86,7 +86,7 @@ fn of_object(tenant: TenantId, object: &Object) -> Key {
 
 /// The key of a tuple whose object belongs to `tenant`.
 pub fn grant(tenant: TenantId, tuple: &Tuple) -> Key {
-    let mut key = of_object(tenant, &tuple.userset.object);
+    let mut key = object_prefix(tenant, &tuple.userset.object);
     key.push(tuple.userset.relation.0);
     push_subject(&mut key, &tuple.subject);
     key
@@ -94,7 +94,7 @@ pub fn grant(tenant: TenantId, tuple: &Tuple) -> Key {
 
 /// All tuples of an object.
 pub fn grants_on(tenant: TenantId, object: &Object) -> Range<Key> {
-    under(of_object(tenant, object))
+    under(object_prefix(tenant, object))
 }
 
 /// All tuples of a tenant's files and directories.
@@ -117,14 +117,14 @@ pub fn parse_grant(key: &[u8]) -> Option<(TenantId, Tuple)> {
 
 /// The by-subject key of a tuple whose subject belongs to `holder`.
 pub fn subject_index(holder: TenantId, tenant: TenantId, tuple: &Tuple) -> Key {
-    let mut key = of_subject(holder, tenant, &tuple.subject).start;
+    let mut key = subject_range(holder, tenant, &tuple.subject).start;
     key.push(tuple.userset.relation.0);
     push_object(&mut key, &tuple.userset.object);
     key
 }
 
 /// All tuples of one subject of `holder` in the tree of `tenant`, strongest relation first.
-pub fn of_subject(holder: TenantId, tenant: TenantId, subject: &Subject) -> Range<Key> {
+pub fn subject_range(holder: TenantId, tenant: TenantId, subject: &Subject) -> Range<Key> {
     let mut key = vec![Family::GrantIndex as u8];
     key.extend_from_slice(holder.as_bytes());
     key.extend_from_slice(tenant.as_bytes());
@@ -134,11 +134,11 @@ pub fn of_subject(holder: TenantId, tenant: TenantId, subject: &Subject) -> Rang
 
 /// The direct group memberships of a subject in its own tenant.
 pub fn memberships(home: TenantId, subject: &Subject) -> Range<Key> {
-    under([of_subject(home, home, subject).start.as_slice(), &[Relation::MEMBER.0]].concat())
+    under([subject_range(home, home, subject).start.as_slice(), &[Relation::MEMBER.0]].concat())
 }
 
 /// All tuples of a tenant's subjects, in any tree.
-pub fn of_holder(holder: TenantId) -> Range<Key> {
+pub fn holder_range(holder: TenantId) -> Range<Key> {
     under([&[Family::GrantIndex as u8][..], holder.as_bytes()].concat())
 }
 
@@ -235,19 +235,19 @@ mod tests {
             assert_eq!(hex(&key), format!("50{T}01{M}05{expected}"));
             assert_eq!(parse_grant(&key), Some((tenant, tuple)));
             assert!(grants_on(tenant, &object).contains(&key) && grants_in(tenant).contains(&key));
-            let held = subject_index(NO_TENANT, tenant, &tuple);
-            assert_eq!(hex(&held), format!("51{:032}{T}{expected}0501{M}", 0));
-            assert_eq!(parse_subject_index(&held), Some((tenant, tuple)));
+            let index_key = subject_index(NO_TENANT, tenant, &tuple);
+            assert_eq!(hex(&index_key), format!("51{:032}{T}{expected}0501{M}", 0));
+            assert_eq!(parse_subject_index(&index_key), Some((tenant, tuple)));
             assert!(
-                of_subject(NO_TENANT, tenant, &subject).contains(&held)
-                    && of_holder(NO_TENANT).contains(&held)
+                subject_range(NO_TENANT, tenant, &subject).contains(&index_key)
+                    && holder_range(NO_TENANT).contains(&index_key)
             );
-            let ends = grant_expiry(258, &key);
-            assert_eq!(hex(&ends), format!("520000000000000102{T}01{M}05{expected}"));
-            assert!(expiring_grants(&ends).unwrap().contains(&key));
+            let expiry_key = grant_expiry(258, &key);
+            assert_eq!(hex(&expiry_key), format!("520000000000000102{T}01{M}05{expected}"));
+            assert!(expiring_grants(&expiry_key).unwrap().contains(&key));
             for cut in 0..key.len() {
                 assert!(
-                    parse_grant(&key[..cut]).is_none() && parse_subject_index(&held[..cut]).is_none(),
+                    parse_grant(&key[..cut]).is_none() && parse_subject_index(&index_key[..cut]).is_none(),
                     "{subject:?} at {cut}"
                 );
             }

@@ -63,7 +63,7 @@ pub struct LeafRow {
 }
 
 impl Row for LeafDedupRow {
-    const NAME: &'static str = "folding";
+    const NAME: &'static str = "leaf-dedup";
 }
 
 impl Row for LeafRow {

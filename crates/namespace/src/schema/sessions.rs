@@ -157,7 +157,7 @@ pub enum Answer {
         /// The upload's id. For a part, the id of the upload that it went into.
         id: UploadId,
     },
-    /// The command was refused for good, and its copies are queued for garbage collection.
+    /// The command was refused permanently, and its copies are queued for garbage collection.
     Refused(ErrorCode),
     /// This many entries of the directory were removed, and more remain.
     PartlyDeleted(EntryId, u32),

@@ -117,17 +117,17 @@ mod tests {
     #[test]
     fn golden_shared_namespaces() {
         let [id, tenant] = ids();
-        let named = namespace_key("ab");
-        assert_eq!((hex(&named), namespace_name(&named)), ("1b6162".to_owned(), &b"ab"[..]));
-        let one = member(id, tenant);
-        assert_eq!((hex(&one), last_id(&one)), (format!("1c{S}{T}"), Some(tenant)));
-        assert!(members(id).contains(&one) && !members(tenant).contains(&one));
+        let name_key = namespace_key("ab");
+        assert_eq!((hex(&name_key), namespace_name(&name_key)), ("1b6162".to_owned(), &b"ab"[..]));
+        let row_key = member(id, tenant);
+        assert_eq!((hex(&row_key), last_id(&row_key)), (format!("1c{S}{T}"), Some(tenant)));
+        assert!(members(id).contains(&row_key) && !members(tenant).contains(&row_key));
         for (has_joined, byte) in [(false, "00"), (true, "01")] {
-            let one = membership(tenant, has_joined, id);
-            assert_eq!((hex(&one), last_id(&one)), (format!("1d{T}{byte}{S}"), Some(id)));
+            let row_key = membership(tenant, has_joined, id);
+            assert_eq!((hex(&row_key), last_id(&row_key)), (format!("1d{T}{byte}{S}"), Some(id)));
             assert!(
-                memberships(tenant, has_joined).contains(&one)
-                    && !memberships(tenant, !has_joined).contains(&one)
+                memberships(tenant, has_joined).contains(&row_key)
+                    && !memberships(tenant, !has_joined).contains(&row_key)
             );
         }
         let row = SharedNamespaceRow { id, default: Relation::VIEWER };

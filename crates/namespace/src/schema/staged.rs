@@ -1,4 +1,5 @@
-//! Values for staged contents: small contents that are not yet in a volume. See [`super::values`].
+//! Values for staged contents: small contents kept in the metadata until they are moved to a volume. See
+//! [`super::values`].
 
 use hay_common::ids::{ContentHash, CopyId};
 use hay_common::model::Codec;

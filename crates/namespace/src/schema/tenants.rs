@@ -304,5 +304,5 @@ impl Row for DeletedTenantRow {
 }
 
 impl Row for PendingRenamesRow {
-    const NAME: &'static str = "moves";
+    const NAME: &'static str = "pending-renames";
 }

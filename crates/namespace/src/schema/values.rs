@@ -51,7 +51,8 @@ pub const FORMAT_VERSION: u32 = 2;
 ///
 /// Version 5 adds:
 /// - a separate audit stream for cross-tenant writes ([`crate::audit::CROSS_TENANT_WRITES_SINCE`]);
-/// - auditing of a closed mount's removal in the caller's own log ([`crate::audit::CLOSED_MOUNTS_SINCE`]);
+/// - auditing of an inactive mount's removal in the caller's own log
+///   ([`crate::audit::INACTIVE_MOUNTS_SINCE`]);
 /// - recursive deletes that never continue in another directory of the same name ([`crate::delete::SINCE`]);
 /// - a limit on the rows read to find a caller's groups and their grants;
 /// - a limit on a tenant's bytes that every engine can represent.
@@ -100,7 +101,7 @@ pub trait Row: Serialize + DeserializeOwned {
     /// Whether this is a hot row, which nearly every command reads or changes: see [`HotRow`].
     const IS_HOT: bool = false;
 
-    /// Converts to the cached form, if this [is a hot row](Self::IS_OFTEN).
+    /// Converts to the cached form, if this [is a hot row](Self::IS_HOT).
     fn to_hot(&self) -> Option<HotRow> {
         None
     }
@@ -167,9 +168,9 @@ rows! {
     RefsRow = "refs",
     Answer = "answer",
     IdempotencyRow = "idempotency",
-    GcCountersRow = "collected",
-    MarkedRow = "condemned",
-    QueueStartRow = "queue-begin",
+    GcCountersRow = "gc-counters",
+    MarkedRow = "deletion-mark",
+    QueueStartRow = "queue-start",
     Mark = "mark",
 }
 

@@ -1,7 +1,7 @@
 //! Reserves the mount path of a shared namespace in an invited tenant's tree.
 //!
 //! A write to `shared/NAME` is meant for the namespace. Before the tenant has joined, it would create an
-//! ordinary directory that no member sees and that is in the mount's way. Only a free name is reserved, so an
+//! ordinary directory that no member sees and that blocks the mount. Only a free name is reserved, so an
 //! invitation never affects what the tenant already has.
 
 use hay_common::error::ErrorCode;

@@ -1,8 +1,9 @@
 //! Shared namespaces: trees that several tenants use together (docs/design/sharing.md).
 //!
-//! A shared namespace is a tree like a tenant's, without keys of its own. All members are restricted callers
-//! there, and a tuple on the root defines each tenant's access. Each member has a mount in its own tree, so a
-//! tenant becomes a member only by joining or by an administrator's action.
+//! A shared namespace is a tree like a tenant's, without API keys of its own. Members have only the
+//! access that permission tuples grant them, starting with one tuple per tenant on the root. Each member has
+//! a *mount*, a link to the namespace, in its own tree, so a tenant becomes a member only by joining or by an
+//! administrator's action.
 
 use std::collections::BTreeSet;
 
@@ -95,19 +96,19 @@ pub(super) fn change(
     if let NamespaceOp::Create(new) = &request.op {
         return create(context, auth, name, new);
     }
-    // Leaving also declines a new invitation. An administrator sees all namespaces, so test for actual
-    // membership.
+    // If `Leave` removes an inactive mount, it is finished unless the tenant has also been invited again, in
+    // which case it declines that too. An administrator sees all namespaces, so test for actual membership.
     let as_member = TokenRow { administrator: false, ..*auth };
     if request.op == NamespaceOp::Leave
-        && mount::remove_closed(context, auth, name)?
+        && mount::remove_inactive(context, auth, name)?
         && visible_namespace(context.batch, &as_member, name)?.is_none()
     {
         return Ok(Answer::Done);
     }
     let namespace = find(context.batch, auth, name)?;
-    let (id, require_manager) =
+    let (id, can_manage) =
         (namespace.row.id, auth.administrator || is_owner(context.batch, namespace.row.id, auth.tenant)?);
-    if !require_manager && !matches!(request.op, NamespaceOp::Join { .. } | NamespaceOp::Leave) {
+    if !can_manage && !matches!(request.op, NamespaceOp::Join { .. } | NamespaceOp::Leave) {
         let text = "this operation requires an owner of the shared namespace or a cluster administrator";
         return refuse(ErrorCode::Forbidden, text);
     }
@@ -163,7 +164,8 @@ fn create(
         let text = "the default relation for members must be `viewer` or `editor`";
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    // Check this before looking up each member, because all other commands wait.
+    // Check this before looking up each member: commands are applied serially, so a long list would block all
+    // others.
     if new.members.len() > NAMESPACE_MEMBERS_MAX {
         let text = format!("a shared namespace can have at most {NAMESPACE_MEMBERS_MAX} members");
         return refuse(ErrorCode::TooLarge, text);
@@ -203,8 +205,8 @@ fn create(
         let (tenant, relation) = resolve_member(context.batch, member, new.default)?;
         if tenant != owner {
             // Each member's mount uses two ids.
-            let seed = new.seed.wrapping_add(2 * (nth as u128 + 1));
-            add_member(context, auth, &namespace, (tenant, relation, auth.administrator), seed)?;
+            let mount_id_base = new.seed.wrapping_add(2 * (nth as u128 + 1));
+            add_member(context, auth, &namespace, (tenant, relation, auth.administrator), mount_id_base)?;
         }
     }
     Ok(Answer::Tenant { id: new.id })
@@ -226,18 +228,18 @@ fn inherit_encryption(
     encryption::set(context, auth, &request).map(drop)
 }
 
-/// Makes a tenant a member with one relation to the root. Without `joins`, a non-member is only invited.
+/// Makes a tenant a member with one relation to the root. Without `joins_now`, a non-member is only invited.
 fn add_member(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     namespace: &Namespace<'_>,
-    (tenant, relation, joins): (TenantId, Relation, bool),
-    seed: u128,
+    (tenant, relation, joins_now): (TenantId, Relation, bool),
+    mount_id_base: u128,
 ) -> OpResult<()> {
     let id = namespace.row.id;
     let before = member_of(context.batch, id, tenant)?;
     let was_member = before.is_some_and(|row| row.has_joined);
-    let has_joined = joins || was_member;
+    let has_joined = joins_now || was_member;
     if relation != Relation::OWNER && is_last_owner(context.batch, id, tenant)? && !auth.administrator {
         return last_owner_error();
     }
@@ -272,7 +274,7 @@ fn add_member(
         set_member_relation(context, auth.principal, id, (tenant, relation))?;
     }
     match has_joined && !was_member {
-        true => mount::create(context, auth, namespace, tenant, seed),
+        true => mount::create(context, auth, namespace, tenant, mount_id_base),
         false => Ok(()),
     }
 }
@@ -363,7 +365,7 @@ fn remove_member(
     remove_membership(context, auth, namespace, (tenant, row))
 }
 
-/// Removes the rows of a membership or invitation, and a member's grants. Closes its mount.
+/// Removes the rows of a membership or invitation, and a member's grants. Deactivates its mount.
 fn remove_membership(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
@@ -375,16 +377,16 @@ fn remove_membership(
     context.batch.remove(membership(tenant, row.has_joined, id));
     if row.has_joined {
         revoke_member(context, id, tenant)?;
-        mount::close(context, auth, namespace, tenant)?;
+        mount::deactivate(context, auth, namespace, tenant)?;
     }
     Ok(())
 }
 
 /// Deletes a namespace. Its tree is removed like a deleted tenant's: see [`super::tenants::clear`].
-fn delete(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Namespace<'_>) -> OpResult<Answer> {
-    let id = request.row.id;
+fn delete(context: &mut Context<'_, '_>, auth: &TokenRow, namespace: &Namespace<'_>) -> OpResult<Answer> {
+    let id = namespace.row.id;
     for entry in members_of(context.batch, id)? {
-        remove_membership(context, auth, request, entry)?;
+        remove_membership(context, auth, namespace, entry)?;
     }
     let Some(existing) = context.read::<TenantRow>(&keys::tenant(id))? else {
         return Err(
@@ -394,7 +396,7 @@ fn delete(context: &mut Context<'_, '_>, auth: &TokenRow, request: &Namespace<'_
     encryption::on_tenant_deleted(context, id, &existing)?;
     chunking::on_tenant_deleted(context, id);
     let TenantRow { name, created_ms, .. } = existing;
-    context.batch.remove(namespace_key(request.name));
+    context.batch.remove(namespace_key(namespace.name));
     context.batch.remove(keys::tenant(id));
     context.batch.remove(keys::pending_renames(id));
     let row = DeletedTenantRow { name, created_ms, deleted_ms: context.wall_ms };

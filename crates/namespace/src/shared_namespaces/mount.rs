@@ -1,8 +1,8 @@
 //! Mounts of shared namespaces: the entry at `shared/NAME` that each member gets in its own tree.
 //!
-//! A tenant that leaves loses its mount. An expelled tenant keeps it, because its users' writes to that path
-//! would otherwise silently land in its own tree. The mount is then *closed*: reads, writes and deletes treat
-//! it as a dead link.
+//! A tenant that leaves loses its mount. A tenant that is removed by an owner keeps it, because its users'
+//! writes to that path would otherwise silently land in its own tree. The mount is then *inactive*: reads,
+//! writes and deletes treat it as a dead link.
 
 use hay_common::audit::Action as AuditAction;
 use hay_common::error::{ErrorCode, Failure};
@@ -31,11 +31,11 @@ pub(super) fn create(
     auth: &TokenRow,
     namespace: &Namespace<'_>,
     tenant: TenantId,
-    seed: u128,
+    id_base: u128,
 ) -> OpResult<()> {
     let overlay = RenameOverlay::load(context.batch, tenant)?;
     context.batch.set_overlay(overlay);
-    match write_mount(context, auth, namespace, tenant, seed) {
+    match write_mount(context, auth, namespace, tenant, id_base) {
         // Name the tenant if the conflict is not in the caller's own tree.
         Err(Refusal::Failure(Failure { code, message })) if tenant != auth.tenant => {
             let name = name_of(context.batch, tenant)?;
@@ -50,15 +50,15 @@ fn write_mount(
     auth: &TokenRow,
     namespace: &Namespace<'_>,
     tenant: TenantId,
-    seed: u128,
+    id_base: u128,
 ) -> OpResult<()> {
     let target = mount_path(namespace.name);
-    if let Some(closed) = mount_at(context.batch, tenant, &target)? {
-        // Reuse a closed mount of this namespace. Replace one of an earlier namespace with the same name.
-        if closed.link_target().is_some_and(|to| to.tenant == namespace.row.id) {
-            return audit_mount(context, auth, namespace, (tenant, AuditAction::JoinNamespace), closed.id);
+    if let Some(inactive) = mount_at(context.batch, tenant, &target)? {
+        // Reuse an inactive mount of this namespace. Replace one of an earlier namespace with the same name.
+        if inactive.link_target().is_some_and(|to| to.tenant == namespace.row.id) {
+            return audit_mount(context, auth, namespace, (tenant, AuditAction::JoinNamespace), inactive.id);
         }
-        remove_mount(context, tenant, target.clone(), closed)?;
+        remove_mount(context, tenant, target.clone(), inactive)?;
     }
     let path = match check_unused_name(context.batch, tenant, &target) {
         Err(Refusal::Failure(Failure { code: code @ ErrorCode::AlreadyExists, .. })) => {
@@ -68,15 +68,15 @@ fn write_mount(
             );
             return refuse(code, text);
         }
-        free => free?.to_owned(),
+        result => result?.to_owned(),
     };
     let file = PutFile {
         path,
         condition: Condition::default(),
         content_type: None,
         user_metadata: Vec::new(),
-        entry_id: EntryId::from_random(seed),
-        directory_seed: seed.wrapping_add(1),
+        entry_id: EntryId::from_random(id_base),
+        directory_seed: id_base.wrapping_add(1),
         content: NewContent::Empty,
         idempotency: None,
     };
@@ -106,8 +106,8 @@ fn remove_mount(
     remove_all(context, tenant, vec![(key, mount)])
 }
 
-/// Closes a former member's mount, or removes it if that tenant is the caller.
-pub(super) fn close(
+/// Deactivates a former member's mount, or removes it if that tenant is the caller.
+pub(super) fn deactivate(
     context: &mut Context<'_, '_>,
     auth: &TokenRow,
     namespace: &Namespace<'_>,
@@ -124,8 +124,8 @@ pub(super) fn close(
     audit_mount(context, auth, namespace, (tenant, AuditAction::LeaveNamespace), id)
 }
 
-/// Removes a closed mount from the caller's tree. Returns whether there was one.
-pub(super) fn remove_closed(context: &mut Context<'_, '_>, auth: &TokenRow, name: &str) -> OpResult<bool> {
+/// Removes an inactive mount from the caller's tree. Returns whether there was one.
+pub(super) fn remove_inactive(context: &mut Context<'_, '_>, auth: &TokenRow, name: &str) -> OpResult<bool> {
     let (tenant, path) = (auth.tenant, mount_path(name));
     let overlay = RenameOverlay::load(context.batch, tenant)?;
     context.batch.set_overlay(overlay);
@@ -145,7 +145,7 @@ fn is_active(
     existing: &EntryRow,
 ) -> Result<bool, RowsError> {
     let Some(to) = existing.link_target().filter(|_| existing.is_mount()) else { return Ok(false) };
-    // A closed mount may have been renamed before the tenant joined again.
+    // An inactive mount may have been renamed before the tenant joined again.
     let is_at_mount_path =
         read::<TenantRow>(rows, &keys::tenant(to.tenant))?.is_some_and(|row| row.name == path);
     Ok(is_at_mount_path && member_of(rows, to.tenant, tenant)?.is_some_and(|row| row.has_joined))

@@ -70,29 +70,30 @@ pub fn shared_files(
     let Some(tree) = read::<TenantRow>(rows, &keys::tenant(tenant))? else { return Ok(Vec::new()) };
     let files = || entries.iter().filter_map(|(path, entry)| Some((path, entry, entry.content.hash()?)));
     // Revocable imports cannot be passed on, and a suspended tenant's grants and shares give no access.
-    let offered =
+    let shareable_files =
         files().filter(|(_, entry, _)| entry.source_share().is_none() && tree.suspended_ms.is_none());
-    let covering = with_directories(rows, tenant, offered.map(|(path, entry, _)| (path.as_str(), entry)))?;
+    let files_and_ancestors =
+        with_directories(rows, tenant, shareable_files.map(|(path, entry, _)| (path.as_str(), entry)))?;
     let imports: BTreeSet<ShareId> = files().filter_map(|(_, entry, _)| entry.source_share()).collect();
 
-    let mut given: BTreeMap<&str, Audience> = BTreeMap::new();
-    for (path, entry) in covering.iter().filter(|(_, entry)| entry.is_granted()) {
-        given.insert(path, granted(rows, tenant, entry.id, now_ms)?);
+    let mut audiences: BTreeMap<&str, Audience> = BTreeMap::new();
+    for (path, entry) in files_and_ancestors.iter().filter(|(_, entry)| entry.is_granted()) {
+        audiences.insert(path, grant_audience(rows, tenant, entry.id, now_ms)?);
     }
-    let entry_ids: Vec<EntryId> = covering.values().map(|entry| entry.id).collect();
+    let entry_ids: Vec<EntryId> = files_and_ancestors.values().map(|entry| entry.id).collect();
     let found = find(&entry_ids, &Vec::from_iter(imports))?;
     rows.prefetch(found.iter().map(|(owner, id)| shares::share(*owner, *id)).collect())?;
     let mut owners = BTreeMap::new();
     for (owner, id) in found {
         let Some(share) = read::<ShareRow>(rows, &shares::share(owner, id))? else { continue };
         owners.insert(id, owner);
-        let Some((path, entry)) = covering.get_key_value(share.path.as_str()) else { continue };
-        let is_open = accepts_imports(&share) && share.expires_ms.is_none_or(|ms| ms > now_ms);
-        if owner == tenant && entry.id == share.entry && is_open {
+        let Some((path, entry)) = files_and_ancestors.get_key_value(share.path.as_str()) else { continue };
+        let is_importable = accepts_imports(&share) && share.expires_ms.is_none_or(|ms| ms > now_ms);
+        if owner == tenant && entry.id == share.entry && is_importable {
             let recipients = share.allowed.iter().filter_map(|allowed| allowed.tenant);
-            given.entry(path).or_default().add(&Audience {
+            audiences.entry(path).or_default().add(&Audience {
                 is_public: share.allowed.is_empty(),
-                tenants: recipients.filter(|recipients| *recipients != tenant).collect(),
+                tenants: recipients.filter(|recipient| *recipient != tenant).collect(),
                 expires_ms: share.expires_ms,
             });
         }
@@ -105,7 +106,7 @@ pub fn shared_files(
             audience.tenants.insert(tenant);
         } else {
             let paths = directories(path).chain([path.as_str()]);
-            paths.filter_map(|path| given.get(path)).for_each(|given| audience.add(given));
+            paths.filter_map(|path| audiences.get(path)).for_each(|audiences| audience.add(audiences));
         }
         let share_type = match (audience.is_public, audience.tenants.is_empty()) {
             (true, _) => ShareType::Public,
@@ -130,18 +131,23 @@ fn with_directories<'e>(
     files: impl Iterator<Item = (&'e str, &'e EntryRow)>,
 ) -> Result<BTreeMap<&'e str, EntryRow>, RowsError> {
     let mut found: BTreeMap<_, _> = files.map(|(path, entry)| (path, entry.clone())).collect();
-    let above: BTreeSet<&str> = found.keys().flat_map(|path| directories(path)).collect();
+    let ancestors: BTreeSet<&str> = found.keys().flat_map(|path| directories(path)).collect();
     let key = |path: &str| keys::entry(tenant, path.as_bytes());
-    rows.prefetch(above.iter().map(|path| key(path)).collect())?;
+    rows.prefetch(ancestors.iter().map(|path| key(path)).collect())?;
     let tree = TreeView::new(rows, tenant)?;
-    for path in above {
+    for path in ancestors {
         found.extend(read::<EntryRow>(&tree, &key(path))?.map(|entry| (path, entry)));
     }
     Ok(found)
 }
 
 /// Returns the audience of the grants on one entry. A grant to a key, user or group counts for its tenant.
-fn granted(rows: &dyn Rows, tenant: TenantId, entry: EntryId, now_ms: u64) -> Result<Audience, RowsError> {
+fn grant_audience(
+    rows: &dyn Rows,
+    tenant: TenantId,
+    entry: EntryId,
+    now_ms: u64,
+) -> Result<Audience, RowsError> {
     let object = Object { kind: Kind::Entry, id: Id(*entry.as_bytes()) };
     let mut found = Vec::new();
     rows.walk(&grants::grants_on(tenant, &object), Order::Forward, &mut |key, value| {
@@ -170,13 +176,13 @@ fn granted(rows: &dyn Rows, tenant: TenantId, entry: EntryId, now_ms: u64) -> Re
 
 /// Returns the other trees in which a key, user or group of `holder` has a grant.
 pub fn trees_granting_principals(rows: &dyn Rows, holder: TenantId) -> Result<Vec<TenantId>, RowsError> {
-    let (mut trees, all) = (Vec::new(), grants::of_holder(holder));
+    let (mut trees, all) = (Vec::new(), grants::holder_range(holder));
     rows.walk(&all, Order::Forward, &mut |key, _| {
         let (tree, tuple) =
             grants::parse_subject_index(key).ok_or_else(|| RowsError::truncated_key(Family::GrantIndex))?;
         if tree != holder {
             if principal_in(&tuple.subject).is_none() {
-                return Ok(Walk::Seek(grants::of_subject(holder, tree, &tuple.subject).end));
+                return Ok(Walk::Seek(grants::subject_range(holder, tree, &tuple.subject).end));
             }
             trees.push(tree);
         }

@@ -238,12 +238,12 @@ fn step(
     let mut remaining = batch_size.clamp(1, IMPORT_BATCH_MAX) as usize;
     let (found, more) = next_entries(context.batch, import, remaining)?;
     context.batch.prefetch(prefetch_keys(import, auth.tenant, &found))?;
-    for (below, entry) in found {
-        import.next = Some(below.clone());
+    for (relative_path, entry) in found {
+        import.next = Some(relative_path.clone());
         if remaining == 0 {
             return Ok(());
         }
-        let path = format!("{}{}", import.to, String::from_utf8_lossy(&below));
+        let path = format!("{}{}", import.to, String::from_utf8_lossy(&relative_path));
         let is_complete = match entry.content {
             Content::Directory => import_directory(context, auth, (id, &mut *import), path)?,
             _ => import_file(context, auth, (id, &mut *import, share_type), (path, entry), &mut remaining)?,
@@ -252,7 +252,7 @@ fn step(
             return Ok(());
         }
         remaining = remaining.saturating_sub(1);
-        import.next = Some([below.as_slice(), &[0]].concat());
+        import.next = Some([relative_path.as_slice(), &[0]].concat());
     }
     if !more {
         import.next = None;
@@ -269,8 +269,8 @@ type Entries = Vec<(Vec<u8>, EntryRow)>;
 /// The keys to prefetch: the target path of each entry, and both tenants' references to its content.
 fn prefetch_keys(import: &ImportRow, tenant: TenantId, found: &Entries) -> Vec<Key> {
     let mut out = Vec::new();
-    for (below, entry) in found {
-        let path = [import.to.as_bytes(), below].concat();
+    for (relative_path, entry) in found {
+        let path = [import.to.as_bytes(), relative_path].concat();
         let file = path.strip_suffix(b"/").unwrap_or(&path);
         out.extend([keys::entry(tenant, file), keys::entry(tenant, &[file, b"/"].concat())]);
         if let Content::Chunk(chunk) = entry.content {

@@ -1,9 +1,10 @@
 //! Sharing between tenants by reference (docs/design/sharing.md).
 //!
-//! A tenant shares a file or directory and hands out the share's reference. Another tenant imports with that
-//! reference and gets its own entries on the same copies. No bytes move, and the owner's later changes do not
-//! affect the importer. The owner can still revoke the share: imported entries record their share, and each
-//! read checks whether it is revoked. Revocation writes one row and takes effect with its commit.
+//! A tenant shares a file or directory and hands out the share's *reference*, a secret string. Another tenant
+//! imports with that reference and gets its own entries on the same copies. No bytes move, and the owner's
+//! later changes do not affect the importer. The owner can still revoke the share: imported entries record
+//! their share, and each read checks whether it is revoked. Revocation writes one row and takes effect with
+//! its commit.
 
 use hay_common::audit::Action as AuditAction;
 use hay_common::error::ErrorCode;
@@ -168,6 +169,7 @@ fn audit_share(
     (share, row): (ShareId, &ShareRow),
 ) -> Result<(), RowsError> {
     let names: Vec<_> = row.allowed.iter().map(|allowed| allowed.name.as_str()).collect();
+    // This text is stored in the audit log and must not change.
     let to = if names.is_empty() { "whoever has the reference".to_owned() } else { names.join(", ") };
     let detail = format!("share {share}, for {to}, {} imports", row.imports);
     let subject = (row.path.clone(), Some(row.entry), detail);

@@ -11,7 +11,7 @@ use hay_metadata::tenants::Quota;
 
 use super::{create, delete_tenant, lifecycle, secrets, tenant_not_found};
 use crate::apply::{Context, OpResult};
-use crate::audit::{self, CLOSED_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
+use crate::audit::{self, INACTIVE_MOUNTS_SINCE, attribute_to, in_permissions_stream, new_event};
 use crate::command::TokenHash;
 use crate::limits::AUDIT_PERMISSIONS_KEPT_MAX;
 use crate::principals::{self, is_user_key};
@@ -192,10 +192,10 @@ fn change_event(
             is_manager_action = true;
             let existing_id =
                 context.read::<SharedNamespaceRow>(&namespace_key(&request.name))?.map(|row| row.id);
-            let is_separate = context.version >= CLOSED_MOUNTS_SINCE;
+            let is_separate = context.version >= INACTIVE_MOUNTS_SINCE;
             namespace = match (&request.op, existing_id) {
                 (NamespaceOp::Create(new), _) => Some(new.id),
-                // Removing a closed mount does not affect the namespace that now has the same name.
+                // Removing an inactive mount does not affect the namespace that now has the same name.
                 (NamespaceOp::Leave, Some(id))
                     if is_separate && !context.exists(&member_key(id, auth.tenant))? =>
                 {
@@ -207,6 +207,7 @@ fn change_event(
             let own = if is_separate { &auth.tenant } else { &CLUSTER };
             (namespace.as_ref().unwrap_or(own), namespace_event(request))
         }
+        // The stored detail "as above" means that the directory inherits its parent's policy.
         Change::Encryption(SetEncryption { tenant, path, encryption, .. }) => {
             let detail =
                 encryption.map_or_else(|| "as above".to_owned(), |encryption| encryption.to_string());

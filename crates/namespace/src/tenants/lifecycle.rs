@@ -17,10 +17,10 @@ pub(super) fn suspend(
     tenant: TenantId,
     is_suspended: bool,
 ) -> OpResult<Answer> {
-    let (row, all) = non_admin_tenant(context, caller_token, tenant, "suspended")?;
+    let (row, key_rows) = non_admin_tenant(context, caller_token, tenant, "suspended")?;
     // Repeating the command keeps the original suspension time.
     if row.suspended_ms.is_some() != is_suspended {
-        for (_, key) in &all {
+        for (_, key) in &key_rows {
             change_tokens(context, key, |row| TokenRow { is_suspended, ..row })?;
         }
         let suspended_ms = is_suspended.then_some(context.wall_ms);

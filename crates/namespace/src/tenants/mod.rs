@@ -45,10 +45,16 @@ pub(super) fn require_administrator(auth: &TokenRow) -> OpResult<()> {
 
 /// Validates the name of a tenant, key, user, group or shared namespace.
 pub(super) fn check_name(noun: &str, name: &str) -> OpResult<()> {
-    let odd = name.contains('/') || name.chars().any(char::is_control) || name.trim() != name;
+    let has_invalid_chars = name.contains('/') || name.chars().any(char::is_control) || name.trim() != name;
     // An id is accepted wherever a name is, so a name must not parse as one.
     let is_id = name.parse::<TenantId>().is_ok();
-    if name.is_empty() || name.len() > SEGMENT_BYTES_MAX || odd || is_id || name == "." || name == ".." {
+    if name.is_empty()
+        || name.len() > SEGMENT_BYTES_MAX
+        || has_invalid_chars
+        || is_id
+        || name == "."
+        || name == ".."
+    {
         return refuse(
             ErrorCode::InvalidArgument,
             format!(
@@ -136,14 +142,14 @@ fn non_admin_tenant(
     let tenant_row = existing_tenant(context.batch, tenant)?;
     let mut all = Vec::new();
     // The caller is an administrator, so its tenant has such a token even if no key row names it.
-    let mut administers = authenticate(context.batch, caller_token)?.tenant == tenant;
+    let mut has_admin_key = authenticate(context.batch, caller_token)?.tenant == tenant;
     context.batch.walk(&keys::tenant_keys(tenant), Order::Forward, &mut |key, value| {
         let row = KeyRow::decode(value)?;
-        administers |= row.administrator;
+        has_admin_key |= row.administrator;
         all.push((key.to_vec(), row));
         Ok(Walk::Continue)
     })?;
-    if administers {
+    if has_admin_key {
         return refuse(
             ErrorCode::PreconditionFailed,
             format!("tenant {:?} has an administrator key and cannot be {verb}", tenant_row.name),
@@ -181,9 +187,9 @@ pub(super) fn clear(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
     };
     let tenant = keys::tenant_in(&key).ok_or_else(|| RowsError::truncated_key(Family::DeletedTenant))?;
     let tree = keys::under(keys::entry(tenant, b""));
-    let victims = delete::last_entries(context.batch, &tree, DELETE_BATCH_MAX)?;
-    let mut done = victims.len();
-    delete::remove_all(context, tenant, victims)?;
+    let to_remove = delete::last_entries(context.batch, &tree, DELETE_BATCH_MAX)?;
+    let mut done = to_remove.len();
+    delete::remove_all(context, tenant, to_remove)?;
     if done == 0 {
         done = uploads::clear(context, tenant, DELETE_BATCH_MAX)?;
     }
@@ -221,16 +227,17 @@ pub(super) fn clear(context: &mut Context<'_, '_>) -> Result<Reply, RowsError> {
 }
 
 fn discard_manifests(context: &mut Context<'_, '_>, tenant: TenantId) -> Result<usize, RowsError> {
-    let (mut unpublished, mut seen) = (Vec::new(), 0);
+    let (mut unpublished, mut scanned) = (Vec::new(), 0);
     context.batch.walk(&keys::manifests(tenant), Order::Forward, &mut |key, value| {
-        seen += 1;
+        scanned += 1;
         if let ManifestState::Unpublished { expires_ms, .. } = ManifestRow::decode(value)?.state
             && let Some(id) = keys::manifest_in(key)
         {
             unpublished.push((id, expires_ms));
         }
-        // Draining manifests use up this scan's limit until the drain job has removed them.
-        Ok(if seen < DELETE_BATCH_MAX { Walk::Continue } else { Walk::Stop })
+        // Manifests that are already queued for release count against this scan's limit until the drain job
+        // has removed them.
+        Ok(if scanned < DELETE_BATCH_MAX { Walk::Continue } else { Walk::Stop })
     })?;
     for (id, expires_ms) in &unpublished {
         manifest::discard_unpublished(context, tenant, *id, *expires_ms)?;

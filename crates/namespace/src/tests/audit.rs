@@ -3,7 +3,7 @@
 use hay_common::audit::{CLUSTER, Chain, Fault, Stream};
 
 use super::*;
-use crate::audit::query::{AuditQuery, audit as log_of};
+use crate::audit::query::{AuditQuery, audit as read_audit_log};
 use crate::model::audit_suite::{AdminDriver, check_audit_log, other, verified};
 use crate::schema::keys::Family;
 
@@ -26,18 +26,18 @@ fn rows() -> (MemoryRows, Chain) {
 
 #[test]
 fn tampering_is_detected() {
-    let (whole, chain) = rows();
+    let (intact, chain) = rows();
     let fault = |rows: &MemoryRows| {
         let mut log = verified(rows, 2);
         let found = log.remove(&chain).unwrap().err();
         assert!(log.values().all(Result::is_ok), "the other chains are intact");
         found
     };
-    assert_eq!(fault(&whole), None);
+    assert_eq!(fault(&intact), None);
     let key = |number| keys::audit_record(chain, number);
     for number in 1..=6 {
-        for byte in 0..whole[&key(number)].len() {
-            let mut rows = whole.clone();
+        for byte in 0..intact[&key(number)].len() {
+            let mut rows = intact.clone();
             rows.get_mut(&key(number)).unwrap()[byte] ^= 1;
             // The row's timestamp duplicates the one in the record. It is not verified, so a change to it can
             // go undetected.
@@ -48,17 +48,17 @@ fn tampering_is_detected() {
                 "{number}, {byte}: {found:?}"
             );
         }
-        let mut rows = whole.clone();
+        let mut rows = intact.clone();
         let removed = rows.remove(&key(number)).unwrap();
-        let request = if number == 6 { Fault::CutOff(6) } else { Fault::Removed(number) };
-        assert_eq!(fault(&rows), Some(request));
+        let expected = if number == 6 { Fault::CutOff(6) } else { Fault::Removed(number) };
+        assert_eq!(fault(&rows), Some(expected));
         if number > 1 {
             let before = rows.insert(key(number - 1), removed).unwrap();
             rows.insert(key(number), before);
             assert_eq!(fault(&rows), Some(Fault::Reordered(number - 1)));
         }
     }
-    let mut rows = whole.clone();
+    let mut rows = intact.clone();
     let all = key(0)..key(u64::MAX);
     rows.retain(|key, _| !all.contains(key));
     assert_eq!(fault(&rows), Some(Fault::CutOff(1)));
@@ -67,7 +67,7 @@ fn tampering_is_detected() {
 #[test]
 fn tenants_read_only_their_own_log() {
     let (rows, chain) = rows();
-    let seen = |token: &TokenHash, request: AuditQuery| match log_of(&rows, token, &request) {
+    let read_log = |token: &TokenHash, request: AuditQuery| match read_audit_log(&rows, token, &request) {
         Ok(page) => {
             let part = |part: hay_common::audit::ChainPage| (part.chain.tenant, part.records.len());
             Ok(page.parts.into_iter().map(part).filter(|(_, records)| *records > 0).collect::<Vec<_>>())
@@ -77,23 +77,23 @@ fn tenants_read_only_their_own_log() {
     };
     let query_for = |tenant| AuditQuery { tenant: Some(tenant), ..AuditQuery::default() };
     let all = AuditQuery::default;
-    assert_eq!(seen(&TOKEN, all()), Ok(vec![(CLUSTER, 1), (chain.tenant, 6)]));
-    assert_eq!(seen(&TOKEN, query_for(CLUSTER)), Ok(vec![(CLUSTER, 1)]));
+    assert_eq!(read_log(&TOKEN, all()), Ok(vec![(CLUSTER, 1), (chain.tenant, 6)]));
+    assert_eq!(read_log(&TOKEN, query_for(CLUSTER)), Ok(vec![(CLUSTER, 1)]));
     let mut tenant_rows = rows.clone();
     let reader = TokenRow::new(PrincipalId::from_random(77), chain.tenant, Access::Read);
     tenant_rows.insert(keys::token(&READER), reader.encode());
     let rows = tenant_rows;
-    let seen = |request: AuditQuery| log_of(&rows, &READER, &request);
+    let read_log = |request: AuditQuery| read_audit_log(&rows, &READER, &request);
     for request in [all(), query_for(chain.tenant)] {
-        let parts = seen(request).unwrap().parts;
+        let parts = read_log(request).unwrap().parts;
         assert!(parts.iter().all(|part| part.chain.tenant == chain.tenant) && parts.len() == 1);
     }
     // A cursor into another tenant's chain gives no access either.
     let after = Some((Chain { tenant: CLUSTER, stream: Stream::Admin }, 0));
-    let parts = seen(AuditQuery { after, ..all() }).unwrap().parts;
+    let parts = read_log(AuditQuery { after, ..all() }).unwrap().parts;
     assert!(parts.iter().all(|part| part.chain.tenant == chain.tenant));
     for tenant in [CLUSTER, tenant()] {
-        let refused = seen(query_for(tenant));
+        let refused = read_log(query_for(tenant));
         assert!(matches!(refused, Err(Refusal::Failure(failure)) if failure.code == ErrorCode::NotFound));
     }
 }
@@ -102,7 +102,7 @@ fn tenants_read_only_their_own_log() {
 fn records_filter_by_principal_object_and_time() {
     let (rows, chain) = rows();
     let count = |request: AuditQuery| {
-        let page = log_of(&rows, &TOKEN, &request).unwrap();
+        let page = read_audit_log(&rows, &TOKEN, &request).unwrap();
         page.parts.iter().map(|part| part.records.len()).sum::<usize>()
     };
     let all = || AuditQuery { tenant: Some(chain.tenant), ..AuditQuery::default() };
@@ -119,10 +119,10 @@ fn records_filter_by_principal_object_and_time() {
 #[test]
 fn records_contain_no_token_hashes() {
     let (rows, _) = rows();
-    let holds = |value: &[u8]| value.windows(16).any(|bytes| bytes == &TOKEN.0[..16]);
-    let records = rows.range(keys::all(Family::AuditRecord)).filter(|(_, value)| holds(value));
+    let contains_token = |value: &[u8]| value.windows(16).any(|bytes| bytes == &TOKEN.0[..16]);
+    let records = rows.range(keys::all(Family::AuditRecord)).filter(|(_, value)| contains_token(value));
     assert_eq!(records.count(), 0);
-    assert!(rows.keys().any(|key| holds(key)), "the search can find such bytes");
+    assert!(rows.keys().any(|key| contains_token(key)), "the search can find such bytes");
 }
 
 #[test]
@@ -134,12 +134,12 @@ fn deleted_tenant_leaves_no_chains() {
     let key = Change::CreateKey { tenant, name: "k".into(), principal, token, access: Access::Read };
     admin.change(key).unwrap();
     admin.refuse(Some(token), 1, 100);
-    let forget = Op::ExpireAudit { kept_ms: 0, max: 100 };
+    let expire = Op::ExpireAudit { kept_ms: 0, max: 100 };
     // Chains that are empty at deletion go with the tenant. The chain that records the deletion goes when
     // that record expires.
-    admin.op(forget.clone());
+    admin.op(expire.clone());
     admin.change(Change::DeleteTenant { tenant }).unwrap();
     while admin.op(Op::ClearTenants) != (Reply::Progress { done: 0, more: false }) {}
-    admin.op(forget);
+    admin.op(expire);
     assert_eq!(rows.range(keys::audit_chains(tenant)).count(), 0);
 }

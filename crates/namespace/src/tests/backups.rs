@@ -14,27 +14,27 @@ fn repeated_begin_extends_retention() {
     let begin = |world: &mut World, keep_ms| {
         assert_eq!(world.op(Op::BeginBackup { id, keep_ms }), Reply::Progress { done: 1, more: false });
     };
-    let kept = |world: &mut World| {
+    let retained = |world: &mut World| {
         world.op(Op::Expire);
-        backups(&world.rows).unwrap().first().map(|kept| kept.row)
+        backups(&world.rows).unwrap().first().map(|retained| retained.row)
     };
     begin(&mut world, 2 * HOUR_MS);
-    let first = kept(&mut world).unwrap();
+    let first = retained(&mut world).unwrap();
     world.advance(HOUR_MS);
     // The expiry is never shortened.
     begin(&mut world, HOUR_MS / 2);
-    assert_eq!(kept(&mut world), Some(first));
+    assert_eq!(retained(&mut world), Some(first));
     begin(&mut world, 2 * HOUR_MS);
     let expires_ms = first.expires_ms.map(|ms| ms + HOUR_MS);
-    assert_eq!(kept(&mut world), Some(BackupRow { expires_ms, ..first }));
+    assert_eq!(retained(&mut world), Some(BackupRow { expires_ms, ..first }));
     world.advance(HOUR_MS + 1);
-    assert!(kept(&mut world).is_some(), "the original expiry has passed");
+    assert!(retained(&mut world).is_some(), "the original expiry has passed");
     world.advance(HOUR_MS);
-    assert_eq!(kept(&mut world), None);
+    assert_eq!(retained(&mut world), None);
 
     // The backup from which the metadata was restored stays until it is released.
     let row = BackupRow { expires_ms: None, ..first };
     world.rows.insert(keys::backup(id), row.encode());
     begin(&mut world, HOUR_MS);
-    assert_eq!(kept(&mut world), Some(row));
+    assert_eq!(retained(&mut world), Some(row));
 }

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 use crate::charging::shared::{SharedQuery, contents};
 use crate::model::charging_suite::{
-    DAY_MS, charge, check_charging, clear, paid, run_metering, tick, usage_report,
+    DAY_MS, chargeable_by_tenant, check_charging, clear, run_metering, set_charging_mode, tick, usage_report,
 };
 use crate::model::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
 use crate::model::namespace_suite::{NAMESPACE, create, file, join};
@@ -28,17 +28,17 @@ fn charging_conformance() {
 /// The contents that each tenant's files reference, and each tenant's total bytes.
 fn files(all: &MemoryRows) -> (BTreeSet<(ContentHash, TenantId)>, BTreeMap<TenantId, u64>) {
     let tenant = |key: &[u8]| TenantId::from_slice(&key[1..17]).unwrap();
-    let (mut refer, mut bytes) = (BTreeSet::new(), BTreeMap::new());
+    let (mut references, mut bytes) = (BTreeSet::new(), BTreeMap::new());
     for (key, entry) in rows_of::<EntryRow>(all, Family::Entry) {
         *bytes.entry(tenant(&key)).or_default() += entry.content.size();
         if let Content::Chunk(chunk) = entry.content {
-            refer.insert((chunk.hash, tenant(&key)));
+            references.insert((chunk.hash, tenant(&key)));
         }
     }
     for (key, row) in rows_of::<RefsRow>(all, Family::Refs) {
-        refer.extend(row.chunks.iter().map(|chunk| (chunk.hash, tenant(&key))));
+        references.extend(row.chunks.iter().map(|chunk| (chunk.hash, tenant(&key))));
     }
-    (refer, bytes)
+    (references, bytes)
 }
 
 #[derive(Default)]
@@ -47,7 +47,7 @@ struct ChargeModel {
     since: BTreeMap<(ContentHash, TenantId), u64>,
     bytes: BTreeMap<TenantId, u64>,
     /// Each tenant's chargeable bytes, in modes other than `full`.
-    levels: BTreeMap<TenantId, u64>,
+    chargeable: BTreeMap<TenantId, u64>,
     /// Stored and charged byte-milliseconds, by tenant and day.
     used: BTreeMap<(TenantId, u64), (u128, u128)>,
     log_ms: u64,
@@ -56,16 +56,16 @@ struct ChargeModel {
 impl ChargeModel {
     /// Updates the model from the rows after a command.
     fn inspect(&mut self, driver: &MultiTenant<'_>) {
-        let (refer, bytes) = files(&dump(driver.engine));
-        self.since.retain(|had, _| refer.contains(had));
-        for one in refer {
+        let (references, bytes) = files(&dump(driver.engine));
+        self.since.retain(|holding, _| references.contains(holding));
+        for one in references {
             self.since.entry(one).or_insert(driver.wall_ms);
         }
         self.bytes = bytes;
     }
 
-    fn apportion_charge(&self, by: Charging) -> BTreeMap<TenantId, u64> {
-        let mut paid = BTreeMap::new();
+    fn apportion_charge(&self, mode: Charging) -> BTreeMap<TenantId, u64> {
+        let mut chargeable_by_tenant = BTreeMap::new();
         let hashes: BTreeSet<_> = self.since.keys().map(|(hash, _)| *hash).collect();
         for hash in hashes {
             let holders = self.since.iter().filter(|((of, _), _)| *of == hash);
@@ -73,24 +73,24 @@ impl ChargeModel {
             order.sort_unstable();
             let size = (0..CONTENTS).map(chunk).find(|chunk| chunk.hash == hash).unwrap().size;
             for byte in 0..size as usize {
-                let auth = if by == Charging::Split { byte % order.len() } else { 0 };
-                *paid.entry(order[auth].1).or_default() += 1;
+                let payer = if mode == Charging::Split { byte % order.len() } else { 0 };
+                *chargeable_by_tenant.entry(order[payer].1).or_default() += 1;
             }
         }
-        paid
+        chargeable_by_tenant
     }
 
     /// Advances time without changing any files.
-    fn pass(&mut self, now_ms: u64) {
+    fn advance_time(&mut self, now_ms: u64) {
         for (tenant, bytes) in &self.bytes {
-            let level = self.levels.get(tenant).unwrap_or(bytes);
+            let chargeable_bytes = self.chargeable.get(tenant).unwrap_or(bytes);
             let mut from = self.log_ms;
             while from < now_ms {
                 let day = from - from % DAY_MS;
                 let until = now_ms.min(day + DAY_MS);
                 let (stored, charged) = self.used.entry((*tenant, day)).or_default();
                 *stored += u128::from(*bytes) * u128::from(until - from);
-                *charged += u128::from(*level) * u128::from(until - from);
+                *charged += u128::from(*chargeable_bytes) * u128::from(until - from);
                 from = until;
             }
         }
@@ -157,7 +157,7 @@ fn run_history(seed: u64) {
         if random.random_range(0..4) == 0 {
             for _ in 0..random.random_range(1..40) {
                 tick(&mut driver, random.random_range(1..=60_000));
-                model.pass(driver.wall_ms);
+                model.advance_time(driver.wall_ms);
             }
         }
         if random.random_range(0..6) > 0 {
@@ -166,17 +166,20 @@ fn run_history(seed: u64) {
         }
         if random.random() {
             mode = Charging::ALL[random.random_range(0..3)];
-            charge(&mut driver, mode);
+            set_charging_mode(&mut driver, mode);
         }
         run_metering(&mut driver, random.random_range(1..12));
-        let found = paid(&driver);
+        let found = chargeable_by_tenant(&driver);
         if mode == Charging::Full {
-            assert!(found.values().all(Option::is_none), "seed {seed}: each pays for its own");
-            model.levels.clear();
+            assert!(found.values().all(Option::is_none), "seed {seed}: each tenant pays for its own files");
+            model.chargeable.clear();
             continue;
         }
         let expected = model.apportion_charge(mode);
-        let found: BTreeMap<_, _> = found.into_iter().map(|(tenant, paid)| (tenant, paid.unwrap())).collect();
+        let found: BTreeMap<_, _> = found
+            .into_iter()
+            .map(|(tenant, chargeable_by_tenant)| (tenant, chargeable_by_tenant.unwrap()))
+            .collect();
         let distinct: BTreeSet<_> = model.since.keys().map(|(hash, _)| *hash).collect();
         let distinct = (0..CONTENTS).map(chunk).filter(|chunk| distinct.contains(&chunk.hash));
         assert_eq!(
@@ -184,10 +187,13 @@ fn run_history(seed: u64) {
             distinct.map(|chunk| u64::from(chunk.size)).sum::<u64>(),
             "seed {seed}: together they pay for each content once"
         );
-        let paying: BTreeMap<_, _> =
-            found.iter().filter(|(_, paid)| **paid > 0).map(|(t, p)| (*t, *p)).collect();
+        let paying: BTreeMap<_, _> = found
+            .iter()
+            .filter(|(_, chargeable_by_tenant)| **chargeable_by_tenant > 0)
+            .map(|(t, p)| (*t, *p))
+            .collect();
         assert_eq!(paying, expected, "seed {seed}, {mode}");
-        model.levels = found;
+        model.chargeable = found;
     }
     for n in 1..=TENANTS {
         for (day_ms, day) in usage_report(&driver, n, started_ms).days {
@@ -204,7 +210,7 @@ fn new_tenant_is_charged_from_next_round() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 2);
     driver.put(1, "a", with_copy(1, 100));
-    charge(&mut driver, Charging::Split);
+    set_charging_mode(&mut driver, Charging::Split);
     run_metering(&mut driver, 9);
     // For an existing and a new tenant alike, new contents are charged from the next round on.
     let late = super::tenants::id(77);
@@ -213,10 +219,11 @@ fn new_tenant_is_charged_from_next_round() {
     driver.put(2, "b", with_copy(2, 200));
     driver.act_as(super::tenants::token(77), Action::PutFile(put("c", with_copy(3, 300)))).unwrap();
     let sizes = [1, 2, 3].map(|n| u64::from(chunk(n).size));
-    let now =
-        |driver: &MultiTenant<'_>| [tenant_id(1), tenant_id(2), late].map(|tenant| paid(driver)[&tenant]);
+    let now = |driver: &MultiTenant<'_>| {
+        [tenant_id(1), tenant_id(2), late].map(|tenant| chargeable_by_tenant(driver)[&tenant])
+    };
     assert_eq!(now(&driver), [Some(sizes[0]), Some(0), Some(0)]);
-    charge(&mut driver, Charging::Split);
+    set_charging_mode(&mut driver, Charging::Split);
     run_metering(&mut driver, 9);
     assert_eq!(now(&driver), sizes.map(Some));
 }

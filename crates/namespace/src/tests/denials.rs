@@ -15,7 +15,7 @@ fn group(log: DenialLog, caller: u8, attempt: Attempt) -> DenialGroup {
     DenialGroup { log, token: Some(token(caller)), attempt, outcome: Outcome::Forbidden }
 }
 
-fn named(name: impl Into<String>) -> DenialLog {
+fn named_tenant(name: impl Into<String>) -> DenialLog {
     DenialLog::Caller(Target::Named(name.into()))
 }
 
@@ -27,14 +27,17 @@ fn is_for_caller(denial: &Denial) -> bool {
 fn flooding_caller_hides_no_denials() {
     let mut pending = PendingDenials::default();
     for n in 0..1_000 {
-        pending.add(group(named(format!("guess-{n}")), 1, Attempt::READ), 1, "f");
+        pending.add(group(named_tenant(format!("guess-{n}")), 1, Attempt::READ), 1, "f");
     }
-    let (seen_by_owner, other) =
-        (group(DenialLog::Owner(tenant_id(3)), 1, Attempt::READ), group(named("t3"), 2, Attempt::READ));
+    let (seen_by_owner, other) = (
+        group(DenialLog::Owner(tenant_id(3)), 1, Attempt::READ),
+        group(named_tenant("t3"), 2, Attempt::READ),
+    );
     pending.add(seen_by_owner.clone(), 1, "f");
     pending.add(other.clone(), 1, "f");
-    let taken = pending.take();
-    let count = |group: &DenialGroup| taken.iter().find(|one| one.group == *group).map(|one| one.count);
+    let denials = pending.take();
+    let count =
+        |group: &DenialGroup| denials.iter().find(|denial| denial.group == *group).map(|denial| denial.count);
     assert_eq!((count(&seen_by_owner), count(&other)), (Some(1), Some(1)));
     let rest = group(DenialLog::Caller(Target::Various), 1, Attempt::READ);
     assert_eq!(count(&rest), Some(1_000 - AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX as u64));
@@ -46,9 +49,9 @@ fn owner_log_is_bounded_with_many_callers() {
     for caller in 1..=100 {
         pending.add(group(DenialLog::Owner(tenant_id(3)), caller, Attempt::WRITE), 1, "f");
     }
-    let taken = pending.take();
-    assert_eq!(taken.len(), AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX + 1);
-    assert_eq!(taken.iter().map(|one| one.count).sum::<u64>(), 100);
+    let denials = pending.take();
+    assert_eq!(denials.len(), AUDIT_DENIAL_GROUPS_PER_SOURCE_MAX + 1);
+    assert_eq!(denials.iter().map(|denial| denial.count).sum::<u64>(), 100);
 }
 
 #[test]
@@ -64,15 +67,17 @@ fn random_flood_is_bounded_and_hides_tenant_existence() {
             let tree = rng.random_range(1..=250);
             existing.add(group(DenialLog::Owner(tenant_id(tree)), caller, attempt), 1, &long);
             for pending in [&mut existing, &mut invented] {
-                pending.add(group(named(format!("{tree:03}{long}")), caller, attempt), 1, &long);
+                pending.add(group(named_tenant(format!("{tree:03}{long}")), caller, attempt), 1, &long);
             }
         }
         let (callers, owners): (Vec<_>, Vec<_>) = existing.take().into_iter().partition(is_for_caller);
         assert!(existing.is_empty());
         assert_eq!(callers, invented.take());
-        assert_eq!(callers.iter().map(|one| one.count).sum::<u64>(), 2_000);
+        assert_eq!(callers.iter().map(|denial| denial.count).sum::<u64>(), 2_000);
         assert!(callers.len() <= AUDIT_DENIAL_GROUPS_MAX + ATTEMPTS.len());
         assert!(owners.len() <= AUDIT_DENIAL_OWNER_GROUPS_MAX);
-        assert!(callers.iter().chain(&owners).all(|one| one.path.len() == AUDIT_DENIED_OBJECT_BYTES_MAX));
+        assert!(
+            callers.iter().chain(&owners).all(|denial| denial.path.len() == AUDIT_DENIED_OBJECT_BYTES_MAX)
+        );
     }
 }

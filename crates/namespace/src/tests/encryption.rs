@@ -42,9 +42,9 @@ fn check_reports_missing_secrets() {
     assert_eq!(problems(&rows), []);
 
     let without = |removed: Vec<u8>| {
-        let mut left = rows.clone();
-        assert!(left.remove(&removed).is_some());
-        problems(&left).into_iter().map(|(hash, _)| hash).collect::<BTreeSet<_>>()
+        let mut remaining_rows = rows.clone();
+        assert!(remaining_rows.remove(&removed).is_some());
+        problems(&remaining_rows).into_iter().map(|(hash, _)| hash).collect::<BTreeSet<_>>()
     };
     let [theirs, own, all] = [1, 2, 3].map(|n| chunk(n).hash);
     assert_eq!(without(domain_key(key(1).id)), [theirs, own].into());
@@ -54,9 +54,9 @@ fn check_reports_missing_secrets() {
         [theirs].into(),
         "the importer cannot decrypt it"
     );
-    let imported_rows = collect_keys(&rows, &secret_dependencies(key(1).id), Order::Forward, 9).unwrap();
+    let dependency_rows = collect_keys(&rows, &secret_dependencies(key(1).id), Order::Forward, 9).unwrap();
     assert_eq!(
-        without(imported_rows[0].clone()),
+        without(dependency_rows[0].clone()),
         [theirs].into(),
         "the secret would be destroyed with its tenant"
     );
@@ -77,15 +77,15 @@ fn required_secrets_cover_deduplicated_copies() {
     driver.put(3, "plain", with_copy(3, 300));
     driver.share(1, share_of("gift", 1)).unwrap();
     driver.import(3, 1, "got").unwrap();
-    let taken_by = |n: u8| {
+    let secrets_for = |n: u8| {
         let hashes = [1, 2, 3].map(|n| chunk(n).hash);
         required_secrets(&rows, Caller::from(&token(n)), hashes).unwrap()
     };
     // Cross-tenant deduplication may use other tenants' copies, except those encrypted with a tenant's own
     // secret.
-    assert_eq!(taken_by(1), [key(1), key(2)]);
-    assert_eq!(taken_by(2), [key(2)]);
-    assert_eq!(taken_by(3), [key(1), key(2)], "it has imported the first");
+    assert_eq!(secrets_for(1), [key(1), key(2)]);
+    assert_eq!(secrets_for(2), [key(2)]);
+    assert_eq!(secrets_for(3), [key(1), key(2)], "it has imported the first");
 }
 
 /// An imported content is encrypted with another tenant's secret. If it must be uploaded again, it is not
@@ -99,10 +99,10 @@ fn imported_content_is_never_reuploaded_as_plaintext() {
     driver.try_put(1, "gift", sealed(1, (100, Encryption::Tenant, 1))).unwrap();
     driver.share(1, share_of("gift", 1)).unwrap();
     driver.import(3, 1, "got").unwrap();
-    let queried = |rows: &dyn Rows| {
+    let upload_encryption = |rows: &dyn Rows| {
         let Chunk { hash, size } = chunk(1);
         let (_, seal) = prepare_write(rows, tenant_id(3), Some("again"), Some((&hash, size))).unwrap();
         seal.map(|seal| (seal.encryption, seal.key.id))
     };
-    assert_eq!(queried(&rows), Some((Encryption::Content, key(2).id)));
+    assert_eq!(upload_encryption(&rows), Some((Encryption::Content, key(2).id)));
 }

@@ -12,13 +12,13 @@ impl World {
         let text = |change: &TreeChange| match change {
             TreeChange::Put { path, created: true, file, .. } => format!("new {path} {}", file.size),
             TreeChange::Put { path, file, .. } => format!("put {path} {}", file.size),
-            TreeChange::DirectoryCreated { path, .. } => format!("made {path}"),
+            TreeChange::DirectoryCreated { path, .. } => format!("mkdir {path}"),
             TreeChange::Removed { path, .. } => format!("removed {path}"),
-            TreeChange::Renamed { from, path, .. } => format!("{from} is {path}"),
+            TreeChange::Renamed { from, path, .. } => format!("renamed {from} to {path}"),
             TreeChange::Linked { path, .. } => format!("link {path}"),
             TreeChange::Mounted { path, .. } => format!("mount {path}"),
         };
-        (page.changes.iter().map(|reported| text(&reported.row.change)).collect(), page.next)
+        (page.changes.iter().map(|record| text(&record.row.change)).collect(), page.next)
     }
 
     fn mv(&mut self, from: &str, to: &str, batch_size: u32) -> Result<Answer, ErrorCode> {
@@ -55,15 +55,15 @@ fn changes_appear_once_in_commit_order() {
     world.act(delete("n/x/h", false)).unwrap();
     world.act(delete("n/", true)).unwrap();
     let all = [
-        "made a/",
-        "made a/b/",
+        "mkdir a/",
+        "mkdir a/b/",
         "new a/b/f 101",
         "put a/b/f 102",
-        "made m/",
-        "a/b/f is a/g",
+        "mkdir m/",
+        "renamed a/b/f to a/g",
         "new a/h 0",
-        "made n/",
-        "a/ is n/x/",
+        "mkdir n/",
+        "renamed a/ to n/x/",
         "removed n/x/h",
         "removed n/",
     ];
@@ -72,10 +72,14 @@ fn changes_appear_once_in_commit_order() {
     }
     assert_eq!(world.changes_since(Since::Now, "").0, [""; 0]);
     // A prefix filter also matches renames and removals of ancestor directories.
-    assert_eq!(world.changes_since(Since::Oldest, "m").0, ["made m/"]);
-    let below = ["made a/b/", "new a/b/f 101", "put a/b/f 102", "a/b/f is a/g", "a/ is n/x/"];
+    assert_eq!(world.changes_since(Since::Oldest, "m").0, ["mkdir m/"]);
+    let below =
+        ["mkdir a/b/", "new a/b/f 101", "put a/b/f 102", "renamed a/b/f to a/g", "renamed a/ to n/x/"];
     assert_eq!(world.changes_since(Since::Oldest, "a/b/").0, below);
-    assert_eq!(world.changes_since(Since::Oldest, "n/x/").0, ["a/ is n/x/", "removed n/x/h", "removed n/"]);
+    assert_eq!(
+        world.changes_since(Since::Oldest, "n/x/").0,
+        ["renamed a/ to n/x/", "removed n/x/h", "removed n/"]
+    );
 }
 
 #[test]
@@ -87,8 +91,8 @@ fn partial_delete_records_each_removed_entry() {
         world.send(&command).unwrap();
     }
     for more in [true, false] {
-        let Ok(Answer::Deleted { more: left, .. }) = world.act(delete("d/", true)) else { panic!() };
-        assert_eq!(left, more);
+        let Ok(Answer::Deleted { more: has_more, .. }) = world.act(delete("d/", true)) else { panic!() };
+        assert_eq!(has_more, more);
         follower.catch_up(&world.rows, 77).unwrap();
         follower.check(&world.rows);
     }
@@ -98,32 +102,32 @@ fn partial_delete_records_each_removed_entry() {
 fn expired_cursor_is_refused() {
     const KEPT_MS: u64 = 600_000;
     let mut world = World::new();
-    let forget = |world: &mut World, max| world.op(Op::ExpireChanges { kept_ms: KEPT_MS, max });
+    let expire = |world: &mut World, max| world.op(Op::ExpireChanges { kept_ms: KEPT_MS, max });
     world.put("a", NewContent::Empty).unwrap();
     let (_, early) = world.changes_since(Since::Oldest, "");
     for n in 0..5 {
         world.put(&format!("b{n}"), NewContent::Empty).unwrap();
     }
     let (_, late) = world.changes_since(Since::Oldest, "");
-    assert_eq!(forget(&mut world, 10), Reply::Progress { done: 0, more: false });
+    assert_eq!(expire(&mut world, 10), Reply::Progress { done: 0, more: false });
     world.advance(KEPT_MS / 2);
     world.put("c", NewContent::Empty).unwrap();
     world.advance(KEPT_MS / 2);
     // Expiring a few records at a time loses none of the rest.
-    assert_eq!(forget(&mut world, 1), Reply::Progress { done: 1, more: true });
+    assert_eq!(expire(&mut world, 1), Reply::Progress { done: 1, more: true });
     audit(&world.rows);
     assert_eq!(world.changes_since(Since::Cursor(early), "").0.len(), 6, "all later changes are retained");
-    assert_eq!(forget(&mut world, 2), Reply::Progress { done: 2, more: true });
-    let away = page(&world.rows, &TOKEN, Since::Cursor(early), "", 9);
-    assert_eq!(away, Err(ErrorCode::ChangesGone));
-    assert_eq!(forget(&mut world, 100), Reply::Progress { done: 3, more: false });
+    assert_eq!(expire(&mut world, 2), Reply::Progress { done: 2, more: true });
+    let expired = page(&world.rows, &TOKEN, Since::Cursor(early), "", 9);
+    assert_eq!(expired, Err(ErrorCode::ChangesGone));
+    assert_eq!(expire(&mut world, 100), Reply::Progress { done: 3, more: false });
     audit(&world.rows);
     assert_eq!(world.changes_since(Since::Oldest, "").0, ["new c 0"]);
     assert_eq!(world.changes_since(Since::Cursor(late), "").0, ["new c 0"]);
     // An up-to-date cursor never expires.
     let (_, last) = world.changes_since(Since::Oldest, "");
     world.advance(2 * KEPT_MS);
-    assert_eq!(forget(&mut world, 100), Reply::Progress { done: 1, more: false });
+    assert_eq!(expire(&mut world, 100), Reply::Progress { done: 1, more: false });
     assert_eq!(world.changes_since(Since::Cursor(last), "").0, [""; 0]);
     world.put("d", NewContent::Empty).unwrap();
     assert_eq!(world.changes_since(Since::Cursor(last), "").0, ["new d 0"]);
@@ -161,13 +165,14 @@ fn feed_overhead_per_put() {
     world.put("photos/2026/january/img_0000.jpg", with_copy(1, 100)).unwrap();
     let before = dump(&world.rows);
     world.put(path, with_copy(2, 101)).unwrap();
-    let (mut all, mut reported) = (0, 0);
+    let (mut all, mut feed_bytes) = (0, 0);
     for (key, value) in dump(&world.rows).iter().filter(|(key, value)| before.get(*key) != Some(*value)) {
         let bytes = key.len() + value.len();
         all += bytes;
-        let of_feed = [keys::Family::Feed, keys::Family::Change].iter().any(|family| key[0] == *family as u8);
-        reported += if of_feed { bytes } else { 0 };
+        let is_feed_row =
+            [keys::Family::Feed, keys::Family::Change].iter().any(|family| key[0] == *family as u8);
+        feed_bytes += if is_feed_row { bytes } else { 0 };
     }
-    println!("a put writes {all} bytes of rows, {reported} of them for the change feed");
-    assert!(reported > 0 && reported < all / 3, "{reported} of {all}");
+    println!("a put writes {all} bytes of rows, {feed_bytes} of them for the change feed");
+    assert!(feed_bytes > 0 && feed_bytes < all / 3, "{feed_bytes} of {all}");
 }

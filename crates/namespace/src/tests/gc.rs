@@ -1,4 +1,4 @@
-//! Tests of garbage collection, with references that return at each stage.
+//! Tests of garbage collection, including copies that are referenced again at each stage.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -97,8 +97,8 @@ fn new_reference_revives_copy_only_before_marking() {
     assert_eq!((world.counters().copies, copy_in_use(&world, 1)), (1, (copy(101).id, CopyState::Live)));
 }
 
-/// No other command would ever name such a copy. A final refusal stays final even if its cause goes away.
-/// After other refusals, a retry may succeed as long as the session lives.
+/// No other command would ever reference the copies that a refused command supplied. A final refusal stays
+/// final even if its cause goes away. After other refusals, a retry may succeed as long as the session lives.
 #[test]
 fn copies_of_refused_commands_are_collected() {
     let mut world = World::new();
@@ -143,14 +143,14 @@ fn remove_copies_skips_unmarked_and_moved_copies() {
     world.act(delete("gone", false)).unwrap();
     world.advance(GRACE_MS);
     world.mark();
-    let right = world.marked()[0];
-    let live = MarkedCopy { hash: chunk(1).hash, copy: copy(100).id, ..right };
-    let elsewhere = MarkedCopy { volume: VolumeId(4), ..right };
-    let other = MarkedCopy { cookie: Cookie(1), ..right };
+    let marked_copy = world.marked()[0];
+    let live = MarkedCopy { hash: chunk(1).hash, copy: copy(100).id, ..marked_copy };
+    let elsewhere = MarkedCopy { volume: VolumeId(4), ..marked_copy };
+    let other = MarkedCopy { cookie: Cookie(1), ..marked_copy };
     let live = MarkedCopy { cookie: Cookie(100), ..live };
     assert_eq!(world.remove_copies(vec![live, elsewhere, other]), 0);
     assert_eq!(world.counters().copies, 2);
-    assert_eq!(world.remove_copies(vec![right, right]), 1);
+    assert_eq!(world.remove_copies(vec![marked_copy, marked_copy]), 1);
     assert_eq!(world.counters().copies, 1);
 }
 
@@ -216,24 +216,24 @@ fn scans_skip_consumed_delete_queue() {
     let all: Vec<Key> =
         world.rows.range(keys::all(keys::Family::DeleteQueue)).map(|(key, _)| key.clone()).collect();
     world.advance(GRACE_MS);
-    let begins = |world: &World| {
-        let noted = ScanRecorder(&world.rows, RefCell::default());
-        let due = is_due(&noted, GRACE_MS).unwrap();
-        garbage(&noted).unwrap();
-        let begins = noted.1.into_inner();
-        assert_eq!(begins.len(), 2);
-        (due, begins.into_iter().min().unwrap())
+    let scan_starts = |world: &World| {
+        let recorder = ScanRecorder(&world.rows, RefCell::default());
+        let due = is_due(&recorder, GRACE_MS).unwrap();
+        garbage(&recorder).unwrap();
+        let scan_starts = recorder.1.into_inner();
+        assert_eq!(scan_starts.len(), 2);
+        (due, scan_starts.into_iter().min().unwrap())
     };
     assert_eq!(world.mark(), (2, true));
-    assert_eq!(begins(&world), (true, all[2].clone()));
+    assert_eq!(scan_starts(&world), (true, all[2].clone()));
     assert_eq!([world.mark(), world.mark()], [(2, true), (1, false)]);
-    let (due, begin) = begins(&world);
+    let (due, begin) = scan_starts(&world);
     assert!(!due && begin > all[4]);
     // Without a grace period, copies are marked at the same log time at which others still enter the queue.
-    let now = |world: &mut World| world.op(Op::MarkGarbage { grace_ms: 0, max: 100 });
+    let mark_now = |world: &mut World| world.op(Op::MarkGarbage { grace_ms: 0, max: 100 });
     for n in [10, 20, 30, 40] {
         remove(&mut world, n..n + 3);
-        assert_eq!(now(&mut world), Reply::Progress { done: 3, more: false });
+        assert_eq!(mark_now(&mut world), Reply::Progress { done: 3, more: false });
     }
     assert_eq!(world.counters().delete_queue, 0);
 }

@@ -11,7 +11,7 @@ use crate::limits::IDENTITIES_PER_USER_MAX;
 use crate::model::audit_suite::verified;
 use crate::model::multi_tenant::{MultiTenant, tenant_id};
 use crate::model::principal_suite::{
-    add_identity, create, give_key, identity, identity_token, set_role, user_token,
+    add_identity, create, create_user_key, identity, identity_token, set_role, user_token,
 };
 use crate::principals::PrincipalChange;
 use crate::principals::query::{PrincipalSelector, list_principals};
@@ -24,10 +24,10 @@ fn remove_identity(user: &str, subject: &str) -> Change {
 
 /// The first tenant with its manager `eve`, who has the token `user_token(2)`, and the user `ann`, who has
 /// none.
-fn managed(rows: &mut MemoryRows) -> MultiTenant<'_> {
+fn with_manager(rows: &mut MemoryRows) -> MultiTenant<'_> {
     let mut driver = MultiTenant::open(rows, 2);
     driver.change_principals(TOKEN, create(2, "eve", PrincipalKind::User(Role::Manager))).unwrap();
-    driver.change_principals(TOKEN, give_key(2, "eve", Access::Write)).unwrap();
+    driver.change_principals(TOKEN, create_user_key(2, "eve", Access::Write)).unwrap();
     driver.change_principals(user_token(2), create(1, "ann", PrincipalKind::User(Role::Member))).unwrap();
     driver.change_principals(TOKEN, add_identity("eve", "eve")).unwrap();
     driver
@@ -36,13 +36,13 @@ fn managed(rows: &mut MemoryRows) -> MultiTenant<'_> {
 #[test]
 fn first_identity_of_issuer_requires_administrator() {
     let mut rows = MemoryRows::new();
-    let mut driver = managed(&mut rows);
-    let of_other = Identity { issuer: "https://other.example".to_owned(), subject: "b".to_owned() };
+    let mut driver = with_manager(&mut rows);
+    let other_issuer = Identity { issuer: "https://other.example".to_owned(), subject: "b".to_owned() };
     let claim = |identity| PrincipalChange::AddIdentity { user: "ann".to_owned(), identity };
-    let claim = Change::Principals { tenant: tenant_id(1), change: claim(of_other.clone()) };
+    let claim = Change::Principals { tenant: tenant_id(1), change: claim(other_issuer.clone()) };
     assert_eq!(driver.change_principals(user_token(2), claim.clone()), Err(ErrorCode::Forbidden));
     driver.change_principals(TOKEN, claim.clone()).unwrap();
-    let another = Identity { subject: "c".to_owned(), ..of_other };
+    let another = Identity { subject: "c".to_owned(), ..other_issuer };
     let change = PrincipalChange::AddIdentity { user: "eve".to_owned(), identity: another };
     driver.change_principals(user_token(2), Change::Principals { tenant: tenant_id(1), change }).unwrap();
 }
@@ -50,9 +50,9 @@ fn first_identity_of_issuer_requires_administrator() {
 #[test]
 fn managers_map_each_identity_to_one_user() {
     let mut rows = MemoryRows::new();
-    let mut driver = managed(&mut rows);
+    let mut driver = with_manager(&mut rows);
     driver.change_principals(user_token(2), add_identity("ann", "a-1")).unwrap();
-    let named = |issuer: &str, subject: &str| {
+    let add_raw_identity = |issuer: &str, subject: &str| {
         let identity = Identity { issuer: issuer.to_owned(), subject: subject.to_owned() };
         let change = PrincipalChange::AddIdentity { user: "ann".to_owned(), identity };
         Change::Principals { tenant: tenant_id(1), change }
@@ -64,11 +64,11 @@ fn managers_map_each_identity_to_one_user() {
         (add_identity("nobody", "a-2"), ErrorCode::NotFound),
         (remove_identity("eve", "a-1"), ErrorCode::NotFound),
         (remove_identity("ann", "a-2"), ErrorCode::NotFound),
-        (named("", "a"), ErrorCode::InvalidArgument),
-        (named("i", ""), ErrorCode::InvalidArgument),
-        (named("i", &long), ErrorCode::InvalidArgument),
+        (add_raw_identity("", "a"), ErrorCode::InvalidArgument),
+        (add_raw_identity("i", ""), ErrorCode::InvalidArgument),
+        (add_raw_identity("i", &long), ErrorCode::InvalidArgument),
         // With a NUL byte, it could have the same hash as another identity.
-        (named("https://id.example\0a", "1"), ErrorCode::InvalidArgument),
+        (add_raw_identity("https://id.example\0a", "1"), ErrorCode::InvalidArgument),
     ] {
         let before = dump(driver.engine);
         assert_eq!(driver.change_principals(user_token(2), request.clone()), Err(refused), "{request:?}");
@@ -93,9 +93,9 @@ fn managers_map_each_identity_to_one_user() {
     assert_eq!(driver.visible_size(identity_token("a-1"), 1, ""), Err(ErrorCode::Unauthenticated));
     assert_eq!(driver.visible_size(identity_token("a-2"), 1, ""), Ok(0));
     view(driver.engine, |rows| {
-        let which = PrincipalSelector::User("ann".to_owned());
+        let selector = PrincipalSelector::User("ann".to_owned());
         let (found, next) =
-            code(list_principals(rows, &user_token(2), tenant_id(1), &which, (&[], 0))).unwrap();
+            code(list_principals(rows, &user_token(2), tenant_id(1), &selector, (&[], 0))).unwrap();
         let [(_, row, identities)] = &found[..] else { panic!("expected one user, got {found:?}") };
         assert_eq!((row.name.as_str(), next), ("ann", None));
         assert_eq!(identities.len(), IDENTITIES_PER_USER_MAX - 1);
@@ -104,12 +104,12 @@ fn managers_map_each_identity_to_one_user() {
     driver.change_principals(user_token(2), add_identity("eve", "a-1")).unwrap();
 
     let log = verified(&rows, 0);
-    let reported = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
-    let reported = |action| {
+    let audited = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
+    let audited = |action| {
         let is_expected = |record: &&Record| record.event.action == action && record.event.object == "ann";
-        reported.iter().find(is_expected).unwrap().event.clone()
+        audited.iter().find(is_expected).unwrap().event.clone()
     };
-    let (added, removed) = (reported(AuditAction::AddIdentity), reported(AuditAction::RemoveIdentity));
+    let (added, removed) = (audited(AuditAction::AddIdentity), audited(AuditAction::RemoveIdentity));
     assert_eq!((added.object.as_str(), removed.object.as_str()), ("ann", "ann"));
     assert_eq!((added.detail.as_str(), &removed.detail), ("a-1 of https://id.example", &added.detail));
 }
@@ -117,9 +117,9 @@ fn managers_map_each_identity_to_one_user() {
 #[test]
 fn only_administrators_learn_identity_owner() {
     let mut rows = MemoryRows::new();
-    let mut driver = managed(&mut rows);
+    let mut driver = with_manager(&mut rows);
     driver.change_principals(user_token(2), add_identity("ann", "a-1")).unwrap();
-    for (by, is_reported) in [(TOKEN, true), (user_token(2), false)] {
+    for (by, names_user) in [(TOKEN, true), (user_token(2), false)] {
         let change = add_identity("eve", "a-1");
         let command = ClientCommand {
             token: by,
@@ -128,16 +128,16 @@ fn only_administrators_learn_identity_owner() {
         let Reply::Client(Err(refused)) = driver.op(Op::Client(command)) else {
             panic!("the identity is mapped twice")
         };
-        assert_eq!(refused.message.contains("user ann of tenant \"t1\""), is_reported, "{refused}");
+        assert_eq!(refused.message.contains("user ann of tenant \"t1\""), names_user, "{refused}");
     }
 }
 
 #[test]
 fn identities_follow_tenant_suspension_and_deletion() {
     let mut rows = MemoryRows::new();
-    let mut driver = managed(&mut rows);
+    let mut driver = with_manager(&mut rows);
     driver.change_principals(user_token(2), add_identity("eve", "e")).unwrap();
-    let queried = |driver: &MultiTenant<'_>, subject: &str| {
+    let authenticated_role = |driver: &MultiTenant<'_>, subject: &str| {
         view(driver.engine, |rows| match authenticate(rows, &identity_token(subject)) {
             Ok(auth) => Ok(auth.user),
             Err(Refusal::Failure(failure)) => Err(failure.code),
@@ -148,14 +148,14 @@ fn identities_follow_tenant_suspension_and_deletion() {
     // An identity added during the suspension is disabled too.
     driver.change_principals(TOKEN, add_identity("ann", "a")).unwrap();
     for subject in ["e", "a"] {
-        assert_eq!(queried(&driver, subject), Err(ErrorCode::Forbidden), "{subject}");
+        assert_eq!(authenticated_role(&driver, subject), Err(ErrorCode::Forbidden), "{subject}");
     }
     driver.administer(Change::ResumeTenant { tenant: tenant_id(1) }).unwrap();
     assert_eq!(
-        (queried(&driver, "e"), queried(&driver, "a")),
+        (authenticated_role(&driver, "e"), authenticated_role(&driver, "a")),
         (Ok(Some(Role::Manager)), Ok(Some(Role::Member)))
     );
     driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
-    assert_eq!(queried(&driver, "e"), Err(ErrorCode::Unauthenticated));
+    assert_eq!(authenticated_role(&driver, "e"), Err(ErrorCode::Unauthenticated));
     assert_eq!(dump(driver.engine).range(keys::all(Family::Identity)).count(), 0);
 }

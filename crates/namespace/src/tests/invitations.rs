@@ -5,7 +5,7 @@ use hay_permissions::Relation;
 use super::*;
 use crate::model::link_suite::{grant, link};
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token};
-use crate::model::namespace_suite::{NAMESPACE, admit, change_namespace, create, file, join};
+use crate::model::namespace_suite::{NAMESPACE, add_member, change_namespace, create, file, join};
 use crate::schema::values::LogTimeRow;
 use crate::shared_namespaces::{NamespaceOp, RESERVED_SINCE};
 
@@ -77,7 +77,7 @@ fn invitation_ignores_existing_directory() {
     driver.act(2, file("shared/c/deep/new", 21)).unwrap();
     driver.act(2, rename("shared/c/old", "shared/c/older")).unwrap();
     assert_eq!(driver.act(2, join("c", 2)), Err(ErrorCode::AlreadyExists));
-    assert_eq!(driver.act_as(TOKEN, admit("c", 2, None, 3)), Err(ErrorCode::AlreadyExists));
+    assert_eq!(driver.act_as(TOKEN, add_member("c", 2, None, 3)), Err(ErrorCode::AlreadyExists));
     assert_eq!(
         (driver.resolve_mount(2, "shared/c/older"), driver.resolved_size(2, 2, "shared/c/older")),
         (Ok(None), Ok(120))

@@ -4,7 +4,7 @@ use hay_permissions::Relation;
 
 use super::*;
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token as own};
-use crate::model::principal_suite::{create, give_key, key, permit, secret, user_token};
+use crate::model::principal_suite::{create, create_user_key, key, permit, secret, user_token};
 use crate::permissions::Grantee;
 
 fn tenant_grantee(name: &str) -> Grantee {
@@ -20,10 +20,10 @@ fn suspended_tenant_admits_only_administrators() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 2);
     driver.change_principals(TOKEN, create(1, "ann", PrincipalKind::User(Role::Manager))).unwrap();
-    driver.change_principals(TOKEN, give_key(1, "ann", Access::Write)).unwrap();
-    driver.stores(own(1), "d/f", 1).unwrap();
-    driver.stores(own(1), "d/g", 2).unwrap();
-    driver.stores(own(2), "theirs", 3).unwrap();
+    driver.change_principals(TOKEN, create_user_key(1, "ann", Access::Write)).unwrap();
+    driver.store_file(own(1), "d/f", 1).unwrap();
+    driver.store_file(own(1), "d/g", 2).unwrap();
+    driver.store_file(own(2), "theirs", 3).unwrap();
     driver.act(1, permit("d", tenant_grantee("t2"), Relation::VIEWER)).unwrap();
     driver.act(2, permit("theirs", tenant_grantee("t1"), Relation::VIEWER)).unwrap();
     driver.share(1, share_of("d/", 1)).unwrap();
@@ -43,11 +43,11 @@ fn suspended_tenant_admits_only_administrators() {
             (driver.visible_size(token, 1, "d/f"), driver.visible_size(token, 2, "theirs")),
             (refused, refused)
         );
-        assert_eq!(driver.stores(token, "new", 4), Err(ErrorCode::Forbidden));
+        assert_eq!(driver.store_file(token, "new", 4), Err(ErrorCode::Forbidden));
     }
     // Secrets created during the suspension are refused too, whether new or rotated.
     driver.administer(Change::MakeKey(key(2, None, Access::Read))).unwrap();
-    let name = "card 1".to_owned();
+    let name = "token 1".to_owned();
     let rotate = Change::RotateKey { tenant: tenant_id(1), name, secret: secret(3), overlap_ms: 1_000 };
     driver.administer(rotate).unwrap();
     for n in 1..=3 {
@@ -74,8 +74,8 @@ fn suspended_tenant_admits_only_administrators() {
 fn reused_tenant_name_inherits_nothing() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 3);
-    driver.stores(own(1), "f", 1).unwrap();
-    driver.stores(own(2), "g", 2).unwrap();
+    driver.store_file(own(1), "f", 1).unwrap();
+    driver.store_file(own(2), "g", 2).unwrap();
     driver.act(2, permit("g", tenant_grantee("t1"), Relation::VIEWER)).unwrap();
     let for_first = crate::shares::CreateShare { allowed: vec!["t1".to_owned()], ..share_of("g", 1) };
     driver.share(2, for_first).unwrap();

@@ -11,7 +11,7 @@ use crate::links::resolve_write_target;
 use crate::model::follower::Follower;
 use crate::model::link_suite::{check_links, grant, link, revoke};
 use crate::model::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
-use crate::model::principal_suite::{create, give_key, permit, principal_id, user, user_token};
+use crate::model::principal_suite::{create, create_user_key, permit, principal_id, user, user_token};
 use crate::permissions::{Grantee, PermissionChange, SetPermission};
 use crate::shares::{Sharing, SharingChange};
 
@@ -72,18 +72,21 @@ fn resolve_follows_link_and_reports_target() {
         assert_eq!(driver.resolved_size(2, 2, path), expected, "{path}");
     }
     let found = query::resolve(&rows, &token(2), "own/dir/sub/g", ChunkRange::default()).unwrap().0;
-    let place = found.link.unwrap();
+    let write_target = found.link.unwrap();
     assert_eq!((found.path.as_str(), found.kind), ("own/dir/sub/g", EntryKind::File));
     assert_eq!(
-        (place.tenant, place.tenant_name.as_str(), place.path.as_str()),
+        (write_target.tenant, write_target.tenant_name.as_str(), write_target.path.as_str()),
         (tenant_id(1), "t1", "dir/sub/g")
     );
     let caller = Caller { token: token(2), tree: None };
-    let place = |path| code(resolve_write_target(&rows, caller, path)).map(|(_, path)| path);
-    assert_eq!(place("own/f"), Ok("dir/f".to_owned()));
-    assert_eq!((place("own/dir"), place("own/dir/")), (Ok("dir".to_owned()), Ok("dir/".to_owned())));
-    assert_eq!(place("own/dir/new/one"), Ok("dir/new/one".to_owned()), "the target need not exist");
-    assert_eq!(place("own/x"), Err(ErrorCode::NotFound));
+    let write_target = |path| code(resolve_write_target(&rows, caller, path)).map(|(_, path)| path);
+    assert_eq!(write_target("own/f"), Ok("dir/f".to_owned()));
+    assert_eq!(
+        (write_target("own/dir"), write_target("own/dir/")),
+        (Ok("dir".to_owned()), Ok("dir/".to_owned()))
+    );
+    assert_eq!(write_target("own/dir/new/one"), Ok("dir/new/one".to_owned()), "the target need not exist");
+    assert_eq!(write_target("own/x"), Err(ErrorCode::NotFound));
 }
 
 #[test]
@@ -122,10 +125,10 @@ fn link_grants_no_access() {
     for path in ["own/f", "own/dir/f", "own/dir/nothing", "own/f/below"] {
         assert_eq!(driver.resolved_size(3, 2, path), Err(ErrorCode::NotFound), "{path}");
     }
-    let shown = driver.list_with_targets(3, 2, "own/").unwrap();
-    assert!(shown.contains(&("own/f".to_owned(), None)), "{shown:?}");
-    let shown = driver.list_with_targets(2, 2, "own/").unwrap();
-    assert!(shown.contains(&("own/f".to_owned(), Some("t1:dir/f".to_owned()))), "{shown:?}");
+    let listing = driver.list_with_targets(3, 2, "own/").unwrap();
+    assert!(listing.contains(&("own/f".to_owned(), None)), "{listing:?}");
+    let listing = driver.list_with_targets(2, 2, "own/").unwrap();
+    assert!(listing.contains(&("own/f".to_owned(), Some("t1:dir/f".to_owned()))), "{listing:?}");
     // Any caller with access to the target can read through the link, including the target's owner.
     driver.act(1, grant("dir/f", 3, VIEWER)).unwrap();
     assert_eq!(
@@ -144,38 +147,43 @@ fn link_grants_no_access() {
 fn only_link_owner_learns_why_it_is_broken() {
     let mut rows = MemoryRows::new();
     let mut driver = linked(&mut rows);
-    let reported = |driver: &MultiTenant<'_>| {
+    let link_results = |driver: &MultiTenant<'_>| {
         [driver.resolved_size(2, 2, "own/f"), driver.resolved_size(2, 2, "own/dir/sub/g")]
     };
     let (revoked, dangling) = (Err(ErrorCode::LinkRevoked), Err(ErrorCode::LinkDangling));
     driver.act(2, grant("own", 1, Relation::EDITOR)).unwrap();
-    let visiting = Caller { token: token(1), tree: Some(tenant_id(2)) };
-    let place = view(driver.engine, |rows| code(resolve_write_target(rows, visiting, "own/dir/new")));
-    assert_eq!(place, Err(ErrorCode::NotFound), "a link in another tenant's tree cannot redirect writes");
+    let foreign_caller = Caller { token: token(1), tree: Some(tenant_id(2)) };
+    let write_target =
+        view(driver.engine, |rows| code(resolve_write_target(rows, foreign_caller, "own/dir/new")));
+    assert_eq!(
+        write_target,
+        Err(ErrorCode::NotFound),
+        "a link in another tenant's tree cannot redirect writes"
+    );
     driver.act(1, revoke("dir", 2)).unwrap();
-    assert_eq!(reported(&driver), [revoked, revoked]);
+    assert_eq!(link_results(&driver), [revoked, revoked]);
     let caller = Caller { token: token(2), tree: None };
-    let place = view(driver.engine, |rows| code(resolve_write_target(rows, caller, "own/f")));
-    assert_eq!(place, Err(ErrorCode::LinkRevoked));
+    let write_target = view(driver.engine, |rows| code(resolve_write_target(rows, caller, "own/f")));
+    assert_eq!(write_target, Err(ErrorCode::LinkRevoked));
     // A replacement of the link's original file is not revealed.
     driver.act(1, delete("dir/f", false)).unwrap();
-    assert_eq!(reported(&driver), [dangling, revoked]);
+    assert_eq!(link_results(&driver), [dangling, revoked]);
     driver.act(1, new_file("dir/f", 7)).unwrap();
-    assert_eq!(reported(&driver), [dangling, revoked]);
+    assert_eq!(link_results(&driver), [dangling, revoked]);
     // A link points to a path, so a caller with access sees whatever is there now.
     driver.act(1, grant("dir", 2, VIEWER)).unwrap();
-    assert_eq!(reported(&driver), [Ok(107), Ok(102)]);
+    assert_eq!(link_results(&driver), [Ok(107), Ok(102)]);
     driver.act(1, rename("dir/", "moved/", 1)).unwrap();
-    assert_eq!(reported(&driver), [dangling, dangling]);
+    assert_eq!(link_results(&driver), [dangling, dangling]);
     for _ in 0..5 {
         driver.op(Op::MoveEntries { tenant: tenant_id(1), entries: 1 });
     }
     driver.act(1, rename("moved/", "dir/", 100)).unwrap();
-    assert_eq!(reported(&driver), [Ok(107), Ok(102)]);
+    assert_eq!(link_results(&driver), [Ok(107), Ok(102)]);
     driver.administer(Change::DeleteTenant { tenant: tenant_id(1) }).unwrap();
-    assert_eq!(reported(&driver), [dangling, dangling]);
+    assert_eq!(link_results(&driver), [dangling, dangling]);
     driver.sweep();
-    assert_eq!(reported(&driver), [dangling, dangling]);
+    assert_eq!(link_results(&driver), [dangling, dangling]);
 }
 
 #[test]
@@ -183,7 +191,7 @@ fn link_by_ordinary_user_is_read_only() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 2);
     driver.change_principals(TOKEN, create(1, "ann", PrincipalKind::User(Role::Member))).unwrap();
-    driver.change_principals(TOKEN, give_key(1, "ann", Access::Write)).unwrap();
+    driver.change_principals(TOKEN, create_user_key(1, "ann", Access::Write)).unwrap();
     driver.put(1, "in/x", NewContent::Empty);
     driver.act(1, permit("in", Grantee::Named(user("ann")), EDITOR)).unwrap();
     driver.put(2, "trap/x", NewContent::Empty);
@@ -191,7 +199,7 @@ fn link_by_ordinary_user_is_read_only() {
     let ann = Grantee::Key { tenant: tenant_id(1).to_string(), principal: principal_id(1) };
     driver.act(2, permit("trap", ann, EDITOR)).unwrap();
     driver.act_as(user_token(1), link(2, "trap", "in/reports", 8)).unwrap();
-    let place = |driver: &MultiTenant<'_>, path: &str| {
+    let write_target = |driver: &MultiTenant<'_>, path: &str| {
         let caller = Caller { token: token(1), tree: None };
         view(driver.engine, |rows| code(resolve_write_target(rows, caller, path))).map(|(_, path)| path)
     };
@@ -201,13 +209,13 @@ fn link_by_ordinary_user_is_read_only() {
         "callers with access can read through the link"
     );
     for path in ["in/reports/new", "in/reports/x", "in/reports"] {
-        assert_eq!(place(&driver, path), Err(ErrorCode::IsLink), "{path}");
+        assert_eq!(write_target(&driver, path), Err(ErrorCode::IsLink), "{path}");
     }
     // Renaming the link changes nothing. A link that the tenant itself creates is writable.
     driver.act(1, rename("in/reports", "in/other", 1)).unwrap();
-    assert_eq!(place(&driver, "in/other/new"), Err(ErrorCode::IsLink));
+    assert_eq!(write_target(&driver, "in/other/new"), Err(ErrorCode::IsLink));
     driver.act(1, link(2, "trap", "in/reports", 9)).unwrap();
-    assert_eq!(place(&driver, "in/reports/new"), Ok("trap/new".to_owned()));
+    assert_eq!(write_target(&driver, "in/reports/new"), Ok("trap/new".to_owned()));
 }
 
 /// An administrator may write anywhere, so other tenants could otherwise redirect its writes by planting
@@ -222,17 +230,17 @@ fn administrator_write_through_link_needs_tenant_access() {
     driver.act_as(TOKEN, grant("inbox", 1, EDITOR)).unwrap();
     let inbox = Caller { token: token(1), tree: Some(tenant()) };
     driver.in_tree(inbox, link(2, "pub", "inbox/out", 4)).unwrap();
-    let place = |driver: &MultiTenant<'_>| {
+    let write_target = |driver: &MultiTenant<'_>| {
         view(driver.engine, |rows| code(resolve_write_target(rows, Caller::from(&TOKEN), "inbox/out/x")))
             .map(|(_, path)| path)
     };
-    assert_eq!(place(&driver), Err(ErrorCode::IsLink));
+    assert_eq!(write_target(&driver), Err(ErrorCode::IsLink));
     let read =
         view(driver.engine, |rows| code(query::resolve(rows, &TOKEN, "inbox/out/x", ChunkRange::default())));
     assert_eq!(read.map(|(entry, _)| entry.size), Ok(101), "reads through the link still work");
     let own_tenant = Grantee::Tenant { name: tenant().to_string() };
     driver.act(2, permit("pub", own_tenant, EDITOR)).unwrap();
-    assert_eq!(place(&driver), Ok("pub/x".to_owned()));
+    assert_eq!(write_target(&driver), Ok("pub/x".to_owned()));
 }
 
 #[test]
@@ -270,25 +278,25 @@ fn link_creation_requires_access_on_both_sides() {
     for path in ["own/dir/back", "own/dir/back/there", "own/dir/back/dir/back"] {
         assert_eq!(driver.resolved_size(2, 2, path), Err(ErrorCode::IsLink), "{path}");
     }
-    let shown = driver.list_with_targets(2, 2, "own/dir/").unwrap();
+    let listing = driver.list_with_targets(2, 2, "own/dir/").unwrap();
     assert_eq!(
-        shown.iter().find(|(path, _)| path == "own/dir/back"),
+        listing.iter().find(|(path, _)| path == "own/dir/back"),
         Some(&("own/dir/back".to_owned(), None))
     );
 
     // The requested relation is granted only if the caller may grant it.
-    let editing = |from, source: &str, target: &str, n| {
+    let editor_link = |from, source: &str, target: &str, n| {
         let Action::Sharing(Sharing { change: SharingChange::Link(mut link), .. }) =
             link(from, source, target, n)
         else {
-            panic!("a link")
+            panic!("expected a link")
         };
         link.relation = EDITOR;
         Action::Sharing(Sharing { change: SharingChange::Link(link), idempotency: None })
     };
-    assert_eq!(driver.act(2, editing(1, "dir/f", "edited", 5)), Err(ErrorCode::Forbidden));
+    assert_eq!(driver.act(2, editor_link(1, "dir/f", "edited", 5)), Err(ErrorCode::Forbidden));
     assert_eq!(driver.act_in(2, 1, new_file("dir/f", 21)), Err(ErrorCode::Forbidden));
-    driver.act_in(1, 2, editing(1, "dir/f", "own/edited", 6)).unwrap();
+    driver.act_in(1, 2, editor_link(1, "dir/f", "own/edited", 6)).unwrap();
     driver.act_in(2, 1, new_file("dir/f", 22)).unwrap();
     assert_eq!(driver.act_in(2, 1, new_file("dir/sub/g", 23)), Err(ErrorCode::Forbidden));
     // A grant with an expiry does not prevent the link's permanent grant.
@@ -344,7 +352,7 @@ fn commands_do_not_follow_links() {
         (driver.resolved_size(2, 2, "mine/named"), driver.resolved_size(2, 2, "mine/dir/f")),
         (Ok(101), Ok(101))
     );
-    let Action::Rename(over) = rename("mine/x", "mine/named", 10) else { panic!("a rename") };
+    let Action::Rename(over) = rename("mine/x", "mine/named", 10) else { panic!("expected a rename") };
     driver.act(2, Action::Rename(Rename { replace: true, ..over })).unwrap();
     assert_eq!(driver.resolved_size(2, 2, "mine/named"), Ok(0));
     driver.act(2, delete("mine/", true)).unwrap();
@@ -385,7 +393,7 @@ struct Reference {
 }
 
 impl Reference {
-    fn is_open(&self, n: u8, (from, path): (u8, &str)) -> bool {
+    fn can_read(&self, n: u8, (from, path): (u8, &str)) -> bool {
         let existing = self.entries.get(&(from, path.to_owned()));
         n == from
             || (path.starts_with("d/") && self.directories.contains(&(from, n)))
@@ -399,7 +407,7 @@ impl Reference {
             Some((_, Expected::Link { from, path, id })) => {
                 let existing = self.entries.get(&(*from, path.clone()));
                 match existing {
-                    _ if !self.is_open(n, (*from, path)) => match existing {
+                    _ if !self.can_read(n, (*from, path)) => match existing {
                         Some((now, _)) if now == id => Err(ErrorCode::LinkRevoked),
                         _ => Err(ErrorCode::LinkDangling),
                     },
@@ -423,7 +431,7 @@ fn random_links_match_model() {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut rows = MemoryRows::new();
         let mut driver = MultiTenant::open(&mut rows, 3);
-        let mut known = Reference::default();
+        let mut model = Reference::default();
         for n in 1..=3 {
             driver.put(n, "d/stays", NewContent::Empty);
         }
@@ -436,58 +444,59 @@ fn random_links_match_model() {
             match rng.random_range(0..12) {
                 0..=2 => {
                     let put = driver.act(n, new_file(path, step)).map(drop);
-                    let is_link = matches!(known.entries.get(&at), Some((_, Expected::Link { .. })));
+                    let is_link = matches!(model.entries.get(&at), Some((_, Expected::Link { .. })));
                     assert_eq!(put, if is_link { Err(ErrorCode::IsLink) } else { Ok(()) });
                     if !is_link {
                         // A replaced file keeps its id.
-                        let id = known.entries.get(&at).map_or(step, |(id, _)| *id);
-                        known.entries.insert(at, (id, Expected::File(100 + step)));
+                        let id = model.entries.get(&at).map_or(step, |(id, _)| *id);
+                        model.entries.insert(at, (id, Expected::File(100 + step)));
                     }
                 }
                 3 => assert_eq!(
                     driver.act(n, delete(path, false)).is_ok(),
-                    known.entries.remove(&at).is_some()
+                    model.entries.remove(&at).is_some()
                 ),
                 4 => {
-                    let named = (n, to.to_owned());
-                    let may = known.entries.contains_key(&at) && !known.entries.contains_key(&named);
-                    assert_eq!(driver.act(n, rename(path, to, 10)).is_ok(), may);
-                    if may {
-                        let entry = known.entries.remove(&at).unwrap();
-                        known.entries.insert(named, entry);
+                    let destination = (n, to.to_owned());
+                    let should_succeed =
+                        model.entries.contains_key(&at) && !model.entries.contains_key(&destination);
+                    assert_eq!(driver.act(n, rename(path, to, 10)).is_ok(), should_succeed);
+                    if should_succeed {
+                        let entry = model.entries.remove(&at).unwrap();
+                        model.entries.insert(destination, entry);
                     }
                 }
                 5 if n != other => {
-                    let is_file = matches!(known.entries.get(&at), Some((_, Expected::File(_))));
+                    let is_file = matches!(model.entries.get(&at), Some((_, Expected::File(_))));
                     assert_eq!(driver.act(n, grant(path, other, VIEWER)).is_ok(), is_file);
-                    known
+                    model
                         .files
-                        .extend(known.entries.get(&at).filter(|_| is_file).map(|(id, _)| (*id, other)));
+                        .extend(model.entries.get(&at).filter(|_| is_file).map(|(id, _)| (*id, other)));
                 }
                 6 if n != other => {
-                    let id = known.entries.get(&at).map(|(id, _)| *id);
-                    let before = known.files.len();
-                    known.files.retain(|(file, to)| Some(*file) != id || *to != other);
-                    assert_eq!(driver.act(n, revoke(path, other)).is_ok(), known.files.len() < before);
+                    let id = model.entries.get(&at).map(|(id, _)| *id);
+                    let before = model.files.len();
+                    model.files.retain(|(file, to)| Some(*file) != id || *to != other);
+                    assert_eq!(driver.act(n, revoke(path, other)).is_ok(), model.files.len() < before);
                 }
                 7 if n != other => {
                     driver.act(n, grant("d", other, VIEWER)).unwrap();
-                    known.directories.push((n, other));
+                    model.directories.push((n, other));
                 }
                 8 if n != other => {
-                    let before = known.directories.len();
-                    known.directories.retain(|one| *one != (n, other));
-                    assert_eq!(driver.act(n, revoke("d", other)).is_ok(), known.directories.len() < before);
+                    let before = model.directories.len();
+                    model.directories.retain(|one| *one != (n, other));
+                    assert_eq!(driver.act(n, revoke("d", other)).is_ok(), model.directories.len() < before);
                 }
                 _ if n != other => {
-                    let made = driver.act(n, link(other, to, path, step)).is_ok();
-                    let source = known.entries.get(&existing).filter(|_| known.is_open(n, (other, to)));
-                    let may =
-                        matches!(source, Some((_, Expected::File(_)))) && !known.entries.contains_key(&at);
-                    assert_eq!(made, may, "{n} {path} to {existing:?}");
-                    if may {
+                    let is_created = driver.act(n, link(other, to, path, step)).is_ok();
+                    let source = model.entries.get(&existing).filter(|_| model.can_read(n, (other, to)));
+                    let should_succeed =
+                        matches!(source, Some((_, Expected::File(_)))) && !model.entries.contains_key(&at);
+                    assert_eq!(is_created, should_succeed, "{n} {path} to {existing:?}");
+                    if should_succeed {
                         let id = source.unwrap().0;
-                        known
+                        model
                             .entries
                             .insert(at, (step, Expected::Link { from: other, path: to.to_owned(), id }));
                     }
@@ -498,7 +507,7 @@ fn random_links_match_model() {
                 }
             }
             for (n, path) in (1..=3).flat_map(|n| PATHS.map(|path| (n, path))) {
-                let expected = known.read(n, path);
+                let expected = model.read(n, path);
                 assert_eq!(driver.resolved_size(n, n, path), expected, "step {step}: {n} {path}");
                 *read.entry(expected.map(drop).map_err(|code| code.as_str())).or_insert(0) += 1;
             }

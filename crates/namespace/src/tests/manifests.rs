@@ -39,7 +39,11 @@ fn manifest_accepts_only_consistent_batches() {
         assert_eq!(world.act(action.clone()), expected, "{action:?}");
     }
     world.put("f", manifest(1, 3, 306)).unwrap();
-    assert_eq!(world.act(add(1, 3, 306, &[4])), Err(ErrorCode::InvalidArgument), "published");
+    assert_eq!(
+        world.act(add(1, 3, 306, &[4])),
+        Err(ErrorCode::InvalidArgument),
+        "a published manifest cannot be extended"
+    );
     let abandon = Action::AbandonManifest { manifest: ManifestId::from_random(1) };
     assert_eq!(world.act(abandon), Err(ErrorCode::InvalidArgument));
     assert_eq!(world.counters().references, 3);
@@ -102,16 +106,16 @@ fn draining_is_batched() {
     world.put("small", without_copy(1)).unwrap();
     world.act(delete("big", false)).unwrap();
     assert_eq!(world.counters().references, u64::from(count) + 1);
-    let mut pieces = Vec::new();
+    let mut batch_sizes = Vec::new();
     loop {
         let Reply::Progress { done, more } = world.op(Op::Drain) else { panic!() };
         audit(&world.rows);
-        pieces.push(done);
+        batch_sizes.push(done);
         if !more {
             break;
         }
     }
-    assert_eq!(pieces, [1024, 1024, 64]);
+    assert_eq!(batch_sizes, [1024, 1024, 64]);
     let counters = world.counters();
     assert_eq!((counters.references, counters.manifests_draining, counters.delete_queue), (1, 0, 0));
 }

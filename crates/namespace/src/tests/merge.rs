@@ -24,20 +24,20 @@ fn other(n: u8) -> TenantId {
 fn world() -> World {
     let mut world = World::new();
     for n in 0..3 {
-        let made = world.op(Op::Bootstrap(Bootstrap {
+        let reply = world.op(Op::Bootstrap(Bootstrap {
             tenant_name: format!("t{n}"),
             tenant: other(n),
             root: EntryId::from_random(2_000 + u128::from(n)),
             principal: PrincipalId::from_random(3_000 + u128::from(n)),
             token: token(n),
         }));
-        assert!(matches!(made, Reply::Bootstrapped(Ok(_))));
+        assert!(matches!(reply, Reply::Bootstrapped(Ok(_))));
     }
     world
 }
 
 impl World {
-    fn as_other(&mut self, n: u8, action: Action) -> Result<Answer, ErrorCode> {
+    fn act_as_tenant(&mut self, n: u8, action: Action) -> Result<Answer, ErrorCode> {
         let command = ClientCommand { token: token(n), ..self.command(action) };
         self.send(&command)
     }
@@ -73,7 +73,7 @@ impl World {
 fn staged_copy_is_merged_after_packing() {
     let mut world = world();
     for n in 0..2 {
-        world.as_other(n, Action::PutStaged(staged("a", 7, 100 + u128::from(n)))).unwrap();
+        world.act_as_tenant(n, Action::PutStaged(staged("a", 7, 100 + u128::from(n)))).unwrap();
     }
     assert_eq!(world.duplicates(), []);
     assert_eq!(world.merge(7, 100, 101, 10), (0, false));
@@ -87,11 +87,13 @@ fn staged_copy_is_merged_after_packing() {
 fn merge_moves_references_and_frees_loser() {
     let mut world = world();
     for n in 0..3 {
-        world.as_other(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
-        world.as_other(n, Action::PutFile(put("b", with_copy(u64::from(n), 200 + u128::from(n))))).unwrap();
+        world.act_as_tenant(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
+        world
+            .act_as_tenant(n, Action::PutFile(put("b", with_copy(u64::from(n), 200 + u128::from(n)))))
+            .unwrap();
     }
     // An unreferenced copy is not a duplicate, since it will be collected anyway.
-    world.as_other(0, Action::PutFile(put("c", with_copy(0, 300)))).unwrap();
+    world.act_as_tenant(0, Action::PutFile(put("c", with_copy(0, 300)))).unwrap();
     let found = world.duplicates();
     assert_eq!(found.iter().map(|found| found.chunk).collect::<Vec<_>>(), [chunk(7)]);
     assert_eq!(found[0].copies.len(), 3);
@@ -103,7 +105,7 @@ fn merge_moves_references_and_frees_loser() {
     assert_eq!(world.counters().delete_queue, 3);
     // Each tenant still has its own file, and the copy is queued with the last of them.
     for n in 0..3 {
-        world.as_other(n, delete("a", false)).unwrap();
+        world.act_as_tenant(n, delete("a", false)).unwrap();
         assert_eq!(world.counters().delete_queue, 3 + u64::from(n == 2));
     }
 }
@@ -112,10 +114,10 @@ fn merge_moves_references_and_frees_loser() {
 fn merge_rejects_unusable_winner() {
     let mut world = world();
     for n in 0..2 {
-        world.as_other(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
+        world.act_as_tenant(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
     }
     let report = Action::ReportDamaged { hash: chunk(7).hash, copy: copy(100).id };
-    world.as_other(0, report).unwrap();
+    world.act_as_tenant(0, report).unwrap();
     assert_eq!(world.merge(7, 100, 101, 9), (0, false), "a damaged copy cannot win");
     assert_eq!(world.merge(7, 101, 101, 9), (0, false), "a copy cannot replace itself");
     assert_eq!(world.merge(7, 999, 101, 9), (0, false), "a missing copy cannot win");
@@ -123,11 +125,11 @@ fn merge_rejects_unusable_winner() {
     assert_eq!(world.merge(7, 101, 100, 9), (1, false));
     assert_eq!(world.used_by(0, 7), copy(101).id);
     // An unreferenced copy is about to be collected, so it cannot win.
-    world.as_other(2, Action::PutFile(put("a", with_copy(7, 102)))).unwrap();
-    world.as_other(2, delete("a", false)).unwrap();
+    world.act_as_tenant(2, Action::PutFile(put("a", with_copy(7, 102)))).unwrap();
+    world.act_as_tenant(2, delete("a", false)).unwrap();
     assert_eq!(world.merge(7, 102, 101, 9), (0, false));
     world.op(Op::MarkGarbage { grace_ms: 0, max: 10 });
-    assert_eq!(world.merge(7, 102, 101, 9), (0, false), "condemned");
+    assert_eq!(world.merge(7, 102, 101, 9), (0, false), "a copy marked for deletion cannot win");
     assert_eq!(world.merge(7, 101, 102, 9), (0, false));
 }
 
@@ -135,7 +137,7 @@ fn merge_rejects_unusable_winner() {
 fn merge_tolerates_inconsistent_rows() {
     let mut world = world();
     for n in 0..2 {
-        world.as_other(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
+        world.act_as_tenant(n, Action::PutFile(put("a", with_copy(7, 100 + u128::from(n))))).unwrap();
     }
     world.rows.insert(keys::holder(copy(101).id, other(2)), Mark.encode());
     let merge = Merge { hash: chunk(7).hash, winner: copy(100).id, loser: copy(101).id, max: 9 };
@@ -146,10 +148,10 @@ fn merge_tolerates_inconsistent_rows() {
 #[test]
 fn merge_is_batched() {
     let mut world = world();
-    world.as_other(0, Action::PutFile(put("a", with_copy(7, 100)))).unwrap();
+    world.act_as_tenant(0, Action::PutFile(put("a", with_copy(7, 100)))).unwrap();
     for n in 1..3 {
         // Both use the same copy, as after an earlier merge.
-        world.as_other(n, Action::PutFile(put("a", with_copy(7, 101)))).unwrap();
+        world.act_as_tenant(n, Action::PutFile(put("a", with_copy(7, 101)))).unwrap();
     }
     assert_eq!(world.merge(7, 100, 101, 1), (1, true));
     assert_eq!(world.counters().delete_queue, 0, "another tenant still references it");
@@ -160,7 +162,7 @@ fn merge_is_batched() {
 #[test]
 fn cross_tenant_dedup_needs_no_own_copy() {
     let mut world = world();
-    world.as_other(0, Action::PutFile(put("a", with_copy(7, 100)))).unwrap();
+    world.act_as_tenant(0, Action::PutFile(put("a", with_copy(7, 100)))).unwrap();
     let across = |world: &mut World, n: u8, path: &str, content| {
         let command = ClientCommand { token: token(n), ..world.command(Action::PutFile(put(path, content))) };
         let reply = world.op(Op::AcrossTenants(Box::new(Op::Client(command))));
@@ -170,8 +172,12 @@ fn cross_tenant_dedup_needs_no_own_copy() {
             other => panic!("{other:?}"),
         }
     };
-    let bare = world.as_other(1, Action::PutFile(put("a", without_copy(7))));
-    assert_eq!(bare, Err(ErrorCode::CopyGone), "refused unless cross-tenant deduplication is enabled");
+    let without_dedup = world.act_as_tenant(1, Action::PutFile(put("a", without_copy(7))));
+    assert_eq!(
+        without_dedup,
+        Err(ErrorCode::CopyGone),
+        "refused unless cross-tenant deduplication is enabled"
+    );
     assert_eq!(across(&mut world, 1, "a", without_copy(7)), Ok(()));
     assert_eq!((world.used_by(1, 7), world.counters().copies), (copy(100).id, 1));
     let other = ChunkRef { chunk: Chunk { size: 5, ..chunk(7) }, new_copy: None };
@@ -180,11 +186,11 @@ fn cross_tenant_dedup_needs_no_own_copy() {
     }
     // Neither an unreferenced copy nor a damaged one is used for deduplication.
     for n in 0..2 {
-        world.as_other(n, delete("a", false)).unwrap();
+        world.act_as_tenant(n, delete("a", false)).unwrap();
     }
     assert_eq!(across(&mut world, 2, "a", without_copy(7)), Err(ErrorCode::CopyGone));
-    world.as_other(0, Action::PutFile(put("b", with_copy(9, 200)))).unwrap();
-    world.as_other(0, report(9, 200)).unwrap();
+    world.act_as_tenant(0, Action::PutFile(put("b", with_copy(9, 200)))).unwrap();
+    world.act_as_tenant(0, report(9, 200)).unwrap();
     assert_eq!(across(&mut world, 2, "b", without_copy(9)), Err(ErrorCode::CopyGone));
 }
 
@@ -192,11 +198,11 @@ fn cross_tenant_dedup_needs_no_own_copy() {
 fn unreferenced_copies_do_not_block_merge() {
     let mut world = world();
     for id in 100..100 + 2 * MERGE_COPIES_MAX as u128 {
-        world.as_other(2, Action::PutFile(put("a", with_copy(7, id)))).unwrap();
-        world.as_other(2, delete("a", false)).unwrap();
+        world.act_as_tenant(2, Action::PutFile(put("a", with_copy(7, id)))).unwrap();
+        world.act_as_tenant(2, delete("a", false)).unwrap();
     }
     for n in 0..2 {
-        world.as_other(n, Action::PutFile(put("a", with_copy(7, 900 + u128::from(n))))).unwrap();
+        world.act_as_tenant(n, Action::PutFile(put("a", with_copy(7, 900 + u128::from(n))))).unwrap();
     }
     assert_eq!(world.duplicates(), [Duplicates { chunk: chunk(7), copies: vec![copy(900), copy(901)] }]);
 }
@@ -209,7 +215,7 @@ struct Race {
     /// Needles in the volumes.
     needles: BTreeSet<CopyId>,
     /// Merges that the job has verified but not yet proposed. The command must handle any change since then.
-    compared: Vec<Merge>,
+    verified_merges: Vec<Merge>,
     copies: u128,
     merged: u64,
 }
@@ -222,15 +228,17 @@ impl Race {
             0..3 => {
                 self.copies += 1;
                 self.needles.insert(copy(self.copies).id);
-                self.world.as_other(n, Action::PutFile(put(&path, with_copy(content, self.copies)))).unwrap();
+                self.world
+                    .act_as_tenant(n, Action::PutFile(put(&path, with_copy(content, self.copies))))
+                    .unwrap();
             }
             // Refused if the tenant has no live copy.
-            3 => drop(self.world.as_other(n, Action::PutFile(put(&path, without_copy(content))))),
-            4..6 => drop(self.world.as_other(n, delete(&path, false))),
+            3 => drop(self.world.act_as_tenant(n, Action::PutFile(put(&path, without_copy(content))))),
+            4..6 => drop(self.world.act_as_tenant(n, delete(&path, false))),
             6 => {
                 for Duplicates { chunk, mut copies } in self.world.duplicates() {
                     copies.shuffle(&mut self.random);
-                    self.compared.push(Merge {
+                    self.verified_merges.push(Merge {
                         hash: chunk.hash,
                         winner: copies[0].id,
                         loser: copies[1].id,
@@ -238,8 +246,9 @@ impl Race {
                     });
                 }
             }
-            7 if !self.compared.is_empty() => {
-                let merge = self.compared.swap_remove(self.random.random_range(0..self.compared.len()));
+            7 if !self.verified_merges.is_empty() => {
+                let merge =
+                    self.verified_merges.swap_remove(self.random.random_range(0..self.verified_merges.len()));
                 let Reply::Progress { done, .. } = self.world.op(Op::Merge(merge)) else {
                     panic!("{merge:?}")
                 };
@@ -274,7 +283,7 @@ fn random_merges_neither_lose_nor_leak_needles() {
     for seed in 0..seeds {
         let (random, needles) = (StdRng::seed_from_u64(seed), BTreeSet::new());
         let mut race =
-            Race { world: world(), random, needles, compared: Vec::new(), copies: 1_000, merged: 0 };
+            Race { world: world(), random, needles, verified_merges: Vec::new(), copies: 1_000, merged: 0 };
         for _ in 0..60 {
             race.step();
             audit(&race.world.rows);
@@ -285,7 +294,7 @@ fn random_merges_neither_lose_nor_leak_needles() {
             }
         }
         for (n, path) in (0..3).flat_map(|n| [(n, "f0"), (n, "f1")]) {
-            let _ = race.world.as_other(n, delete(path, false));
+            let _ = race.world.act_as_tenant(n, delete(path, false));
         }
         while race.collect(true) {}
         assert_eq!(

@@ -99,27 +99,27 @@ impl World {
         let granted = rows_of::<GrantRow>(&all, Family::Grant);
         for (key, row) in &granted {
             let (tenant, tuple) = grants::parse_grant(key).unwrap();
-            let held =
+            let index_row =
                 GrantIndexRow::decode(&all[&grants::subject_index(row.holder, tenant, &tuple)]).unwrap();
-            assert_eq!(held.expires_ms, row.expires_ms);
+            assert_eq!(index_row.expires_ms, row.expires_ms);
         }
-        let held = rows_of::<GrantIndexRow>(&all, Family::GrantIndex).len();
-        assert_eq!(held, granted.len());
-        [granted.len(), held, rows_of::<Mark>(&all, Family::GrantExpiry).len()]
+        let index_row = rows_of::<GrantIndexRow>(&all, Family::GrantIndex).len();
+        assert_eq!(index_row, granted.len());
+        [granted.len(), index_row, rows_of::<Mark>(&all, Family::GrantExpiry).len()]
     }
 }
 
 #[test]
 fn grant_covers_subtree_until_revoked() {
     let mut world = World::with_grantee();
-    let nothing = Err(ErrorCode::NotFound);
-    assert_eq!((world.b_reads("dir/one"), world.b_lists("dir/")), (nothing, Err(ErrorCode::NotFound)));
+    let not_found = Err(ErrorCode::NotFound);
+    assert_eq!((world.b_reads("dir/one"), world.b_lists("dir/")), (not_found, Err(ErrorCode::NotFound)));
     // A directory may be named without its slash.
     assert_eq!(world.a(grant("dir", tenant_b(), Relation::VIEWER)), Ok(Answer::Done));
     assert_eq!((world.b_reads("dir/one"), world.b_reads("dir/sub/two")), (Ok(102), Ok(103)));
     assert_eq!((world.b_lists("dir/"), world.b_lists("dir/sub/")), (Ok(3), Ok(1)));
-    for closed in ["file", "other/three", "other/", "nowhere", "nowhere/", ""] {
-        assert_eq!(world.b_reads(closed), nothing, "{closed:?}");
+    for hidden_path in ["file", "other/three", "other/", "nowhere", "nowhere/", ""] {
+        assert_eq!(world.b_reads(hidden_path), not_found, "{hidden_path:?}");
     }
     assert_eq!(world.b_lists(""), Err(ErrorCode::NotFound));
     // A viewer cannot write, and learns nothing about other paths.
@@ -140,7 +140,7 @@ fn grant_covers_subtree_until_revoked() {
     }
     // The same holds for a tree that does not exist.
     let elsewhere = Caller { token: token(B), tree: Some(id(9)) };
-    assert_eq!(world.reads_in(elsewhere, "dir/one"), nothing);
+    assert_eq!(world.reads_in(elsewhere, "dir/one"), not_found);
 
     assert_eq!(
         world.a(revoke("dir/one", tenant_b())),
@@ -148,7 +148,7 @@ fn grant_covers_subtree_until_revoked() {
         "the grant is on a parent directory"
     );
     assert_eq!(world.a(revoke("dir/", tenant_b())), Ok(Answer::Done));
-    assert_eq!((world.b_reads("dir/one"), world.b_lists("dir/")), (nothing, Err(ErrorCode::NotFound)));
+    assert_eq!((world.b_reads("dir/one"), world.b_lists("dir/")), (not_found, Err(ErrorCode::NotFound)));
     assert_eq!(world.tuples(), [0; 3]);
 }
 
@@ -164,20 +164,20 @@ fn revocation_during_download_is_forbidden() {
     let content = NewContent::Manifest { id: manifest, root, chunk_count: 2, size: 162 + 163 };
     let long = PutFile { entry_id: EntryId::from_random(0x9000), ..put("dir/long", content) };
     world.a(Action::PutFile(long)).unwrap();
-    let reads_on = |world: &World| {
+    let continue_download = |world: &World| {
         let grantee = Caller { token: token(B), tree: Some(id(1)) };
         code(query::read_manifest(&world.rows, grantee, manifest, 1, 9)).map(|chunks| chunks.len())
     };
     world.a(grant("dir", tenant_b(), Relation::VIEWER)).unwrap();
-    assert_eq!(reads_on(&world), Ok(1));
+    assert_eq!(continue_download(&world), Ok(1));
     world.a(revoke("dir", tenant_b())).unwrap();
-    assert_eq!(reads_on(&world), Err(ErrorCode::Forbidden));
+    assert_eq!(continue_download(&world), Err(ErrorCode::Forbidden));
     // A grant on the file itself is removed with the file.
     world.a(grant("dir/long", tenant_b(), Relation::VIEWER)).unwrap();
-    assert_eq!(reads_on(&world), Ok(1));
+    assert_eq!(continue_download(&world), Ok(1));
     world.a(delete("dir/long", false)).unwrap();
     world.op(Op::Expire);
-    assert_eq!((reads_on(&world), world.tuples()), (Err(ErrorCode::NotFound), [0; 3]));
+    assert_eq!((continue_download(&world), world.tuples()), (Err(ErrorCode::NotFound), [0; 3]));
 }
 
 #[test]
@@ -256,11 +256,11 @@ fn editor_writes_count_against_owner() {
     // Restricted callers cannot learn which contents the tenant has.
     let known = without_copy(3);
     let request = put("dir/same", known);
-    let needs_none = |token: u8, tree| {
+    let needs_no_upload = |token: u8, tree| {
         let caller = Caller { token: super::tenants::token(token), tree };
         query::check_put(&world.rows, caller, &request, Some(&known), None).unwrap().needs_no_upload
     };
-    assert!(needs_none(A, None) && !needs_none(B, Some(id(1))));
+    assert!(needs_no_upload(A, None) && !needs_no_upload(B, Some(id(1))));
     let grantee = Caller { token: token(B), tree: Some(id(1)) };
     assert_eq!(query::contents_owned(&world.rows, grantee, &[chunk(3).hash]).unwrap(), [false]);
 
@@ -289,11 +289,11 @@ fn owners_can_grant_to_single_key() {
     world.act_in(TOKEN, id(1), grant("other/three", Grantee::Everybody, Relation::VIEWER)).unwrap();
     assert_eq!(world.reads_in(second, "other/three"), Ok(104));
 
-    let unknown_caller = PrincipalId::from_random(0xdead);
+    let unknown_principal = PrincipalId::from_random(0xdead);
     for (action, refused) in [
         (grant("nowhere", tenant_b(), Relation::VIEWER), ErrorCode::NotFound),
         (grant("dir", Grantee::Tenant { name: "c".into() }, Relation::VIEWER), ErrorCode::NotFound),
-        (grant("dir", key(unknown_caller), Relation::VIEWER), ErrorCode::NotFound),
+        (grant("dir", key(unknown_principal), Relation::VIEWER), ErrorCode::NotFound),
         (grant("dir", Grantee::Tenant { name: "a".into() }, Relation::VIEWER), ErrorCode::InvalidArgument),
         (grant("dir", Grantee::Everybody, Relation::EDITOR), ErrorCode::InvalidArgument),
         (grant("dir", tenant_b(), Relation::PARENT), ErrorCode::InvalidArgument),
@@ -319,16 +319,16 @@ fn owners_can_grant_to_single_key() {
         Err(ErrorCode::Forbidden)
     );
 
-    let may = |caller, path, relation, other: Option<Grantee>| {
+    let has_access = |caller, path, relation, other: Option<Grantee>| {
         code(check(&world.rows, caller, path, relation, other.as_ref()))
     };
-    assert_eq!(may(second, "dir/sub/two", Relation::VIEWER, None), Ok(true));
-    assert_eq!(may(second, "dir/sub/two", Relation::EDITOR, None), Ok(false));
-    assert_eq!(may(second, "dir/one", Relation::VIEWER, None), Err(ErrorCode::NotFound));
-    assert_eq!(may(caller, "dir/one", Relation::OWNER, None), Ok(true));
-    assert_eq!(may(caller, "dir/one", Relation::VIEWER, Some(tenant_b())), Ok(false));
-    assert_eq!(may(caller, "dir/one", Relation::EDITOR, Some(key(first))), Ok(true));
-    assert_eq!(may(caller, "other/three", Relation::VIEWER, Some(Grantee::Everybody)), Ok(true));
+    assert_eq!(has_access(second, "dir/sub/two", Relation::VIEWER, None), Ok(true));
+    assert_eq!(has_access(second, "dir/sub/two", Relation::EDITOR, None), Ok(false));
+    assert_eq!(has_access(second, "dir/one", Relation::VIEWER, None), Err(ErrorCode::NotFound));
+    assert_eq!(has_access(caller, "dir/one", Relation::OWNER, None), Ok(true));
+    assert_eq!(has_access(caller, "dir/one", Relation::VIEWER, Some(tenant_b())), Ok(false));
+    assert_eq!(has_access(caller, "dir/one", Relation::EDITOR, Some(key(first))), Ok(true));
+    assert_eq!(has_access(caller, "other/three", Relation::VIEWER, Some(Grantee::Everybody)), Ok(true));
 
     // A read-only key of the tree's tenant, and one of an owner.
     world.a(grant("dir", tenant_b(), Relation::OWNER)).unwrap();
@@ -338,8 +338,8 @@ fn owners_can_grant_to_single_key() {
             let principal = PrincipalId::from_random((60 + n) << 8);
             Some(Grantee::Key { tenant: name.into(), principal })
         };
-        let may = |relation| code(check(&world.rows, caller, "dir/one", relation, reader().as_ref()));
-        assert_eq!([Relation::VIEWER, Relation::EDITOR].map(may), [Ok(true), Ok(false)], "{name}");
+        let has_access = |relation| code(check(&world.rows, caller, "dir/one", relation, reader().as_ref()));
+        assert_eq!([Relation::VIEWER, Relation::EDITOR].map(has_access), [Ok(true), Ok(false)], "{name}");
     }
 }
 
@@ -376,11 +376,11 @@ fn only_tree_owner_creates_shares() {
     }
     world.act(create_key(id(1), "reader", 3, Access::Read)).unwrap();
     assert_eq!(world.act_as(token(3), share("dir/one", 3)), Err(ErrorCode::Forbidden));
-    let listed =
+    let listing =
         |token, tree| code(shares(&world.rows, Caller { token, tree }, None, 0)).map(|page| page.0.len());
-    assert_eq!(listed(token(B), Some(id(1))), Err(ErrorCode::NotFound));
-    assert_eq!(listed(token(3), None), Err(ErrorCode::Forbidden));
-    assert_eq!((listed(token(A), None), listed(TOKEN, Some(id(1)))), (Ok(1), Ok(1)));
+    assert_eq!(listing(token(B), Some(id(1))), Err(ErrorCode::NotFound));
+    assert_eq!(listing(token(3), None), Err(ErrorCode::Forbidden));
+    assert_eq!((listing(token(A), None), listing(TOKEN, Some(id(1)))), (Ok(1), Ok(1)));
     // An administrator can, and the audit log records the administrator's tenant.
     let command = world.command(sharing(SharingChange::Revoke(share_id(2))));
     let op = Box::new(Op::ClientIn { tree: id(1), command });
@@ -407,12 +407,12 @@ fn grantees_read_only_irrevocable_imports() {
     assert_eq!((world.b_reads("dir/gift"), world.b_reads("dir/kept")), (Err(ErrorCode::Forbidden), Ok(131)));
     let grantee = Caller { token: token(B), tree: Some(id(1)) };
     let request = ListQuery { directory: "dir/".into(), ..ListQuery::default() };
-    let (listed, _) = query::list(&world.rows, grantee, &request).unwrap();
-    let reported = |path: &str| {
-        let entry = listed.iter().find(|entry| entry.path == path).unwrap();
+    let (listing, _) = query::list(&world.rows, grantee, &request).unwrap();
+    let audited = |path: &str| {
+        let entry = listing.iter().find(|entry| entry.path == path).unwrap();
         (entry.content_hash.is_some(), entry.size)
     };
-    assert_eq!((reported("dir/gift"), reported("dir/kept")), ((false, 0), (true, 131)));
+    assert_eq!((audited("dir/gift"), audited("dir/kept")), ((false, 0), (true, 131)));
     let own = Caller { token: token(A), tree: None };
     assert_eq!(world.reads_in(own, "dir/gift"), Ok(131));
     world.act(sharing(SharingChange::Revoke(share_id(1)))).unwrap();
@@ -599,17 +599,17 @@ fn errors_are_redacted_for_grantees() {
     };
     // The new path of a renamed directory.
     world.a(rename("dir/sub/", "secret/", 1)).unwrap();
-    let (code_of, text) = refusal(&mut world, new_file("dir/sub/new", 41));
-    assert_eq!(code_of, ErrorCode::Overloaded);
+    let (error_code, text) = refusal(&mut world, new_file("dir/sub/new", 41));
+    assert_eq!(error_code, ErrorCode::Overloaded);
     assert!(!text.contains("secret"), "{text}");
     // The tenant's usage.
     let quota = Quota { hard_objects: Some(4), ..Quota::default() };
     world.act(change(Change::SetQuota { tenant: id(1), quota })).unwrap();
-    let (code_of, text) = refusal(&mut world, new_file("dir/new", 42));
-    assert_eq!(code_of, ErrorCode::QuotaExceeded);
+    let (error_code, text) = refusal(&mut world, new_file("dir/new", 42));
+    assert_eq!(error_code, ErrorCode::QuotaExceeded);
     assert!(!text.contains(|c: char| c.is_ascii_digit()), "{text}");
     let grantee = Caller { token: token(B), tree: Some(id(1)) };
-    let Action::PutFile(put) = new_file("dir/new", 43) else { panic!("a put") };
+    let Action::PutFile(put) = new_file("dir/new", 43) else { panic!("expected a put") };
     match query::check_put(&world.rows, grantee, &put, None, None) {
         Err(Refusal::Failure(failure)) => assert_eq!(failure.message, text),
         other => panic!("{other:?}"),
@@ -640,9 +640,9 @@ fn grants_are_audited() {
         world.op(Op::Audited(Audited { token: token(B), request: None, op }));
     }
     let log = verified(&world.rows, 0);
-    let reported = log[&Chain { tenant: id(1), stream: Stream::Permissions }].as_ref().unwrap();
+    let audited = log[&Chain { tenant: id(1), stream: Stream::Permissions }].as_ref().unwrap();
     let grantee = Some(PrincipalId::from_random(u128::from(B) << 8));
-    let reported: Vec<_> = reported
+    let audited: Vec<_> = audited
         .iter()
         .map(|record| &record.event)
         .map(|event| (event.principal, event.other, event.action, &*event.object, &*event.detail))
@@ -658,7 +658,7 @@ fn grants_are_audited() {
         ),
         (grantee, Some(id(2)), AuditAction::RevokePermission, "dir/one", "all of everybody"),
     ];
-    assert_eq!(reported, expected);
+    assert_eq!(audited, expected);
 
     let read = AuditedRead {
         token: token(B),
@@ -689,15 +689,15 @@ fn grants_are_audited() {
     let read: Vec<_> =
         records_of(Stream::CrossTenantReads).iter().map(|record| record.event.action).collect();
     assert_eq!(read, [AuditAction::Read], "writes do not evict the records of reads");
-    let reported = records_of(Stream::CrossTenantChanges).iter();
+    let audited = records_of(Stream::CrossTenantChanges).iter();
     let change = |event: &Event| {
         assert_eq!((event.principal, event.other, event.action), (grantee, Some(id(2)), AuditAction::Write));
         (event.object.clone(), event.detail.clone())
     };
-    let reported: Vec<_> = reported.map(|record| change(&record.event)).collect();
+    let audited: Vec<_> = audited.map(|record| change(&record.event)).collect();
     let expected = [("dir/new", "stored"), ("dir/new", "renamed to dir/newer"), ("dir/newer", "removed")];
     assert_eq!(
-        reported,
+        audited,
         expected.map(|(path, what)| (path.to_owned(), what.to_owned())),
         "refused and no-op writes are not recorded"
     );

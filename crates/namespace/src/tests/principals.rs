@@ -12,13 +12,13 @@ use super::permissions::CountingRows;
 use super::tenants::{code, create_key, end, id, revoke};
 use super::*;
 use crate::apply::apply;
-use crate::audit::query::{AuditQuery, audit as log_of};
+use crate::audit::query::{AuditQuery, audit as read_audit_log};
 use crate::feed::query::{ChangesQuery, Since, changes};
 use crate::model::audit_suite::verified;
 use crate::model::multi_tenant::{MultiTenant, share_of, tenant_id, token as own};
 use crate::model::principal_suite::{
-    add, check_principals, create, delete_principal, give_key, group, permit, principal_id, remove, set_role,
-    user, user_token,
+    add, check_principals, create, create_user_key, delete_principal, group, permit, principal_id, remove,
+    set_role, user, user_token,
 };
 use crate::permissions::query::{GrantSelector, check, list};
 use crate::permissions::{Grantee, PermissionChange, SetPermission, subject_of};
@@ -40,26 +40,26 @@ fn principal_conformance() {
 }
 
 /// The first tenant with its manager `eve`, who has the token `user_token(2)`.
-fn managed(rows: &mut MemoryRows) -> MultiTenant<'_> {
+fn with_manager(rows: &mut MemoryRows) -> MultiTenant<'_> {
     let mut driver = MultiTenant::open(rows, 2);
     driver.change_principals(TOKEN, create(2, "eve", MANAGER)).unwrap();
-    driver.change_principals(TOKEN, give_key(2, "eve", Access::Write)).unwrap();
+    driver.change_principals(TOKEN, create_user_key(2, "eve", Access::Write)).unwrap();
     driver
 }
 
 #[test]
 fn managers_administer_only_users() {
     let mut rows = MemoryRows::new();
-    let mut driver = managed(&mut rows);
+    let mut driver = with_manager(&mut rows);
     driver.change_principals(user_token(2), create(1, "ann", MEMBER)).unwrap();
-    driver.change_principals(user_token(2), give_key(1, "ann", Access::Read)).unwrap();
+    driver.change_principals(user_token(2), create_user_key(1, "ann", Access::Read)).unwrap();
     for (request, refused) in [
         (create(1, "other", MEMBER), ErrorCode::InvalidArgument),
         (create(3, "ann", MEMBER), ErrorCode::AlreadyExists),
         (create(3, "a/b", PrincipalKind::Group), ErrorCode::InvalidArgument),
         (create(3, &id(3).to_string(), MEMBER), ErrorCode::InvalidArgument),
-        (give_key(1, "ann", Access::Read), ErrorCode::AlreadyExists),
-        (give_key(9, "nobody", Access::Read), ErrorCode::NotFound),
+        (create_user_key(1, "ann", Access::Read), ErrorCode::AlreadyExists),
+        (create_user_key(9, "nobody", Access::Read), ErrorCode::NotFound),
         (add("ann", user("ann")), ErrorCode::NotFound),
         (remove("nobody", user("ann")), ErrorCode::NotFound),
         (delete_principal(group("ann")), ErrorCode::NotFound),
@@ -77,7 +77,7 @@ fn managers_administer_only_users() {
     );
     assert_eq!(driver.change_principals(user_token(2), remove("ann", user("ann"))), Err(ErrorCode::NotFound));
 
-    let Change::Principals { change, .. } = create(7, "x", MEMBER) else { panic!("a user") };
+    let Change::Principals { change, .. } = create(7, "x", MEMBER) else { panic!("expected a user") };
     let elsewhere = super::tenants::change(Change::Principals { tenant: tenant_id(2), change });
     for action in [
         elsewhere,
@@ -88,11 +88,11 @@ fn managers_administer_only_users() {
     ] {
         assert_eq!(driver.act_as(user_token(2), action.clone()), Err(ErrorCode::Forbidden), "{action:?}");
     }
-    assert_eq!(driver.act_as(user_token(2), revoke(tenant_id(1), "card 1")), Ok(Answer::Done));
+    assert_eq!(driver.act_as(user_token(2), revoke(tenant_id(1), "token 1")), Ok(Answer::Done));
     assert_eq!(driver.visible_size(user_token(1), 1, ""), Err(ErrorCode::Unauthenticated));
 
     // A manager's read-only key cannot manage users.
-    driver.change_principals(user_token(2), give_key(4, "eve", Access::Read)).unwrap();
+    driver.change_principals(user_token(2), create_user_key(4, "eve", Access::Read)).unwrap();
     assert_eq!(driver.change_principals(user_token(4), create(9, "x", MEMBER)), Err(ErrorCode::Forbidden));
     assert_eq!(driver.visible_size(user_token(4), 1, ""), Ok(0));
 }
@@ -100,10 +100,10 @@ fn managers_administer_only_users() {
 #[test]
 fn ordinary_users_cannot_query_tenant() {
     let mut rows = MemoryRows::new();
-    let mut driver = managed(&mut rows);
+    let mut driver = with_manager(&mut rows);
     driver.change_principals(user_token(2), create(1, "ann", MEMBER)).unwrap();
-    driver.change_principals(user_token(2), give_key(1, "ann", Access::Write)).unwrap();
-    driver.stores(own(1), "d/a", 1).unwrap();
+    driver.change_principals(user_token(2), create_user_key(1, "ann", Access::Write)).unwrap();
+    driver.store_file(own(1), "d/a", 1).unwrap();
     // This holds even if the user may read the whole tree.
     for granted in [false, true] {
         if granted {
@@ -114,7 +114,7 @@ fn ordinary_users_cannot_query_tenant() {
         for (n, expected) in [(1, Err(ErrorCode::Forbidden)), (2, Ok(()))] {
             let caller = Caller { token: user_token(n), tree: None };
             view(driver.engine, |rows| {
-                let reported = [
+                let results = [
                     code(tenants(rows, &user_token(n), &TenantSelector::Own)).map(drop),
                     code(tenant_keys(rows, &user_token(n), tenant_id(1), "", 0)).map(drop),
                     code(list_principals(
@@ -125,11 +125,11 @@ fn ordinary_users_cannot_query_tenant() {
                         (&[], 0),
                     ))
                     .map(drop),
-                    code(log_of(rows, &user_token(n), &all)).map(drop),
+                    code(read_audit_log(rows, &user_token(n), &all)).map(drop),
                     code(changes(rows, caller, &since)).map(drop),
                     code(shares(rows, caller, None, 0)).map(drop),
                 ];
-                assert_eq!(reported, [expected; 6], "{granted}, token {n}");
+                assert_eq!(results, [expected; 6], "{granted}, token {n}");
             });
         }
     }
@@ -143,18 +143,18 @@ fn ordinary_users_cannot_query_tenant() {
 #[test]
 fn other_tenants_must_use_principal_ids() {
     let mut rows = MemoryRows::new();
-    let mut driver = managed(&mut rows);
+    let mut driver = with_manager(&mut rows);
     driver.change_principals(user_token(2), create(1, "ann", MEMBER)).unwrap();
     driver.change_principals(user_token(2), create(3, "staff", PrincipalKind::Group)).unwrap();
-    driver.stores(own(1), "d/a", 1).unwrap();
+    driver.store_file(own(1), "d/a", 1).unwrap();
     let (ann, staff) = (Grantee::Named(user("ann")), Grantee::Named(group("staff")));
     for to in [&ann, &staff, &Grantee::Tenant { name: "t2".into() }] {
         driver.act(1, permit("d", to.clone(), Relation::OWNER)).unwrap();
     }
     let caller = Caller { token: own(2), tree: Some(tenant_id(1)) };
     // Another tenant must not learn whether a user name exists.
-    let named = driver.in_tree(caller, permit("d/a", ann.clone(), Relation::VIEWER));
-    assert_eq!(named, Err(ErrorCode::Forbidden));
+    let principal_ref = driver.in_tree(caller, permit("d/a", ann.clone(), Relation::VIEWER));
+    assert_eq!(principal_ref, Err(ErrorCode::Forbidden));
     let by_id = |n| Grantee::Key { tenant: "t1".into(), principal: principal_id(n) };
     driver.in_tree(caller, permit("d/a", by_id(3), Relation::VIEWER)).unwrap();
 
@@ -171,16 +171,17 @@ fn other_tenants_must_use_principal_ids() {
     );
     assert_eq!(listed_grants(&driver, caller), [second, by_id(3), by_id(1)]);
     view(driver.engine, |rows| {
-        let queried = code(check(rows, caller, "d", Relation::VIEWER, Some(&ann)));
-        assert_eq!(queried, Err(ErrorCode::Forbidden));
+        let query_result = code(check(rows, caller, "d", Relation::VIEWER, Some(&ann)));
+        assert_eq!(query_result, Err(ErrorCode::Forbidden));
         assert_eq!(code(check(rows, caller, "d", Relation::OWNER, Some(&by_id(1)))), Ok(true));
         let own = Caller { token: own(1), tree: None };
         assert_eq!(code(check(rows, own, "", Relation::VIEWER, Some(&ann))), Ok(false));
         let eve = Grantee::Named(user("eve"));
         assert_eq!(code(check(rows, own, "", Relation::OWNER, Some(&eve))), Ok(true));
     });
-    // A deleted group's grants in its own tree went with it. Those in other trees can be revoked by its id.
-    driver.stores(own(2), "e", 2).unwrap();
+    // A deleted group's grants in its own tree were removed with it. Those in other trees can be revoked by
+    // its id.
+    driver.store_file(own(2), "e", 2).unwrap();
     driver.act(2, permit("e", by_id(3), Relation::VIEWER)).unwrap();
     driver.change_principals(user_token(2), delete_principal(group("staff"))).unwrap();
     let revocation = |path: &str| {
@@ -194,36 +195,36 @@ fn other_tenants_must_use_principal_ids() {
 #[test]
 fn principal_changes_are_audited() {
     let mut rows = MemoryRows::new();
-    let mut driver = managed(&mut rows);
+    let mut driver = with_manager(&mut rows);
     for change in [
         create(1, "ann", MEMBER),
         create(3, "staff", PrincipalKind::Group),
         add("staff", user("ann")),
-        give_key(1, "ann", Access::Read),
+        create_user_key(1, "ann", Access::Read),
         remove("staff", user("ann")),
         set_role("ann", Role::Manager),
         delete_principal(group("staff")),
     ] {
         driver.change_principals(user_token(2), change).unwrap();
     }
-    driver.act_as(user_token(2), revoke(tenant_id(1), "card 1")).unwrap();
+    driver.act_as(user_token(2), revoke(tenant_id(1), "token 1")).unwrap();
     driver.change_principals(user_token(2), delete_principal(user("ann"))).unwrap();
     let log = verified(&rows, 0);
-    let reported = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
-    let reported: Vec<_> =
-        reported.iter().map(|record| (record.event.action, &*record.event.object)).skip(2).collect();
+    let results = log[&Chain { tenant: tenant_id(1), stream: Stream::Permissions }].as_ref().unwrap();
+    let results: Vec<_> =
+        results.iter().map(|record| (record.event.action, &*record.event.object)).skip(2).collect();
     let expected = [
         (AuditAction::CreateUser, "ann"),
         (AuditAction::CreateGroup, "staff"),
         (AuditAction::AddMember, "staff"),
-        (AuditAction::CreateKey, "card 1"),
+        (AuditAction::CreateKey, "token 1"),
         (AuditAction::RemoveMember, "staff"),
         (AuditAction::SetRole, "ann"),
         (AuditAction::DeleteGroup, "staff"),
-        (AuditAction::RevokeKey, "card 1"),
+        (AuditAction::RevokeKey, "token 1"),
         (AuditAction::DeleteUser, "ann"),
     ];
-    assert_eq!(reported, expected);
+    assert_eq!(results, expected);
 }
 
 /// Arbitrarily nested groups, checked against a naive transitive closure.
@@ -236,19 +237,19 @@ fn random_groups_match_transitive_closure() {
         println!("seed {seed}");
         let mut rng = StdRng::seed_from_u64(seed);
         let mut rows = MemoryRows::new();
-        let mut driver = managed(&mut rows);
+        let mut driver = with_manager(&mut rows);
         for n in 10..10 + USERS {
             driver.change_principals(TOKEN, create(n, &format!("u{n}"), MEMBER)).unwrap();
-            driver.change_principals(TOKEN, give_key(n, &format!("u{n}"), Access::Write)).unwrap();
+            driver.change_principals(TOKEN, create_user_key(n, &format!("u{n}"), Access::Write)).unwrap();
         }
         for n in 0..GROUPS {
             driver.change_principals(TOKEN, create(n + 50, &format!("g{n}"), PrincipalKind::Group)).unwrap();
-            driver.stores(own(1), &format!("f{n}"), u64::from(n) + 1).unwrap();
+            driver.store_file(own(1), &format!("f{n}"), u64::from(n) + 1).unwrap();
             let to = Grantee::Named(group(&format!("g{n}")));
             driver.act(1, permit(&format!("f{n}"), to, Relation::VIEWER)).unwrap();
         }
         // (group, whether the member is a group, member)
-        let mut held: BTreeSet<(u8, bool, u8)> = BTreeSet::new();
+        let mut memberships: BTreeSet<(u8, bool, u8)> = BTreeSet::new();
         for _ in 0..60 {
             let (into, is_group) = (rng.random_range(0..GROUPS), rng.random());
             let member =
@@ -256,15 +257,16 @@ fn random_groups_match_transitive_closure() {
             if is_group && member == into {
                 continue;
             }
-            let named = if is_group { group(&format!("g{member}")) } else { user(&format!("u{member}")) };
-            let (place, into) = ((into, is_group, member), format!("g{into}"));
+            let principal_ref =
+                if is_group { group(&format!("g{member}")) } else { user(&format!("u{member}")) };
+            let (membership, into) = ((into, is_group, member), format!("g{into}"));
             if rng.random() {
-                driver.change_principals(user_token(2), add(&into, named)).unwrap();
-                held.insert(place);
+                driver.change_principals(user_token(2), add(&into, principal_ref)).unwrap();
+                memberships.insert(membership);
             } else {
                 assert_eq!(
-                    driver.change_principals(user_token(2), remove(&into, named)).is_ok(),
-                    held.remove(&place)
+                    driver.change_principals(user_token(2), remove(&into, principal_ref)).is_ok(),
+                    memberships.remove(&membership)
                 );
             }
             for n in 10..10 + USERS {
@@ -273,17 +275,17 @@ fn random_groups_match_transitive_closure() {
                     let is_in = |(_, is_group, member): &&(u8, bool, u8)| {
                         if *is_group { groups.contains(member) } else { *member == n }
                     };
-                    groups = held.iter().filter(is_in).map(|(group, ..)| *group).collect();
+                    groups = memberships.iter().filter(is_in).map(|(group, ..)| *group).collect();
                 }
                 for g in 0..GROUPS {
-                    let sees = driver.visible_size(user_token(n), 1, &format!("f{g}")).is_ok();
-                    assert_eq!(sees, groups.contains(&g), "u{n} and g{g} of {held:?}");
-                    allowed += u32::from(sees);
+                    let can_read = driver.visible_size(user_token(n), 1, &format!("f{g}")).is_ok();
+                    assert_eq!(can_read, groups.contains(&g), "u{n} and g{g} of {memberships:?}");
+                    allowed += u32::from(can_read);
                 }
             }
         }
         let tuples = rows_of::<GrantRow>(&dump(&rows), Family::Grant);
-        assert_eq!(tuples.len(), held.len() + usize::from(GROUPS));
+        assert_eq!(tuples.len(), memberships.len() + usize::from(GROUPS));
     }
     assert!(allowed > 1_000, "{allowed}");
 }
@@ -300,9 +302,9 @@ fn join_many(rows: &mut MemoryRows, groups: u128, is_cyclic: bool) {
             true => all.iter().filter(|other| *other != id).map(|other| (*other, true)).collect(),
             false => vec![(principal_id(1), false)],
         };
-        let Subject::Set(held) = subject_of((*id, true)) else { panic!("a group") };
+        let Subject::Set(memberships) = subject_of((*id, true)) else { panic!("expected a group") };
         for member in members {
-            let tuple = Tuple { userset: held, subject: subject_of(member) };
+            let tuple = Tuple { userset: memberships, subject: subject_of(member) };
             rows.insert(
                 grants::subject_index(tenant_id(1), tenant_id(1), &tuple),
                 GrantIndexRow { expires_ms: None }.encode(),
@@ -334,31 +336,31 @@ fn group_lookup_is_bounded() {
         (&others, &staff, Ok(())),
     ];
     let sizes = [(400, false), (110, true)];
-    for ((groups, is_cyclic), (viewer, editor, reported)) in
+    for ((groups, is_cyclic), (viewer, editor, bounded_result)) in
         sizes.into_iter().flat_map(|size| cases.map(|case| (size, case)))
     {
         let mut rows = MemoryRows::new();
-        let mut driver = managed(&mut rows);
+        let mut driver = with_manager(&mut rows);
         for change in [
             create(1, "ann", MEMBER),
-            give_key(1, "ann", Access::Write),
+            create_user_key(1, "ann", Access::Write),
             create(3, "staff", PrincipalKind::Group),
             add("staff", user("ann")),
         ] {
             driver.change_principals(user_token(2), change).unwrap();
         }
-        driver.stores(own(1), &format!("{directory}old"), 1).unwrap();
+        driver.store_file(own(1), &format!("{directory}old"), 1).unwrap();
         for depth in 1..=20 {
             driver.act(1, permit(&"d/".repeat(depth), viewer.clone(), Relation::VIEWER)).unwrap();
         }
         driver.act(1, permit("d/", editor.clone(), Relation::EDITOR)).unwrap();
         let command = ClientCommand { token: user_token(1), ..driver.command(Action::PutFile(file.clone())) };
         join_many(&mut rows, groups, is_cyclic);
-        for (version, expected) in [(4, Ok(())), (5, reported)] {
+        for (version, expected) in [(4, Ok(())), (5, bounded_result)] {
             use_version(&mut rows, version);
             let counted = CountingRows(&rows, Cell::default());
             let caller = Caller { token: user_token(1), tree: None };
-            let queried = code(query::check_put(&counted, caller, &file, None, None)).map(drop);
+            let query_result = code(query::check_put(&counted, caller, &file, None, None)).map(drop);
             let lookups = counted.1.take();
             let proposal = Proposal { wall_ms: START_MS, op: Op::Client(command.clone()) };
             let done = match apply(&mut Batch::over(&counted), &proposal).unwrap() {
@@ -366,9 +368,9 @@ fn group_lookup_is_bounded() {
                 other => panic!("{other:?}"),
             };
             let case = format!("{groups} groups, {viewer} and {editor}, version {version}");
-            assert_eq!((queried, done), (expected, expected), "{case}");
-            let may = code(check(&rows, caller, &directory, Relation::EDITOR, None));
-            assert_eq!(may, Ok(expected.is_ok()), "{case}");
+            assert_eq!((query_result, done), (expected, expected), "{case}");
+            let has_access = code(check(&rows, caller, &directory, Relation::EDITOR, None));
+            assert_eq!(has_access, Ok(expected.is_ok()), "{case}");
             for lookups in [lookups, counted.1.take()] {
                 let is_bounded = lookups < PERMISSION_READS_MAX as usize + 1_500;
                 assert!(is_bounded || version < 5, "{lookups} rows: {case}");
@@ -382,11 +384,11 @@ fn group_lookup_is_bounded() {
 fn viewer_gets_forbidden_despite_expired_grants() {
     const GROUPS: u128 = 600;
     let mut rows = MemoryRows::new();
-    let mut driver = managed(&mut rows);
+    let mut driver = with_manager(&mut rows);
     driver.change_principals(user_token(2), create(1, "ann", MEMBER)).unwrap();
-    driver.change_principals(user_token(2), give_key(1, "ann", Access::Write)).unwrap();
+    driver.change_principals(user_token(2), create_user_key(1, "ann", Access::Write)).unwrap();
     let directories: Vec<_> = (1..=20).map(|depth| "d/".repeat(depth)).collect();
-    driver.stores(own(1), &format!("{}old", directories[19]), 1).unwrap();
+    driver.store_file(own(1), &format!("{}old", directories[19]), 1).unwrap();
     for directory in &directories {
         let others = Grantee::Tenant { name: "t2".to_owned() };
         driver.act(1, permit(directory, others, Relation::VIEWER)).unwrap();
@@ -396,7 +398,7 @@ fn viewer_gets_forbidden_despite_expired_grants() {
     let command = ClientCommand { token: user_token(1), ..driver.command(Action::PutFile(file)) };
     join_many(&mut rows, GROUPS, false);
     let (by, path) = (principal_id(2), String::new());
-    let over =
+    let expired_grant =
         GrantRow { expires_ms: Some(1), created_ms: 0, granted_by: by, holder: tenant_id(1), path }.encode();
     for directory in &directories {
         let entry = EntryRow::decode(&rows[&keys::entry(tenant_id(1), directory.as_bytes())]).unwrap();
@@ -404,7 +406,7 @@ fn viewer_gets_forbidden_despite_expired_grants() {
         for n in 1..=GROUPS {
             let subject = subject_of((PrincipalId::from_random(n << 32), true));
             let tuple = Tuple { userset: Userset { object, relation: Relation::VIEWER }, subject };
-            rows.insert(grants::grant(tenant_id(1), &tuple), over.clone());
+            rows.insert(grants::grant(tenant_id(1), &tuple), expired_grant.clone());
         }
     }
     for (version, expected) in [(4, ErrorCode::NotFound), (5, ErrorCode::Forbidden)] {

@@ -95,10 +95,10 @@ fn uploads_in_progress_count_against_quota() {
 /// at the same command.
 #[test]
 fn tenant_bytes_cannot_overflow() {
-    let (taken, refused) = (Ok(()), Err(ErrorCode::QuotaExceeded));
-    for (version, had, expected) in [
-        (4, u64::MAX - 150, taken),
-        (5, TENANT_BYTES_MAX - 150, taken),
+    let (accepted, refused) = (Ok(()), Err(ErrorCode::QuotaExceeded));
+    for (version, existing_bytes, expected) in [
+        (4, u64::MAX - 150, accepted),
+        (5, TENANT_BYTES_MAX - 150, accepted),
         // The tenant reached this total under an older version.
         (5, u64::MAX - 150, refused),
     ] {
@@ -106,20 +106,20 @@ fn tenant_bytes_cannot_overflow() {
         world.op(Op::ActivateVersion { version });
         world.put("a", with_copy(1, 1)).unwrap();
         world.put("b", without_copy(1)).unwrap();
-        let copied = UsageRow { logical_bytes: had, files: 2, ..UsageRow::default() };
+        let copied = UsageRow { logical_bytes: existing_bytes, files: 2, ..UsageRow::default() };
         world.rows.insert(keys::usage(tenant()), copied.encode());
         for (action, expected) in [
             (Action::PutFile(put("c", without_copy(1))), expected),
             (Action::PutFile(put("d", without_copy(1))), refused),
-            (Action::PutFile(put("b", without_copy(1))), taken),
-            (Action::PutFile(put("d", NewContent::Empty)), taken),
-            (delete("b", false), taken),
+            (Action::PutFile(put("b", without_copy(1))), accepted),
+            (Action::PutFile(put("d", NewContent::Empty)), accepted),
+            (delete("b", false), accepted),
             (Action::PutFile(put("d", without_copy(1))), expected),
         ] {
             // Skip the consistency check, because the counted files do not exist.
             let command = world.command(action);
             let done = world.send(&command).map(drop);
-            assert_eq!(done, expected, "version {version}, {had} bytes: {:?}", command.action);
+            assert_eq!(done, expected, "version {version}, {existing_bytes} bytes: {:?}", command.action);
         }
     }
 }

@@ -57,7 +57,7 @@ fn refused_bytes_count_temporarily() {
     assert_eq!(
         (world.check_early("b", 0), world.mkdir("c/", false).is_ok()),
         (Ok(()), true),
-        "it uses no space"
+        "empty files and directories use no space"
     );
     let span_ms = REFUSED_BYTES_WINDOW.as_millis() as u64;
     world.advance(span_ms);
@@ -71,7 +71,7 @@ fn early_check_predicts_refused_commit() {
     let mut world = World::new();
     world.act(limit(bytes(203))).unwrap();
     world.put("a", with_copy(1, 1)).unwrap();
-    for (path, bytes, replaces, may) in [
+    for (path, bytes, replaces, fits) in [
         ("b", 102, false, true),
         ("b", 103, false, false),
         ("b", 103, true, false),
@@ -80,7 +80,7 @@ fn early_check_predicts_refused_commit() {
         ("a", 204, true, false),
         ("a", 0, false, true),
     ] {
-        let expected = if may { Ok(()) } else { Err(ErrorCode::QuotaExceeded) };
+        let expected = if fits { Ok(()) } else { Err(ErrorCode::QuotaExceeded) };
         assert_eq!(world.may_store(path, bytes, replaces), expected, "{bytes} bytes to {path}, {replaces}");
     }
     world.act(limit(Quota::default())).unwrap();
@@ -102,10 +102,7 @@ fn refused_bytes_count_against_sender() {
     let grantee = Caller { token: token(2), tree: Some(id(1)) };
     let incoming = IncomingBytes { bytes: 1, replaces: false };
     for path in [Some("file"), None] {
-        let reported = check_incoming(&world.rows, grantee, path, incoming);
-        assert!(
-            matches!(&reported, Err(Refusal::Failure(f)) if f.code == ErrorCode::NotFound),
-            "{reported:?}"
-        );
+        let result = check_incoming(&world.rows, grantee, path, incoming);
+        assert!(matches!(&result, Err(Refusal::Failure(f)) if f.code == ErrorCode::NotFound), "{result:?}");
     }
 }

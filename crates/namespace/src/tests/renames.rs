@@ -186,9 +186,9 @@ fn move_batches_are_bounded_by_bytes() {
     let text = |n: usize| vec![("k".to_owned(), "v".repeat(n))];
     let count = RENAME_BATCH_BYTES_MAX / 8_000 + 4;
     for n in 0..count {
-        let described =
+        let with_metadata =
             PutFile { user_metadata: text(8_000), ..put(&format!("a/{n:03}"), NewContent::Empty) };
-        world.act(Action::PutFile(described)).unwrap();
+        world.act(Action::PutFile(with_metadata)).unwrap();
     }
     world.renamed(rename("a/", "b/")).unwrap();
     assert_eq!(pending(&world.rows, tenant()).unwrap().moves.len(), 1, "the remaining rows are moved later");
@@ -299,12 +299,12 @@ fn overlay_scans_match_moved_rows() {
             .map(|p| keys::entry(tenant(), p.as_bytes()))
             .collect();
         let rows: MemoryRows = names.iter().map(|name| (name.clone(), Vec::new())).collect();
-        let ends: Vec<&str> =
+        let bounds: Vec<&str> =
             ["", "0", "0/3", "a", "a/2", "b", "bb/", "bb/2", "bb/3", "c/", "c/4", "d/", "z"].into();
-        for (from, to, seek) in ends
+        for (from, to, seek) in bounds
             .iter()
-            .flat_map(|a| ends.iter().map(move |b| (a, b)))
-            .flat_map(|(a, b)| ends.iter().map(move |c| (*a, *b, *c)))
+            .flat_map(|a| bounds.iter().map(move |b| (a, b)))
+            .flat_map(|(a, b)| bounds.iter().map(move |c| (*a, *b, *c)))
         {
             let key = |path: &str| keys::entry(tenant(), path.as_bytes());
             for order in [Order::Forward, Order::Reverse] {
@@ -340,15 +340,15 @@ fn recursive_delete_stays_with_original_directory() {
     let new = PutFile { directory_seed: 0x6000, ..put("new/file", NewContent::Empty) };
     world.act(Action::PutFile(new)).unwrap();
     let Action::Delete(request) = delete("d/", true) else { panic!() };
-    let begun = world.act(Action::Delete(request.clone()));
-    let Ok(Answer::PartlyDeleted(directory, removed)) = begun else { panic!("{begun:?}") };
+    let first_step = world.act(Action::Delete(request.clone()));
+    let Ok(Answer::PartlyDeleted(directory, removed)) = first_step else { panic!("{first_step:?}") };
     assert_eq!(removed as usize, DELETE_BATCH_MAX);
     let rest = Action::ContinueDelete(directory, request);
-    let nothing = Ok(Answer::Deleted { removed: 0, more: false });
+    let nothing_deleted = Ok(Answer::Deleted { removed: 0, more: false });
     world.renamed(rename("d/", "keep/")).unwrap();
-    assert_eq!(world.act(rest.clone()), nothing, "the path no longer exists");
+    assert_eq!(world.act(rest.clone()), nothing_deleted, "the path no longer exists");
     world.renamed(rename("new/", "d/")).unwrap();
-    assert_eq!(world.act(rest.clone()), nothing, "another directory has the path");
+    assert_eq!(world.act(rest.clone()), nothing_deleted, "another directory has the path");
     assert_eq!(world.list("d/", true, 0, "").0, ["d/file"]);
     assert_eq!(world.list("keep/", true, 0, "").0.len(), 20);
     world.renamed(rename("d/", "new/")).unwrap();

@@ -13,7 +13,7 @@ use crate::schema::values::Row;
 use crate::shares::CreateShare;
 
 /// Lists a tenant's contents by number, one per page.
-fn listed(driver: &MultiTenant<'_>, n: u8, side: Side) -> Vec<(u8, ShareType)> {
+fn list_contents(driver: &MultiTenant<'_>, n: u8, side: Side) -> Vec<(u8, ShareType)> {
     let mut request = SharedQuery { side, hash: None, after: Vec::new(), limit: 1 };
     let (caller, mut all) = (Caller { token: token(n), tree: None }, Vec::new());
     loop {
@@ -25,7 +25,7 @@ fn listed(driver: &MultiTenant<'_>, n: u8, side: Side) -> Vec<(u8, ShareType)> {
 }
 
 /// Rewrites the rows of imported contents as an earlier release wrote them.
-fn forget_sources(driver: &mut MultiTenant<'_>) {
+fn strip_sources(driver: &mut MultiTenant<'_>) {
     let all = crate::model::dump(driver.engine);
     let old =
         |value: &[u8]| ImportedRow { sources: Vec::new(), ..ImportedRow::decode(value).unwrap() }.encode();
@@ -48,23 +48,23 @@ fn contents_of_revoked_shares_are_not_listed() {
             driver.import(2, share, path).unwrap();
         }
         if is_old {
-            forget_sources(&mut driver);
+            strip_sources(&mut driver);
         }
-        let both = |driver: &MultiTenant<'_>, expected: &[u8]| {
+        let assert_both_sides = |driver: &MultiTenant<'_>, expected: &[u8]| {
             let expected: Vec<_> = expected.iter().map(|n| (*n, Public)).collect();
-            assert_eq!(listed(driver, 2, Side::From), expected, "old rows: {is_old}");
-            assert_eq!(listed(driver, 1, Side::To), expected, "old rows: {is_old}");
-            assert_eq!(listed(driver, 3, Side::From), [], "public shares that it has not imported");
+            assert_eq!(list_contents(driver, 2, Side::From), expected, "old rows: {is_old}");
+            assert_eq!(list_contents(driver, 1, Side::To), expected, "old rows: {is_old}");
+            assert_eq!(list_contents(driver, 3, Side::From), [], "public shares that it has not imported");
         };
-        both(&driver, &[1, 2, 3, 4, 5]);
+        assert_both_sides(&driver, &[1, 2, 3, 4, 5]);
         (1..=3).for_each(|share| driver.revoke(1, share).unwrap());
-        both(&driver, &[4, 5]);
+        assert_both_sides(&driver, &[4, 5]);
         driver.share(1, share_of("small", 5)).unwrap();
-        both(&driver, &[4, 5]);
+        assert_both_sides(&driver, &[4, 5]);
         driver.import(2, 5, "again").unwrap();
-        both(&driver, &[1, 4, 5]);
+        assert_both_sides(&driver, &[1, 4, 5]);
         driver.revoke(1, 5).unwrap();
-        both(&driver, &[4, 5]);
+        assert_both_sides(&driver, &[4, 5]);
     }
 }
 
@@ -79,10 +79,10 @@ fn content_is_listed_until_last_share_is_revoked() {
             driver.import(2, share, &format!("f{share}")).unwrap();
         }
         for share in 1..=shares {
-            assert_eq!(listed(&driver, 2, Side::From), [(1, Public)], "{share} of {shares}");
+            assert_eq!(list_contents(&driver, 2, Side::From), [(1, Public)], "{share} of {shares}");
             driver.revoke(1, share).unwrap();
         }
-        assert_eq!(listed(&driver, 2, Side::From), []);
+        assert_eq!(list_contents(&driver, 2, Side::From), []);
     }
 }
 
@@ -99,12 +99,15 @@ fn new_import_replaces_revoked_origin() {
     driver.import(2, 1, "a").unwrap();
     driver.import(2, 2, "b").unwrap();
     driver.revoke(1, 1).unwrap();
-    assert_eq!(listed(&driver, 2, Side::From), [(1, Explicit)]);
+    assert_eq!(list_contents(&driver, 2, Side::From), [(1, Explicit)]);
     driver.revoke(1, 2).unwrap();
     driver.import(2, 3, "c").unwrap();
     let request = SharedQuery { side: Side::From, hash: Some(chunk(1).hash), after: Vec::new(), limit: 0 };
     let caller = Caller { token: token(2), tree: None };
     let (found, _) = view(driver.engine, |rows| code(contents(rows, caller, &request))).unwrap();
     assert_eq!(found.iter().map(|one| one.other).collect::<Vec<_>>(), [tenant_id(3)]);
-    assert_eq!((listed(&driver, 1, Side::To), listed(&driver, 3, Side::To)), (vec![], vec![(1, Public)]));
+    assert_eq!(
+        (list_contents(&driver, 1, Side::To), list_contents(&driver, 3, Side::To)),
+        (vec![], vec![(1, Public)])
+    );
 }

@@ -3,7 +3,7 @@
 use super::tenants::{code, revoke};
 use super::*;
 use crate::model::multi_tenant::{MultiTenant, tenant_id, token as own};
-use crate::model::principal_suite::{create, give_key, key, secret, set_role, user_token};
+use crate::model::principal_suite::{create, create_user_key, key, secret, set_role, user_token};
 use crate::rows::{ClockedRows, Rows};
 use crate::schema::keys::Family;
 use crate::tenants::NewKey;
@@ -40,28 +40,28 @@ fn old_secret_is_valid_during_overlap() {
         driver.change_principals(TOKEN, Change::MakeKey(key(1, None, Access::Write))),
         Ok(Answer::Secret { id }) if id == secret(1).id
     ));
-    driver.change_principals(TOKEN, rotate("card 1", 2, HOUR_MS)).unwrap();
+    driver.change_principals(TOKEN, rotate("token 1", 2, HOUR_MS)).unwrap();
     assert_eq!(valid(&driver, [1, 2]), [true, true]);
-    driver.stores(user_token(1), "f", 1).unwrap();
-    driver.stores(user_token(2), "g", 2).unwrap();
+    driver.store_file(user_token(1), "f", 1).unwrap();
+    driver.store_file(user_token(2), "g", 2).unwrap();
     // The reply was lost, so the second secret is unknown. Rotating again leaves the first one's expiry
     // unchanged.
     driver.wall_ms += HOUR_MS / 2;
-    driver.change_principals(TOKEN, rotate("card 1", 3, HOUR_MS)).unwrap();
+    driver.change_principals(TOKEN, rotate("token 1", 3, HOUR_MS)).unwrap();
     assert_eq!(valid(&driver, [1, 2, 3]), [true; 3]);
     driver.wall_ms += HOUR_MS / 2 - 1;
     assert_eq!(valid(&driver, [1, 2, 3]), [true; 3]);
     driver.wall_ms += 1;
     // Log time lags far behind, but the command is still refused.
     assert_eq!(valid(&driver, [1, 2, 3]), [false, true, true]);
-    assert_eq!(driver.stores(user_token(1), "h", 3), Err(ErrorCode::Unauthenticated));
+    assert_eq!(driver.store_file(user_token(1), "h", 3), Err(ErrorCode::Unauthenticated));
 
     // After a leak, an overlap of 0 invalidates all previous secrets.
-    driver.change_principals(TOKEN, rotate("card 1", 4, 0)).unwrap();
+    driver.change_principals(TOKEN, rotate("token 1", 4, 0)).unwrap();
     assert_eq!(valid(&driver, [1, 2, 3, 4]), [false, false, false, true]);
     assert_eq!(dump(driver.engine).range(keys::all(Family::AccessKey)).count(), 1);
-    driver.change_principals(TOKEN, rotate("card 1", 5, HOUR_MS)).unwrap();
-    driver.act_as(TOKEN, revoke(tenant_id(1), "card 1")).unwrap();
+    driver.change_principals(TOKEN, rotate("token 1", 5, HOUR_MS)).unwrap();
+    driver.act_as(TOKEN, revoke(tenant_id(1), "token 1")).unwrap();
     assert_eq!(valid(&driver, [4, 5]), [false; 2]);
     assert_eq!(dump(driver.engine).range(keys::all(Family::AccessKey)).count(), 0);
 }
@@ -70,19 +70,20 @@ fn old_secret_is_valid_during_overlap() {
 fn key_expiry_covers_all_secrets() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 1);
-    let ending = |n, ends_ms| Change::MakeKey(NewKey { ends_ms, ..key(n, None, Access::Read) });
+    let expiring_key = |n, ends_ms| Change::MakeKey(NewKey { ends_ms, ..key(n, None, Access::Read) });
     let end = driver.wall_ms + HOUR_MS;
     let now = Some(driver.wall_ms);
-    assert_eq!(driver.change_principals(TOKEN, ending(1, now)), Err(ErrorCode::InvalidArgument));
-    driver.change_principals(TOKEN, ending(1, Some(end))).unwrap();
-    driver.change_principals(TOKEN, rotate("card 1", 2, 5 * HOUR_MS)).unwrap();
-    let listed = view(driver.engine, |rows| tenant_keys(rows, &TOKEN, tenant_id(1), "card", 1).unwrap().0);
-    assert_eq!((listed[0].ends_ms, &listed[0].previous), (Some(end), &vec![(Some(secret(1).id), end)]));
+    assert_eq!(driver.change_principals(TOKEN, expiring_key(1, now)), Err(ErrorCode::InvalidArgument));
+    driver.change_principals(TOKEN, expiring_key(1, Some(end))).unwrap();
+    driver.change_principals(TOKEN, rotate("token 1", 2, 5 * HOUR_MS)).unwrap();
+    let key_infos =
+        view(driver.engine, |rows| tenant_keys(rows, &TOKEN, tenant_id(1), "token", 1).unwrap().0);
+    assert_eq!((key_infos[0].ends_ms, &key_infos[0].previous), (Some(end), &vec![(Some(secret(1).id), end)]));
     driver.wall_ms = end - 1;
     assert_eq!(valid(&driver, [1, 2]), [true; 2]);
     driver.wall_ms = end;
     assert_eq!(valid(&driver, [1, 2]), [false; 2]);
-    assert_eq!(driver.change_principals(TOKEN, rotate("card 1", 3, 0)), Err(ErrorCode::PreconditionFailed));
+    assert_eq!(driver.change_principals(TOKEN, rotate("token 1", 3, 0)), Err(ErrorCode::PreconditionFailed));
 }
 
 #[test]
@@ -91,13 +92,13 @@ fn rotation_requires_key_management_rights() {
     let mut driver = MultiTenant::open(&mut rows, 1);
     driver.change_principals(TOKEN, create(2, "eve", PrincipalKind::User(Role::Manager))).unwrap();
     driver.change_principals(TOKEN, create(3, "ann", PrincipalKind::User(Role::Member))).unwrap();
-    driver.change_principals(TOKEN, give_key(2, "eve", Access::Write)).unwrap();
-    driver.change_principals(TOKEN, give_key(3, "ann", Access::Write)).unwrap();
+    driver.change_principals(TOKEN, create_user_key(2, "eve", Access::Write)).unwrap();
+    driver.change_principals(TOKEN, create_user_key(3, "ann", Access::Write)).unwrap();
     for (by, name, expected) in [
-        (user_token(2), "card 3", Ok(Answer::Secret { id: secret(4).id })),
+        (user_token(2), "token 3", Ok(Answer::Secret { id: secret(4).id })),
         (user_token(2), "key", Err(ErrorCode::Forbidden)),
         (user_token(2), "nothing", Err(ErrorCode::NotFound)),
-        (user_token(3), "card 3", Err(ErrorCode::Forbidden)),
+        (user_token(3), "token 3", Err(ErrorCode::Forbidden)),
         (own(1), "key", Err(ErrorCode::Forbidden)),
     ] {
         assert_eq!(driver.change_principals(by, rotate(name, 4, HOUR_MS)), expected, "{name}");

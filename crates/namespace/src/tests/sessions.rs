@@ -26,8 +26,8 @@ fn refused_command_frees_its_sequence() {
     let refused = world.command(Action::PutFile(put("x/y/a", without_copy(1))));
     assert_eq!(world.send(&refused), Err(ErrorCode::CopyGone));
     assert_eq!(dump(&world.rows), before);
-    let with = ClientCommand { action: Action::PutFile(put("x/y/a", with_copy(1, 100))), ..refused };
-    assert!(world.send(&with).is_ok());
+    let with_new_copy = ClientCommand { action: Action::PutFile(put("x/y/a", with_copy(1, 100))), ..refused };
+    assert!(world.send(&with_new_copy).is_ok());
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn commands_below_the_window_are_refused() {
     };
     assert_eq!(numbered(1, "a"), Ok(()));
     assert_eq!(numbered(SESSION_WINDOW, "b"), Ok(()));
-    assert_eq!(numbered(1, "a"), Ok(()), "kept");
+    assert_eq!(numbered(1, "a"), Ok(()), "the reply is still stored");
     assert_eq!(numbered(SESSION_WINDOW + 1, "c"), Ok(()));
     assert_eq!(numbered(1, "a"), Err(ErrorCode::SequencePassed));
     assert_eq!(numbered(2, "d"), Ok(()), "late but in the window");
@@ -117,8 +117,8 @@ fn session_limit_evicts_least_recently_used() {
     audit(&world.rows);
     assert_eq!(use_session(&mut world, 1000), Err(ErrorCode::SessionExpired), "never used, and the oldest");
     assert_eq!(use_session(&mut world, 1016), Err(ErrorCode::SessionExpired));
-    for stays in [1001, 1017, 10_000, 10_015] {
-        assert!(use_session(&mut world, stays).is_ok(), "{stays}");
+    for surviving in [1001, 1017, 10_000, 10_015] {
+        assert!(use_session(&mut world, surviving).is_ok(), "{surviving}");
     }
     assert!(world.put("still", NewContent::Empty).is_ok());
     // Evicted sessions are removed by the next expiry. Reopening the same sessions evicts none.
@@ -203,14 +203,21 @@ fn clock_jump_expires_nothing() {
     let key = Some(Idempotency { key: "k".into(), fingerprint: [1; 32] });
     let request = PutFile { idempotency: key, ..put("a", with_copy(1, 100)) };
     let first = world.act(Action::PutFile(request.clone())).unwrap();
-    let right = world.wall_ms;
-    for wall_ms in [right + 2 * 3_600_000, right + 2 * 3_600_000 + 10_000, right + 20_000] {
+    let correct_ms = world.wall_ms;
+    for wall_ms in [correct_ms + 2 * 3_600_000, correct_ms + 2 * 3_600_000 + 10_000, correct_ms + 20_000] {
         world.wall_ms = wall_ms;
         let Reply::Ticked { log_ms, .. } = world.op(Op::Tick) else { panic!("no tick") };
-        assert!(log_ms - right <= 3 * LOG_TIME_JUMP_MAX.as_millis() as u64, "step by step");
+        assert!(
+            log_ms - correct_ms <= 3 * LOG_TIME_JUMP_MAX.as_millis() as u64,
+            "log time advances in bounded steps"
+        );
         world.op(Op::Expire);
         world.op(Op::MarkGarbage { grace_ms: GC_GRACE.as_millis() as u64, max: 10 });
-        assert_eq!(world.act(Action::PutFile(request.clone())), Ok(first), "still known");
+        assert_eq!(
+            world.act(Action::PutFile(request.clone())),
+            Ok(first),
+            "the idempotency key has not expired"
+        );
         assert_eq!((world.counters().sessions, world.counters().copies), (1, 1));
     }
     assert!(world.put("b", with_copy(2, 101)).is_ok());
@@ -229,20 +236,20 @@ fn lifetimes_hold_while_log_time_catches_up() {
     let add = AddReferences { manifest, first_number: 0, first_offset: 0, chunks };
     world.act(Action::AddReferences(add)).unwrap();
     open(&mut world, 1000, 1).unwrap();
-    let pass = |world: &mut World, seconds: u64| {
+    let advance_seconds = |world: &mut World, seconds: u64| {
         for _ in 0..seconds / 10 {
             world.wall_ms += 10_000;
             world.op(Op::Tick);
             world.op(Op::Expire);
         }
     };
-    pass(&mut world, IDEMPOTENCY_KEY_TTL.as_secs() - 10);
-    assert_eq!(world.act(Action::PutFile(request.clone())), Ok(first), "still known");
-    pass(&mut world, 23 * 3600);
+    advance_seconds(&mut world, IDEMPOTENCY_KEY_TTL.as_secs() - 10);
+    assert_eq!(world.act(Action::PutFile(request.clone())), Ok(first), "the idempotency key has not expired");
+    advance_seconds(&mut world, 23 * 3600);
     assert_eq!(world.counters().manifests_unpublished, 1);
     assert!(use_session(&mut world, 1000).is_ok());
     // By now log time has caught up, and everything expires on schedule.
-    pass(&mut world, 3600 + 10);
+    advance_seconds(&mut world, 3600 + 10);
     assert_eq!((world.counters().manifests_unpublished, world.counters().sessions), (0, 0));
     // A clock that is briefly wrong by years does not extend lifetimes by years.
     let mut world = World::new();

@@ -16,7 +16,7 @@ use crate::model::audit_suite::verified;
 use crate::model::link_suite::{grant, link};
 use crate::model::multi_tenant::{MultiTenant, code, share_of, tenant_id, token};
 use crate::model::namespace_suite::{
-    NAMESPACE, admit, change_namespace, check_shared_namespaces, create, dismiss, file, join,
+    NAMESPACE, add_member, change_namespace, check_shared_namespaces, create, file, join, remove_member,
 };
 use crate::model::principal_suite::{principal_id, user_token};
 use crate::permissions::{Grantee, PermissionChange, SetPermission};
@@ -33,7 +33,7 @@ fn leave(name: &str) -> Action {
     change_namespace(name, NamespaceOp::Leave)
 }
 
-fn end(name: &str) -> Action {
+fn delete_namespace(name: &str) -> Action {
     change_namespace(name, NamespaceOp::Delete)
 }
 
@@ -60,10 +60,10 @@ fn with_editor(rows: &mut MemoryRows) -> MultiTenant<'_> {
 fn visible_namespaces(
     driver: &MultiTenant<'_>,
     token: TokenHash,
-    which: &NamespaceSelector,
+    selector: &NamespaceSelector,
 ) -> Result<Vec<NamespaceInfo>, ErrorCode> {
     let caller = Caller { token, tree: None };
-    view(driver.engine, |rows| code(list_namespaces(rows, caller, which))).map(|(found, _)| found)
+    view(driver.engine, |rows| code(list_namespaces(rows, caller, selector))).map(|(found, _)| found)
 }
 
 #[test]
@@ -117,41 +117,41 @@ fn invitations_are_limited_per_inviter() {
     let one_more = |members| create("more", tenant_id(99), members, 99);
     assert_eq!(driver.act(1, one_more(&[(2, None)])), Err(ErrorCode::TooLarge));
     driver.act(1, one_more(&[])).unwrap();
-    assert_eq!(driver.act(1, admit("more", 2, None, 98)), Err(ErrorCode::TooLarge));
+    assert_eq!(driver.act(1, add_member("more", 2, None, 98)), Err(ErrorCode::TooLarge));
     // Other tenants can still invite, and an administrator can still add the member.
     driver.act(3, create("wanted", tenant_id(98), &[(2, None)], 97)).unwrap();
-    driver.act_as(TOKEN, admit("more", 2, None, 96)).unwrap();
+    driver.act_as(TOKEN, add_member("more", 2, None, 96)).unwrap();
     driver.act(2, join("wanted", 95)).unwrap();
     // Accepted and declined invitations no longer count.
     driver.act(1, create("last", tenant_id(97), &[], 94)).unwrap();
     for answer in [join("s0", 93), leave("s1")] {
         driver.act(2, answer).unwrap();
     }
-    driver.act(1, admit("last", 2, None, 92)).unwrap();
+    driver.act(1, add_member("last", 2, None, 92)).unwrap();
 }
 
 #[test]
 fn membership_changes_require_owner() {
     let mut rows = MemoryRows::new();
     let mut driver = with_editor(&mut rows);
-    for action in [admit("c", 3, None, 5), dismiss("c", 1), end("c")] {
+    for action in [add_member("c", 3, None, 5), remove_member("c", 1), delete_namespace("c")] {
         assert_eq!(driver.act(2, action.clone()), Err(ErrorCode::Forbidden));
         assert_eq!(driver.act(3, action), Err(ErrorCode::NotFound), "non-members cannot see that it exists");
     }
-    assert_eq!(driver.act(1, admit("c", 9, None, 5)), Err(ErrorCode::NotFound));
-    for action in [leave("c"), dismiss("c", 1), admit("c", 1, EDITOR, 5)] {
+    assert_eq!(driver.act(1, add_member("c", 9, None, 5)), Err(ErrorCode::NotFound));
+    for action in [leave("c"), remove_member("c", 1), add_member("c", 1, EDITOR, 5)] {
         assert_eq!(driver.act(1, action), Err(ErrorCode::PreconditionFailed), "no owner would remain");
     }
-    driver.act(1, admit("c", 2, OWNER, 5)).unwrap();
+    driver.act(1, add_member("c", 2, OWNER, 5)).unwrap();
     driver.act(1, leave("c")).unwrap();
-    driver.act(2, admit("c", 1, None, 6)).unwrap();
+    driver.act(2, add_member("c", 1, None, 6)).unwrap();
     assert_eq!(
         driver.resolved_size(1, 1, "shared/c/"),
         Err(ErrorCode::NotFound),
         "the tenant is only invited"
     );
     // An administrator adds a member immediately.
-    driver.act_as(TOKEN, admit("c", 3, None, 7)).unwrap();
+    driver.act_as(TOKEN, add_member("c", 3, None, 7)).unwrap();
     assert_eq!(driver.resolved_size(3, 3, "shared/c/"), Ok(0));
 
     let all = NamespaceSelector::All { after: String::new(), limit: 0 };
@@ -163,10 +163,10 @@ fn membership_changes_require_owner() {
     assert_eq!(own(&driver, 3), [("c".to_owned(), Some(true))]);
     driver.act(3, leave("c")).unwrap();
     assert!(own(&driver, 3).is_empty());
-    let named = NamespaceSelector::Named("c".to_owned());
-    assert_eq!(visible_namespaces(&driver, token(3), &named), Err(ErrorCode::NotFound));
+    let by_name = NamespaceSelector::Named("c".to_owned());
+    assert_eq!(visible_namespaces(&driver, token(3), &by_name), Err(ErrorCode::NotFound));
     let members = |driver: &MultiTenant<'_>| {
-        let found = visible_namespaces(driver, TOKEN, &named).unwrap().remove(0).members;
+        let found = visible_namespaces(driver, TOKEN, &by_name).unwrap().remove(0).members;
         found.into_iter().map(|(name, row)| (name, row.relation)).collect::<BTreeSet<_>>()
     };
     let one = |name: &str, relation| (name.to_owned(), relation);
@@ -176,12 +176,12 @@ fn membership_changes_require_owner() {
     driver.administer(Change::DeleteTenant { tenant: tenant_id(2) }).unwrap();
     assert_eq!(members(&driver), [one("t1", Relation::VIEWER)].into());
     assert_eq!(
-        (driver.act(1, end("c")), driver.resolved_size(1, 1, "shared/c/")),
+        (driver.act(1, delete_namespace("c")), driver.resolved_size(1, 1, "shared/c/")),
         (Err(ErrorCode::Forbidden), Ok(0))
     );
     driver.sweep();
-    driver.act_as(TOKEN, admit("c", 1, OWNER, 9)).unwrap();
-    driver.act(1, end("c")).unwrap();
+    driver.act_as(TOKEN, add_member("c", 1, OWNER, 9)).unwrap();
+    driver.act(1, delete_namespace("c")).unwrap();
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn namespace_is_not_a_tenant() {
     }
     driver.put(2, "own", NewContent::Empty);
     assert_eq!(driver.act_in(2, NAMESPACE, link(2, "own", "l", 21)), Err(ErrorCode::InvalidArgument));
-    // A member may link into the namespace. The link closes when the member leaves.
+    // A member may link into the namespace. The link stops working when the member leaves.
     driver.act(2, link(NAMESPACE, "f", "named", 22)).unwrap();
     assert_eq!(driver.resolved_size(2, 2, "named"), Ok(120));
     driver.act(2, leave("c")).unwrap();
@@ -276,46 +276,46 @@ fn mount_follows_membership() {
 }
 
 #[test]
-fn removed_member_keeps_closed_mount() {
+fn removed_member_keeps_inactive_mount() {
     let mut rows = MemoryRows::new();
     let mut driver = with_editor(&mut rows);
     driver.act_in(1, NAMESPACE, file("f", 20)).unwrap();
     let is_free =
         |driver: &MultiTenant<'_>| driver.resolved_size(2, 2, "shared/c/f") == Err(ErrorCode::NotFound);
-    let ways = [
+    let removals = [
         leave("c"),
         delete("shared/c", false),
         delete("shared/", true),
         rename("shared/c", "old", false),
         rename("shared/", "older/", false),
     ];
-    for (nth, way) in (30..).step_by(2).zip(ways) {
-        driver.act(1, dismiss("c", 2)).unwrap();
+    for (nth, removal) in (30..).step_by(2).zip(removals) {
+        driver.act(1, remove_member("c", 2)).unwrap();
         assert_eq!(driver.resolved_size(2, 2, "shared/c/f"), Err(ErrorCode::LinkRevoked));
         assert_eq!(driver.act(2, file("shared/c/new", 21)), Err(ErrorCode::IsLink));
-        // Rejoining reopens the mount.
-        driver.act_as(TOKEN, admit("c", 2, None, nth)).unwrap();
+        // Rejoining reactivates the mount.
+        driver.act_as(TOKEN, add_member("c", 2, None, nth)).unwrap();
         assert_eq!(driver.resolved_size(2, 2, "shared/c/f"), Ok(120));
-        driver.act(1, dismiss("c", 2)).unwrap();
-        driver.act(2, way.clone()).unwrap();
-        assert!(is_free(&driver), "{way:?}");
+        driver.act(1, remove_member("c", 2)).unwrap();
+        driver.act(2, removal.clone()).unwrap();
+        assert!(is_free(&driver), "{removal:?}");
         assert_eq!(driver.act(2, leave("c")), Err(ErrorCode::NotFound));
-        driver.act_as(TOKEN, admit("c", 2, None, nth + 1)).unwrap();
+        driver.act_as(TOKEN, add_member("c", 2, None, nth + 1)).unwrap();
         assert_eq!(driver.resolved_size(2, 2, "shared/c/f"), Ok(120));
     }
-    // A renamed closed mount is an ordinary link, and can be deleted.
+    // A renamed inactive mount is an ordinary link, and can be deleted.
     for path in ["old", "older/c"] {
         driver.act(2, delete(path, false)).unwrap();
     }
-    // Leaving after a new invitation declines it and removes the closed mount.
-    driver.act(1, dismiss("c", 2)).unwrap();
-    driver.act(1, admit("c", 2, None, 50)).unwrap();
+    // Leaving after a new invitation declines it and removes the inactive mount.
+    driver.act(1, remove_member("c", 2)).unwrap();
+    driver.act(1, add_member("c", 2, None, 50)).unwrap();
     driver.act(2, leave("c")).unwrap();
     assert!(is_free(&driver) && driver.act(2, join("c", 51)) == Err(ErrorCode::NotFound));
 
-    // A new namespace of the same name replaces the closed mount.
-    driver.act_as(TOKEN, admit("c", 2, None, 52)).unwrap();
-    driver.act(1, end("c")).unwrap();
+    // A new namespace of the same name replaces the inactive mount.
+    driver.act_as(TOKEN, add_member("c", 2, None, 52)).unwrap();
+    driver.act(1, delete_namespace("c")).unwrap();
     assert_eq!(driver.resolved_size(2, 2, "shared/c/f"), Err(ErrorCode::LinkDangling));
     driver.act(3, create("c", tenant_id(201), &[(2, None)], 53)).unwrap();
     driver.act(2, join("c", 54)).unwrap();
@@ -323,22 +323,22 @@ fn removed_member_keeps_closed_mount() {
 }
 
 #[test]
-fn closed_mount_removal_is_audited_in_own_log() {
+fn inactive_mount_removal_is_audited_in_own_log() {
     for is_taken in [false, true] {
         let mut rows = MemoryRows::new();
         let mut driver = with_editor(&mut rows);
-        driver.act(1, end("c")).unwrap();
+        driver.act(1, delete_namespace("c")).unwrap();
         if is_taken {
             driver.act(3, create("c", tenant_id(201), &[], 5)).unwrap();
         }
         driver.act(2, leave("c")).unwrap();
-        let mut reported = view(driver.engine, |rows| verified(rows, 0));
-        reported.retain(|_, records| {
+        let mut log = view(driver.engine, |rows| verified(rows, 0));
+        log.retain(|_, records| {
             let mut records = records.as_ref().unwrap().iter();
             records.any(|one| (one.event.action, &*one.event.object) == (AuditAction::LeaveNamespace, "c"))
         });
         let own = Chain { tenant: tenant_id(2), stream: Stream::Permissions };
-        assert_eq!(reported.into_keys().collect::<Vec<_>>(), [own], "the name is taken: {is_taken}");
+        assert_eq!(log.into_keys().collect::<Vec<_>>(), [own], "the name is taken: {is_taken}");
     }
 }
 
@@ -346,7 +346,7 @@ fn closed_mount_removal_is_audited_in_own_log() {
 fn namespace_inherits_owner_encryption() {
     let mut rows = MemoryRows::new();
     let mut driver = MultiTenant::open(&mut rows, 2);
-    let kept = |driver: &MultiTenant<'_>, n| {
+    let required_mode = |driver: &MultiTenant<'_>, n| {
         view(driver.engine, |rows| encryption::required_mode(rows, tenant_id(n), Some("f")).unwrap())
     };
     for (nth, policy) in (1..).zip([Encryption::Tenant, Encryption::Content, Encryption::None]) {
@@ -362,29 +362,30 @@ fn namespace_inherits_owner_encryption() {
         };
         driver.administer(Change::Encryption(request)).unwrap();
         let (name, id) = (format!("c{nth}"), NAMESPACE + nth);
-        let mut made = create(&name, tenant_id(id), &[], u64::from(nth));
+        let mut create_action = create(&name, tenant_id(id), &[], u64::from(nth));
         if policy == Encryption::Tenant {
-            assert_eq!(driver.act(1, made.clone()), Err(ErrorCode::KeyUnavailable));
+            assert_eq!(driver.act(1, create_action.clone()), Err(ErrorCode::KeyUnavailable));
         }
-        if let Action::Administer(Administer { change: Change::Namespace(namespace), .. }) = &mut made
+        if let Action::Administer(Administer { change: Change::Namespace(namespace), .. }) =
+            &mut create_action
             && let ChangeNamespace { op: NamespaceOp::Create(new), .. } = namespace
         {
             new.key = key(nth + 10);
         }
-        driver.act(1, made).unwrap();
-        assert_eq!(kept(&driver, id), policy);
+        driver.act(1, create_action).unwrap();
+        assert_eq!(required_mode(&driver, id), policy);
     }
     driver.act(2, create("other", tenant_id(NAMESPACE), &[], 9)).unwrap();
-    assert_eq!(kept(&driver, NAMESPACE), Encryption::None);
+    assert_eq!(required_mode(&driver, NAMESPACE), Encryption::None);
 }
 
 /// Adds a user to tenant 2, with its own key.
 fn with_user<'r>(rows: &'r mut MemoryRows) -> MultiTenant<'r> {
     let mut driver = with_editor(rows);
-    let in_second = |change| Change::Principals { tenant: tenant_id(2), change };
+    let in_tenant_2 = |change| Change::Principals { tenant: tenant_id(2), change };
     let kind = PrincipalKind::User(Role::Member);
     driver
-        .administer(in_second(PrincipalChange::Create { id: principal_id(1), name: "ann".into(), kind }))
+        .administer(in_tenant_2(PrincipalChange::Create { id: principal_id(1), name: "ann".into(), kind }))
         .unwrap();
     let secret = NewSecret {
         id: hay_common::ids::KeyId::from_random(1 << 80),
@@ -409,9 +410,9 @@ fn user_access_is_limited_by_mount_and_membership() {
     let mut rows = MemoryRows::new();
     let mut driver = with_user(&mut rows);
     driver.act_in(2, NAMESPACE, file("f", 20)).unwrap();
-    let existing = Caller { token: user_token(1), tree: Some(tenant_id(NAMESPACE)) };
+    let in_namespace = Caller { token: user_token(1), tree: Some(tenant_id(NAMESPACE)) };
     let reads = |driver: &MultiTenant<'_>| {
-        view(driver.engine, |rows| code(query::resolve(rows, existing, "f", ChunkRange::default())))
+        view(driver.engine, |rows| code(query::resolve(rows, in_namespace, "f", ChunkRange::default())))
             .map(|found| found.0.size)
     };
     let writes = |driver: &mut MultiTenant<'_>, n| {
@@ -421,7 +422,7 @@ fn user_access_is_limited_by_mount_and_membership() {
             other => panic!("{other:?}"),
         }
     };
-    let set_member_relation = |path: &str, relation| {
+    let grant_to_ann = |path: &str, relation| {
         let (to, change) = (
             Grantee::Named(PrincipalRef::User("ann".into())),
             PermissionChange::Grant { relation, expires_ms: None },
@@ -432,20 +433,21 @@ fn user_access_is_limited_by_mount_and_membership() {
         (reads(&driver), writes(&mut driver, 21)),
         (Err(ErrorCode::NotFound), Err(ErrorCode::NotFound))
     );
-    let own = Caller { tree: None, ..existing };
-    let leads = |driver: &MultiTenant<'_>| view(driver.engine, |rows| code(mounted(rows, own, "shared/c/f")));
-    assert_eq!(leads(&driver), Err(ErrorCode::NotFound));
-    driver.act(2, set_member_relation("shared/c", Relation::VIEWER)).unwrap();
+    let own = Caller { tree: None, ..in_namespace };
+    let resolve_mount =
+        |driver: &MultiTenant<'_>| view(driver.engine, |rows| code(mounted(rows, own, "shared/c/f")));
+    assert_eq!(resolve_mount(&driver), Err(ErrorCode::NotFound));
+    driver.act(2, grant_to_ann("shared/c", Relation::VIEWER)).unwrap();
     assert_eq!((reads(&driver), writes(&mut driver, 21)), (Ok(120), Err(ErrorCode::Forbidden)));
-    assert!(leads(&driver).unwrap().is_some());
-    driver.act(2, set_member_relation("", Relation::EDITOR)).unwrap();
+    assert!(resolve_mount(&driver).unwrap().is_some());
+    driver.act(2, grant_to_ann("", Relation::EDITOR)).unwrap();
     assert_eq!(
         (writes(&mut driver, 22), reads(&driver)),
         (Ok(()), Ok(122)),
         "grants are inherited as in any tree"
     );
     // A user never has more access than its tenant.
-    driver.act(1, admit("c", 2, Some(Relation::VIEWER), 5)).unwrap();
+    driver.act(1, add_member("c", 2, Some(Relation::VIEWER), 5)).unwrap();
     assert_eq!((reads(&driver), writes(&mut driver, 23)), (Ok(122), Err(ErrorCode::Forbidden)));
     // A grant on the mount cannot admit another tenant.
     assert_eq!(driver.act(2, grant("shared/c", 3, Relation::VIEWER)), Err(ErrorCode::InvalidArgument));
@@ -482,101 +484,101 @@ fn random_namespaces_match_model() {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut rows = MemoryRows::new();
         let mut driver = MultiTenant::open(&mut rows, 3);
-        let mut known: BTreeMap<&str, Expected> = BTreeMap::new();
+        let mut model: BTreeMap<&str, Expected> = BTreeMap::new();
         let mut conflict: BTreeSet<(u8, &str)> = BTreeSet::new();
-        // The closed mounts of expelled members.
-        let mut closed: BTreeSet<(u8, &str)> = BTreeSet::new();
+        // The inactive mounts of removed members.
+        let mut inactive: BTreeSet<(u8, &str)> = BTreeSet::new();
         for step in 100..400u64 {
             let (n, other) = (rng.random_range(1..=3), rng.random_range(1..=3));
             let (name, relation) = (["a", "b"][rng.random_range(0..2)], RELATIONS[rng.random_range(0..3)]);
             let path = format!("shared/{name}");
-            let (is_free, is_closed) = (!conflict.contains(&(n, name)), closed.contains(&(n, name)));
-            let existing = known.get(name);
+            let (is_free, is_inactive) = (!conflict.contains(&(n, name)), inactive.contains(&(n, name)));
+            let existing = model.get(name);
             let own = existing.and_then(|namespace| namespace.members.get(&n).copied());
             let owns = existing.is_some_and(|namespace| namespace.owns(n));
-            let (action, may) = match rng.random_range(0..11) {
+            let (action, should_succeed) = match rng.random_range(0..11) {
                 0 | 1 => {
                     let id = TenantId::from_random(u128::from(step) << 80);
                     (create(name, id, &[], step), existing.is_none() && is_free)
                 }
                 2 | 3 => {
-                    let stays =
+                    let keeps_owner =
                         existing.is_some_and(|s| relation == Relation::OWNER || !s.is_last_owner(other));
-                    (admit(name, other, Some(relation), step), owns && stays)
+                    (add_member(name, other, Some(relation), step), owns && keeps_owner)
                 }
                 4 | 5 => (join(name, step), own.is_some_and(|(_, joined)| joined || is_free)),
                 6 => {
                     let is_last = existing.is_some_and(|namespace| namespace.is_last_owner(n));
-                    (leave(name), is_closed || own.is_some() && !is_last)
+                    (leave(name), is_inactive || own.is_some() && !is_last)
                 }
                 7 => {
                     let belongs =
                         existing.is_some_and(|s| s.members.contains_key(&other) && !s.is_last_owner(other));
-                    (dismiss(name, other), owns && belongs)
+                    (remove_member(name, other), owns && belongs)
                 }
-                8 if step % 4 == 0 => (end(name), owns),
-                8 => (delete(&path, false), !is_free || is_closed),
+                8 if step % 4 == 0 => (delete_namespace(name), owns),
+                8 => (delete(&path, false), !is_free || is_inactive),
                 // An invitation reserves the path only while it is free.
-                9 => (file(&path, step), !is_closed && own.is_none_or(|(_, joined)| !joined && !is_free)),
+                9 => (file(&path, step), !is_inactive && own.is_none_or(|(_, joined)| !joined && !is_free)),
                 _ => {
-                    if let Some(namespace) = known.get_mut(name) {
-                        let (id, may) =
+                    if let Some(namespace) = model.get_mut(name) {
+                        let (id, should_succeed) =
                             (namespace.id, own.is_some_and(|(r, joined)| joined && r != Relation::VIEWER));
                         let command = ClientCommand { token: token(n), ..driver.command(file("f", step)) };
                         let put = driver.op(Op::ClientIn { tree: id, command });
                         assert_eq!(
                             matches!(put, Reply::Client(Ok(_))),
-                            may,
+                            should_succeed,
                             "step {step}: {n} stores in {name}"
                         );
-                        namespace.has_file |= may;
+                        namespace.has_file |= should_succeed;
                     }
                     continue;
                 }
             };
             let done = driver.act(n, action.clone());
-            assert_eq!(done.is_ok(), may, "step {step}: {n} {action:?}: {done:?}");
-            refused += usize::from(!may);
-            if may {
+            assert_eq!(done.is_ok(), should_succeed, "step {step}: {n} {action:?}: {done:?}");
+            refused += usize::from(!should_succeed);
+            if should_succeed {
                 match action {
                     Action::PutFile(_) => {
                         conflict.insert((n, name));
                     }
                     Action::Delete(_) => {
                         conflict.remove(&(n, name));
-                        closed.remove(&(n, name));
+                        inactive.remove(&(n, name));
                     }
                     Action::Administer(Administer { change: Change::Namespace(request), .. }) => {
                         match request.op {
                             NamespaceOp::Create(NewNamespace { id, .. }) => {
                                 let members = [(n, (Relation::OWNER, true))].into();
-                                known.insert(name, Expected { id, members, has_file: false });
-                                closed.remove(&(n, name));
+                                model.insert(name, Expected { id, members, has_file: false });
+                                inactive.remove(&(n, name));
                             }
                             NamespaceOp::Delete => {
-                                let members = known.remove(name).unwrap().members.into_iter();
+                                let members = model.remove(name).unwrap().members.into_iter();
                                 let others = members.filter(|(other, (_, joined))| *other != n && *joined);
-                                closed.extend(others.map(|(other, _)| (other, name)));
+                                inactive.extend(others.map(|(other, _)| (other, name)));
                             }
                             NamespaceOp::Leave => {
-                                closed.remove(&(n, name));
-                                if let Some(namespace) = known.get_mut(name) {
+                                inactive.remove(&(n, name));
+                                if let Some(namespace) = model.get_mut(name) {
                                     namespace.members.remove(&n);
                                 }
                             }
                             op => {
-                                let members = &mut known.get_mut(name).unwrap().members;
+                                let members = &mut model.get_mut(name).unwrap().members;
                                 match op {
                                     NamespaceOp::AddMember { .. } => {
                                         members.entry(other).or_insert((relation, false)).0 = relation;
                                     }
                                     NamespaceOp::Join { .. } => {
                                         members.get_mut(&n).unwrap().1 = true;
-                                        closed.remove(&(n, name));
+                                        inactive.remove(&(n, name));
                                     }
                                     _ => {
                                         let was_member = members.remove(&other).unwrap().1;
-                                        closed.extend((was_member && other != n).then_some((other, name)));
+                                        inactive.extend((was_member && other != n).then_some((other, name)));
                                     }
                                 }
                             }
@@ -588,7 +590,7 @@ fn random_namespaces_match_model() {
             for (n, name) in (1..=3).flat_map(|n| ["a", "b"].map(|name| (n, name))) {
                 let belongs =
                     |namespace: &&Expected| namespace.members.get(&n).is_some_and(|(_, joined)| *joined);
-                let expected = known.get(name).filter(belongs).is_some_and(|namespace| namespace.has_file);
+                let expected = model.get(name).filter(belongs).is_some_and(|namespace| namespace.has_file);
                 let is_found = driver.resolved_size(n, n, &format!("shared/{name}/f")).is_ok();
                 assert_eq!(is_found, expected, "step {step}: {n} in {name}");
                 found += usize::from(is_found);

@@ -44,8 +44,8 @@ fn import_enforces_share_restrictions() {
     let soon = driver.wall_ms + 5_000;
     driver.share(1, CreateShare { max_imports: Some(2), ..share_of("f", 1) }).unwrap();
     driver.share(1, CreateShare { expires_ms: Some(soon), ..share_of("f", 2) }).unwrap();
-    let named = ["nobody".to_owned(), tenant_id(3).to_string()];
-    driver.share(1, CreateShare { allowed: named.to_vec(), ..share_of("f", 3) }).unwrap();
+    let recipients = ["nobody".to_owned(), tenant_id(3).to_string()];
+    driver.share(1, CreateShare { allowed: recipients.to_vec(), ..share_of("f", 3) }).unwrap();
     assert_eq!(driver.share(1, share_of("f", 3)), Err(ErrorCode::AlreadyExists), "the reference is in use");
 
     assert_eq!(driver.import(1, 1, "own"), Err(ErrorCode::InvalidArgument));
@@ -108,7 +108,7 @@ fn expired_share_stays_expired_after_downtime() {
     assert_eq!(driver.import(2, 1, "b"), Err(ErrorCode::ShareEnded));
 }
 
-/// Creating a share scans all of the tenant's shares while other commands wait.
+/// Creating a share scans all of the tenant's shares, which delays other commands.
 #[test]
 fn share_limit_counts_bytes() {
     let mut world = World::new();
@@ -163,7 +163,7 @@ fn wrong_passwords_are_counted() {
     for _ in 0..SHARE_WRONG_PASSWORDS_MAX {
         assert_eq!(attempt(2, Some(76), "c"), Err(ErrorCode::Forbidden));
     }
-    assert_eq!(attempt(2, Some(77), "c"), Err(ErrorCode::Forbidden), "too late");
+    assert_eq!(attempt(2, Some(77), "c"), Err(ErrorCode::Forbidden), "the share is locked");
 }
 
 /// A directory with files of all kinds, including one with more chunks than one command imports.
@@ -181,8 +181,8 @@ fn large_import_resumes_in_batches() {
     let mut driver = MultiTenant::open(&mut rows, 3);
     sample_directory(&mut driver);
     driver.share(1, share_of("d/", 1)).unwrap();
-    let (whole, more) = driver.import(2, 1, "all").unwrap();
-    assert_eq!((whole.files, whole.directories, whole.skipped, more), (4, 2, 0, false));
+    let (full_totals, more) = driver.import(2, 1, "all").unwrap();
+    assert_eq!((full_totals.files, full_totals.directories, full_totals.skipped, more), (4, 2, 0, false));
     let (import, totals, more) = driver.import_by(3, 1, "all", (None, 1)).unwrap();
     assert!(more && totals.files == 0, "{totals:?}");
     let mut steps = 0;
@@ -197,11 +197,11 @@ fn large_import_resumes_in_batches() {
             ),
         }
     };
-    assert_eq!((import_result, steps > 6), (whole, true));
+    assert_eq!((import_result, steps > 6), (full_totals, true));
     assert_eq!(driver.lists(3), driver.lists(2));
     assert_eq!(driver.reads(3, "all/large"), driver.reads(2, "all/large"));
     // A client that missed the last reply can ask again. Other tenants cannot see the import.
-    assert_eq!(driver.resume(3, import, 1), Ok((whole, false)));
+    assert_eq!(driver.resume(3, import, 1), Ok((full_totals, false)));
     assert_eq!(driver.resume(2, import, 1), Err(ErrorCode::NotFound));
 
     // The owner keeps making changes. Each file is imported in the state that it has when the import reaches
@@ -295,13 +295,13 @@ fn imports_survive_tenant_deletion() {
     // 150 chunks, two small files from the directory, and the kept file.
     assert_eq!(driver.counters().references, 153);
     // Nothing remains of the deleted tenants except audit records, usage records and the index of imports.
-    let reported = [Family::AuditChain, Family::AuditRecord, Family::AuditExpiry, Family::UsageDay];
-    let reported = [&reported[..], &[Family::SharedContent]].concat();
-    let left = dump(driver.engine).into_keys().find(|key| {
-        !reported.iter().any(|family| *family as u8 == key[0])
+    let retained_families = [Family::AuditChain, Family::AuditRecord, Family::AuditExpiry, Family::UsageDay];
+    let retained_families = [&retained_families[..], &[Family::SharedContent]].concat();
+    let leftover = dump(driver.engine).into_keys().find(|key| {
+        !retained_families.iter().any(|family| *family as u8 == key[0])
             && [1, 3].iter().any(|n| key.windows(16).any(|part| part == tenant_id(*n).as_bytes()))
     });
-    assert_eq!(left, None, "rows of the deleted tenants remain");
+    assert_eq!(leftover, None, "rows of the deleted tenants remain");
 }
 
 /// Tenants store, remove, share, link, import, revoke and are deleted in random order, with merges and
@@ -372,7 +372,7 @@ impl Engine for RemoteEngine {
     fn restart(&mut self, _crash: bool) {}
 }
 
-/// On PostgreSQL, all other commands wait for an import.
+/// Commands are applied serially, so on PostgreSQL each round trip of an import delays all other commands.
 #[test]
 fn import_round_trips_are_independent_of_file_count() {
     let round_trips = |files: u64| {

@@ -23,7 +23,7 @@ impl World {
             hash: row.hash,
             number,
             copy: Copy { id: row.copy, ..copy(cookie + nth as u128) },
-            spare: CopyId::from_random(900 + cookie + nth as u128),
+            fallback_copy_id: CopyId::from_random(900 + cookie + nth as u128),
         };
         oldest.into_iter().enumerate().map(one).collect()
     }
@@ -51,7 +51,7 @@ fn staged_bytes_follow_file_lifetime() {
     world.stage("a", 1, 100).unwrap();
     assert_eq!(world.found("a"), (Location::Staged { group: 0, number: 0 }, true));
     world.stage("b", 1, 101).unwrap();
-    assert_eq!(world.staged(), (1, 50), "the tenant owns it");
+    assert_eq!(world.staged(), (1, 50), "the tenant already has the content");
     world.stage("a", 2, 102).unwrap();
     world.stage("b", 2, 103).unwrap();
     assert_eq!((world.staged(), world.counters().copies), ((1, 50), 1), "the first content is unreferenced");

@@ -24,7 +24,7 @@ fn begin(world: &mut World, n: u128) -> BackupId {
 }
 
 /// Runs expiry, and returns the copies that are marked for deletion.
-fn swept(world: &mut World) -> Vec<CopyId> {
+fn expire_and_list_marked(world: &mut World) -> Vec<CopyId> {
     while matches!(world.op(Op::Expire), Reply::Progress { more: true, .. }) {}
     world.counters();
     let found = marked_copies(&world.rows, &Cursor::start(), 10_000).unwrap();
@@ -44,15 +44,15 @@ fn parts_are_deleted_with_their_backup() {
     assert!(!is_in_volumes(&world.rows, first).unwrap(), "part 0 is stored last");
     assert_eq!(store(&mut world, first, 0, 103), 1);
     assert!(is_in_volumes(&world.rows, first).unwrap() && !is_in_volumes(&world.rows, second).unwrap());
-    assert_eq!(swept(&mut world), []);
+    assert_eq!(expire_and_list_marked(&mut world), []);
 
     world.op(Op::ReleaseBackup { id: first });
     assert_eq!(store(&mut world, first, 3, 104), 0, "the backup is no longer retained");
     let removed: Vec<CopyId> = [103, 100, 101, 102].map(CopyId::from_random).into();
     // The other backup does not pin these parts, although it began before they were marked: only a restore
     // reads them.
-    let mut found = swept(&mut world);
-    assert_eq!(swept(&mut world).len(), found.len(), "once");
+    let mut found = expire_and_list_marked(&mut world);
+    assert_eq!(expire_and_list_marked(&mut world).len(), found.len(), "parts are marked only once");
     found.sort();
     let mut expected = removed.clone();
     expected.sort();
@@ -62,7 +62,7 @@ fn parts_are_deleted_with_their_backup() {
     assert_eq!(world.counters().copies, 2, "the copies of the file and the other backup remain");
 
     world.advance(1_000_001);
-    assert_eq!(swept(&mut world), [CopyId::from_random(200)], "the backup has expired");
+    assert_eq!(expire_and_list_marked(&mut world), [CopyId::from_random(200)], "the backup has expired");
 }
 
 #[test]
@@ -83,11 +83,11 @@ fn content_with_part_prefix_is_kept() {
     let id = begin(&mut world, 1);
     let mut hash = BackupPart::new(id, 7).hash();
     hash.0[20] ^= 1;
-    let expected = ChunkRef { chunk: Chunk { hash, size: 5 }, new_copy: Some(copy(100)) };
-    world.put("a", NewContent::Chunk(expected)).unwrap();
+    let lookalike = ChunkRef { chunk: Chunk { hash, size: 5 }, new_copy: Some(copy(100)) };
+    world.put("a", NewContent::Chunk(lookalike)).unwrap();
     store(&mut world, id, 8, 101);
     world.op(Op::ReleaseBackup { id });
-    assert_eq!(swept(&mut world), [CopyId::from_random(101)]);
+    assert_eq!(expire_and_list_marked(&mut world), [CopyId::from_random(101)]);
 }
 
 /// More parts than one command can process.
@@ -101,5 +101,5 @@ fn part_expiry_is_batched() {
     }
     world.op(Op::ReleaseBackup { id });
     assert_eq!(world.op(Op::Expire), Reply::Progress { done: EXPIRE_BATCH_MAX as u64, more: true });
-    assert_eq!(swept(&mut world).len(), count as usize);
+    assert_eq!(expire_and_list_marked(&mut world).len(), count as usize);
 }

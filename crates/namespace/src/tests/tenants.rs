@@ -80,8 +80,8 @@ impl World {
         code(query::resolve(&self.rows, caller, path, ChunkRange::default()).map(|(entry, _)| entry.size))
     }
 
-    fn tenants(&self, which: TenantSelector) -> Vec<TenantInfo> {
-        tenants(&self.rows, &TOKEN, &which).unwrap().0
+    fn tenants(&self, selector: TenantSelector) -> Vec<TenantInfo> {
+        tenants(&self.rows, &TOKEN, &selector).unwrap().0
     }
 
     /// Runs the background cleanup until no work is left. Returns the number of rounds.
@@ -148,8 +148,8 @@ fn tenant_management_requires_administrator() {
         assert_eq!(world.act_as(token(1), action), Err(ErrorCode::Forbidden));
     }
     let all = TenantSelector::All { after: String::new(), limit: 0 };
-    for which in [all, TenantSelector::Named("a".into()), TenantSelector::Deleted] {
-        assert_eq!(code(tenants(&world.rows, &token(1), &which)), Err(ErrorCode::Forbidden));
+    for selector in [all, TenantSelector::Named("a".into()), TenantSelector::Deleted] {
+        assert_eq!(code(tenants(&world.rows, &token(1), &selector)), Err(ErrorCode::Forbidden));
     }
     assert_eq!(code(tenant_keys(&world.rows, &token(1), id(1), "", 0)), Err(ErrorCode::Forbidden));
     let own = tenants(&world.rows, &token(1), &TenantSelector::Own).unwrap().0;
@@ -245,8 +245,8 @@ fn tenant_names_are_validated() {
         world.act(create(name, n as u128 + 1)).unwrap();
     }
     let page = |after: &str| {
-        let which = TenantSelector::All { after: after.into(), limit: 2 };
-        let (page, more) = tenants(&world.rows, &TOKEN, &which).unwrap();
+        let selector = TenantSelector::All { after: after.into(), limit: 2 };
+        let (page, more) = tenants(&world.rows, &TOKEN, &selector).unwrap();
         (page.into_iter().map(|t| t.name).collect::<Vec<_>>(), more)
     };
     assert_eq!(page(""), (vec!["Größe & Co.".to_owned(), "a".to_owned()], true));
@@ -275,8 +275,8 @@ fn tenant_deletion_is_immediate_with_batched_cleanup() {
     assert_eq!(world.send(&command), Ok(Answer::Tenant { id: id(1) }));
     assert_eq!(world.reads(token(1), "d1/f1"), Err(ErrorCode::Unauthenticated));
     assert_eq!(world.reads_in(Caller { token: TOKEN, tree: Some(id(1)) }, ""), Err(ErrorCode::NotFound));
-    let left = world.tenants(TenantSelector::Deleted);
-    assert_eq!((left[0].name.as_str(), left[0].usage.files), ("a", files as u64));
+    let deleted = world.tenants(TenantSelector::Deleted);
+    assert_eq!((deleted[0].name.as_str(), deleted[0].usage.files), ("a", files as u64));
     // The name can be reused immediately, but only with a new id.
     assert_eq!(world.act(create("a", 1)), Err(ErrorCode::InvalidArgument));
     world.act(create("a", 3)).unwrap();
@@ -289,8 +289,8 @@ fn tenant_deletion_is_immediate_with_batched_cleanup() {
     assert_eq!(world.op(Op::ClearTenants), Reply::Progress { done: DELETE_BATCH_MAX as u64, more: true });
     assert!(world.sweep() > 3);
     assert!(world.tenants(TenantSelector::Deleted).is_empty());
-    let first_files = |key: &&Vec<u8>| key.windows(16).any(|part| part == id(1).as_bytes());
-    assert_eq!(world.rows.keys().find(first_files), None, "rows of the deleted tenant remain");
+    let mentions_tenant = |key: &&Vec<u8>| key.windows(16).any(|part| part == id(1).as_bytes());
+    assert_eq!(world.rows.keys().find(mentions_tenant), None, "rows of the deleted tenant remain");
     assert_eq!(world.reads(token(2), "f"), Ok(101));
     assert_eq!(world.reads(token(3), ""), Ok(0));
     assert_eq!(world.counters().references, 1);
@@ -310,21 +310,21 @@ fn random_tenants_stay_isolated() {
         println!("seed {seed}");
         let mut rng = StdRng::seed_from_u64(seed);
         let mut world = World::new();
-        let mut known: BTreeMap<u8, Expected> = BTreeMap::new();
+        let mut model: BTreeMap<u8, Expected> = BTreeMap::new();
         for step in 1..400u128 {
             let n = rng.random_range(1..5u8);
             let action = match rng.random_range(0..12) {
                 0 => {
                     let created = world.act(create(&format!("t{n}"), step));
-                    assert_eq!(created.is_ok(), !known.contains_key(&n));
+                    assert_eq!(created.is_ok(), !model.contains_key(&n));
                     if created.is_ok() {
                         world.act(create_key(id(step), "k", n, Access::Write)).unwrap();
-                        known.insert(n, Expected { id: step, ..Expected::default() });
+                        model.insert(n, Expected { id: step, ..Expected::default() });
                     }
                     continue;
                 }
                 1 if rng.random_range(0..3) == 0 => {
-                    if let Some(removed) = known.remove(&n) {
+                    if let Some(removed) = model.remove(&n) {
                         world.act(end(id(removed.id))).unwrap();
                     }
                     continue;
@@ -341,7 +341,7 @@ fn random_tenants_stay_isolated() {
                 }
             };
             let result = world.act_as(token(n), action.clone());
-            let Some(tenant) = known.get_mut(&n) else {
+            let Some(tenant) = model.get_mut(&n) else {
                 assert_eq!(result, Err(ErrorCode::Unauthenticated));
                 continue;
             };
@@ -355,13 +355,13 @@ fn random_tenants_stay_isolated() {
                 }
                 other => panic!("{other:?}"),
             }
-            for (n, tenant) in &known {
+            for (n, tenant) in &model {
                 let (entries, _) = query::list(&world.rows, &token(*n), &ListQuery::default()).unwrap();
                 let seen: BTreeMap<_, _> = entries.into_iter().map(|e| (e.path, e.size)).collect();
                 assert_eq!(seen, tenant.files, "files visible to tenant {n}");
             }
         }
-        for tenant in known.into_values() {
+        for tenant in model.into_values() {
             world.act(end(id(tenant.id))).unwrap();
         }
         world.sweep();
@@ -373,12 +373,12 @@ fn random_tenants_stay_isolated() {
 #[test]
 fn retried_delete_returns_original_tenant() {
     let mut world = World::with_two();
-    let end_as = |tenant| {
+    let delete_idempotently = |tenant| {
         let idempotency = Some(Idempotency { key: "k".to_owned(), fingerprint: [1; 32] });
         Action::Administer(Administer { change: Change::DeleteTenant { tenant }, idempotency })
     };
-    for named in [id(1), id(7), id(2)] {
-        assert_eq!(world.act(end_as(named)), Ok(Answer::Tenant { id: id(1) }));
+    for target in [id(1), id(7), id(2)] {
+        assert_eq!(world.act(delete_idempotently(target)), Ok(Answer::Tenant { id: id(1) }));
     }
     assert_eq!(world.reads(token(2), ""), Ok(0), "another tenant still exists");
 }

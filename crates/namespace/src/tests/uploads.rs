@@ -5,7 +5,7 @@ use hay_permissions::Relation;
 
 use super::tenants::{code, id as tenant_id, token};
 use super::*;
-use crate::model::upload_history::{UploadHistory, cut, part};
+use crate::model::upload_history::{UploadHistory, part, split_into_chunks};
 use crate::permissions::{Grantee, PermissionChange, SetPermission};
 use crate::schema::uploads::UploadMode;
 use crate::uploads::query::{UploadState, find, list, list_all};
@@ -25,7 +25,7 @@ fn begin(n: u128, path: &str, mode: UploadMode, size: Option<u64>) -> BeginUploa
     BeginUpload { upload: id(n), file, size, mode, digest: None, client_metadata, ttl_ms }
 }
 
-fn take(n: u128, offset: u64, chunks: Vec<Chunk>) -> Action {
+fn add_chunks(n: u128, offset: u64, chunks: Vec<Chunk>) -> Action {
     let refs = chunks.into_iter().map(|chunk| {
         let (front, _) = chunk.hash.0.split_first_chunk().unwrap();
         ChunkRef { chunk, new_copy: Some(copy(u128::from_be_bytes(*front) ^ u128::from(offset))) }
@@ -99,15 +99,15 @@ fn upload_parameters_are_validated() {
         assert_eq!(world.begin_upload(request.clone()), expected, "{request:?}");
     }
     for (offset, chunks, expected) in [
-        (0, cut(1, u64::from(PIECE)), Ok(Answer::Added)),
-        (0, cut(1, u64::from(PIECE) + 1), Err(ErrorCode::InvalidArgument)),
-        (1, cut(1, 5), Err(ErrorCode::InvalidArgument)),
+        (0, split_into_chunks(1, u64::from(PIECE)), Ok(Answer::Added)),
+        (0, split_into_chunks(1, u64::from(PIECE) + 1), Err(ErrorCode::InvalidArgument)),
+        (1, split_into_chunks(1, 5), Err(ErrorCode::InvalidArgument)),
         (0, vec![part(1, 5), part(2, 5)], Err(ErrorCode::InvalidArgument)),
         (0, Vec::new(), Err(ErrorCode::InvalidArgument)),
-        (1 << 38, cut(1, 5), Err(ErrorCode::TooLarge)),
-        (u64::MAX - u64::MAX % u64::from(PIECE), cut(1, 5), Err(ErrorCode::InvalidArgument)),
+        (1 << 38, split_into_chunks(1, 5), Err(ErrorCode::TooLarge)),
+        (u64::MAX - u64::MAX % u64::from(PIECE), split_into_chunks(1, 5), Err(ErrorCode::InvalidArgument)),
     ] {
-        assert_eq!(world.act(take(1, offset, chunks)), expected, "from byte {offset}");
+        assert_eq!(world.act(add_chunks(1, offset, chunks)), expected, "from byte {offset}");
     }
 }
 
@@ -117,11 +117,11 @@ fn new_data_extends_upload_expiry() {
     world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
     world.begin_upload(begin(2, "b", PIECES, None)).unwrap();
     world.advance(5 * HOUR_MS);
-    world.act(take(1, 0, cut(1, 9))).unwrap();
+    world.act(add_chunks(1, 0, split_into_chunks(1, 9))).unwrap();
     world.advance(4 * HOUR_MS);
     world.op(Op::Expire);
     assert!(world.has_upload(&TOKEN, 1) && !world.has_upload(&TOKEN, 2));
-    assert_eq!(world.act(take(2, 0, cut(1, 9))), Err(ErrorCode::NotFound));
+    assert_eq!(world.act(add_chunks(2, 0, split_into_chunks(1, 9))), Err(ErrorCode::NotFound));
     world.advance(5 * HOUR_MS);
     world.op(Op::Expire);
     assert!(!world.has_upload(&TOKEN, 1));
@@ -138,24 +138,24 @@ fn received_data_counts_against_quota() {
         Action::Administer(Administer { change, idempotency: None })
     };
     world.act(limit(Some(2 * u64::from(PIECE)))).unwrap();
-    let whole = 3 * u64::from(PIECE);
-    assert_eq!(world.begin_upload(begin(1, "a", PIECES, Some(whole))), Err(ErrorCode::QuotaExceeded));
+    let total_bytes = 3 * u64::from(PIECE);
+    assert_eq!(world.begin_upload(begin(1, "a", PIECES, Some(total_bytes))), Err(ErrorCode::QuotaExceeded));
     world.begin_upload(begin(1, "a", PIECES, None)).unwrap();
-    let piece = |n: u64| cut(n, u64::from(PIECE));
+    let piece = |n: u64| split_into_chunks(n, u64::from(PIECE));
     for n in 0..2 {
-        world.act(take(1, n * u64::from(PIECE), piece(n))).unwrap();
+        world.act(add_chunks(1, n * u64::from(PIECE), piece(n))).unwrap();
     }
-    assert_eq!(world.act(take(1, 2 * u64::from(PIECE), piece(2))), Err(ErrorCode::QuotaExceeded));
+    assert_eq!(world.act(add_chunks(1, 2 * u64::from(PIECE), piece(2))), Err(ErrorCode::QuotaExceeded));
     assert_eq!(world.put("other", with_copy(1, 1)), Err(ErrorCode::QuotaExceeded));
     // Resending a piece needs no more quota, and the received data can still be completed.
-    world.act(take(1, 0, piece(0))).unwrap();
+    world.act(add_chunks(1, 0, piece(0))).unwrap();
     world.act(complete(1, "a", &[piece(0), piece(1)].concat())).unwrap();
     assert_eq!(world.resolve("a", ChunkRange::default()).unwrap().1, 2 * u64::from(PIECE));
     // Completion also works after the limit was lowered, because the bytes already count, whether in one
     // chunk or many.
     world.act(limit(None)).unwrap();
     world.begin_upload(begin(2, "b", PIECES, None)).unwrap();
-    world.act(take(2, 0, piece(5))).unwrap();
+    world.act(add_chunks(2, 0, piece(5))).unwrap();
     world.act(limit(Some(1))).unwrap();
     world.act(complete(2, "b", &piece(5))).unwrap();
 }
@@ -164,19 +164,23 @@ fn received_data_counts_against_quota() {
 fn preconditions_are_checked_at_start_and_completion() {
     let mut world = World::new();
     let condition = Condition { if_none_match_any: true, ..Condition::default() };
-    let creates = |n, path| {
+    let create_only = |n, path| {
         let begun = begin(n, path, PIECES, Some(9));
         BeginUpload { file: PutFile { condition: condition.clone(), ..begun.file }, ..begun }
     };
-    world.begin_upload(creates(1, "a")).unwrap();
-    world.act(take(1, 0, cut(1, 9))).unwrap();
+    world.begin_upload(create_only(1, "a")).unwrap();
+    world.act(add_chunks(1, 0, split_into_chunks(1, 9))).unwrap();
     world.put("a", with_copy(1, 1)).unwrap();
-    assert_eq!(world.begin_upload(creates(2, "a")), Err(ErrorCode::PreconditionFailed));
-    assert_eq!(world.act(complete(1, "a", &cut(1, 9))), Err(ErrorCode::PreconditionFailed));
-    assert_eq!(world.act(complete(1, "b", &cut(1, 9))), Err(ErrorCode::InvalidArgument), "another path");
+    assert_eq!(world.begin_upload(create_only(2, "a")), Err(ErrorCode::PreconditionFailed));
+    assert_eq!(world.act(complete(1, "a", &split_into_chunks(1, 9))), Err(ErrorCode::PreconditionFailed));
+    assert_eq!(
+        world.act(complete(1, "b", &split_into_chunks(1, 9))),
+        Err(ErrorCode::InvalidArgument),
+        "another path"
+    );
     // The upload remains, and completes once the name is free.
     world.act(delete("a", false)).unwrap();
-    world.act(complete(1, "a", &cut(1, 9))).unwrap();
+    world.act(complete(1, "a", &split_into_chunks(1, 9))).unwrap();
 }
 
 #[test]
@@ -187,7 +191,7 @@ fn upload_is_private_to_its_principal() {
     let row = TokenRow::new(PrincipalId::from_random(78), tenant(), Access::Write);
     world.rows.insert(keys::token(&other), row.encode());
     for action in [
-        take(1, 0, cut(1, 9)),
+        add_chunks(1, 0, split_into_chunks(1, 9)),
         complete(1, "a", &[]),
         Action::Upload(UploadOp::Abort { upload: id(1), started_by: None }),
     ] {
@@ -231,10 +235,10 @@ fn manager_lists_and_aborts_other_uploads() {
     }
     let begun = Action::Upload(UploadOp::Begin(begin(1, "shut/large", PIECES, None)));
     world.act_in(b, tenant_id(1), begun).unwrap();
-    world.act_in(b, tenant_id(1), take(1, 0, cut(1, PIECE.into()))).unwrap();
+    world.act_in(b, tenant_id(1), add_chunks(1, 0, split_into_chunks(1, PIECE.into()))).unwrap();
     world.act_as(a, permit("shut/", PermissionChange::Revoke { relation: None })).unwrap();
     // Further chunks are refused, although the grantee may still write elsewhere in the tree.
-    let more = take(1, PIECE.into(), cut(2, PIECE.into()));
+    let more = add_chunks(1, PIECE.into(), split_into_chunks(2, PIECE.into()));
     assert_eq!(world.act_in(b, tenant_id(1), more), Err(ErrorCode::NotFound));
 
     let all =
@@ -273,7 +277,11 @@ fn only_last_chunk_may_be_short() {
         (2, piece, done),
         (3, 1, done),
     ] {
-        assert_eq!(world.act(take(1, number * piece, cut(number, bytes))), expected, "{bytes} as {number}");
+        assert_eq!(
+            world.act(add_chunks(1, number * piece, split_into_chunks(number, bytes))),
+            expected,
+            "{bytes} as {number}"
+        );
     }
 }
 
@@ -287,16 +295,16 @@ fn uploads_paginate_and_are_limited() {
     }
     let one_more = begin(1 << 40, "a", UploadMode::Sequential, None);
     assert_eq!(world.begin_upload(one_more.clone()), Err(ErrorCode::TooLarge));
-    let (mut after, mut progress) = (None, 0);
+    let (mut after, mut listed_count) = (None, 0);
     loop {
         let (page, more) = list(&world.rows, (&TOKEN).into(), after, 300).unwrap();
-        progress += page.len();
+        listed_count += page.len();
         after = page.last().map(|last| last.id);
         if !more {
             break;
         }
     }
-    assert_eq!(progress, UPLOADS_PER_PRINCIPAL_MAX);
+    assert_eq!(listed_count, UPLOADS_PER_PRINCIPAL_MAX);
     world.act(Action::Upload(UploadOp::Abort { upload: id(1), started_by: None })).unwrap();
     world.begin_upload(one_more).unwrap();
 }
@@ -341,10 +349,10 @@ fn uploads_are_removed_with_tenant() {
     }
     for action in [
         Action::Upload(UploadOp::Begin(begin(1, "a", PIECES, Some(9)))),
-        take(1, 0, cut(1, 9)),
+        add_chunks(1, 0, split_into_chunks(1, 9)),
         Action::Upload(UploadOp::Begin(begin(2, "b", PIECES, Some(9)))),
-        take(2, 0, cut(2, 9)),
-        complete(2, "b", &cut(2, 9)),
+        add_chunks(2, 0, split_into_chunks(2, 9)),
+        complete(2, "b", &split_into_chunks(2, 9)),
     ] {
         let command = ClientCommand { token: other, ..world.command(action) };
         world.send(&command).unwrap();
@@ -359,5 +367,8 @@ fn uploads_are_removed_with_tenant() {
         audit(&world.rows);
     }
     assert_eq!(world.counters().references, 0);
-    assert!(world.rows.range(vec![0x80]..vec![0x90]).next().is_none(), "nothing of its uploads is left");
+    assert!(
+        world.rows.range(vec![0x80]..vec![0x90]).next().is_none(),
+        "upload rows of the deleted tenant remain"
+    );
 }

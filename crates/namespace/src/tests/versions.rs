@@ -20,17 +20,17 @@ fn version_activation_is_immediate_and_permanent() {
     let before = world.rows.clone();
     let wall_ms = START_MS + 5;
     let proposal_of = |op| Proposal { wall_ms, op };
-    let agree = |version| proposal_of(Op::ActivateVersion { version });
+    let activate = |version| proposal_of(Op::ActivateVersion { version });
     let is_newer =
         |failed: RowsError| matches!(failed, RowsError::Newer { active: NEWER, supported: STATE_VERSION });
     // A program that does not support the version can neither activate it nor continue afterwards.
     let mut old = Batch::over(&before);
-    assert!(is_newer(apply(&mut old, &agree(NEWER)).unwrap_err()));
+    assert!(is_newer(apply(&mut old, &activate(NEWER)).unwrap_err()));
 
     let mut batch = Batch::over(&before).with_max_version(NEWER);
     assert_eq!(active_version(&batch, NEWER).unwrap(), 1, "the initial version is 1");
     for (version, done) in [(NEWER, 1), (NEWER, 0), (STATE_VERSION, 0)] {
-        assert_eq!(apply(&mut batch, &agree(version)).unwrap(), Reply::Progress { done, more: false });
+        assert_eq!(apply(&mut batch, &activate(version)).unwrap(), Reply::Progress { done, more: false });
         assert_eq!(active_version(&batch, NEWER).unwrap(), NEWER);
     }
     apply(&mut batch, &proposal_of(Op::Tick)).unwrap();
@@ -83,17 +83,17 @@ fn version_5_behaviour_waits_for_activation() {
         };
         driver.act_in(2, 1, Action::MakeDirectory(existing)).unwrap();
         assert_eq!(driver.act_in(2, 1, delete("d/e/", true)), Ok(answer), "version {version}");
-        let mut reported = Vec::new();
+        let mut events = Vec::new();
         for (chain, records) in view(driver.engine, |rows| verified(rows, 0)) {
             for event in records.unwrap().into_iter().map(|record| record.event) {
-                let is_remaining = (event.action, &*event.object) == (AuditAction::LeaveNamespace, "c");
-                if is_remaining || event.action == AuditAction::Write {
-                    reported.push((chain.tenant, chain.stream, event.detail));
+                let is_leave = (event.action, &*event.object) == (AuditAction::LeaveNamespace, "c");
+                if is_leave || event.action == AuditAction::Write {
+                    events.push((chain.tenant, chain.stream, event.detail));
                 }
             }
         }
-        let reported: Vec<_> =
-            reported.iter().map(|(tenant, stream, detail)| (*tenant, *stream, detail.as_str())).collect();
-        assert_eq!(reported, expected, "version {version}");
+        let events: Vec<_> =
+            events.iter().map(|(tenant, stream, detail)| (*tenant, *stream, detail.as_str())).collect();
+        assert_eq!(events, expected, "version {version}");
     }
 }

@@ -1,4 +1,7 @@
 //! Adds chunks to an upload, either as a numbered piece in any order or as a sequential continuation.
+//!
+//! A *piece* is the unit that the client sends, which error messages call a chunk, as the HTTP API does. It
+//! is stored as one or more storage chunks.
 
 use std::cmp::Ordering;
 
@@ -17,7 +20,7 @@ use crate::schema::uploads::{UploadKey, UploadMode, UploadRow};
 use crate::schema::values::{Answer, ManifestRow, ManifestState, RefsRow, Row};
 use crate::{content, quota};
 
-const CHUNK: u64 = CHUNK_BYTES_MAX as u64;
+const CHUNK_BYTES: u64 = CHUNK_BYTES_MAX as u64;
 
 /// Adds chunks to an upload. Their references are added before those of any replaced chunks are dropped.
 pub(super) fn add(
@@ -47,9 +50,9 @@ pub(super) fn add(
             format!("between 1 and {REFS_PER_ROW_MAX} chunks can be added per command, got {}", chunks.len());
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let added = bytes_of(&chunks);
+    let added = total_bytes(&chunks);
     let added_count = chunks.len() as u32;
-    let displaced = match row.mode {
+    let replaced_chunks = match row.mode {
         UploadMode::Pieces { bytes } => {
             store_piece(context, upload_key, (&row, bytes), (request.offset, chunks))?
         }
@@ -63,26 +66,26 @@ pub(super) fn add(
             append_sequential(context, upload_key, (&row, bytes_before), (request.offset, chunks))?
         }
     };
-    let displaced_bytes = bytes_of(&displaced.chunks);
-    for chunk in &displaced.chunks {
+    let replaced_bytes = total_bytes(&replaced_chunks.chunks);
+    for chunk in &replaced_chunks.chunks {
         content::release(context, upload_key.tenant, &chunk.hash)?;
     }
     context.update_usage(upload_key.tenant, |u| {
-        u.uploading_bytes = (u.uploading_bytes + added).saturating_sub(displaced_bytes);
+        u.uploading_bytes = (u.uploading_bytes + added).saturating_sub(replaced_bytes);
     })?;
     quota::enforce(context, upload_key.tenant, &before)?;
-    let chunks = (chunks_before + added_count).saturating_sub(displaced.chunks.len() as u32);
+    let chunks = (chunks_before + added_count).saturating_sub(replaced_chunks.chunks.len() as u32);
     store_totals(
         context,
         upload_key,
-        (chunks, (bytes_before + added).saturating_sub(displaced_bytes), min_encryption),
+        (chunks, (bytes_before + added).saturating_sub(replaced_bytes), min_encryption),
     );
-    row.replaced += u64::from(displaced.is_different);
-    renew(context, upload_key, &mut row, displaced.is_different);
+    row.replaced += u64::from(replaced_chunks.is_different);
+    renew(context, upload_key, &mut row, replaced_chunks.is_different);
     Ok(Answer::Added)
 }
 
-fn bytes_of(chunks: &[Chunk]) -> u64 {
+fn total_bytes(chunks: &[Chunk]) -> u64 {
     chunks.iter().map(|chunk| u64::from(chunk.size)).sum()
 }
 
@@ -128,7 +131,7 @@ fn take_manifest(
 /// Whether all chunks but the last have the full size.
 fn is_regularly_chunked(chunks: &[Chunk]) -> bool {
     let Some((_, full)) = chunks.split_last() else { return false };
-    full.iter().all(|chunk| u64::from(chunk.size) == CHUNK)
+    full.iter().all(|chunk| u64::from(chunk.size) == CHUNK_BYTES)
 }
 
 /// Stores a numbered piece, replacing any previous piece with that number.
@@ -138,7 +141,7 @@ fn store_piece(
     (upload, piece_bytes): (&UploadRow, u32),
     (offset, chunks): (u64, Vec<Chunk>),
 ) -> OpResult<Replaced> {
-    let (piece, bytes) = (u64::from(piece_bytes), bytes_of(&chunks));
+    let (piece, bytes) = (u64::from(piece_bytes), total_bytes(&chunks));
     let number = offset / piece;
     let fits = match upload.size {
         Some(size) => offset < size && bytes == piece.min(size - offset),
@@ -200,7 +203,7 @@ fn append_sequential(
     (upload, received): (&UploadRow, u64),
     (offset, chunks): (u64, Vec<Chunk>),
 ) -> OpResult<Replaced> {
-    let (full, end) = (received - received % CHUNK, offset.saturating_add(bytes_of(&chunks)));
+    let (full, end) = (received - received % CHUNK_BYTES, offset.saturating_add(total_bytes(&chunks)));
     if end > upload.size.unwrap_or(FILE_BYTES_MAX) {
         let text = format!(
             "the upload would have {end} bytes, more than its declared size or the maximum file size"
@@ -216,7 +219,7 @@ fn append_sequential(
             format!("chunks at offset {offset} do not continue the upload, which has {received} bytes");
         return refuse(ErrorCode::InvalidArgument, text);
     }
-    let (displaced, mut open) = match last {
+    let (replaced_chunks, mut open_row) = match last {
         Some((number, row)) if received > full => {
             context.batch.remove(keys::refs(upload_key.tenant, upload_key.manifest(), number));
             let before = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
@@ -226,9 +229,9 @@ fn append_sequential(
     };
     let mut at = offset;
     for chunk in chunks {
-        let number = (at / CHUNK) as u32;
-        let is_full = u64::from(chunk.size) == CHUNK;
-        open = match open {
+        let number = (at / CHUNK_BYTES) as u32;
+        let is_full = u64::from(chunk.size) == CHUNK_BYTES;
+        open_row = match open_row {
             Some((first, mut row)) if is_full && row.chunks.len() < REFS_PER_ROW_MAX => {
                 row.chunks.push(chunk);
                 Some((first, row))
@@ -240,8 +243,8 @@ fn append_sequential(
         };
         at += u64::from(chunk.size);
     }
-    write(context, upload_key, open);
-    Ok(displaced)
+    write(context, upload_key, open_row);
+    Ok(replaced_chunks)
 }
 
 fn write(context: &mut Context<'_, '_>, upload_key: &UploadKey, row: Option<(u32, RefsRow)>) {
@@ -262,7 +265,7 @@ fn extend(
             RowsError::Contradiction(format!("upload {} has bytes but no chunks", upload_key.id)).into()
         );
     };
-    if end >= full + CHUNK || row.chunks.len() + chunks.len() > REFS_PER_ROW_MAX {
+    if end >= full + CHUNK_BYTES || row.chunks.len() + chunks.len() > REFS_PER_ROW_MAX {
         let text = "the last chunk would become full or have too many parts; send a single chunk that \
              replaces it";
         return refuse(ErrorCode::InvalidArgument, text);

@@ -1,4 +1,5 @@
-//! Starts a resumable upload.
+//! Starts a resumable upload. Error messages call a piece (the unit that the client sends) a chunk, as the
+//! HTTP API does.
 
 use std::time::Duration;
 

@@ -27,8 +27,9 @@ pub(super) fn complete(
     }
     let CompletedUpload { row, last, min_encryption } =
         check_complete(context, &upload_key, (&request.path, request.progress))?;
-    let only = last.and_then(|row| row.chunks.first().copied()).filter(|_| request.progress.chunks == 1);
-    let content = content_of(&upload_key, only, &request.progress, request.root);
+    let only_chunk =
+        last.and_then(|row| row.chunks.first().copied()).filter(|_| request.progress.chunks == 1);
+    let content = content_of(&upload_key, only_chunk, &request.progress, request.root);
     let answer = publish_file(context, auth, (upload_key.manifest(), &row.file), (&content, min_encryption))?;
     end(context, &upload_key, row, answer);
     Ok(answer)
@@ -123,11 +124,11 @@ fn chunks_in(bytes: u64) -> u64 {
 
 pub(super) fn content_of(
     upload_key: &UploadKey,
-    only: Option<Chunk>,
+    only_chunk: Option<Chunk>,
     progress: &UploadProgress,
     root: ContentHash,
 ) -> NewContent {
-    match only {
+    match only_chunk {
         _ if progress.chunks == 0 => NewContent::Empty,
         Some(chunk) => NewContent::Chunk(ChunkRef { chunk, new_copy: None }),
         None => NewContent::Manifest {

@@ -59,8 +59,8 @@ pub(super) fn join(
     }
     store_totals(context, &upload_key, (total.chunks, total.bytes, min_encryption));
     let last = row_before(context.batch, upload_key.tenant, upload_key.manifest(), u32::MAX)?;
-    let only = last.and_then(|(_, row)| row.chunks.first().copied()).filter(|_| total.chunks == 1);
-    let content = content_of(&upload_key, only, &total, request.root);
+    let only_chunk = last.and_then(|(_, row)| row.chunks.first().copied()).filter(|_| total.chunks == 1);
+    let content = content_of(&upload_key, only_chunk, &total, request.root);
     let answer =
         publish_file(context, auth, (upload_key.manifest(), &request.file), (&content, min_encryption))?;
     store_result(context, &upload_key, (&request.file, request.client_metadata.clone()), answer);

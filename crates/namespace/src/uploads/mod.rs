@@ -5,6 +5,9 @@
 //! garbage collection, and their bytes count against the quota. Completion does not read the manifest. The
 //! gateway computes the root hash and states which data it saw. If that has changed in the meantime, the
 //! command is refused and the gateway recomputes the hash.
+//!
+//! A *piece* is a numbered, fixed-size unit that the client sends. The HTTP API, and therefore error
+//! messages, call it a chunk. It is stored as one or more storage chunks.
 
 use std::time::Duration;
 
@@ -162,8 +165,8 @@ fn discard_unpublished(
 
 /// Aborts expired uploads, and removes the expired results of completed ones.
 pub(super) fn expire(context: &mut Context<'_, '_>, remaining: &mut usize) -> Result<(), RowsError> {
-    let over = keys::until(Family::UploadExpiry, context.log_ms);
-    for key in collect_keys(context.batch, &over, Order::Forward, *remaining)? {
+    let expired_range = keys::until(Family::UploadExpiry, context.log_ms);
+    for key in collect_keys(context.batch, &expired_range, Order::Forward, *remaining)? {
         remove_upload(context, &key)?;
         context.batch.remove(key);
         *remaining -= 1;
@@ -186,15 +189,15 @@ fn remove_upload(context: &mut Context<'_, '_>, key: &[u8]) -> Result<(), RowsEr
 
 /// Removes up to `max` uploads in a deleted tenant's tree. Returns the number removed.
 pub(super) fn clear(context: &mut Context<'_, '_>, tenant: TenantId, max: usize) -> Result<usize, RowsError> {
-    let mut victims = collect_keys(context.batch, &uploads::uploads(tenant, None), Order::Forward, max)?;
-    victims.extend(collect_keys(
+    let mut to_remove = collect_keys(context.batch, &uploads::uploads(tenant, None), Order::Forward, max)?;
+    to_remove.extend(collect_keys(
         context.batch,
         &uploads::all_done(tenant),
         Order::Forward,
-        max - victims.len(),
+        max - to_remove.len(),
     )?);
-    for key in &victims {
+    for key in &to_remove {
         remove_upload(context, key)?;
     }
-    Ok(victims.len())
+    Ok(to_remove.len())
 }

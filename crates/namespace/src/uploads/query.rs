@@ -41,7 +41,7 @@ pub enum UploadState {
     Done(Box<UploadDoneRow>),
 }
 
-fn caller_of(rows: &dyn Rows, caller: Caller) -> OpResult<TokenRow> {
+fn authorize_uploader(rows: &dyn Rows, caller: Caller) -> OpResult<TokenRow> {
     authorize_for(rows, caller, RequiredAccess::Transfer(Relation::EDITOR))
 }
 
@@ -50,7 +50,7 @@ fn caller_of(rows: &dyn Rows, caller: Caller) -> OpResult<TokenRow> {
 /// # Errors
 /// `not_found`, also if the upload belongs to another principal.
 pub fn find(rows: &dyn Rows, caller: Caller, id: UploadId) -> OpResult<UploadState> {
-    let auth = caller_of(rows, caller)?;
+    let auth = authorize_uploader(rows, caller)?;
     let upload_key = UploadKey { tenant: auth.tenant, principal: auth.principal, id };
     if let Some(row) = read::<UploadRow>(rows, &upload_key.upload())? {
         return Ok(UploadState::Open(Box::new(with_totals(rows, &upload_key, row)?)));
@@ -69,7 +69,7 @@ pub fn list(
     after: Option<UploadId>,
     limit: usize,
 ) -> OpResult<(Vec<Upload>, bool)> {
-    let auth = caller_of(rows, caller)?;
+    let auth = authorize_uploader(rows, caller)?;
     let after = after.map(|id| UploadKey { tenant: auth.tenant, principal: auth.principal, id });
     page(rows, uploads::uploads(auth.tenant, Some(auth.principal)), after, limit)
 }
@@ -130,7 +130,7 @@ pub fn chunks(
     (id, from): (UploadId, u32),
     with_chunks: bool,
 ) -> OpResult<ChunksPage> {
-    let auth = caller_of(rows, caller)?;
+    let auth = authorize_uploader(rows, caller)?;
     let upload_key = UploadKey { tenant: auth.tenant, principal: auth.principal, id };
     load_open(rows, &upload_key)?;
     let mut page = ChunksPage::default();

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use crate::tuple::{
-    Grant, Id, Kind, Object, Relation, ReverseTuples, Subject, Tuple, Tuples, Userset, Which,
+    Grant, Id, Kind, Object, Relation, ReverseTuples, Subject, SubjectFilter, Tuple, Tuples, Userset,
 };
 
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl Tuples for Memory {
     fn subjects(
         &self,
         userset: &Userset,
-        which: Which,
+        filter: SubjectFilter,
         after: Option<&Subject>,
         max: usize,
         page: &mut Vec<(Subject, Grant)>,
@@ -62,8 +62,9 @@ impl Tuples for Memory {
         let from = after.map_or(Included(Subject::Everybody), |after| Excluded(*after));
         let from = from.map(|subject| Tuple { userset: *userset, subject });
         let all = self.forward.range((from, Unbounded)).take_while(|(tuple, _)| tuple.userset == *userset);
-        let selected = all
-            .take_while(|(tuple, _)| which == Which::All || !matches!(tuple.subject, Subject::Principal(_)));
+        let selected = all.take_while(|(tuple, _)| {
+            filter == SubjectFilter::All || !matches!(tuple.subject, Subject::Principal(_))
+        });
         page.extend(selected.take(max).map(|(tuple, grant)| (tuple.subject, *grant)));
         Ok(())
     }

@@ -45,8 +45,8 @@ impl Rng {
     }
 
     fn rewrite(&mut self, depth: u8) -> Rewrite {
-        let deeper = if depth == 0 { 4 } else { 9 };
-        match self.below(deeper) {
+        let variant_count = if depth == 0 { 4 } else { 9 };
+        match self.below(variant_count) {
             0 | 1 => Rewrite::Direct,
             2 => Rewrite::Computed(self.relation()),
             3 => Rewrite::Through { tupleset: self.relation(), relation: self.relation() },
@@ -96,7 +96,7 @@ impl Rng {
 
     fn tuple(&mut self, model: &Model, objects: &[Object]) -> (Tuple, Grant) {
         let definition = self.pick(model.definitions());
-        let among = |rng: &mut Self, kind| {
+        let pick_object = |rng: &mut Self, kind| {
             let all: Vec<Object> = objects.iter().copied().filter(|o| o.kind == kind).collect();
             *rng.pick(&all)
         };
@@ -110,10 +110,10 @@ impl Rng {
         let subject = match subject_type {
             SubjectType::Principals => Subject::Principal(id(self.below(PRINCIPALS))),
             SubjectType::Everybody => Subject::Everybody,
-            SubjectType::Sets(kind, relation) => Subject::Set(set(among(self, kind), relation)),
-            SubjectType::Objects(kind) => Subject::Object(among(self, kind)),
+            SubjectType::Sets(kind, relation) => Subject::Set(set(pick_object(self, kind), relation)),
+            SubjectType::Objects(kind) => Subject::Object(pick_object(self, kind)),
         };
-        let userset = set(among(self, definition.kind), definition.relation);
+        let userset = set(pick_object(self, definition.kind), definition.relation);
         let expires_ms = match self.below(8) {
             0 => Some(NOW_MS),
             1 => Some(NOW_MS + 1),
@@ -142,28 +142,28 @@ fn random_models_match_reference() {
     let first = number("HAY_FIRST_SEED").unwrap_or(0);
     let count = number("HAY_SEEDS").unwrap_or(if cfg!(debug_assertions) { SEEDS / 50 } else { SEEDS });
     println!("seeds {first} to {}", first + count);
-    let mut seen = Coverage::default();
+    let mut coverage = Coverage::default();
     for seed in first..first + count {
-        one_case(seed, &mut seen);
+        one_case(seed, &mut coverage);
     }
-    println!("{seen:?}");
+    println!("{coverage:?}");
     if count >= 1_000 {
         for (what, times) in [
-            ("allowed", seen.allowed),
-            ("denied", seen.denied),
-            ("undecided", seen.undecided),
-            ("models with exclusions", seen.with_exclusion),
+            ("allowed", coverage.allowed),
+            ("denied", coverage.denied),
+            ("undecided", coverage.undecided),
+            ("models with exclusions", coverage.with_exclusion),
         ] {
             assert!(times > count / 20, "only {times} {what} in {count} cases");
         }
     }
 }
 
-fn one_case(seed: u64, seen: &mut Coverage) {
+fn one_case(seed: u64, coverage: &mut Coverage) {
     let mut rng = Rng(seed.wrapping_mul(0x5851_f42d_4c95_7f2d));
     let (model, refused) = rng.model();
-    seen.refused += u64::from(refused);
-    seen.with_exclusion += u64::from(model.definitions().iter().any(|d| excludes(&d.rewrite)));
+    coverage.refused += u64::from(refused);
+    coverage.with_exclusion += u64::from(model.definitions().iter().any(|d| excludes(&d.rewrite)));
     let mut objects = Vec::new();
     for kind in [Kind::Entry, Kind::Group, Kind::Tenant] {
         objects.extend((0..1 + rng.below(3)).map(|number| object(kind, number)));
@@ -180,10 +180,16 @@ fn one_case(seed: u64, seen: &mut Coverage) {
     let permissions = Permissions { model: &model, tuples: &memory, now_ms: NOW_MS, limits: NO_LIMITS };
 
     let sets: Vec<Userset> = (0..6).map(|_| set(*rng.pick(&objects), rng.relation())).collect();
-    checks(seed, &permissions, &table, (&sets, rng.below(PRINCIPALS)), seen);
+    checks(seed, &permissions, &table, (&sets, rng.below(PRINCIPALS)), coverage);
     let limits =
         Limits { depth: rng.below(5).into(), breadth: rng.below(4).into(), reads: rng.below(20).into() };
-    under_limits(seed, &Permissions { limits, ..permissions }, &table, (&sets, rng.below(PRINCIPALS)), seen);
+    under_limits(
+        seed,
+        &Permissions { limits, ..permissions },
+        &table,
+        (&sets, rng.below(PRINCIPALS)),
+        coverage,
+    );
     let permissions = Permissions { model: &model, tuples: &memory, now_ms: NOW_MS, limits: NO_LIMITS };
     lists(seed, &permissions, &table, (&objects, &sets[0], rng.below(PRINCIPALS)));
 }
@@ -202,7 +208,7 @@ fn checks(
     permissions: &Permissions<'_, Memory>,
     table: &Table,
     (sets, principal_number): (&[Userset], u8),
-    seen: &mut Coverage,
+    coverage: &mut Coverage,
 ) {
     let together = permissions.check_all(id(principal_number), sets).unwrap();
     for (userset, among_others) in sets.iter().zip(together) {
@@ -215,8 +221,8 @@ fn checks(
         assert_eq!(alone, expected, "seed {seed}: {principal_number} in {userset:?}");
         assert_eq!(among_others, expected, "seed {seed}, batched: {principal_number} in {userset:?}");
         match expected {
-            Decision::Allowed => seen.allowed += 1,
-            Decision::Denied | Decision::Undecided => seen.denied += 1,
+            Decision::Allowed => coverage.allowed += 1,
+            Decision::Denied | Decision::Undecided => coverage.denied += 1,
         }
     }
 }
@@ -227,7 +233,7 @@ fn under_limits(
     permissions: &Permissions<'_, Memory>,
     table: &Table,
     (sets, principal_number): (&[Userset], u8),
-    seen: &mut Coverage,
+    coverage: &mut Coverage,
 ) {
     let limits = permissions.limits;
     for (userset, decision) in sets.iter().zip(permissions.check_all(id(principal_number), sets).unwrap()) {
@@ -239,7 +245,7 @@ fn under_limits(
             Decision::Denied => {
                 assert!(!has, "seed {seed}, {limits:?}: {principal_number} wrongly denied in {userset:?}")
             }
-            Decision::Undecided => seen.undecided += 1,
+            Decision::Undecided => coverage.undecided += 1,
         }
     }
 }

@@ -39,18 +39,18 @@ pub struct World<'w> {
 
 impl<'w> World<'w> {
     pub fn new(model: &'w Model, objects: &'w [Object], tuples: &[(Tuple, Grant)], now_ms: u64) -> Self {
-        let good = tuples.iter().filter(|(tuple, grant)| {
+        let valid = tuples.iter().filter(|(tuple, grant)| {
             model.accepts(tuple) && grant.expires_ms.is_none_or(|expires_ms| expires_ms > now_ms)
         });
-        Self { model, objects, tuples: good.map(|(tuple, _)| *tuple).collect() }
+        Self { model, objects, tuples: valid.map(|(tuple, _)| *tuple).collect() }
     }
 
     /// Computes the members of every userset.
     pub fn table(&self) -> Table {
         let mut lower_bound = Table([0; 4 * NUMBERS * NUMBERS]);
         loop {
-            let upper_bound = self.least(&lower_bound);
-            let next = self.least(&upper_bound);
+            let upper_bound = self.least_fixpoint(&lower_bound);
+            let next = self.least_fixpoint(&upper_bound);
             if next == upper_bound {
                 return next;
             }
@@ -60,7 +60,7 @@ impl<'w> World<'w> {
     }
 
     /// Computes the least fixpoint, evaluating excluded operands against `other`.
-    fn least(&self, other: &Table) -> Table {
+    fn least_fixpoint(&self, other: &Table) -> Table {
         let mut table = Table([0; 4 * NUMBERS * NUMBERS]);
         loop {
             let mut changed = false;
@@ -79,12 +79,12 @@ impl<'w> World<'w> {
     }
 
     fn evaluate(&self, rewrite: &Rewrite, userset: &Userset, table: &Table, other: &Table) -> PrincipalSet {
-        let named = |relation: Relation| {
+        let subjects_of = |relation: Relation| {
             let selected = Userset { relation, ..*userset };
             self.tuples.iter().filter(move |tuple| tuple.userset == selected).map(|tuple| tuple.subject)
         };
         match rewrite {
-            Rewrite::Direct => named(userset.relation).fold(0, |members, subject| match subject {
+            Rewrite::Direct => subjects_of(userset.relation).fold(0, |members, subject| match subject {
                 Subject::Everybody => 0xff,
                 Subject::Set(set) => members | table.members(&set),
                 Subject::Object(_) => members,
@@ -92,7 +92,7 @@ impl<'w> World<'w> {
             }),
             Rewrite::Computed(relation) => table.members(&Userset { relation: *relation, ..*userset }),
             Rewrite::Through { tupleset, relation } => {
-                named(*tupleset).fold(0, |members, subject| match subject {
+                subjects_of(*tupleset).fold(0, |members, subject| match subject {
                     Subject::Object(object) => {
                         members | table.members(&Userset { object, relation: *relation })
                     }

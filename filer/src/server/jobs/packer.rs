@@ -215,7 +215,7 @@ async fn pack(
                 },
                 // If the copy was deleted or packed elsewhere meanwhile, the unused needle is queued for
                 // garbage collection under this id.
-                spare: CopyId::from_random(core.random.u128()),
+                fallback_copy_id: CopyId::from_random(core.random.u128()),
             }),
             Err(failure) => first_failed = first_failed.or(Some((number, failure))),
         }

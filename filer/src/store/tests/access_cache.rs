@@ -4,7 +4,7 @@ use hay_common::ids::EntryId;
 use hay_common::random::SeededRandom;
 use hay_namespace::model::multi_tenant::{MultiTenant, code, tenant_id, token};
 use hay_namespace::model::principal_suite::{
-    add, create, delete_principal, give_key, group, remove, set_role, user, user_token,
+    add, create, create_user_key, delete_principal, group, remove, set_role, user, user_token,
 };
 use hay_namespace::permissions::{Grantee, PermissionChange, SetPermission, identify};
 use hay_namespace::rows::ClockedRows;
@@ -100,7 +100,7 @@ fn cached_decisions_match_uncached_checks() {
         let shared = engine.shared();
         let mut driver = MultiTenant::open(&mut engine, 2);
         driver.change_principals(TOKEN, create(1, "ann", PrincipalKind::User(Role::Member))).unwrap();
-        driver.change_principals(TOKEN, give_key(1, "ann", Access::Write)).unwrap();
+        driver.change_principals(TOKEN, create_user_key(1, "ann", Access::Write)).unwrap();
         driver.change_principals(TOKEN, create(2, "staff", PrincipalKind::Group)).unwrap();
         for step in 0..80 {
             change(&mut driver, &random_below);

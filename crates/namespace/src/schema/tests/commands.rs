@@ -7,7 +7,7 @@ fn golden_commands() {
     let client = |action| {
         let command = ClientCommand {
             token: TokenHash([0xab; 32]),
-            session: bits(SessionId::from_random),
+            session: sample_id(SessionId::from_random),
             sequence: 7,
             action,
         };
@@ -23,7 +23,7 @@ fn golden_commands() {
         condition: Condition { if_none_match_any: true, ..Condition::default() },
         content_type: Some("t".into()),
         user_metadata: vec![("k".into(), "v".into())],
-        entry_id: bits(EntryId::from_random),
+        entry_id: sample_id(EntryId::from_random),
         directory_seed: 300,
         content: NewContent::Chunk(request),
         idempotency: Some(Idempotency { key: "i".into(), fingerprint: [0xab; 32] }),
@@ -38,7 +38,7 @@ fn golden_commands() {
     check(client(Action::AbandonManifest { manifest: manifest() }), &format!("{head}0210{M}"));
     let make = MakeDirectory {
         path: "a/".into(),
-        entry_id: bits(EntryId::from_random),
+        entry_id: sample_id(EntryId::from_random),
         directory_seed: 300,
         exist_ok: true,
         idempotency: None,
@@ -47,19 +47,20 @@ fn golden_commands() {
     let delete =
         Delete { path: "a".into(), condition: Condition::default(), recursive: true, idempotency: None };
     check(client(Action::Delete(delete.clone())), &format!("{head}040161000000000100"));
-    let rest = Action::ContinueDelete(bits(EntryId::from_random), delete);
+    let rest = Action::ContinueDelete(sample_id(EntryId::from_random), delete);
     check(client(rest), &format!("{head}0e10{M}0161000000000100"));
-    let report = Action::ReportDamaged { hash: ContentHash([0xab; 32]), copy: bits(CopyId::from_random) };
+    let report =
+        Action::ReportDamaged { hash: ContentHash([0xab; 32]), copy: sample_id(CopyId::from_random) };
     check(client(report), &format!("{head}05{h}10{M}"));
     let administer = |change| client(Action::Administer(Administer { change, idempotency: None }));
-    let root = bits(EntryId::from_random);
+    let root = sample_id(EntryId::from_random);
     let create = Change::CreateTenant { name: "a".into(), tenant: tenant(), root };
     check(administer(create), &format!("{head}0600016110{T}10{M}00"));
     check(administer(Change::DeleteTenant { tenant: tenant() }), &format!("{head}060110{T}00"));
     let create_key = Change::CreateKey {
         tenant: tenant(),
         name: "k".into(),
-        principal: bits(PrincipalId::from_random),
+        principal: sample_id(PrincipalId::from_random),
         token: TokenHash([0xab; 32]),
         access: Access::Write,
     };
@@ -67,7 +68,7 @@ fn golden_commands() {
     let revoke = Change::RevokeKey { tenant: tenant(), name: "k".into() };
     check(administer(revoke), &format!("{head}060310{T}016b00"));
     let principal_change = |change| administer(Change::Principals { tenant: tenant(), change });
-    let id = bits(PrincipalId::from_random);
+    let id = sample_id(PrincipalId::from_random);
     let create = PrincipalChange::Create { id, name: "a".into(), kind: PrincipalKind::Group };
     check(principal_change(create), &format!("{head}060510{T}0010{M}01610100"));
     check(
@@ -86,19 +87,19 @@ fn golden_commands() {
         principal_change(PrincipalChange::RemoveMember { group, member }),
         &format!("{head}060510{T}04016700016100"),
     );
-    let called = || ("a".to_owned(), Identity { issuer: "i".into(), subject: "s".into() });
-    let (user, identity) = called();
+    let user_and_identity = || ("a".to_owned(), Identity { issuer: "i".into(), subject: "s".into() });
+    let (user, identity) = user_and_identity();
     check(
         principal_change(PrincipalChange::AddIdentity { user, identity }),
         &format!("{head}060510{T}0501610169017300"),
     );
-    let (user, identity) = called();
+    let (user, identity) = user_and_identity();
     check(
         principal_change(PrincipalChange::RemoveIdentity { user, identity }),
         &format!("{head}060510{T}0601610169017300"),
     );
     let secret = || {
-        let (id, token) = (bits(KeyId::from_random), TokenHash([0xab; 32]));
+        let (id, token) = (sample_id(KeyId::from_random), TokenHash([0xab; 32]));
         NewSecret { id, token, encrypted: EncryptedSecret(vec![1, 2]) }
     };
     let key = NewKey {
@@ -143,7 +144,7 @@ fn golden_commands() {
     check(elsewhere, &format!("010509 10{T}{h}10{M}070210{M}").replace(' ', ""));
     check(Proposal { wall_ms: 5, op: Op::ClearTenants }, "01050a");
     check(Proposal { wall_ms: 5, op: Op::ActivateVersion { version: 2 } }, "01051102");
-    let sessions = vec![bits(SessionId::from_random)];
+    let sessions = vec![sample_id(SessionId::from_random)];
     check(Proposal { wall_ms: 5, op: Op::OpenSessions { sessions } }, &format!("0105010110{M}"));
     check(Proposal { wall_ms: 5, op: Op::Tick }, "010502");
     check(Proposal { wall_ms: 5, op: Op::Drain }, "010503");
@@ -151,15 +152,15 @@ fn golden_commands() {
     check(Proposal { wall_ms: 5, op: Op::MarkGarbage { grace_ms: 300, max: 2 } }, "010506ac0202");
     let copy = MarkedCopy {
         hash: ContentHash([0xab; 32]),
-        copy: bits(CopyId::from_random),
+        copy: sample_id(CopyId::from_random),
         volume: VolumeId(3),
         cookie: Cookie(0xdead_beef),
     };
-    let forget = Op::RemoveCopies { copies: vec![copy] };
-    let (winner, loser) = (bits(CopyId::from_random), bits(CopyId::from_random));
+    let remove_copies = Op::RemoveCopies { copies: vec![copy] };
+    let (winner, loser) = (sample_id(CopyId::from_random), sample_id(CopyId::from_random));
     let merge = Merge { hash: ContentHash([0xab; 32]), winner, loser, max: 3 };
     check(Proposal { wall_ms: 5, op: Op::Merge(merge) }, &format!("010508{h}10{M}10{M}03"));
-    check(Proposal { wall_ms: 5, op: forget }, &format!("01050701{h}10{M}03effdb6f50d"));
+    check(Proposal { wall_ms: 5, op: remove_copies }, &format!("01050701{h}10{M}03effdb6f50d"));
 }
 
 /// Filers of one group, and a filer that replays its own log, produce the same rows only with the same

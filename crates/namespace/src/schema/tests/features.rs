@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn golden_shares() {
-    let (id, share, h) = (bits(EntryId::from_random), bits(ShareId::from_random), "ab".repeat(32));
+    let (id, share, h) = (sample_id(EntryId::from_random), sample_id(ShareId::from_random), "ab".repeat(32));
     let row = ShareRow {
         path: "a".into(),
         entry: id,
@@ -39,13 +39,13 @@ fn golden_shares() {
     check(Answer::Sharing(SharingAnswer::Created(share)), &format!("010a0010{M}"));
     check(Answer::Sharing(SharingAnswer::Revoked), "010a01");
     check(Answer::Sharing(SharingAnswer::WrongPassword(3)), "010a0203");
-    let import_result = SharingAnswer::Imported {
-        import: bits(ImportId::from_random),
+    let imported = SharingAnswer::Imported {
+        import: sample_id(ImportId::from_random),
         totals,
         is_directory: true,
         more: false,
     };
-    check(Answer::Sharing(import_result), &format!("010a0310{M}0102ac02040100"));
+    check(Answer::Sharing(imported), &format!("010a0310{M}0102ac02040100"));
     assert_eq!(shares::share_in(&shares::share(tenant(), share)), Some(share));
     assert!(shares::shares(tenant()).contains(&shares::share(tenant(), share)));
     assert_eq!(hex(&shares::revoked_share(share)), format!("62{M}"));
@@ -72,13 +72,13 @@ fn golden_leaves() {
 
 #[test]
 fn golden_uploads() {
-    let (id, h) = (bits(UploadId::from_random), "ab".repeat(32));
+    let (id, h) = (sample_id(UploadId::from_random), "ab".repeat(32));
     let file = PutFile {
         path: "a".into(),
         condition: Condition::default(),
         content_type: None,
         user_metadata: Vec::new(),
-        entry_id: bits(EntryId::from_random),
+        entry_id: sample_id(EntryId::from_random),
         directory_seed: 300,
         content: NewContent::Empty,
         idempotency: None,
@@ -100,7 +100,7 @@ fn golden_uploads() {
     let done =
         UploadDoneRow { answer, path: "a".into(), content_type, client_metadata: "n".into(), expires_ms: 7 };
     check(done, &format!("01 0c10{M} 0161 010174 016e 07").replace(' ', ""));
-    let (token, session) = (TokenHash([0xab; 32]), bits(SessionId::from_random));
+    let (token, session) = (TokenHash([0xab; 32]), sample_id(SessionId::from_random));
     let progress = UploadProgress { chunks: 2, bytes: 300, replaced: 3 };
     let root = ContentHash([0xab; 32]);
     let begin = BeginUpload {
@@ -113,21 +113,21 @@ fn golden_uploads() {
         ttl_ms: 6,
     };
     let chunks = ChunkSource::Manifest(manifest());
-    let take = AddChunks { upload: id, offset: 300, expected_bytes: Some(5), chunks };
+    let add_chunks = AddChunks { upload: id, offset: 300, expected_bytes: Some(5), chunks };
     let complete = CompleteUpload { upload: id, path: "a".into(), progress, root };
     let content = NewContent::Manifest { id: manifest(), root, chunk_count: 5, size: 300 };
-    let cut =
+    let rechunked =
         CompleteRechunked { upload: id, path: "a".into(), progress, content, client_metadata: "n".into() };
     let parts = vec![ConcatPart { upload: id, progress }];
     let join = JoinUploads { upload: id, file, client_metadata: String::new(), parts, root };
     for (request, expected) in [
         (UploadOp::Begin(begin), format!("00 10{M} {sample_file} 01ac02 01 00 00 06")),
-        (UploadOp::AddChunks(take), format!("01 10{M} ac02 0105 01 10{M}")),
+        (UploadOp::AddChunks(add_chunks), format!("01 10{M} ac02 0105 01 10{M}")),
         (UploadOp::SetSize { upload: id, size: 300 }, format!("02 10{M} ac02")),
         (UploadOp::Complete(complete), format!("03 10{M} 0161 02ac0203 {h}")),
         (UploadOp::Abort { upload: id, started_by: None }, format!("04 10{M} 00")),
         (UploadOp::Join(join), format!("05 10{M} {sample_file} 00 01 10{M}02ac0203 {h}")),
-        (UploadOp::CompleteRechunked(cut), format!("06 10{M} 0161 02ac0203 02 10{M} {h} 05 ac02 016e")),
+        (UploadOp::CompleteRechunked(rechunked), format!("06 10{M} 0161 02ac0203 02 10{M} {h} 05 ac02 016e")),
     ] {
         let command = ClientCommand { token, session, sequence: 7, action: Action::Upload(request) };
         let expected = format!("010500{h}10{M}07 0b {expected}").replace(' ', "");
@@ -137,7 +137,7 @@ fn golden_uploads() {
 
 #[test]
 fn golden_discard() {
-    let (token, session) = (TokenHash([0xab; 32]), bits(SessionId::from_random));
+    let (token, session) = (TokenHash([0xab; 32]), sample_id(SessionId::from_random));
     let discard = Discard { manifest: Some(manifest()), stored_bytes: 300, chunks: Vec::new() };
     let command = ClientCommand { token, session, sequence: 7, action: Action::Discard(discard) };
     let expected = format!("010500{}10{M}070d0110{M}ac0200", "ab".repeat(32));
@@ -146,17 +146,17 @@ fn golden_discard() {
 
 #[test]
 fn golden_compose() {
-    let (entry, h) = (bits(EntryId::from_random), "ab".repeat(32));
+    let (entry, h) = (sample_id(EntryId::from_random), "ab".repeat(32));
     let file = PutFile { entry_id: entry, directory_seed: 300, ..put("a", NewContent::Empty) };
-    let of = vec![SourceFile {
+    let sources = vec![SourceFile {
         tree: None,
         path: "a".into(),
         entry,
         hash: ContentHash([0xab; 32]),
         modified_ms: 5,
     }];
-    let (token, session) = (TokenHash([0xab; 32]), bits(SessionId::from_random));
-    let action = Action::Compose(Compose { file, sources: of });
+    let (token, session) = (TokenHash([0xab; 32]), sample_id(SessionId::from_random));
+    let action = Action::Compose(Compose { file, sources });
     let command = ClientCommand { token, session, sequence: 7, action };
     let sample_file = format!("0161 00000000 00 00 10{M} ac02 00 00");
     let expected = format!("010500{h}10{M}07 0c {sample_file} 01 00 0161 10{M} {h} 05").replace(' ', "");
@@ -165,7 +165,7 @@ fn golden_compose() {
 
 #[test]
 fn golden_links() {
-    let id = bits(EntryId::from_random);
+    let id = sample_id(EntryId::from_random);
     let link_target = StoredTarget { tenant: tenant(), path: "a/".into(), entry: id };
     let attributes = vec![Attribute::StoredTarget(link_target), Attribute::ReadOnly];
     let entry = EntryRow { content: Content::Link, attributes, ..sample_entry() };
@@ -184,7 +184,7 @@ fn golden_links() {
         directory_seed: 300,
     };
     let sharing = Sharing { change: SharingChange::Link(link), idempotency: None };
-    let (token, session) = (TokenHash([0xab; 32]), bits(SessionId::from_random));
+    let (token, session) = (TokenHash([0xab; 32]), sample_id(SessionId::from_random));
     let command = ClientCommand { token, session, sequence: 7, action: Action::Sharing(sharing) };
     let expected = format!("010500{}10{M}07 0a 04 10{T} 0161 0162 05 10{M} ac02 00", "ab".repeat(32));
     check(Proposal { wall_ms: 5, op: Op::Client(command) }, &expected.replace(' ', ""));
@@ -192,7 +192,7 @@ fn golden_links() {
 
 #[test]
 fn golden_changes() {
-    let (id, h) = (bits(EntryId::from_random), "ab".repeat(32));
+    let (id, h) = (sample_id(EntryId::from_random), "ab".repeat(32));
     let file = FileSummary { hash: ContentHash([0xab; 32]), size: 300 };
     check(FeedRow { last: 300, expired: 7 }, "01ac0207");
     let row = |change| ChangeRow { ms: 5, change };
@@ -218,11 +218,11 @@ fn golden_audit_log() {
     let (h, hash) = ("ab".repeat(32), [0xab; 32]);
     let (head, dropped) = (Head { number: 300, hash }, Head { number: 7, hash });
     check(AuditChainRow { head, dropped, last_ms: 5, oldest_ms: 2 }, &format!("01ac02{h}07{h}0502"));
-    let sealed = ChainedRecord { before: hash, hash, record: vec![1, 2] };
-    check(AuditRow { ms: 5, chained: sealed }, &format!("0105{h}{h}020102"));
+    let chained = ChainedRecord { before: hash, hash, record: vec![1, 2] };
+    check(AuditRow { ms: 5, chained }, &format!("0105{h}{h}020102"));
     let proposal_of = |op| Proposal { wall_ms: 5, op };
     let token = TokenHash(hash);
-    let audited = Audited { token: token, request: Some(300), op: Box::new(Op::Tick) };
+    let audited = Audited { token, request: Some(300), op: Box::new(Op::Tick) };
     check(proposal_of(Op::Audited(audited)), &format!("010514{h}01ac0202"));
     let denied = Denied {
         who: Some(token),
@@ -240,11 +240,11 @@ fn golden_audit_log() {
         (DenialLog::Caller(Target::Various), "0003".to_owned()),
         (DenialLog::Owner(tenant()), format!("0110{T}")),
     ] {
-        for (attempt, tried) in [(Attempt::READ, "0008"), (Attempt::Delete, "01")] {
+        for (attempt, attempt_hex) in [(Attempt::READ, "0008"), (Attempt::Delete, "01")] {
             let group =
                 DenialGroup { log: log.clone(), token: Some(token), attempt, outcome: Outcome::Forbidden };
             let denials = vec![Denial { group, count: 300, path: "a".to_owned() }];
-            let expected = format!("01051d01{bytes}01{h}{tried}02ac02016107");
+            let expected = format!("01051d01{bytes}01{h}{attempt_hex}02ac02016107");
             check(proposal_of(Op::RecordDenials { denials, kept_max: 7 }), &expected);
         }
     }
@@ -252,18 +252,18 @@ fn golden_audit_log() {
     let read = Op::RecordRead(CrossTenantRead {
         tree: tenant(),
         path: "a".into(),
-        entry: bits(EntryId::from_random),
+        entry: sample_id(EntryId::from_random),
     });
     check(proposal_of(read), &format!("01051710{T}016110{M}"));
     let read =
-        AuditedRead { token: token, request: Some(300), path: "a".into(), entry: bits(EntryId::from_random) };
+        AuditedRead { token, request: Some(300), path: "a".into(), entry: sample_id(EntryId::from_random) };
     let reads = Op::RecordReads { tree: tenant(), reads: vec![read] };
     check(proposal_of(reads), &format!("01051810{T}01{h}01ac02016110{M}"));
 }
 
 #[test]
 fn golden_backups() {
-    let id = bits(BackupId::from_random);
+    let id = sample_id(BackupId::from_random);
     check(BackupRow { since_ms: 5, taken_ms: 300, expires_ms: Some(7) }, "0105ac020107");
     check(BackupRow { since_ms: 5, taken_ms: 300, expires_ms: None }, "0105ac0200");
     check(RestoredRow { backup: id, incarnation: 300 }, &format!("0110{M}ac02"));
@@ -276,7 +276,7 @@ fn golden_backups() {
 
 #[test]
 fn golden_staged_contents() {
-    let (h, id) = ("ab".repeat(32), bits(CopyId::from_random));
+    let (h, id) = ("ab".repeat(32), sample_id(CopyId::from_random));
     let (hash, data) = (ContentHash([0xab; 32]), StagedData::received("xy".into(), 300));
     check(StagingRow { next: 300, contents: 2, bytes: 500 }, "01ac0202f403");
     let codec = Codec::ZSTD;
@@ -289,7 +289,7 @@ fn golden_staged_contents() {
         condition: Condition::default(),
         content_type: None,
         user_metadata: Vec::new(),
-        entry_id: bits(EntryId::from_random),
+        entry_id: sample_id(EntryId::from_random),
         directory_seed: 300,
         content: NewContent::Chunk(ChunkRef { chunk: Chunk { hash, size: 300 }, new_copy: None }),
         idempotency: None,
@@ -297,7 +297,7 @@ fn golden_staged_contents() {
     let put = PutStaged { file, copy: id, codec, data, staged_bytes_max: 300 };
     let command = ClientCommand {
         token: TokenHash([0xab; 32]),
-        session: bits(SessionId::from_random),
+        session: sample_id(SessionId::from_random),
         sequence: 7,
         action: Action::PutStaged(put),
     };
@@ -306,7 +306,7 @@ fn golden_staged_contents() {
         Proposal { wall_ms: 5, op: Op::Client(command) },
         &format!("010500{h}10{M}07 08 {file} 10{M} 01 027879ac02 ac02").replace(' ', ""),
     );
-    let packed = vec![Packed { hash, number: 300, copy: sample_copy(), spare: id }];
+    let packed = vec![Packed { hash, number: 300, copy: sample_copy(), fallback_copy_id: id }];
     check(
         Proposal { wall_ms: 5, op: Op::Pack { packed } },
         &format!("010513 01 {h}ac02 10{M}0003effdb6f50d00ac0200 10{M}").replace(' ', ""),
@@ -315,13 +315,13 @@ fn golden_staged_contents() {
 
 #[test]
 fn staged_content_encodes_without_reallocation() {
-    let (hash, copy, codec) = (ContentHash([0xab; 32]), bits(CopyId::from_random), Codec::PLAIN);
+    let (hash, copy, codec) = (ContentHash([0xab; 32]), sample_id(CopyId::from_random), Codec::PLAIN);
     let data = StagedData::new(vec![7; 4096].into());
     let row = StagedRow { hash, copy, codec, data: data.clone() };
     let put = PutStaged { file: put("a", NewContent::Empty), copy, codec, data, staged_bytes_max: 300 };
     let command = ClientCommand {
         token: TokenHash([0xab; 32]),
-        session: bits(SessionId::from_random),
+        session: sample_id(SessionId::from_random),
         sequence: 7,
         action: Action::PutStaged(put),
     };

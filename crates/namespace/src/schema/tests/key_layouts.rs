@@ -6,9 +6,9 @@ use super::*;
 fn golden_keys() {
     let hash = ContentHash([0xab; 32]);
     let h = "ab".repeat(32);
-    let copy = bits(CopyId::from_random);
-    let session = bits(SessionId::from_random);
-    let principal = bits(PrincipalId::from_random);
+    let copy = sample_id(CopyId::from_random);
+    let session = sample_id(SessionId::from_random);
+    let principal = sample_id(PrincipalId::from_random);
     let ms = 0x0102_0304_0506;
     let time = "0000010203040506";
     for (key, expected) in [
@@ -26,7 +26,7 @@ fn golden_keys() {
         (keys::feed(tenant()), format!("17{T}")),
         (principals::principal(tenant(), principal), format!("18{T}{M}")),
         (principals::principal_name(tenant(), true, "a"), format!("19{T}0161")),
-        (access_key(bits(KeyId::from_random)), format!("1a{M}")),
+        (access_key(sample_id(KeyId::from_random)), format!("1a{M}")),
         (principals::identity(tenant(), principal, &TokenHash([0xab; 32])), format!("1e{T}{M}{h}")),
         (keys::entry(tenant(), b""), format!("20{T}")),
         (keys::entry(tenant(), b"a/b"), format!("20{T}612f62")),
@@ -40,7 +40,7 @@ fn golden_keys() {
         (keys::delete_queue(ms, &hash, copy), format!("28{time}{h}{M}")),
         (keys::copies(&hash).start, format!("22{h}")),
         (keys::gc_counters(), "05".to_owned()),
-        (keys::backup(bits(BackupId::from_random)), format!("06{M}")),
+        (keys::backup(sample_id(BackupId::from_random)), format!("06{M}")),
         (keys::restored(), "07".to_owned()),
         (keys::queue_start(), "09".to_owned()),
         (keys::staging(), "08".to_owned()),
@@ -78,7 +78,7 @@ fn keys_round_trip() {
         keys::timed_manifest(&keys::drain_queue(5, tenant(), manifest())),
         Some((tenant(), manifest()))
     );
-    let (hash, copy) = (ContentHash([0xab; 32]), bits(CopyId::from_random));
+    let (hash, copy) = (ContentHash([0xab; 32]), sample_id(CopyId::from_random));
     let queued = keys::delete_queue(5, &hash, copy);
     assert_eq!((keys::queued_copy(&queued), keys::time_in(&queued)), (Some((hash, copy)), Some(5)));
     assert_eq!(keys::copy_in(&keys::copy(&hash, copy)), Some((hash, copy)));
@@ -88,7 +88,7 @@ fn keys_round_trip() {
     assert!(keys::marked_in(VolumeId(7)).contains(&marked));
     assert!(!keys::marked_in(VolumeId(6)).contains(&marked));
     assert_eq!(keys::unpinned(&keys::pinned(5, VolumeId(7), &hash, copy)), Some(marked));
-    let backup = bits(BackupId::from_random);
+    let backup = sample_id(BackupId::from_random);
     assert_eq!(keys::backup_in(&keys::backup(backup)), Some(backup));
     assert_eq!(keys::change_number(&keys::change(tenant(), 77)), Some(77));
     assert_eq!(keys::staged_number(&keys::staged(77)), Some(77));
@@ -100,9 +100,9 @@ fn keys_round_trip() {
     assert_eq!(keys::tenant_key_name(&keys::tenant_key(tenant(), "ci")), b"ci");
     assert_eq!(keys::tenant_in(&keys::deleted_tenant(tenant())), Some(tenant()));
     assert_eq!(keys::manifest_in(&keys::manifest(tenant(), manifest())), Some(manifest()));
-    let session = bits(SessionId::from_random);
+    let session = sample_id(SessionId::from_random);
     assert_eq!(keys::expiring_session(&keys::session_expiry(5, session)), Some(session));
-    let principal = bits(PrincipalId::from_random);
+    let principal = sample_id(PrincipalId::from_random);
     let expiry = keys::idempotency_expiry(5, principal, "key");
     assert_eq!(keys::expiring_idempotency(&expiry), Some(keys::idempotency(principal, "key")));
     assert_eq!(keys::under(vec![1, 0xff, 0xff]), vec![1, 0xff, 0xff]..vec![2]);

@@ -59,17 +59,21 @@ fn manifest() -> ManifestId {
     ManifestId::from_random(0x2222_2222_2222_2222_2222_2222_2222_2222)
 }
 
-fn bits<T>(from: impl Fn(u128) -> T) -> T {
+fn sample_id<T>(from: impl Fn(u128) -> T) -> T {
     from(0x2222_2222_2222_2222_2222_2222_2222_2222)
 }
 
 fn upload() -> UploadKey {
-    UploadKey { tenant: tenant(), principal: bits(PrincipalId::from_random), id: bits(UploadId::from_random) }
+    UploadKey {
+        tenant: tenant(),
+        principal: sample_id(PrincipalId::from_random),
+        id: sample_id(UploadId::from_random),
+    }
 }
 
 fn sample_copy() -> Copy {
     Copy {
-        id: bits(CopyId::from_random),
+        id: sample_id(CopyId::from_random),
         location: Location::Volume { volume: VolumeId(3), cookie: Cookie(0xdead_beef) },
         codec: Codec::PLAIN,
         stored_bytes: 300,
@@ -79,7 +83,7 @@ fn sample_copy() -> Copy {
 
 fn sample_entry() -> EntryRow {
     EntryRow {
-        id: bits(EntryId::from_random),
+        id: sample_id(EntryId::from_random),
         version: None,
         delete_marker: false,
         content: Content::Chunk(Chunk { hash: ContentHash([0xab; 32]), size: 300 }),

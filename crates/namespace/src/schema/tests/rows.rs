@@ -29,13 +29,10 @@ fn golden_values() {
     let old = TenantRow::decode(b"\x01\x07default\x05").unwrap();
     assert_eq!(old, TenantRow { path_bytes_max: 1024, path_depth_max: 128, ..TenantRow::new("default", 5) });
     assert!(TenantRow::decode(b"\x01\x07default").is_err());
-    let has_pending_renames = PendingRename { from: "a/".into(), to: "b/".into(), next: b"c".to_vec() };
-    check(
-        PendingRenamesRow { moves: vec![has_pending_renames] },
-        "0101 02612f 02622f 0163".replace(' ', "").as_str(),
-    );
+    let rename = PendingRename { from: "a/".into(), to: "b/".into(), next: b"c".to_vec() };
+    check(PendingRenamesRow { moves: vec![rename] }, "0101 02612f 02622f 0163".replace(' ', "").as_str());
     check(TenantNameRow { tenant: tenant() }, &format!("0110{T}"));
-    let row = TokenRow::new(bits(PrincipalId::from_random), tenant(), Access::Write);
+    let row = TokenRow::new(sample_id(PrincipalId::from_random), tenant(), Access::Write);
     check(TokenRow { administrator: true, ..row }, &format!("0110{M}10{T}0101"));
     check(TokenRow { is_suspended: true, ..row }, &format!("0210{M}10{T}0001000001"));
     let row = TokenRow { access: Access::Read, user: Some(Role::Manager), ends_ms: Some(300), ..row };
@@ -43,9 +40,10 @@ fn golden_values() {
     let row = PrincipalRow { name: "a".into(), created_ms: 300, kind: PrincipalKind::User(Role::Member) };
     check(row, "010161ac020000");
     check(PrincipalRow { name: "a".into(), created_ms: 5, kind: PrincipalKind::Group }, "0101610501");
-    check(PrincipalNameRow { principal: bits(PrincipalId::from_random) }, &format!("0110{M}"));
+    check(PrincipalNameRow { principal: sample_id(PrincipalId::from_random) }, &format!("0110{M}"));
     let identity = Identity { issuer: "i".into(), subject: "s".into() };
-    let row = principals::IdentityRow { user: bits(PrincipalId::from_random), identity, created_ms: 300 };
+    let row =
+        principals::IdentityRow { user: sample_id(PrincipalId::from_random), identity, created_ms: 300 };
     check(row, &format!("0110{M}01690173ac02"));
     let quota = Quota { hard_bytes: Some(300), soft_objects: Some(1), ..Quota::default() };
     let row =
@@ -67,7 +65,7 @@ fn golden_values() {
     assert!(UsageRow::decode(&[1, 0xac, 2, 2]).is_err());
     let row = KeyRow {
         token: TokenHash([0xab; 32]),
-        principal: bits(PrincipalId::from_random),
+        principal: sample_id(PrincipalId::from_random),
         administrator: false,
         access: Access::Read,
         created_ms: 5,
@@ -76,13 +74,13 @@ fn golden_values() {
         previous: Vec::new(),
     };
     check(row.clone(), &format!("01{h}10{M}000005"));
-    let id = Some(bits(KeyId::from_random));
+    let id = Some(sample_id(KeyId::from_random));
     let before = vec![OldSecret { token: TokenHash([0xab; 32]), id, ends_ms: 300 }];
     let row = KeyRow { id, ends_ms: Some(7), previous: before, ..row };
     check(row, &format!("02{h}10{M}0000050110{M}010701{h}0110{M}ac02"));
     let encrypted = EncryptedSecret(vec![1, 2]);
     check(AccessKeyRow { token: TokenHash([0xab; 32]), encrypted }, &format!("01{h}020102"));
-    check(Answer::Secret { id: bits(KeyId::from_random) }, &format!("010b10{M}"));
+    check(Answer::Secret { id: sample_id(KeyId::from_random) }, &format!("010b10{M}"));
     check(DeletedTenantRow { name: "a".into(), created_ms: 5, deleted_ms: 300 }, "01016105ac02");
     check(
         Counters {
@@ -125,7 +123,7 @@ fn golden_values() {
     let draining = ManifestRow::new(ManifestState::Draining);
     check(draining, "0102");
     check(ManifestRow { min_encryption: Encryption::Tenant, ..draining }, "03020002");
-    let source_share = Some(bits(ShareId::from_random));
+    let source_share = Some(sample_id(ShareId::from_random));
     check(ManifestRow { source_share, ..draining }, &format!("02020110{M}"));
     check(
         RefsRow { offset: 300, chunks: vec![Chunk { hash: ContentHash([0xab; 32]), size: 300 }] },
@@ -146,14 +144,14 @@ fn golden_values() {
     check(Answer::Added, "0101");
     check(Answer::Reported, "0105");
     check(Answer::Tenant { id: tenant() }, &format!("010610{T}"));
-    check(Answer::Key { id: bits(PrincipalId::from_random) }, &format!("010710{M}"));
+    check(Answer::Key { id: sample_id(PrincipalId::from_random) }, &format!("010710{M}"));
     check(Answer::Done, "0108");
-    check(Answer::Renamed { id: bits(EntryId::from_random), replaced: true }, &format!("010910{M}01"));
+    check(Answer::Renamed { id: sample_id(EntryId::from_random), replaced: true }, &format!("010910{M}01"));
     check(Answer::Deleted { removed: 300, more: true }, "0104ac0201");
     check(Answer::Refused(ErrorCode::QuotaExceeded), "010d0e");
-    check(Answer::PartlyDeleted(bits(EntryId::from_random), 300), &format!("010e10{M}ac02"));
+    check(Answer::PartlyDeleted(sample_id(EntryId::from_random), 300), &format!("010e10{M}ac02"));
     let answer = Answer::Put {
-        id: bits(EntryId::from_random),
+        id: sample_id(EntryId::from_random),
         created: true,
         content: Content::Manifest {
             id: manifest(),

@@ -3,7 +3,9 @@
 
 use hay_common::ids::{ImportId, PrincipalId};
 use hay_namespace::model::multi_tenant::{code, share_id};
-use hay_namespace::model::namespace_suite::{NAMESPACE, admit, change_namespace, create, dismiss, join};
+use hay_namespace::model::namespace_suite::{
+    NAMESPACE, add_member, change_namespace, create, join, remove_member,
+};
 use hay_namespace::pending_renames::TreeView;
 use hay_namespace::query::{ChunkRange, resolve};
 use hay_namespace::rows::{ClockedRows, Order, Walk};
@@ -151,9 +153,9 @@ impl History<'_> {
             _ if !self.has_namespace => {
                 (token(1), create("lab", tenant_id(NAMESPACE), &[(2, None), (3, None)], step))
             }
-            0..=2 => (token(1), admit("lab", n, Some(Relation::EDITOR), step)),
+            0..=2 => (token(1), add_member("lab", n, Some(Relation::EDITOR), step)),
             3..=5 => (token(n), join("lab", step)),
-            6 => (token(1), dismiss("lab", n)),
+            6 => (token(1), remove_member("lab", n)),
             7 => (TOKEN, administer(Change::SuspendTenant { tenant: tenant_id(2) })),
             8 => (TOKEN, administer(Change::RevokeKey { tenant: tenant_id(n), name: "second".to_owned() })),
             9 if is_late => (TOKEN, administer(Change::DeleteTenant { tenant: tenant_id(TENANTS) })),
