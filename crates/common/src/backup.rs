@@ -31,7 +31,7 @@ pub struct BackupPart {
     /// The first 6 bytes of the backup id.
     pub backup: u64,
     /// Part 0 is the backup's description, as in `backup.json`, and is stored last. The other parts hold the
-    /// rows, [`BACKUP_PIECE_BYTES`] each.
+    /// metadata rows, [`BACKUP_PIECE_BYTES`] each.
     pub number: u32,
 }
 
@@ -40,7 +40,7 @@ impl BackupPart {
         Self { backup: (u128::from_be_bytes(*id.as_bytes()) >> (128 - ID_BITS)) as u64, number }
     }
 
-    /// Returns the number of parts needed for `bytes` of rows.
+    /// Returns the number of parts needed for `bytes` of metadata rows.
     pub fn count(bytes: u64) -> u64 {
         bytes.div_ceil(BACKUP_PIECE_BYTES as u64)
     }
@@ -93,11 +93,11 @@ mod tests {
         assert_eq!(BackupPart::from_hash(&part.hash()), Some(part));
         assert_eq!(part.hash().needle_key(), part.key());
         assert_eq!(part.prefix()[..], part.hash().0[..12]);
-        // A content whose hash starts with a part's key.
-        let mut chance = part.hash();
-        chance.0[31] ^= 1;
+        // A content whose hash starts with a part's key by chance.
+        let mut colliding_hash = part.hash();
+        colliding_hash.0[31] ^= 1;
         assert_eq!(
-            (BackupPart::from_hash(&chance), BackupPart::from_key(chance.needle_key())),
+            (BackupPart::from_hash(&colliding_hash), BackupPart::from_key(colliding_hash.needle_key())),
             (None, Some(part))
         );
         assert_eq!(BackupPart::from_key(NeedleKey(7)), None);

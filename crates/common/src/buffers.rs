@@ -110,14 +110,14 @@ mod tests {
     #[test]
     fn pool_drops_excess_and_wrong_size_buffers() {
         let buffers = Buffers::new(100, 3);
-        let kept = || buffers.0.idle.lock().len();
+        let idle_count = || buffers.0.idle.lock().len();
         buffers.give(Vec::with_capacity(99));
-        assert_eq!(kept(), 0);
+        assert_eq!(idle_count(), 0);
         (0..5).for_each(|_| buffers.give(Vec::with_capacity(100)));
-        assert_eq!(kept(), 3);
+        assert_eq!(idle_count(), 3);
         buffers.limit(1);
-        assert_eq!(kept(), 1);
+        assert_eq!(idle_count(), 1);
         buffers.give(Vec::with_capacity(100));
-        assert_eq!(kept(), 1);
+        assert_eq!(idle_count(), 1);
     }
 }

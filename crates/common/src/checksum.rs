@@ -25,18 +25,20 @@ mod tests {
     #[test]
     fn matches_standard_test_vectors() {
         // Test vectors from RFC 3720, B.4, and the standard check value.
-        let rising: Vec<u8> = (0..32).collect();
-        for (data, sum) in [(&[0; 32][..], 0x8a91_36aa), (&[0xff; 32], 0x62a8_ab43), (&rising, 0x46dd_794e)] {
+        let ascending: Vec<u8> = (0..32).collect();
+        for (data, sum) in
+            [(&[0; 32][..], 0x8a91_36aa), (&[0xff; 32], 0x62a8_ab43), (&ascending, 0x46dd_794e)]
+        {
             assert_eq!(crc32c(data), sum);
         }
         assert_eq!(crc32c(b"123456789"), 0xe306_9283);
         // Compare an input that is long enough to be folded against a bit-by-bit reference implementation.
         let long: Vec<u8> = (0..200_000_u32).map(|i| (i * 7 + i / 251) as u8).collect();
-        let by_bits = long.iter().fold(!0_u32, |crc, byte| {
+        let reference_crc = long.iter().fold(!0_u32, |crc, byte| {
             (0..8)
                 .fold(crc ^ u32::from(*byte), |crc, _| (crc >> 1) ^ (0x82f6_3b78 & (crc & 1).wrapping_neg()))
         });
-        assert_eq!(crc32c(&long), !by_bits);
+        assert_eq!(crc32c(&long), !reference_crc);
     }
 
     proptest! {

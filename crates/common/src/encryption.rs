@@ -1,5 +1,9 @@
 //! Metadata types for encryption at rest (see docs/design/encryption.md). The cipher itself is in the
 //! gateway.
+//!
+//! There are three levels of keys. A *content key* encrypts one content. It is derived from, or wrapped with,
+//! a *domain key*: a secret that belongs to the cluster or to one tenant. Domain keys are stored in the
+//! metadata, wrapped with a *master key* that the operator provides.
 
 use std::fmt;
 use std::str::FromStr;
@@ -54,27 +58,27 @@ impl FromStr for Encryption {
     type Err = ParseEncryptionError;
 
     fn from_str(text: &str) -> Result<Self, ParseEncryptionError> {
-        let known = Self::ALL.into_iter().find(|known| known.as_str() == text);
-        known.ok_or_else(|| ParseEncryptionError(text.chars().take(40).collect()))
+        let found = Self::ALL.into_iter().find(|mode| mode.as_str() == text);
+        found.ok_or_else(|| ParseEncryptionError(text.chars().take(40).collect()))
     }
 }
 
 /// The encryption parameters of a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EncryptionParams {
-    /// The secret from which the copy's key is derived.
+    /// The domain key from which the copy's content key is derived.
     pub key: DomainKeyId,
     /// The needle's key. It reveals nothing about the content.
     pub needle: NeedleKey,
 }
 
-/// A secret from which content keys are derived, in its stored form: wrapped with a master key.
+/// A domain key in its stored form: wrapped with a master key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrappedKey {
     pub id: DomainKeyId,
     /// The name of the master key.
     pub master: String,
-    /// The wrapped secret.
+    /// The wrapped key bytes.
     pub secret: Vec<u8>,
 }
 
@@ -90,15 +94,15 @@ impl fmt::Debug for WrappedKey {
 /// The key material that decrypts a copy, given the master key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyMaterial {
-    /// The secret that is required.
+    /// The domain key that the copy needs.
     pub key: WrappedKey,
-    /// The content key, wrapped with that secret. Empty if the content key is derived from the secret.
+    /// The content key, wrapped with the domain key. Empty if it is derived from the domain key instead.
     pub content_key: Vec<u8>,
 }
 
 impl fmt::Debug for KeyMaterial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lock").field("key", &self.key).finish_non_exhaustive()
+        f.debug_struct("KeyMaterial").field("key", &self.key).finish_non_exhaustive()
     }
 }
 
@@ -107,7 +111,7 @@ impl fmt::Debug for KeyMaterial {
 pub struct RequiredEncryption {
     /// The mode. Never [`Encryption::None`].
     pub encryption: Encryption,
-    /// The secret from which their keys are derived.
+    /// The domain key from which their content keys are derived.
     pub key: WrappedKey,
 }
 
@@ -118,8 +122,8 @@ mod tests {
     #[test]
     fn modes_sort_by_strength_and_names_round_trip() {
         assert!(Encryption::ALL.is_sorted());
-        for one in Encryption::ALL {
-            assert_eq!(one.as_str().parse(), Ok(one));
+        for mode in Encryption::ALL {
+            assert_eq!(mode.as_str().parse(), Ok(mode));
         }
         assert!("Tenant".parse::<Encryption>().is_err());
     }
@@ -127,7 +131,7 @@ mod tests {
     #[test]
     fn debug_output_omits_secrets() {
         let key = WrappedKey { id: DomainKeyId::from_random(1), master: "m".into(), secret: vec![77; 9] };
-        let shown = format!("{:?}", KeyMaterial { key, content_key: vec![77; 9] });
-        assert!(shown.contains("\"m\"") && !shown.contains("77"), "{shown}");
+        let debug_output = format!("{:?}", KeyMaterial { key, content_key: vec![77; 9] });
+        assert!(debug_output.contains("\"m\"") && !debug_output.contains("77"), "{debug_output}");
     }
 }

@@ -158,7 +158,7 @@ impl fmt::Display for ErrorCode {
 pub struct Failure {
     /// The machine-readable kind of error.
     pub code: ErrorCode,
-    /// Human-readable cause and next step. Names the object, and never contains a secret.
+    /// Says what failed, why, and what to do next. Never contains a secret.
     pub message: String,
 }
 

@@ -39,7 +39,7 @@ impl ContentHasher {
             // Close a full chunk only when another byte follows, so that an exact multiple gets no empty last
             // chunk.
             if remaining == 0 {
-                self.close();
+                self.finish_chunk();
                 continue;
             }
             let (head, tail) = bytes.split_at(remaining.min(bytes.len()));
@@ -49,7 +49,7 @@ impl ContentHasher {
         }
     }
 
-    fn close(&mut self) {
+    fn finish_chunk(&mut self) {
         let hash = ContentHash(std::mem::take(&mut self.chunk).finalize().into());
         // Fits: it is at most an element of `sizes`, or CHUNK_BYTES_MAX.
         let chunk = Chunk { hash, size: self.chunk_bytes as u32 };
@@ -62,7 +62,7 @@ impl ContentHasher {
     /// Returns the content hash of all pushed bytes.
     pub fn finish(mut self) -> ContentHash {
         if self.chunk_bytes > 0 || self.first.is_none() {
-            self.close();
+            self.finish_chunk();
         }
         let first = self.first.map(|chunk| chunk.hash);
         let root = if self.manifest.chunk_count() > 1 { self.manifest.finish() } else { first };

@@ -19,7 +19,7 @@ pub const FILE_BYTES_MAX: u64 = 8 << 40;
 pub const FILE_CHUNKS_MAX: u32 = 1 << 20;
 /// Maximum children of a manifest node. Two levels cover 8 TiB: 1,024 × 1,024 chunks of 8 MiB.
 pub const MANIFEST_FANOUT: usize = 1024;
-/// Maximum chunks in a `refs` row and in an `AddReferences` command.
+/// Maximum chunk references in one row of the metadata's `refs` table, and in an `AddReferences` command.
 pub const REFS_PER_ROW_MAX: usize = 64;
 
 // ---- paths and attributes ----
@@ -171,9 +171,9 @@ pub const DOWNLOAD_BUDGET_BYTES: usize = 32 * MIB;
 pub const LIST_PAGE_INLINE_MAX: usize = 100;
 /// Maximum entries that a rename moves per commit. A larger rename continues in further commits.
 pub const RENAME_BATCH_ENTRIES_MAX: usize = 1_000;
-/// Maximum keys per tenant, including its users' keys. The commit that deletes the tenant removes them all.
+/// Maximum API keys per tenant, including its users' keys. The limit lets a single commit delete them all.
 pub const KEYS_PER_TENANT_MAX: usize = 1_000;
-/// Maximum lifetime of a bearer token issued for a key.
+/// Maximum lifetime of a bearer token issued for an API key.
 pub const ISSUED_TOKEN_TTL_MAX: Duration = Duration::from_secs(12 * 3600);
 /// Maximum users per tenant.
 pub const USERS_PER_TENANT_MAX: usize = 10_000;
@@ -190,9 +190,9 @@ pub const SHARE_PASSWORD_BYTES_MAX: usize = 1_024;
 /// Appends up to this size travel between servers as a single message, and use the timeouts for small
 /// appends.
 pub const APPEND_UNARY_BYTES_MAX: usize = MIB;
-/// After a failed write, the volume is skipped for this long.
+/// After a write to a volume fails, the client sends no writes to that volume for this long.
 pub const VOLUME_AVOID_PERIOD: Duration = Duration::from_secs(30);
-/// Maximum number of volumes that are skipped at one time.
+/// Maximum number of volumes that a client avoids at one time.
 pub const VOLUMES_AVOIDED_MAX: usize = 64;
 
 // ---- calls to a Raft group ----
@@ -222,15 +222,16 @@ pub const REPLICATE_TIMEOUT: Duration = Duration::from_secs(4);
 pub const APPEND_TIMEOUT: Duration = Duration::from_secs(9);
 /// The server may have to wait for a replica call already in flight, and then for its own.
 const _: () = assert!(APPEND_TIMEOUT.as_millis() > 2 * REPLICATE_TIMEOUT.as_millis());
-/// A volume server that failed as a replica is avoided for new volumes for this long.
+/// After a volume server fails to replicate a write, the masters avoid it for new volumes for at least
+/// this long.
 pub const NODE_SUSPICION_PERIOD: Duration = Duration::from_secs(30);
 /// A volume server gets no new volumes once its heartbeat stream has been closed for this long. A server must
 /// also be silent for this long before another process can take over its id.
 pub const HEARTBEAT_DISCONNECT_GRACE: Duration = Duration::from_secs(3);
-/// Maximum needle names in a page.
+/// Maximum needles in a page of a volume's needle listing.
 pub const LIST_NEEDLES_PAGE_MAX: usize = 8_192;
-/// After this many consecutive failures, requesting the repair again selects another target if there is one.
-/// A needle that no source could supply this many times counts as lost.
+/// Maximum consecutive failures to copy a replica to one server. After that, a new repair request picks
+/// another server if there is one. A needle also counts as lost after this many failures to fetch it.
 pub const FILL_FAILURES_MAX: u32 = 3;
 /// Maximum volumes created by one command. Each server is also limited to `ACTIVE_VOLUMES_PER_CLASS_MAX`
 /// writable volumes per size class.
@@ -259,23 +260,25 @@ pub const AUDIT_PAGE_DEFAULT: usize = 1_000;
 
 // ---- metadata backups ----
 
-/// Bytes of a backup read per call.
+/// Bytes of a backup that are read per call, and stored per needle.
 pub const BACKUP_PIECE_BYTES: usize = MIB;
 
 // ---- staged contents ----
 
-/// Maximum size of a staged content, which travels in the command that stores it.
+/// Maximum size of a staged content: one that is stored in the metadata until a background job moves it to a
+/// volume. Its bytes are part of the Raft command that stores it.
 pub const STAGE_BYTES_MAX: u32 = 32 * KIB as u32;
 /// A manifest page whose chunks are all staged must fit in an internal message.
 const _: () = assert!(2 * REFS_PER_ROW_MAX * STAGE_BYTES_MAX as usize <= RPC_MESSAGE_BYTES_MAX);
 
 // ---- resumable uploads ----
+// A *piece* is the unit that a client sends (a "chunk" in the HTTP API). It is stored as one or more chunks.
 
-/// Minimum chunk size that a resumable upload may choose. The default is [`CHUNK_BYTES_MAX`].
+/// Minimum piece size that a resumable upload may choose. The default is [`CHUNK_BYTES_MAX`].
 pub const UPLOAD_PIECE_BYTES_MIN: usize = 256 * KIB;
-/// Maximum chunk size that a resumable upload may choose.
+/// Maximum piece size that a resumable upload may choose.
 pub const UPLOAD_PIECE_BYTES_MAX: usize = 64 * MIB;
-/// One command must be able to reference all stored chunks of one upload chunk.
+/// One command must be able to reference all chunks of one piece.
 const _: () = assert!(UPLOAD_PIECE_BYTES_MAX.div_ceil(CHUNK_BYTES_MAX) <= REFS_PER_ROW_MAX);
 /// The longest time that an upload may be kept after its last piece arrived.
 pub const UPLOAD_TTL_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -287,12 +290,13 @@ pub const CDC_CHUNK_BYTES_MIN: usize = MIB;
 
 // ---- server-side concatenation ----
 
-/// Maximum source files for one composed file. A single command names them all.
+/// Maximum source files of one concatenation, since a single command lists them all.
 pub const COMPOSED_PARTS_MAX: usize = 256;
 
 // ---- tiers ----
 
-/// Maximum number of reads that one read of a tenant counts as.
+/// Maximum tiering weight of a tenant. With weight n, each of its reads counts as n reads towards moving data
+/// to a faster tier.
 pub const TENANT_WEIGHT_MAX: u32 = 64;
-/// Maximum value of `promote_reads`. The counters of needle heat saturate at about four times this.
+/// Maximum value of `promote_reads`. The per-needle read counters saturate at about four times this.
 pub const PROMOTE_READS_MAX: u32 = 1_000;

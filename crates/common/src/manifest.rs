@@ -150,14 +150,14 @@ impl RootBuilder {
             if self.levels.len() <= level {
                 self.levels.push(Vec::new());
             }
-            let Some(open) = self.levels.get_mut(level) else { return };
+            let Some(unfinished) = self.levels.get_mut(level) else { return };
             // Close a full node only when another child arrives, since it might be the root.
-            if open.len() < MANIFEST_FANOUT {
-                open.push(child);
+            if unfinished.len() < MANIFEST_FANOUT {
+                unfinished.push(child);
                 return;
             }
-            let full = std::mem::replace(open, vec![child]);
-            child = close(level, full);
+            let full = std::mem::replace(unfinished, vec![child]);
+            child = finish_node(level, full);
             level += 1;
         }
     }
@@ -170,14 +170,14 @@ impl RootBuilder {
             if self.levels.len() == level + 1 {
                 return Some(Node { level: u8::try_from(level).ok()?, children }.hash());
             }
-            let child = close(level, children);
+            let child = finish_node(level, children);
             level += 1;
             self.push_at(level, child);
         }
     }
 }
 
-fn close(level: usize, children: Vec<Child>) -> Child {
+fn finish_node(level: usize, children: Vec<Child>) -> Child {
     let size = children.iter().map(|c| c.size).sum();
     // Two levels cover 8 TiB, so the level always fits in a byte.
     let node = Node { level: level as u8, children };

@@ -27,7 +27,7 @@ pub enum Durability {
 pub enum Location {
     /// In a volume, as the needle with this cookie.
     Volume { volume: VolumeId, cookie: Cookie },
-    /// In the metadata itself, until the packer moves it to a volume.
+    /// In the metadata itself, until a background job moves it to a volume.
     Staged {
         /// The Raft group that holds it. Currently always 0.
         group: u32,
@@ -81,7 +81,7 @@ pub struct LocatedChunk {
     /// The copy's data, if it is still staged in the metadata.
     pub staged: Option<StagedData>,
     /// The key material, if the copy is encrypted.
-    pub lock: Option<Box<KeyMaterial>>,
+    pub key_material: Option<Box<KeyMaterial>>,
 }
 
 /// The type of an entry.

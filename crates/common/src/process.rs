@@ -8,7 +8,8 @@ use rustix::process::{Resource, getrlimit};
 /// Clock ticks per second in /proc/PID/stat, fixed by the Linux ABI.
 const TICKS_PER_S: f64 = 100.0;
 
-/// The number of files that a database may keep open: `requested`, capped at a quarter of the process's limit.
+/// The number of files that a database may keep open: `requested`, capped at a quarter of the process's
+/// limit.
 pub fn database_open_files_limit(requested: u16) -> u16 {
     cap_at_quarter(getrlimit(Resource::Nofile).current, requested)
 }
@@ -81,8 +82,8 @@ mod tests {
 
     #[test]
     fn database_gets_a_quarter_of_the_open_file_limit() {
-        let shares = [None, Some(1_000_000), Some(1_024)].map(|allowed| cap_at_quarter(allowed, 4_096));
-        assert_eq!(shares, [4_096, 4_096, 256]);
+        let caps = [None, Some(1_000_000), Some(1_024)].map(|allowed| cap_at_quarter(allowed, 4_096));
+        assert_eq!(caps, [4_096, 4_096, 256]);
     }
 
     #[test]
@@ -91,6 +92,10 @@ mod tests {
         let used = std::hint::black_box(vec![1_u8; 64 << 20]);
         let grown = anonymous_bytes_exact().unwrap().saturating_sub(before);
         // Other tests in this process allocate and free memory concurrently.
-        assert!(grown > 32 << 20 && anonymous_bytes().unwrap() > 32 << 20, "{grown} for {}", used.len());
+        assert!(
+            grown > 32 << 20 && anonymous_bytes().unwrap() > 32 << 20,
+            "memory grew by {grown} bytes for an allocation of {}",
+            used.len()
+        );
     }
 }

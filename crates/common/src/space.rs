@@ -6,25 +6,26 @@ use crate::limits::MIB;
 const GARBAGE_PERCENT_MIN: u64 = 1;
 /// Less garbage than this never justifies rewriting a volume early.
 const GARBAGE_BYTES_MIN: u64 = MIB as u64;
-/// On a nearly full disk, garbage matters once it exceeds this fraction (1/n) of the space left to writers.
+/// On a nearly full disk, garbage is urgent once it exceeds this fraction (1/n) of the free space above the
+/// reserve.
 const URGENT_GARBAGE_DIVISOR: u64 = 8;
 /// On a full disk, compaction leaves this fraction (1/n) of the reserve to logs, databases and deletes.
 const RESERVE_FLOOR_DIVISOR: u64 = 4;
 
 /// Whether a disk is so full that its `garbage_bytes` should be reclaimed now, below the usual threshold.
-/// `spare_bytes` is its free space above the reserve. With less than `headroom_bytes`, it is nearly full.
-pub fn is_garbage_urgent(garbage_bytes: u64, spare_bytes: u64, headroom_bytes: u64) -> bool {
+/// `usable_bytes` is its free space above the reserve. With less than `headroom_bytes`, it is nearly full.
+pub fn is_garbage_urgent(garbage_bytes: u64, usable_bytes: u64, headroom_bytes: u64) -> bool {
     garbage_bytes
-        > if spare_bytes < headroom_bytes { spare_bytes / URGENT_GARBAGE_DIVISOR } else { spare_bytes }
+        > if usable_bytes < headroom_bytes { usable_bytes / URGENT_GARBAGE_DIVISOR } else { usable_bytes }
 }
 
-/// Whether a volume has enough garbage to be rewritten when that is urgent.
+/// Whether a volume has enough garbage to be compacted on a disk where garbage is urgent.
 pub fn is_worth_reclaiming(garbage_bytes: u64, size_bytes: u64) -> bool {
     garbage_bytes >= GARBAGE_BYTES_MIN
         && garbage_bytes.saturating_mul(100) >= size_bytes.saturating_mul(GARBAGE_PERCENT_MIN)
 }
 
-/// The bytes that a compaction leaves free if it has to use the reserve.
+/// The bytes that a compaction must leave free when it writes into the free-space reserve.
 pub fn compaction_floor(free_bytes: u64, reserve_bytes: u64) -> u64 {
     reserve_bytes.min(free_bytes) / RESERVE_FLOOR_DIVISOR
 }

@@ -41,12 +41,16 @@ pub fn start(format: LogFormat, request: CurrentRequest) {
     let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false);
     let started = match format {
         LogFormat::Text => {
-            let lines =
-                WithRequest { inner: Format::default().with_ansi(false), insert: after_time, request };
+            let lines = WithRequest {
+                inner: Format::default().with_ansi(false),
+                insert: insert_after_timestamp,
+                request,
+            };
             registry.with(layer.event_format(lines)).try_init()
         }
         LogFormat::Json => {
-            let lines = WithRequest { inner: Format::default().json(), insert: as_first_member, request };
+            let lines =
+                WithRequest { inner: Format::default().json(), insert: insert_as_first_json_field, request };
             let fields = tracing_subscriber::fmt::format::JsonFields::new();
             registry.with(layer.fmt_fields(fields).event_format(lines)).try_init()
         }
@@ -75,24 +79,24 @@ where
     fn format_event(
         &self,
         context: &FmtContext<'_, S, N>,
-        mut to: Writer<'_>,
+        mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let Some(id) = (self.request)() else { return self.inner.format_event(context, to, event) };
+        let Some(id) = (self.request)() else { return self.inner.format_event(context, writer, event) };
         let mut line = String::new();
         self.inner.format_event(context, Writer::new(&mut line), event)?;
-        to.write_str(&(self.insert)(&line, &id))
+        writer.write_str(&(self.insert)(&line, &id))
     }
 }
 
-fn after_time(line: &str, id: &str) -> String {
+fn insert_after_timestamp(line: &str, id: &str) -> String {
     match line.split_once(' ') {
         Some((time, rest)) => format!("{time} request_id={id} {rest}"),
         None => format!("request_id={id} {line}"),
     }
 }
 
-fn as_first_member(line: &str, id: &str) -> String {
+fn insert_as_first_json_field(line: &str, id: &str) -> String {
     match line.strip_prefix('{') {
         // Ids are alphanumeric and need no escaping.
         Some(rest) => format!("{{\"request_id\":\"{id}\",{rest}"),
@@ -106,9 +110,9 @@ mod tests {
 
     #[test]
     fn request_id_is_inserted_in_both_formats() {
-        assert_eq!(after_time("T  WARN x: y\n", "ab"), "T request_id=ab  WARN x: y\n");
+        assert_eq!(insert_after_timestamp("T  WARN x: y\n", "ab"), "T request_id=ab  WARN x: y\n");
         assert_eq!(
-            as_first_member("{\"level\":\"WARN\"}\n", "ab"),
+            insert_as_first_json_field("{\"level\":\"WARN\"}\n", "ab"),
             "{\"request_id\":\"ab\",\"level\":\"WARN\"}\n"
         );
     }

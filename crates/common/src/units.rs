@@ -18,8 +18,8 @@ pub enum UnitError {
     Timestamp(String),
 }
 
-/// Parses a size in bytes, such as `4096`, `4k`, `4KiB`, `1.5GiB` (powers of 1,024) or `4kB`, `64MB` (powers of
-/// 1,000).
+/// Parses a size in bytes, such as `4096`, `4k`, `4KiB`, `1.5GiB` (powers of 1,024) or `4kB`, `64MB` (powers
+/// of 1,000).
 ///
 /// # Errors
 /// Fails if the text is malformed or the size overflows 64 bits.

@@ -34,7 +34,7 @@ async fn cluster_files_round_trip_across_gateways() {
         let pattern = Pattern::new(seed + n as u64, len);
         cluster.api(n).put(&format!("sizes/{len}"), pattern.bytes()).await.ok();
         let downloaded = cluster.api(n + 1).get(&format!("sizes/{len}")).await.ok();
-        assert!(pattern.is(&downloaded.body), "{len} bytes");
+        assert!(pattern.matches(&downloaded.body), "{len} bytes");
     }
     let status = cluster.status();
     assert_eq!(status["nodes"].as_array().map(Vec::len), Some(3), "{status}");

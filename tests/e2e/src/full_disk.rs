@@ -12,12 +12,12 @@ use small_disk::SmallDisk;
 
 const MIB: u64 = 1 << 20;
 const RESERVE: u64 = 64 * MIB;
-/// Free space above the reserve once the ballast file is in place.
+/// Free space above the reserve at which the tests start to fill the disk.
 const HEADROOM: u64 = 160 * MIB;
-/// FREE_SPACE_CHECK is half a second.
+/// Time allowed for the server to notice a change in free space. It checks every 500 ms.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(120);
 
-struct Stored {
+struct StoredFile {
     path: String,
     pattern: Pattern,
 }
@@ -33,13 +33,13 @@ fn assert_names_the_reserve(response: &Response) {
 }
 
 /// Writes files, cycling through `sizes`, until one is refused. Adds the acknowledged ones to `stored`.
-async fn fill(api: &Api, stored: &mut Vec<Stored>, seed: u64, sizes: &[u64], files_max: u64) {
+async fn write_until_full(api: &Api, stored: &mut Vec<StoredFile>, seed: u64, sizes: &[u64], files_max: u64) {
     for n in 0..files_max {
         let pattern = Pattern::new(seed + n, sizes[n as usize % sizes.len()] + n % 7);
         let path = format!("full/{seed}/{n}");
         let response = api.put(&path, pattern.bytes()).await;
         match response.status {
-            200..300 => stored.push(Stored { path, pattern }),
+            200..300 => stored.push(StoredFile { path, pattern }),
             _ => {
                 assert_names_the_reserve(&response);
                 assert_eq!(api.get(&path).await.status, 404, "a refused file must not exist");
@@ -50,20 +50,20 @@ async fn fill(api: &Api, stored: &mut Vec<Stored>, seed: u64, sizes: &[u64], fil
     panic!("{files_max} files were stored without filling the disk");
 }
 
-async fn files_listed(api: &Api) -> usize {
+async fn count_listed_files(api: &Api) -> usize {
     api.list_all("full", true, 100).await.iter().filter(|(_, kind)| kind == "file").count()
 }
 
-async fn assert_files_intact(api: &Api, stored: &[Stored], context: &str) {
+async fn assert_files_intact(api: &Api, stored: &[StoredFile], context: &str) {
     for file in stored {
         let response = api.get(&file.path).await;
         assert_eq!(response.status, 200, "{context}: {}: {}", file.path, response.error_code());
-        assert!(file.pattern.is(&response.body), "{context}: {} has wrong contents", file.path);
+        assert!(file.pattern.matches(&response.body), "{context}: {} has wrong contents", file.path);
     }
 }
 
 /// Waits until reads succeed, whether or not the server reports itself ready on a full disk.
-async fn wait_until_readable(server: &Server, stored: &[Stored]) {
+async fn wait_until_readable(server: &Server, stored: &[StoredFile]) {
     let api = &server.api();
     let file = &stored[0];
     eventually_async("reads are served", DETECTION_TIMEOUT, || async move {
@@ -78,7 +78,7 @@ async fn full_disk_refuses_writes_until_space_is_freed() {
     let _permit = exclusive_permit().await;
     let disk = SmallDisk::new(3 << 30, RESERVE);
     let args = vec!["--free-space-reserve".to_owned(), disk.reserve().to_string()];
-    let start = StartOptions { dir: Some(disk.path().join("data")), args, port_only: true };
+    let start = StartOptions { dir: Some(disk.path().join("data")), args, wait_for_port_only: true };
     let mut server = Server::start_with(start);
     server.wait_ready();
     let seed = seed();
@@ -88,12 +88,18 @@ async fn full_disk_refuses_writes_until_space_is_freed() {
     for n in 0..20 {
         let (path, pattern) = (format!("full/before/{n}"), Pattern::new(seed ^ n, 100_000 * n));
         server.api().put(&path, pattern.bytes()).await.ok();
-        stored.push(Stored { path, pattern });
+        stored.push(StoredFile { path, pattern });
     }
     disk.leave_free(HEADROOM);
-    println!("{} bytes free with the ballast", disk.free());
-    fill(&server.api(), &mut stored, seed.wrapping_add(1_000), &[5 * MIB, 100_000, 9 * MIB, 3_000], 2_000)
-        .await;
+    println!("{} bytes free before filling the disk", disk.free());
+    write_until_full(
+        &server.api(),
+        &mut stored,
+        seed.wrapping_add(1_000),
+        &[5 * MIB, 100_000, 9 * MIB, 3_000],
+        2_000,
+    )
+    .await;
     println!("{} files filled the disk; {} bytes free", stored.len(), disk.free());
     assert!(stored.len() > 25, "writes were refused long before the reserve was reached");
 
@@ -110,14 +116,14 @@ async fn full_disk_refuses_writes_until_space_is_freed() {
     .await;
     println!("{} bytes free, all writes are refused", disk.free());
     api.delete("full/tiny").await;
-    let filled = files_listed(api).await;
+    let listed_count = count_listed_files(api).await;
     for size in [1, 5_000, 300_000, 7 * MIB] {
         let response = api.put("full/refused", Pattern::new(seed ^ 77, size).bytes()).await;
         assert_names_the_reserve(&response);
         assert_eq!(api.get("full/refused").await.status, 404);
     }
     assert_files_intact(api, &stored, "while full").await;
-    assert_eq!(filled, stored.len(), "the listing shows what was acknowledged");
+    assert_eq!(listed_count, stored.len(), "the listing shows what was acknowledged");
     for _ in 0..10 {
         let file = stored.remove(0);
         api.delete(&file.path).await.ok();
@@ -147,11 +153,11 @@ async fn full_disk_refuses_writes_until_space_is_freed() {
     })
     .await;
     server.wait_ready();
-    stored.push(Stored { path: "full/resumed".to_owned(), pattern: resumed });
+    stored.push(StoredFile { path: "full/resumed".to_owned(), pattern: resumed });
     for n in 0..30 {
         let (path, pattern) = (format!("full/after/{n}"), Pattern::new(seed ^ (n << 32), 200_000));
         server.api().put(&path, pattern.bytes()).await.ok();
-        stored.push(Stored { path, pattern });
+        stored.push(StoredFile { path, pattern });
     }
     assert_files_intact(&server.api(), &stored, "after space was freed").await;
     server.restart();
@@ -166,7 +172,7 @@ async fn full_disk_keeps_reserve_under_concurrent_writers() {
     let _permit = exclusive_permit().await;
     let disk = SmallDisk::new(3 << 30, RESERVE);
     let args = vec!["--free-space-reserve".to_owned(), disk.reserve().to_string()];
-    let start = StartOptions { dir: Some(disk.path().join("data")), args, port_only: true };
+    let start = StartOptions { dir: Some(disk.path().join("data")), args, wait_for_port_only: true };
     let mut server = Server::start_with(start);
     server.wait_ready();
     server.api().put("full/first", "x").await.ok();
@@ -178,7 +184,7 @@ async fn full_disk_keeps_reserve_under_concurrent_writers() {
         tokio::spawn(async move {
             let mut stored = Vec::new();
             let sizes: &[u64] = if n % 2 == 0 { &[9 * MIB, 2_000] } else { &[40_000, 500, 3_000] };
-            fill(&api, &mut stored, seed.wrapping_add(n << 20), sizes, 100_000).await;
+            write_until_full(&api, &mut stored, seed.wrapping_add(n << 20), sizes, 100_000).await;
             stored
         })
     });

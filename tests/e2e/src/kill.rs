@@ -56,8 +56,8 @@ async fn kill_during_writes(args: &[&str], rounds: u64) {
 
 /// Returns the ids of the non-empty volumes in `state`. Empty ones may be removed at any time.
 fn volumes(server: &Server, state: &str) -> Vec<String> {
-    let listed = admin(server, &["volume", "list", "--json"]).ok().json();
-    let all = listed["volumes"].as_array().unwrap().iter();
+    let listing = admin(server, &["volume", "list", "--json"]).ok().json();
+    let all = listing["volumes"].as_array().unwrap().iter();
     let is_selected = |volume: &&serde_json::Value| volume["state"] == state && volume["needles"] != 0;
     all.filter(is_selected).map(|volume| volume["id"].to_string()).collect()
 }
@@ -74,9 +74,9 @@ async fn kill_nine_during_compaction_keeps_acknowledged_files() {
     let seed = seed();
     let mut random = StdRng::seed_from_u64(seed);
     let mut server = Server::start();
-    let (mut history, mut hit, mut round) = (History::new(seed), 0, 0);
+    let (mut history, mut interrupted_compactions, mut round) = (History::new(seed), 0, 0);
     // Add rounds if every compaction finished before the kill.
-    while round < rounds || (hit == 0 && round < 10 * rounds) {
+    while round < rounds || (interrupted_compactions == 0 && round < 10 * rounds) {
         let load = Load::start(server.api(), history, random.random());
         tokio::time::sleep(Duration::from_millis(700)).await;
         for id in volumes(&server, "writable").iter().take(2) {
@@ -89,14 +89,16 @@ async fn kill_nine_during_compaction_keeps_acknowledged_files() {
         server.kill();
         history = load.stop().await;
         let files = std::fs::read_dir(server.dir().join("volume")).unwrap();
-        hit += u64::from(files.flatten().any(|file| file.file_name().to_string_lossy().contains(".anew.")));
+        // A compaction in progress writes to a file with `.anew.` in its name.
+        interrupted_compactions +=
+            u64::from(files.flatten().any(|file| file.file_name().to_string_lossy().contains(".anew.")));
         server.restart();
         let stats = history.verify(&server.api(), &format!("round {round}, seed {seed}")).await;
         println!("round {round}: {stats}");
         round += 1;
     }
-    println!("{hit} of {round} kills hit a compaction");
-    assert!(hit > 0, "no kill hit a compaction, seed {seed}");
+    println!("{interrupted_compactions} of {round} kills hit a compaction");
+    assert!(interrupted_compactions > 0, "no kill hit a compaction, seed {seed}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -139,7 +141,7 @@ async fn kill_term_waits_for_an_upload_and_a_download() {
         parts.send(part(n)).await.unwrap();
     }
     let mut download = server.api().get_streaming("stored").await.unwrap();
-    let mut got = download.chunk().await.unwrap().expect("the download has started").to_vec();
+    let mut downloaded = download.chunk().await.unwrap().expect("the download has started").to_vec();
 
     server.terminate();
     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -147,20 +149,20 @@ async fn kill_term_waits_for_an_upload_and_a_download() {
     // clients that stop reading.
     let reading = tokio::spawn(async move {
         while let Some(part) = download.chunk().await.expect("the download continues") {
-            got.extend_from_slice(&part);
+            downloaded.extend_from_slice(&part);
         }
-        got
+        downloaded
     });
     for n in 10..21 {
         parts.send(part(n)).await.expect("the upload continues");
     }
     drop(parts);
     put.await.unwrap().ok();
-    assert!(stored.is(&reading.await.unwrap()), "the download is complete");
+    assert!(stored.matches(&reading.await.unwrap()), "the download is complete");
     let status = server.wait_for_exit();
     assert!(status.success(), "after SIGTERM the server exited with {status}");
     server.restart();
-    assert!(upload.is(&server.api().get("upload").await.ok().body), "the upload is stored");
+    assert!(upload.matches(&server.api().get("upload").await.ok().body), "the upload is stored");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -67,15 +67,16 @@ fn new_key(dir: &Path, file: &str) -> (String, String) {
 #[tokio::test]
 async fn master_keys_that_are_missing_or_wrong_are_reported() {
     let dir = tempfile::tempdir().unwrap();
-    let ((right, name), (wrong, _)) = (new_key(dir.path(), "right"), new_key(dir.path(), "wrong"));
-    let server = start(dir.path(), &[&right]);
+    let ((right_key_flag, name), (wrong_key_flag, _)) =
+        (new_key(dir.path(), "right"), new_key(dir.path(), "wrong"));
+    let server = start(dir.path(), &[&right_key_flag]);
     server.api().put("plain", "plain").await.ok();
     run(&server, &["encryption", "set", "/", "content"]).ok();
     server.api().put("secret", "secret").await.ok();
     assert_usable(&server);
     drop(server);
 
-    for args in [&[][..], &[wrong.as_str()]] {
+    for args in [&[][..], &[wrong_key_flag.as_str()]] {
         let server = start(dir.path(), args);
         // The log reports it before any request does.
         wait_for_log(&server, &["master key unusable", &name]);
@@ -85,11 +86,11 @@ async fn master_keys_that_are_missing_or_wrong_are_reported() {
     }
 
     // A new key that works does not hide the missing one, until that is declared lost.
-    let server = start(dir.path(), &[&wrong]);
+    let server = start(dir.path(), &[&wrong_key_flag]);
     run(&server, &["encryption", "set", "/", "tenant"]).ok();
     assert_unusable(&server, &[&name]);
     drop(server);
-    let server = start(dir.path(), &[&wrong, "--lost-master-keys", &name]);
+    let server = start(dir.path(), &[&wrong_key_flag, "--lost-master-keys", &name]);
     assert_usable(&server);
     assert!(run(&server, &["encryption", "status"]).text().contains("declared lost"));
 }

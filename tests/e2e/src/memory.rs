@@ -12,19 +12,20 @@ use crate::harness::{
     Api, Cluster, Endpoint, Pattern, Server, Stopwatch, Topology, eventually, exclusive_permit, is_soak_run,
     pattern_stream, seed, test_size,
 };
-use clients::{Stalled, Workers};
+use clients::{StalledClients, Workers};
 
 const MIB: u64 = 1 << 20;
-const BOUND: u64 = 256 * MIB;
+/// The most by which a server's memory may grow under these loads.
+const MEMORY_BOUND_BYTES: u64 = 256 * MIB;
 /// Timeout that detects deadlocked uploads. It is long because 800 MiB take minutes on a slow disk.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(500);
 /// Timeout for releasing the buffers and spill files of disconnected clients.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(180);
-/// Timeout for spilling. Together with the preceding sleep, it must stay under the 30 s after which an idle
-/// client is disconnected.
+/// Time allowed for the gateway to spill the buffers of stalled uploads to disk. Together with the test's
+/// 5 s sleep, it must stay under the 30 s after which an idle client is disconnected.
 const SPILL_TIMEOUT: Duration = Duration::from_secs(20);
 const WORKERS: usize = 64;
-const STALLED: usize = 500;
+const STALLED_CLIENTS: usize = 500;
 
 /// The measurements of a run, for the printed comparison.
 struct Measurements {
@@ -52,11 +53,11 @@ async fn run(server: &Endpoint, large: Pattern, workers_seed: u64) -> Measuremen
     compare_while_streaming(&api, large, &put.etag()).await;
     let download_rate = large.len as f64 / download_watch.seconds();
     let seconds = watch.seconds();
-    let done = workers.stop().await;
+    let completed_operations = workers.stop().await;
     Measurements {
-        operations: done.iter().sum(),
+        operations: completed_operations.iter().sum(),
         seconds,
-        slowest_worker_operations: done.iter().copied().min().unwrap_or(0),
+        slowest_worker_operations: completed_operations.iter().copied().min().unwrap_or(0),
         upload_rate,
         download_rate,
     }
@@ -94,26 +95,26 @@ async fn memory_of_a_gateway_stays_bounded_in_a_cluster() {
 async fn assert_memory_bounded(server: &Endpoint) {
     let seed = seed();
     // The file must exceed the bound, or buffering all of it would pass.
-    let bytes = test_size("HAY_BIG_BYTES", BOUND + 16 * MIB, 4096 * MIB);
+    let bytes = test_size("HAY_BIG_BYTES", MEMORY_BOUND_BYTES + 16 * MIB, 4096 * MIB);
     let idle = server.memory_bytes("VmRSS");
 
     let baseline = run(server, Pattern::new(seed, bytes), seed + 1).await;
     server.api().delete("memory/large").await.ok();
     let baseline_peak = server.memory_bytes("VmHWM");
 
-    let since = Stopwatch::start();
-    let stalled = Stalled::connect(server, STALLED);
+    let stall_watch = Stopwatch::start();
+    let stalled = StalledClients::connect(server, STALLED_CLIENTS);
     let with_stalled = run(server, Pattern::new(seed + 2, bytes), seed + 3).await;
-    let held = stalled.still_open();
-    let stalled_for = since.seconds();
-    let (_, buffered) = buffers(server);
+    let open_connections = stalled.still_open();
+    let stalled_for = stall_watch.seconds();
+    let (_, buffered) = buffer_bytes(server);
     let peak = server.memory_bytes("VmHWM");
 
     for (name, measurements) in
         [("without stalled clients", &baseline), ("with 500 stalled clients", &with_stalled)]
     {
         println!(
-            "{name}: {:.0} operations/s of {WORKERS} workers (the slowest did {}), file up {:.0} MiB/s, down {:.0} MiB/s",
+            "{name}: {:.0} operations/s of {WORKERS} workers (the slowest did {}), upload {:.0} MiB/s, download {:.0} MiB/s",
             measurements.operations_per_second(),
             measurements.slowest_worker_operations,
             measurements.upload_rate / MIB as f64,
@@ -122,7 +123,7 @@ async fn assert_memory_bounded(server: &Endpoint) {
     }
     println!(
         "memory: {} MiB idle, peak {} MiB without and {} MiB with stalled clients; buffers by the gateway's \
-         own gauge at most {} MiB; {held} stalled connections still open after {stalled_for:.0} s; {} spills",
+         own gauge at most {} MiB; {open_connections} stalled connections still open after {stalled_for:.0} s; {} spills",
         idle / MIB,
         baseline_peak / MIB,
         peak / MIB,
@@ -140,12 +141,20 @@ async fn assert_memory_bounded(server: &Endpoint) {
         );
     }
     // Measure growth over the idle process, whose size depends on the system and its libraries.
-    assert!(peak.saturating_sub(idle) < BOUND, "memory grew from {} to {} MiB", idle / MIB, peak / MIB);
-    assert!((1..BOUND).contains(&buffered), "buffers peaked at {} MiB", buffered / MIB);
+    assert!(
+        peak.saturating_sub(idle) < MEMORY_BOUND_BYTES,
+        "memory grew from {} to {} MiB",
+        idle / MIB,
+        peak / MIB
+    );
+    assert!((1..MEMORY_BOUND_BYTES).contains(&buffered), "buffers peaked at {} MiB", buffered / MIB);
 
-    // Memory pressure must not disconnect them; only the usual minimum rate of 4 KiB/s over 30 s may.
+    // Memory pressure must not disconnect stalled clients. Only the minimum rate of 4 KiB/s over 30 s may.
     if stalled_for < 25.0 {
-        assert_eq!(held, STALLED, "stalled clients were disconnected before their 30 s limit");
+        assert_eq!(
+            open_connections, STALLED_CLIENTS,
+            "stalled clients were disconnected before their 30 s limit"
+        );
     }
 
     // The stalled uploads leave nothing behind, and the server keeps working.
@@ -183,17 +192,17 @@ async fn memory_stalled_uploads_spill_and_resume() {
     let server = Server::start();
     let seed = seed();
     const UPLOADS: u64 = 200;
-    let (should_resume, resume_receiver) = watch::channel(false);
+    let (resume_sender, resume_receiver) = watch::channel(false);
     let uploads: Vec<_> = (0..UPLOADS)
         .map(|n| {
-            let (api, path) = (server.api(), format!("halted/{n}"));
-            // Some uploads are small enough to need no chunk slot.
+            let (api, path) = (server.api(), format!("paused/{n}"));
+            // Some uploads are small enough to need no chunk buffer.
             let len = if n % 5 == 4 { 60_000 } else { 3 * MIB + n };
             let pattern = Pattern::new(seed + n, len);
             let body = Body::wrap_stream(pausing_stream(pattern, len / 3, resume_receiver.clone()));
             tokio::spawn(async move {
                 api.put(&path, body).await.ok();
-                assert!(pattern.is(&api.get(&path).await.ok().body), "{path}");
+                assert!(pattern.matches(&api.get(&path).await.ok().body), "{path}");
             })
         })
         .collect();
@@ -203,25 +212,25 @@ async fn memory_stalled_uploads_spill_and_resume() {
         let spilled = server.metrics().sum("hay_gateway_spilled_bytes");
         if spilled > 0.0 { Ok(spilled) } else { Err("nothing is spilled".to_owned()) }
     });
-    should_resume.send(true).unwrap();
+    resume_sender.send(true).unwrap();
     for upload in uploads {
         upload.await.expect("an upload that had stalled was lost");
     }
-    let done = workers.stop().await;
+    let completed_operations = workers.stop().await;
     println!(
         "{:.0} MiB were spilled when {UPLOADS} uploads resumed; the workers did {} operations meanwhile",
         spilled / MIB as f64,
-        done.iter().sum::<u64>()
+        completed_operations.iter().sum::<u64>()
     );
-    assert!(done.iter().all(|n| *n > 0), "a worker was starved: {done:?}");
+    assert!(completed_operations.iter().all(|n| *n > 0), "a worker was starved: {completed_operations:?}");
     assert_buffers_released(&server.endpoint());
 }
 
 /// Waits until all buffers and spill files have been released.
 fn assert_buffers_released(server: &Endpoint) {
     eventually("all buffers are released", RELEASE_TIMEOUT, || {
-        let held = buffers(server).0 as f64 + server.metrics().sum("hay_gateway_spilled_bytes");
-        if held == 0.0 { Ok(()) } else { Err(format!("{held} bytes are still held")) }
+        let held_bytes = buffer_bytes(server).0 as f64 + server.metrics().sum("hay_gateway_spilled_bytes");
+        if held_bytes == 0.0 { Ok(()) } else { Err(format!("{held_bytes} bytes are still held")) }
     });
 }
 
@@ -232,19 +241,20 @@ async fn memory_concurrent_uploads_do_not_deadlock() {
     let seed = seed();
     // Their first chunks alone add up to three times the upload memory budget.
     const UPLOADS: u64 = 48;
-    for (round, (same, declared_length)) in
+    for (round, (same_content, declare_length)) in
         [(false, true), (true, true), (false, false)].into_iter().enumerate()
     {
         let uploads = (0..UPLOADS).map(|n| {
             let (api, path) = (server.api(), format!("uploads/{round}/{n}"));
-            let pattern = Pattern::new(seed + round as u64 * 1000 + if same { 0 } else { n }, 17 * MIB + 5);
+            let pattern =
+                Pattern::new(seed + round as u64 * 1000 + if same_content { 0 } else { n }, 17 * MIB + 5);
             async move {
-                let body = match declared_length {
+                let body = match declare_length {
                     true => Body::from(pattern.bytes()),
                     false => Body::wrap_stream(pattern_stream(pattern)),
                 };
                 api.put(&path, body).await.ok();
-                assert!(pattern.is(&api.get(&path).await.ok().body), "{path}");
+                assert!(pattern.matches(&api.get(&path).await.ok().body), "{path}");
             }
         });
         let all = futures::future::join_all(uploads);
@@ -252,7 +262,7 @@ async fn memory_concurrent_uploads_do_not_deadlock() {
         assert!(
             finished.is_ok(),
             "round {round}: {UPLOADS} uploads did not finish; buffers: {:?}",
-            buffers(&server.endpoint())
+            buffer_bytes(&server.endpoint())
         );
     }
     // Poll, because a client may receive the end of a response before the server frees its buffer.
@@ -260,7 +270,7 @@ async fn memory_concurrent_uploads_do_not_deadlock() {
 }
 
 /// Returns the current and peak values of the gateway's buffer gauge.
-fn buffers(server: &Endpoint) -> (u64, u64) {
+fn buffer_bytes(server: &Endpoint) -> (u64, u64) {
     let metrics = server.metrics();
     let gauge = |name: &str| metrics.sum(name) as u64;
     (gauge("hay_gateway_buffer_bytes"), gauge("hay_gateway_buffer_peak_bytes"))
@@ -274,15 +284,15 @@ async fn memory_stalled_readers_hold_no_chunks() {
     server.api().put("large", large.bytes()).await.ok();
     server.api().delete("nothing").await;
     let before = server.memory_bytes("VmHWM");
-    let stalled = Stalled::reading(&server.endpoint(), STALLED, "large");
+    let stalled = StalledClients::start_downloads(&server.endpoint(), STALLED_CLIENTS, "large");
     // Other clients are served while the readers stall.
     let workers = Workers::start(server.api(), 16, 99);
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let done = workers.stop().await;
-    assert!(done.iter().all(|n| *n > 0), "a worker was starved: {done:?}");
+    let completed_operations = workers.stop().await;
+    assert!(completed_operations.iter().all(|n| *n > 0), "a worker was starved: {completed_operations:?}");
     let peak = server.memory_bytes("VmHWM");
-    println!("peak before {} MiB, with {STALLED} stalled readers {} MiB", before / MIB, peak / MIB);
-    // DOWNLOAD_PREFETCH_BYTES for each reader would add up to a GiB.
-    assert!(peak < 2 * BOUND, "{} MiB with stalled readers", peak / MIB);
+    println!("peak before {} MiB, with {STALLED_CLIENTS} stalled readers {} MiB", before / MIB, peak / MIB);
+    // A full read-ahead buffer (`DOWNLOAD_PREFETCH_BYTES`) for each reader would add up to a GiB.
+    assert!(peak < 2 * MEMORY_BOUND_BYTES, "{} MiB with stalled readers", peak / MIB);
     drop(stalled);
 }

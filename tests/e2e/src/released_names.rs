@@ -11,17 +11,17 @@ use serde_json::Value;
 use crate::harness::{Server, StartOptions, hay, root};
 use crate::rules::product_code;
 
-/// Checks `today` against the list `file` of every release, or writes that list into `HAY_FIXTURE`.
-fn assert_released_names_exist(file: &str, today: &BTreeSet<String>) {
+/// Checks `current_names` against the list `file` of every release, or writes that list into `HAY_FIXTURE`.
+fn assert_released_names_exist(file: &str, current_names: &BTreeSet<String>) {
     if let Some(dir) = std::env::var_os("HAY_FIXTURE").map(PathBuf::from) {
-        let text: String = today.iter().map(|name| format!("{name}\n")).collect();
+        let text: String = current_names.iter().map(|name| format!("{name}\n")).collect();
         return std::fs::write(dir.join(file), text).unwrap();
     }
     let releases = root().join("tests/fixtures/names");
     let lists = releases.read_dir().unwrap().map(|release| release.unwrap().path().join(file));
     let released: String = lists.map(|list| std::fs::read_to_string(list).unwrap()).collect();
     assert!(!released.is_empty(), "no release has a list {file}");
-    let missing: Vec<&str> = released.lines().filter(|name| !today.contains(*name)).collect();
+    let missing: Vec<&str> = released.lines().filter(|name| !current_names.contains(*name)).collect();
     assert!(missing.is_empty(), "released names are gone; keep them as aliases:\n{}", missing.join("\n"));
 }
 
@@ -63,7 +63,7 @@ fn released_names_of_grpc_exist() {
     assert_released_names_exist("grpc.txt", &names);
 }
 
-/// Run in this order against one server. `TMP` is a scratch directory.
+/// Commands that are run in this order against one server. `TMP` is a scratch directory.
 const COMMANDS: &str = "\
     wait; put TMP/in/a /docs/a; put -r TMP/in /docs; mkdir /empty; ls -l /docs; stat /docs; \
     stat --chunks /docs/a; get /docs/a TMP/a; get -r /docs TMP/out; diff -r TMP/in /docs; \
@@ -82,7 +82,7 @@ const COMMANDS: &str = "\
     volume verify 1 --wait; volume seal 1 --dry-run; volume repair --all --dry-run; \
     filer backup --to TMP/backup; filer backup --list; fsck --cluster; tenant rename acme umbrella; \
     tenant delete umbrella --dry-run; cluster new-key TMP/cluster.key; encryption new-master-key TMP/master.key";
-/// Run after the server has stopped. `DIR` is its directory.
+/// Commands that are run after the server has stopped. `DIR` is its directory.
 const OFFLINE_COMMANDS: &str = "\
     fsck DIR; inspect DIR/volume/00000001.vol; inspect DIR/volume/00000001.state; \
     filer restore --from TMP/backup --dir TMP/restored; filer convert --dir DIR --to leveldb";
@@ -106,8 +106,8 @@ fn released_names_of_json_output_exist() {
         [scratch.path(), server.dir(), &server.credentials()].map(|path| path.display().to_string());
     let mut names = BTreeSet::new();
     let mut run = |command: &str| {
-        let typed = command.replace("TMP", &scratch_dir).replace("DIR", &dir);
-        let arguments: Vec<&str> = typed.split(' ').chain(["--json"]).collect();
+        let command_line = command.replace("TMP", &scratch_dir).replace("DIR", &dir);
+        let arguments: Vec<&str> = command_line.split(' ').chain(["--json"]).collect();
         let output = hay(&arguments, &[("HAY_CREDENTIALS", &credentials)]).ok().text();
         for value in serde_json::Deserializer::from_str(&output).into_iter() {
             field_names(&format!("hay {command}: "), &value.unwrap(), &mut names);

@@ -1,10 +1,10 @@
-//! Denied requests, in the form that state-machine versions before 6 write to the metadata log.
+//! Denied requests, in the legacy form that filers write to their Raft log before state-machine version 6.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Action, Outcome};
 
-/// The denied requests that share a caller, action and outcome.
+/// The denied requests that share a caller, action and outcome. `W` is the type that identifies a caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Denied<W> {
     /// The caller. `None` if it is unknown, or if too many distinct callers were already being counted.

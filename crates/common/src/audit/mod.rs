@@ -77,7 +77,8 @@ impl Stream {
         Self::ALL.into_iter().find(|stream| *stream as u8 == number)
     }
 
-    /// The name shown to users.
+    /// The name shown to users. Three released names differ from the variant's: `deeds` are administrative
+    /// actions, and a "guest" is another tenant.
     pub fn name(self) -> &'static str {
         match self {
             Self::Admin => "deeds",
@@ -205,7 +206,7 @@ pub struct Event {
     pub count: u64,
     /// The id of the request that caused the event.
     pub request: Option<u64>,
-    /// The caller's tenant or the affected tenant, if it differs from the chain's tenant.
+    /// The other tenant involved: the caller's or the affected one, if it differs from the chain's tenant.
     pub other: Option<TenantId>,
 }
 
@@ -269,8 +270,8 @@ pub struct ChainedRecord {
     pub record: Vec<u8>,
 }
 
-fn chained_hash(before: &Hash, record: &[u8]) -> Hash {
-    Sha256::new().chain_update(before).chain_update(record).finalize().into()
+fn chained_hash(previous_hash: &Hash, record: &[u8]) -> Hash {
+    Sha256::new().chain_update(previous_hash).chain_update(record).finalize().into()
 }
 
 /// The current or a past end of a chain. A head saved elsewhere can later prove that the chain still contains
@@ -294,9 +295,9 @@ impl Head {
     pub fn append(&mut self, chain: Chain, ms: u64, event: Event) -> ChainedRecord {
         let number = self.number.saturating_add(1);
         let record = Record { chain, number, ms, event }.encode();
-        let before = self.hash;
-        *self = Self { number, hash: chained_hash(&before, &record) };
-        ChainedRecord { before, hash: self.hash, record }
+        let previous_hash = self.hash;
+        *self = Self { number, hash: chained_hash(&previous_hash, &record) };
+        ChainedRecord { before: previous_hash, hash: self.hash, record }
     }
 }
 

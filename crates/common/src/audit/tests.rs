@@ -62,7 +62,7 @@ fn golden_record_bytes() {
     let record = Record::decode(&chained.record).unwrap();
     assert_eq!((record.number, record.event), (1, event("laptop")));
     for length in 0..chained.record.len() {
-        assert!(Record::decode(&chained.record[..length]).is_err(), "of {length} bytes");
+        assert!(Record::decode(&chained.record[..length]).is_err(), "truncated to {length} bytes");
     }
     assert_eq!(Record::decode(&[2, 0]), Err(DecodeRecordError::NewerVersion(2)));
     for bad in ["", "1", "1:", "1:97c2", "x:97c2009747bdd0884bbc0e1affff88b6c10508c1ca3489ea41a9891a93142c7c"]
@@ -156,8 +156,8 @@ proptest! {
     fn rewritten_record_is_detected(n in 1..20usize, at: Index) {
         let (mut records, heads) = chain(n);
         let at = at.index(n);
-        let mut before = heads[at];
-        records[at] = before.append(CHAIN, 5, event("somebody else's"));
+        let mut previous_head = heads[at];
+        records[at] = previous_head.append(CHAIN, 5, event("forged"));
         prop_assert_eq!(verify(&records, &heads), Err(Fault::Changed(at as u64 + 1)));
     }
 
@@ -173,12 +173,12 @@ proptest! {
     }
 
     #[test]
-    fn reordered_records_are_detected(n in 2..20usize, one: Index, other: Index) {
+    fn reordered_records_are_detected(n in 2..20usize, first_index: Index, other: Index) {
         let (mut records, heads) = chain(n);
-        let (one, other) = (one.index(n), other.index(n));
-        prop_assume!(one != other);
-        records.swap(one, other);
-        prop_assert_eq!(verify(&records, &heads), Err(Fault::Reordered(one.min(other) as u64 + 1)));
+        let (first_index, other) = (first_index.index(n), other.index(n));
+        prop_assume!(first_index != other);
+        records.swap(first_index, other);
+        prop_assert_eq!(verify(&records, &heads), Err(Fault::Reordered(first_index.min(other) as u64 + 1)));
     }
 
     /// A head saved elsewhere exposes a rewrite of all later records and of the chain's own head.
@@ -187,7 +187,7 @@ proptest! {
         let (mut records, heads) = chain(n);
         let at = at.index(n);
         let saved = heads[at + 1 + saved.index(n - at)];
-        let finds = |records: &[ChainedRecord], last: Head| {
+        let missing_head = |records: &[ChainedRecord], last: Head| {
             assert_eq!(verify(records, &[heads[0], last]), Ok(()));
             let mut expected = SavedHeads::new([saved]);
             for chained in records {
@@ -196,12 +196,12 @@ proptest! {
             }
             expected.missing().next()
         };
-        prop_assert_eq!(finds(&records, heads[n]), None);
-        prop_assert_eq!(finds(&records[..at], heads[at]), Some(saved), "truncated before the saved head");
+        prop_assert_eq!(missing_head(&records, heads[n]), None);
+        prop_assert_eq!(missing_head(&records[..at], heads[at]), Some(saved), "truncated before the saved head");
         let mut changed = Record::decode(&records[at].record).unwrap();
         changed.event.object.push('x');
         records[at].record = changed.encode();
         let last = relink(&mut records[at..], heads[at]);
-        prop_assert_eq!(finds(&records, last), Some(saved));
+        prop_assert_eq!(missing_head(&records, last), Some(saved));
     }
 }

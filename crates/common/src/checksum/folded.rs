@@ -7,8 +7,8 @@
 //! | folded, N / 2 | stream a, N / 8 | b, N / 8 | c, N / 8 | d, N / 8 |
 //! ```
 //!
-//! Polynomials are bit-reflected, as in the CPU: the highest bit is the constant term. A `state` in this module
-//! is the CRC register state, which is the complement of the final CRC32C.
+//! Polynomials are bit-reflected, as in the CPU: the highest bit is the constant term. A `state` in this
+//! module is the CRC register state, which is the complement of the final CRC32C.
 
 use std::arch::x86_64::{
     __m256i, _mm_clmulepi64_si128, _mm_crc32_u64, _mm_cvtsi64_si128, _mm_cvtsi128_si64, _mm_extract_epi64,
@@ -23,6 +23,7 @@ const STREAM_BYTES: usize = BLOCK_BYTES / 8;
 
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
+/// `a` × `b` modulo the polynomial.
 const fn product(a: u32, mut b: u32) -> u32 {
     let (mut state, mut bit) = (0, 1 << 31);
     while bit > 0 {
@@ -63,7 +64,7 @@ const fn shift_factor(bytes: usize) -> i64 {
 type Word = [u8; 8];
 
 /// Splits `part` into groups of `N` words.
-fn pieces<const N: usize>(part: &[u8]) -> &[[Word; N]] {
+fn word_groups<const N: usize>(part: &[u8]) -> &[[Word; N]] {
     part.as_chunks::<8>().0.as_chunks::<N>().0
 }
 
@@ -106,16 +107,16 @@ fn shift(state: u64, factor: i64) -> u64 {
     _mm_cvtsi128_si64(product) as u64
 }
 
-/// Extends the CRC state `before` with one block.
+/// Extends the CRC state `initial_state` with one block.
 #[target_feature(enable = "avx2,vpclmulqdq,pclmulqdq,sse4.2")]
-fn block(before: u64, block: &[u8; BLOCK_BYTES]) -> u64 {
+fn block(initial_state: u64, block: &[u8; BLOCK_BYTES]) -> u64 {
     let (vectors, streams) = block.split_at(4 * STREAM_BYTES);
     let (ab, cd) = streams.split_at(2 * STREAM_BYTES);
     let ((a, b), (c, d)) = (ab.split_at(STREAM_BYTES), cd.split_at(STREAM_BYTES));
     let mut vector_states = [_mm256_setzero_si256(); 4];
     let mut states = [0; 4];
-    let vectors = pieces::<4>(vectors).as_chunks::<4>().0.iter();
-    let streams = pieces(a).iter().zip(pieces(b)).zip(pieces(c)).zip(pieces(d));
+    let vectors = word_groups::<4>(vectors).as_chunks::<4>().0.iter();
+    let streams = word_groups(a).iter().zip(word_groups(b)).zip(word_groups(c)).zip(word_groups(d));
     for (next, (((a, b), c), d)) in vectors.zip(streams) {
         for (state, next) in vector_states.iter_mut().zip(next) {
             *state = fold(*state, const { fold_constants(128) }, vector(next));
@@ -128,7 +129,7 @@ fn block(before: u64, block: &[u8; BLOCK_BYTES]) -> u64 {
     let last = fold(first, const { fold_constants(96) }, fourth);
     let last = fold(second, const { fold_constants(64) }, fold(third, const { fold_constants(32) }, last));
     let [a, b, c, d] = states;
-    let combined = shift(before, const { shift_factor(BLOCK_BYTES) })
+    let combined = shift(initial_state, const { shift_factor(BLOCK_BYTES) })
         ^ shift(folded(last), const { shift_factor(4 * STREAM_BYTES) })
         ^ shift(a, const { shift_factor(3 * STREAM_BYTES) })
         ^ shift(b, const { shift_factor(2 * STREAM_BYTES) })

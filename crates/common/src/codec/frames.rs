@@ -94,8 +94,8 @@ impl Frames {
         Ok(Self { content_bytes, bounds })
     }
 
-    /// Plans the read of a prefix of `range`. It covers as many frames as fit in `bytes_max`, counting their
-    /// stored plus their decoded size, but at least one.
+    /// Plans the read of as much of `range` as fits in `bytes_max` of memory. Each frame needs its stored
+    /// plus its decoded size. The plan covers at least one frame, even if that exceeds the limit.
     pub fn part(&self, range: Range<u32>, bytes_max: usize) -> Part {
         let end = range.end.min(self.content_bytes);
         let mut part = Part { stored: 0..0, content: range.start..range.start, frames: Vec::new() };

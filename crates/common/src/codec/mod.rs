@@ -27,20 +27,21 @@ pub use frames::{Frames, Part, table_bytes};
 /// checksums. Larger frames would compress little better and make every small range read more expensive.
 pub const FRAME_BYTES: usize = 64 * KIB;
 
-/// Smaller contents are not compressed: a needle's overhead is about 40 bytes, and its metadata a few
-/// hundred.
+/// Smaller contents are not compressed. The saving would be negligible beside the fixed cost of a content:
+/// about 40 bytes in the volume and a few hundred in the metadata.
 const CONTENT_BYTES_MIN: usize = 512;
 /// The fastest of zstd's standard levels.
 const LEVEL: i32 = 1;
-/// Number of samples that are compressed to test a long content.
+/// Number of samples that are compressed to estimate whether a long content is compressible.
 const SAMPLES: usize = 4;
 /// Size of each sample.
 const SAMPLE_BYTES: usize = 4 * KIB;
-/// Number of pieces that are examined to test a short content for randomness.
-const PIECES: usize = 32;
-/// Size of each piece. It spans entire integers, since often only an integer's first byte looks random.
-const PIECE_BYTES: usize = 16;
-/// Randomness threshold for the sum of squared byte frequencies in the pieces. Random bytes give 1,534 ± 45.
+/// Number of samples that are examined to test a short content for randomness.
+const RANDOMNESS_SAMPLES: usize = 32;
+/// Size of each of those samples. It covers whole integers, because in an array of integers often only the
+/// first byte of each looks random.
+const RANDOMNESS_SAMPLE_BYTES: usize = 16;
+/// Randomness threshold for the sum of squared byte frequencies in the samples. Random bytes give 1,534 ± 45.
 /// Below the threshold, entropy coding saves less than 10%. Such a content may still contain repeats, but
 /// that is rare, and it is stored uncompressed.
 const RANDOM_SQUARES_MAX: u32 = 1_750;
@@ -107,12 +108,12 @@ impl Encoder {
 
 /// Whether a short content looks random, as it does if it is already compressed or encrypted.
 fn looks_random(content: &[u8]) -> bool {
-    if content.len() < 2 * PIECES * PIECE_BYTES {
+    if content.len() < 2 * RANDOMNESS_SAMPLES * RANDOMNESS_SAMPLE_BYTES {
         return false;
     }
     let mut counts = [0_u16; 256];
-    for piece in content.chunks(content.len().div_ceil(PIECES)) {
-        for byte in piece.iter().take(PIECE_BYTES) {
+    for section in content.chunks(content.len().div_ceil(RANDOMNESS_SAMPLES)) {
+        for byte in section.iter().take(RANDOMNESS_SAMPLE_BYTES) {
             if let Some(count) = counts.get_mut(usize::from(*byte)) {
                 *count += 1;
             }
@@ -149,21 +150,21 @@ impl Decoder {
     pub fn part(&mut self, stored: &[u8], part: &Part) -> Result<Vec<u8>, Damaged> {
         let truncated = Damaged("truncated frame");
         let mut decoded = vec![0; part.content.len()];
-        let (mut stored, mut free) = (stored, &mut decoded[..]);
-        for Frame { stored: at, content } in &part.frames {
-            let (data, rest) = stored.split_at_checked(at.len()).ok_or(truncated)?;
+        let (mut stored, mut unfilled) = (stored, &mut decoded[..]);
+        for Frame { stored: stored_range, content } in &part.frames {
+            let (data, rest) = stored.split_at_checked(stored_range.len()).ok_or(truncated)?;
             stored = rest;
             let requested = part.content.start.max(content.start)..part.content.end.min(content.end);
-            let (into, rest) =
-                std::mem::take(&mut free).split_at_mut_checked(requested.len()).ok_or(truncated)?;
-            free = rest;
-            if into.len() == content.len() {
-                self.frame(data, into)?;
+            let (output, rest) =
+                std::mem::take(&mut unfilled).split_at_mut_checked(requested.len()).ok_or(truncated)?;
+            unfilled = rest;
+            if output.len() == content.len() {
+                self.frame(data, output)?;
             } else {
                 let mut frame = vec![0; content.len()];
                 self.frame(data, &mut frame)?;
                 let from = (requested.start - content.start) as usize;
-                into.copy_from_slice(frame.get(from..from + into.len()).ok_or(truncated)?);
+                output.copy_from_slice(frame.get(from..from + output.len()).ok_or(truncated)?);
             }
         }
         if stored.is_empty() { Ok(decoded) } else { Err(Damaged("trailing bytes after the last frame")) }
@@ -175,12 +176,12 @@ impl Decoder {
         if !data.starts_with(&FRAME_MAGIC) || find_frame_compressed_size(data) != Ok(data.len()) {
             return Err(Damaged("invalid zstd frame"));
         }
-        let requested = content.len();
-        if !matches!(get_frame_content_size(data), Ok(Some(bytes)) if bytes == requested as u64) {
+        let expected_bytes = content.len();
+        if !matches!(get_frame_content_size(data), Ok(Some(bytes)) if bytes == expected_bytes as u64) {
             return Err(Damaged("a frame declares the wrong content size"));
         }
         match self.0.decompress(content, data) {
-            Ok(bytes) if bytes == requested => Ok(()),
+            Ok(bytes) if bytes == expected_bytes => Ok(()),
             Ok(_) | Err(_) => Err(Damaged("a frame cannot be decoded")),
         }
     }

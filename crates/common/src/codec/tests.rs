@@ -18,7 +18,7 @@ fn text(seed: u64, len: usize) -> Vec<u8> {
     bytes
 }
 
-fn noise(seed: u64, len: usize) -> Vec<u8> {
+fn random_bytes(seed: u64, len: usize) -> Vec<u8> {
     let mut bytes = vec![0; len];
     SeededRandom::shared(seed).fill(&mut bytes);
     bytes
@@ -72,16 +72,16 @@ fn contents_of_all_sizes_round_trip() {
 fn savings_below_ten_percent_are_not_stored() {
     let mut encoder = Encoder::default();
     for len in [1, 511, 4096, FRAME_BYTES, 10 * FRAME_BYTES + 3] {
-        assert_eq!(encoder.encode(&noise(1, len)), None, "{len}");
+        assert_eq!(encoder.encode(&random_bytes(1, len)), None, "{len}");
     }
-    assert!(!encoder.is_promising(&noise(1, 10 * FRAME_BYTES)));
-    assert!(!encoder.is_promising(&text(1, 511)), "too short to be worth it");
+    assert!(!encoder.is_promising(&random_bytes(1, 10 * FRAME_BYTES)));
+    assert!(!encoder.is_promising(&text(1, 511)), "a very short content is not worth compressing");
     // The zeros compress to almost nothing, and must make up slightly more than a tenth.
-    let mixed = |zeros: usize| [vec![0; zeros], noise(2, 100 * KIB - zeros)].concat();
+    let mixed = |zeros: usize| [vec![0; zeros], random_bytes(2, 100 * KIB - zeros)].concat();
     assert_eq!(encoder.encode(&mixed(10 * KIB)), None);
     assert!(encoder.encode(&mixed(11 * KIB)).is_some());
-    for (content, most) in [(0, 0), (8, 0), (80, 72), (81, 72), (4096, 3680)] {
-        assert_eq!(stored_bytes_max(content), most, "{content}");
+    for (content, expected_max) in [(0, 0), (8, 0), (80, 72), (81, 72), (4096, 3680)] {
+        assert_eq!(stored_bytes_max(content), expected_max, "{content}");
     }
 }
 
@@ -89,28 +89,32 @@ fn savings_below_ten_percent_are_not_stored() {
 fn short_random_contents_are_not_compressed() {
     let mut encoder = Encoder::default();
     for len in [KIB, KIB + 1, 1500, 4096, 10_000, 16 * KIB] {
-        let noise = noise(len as u64, len);
-        assert!(!encoder.is_promising(&noise), "{len} bytes");
+        let random_bytes = random_bytes(len as u64, len);
+        assert!(!encoder.is_promising(&random_bytes), "{len} bytes");
         let letters = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-        let base64: Vec<u8> = noise.iter().map(|byte| letters[usize::from(byte % 64)]).collect();
+        let base64: Vec<u8> = random_bytes.iter().map(|byte| letters[usize::from(byte % 64)]).collect();
         assert!(encoder.is_promising(&base64) && encoder.encode(&base64).is_some(), "{len} bytes of base64");
         // The numbers differ only in their first two bytes.
         let number = |two: &[u8]| [two, &[1, 2, 3, 4, 5, 6]].concat();
-        let numbers: Vec<u8> = noise.chunks(2).take(len / 8).flat_map(number).collect();
+        let numbers: Vec<u8> = random_bytes.chunks(2).take(len / 8).flat_map(number).collect();
         assert!(encoder.is_promising(&numbers), "{len} bytes of numbers");
     }
     for piece in include_bytes!("mod.rs").chunks_exact(KIB) {
         assert!(encoder.is_promising(piece), "{}", String::from_utf8_lossy(piece));
     }
-    // Use the test binary as input: its compressible pieces must be tried, except for cipher tables and the
-    // like.
+    // Use the test binary as input: nearly all of its compressible pieces must be recognized as such.
+    // Exceptions are data that looks random, such as cipher tables.
     let mut program = Vec::new();
     let file = std::fs::File::open(std::env::current_exe().unwrap()).unwrap();
     file.take(4 << 20).read_to_end(&mut program).unwrap();
     let pieces = program.chunks_exact(4096).filter(|piece| encoder.encode(piece).is_some());
     let pieces: Vec<&[u8]> = pieces.collect();
-    let left_out = pieces.iter().filter(|piece| !encoder.is_promising(piece)).count();
-    assert!(pieces.len() > 100 && left_out <= pieces.len() / 100, "{left_out} of {}", pieces.len());
+    let skipped = pieces.iter().filter(|piece| !encoder.is_promising(piece)).count();
+    assert!(
+        pieces.len() > 100 && skipped <= pieces.len() / 100,
+        "{skipped} of {} compressible pieces were skipped",
+        pieces.len()
+    );
 }
 
 #[test]
@@ -145,12 +149,15 @@ fn range_is_split_to_fit_the_memory_limit() {
     let content = text(4, 20 * FRAME_BYTES);
     let data = encode(&content).unwrap();
     let frames = Frames::of(&data, content.len() as u32).unwrap();
-    for target in [1, 2 * FRAME_BYTES, 7 * FRAME_BYTES] {
+    for memory_limit in [1, 2 * FRAME_BYTES, 7 * FRAME_BYTES] {
         let (mut at, end) = (1000, content.len() as u32 - 1000);
         while at < end {
-            let part = frames.part(at..end, target);
-            let held: usize = part.frames.iter().map(|f| f.stored.len() + f.content.len()).sum();
-            assert!(held <= target || part.frames.len() == 1, "{held} bytes where {target} may be");
+            let part = frames.part(at..end, memory_limit);
+            let memory_bytes: usize = part.frames.iter().map(|f| f.stored.len() + f.content.len()).sum();
+            assert!(
+                memory_bytes <= memory_limit || part.frames.len() == 1,
+                "{memory_bytes} bytes exceed the limit of {memory_limit}"
+            );
             assert_eq!(part.content.start, at);
             assert!(part.content.end > at, "no progress at {at}");
             at = part.content.end;
@@ -231,17 +238,17 @@ fn fix_table(data: &mut [u8], content_bytes: usize) {
 fn fuzzed_data_decodes_to_the_declared_size_or_fails() {
     let mut decoder = Decoder::default();
     let contents = [600, FRAME_BYTES, 3 * FRAME_BYTES + 5000].map(|len| text(len as u64, len));
-    let decode_all = contents.each_ref().map(|content| encode(content).unwrap());
+    let encoded = contents.each_ref().map(|content| encode(content).unwrap());
     let mut decoded = 0;
     each_seed(1500, |choices| {
         let which = choices.below(3) as usize;
-        let (mut data, len) = (decode_all[which].clone(), contents[which].len());
+        let (mut data, len) = (encoded[which].clone(), contents[which].len());
         damage(&mut data, choices);
         if choices.flip() {
             fix_table(&mut data, len);
         }
         let len = if choices.one_in(4) { choices.below(300_000) as usize } else { len };
-        if let Ok(content) = self::decode_all(&data, len) {
+        if let Ok(content) = decode_all(&data, len) {
             assert_eq!(content.len(), len);
             decoded += 1;
         }
@@ -255,8 +262,11 @@ fn fuzzed_data_decodes_to_the_declared_size_or_fails() {
             assert!(content.is_err() || content.is_ok_and(|content| content.len() == part.content.len()));
         }
     });
-    assert!(decoded > 0 || std::env::var_os("HAY_SEED").is_some(), "no frame was reached");
-    assert!(decoder.decode_all(&decode_all[2], contents[2].len() as u32).unwrap() == contents[2], "as ever");
+    assert!(decoded > 0 || std::env::var_os("HAY_SEED").is_some(), "no input passed validation");
+    assert!(
+        decoder.decode_all(&encoded[2], contents[2].len() as u32).unwrap() == contents[2],
+        "failures changed the decoder's state"
+    );
 }
 
 proptest! {
@@ -265,14 +275,14 @@ proptest! {
         pieces in prop::collection::vec((any::<u8>(), 1usize..50_000, any::<bool>()), 1..8),
         range in (0.0..1.0f64, 0.0..1.0f64),
     ) {
-        let piece = |(seed, len, plain): &(u8, usize, bool)| match plain {
+        let piece = |(seed, len, is_text): &(u8, usize, bool)| match is_text {
             true => text(u64::from(*seed), *len),
-            false => noise(u64::from(*seed), *len),
+            false => random_bytes(u64::from(*seed), *len),
         };
         let content: Vec<u8> = pieces.iter().flat_map(piece).collect();
         let Some(data) = encode(&content) else { return Ok(()) };
         prop_assert!(decode_all(&data, content.len()).unwrap() == content);
-        let at = |share: f64| (share * content.len() as f64) as u32;
+        let at = |fraction: f64| (fraction * content.len() as f64) as u32;
         let (from, to) = (at(range.0.min(range.1)), at(range.0.max(range.1)));
         let part = Frames::of(&data, content.len() as u32).unwrap().part(from..to, usize::MAX);
         let stored = &data[part.stored.start as usize..part.stored.end as usize];
@@ -283,10 +293,10 @@ proptest! {
     #[test]
     fn arbitrary_bytes_never_panic(
         mut bytes in prop::collection::vec(any::<u8>(), 0..400),
-        size in 0u32..200_000, head in 0..3,
+        size in 0u32..200_000, header_kind in 0..3,
     ) {
         // Without a valid magic number, most inputs would be rejected immediately.
-        match head {
+        match header_kind {
             1 => bytes.splice(..bytes.len().min(4), FRAME_MAGIC).for_each(drop),
             2 => {
                 let count = size.div_ceil(FRAME_BYTES as u32);

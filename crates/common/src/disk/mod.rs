@@ -66,7 +66,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Locks `path` against other processes until the guard is dropped, creating the file if necessary. Fails
     /// with `WouldBlock` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>>;
-    /// The simulated duration of the next piece of disk work. A real disk returns `None`: its calls block and
+    /// The simulated duration of the next blocking disk task. A real disk returns `None`: its calls block and
     /// must run on blocking threads. A simulated disk's calls return at once and run inline (see
     /// `hay-blocking`).
     fn simulated_latency(&self) -> Option<Duration> {

@@ -168,15 +168,15 @@ impl DiskFile for RealFile {
     fn write_all_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
         let mut offset = offset;
         let mut parts = parts.to_vec();
-        let mut left: &mut [IoSlice<'_>] = &mut parts;
-        IoSlice::advance_slices(&mut left, 0);
-        while !left.is_empty() {
-            let batch = left.get(..left.len().min(PARTS_MAX)).unwrap_or(left);
+        let mut remaining: &mut [IoSlice<'_>] = &mut parts;
+        IoSlice::advance_slices(&mut remaining, 0);
+        while !remaining.is_empty() {
+            let batch = remaining.get(..remaining.len().min(PARTS_MAX)).unwrap_or(remaining);
             match rustix::io::pwritev(&self.file, batch, offset) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => {
                     offset += n as u64;
-                    IoSlice::advance_slices(&mut left, n);
+                    IoSlice::advance_slices(&mut remaining, n);
                 }
                 Err(Errno::INTR) => {}
                 Err(e) => return Err(e.into()),
@@ -243,9 +243,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk = RealDisk;
         let file = disk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
-        let many: Vec<[u8; 3]> = (0..5000u32).map(|i| [i as u8, (i >> 8) as u8, 9]).collect();
-        let parts: Vec<IoSlice<'_>> = many.iter().map(|m| IoSlice::new(m)).collect();
-        let mut back = vec![0; 15_000];
+        let triples: Vec<[u8; 3]> = (0..5000u32).map(|i| [i as u8, (i >> 8) as u8, 9]).collect();
+        let parts: Vec<IoSlice<'_>> = triples.iter().map(|m| IoSlice::new(m)).collect();
+        let mut read_back = vec![0; 15_000];
         for is_synced in [false, true] {
             file.set_len(0).unwrap();
             match is_synced {
@@ -256,14 +256,14 @@ mod tests {
                     file.write_synced_at(&parts[..1000], 7).unwrap();
                 }
             }
-            read_exact_at(file.as_ref(), &mut back, 7).unwrap();
-            assert_eq!(back, many.concat());
+            read_exact_at(file.as_ref(), &mut read_back, 7).unwrap();
+            assert_eq!(read_back, triples.concat());
         }
         let mut cached = vec![0; 15_000];
         if let Some(n) = file.try_read_cached(&mut cached, 7).unwrap() {
-            assert_eq!(cached[..n], back[..n]);
+            assert_eq!(cached[..n], read_back[..n]);
         }
-        assert!(read_exact_at(file.as_ref(), &mut back, 8).is_err());
+        assert!(read_exact_at(file.as_ref(), &mut read_back, 8).is_err());
     }
 
     #[test]
@@ -285,10 +285,10 @@ mod tests {
         rustix::fs::flock(&lock.0, rustix::fs::FlockOperation::NonBlockingLockExclusive).unwrap();
         // Shares the open file description, as after a fork.
         let inherited = lock.0.try_clone().unwrap();
-        let taken = || RealDisk.lock(&path).map(drop).map_err(|error| error.kind());
-        assert_eq!(taken(), Err(io::ErrorKind::WouldBlock));
+        let try_lock = || RealDisk.lock(&path).map(drop).map_err(|error| error.kind());
+        assert_eq!(try_lock(), Err(io::ErrorKind::WouldBlock));
         drop(lock);
-        assert_eq!(taken(), Ok(()));
+        assert_eq!(try_lock(), Ok(()));
         drop(inherited);
     }
 
@@ -309,9 +309,9 @@ mod tests {
     fn lock_is_exclusive_until_dropped() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock");
-        let held = RealDisk.lock(&path).unwrap();
+        let lock_guard = RealDisk.lock(&path).unwrap();
         assert_eq!(RealDisk.lock(&path).err().unwrap().kind(), io::ErrorKind::WouldBlock);
-        drop(held);
+        drop(lock_guard);
         RealDisk.lock(&path).unwrap();
     }
 

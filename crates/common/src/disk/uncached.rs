@@ -41,9 +41,9 @@ fn read_direct(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
     let start = offset - offset % ALIGN_BYTES as u64;
     let skip = (offset - start) as usize;
     let len = (skip + buf.len()).next_multiple_of(ALIGN_BYTES);
-    let mut space = vec![0; len + ALIGN_BYTES];
-    let from = space.as_ptr().align_offset(ALIGN_BYTES);
-    let aligned = space.get_mut(from..from.saturating_add(len)).ok_or(io::ErrorKind::InvalidInput)?;
+    let mut scratch = vec![0; len + ALIGN_BYTES];
+    let from = scratch.as_ptr().align_offset(ALIGN_BYTES);
+    let aligned = scratch.get_mut(from..from.saturating_add(len)).ok_or(io::ErrorKind::InvalidInput)?;
     let read = file.read_at(aligned, start)?;
     let found = aligned.get(skip..read).unwrap_or_default();
     let count = found.len().min(buf.len());

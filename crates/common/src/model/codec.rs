@@ -8,9 +8,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::encryption::{Encryption, EncryptionParams};
 use crate::ids::{ContentHash, NeedleKey};
 
-/// Flag in the codec number: the data is encrypted with the cluster's secret.
+/// Flag in the codec number: the data is encrypted with the cluster's domain key.
 const ENCRYPTED_CONTENT: u16 = 0x40;
-/// Flag in the codec number: the data is encrypted with a tenant's secret.
+/// Flag in the codec number: the data is encrypted with a tenant's domain key.
 const ENCRYPTED_TENANT: u16 = 0x80;
 const ENCRYPTION_FLAGS: u16 = ENCRYPTED_CONTENT | ENCRYPTED_TENANT;
 
@@ -21,24 +21,24 @@ const ENCRYPTION_FLAGS: u16 = ENCRYPTED_CONTENT | ENCRYPTED_TENANT;
 pub struct Codec {
     number: u16,
     /// Present exactly when `number` has an encryption flag.
-    seal: Option<EncryptionParams>,
+    params: Option<EncryptionParams>,
 }
 
 impl Codec {
     /// The needle holds the content unchanged.
-    pub const PLAIN: Codec = Codec { number: 0, seal: None };
+    pub const PLAIN: Codec = Codec { number: 0, params: None };
     /// The needle holds zstd frames; see [`crate::codec`].
-    pub const ZSTD: Codec = Codec { number: 1, seal: None };
+    pub const ZSTD: Codec = Codec { number: 1, params: None };
 
     /// Builds a codec from its parts. Returns `None` if the number's encryption flags are invalid or disagree
-    /// with the presence of `seal`.
-    pub fn of(number: u16, seal: Option<EncryptionParams>) -> Option<Self> {
-        let is_known = match number & ENCRYPTION_FLAGS {
-            0 => seal.is_none(),
-            ENCRYPTED_CONTENT | ENCRYPTED_TENANT => seal.is_some(),
+    /// with the presence of `params`.
+    pub fn of(number: u16, params: Option<EncryptionParams>) -> Option<Self> {
+        let is_valid = match number & ENCRYPTION_FLAGS {
+            0 => params.is_none(),
+            ENCRYPTED_CONTENT | ENCRYPTED_TENANT => params.is_some(),
             _ => false,
         };
-        is_known.then_some(Self { number, seal })
+        is_valid.then_some(Self { number, params })
     }
 
     /// The number that volume servers store.
@@ -48,7 +48,7 @@ impl Codec {
 
     /// The encryption parameters, if the data is encrypted.
     pub fn seal(self) -> Option<EncryptionParams> {
-        self.seal
+        self.params
     }
 
     /// The encryption mode.
@@ -62,32 +62,32 @@ impl Codec {
 
     /// The codec of the data after decryption.
     pub fn inner(self) -> Self {
-        Self { number: self.number & !ENCRYPTION_FLAGS, seal: None }
+        Self { number: self.number & !ENCRYPTION_FLAGS, params: None }
     }
 
     /// This codec with the given encryption applied on top.
-    pub fn sealed(self, encryption: Encryption, seal: EncryptionParams) -> Self {
+    pub fn sealed(self, encryption: Encryption, params: EncryptionParams) -> Self {
         let bits = match encryption {
             Encryption::None => return self.inner(),
             Encryption::Content => ENCRYPTED_CONTENT,
             Encryption::Tenant => ENCRYPTED_TENANT,
         };
-        Self { number: self.inner().number | bits, seal: Some(seal) }
+        Self { number: self.inner().number | bits, params: Some(params) }
     }
 
     /// The key of the needle that stores `content` with this codec.
     pub fn needle_key(self, content: &ContentHash) -> NeedleKey {
-        self.seal.map_or_else(|| content.needle_key(), |seal| seal.needle)
+        self.params.map_or_else(|| content.needle_key(), |params| params.needle)
     }
 }
 
-/// Writes the number, followed by the seal if there is one. An unencrypted codec is thus stored as a bare
+/// Writes the number, followed by any encryption parameters. An unencrypted codec is thus stored as a bare
 /// number, as in earlier releases.
 impl Serialize for Codec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.seal {
+        match self.params {
             None => self.number.serialize(serializer),
-            Some(seal) => (self.number, seal).serialize(serializer),
+            Some(params) => (self.number, params).serialize(serializer),
         }
     }
 }
@@ -106,11 +106,11 @@ impl<'de> Deserialize<'de> for Codec {
             fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Codec, A::Error> {
                 let missing = || A::Error::custom("truncated codec");
                 let number: u16 = parts.next_element()?.ok_or_else(missing)?;
-                let seal = match number & ENCRYPTION_FLAGS {
+                let params = match number & ENCRYPTION_FLAGS {
                     0 => None,
                     _ => Some(parts.next_element()?.ok_or_else(missing)?),
                 };
-                Codec::of(number, seal).ok_or_else(|| A::Error::custom("unknown codec"))
+                Codec::of(number, params).ok_or_else(|| A::Error::custom("unknown codec"))
             }
         }
 
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
     use crate::ids::DomainKeyId;
 
-    fn seal() -> EncryptionParams {
+    fn params() -> EncryptionParams {
         EncryptionParams { key: DomainKeyId::from_slice(&[7; 16]).unwrap(), needle: NeedleKey(3) }
     }
 
@@ -140,8 +140,8 @@ mod tests {
         check(Codec::PLAIN, &[0]);
         check(Codec::ZSTD, &[1]);
         let trailing = [&[16][..], &[7; 16], &[3]].concat();
-        check(Codec::PLAIN.sealed(Encryption::Content, seal()), &[&[0x40][..], &trailing].concat());
-        check(Codec::ZSTD.sealed(Encryption::Tenant, seal()), &[&[0x81, 0x01][..], &trailing].concat());
+        check(Codec::PLAIN.sealed(Encryption::Content, params()), &[&[0x40][..], &trailing].concat());
+        check(Codec::ZSTD.sealed(Encryption::Tenant, params()), &[&[0x81, 0x01][..], &trailing].concat());
     }
 
     #[test]
@@ -149,19 +149,19 @@ mod tests {
         for inner in [Codec::PLAIN, Codec::ZSTD] {
             assert_eq!((inner.encryption(), inner.seal(), inner.inner()), (Encryption::None, None, inner));
             for encryption in [Encryption::Content, Encryption::Tenant] {
-                let sealed = inner.sealed(encryption, seal());
+                let sealed = inner.sealed(encryption, params());
                 assert!(sealed.number() <= u16::from(u8::MAX), "volume servers keep one byte");
                 assert_eq!(
                     (sealed.encryption(), sealed.seal(), sealed.inner()),
-                    (encryption, Some(seal()), inner)
+                    (encryption, Some(params()), inner)
                 );
-                assert_eq!(Codec::of(sealed.number(), Some(seal())), Some(sealed));
+                assert_eq!(Codec::of(sealed.number(), Some(params())), Some(sealed));
                 assert_eq!(Codec::of(sealed.number(), None), None);
                 assert_eq!(sealed.needle_key(&ContentHash([1; 32])), NeedleKey(3));
             }
-            assert_eq!(Codec::of(inner.number(), Some(seal())), None);
+            assert_eq!(Codec::of(inner.number(), Some(params())), None);
         }
-        assert_eq!(Codec::of(0xc0, Some(seal())), None);
+        assert_eq!(Codec::of(0xc0, Some(params())), None);
         assert_eq!(Codec::PLAIN.needle_key(&ContentHash([1; 32])), ContentHash([1; 32]).needle_key());
     }
 }

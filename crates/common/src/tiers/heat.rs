@@ -1,4 +1,4 @@
-//! How much and how recently a volume was used.
+//! A volume's *heat*: how much and how recently it was used.
 
 const HALF_LIFE_MS: f64 = 24.0 * 3_600_000.0;
 
@@ -7,9 +7,11 @@ const HALF_LIFE_MS: f64 = 24.0 * 3_600_000.0;
 pub struct Heat {
     /// The decayed count at `read_ms`, in units of 1/[`Heat::READ`].
     pub score: u64,
+    /// The last read.
     pub read_ms: u64,
     /// The last append, or the last move to a faster tier. 0 means that the heat is unknown.
     pub written_ms: u64,
+    /// The last move between tiers.
     pub moved_ms: u64,
 }
 
@@ -57,7 +59,7 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     #[test]
-    fn a_steady_rate_is_measured_and_then_halves_daily() {
+    fn read_rate_is_measured_and_halves_daily() {
         let mut heat = Heat::default();
         (1..=24 * 20).for_each(|hour| heat.add(10 * Heat::READ, hour * HOUR_MS));
         let rate = heat.reads_per_day(heat.read_ms);

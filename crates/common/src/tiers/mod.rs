@@ -17,7 +17,8 @@ pub use object::{ObjectName, ParseObjectNameError};
 pub use reports::{BucketUse, Cleanup, CleanupKind, HeatSettings, MoveOptions, ServerTiering, VolumeTiering};
 pub use status::{Job, JobAction, JobList, JobState, MoveReason, TierStatus, TierUsage};
 
-/// The tier label of a volume server that keeps its data in a bucket. The label `cold` is an ordinary disk.
+/// The tier label of a volume server that keeps its data in a bucket. The label `cold`, in contrast, means
+/// an ordinary disk in the cold tier.
 pub const BUCKET_LABEL: &str = "cold-bucket";
 
 /// A storage tier. Faster tiers sort first.
@@ -58,16 +59,21 @@ impl fmt::Display for Tier {
 /// The thresholds of automatic tiering. docs/tiering.md describes each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TieringPolicy {
-    /// 0 disables promotion.
+    /// Reads after which a content is copied to the hot tier. 0 disables this.
     pub promote_reads: u32,
+    /// Interval at which the read counts of contents are halved.
     pub promote_window: Duration,
+    /// Idle time after which a volume leaves the hot tier.
     pub warm_after: Duration,
+    /// Idle time after which a volume moves to the cold tier.
     pub cold_after: Duration,
-    /// In reads per GiB per day.
+    /// A volume with fewer reads per GiB per day counts as idle.
     pub demote_below: u64,
-    /// In reads per GiB per day.
+    /// A volume with more reads per GiB per day moves to a faster tier.
     pub promote_above: u64,
+    /// A directory that is fuller than this demotes its least-read volumes.
     pub pressure_percent: u64,
+    /// That demotion stops once the directory is no fuller than this.
     pub relief_percent: u64,
     pub check_every: Duration,
     pub move_bytes_per_s: u64,

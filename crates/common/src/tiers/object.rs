@@ -8,9 +8,10 @@ use crate::ids::{Epoch, Incarnation};
 /// An object's name within its volume: `EPOCH-INCARNATION-NONCE`. Names are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectName {
-    /// The epoch of the copy that uploaded it.
+    /// The volume's epoch when a server copied it to the bucket.
     pub epoch: Epoch,
-    /// The file of stubs that this copy wrote.
+    /// The local volume file that points to the object. Its needles are *stubs*, which hold no data but a
+    /// position in an object.
     pub file: Incarnation,
     pub nonce: u64,
 }
@@ -35,7 +36,7 @@ impl FromStr for ObjectName {
             let nonce = u64::from_str_radix(nonce, 16).ok()?;
             Some(Self { epoch: Epoch(epoch.parse().ok()?), file: file.parse().ok()?, nonce })
         };
-        // Another spelling of the same numbers is another object.
+        // Accept only the canonical form: the bucket treats `03-…` and `3-…` as different objects.
         parse().filter(|name| name.to_string() == text).ok_or(ParseObjectNameError)
     }
 }
@@ -45,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_canonical_spelling_is_a_name() {
+    fn only_canonical_names_parse() {
         let text = "3-00000000-0000-4000-8000-000000000001-00000000000000ff";
         let name = ObjectName { epoch: Epoch(3), file: Incarnation::from_random(1), nonce: 255 };
         assert_eq!((name.to_string().as_str(), text.parse()), (text, Ok(name)));

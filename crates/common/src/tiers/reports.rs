@@ -5,25 +5,26 @@ use std::time::Duration;
 use super::Heat;
 use crate::ids::{Epoch, VolumeId};
 
-/// A volume server's report. A server that sends one supports moves. Counters run from its start.
+/// A volume server's tiering report. Servers of releases that cannot move volumes send none. Counters start
+/// at zero when the server starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServerTiering {
-    /// The same for all directories of one process. 0 if the process has only this one.
+    /// Identifies the process, which runs one volume server per tier directory. 0 if it runs only this one.
     pub process: u128,
-    /// The process has tier settings.
+    /// Whether the process has tier settings.
     pub configured: bool,
-    /// The directory is retired and must be emptied.
+    /// Whether the directory was removed from the configuration, so that its volumes must move elsewhere.
     pub draining: bool,
     /// Free space above the reserve that a new volume needs, if not the default.
     pub headroom_bytes: Option<u64>,
     /// Reads by clients, excluding `promoted_reads`.
     pub reads: u64,
-    /// Reads of this server's needles that were served from promoted copies.
+    /// Reads of this server's needles that were served from their promoted copies in the hot tier.
     pub promoted_reads: u64,
     /// Size of the process's promoted copies. Only the hot server reports this and the capacity.
     pub promoted_bytes: u64,
     pub promoted_capacity_bytes: u64,
-    /// Bytes received by moves.
+    /// Bytes copied to this server by volume moves.
     pub moved_bytes: u64,
     pub bucket_requests: u64,
     pub bucket_problem: Option<String>,
@@ -33,14 +34,14 @@ pub struct ServerTiering {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VolumeTiering {
     pub heat: Heat,
-    /// For a volume of stubs, once the server has examined it.
+    /// Present if the volume's data is in the bucket and the server has examined it.
     pub bucket: Option<BucketUse>,
 }
 
 /// A volume's data in the bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BucketUse {
-    /// Bytes that live stubs refer to.
+    /// Bytes that belong to needles that are not deleted.
     pub live_bytes: u64,
     /// Total size of the volume's objects.
     pub stored_bytes: u64,
@@ -57,7 +58,8 @@ pub struct HeatSettings {
     pub move_bytes_per_s: u64,
 }
 
-/// Makes a fill part of a move: it must get every needle of every source, and is read back.
+/// Options for copying a replica as part of a move. Unlike a repair, such a copy must get every needle of
+/// every source replica, and is verified by reading it back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MoveOptions {
     pub bytes_per_s: u64,
@@ -65,7 +67,7 @@ pub struct MoveOptions {
     pub heat: Heat,
 }
 
-/// Identifies an order to delete what a move has left behind.
+/// Identifies a master's command to delete the data that a move left at the old location.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Cleanup {
     pub kind: CleanupKind,
@@ -75,8 +77,8 @@ pub struct Cleanup {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CleanupKind {
-    /// Delete the local replica, which left the volume in the order's epoch.
+    /// Delete the local replica, which was removed from the volume in the command's epoch.
     Release,
-    /// Delete the volume's objects up to the order's epoch.
+    /// Delete the volume's objects in the bucket, up to the command's epoch.
     Purge,
 }

@@ -20,7 +20,7 @@ async fn cluster_filers_on_postgres_survive_database_and_filer_crashes() {
         let pattern = Pattern::new(seed + n as u64, len);
         cluster.api(n).put(&format!("sizes/{len}"), pattern.bytes()).await.ok();
         let downloaded = cluster.api(n + 1).get(&format!("sizes/{len}")).await.ok();
-        assert!(pattern.is(&downloaded.body), "{len} bytes");
+        assert!(pattern.matches(&downloaded.body), "{len} bytes");
     }
     assert_eq!(cluster.api(0).list_all("sizes", true, 2).await.len(), 5);
     cluster.api(0).delete("sizes/1").await.ok();

@@ -9,7 +9,7 @@ use crate::harness::{
     Cluster, Pattern, START_TIMEOUT, Topology, cluster_permit, eventually, exclusive_permit, hay, seed,
 };
 
-async fn store(cluster: &Cluster, name: &str, seed: u64) -> Vec<(String, Pattern)> {
+async fn store_files(cluster: &Cluster, name: &str, seed: u64) -> Vec<(String, Pattern)> {
     let mut files = Vec::new();
     for n in 0..24u64 {
         // Most files go directly to volumes, some are staged, and two have several chunks.
@@ -24,7 +24,7 @@ async fn store(cluster: &Cluster, name: &str, seed: u64) -> Vec<(String, Pattern
 async fn assert_files_intact(cluster: &Cluster, files: &[(String, Pattern)], context: &str) {
     for (n, (path, pattern)) in files.iter().enumerate() {
         let downloaded = cluster.api(n).get(path).await.ok();
-        assert!(pattern.is(&downloaded.body), "{context}: {path} has wrong contents");
+        assert!(pattern.matches(&downloaded.body), "{context}: {path} has wrong contents");
     }
 }
 
@@ -51,8 +51,8 @@ async fn cluster_new_masters_adopt_existing_volumes() {
     let _permit = exclusive_permit().await;
     let seed = seed();
     let mut cluster = Cluster::start(Topology::DEFAULT).await;
-    let files = store(&cluster, "before", seed).await;
-    let old = volumes(&cluster);
+    let files = store_files(&cluster, "before", seed).await;
+    let old_volumes = volumes(&cluster);
     let masters = cluster.names("master");
     masters.iter().for_each(|name| cluster.process(name).kill());
     masters.iter().for_each(|name| cluster.wipe(name));
@@ -60,40 +60,48 @@ async fn cluster_new_masters_adopt_existing_volumes() {
     cluster.wait_healthy().await;
 
     // Only non-empty volumes matter; empty ones need not be adopted.
-    let non_empty: BTreeSet<u64> =
-        old.iter().filter(|v| v["needles"].as_u64() > Some(0)).map(|v| v["id"].as_u64().unwrap()).collect();
+    let non_empty: BTreeSet<u64> = old_volumes
+        .iter()
+        .filter(|v| v["needles"].as_u64() > Some(0))
+        .map(|v| v["id"].as_u64().unwrap())
+        .collect();
     let new_ids = ids(&volumes(&cluster));
     assert!(
-        new_ids.is_disjoint(&ids(&old)),
-        "volume ids were reused: {new_ids:?}, and before {:?}",
-        ids(&old)
+        new_ids.is_disjoint(&ids(&old_volumes)),
+        "volume ids were reused: new {new_ids:?}, old {:?}",
+        ids(&old_volumes)
     );
     eventually("the status warns of unknown volumes", START_TIMEOUT, || {
         let warnings = cluster.status()["warnings"].to_string();
         if warnings.contains("hay cluster adopt-volumes") { Ok(()) } else { Err(warnings) }
     });
     // Meanwhile, writes go to the new masters' own volumes.
-    let between = store(&cluster, "between", seed + 100).await;
+    let files_before_adoption = store_files(&cluster, "between", seed + 100).await;
 
     let report = admin(&cluster, &["--json", "cluster", "adopt-volumes", "--dry-run"]).ok().json();
+    // `survivors` counts the volumes that were skipped.
     assert_eq!((&report["servers"], &report["left"]), (&3.into(), &0.into()), "{report}");
-    assert!(report["volumes"].as_u64() >= Some(non_empty.len() as u64), "{report}, and before {non_empty:?}");
+    assert!(report["volumes"].as_u64() >= Some(non_empty.len() as u64), "{report} must cover {non_empty:?}");
     assert!(ids(&volumes(&cluster)).is_disjoint(&non_empty), "a dry run adopted volumes");
     admin(&cluster, &["cluster", "adopt-volumes"]).assert_fails_with(&["--yes"]);
     admin(&cluster, &["cluster", "adopt-volumes", "--yes"]).ok();
     eventually("the volumes are sealed with both replicas", START_TIMEOUT, || {
-        let now = volumes(&cluster);
+        let current_volumes = volumes(&cluster);
         let is_adopted = |id: &u64| {
-            now.iter().any(|volume| {
+            current_volumes.iter().any(|volume| {
                 let members = volume["members"].as_array().map_or(0, Vec::len);
                 volume["id"].as_u64() == Some(*id) && volume["state"] == "sealed" && members == 2
             })
         };
-        if non_empty.iter().all(is_adopted) { Ok(()) } else { Err(format!("{non_empty:?} of {now:?}")) }
+        if non_empty.iter().all(is_adopted) {
+            Ok(())
+        } else {
+            Err(format!("{non_empty:?} of {current_volumes:?}"))
+        }
     });
     restart_gateways(&mut cluster).await;
     assert_files_intact(&cluster, &files, "after all masters were lost").await;
-    assert_files_intact(&cluster, &between, "written in between").await;
+    assert_files_intact(&cluster, &files_before_adoption, "written before the adoption").await;
     eventually("the warning disappears", START_TIMEOUT, || {
         let warnings = cluster.status()["warnings"].to_string();
         if warnings.contains("adopt-volumes") { Err(warnings) } else { Ok(()) }
@@ -124,12 +132,13 @@ async fn cluster_volumes_with_the_same_id_merge_without_loss() {
         cluster.start_one("master-1");
         cluster.start_one(server);
         restart_gateways(&mut cluster).await;
-        files.extend(store(&cluster, name, seed + files.len() as u64).await);
+        files.extend(store_files(&cluster, name, seed + files.len() as u64).await);
     }
-    // The masters seal a volume whose id is in use elsewhere if its last heartbeat showed it empty.
+    // Wait for a heartbeat. If another server reports the id of a volume that still seems empty, the masters
+    // seal that volume at once.
     eventually("the masters know that a small and a large volume hold files", START_TIMEOUT, || {
-        let used = replication_states(&cluster);
-        if used.len() >= 2 { Ok(()) } else { Err(format!("{used:?}")) }
+        let states = replication_states(&cluster);
+        if states.len() >= 2 { Ok(()) } else { Err(format!("{states:?}")) }
     });
     cluster.start_one("volume-server-1");
     cluster.wait_healthy().await;
@@ -140,7 +149,9 @@ async fn cluster_volumes_with_the_same_id_merge_without_loss() {
         if warnings.contains("--merge") { Ok(()) } else { Err(warnings) }
     });
     let report = merge("--dry-run");
-    let conflicting = report["left_first"].as_array().unwrap().iter().map(|left| left["volume"].to_string());
+    // `left_first` lists the first few skipped volumes, and `survivors` counts them all.
+    let skipped = report["left_first"].as_array().unwrap();
+    let conflicting = skipped.iter().map(|entry| entry["volume"].to_string());
     let conflicting: Vec<String> = conflicting.collect();
     assert!(!conflicting.is_empty(), "{report}");
     let seal = ["volume", "seal", "--yes"].into_iter().chain(conflicting.iter().map(String::as_str));
@@ -175,6 +186,7 @@ fn kill_and_wipe(cluster: &mut Cluster, servers: &[&str]) {
 /// Returns the id of each non-empty volume, and whether at least two live servers have a complete replica.
 fn replication_states(cluster: &Cluster) -> Vec<(u64, bool)> {
     let non_empty = volumes(cluster).into_iter().filter(|volume| volume["needles"].as_u64() > Some(0));
+    // A replica is `filling` while it is being copied, and `completing` while it fetches missing needles.
     let is_complete = |member: &&Value| {
         member["alive"] == true && member["filling"] == false && member["completing"] == false
     };
@@ -200,23 +212,24 @@ async fn cluster_repair_keeps_data_of_merged_volumes() {
         cluster.start_one("master-1");
         servers.iter().for_each(|server| cluster.start_one(server));
         restart_gateways(&mut cluster).await;
-        files.extend(store(&cluster, name, seed + files.len() as u64).await);
+        files.extend(store_files(&cluster, name, seed + files.len() as u64).await);
     }
     kill_and_wipe(&mut cluster, &["volume-server-2"]);
     cluster.start_all();
     cluster.wait_healthy().await;
     let report = admin(&cluster, &["--json", "cluster", "adopt-volumes", "--yes"]).ok().json();
-    assert_eq!((&report["left"], report["volumes"].as_u64() > Some(0)), (&0.into(), true), "{report}");
+    let skipped_count = &report["left"];
+    assert_eq!((skipped_count, report["volumes"].as_u64() > Some(0)), (&0.into(), true), "{report}");
 
     // This server's data exists nowhere else, and the repair will try to restore two replicas without it.
     cluster.process("volume-server-3").kill();
     eventually("the reachable volumes have two replicas again", START_TIMEOUT * 2, || {
-        let now = replication_states(&cluster);
-        if !now.is_empty() && now.iter().all(|(_, is_replicated)| *is_replicated) {
+        let states = replication_states(&cluster);
+        if !states.is_empty() && states.iter().all(|(_, is_replicated)| *is_replicated) {
             return Ok(());
         }
         let output = admin(&cluster, &["volume", "repair", "--all", "--yes"]);
-        Err(format!("{now:?}\n{}{}", output.text(), output.stderr))
+        Err(format!("{states:?}\n{}{}", output.text(), output.stderr))
     });
     cluster.start_one("volume-server-3");
     cluster.wait_healthy().await;
@@ -224,11 +237,11 @@ async fn cluster_repair_keeps_data_of_merged_volumes() {
     assert_files_intact(&cluster, &files, "after a repair while one server was down").await;
 
     eventually("all replicas are complete", START_TIMEOUT * 2, || {
-        let now = volumes(&cluster);
+        let current_volumes = volumes(&cluster);
         let is_incomplete = |volume: &&Value| {
             volume["members"].as_array().unwrap().iter().any(|member| member["incomplete"] == true)
         };
-        match now.iter().find(is_incomplete) {
+        match current_volumes.iter().find(is_incomplete) {
             None => Ok(()),
             Some(volume) => {
                 let output = admin(&cluster, &["volume", "repair", "--all", "--yes"]);
@@ -248,11 +261,11 @@ async fn cluster_force_recover_restores_master_and_filer_groups() {
     let _permit = cluster_permit().await;
     let seed = seed();
     let mut cluster = Cluster::start(Topology { masters: 3, ..Topology::FILERS }).await;
-    let files = store(&cluster, "before", seed).await;
+    let files = store_files(&cluster, "before", seed).await;
     cluster.wait_healthy().await;
-    let left = ["master-1", "filer-1"];
+    let survivors = ["master-1", "filer-1"];
     let directory = |cluster: &Cluster, name: &str| cluster.directory(name).to_str().unwrap().to_owned();
-    for name in left {
+    for name in survivors {
         let dir = directory(&cluster, name);
         hay(&["cluster", "force-recover", "--dir", &dir, "--dry-run"], &[]).assert_fails_with(&["in use"]);
     }
@@ -260,7 +273,7 @@ async fn cluster_force_recover_restores_master_and_filer_groups() {
         cluster.process(name).kill();
         cluster.wipe(name);
     }
-    for name in left {
+    for name in survivors {
         cluster.process(name).kill();
         let dir = directory(&cluster, name);
         // Each port of a test cluster has a proxy, which accepts connections even if its process is dead.
@@ -272,32 +285,32 @@ async fn cluster_force_recover_restores_master_and_filer_groups() {
         assert_eq!((&report["had_vote"], &report["dry_run"]), (&true.into(), &true.into()), "{report}");
         hay(&recover, &[]).assert_fails_with(&["--yes"]);
         hay(&[&recover[..], &["--yes"]].concat(), &[]).ok();
-        let again = hay(&[&recover[..], &["--yes"]].concat(), &[]).ok().text();
-        assert!(again.contains("already the only member of its group"), "{again}");
+        let repeated_output = hay(&[&recover[..], &["--yes"]].concat(), &[]).ok().text();
+        assert!(repeated_output.contains("already the only member of its group"), "{repeated_output}");
         cluster.start_one(name);
     }
     cluster.wait_healthy().await;
     // The lost masters may have known more volumes. Usually there is nothing to adopt.
     admin(&cluster, &["cluster", "adopt-volumes", "--yes"]).ok();
     assert_files_intact(&cluster, &files, "with one master and one filer").await;
-    let alone = store(&cluster, "alone", seed + 100).await;
+    let files_after_recovery = store_files(&cluster, "alone", seed + 100).await;
     assert_eq!((members(&cluster, "masters").len(), members(&cluster, "filers").len()), (1, 1));
 
     cluster.start_all();
     for (group, add) in [("masters", "add-master"), ("filers", "add-filer")] {
         eventually(&format!("three {group} are voters"), START_TIMEOUT * 2, || {
-            let now = members(&cluster, group);
-            for new in now.iter().filter(|member| member["voter"] == false) {
+            let group_members = members(&cluster, group);
+            for learner in group_members.iter().filter(|member| member["voter"] == false) {
                 // This fails until the new member has caught up.
-                admin(&cluster, &["cluster", add, new["id"].as_str().unwrap()]);
+                admin(&cluster, &["cluster", add, learner["id"].as_str().unwrap()]);
             }
-            let voters = now.iter().filter(|member| member["voter"] == true).count();
-            if voters == 3 { Ok(()) } else { Err(format!("{now:?}")) }
+            let voters = group_members.iter().filter(|member| member["voter"] == true).count();
+            if voters == 3 { Ok(()) } else { Err(format!("{group_members:?}")) }
         });
     }
     // The new members have the complete state.
-    left.iter().for_each(|name| cluster.process(name).kill());
+    survivors.iter().for_each(|name| cluster.process(name).kill());
     restart_gateways(&mut cluster).await;
     assert_files_intact(&cluster, &files, "without the original survivor").await;
-    assert_files_intact(&cluster, &alone, "without the original survivor").await;
+    assert_files_intact(&cluster, &files_after_recovery, "without the original survivor").await;
 }

@@ -14,7 +14,7 @@ use crate::harness::{
 async fn bytes_read(cluster: &mut Cluster) -> BTreeMap<String, u64> {
     let mut bytes_read = BTreeMap::new();
     for name in cluster.names("volume-server") {
-        let api = Api::new(&format!("http://{}", cluster.process(&name).operations), None);
+        let api = Api::new(&format!("http://{}", cluster.process(&name).operations_address), None);
         let metrics = Metrics::parse(&api.send(Method::GET, "/metrics", &[], "").await.ok().text());
         bytes_read.insert(name, metrics.sum("hay_volume_read_bytes_total") as u64);
     }

@@ -14,6 +14,7 @@ use crate::harness::{
     eventually_async, hay, hay_with_timeout, seed,
 };
 
+/// The two remedies that a refusal to start must mention.
 const ADVICE: [&str; 2] = ["hay filer restore", "--begin-empty"];
 const SMALLEST: Topology = Topology { filers: 1, gateways: 1, ..Topology::FILERS };
 
@@ -22,9 +23,9 @@ fn text(path: &Path) -> &str {
 }
 
 /// Stores a file that is too large to be staged, and waits until the masters know of its needle.
-pub(super) async fn store(cluster: &Cluster) -> Pattern {
+pub(super) async fn store_file_in_volume(cluster: &Cluster) -> Pattern {
     let content = Pattern::new(seed(), 100_000);
-    cluster.api(0).put("kept", content.bytes()).await.ok();
+    cluster.api(0).put("file", content.bytes()).await.ok();
     eventually("a volume is reported to hold data", START_TIMEOUT, || {
         let listing = admin(cluster, &["--json", "volume", "list"]).ok().json();
         let has_needles = |volume: &Value| volume["needles"].as_u64() > Some(0);
@@ -37,9 +38,10 @@ pub(super) async fn store(cluster: &Cluster) -> Pattern {
     content
 }
 
-/// Waits until a process is not ready because of `cause`, and checks the advice there and in its log.
+/// Waits until `/readyz` of a process fails because of `cause`. The response must contain [`ADVICE`], and the
+/// log must contain the cause.
 async fn assert_blocked(cluster: &mut Cluster, name: &str, cause: &str) {
-    let api = Api::new(&format!("http://{}", cluster.process(name).operations), None);
+    let api = Api::new(&format!("http://{}", cluster.process(name).operations_address), None);
     let reason = eventually_async(&format!("{name} reports {cause:?}"), START_TIMEOUT, || async {
         let response =
             api.try_send(Method::GET, "/readyz", &[], "").await.map_err(|error| error.to_string())?;
@@ -70,7 +72,7 @@ fn destroy_data(cluster: &mut Cluster, names: &[&str]) {
 async fn cluster_empty_filers_need_restore_or_begin_empty() {
     let _permit = cluster_permit().await;
     let mut cluster = Cluster::start(Topology { filers: 3, ..SMALLEST }).await;
-    let content = store(&cluster).await;
+    let content = store_file_in_volume(&cluster).await;
     let backup = cluster.directory("backup");
     admin(&cluster, &["filer", "backup", "--to", text(&backup)]).ok();
     let filers = ["filer-1", "filer-2", "filer-3"];
@@ -81,18 +83,22 @@ async fn cluster_empty_filers_need_restore_or_begin_empty() {
     }
     admin(&cluster, &["wait", "--timeout", "0s"]).assert_fails_with(&ADVICE);
 
-    // The directory that a waiting filer has created does not let it start alone either.
+    // A waiting filer has already created its directory. It must still refuse to start there without peers.
     cluster.process("filer-1").kill();
     let (dir, key) = (cluster.directory("filer-1"), cluster.directory("cluster.key"));
-    let alone = ["filer", "--dir", text(&dir), "--listen", "127.0.0.1:0", "--cluster-key", text(&key)];
-    hay_with_timeout(START_TIMEOUT, &[&alone[..], &["--masters", &cluster.masters()[0]]].concat())
-        .assert_fails_with(&ADVICE);
+    let start_without_peers =
+        ["filer", "--dir", text(&dir), "--listen", "127.0.0.1:0", "--cluster-key", text(&key)];
+    hay_with_timeout(
+        START_TIMEOUT,
+        &[&start_without_peers[..], &["--masters", &cluster.masters()[0]]].concat(),
+    )
+    .assert_fails_with(&ADVICE);
 
     fs::remove_dir_all(dir.join("filer")).unwrap();
     hay(&["filer", "restore", "--from", text(&backup), "--dir", text(&dir)], &[]).ok();
     cluster.start_all();
     cluster.wait_ready().await;
-    assert!(content.is(&cluster.api(0).get("kept").await.ok().body));
+    assert!(content.matches(&cluster.api(0).get("file").await.ok().body));
 
     destroy_data(&mut cluster, &filers);
     for name in filers {
@@ -101,14 +107,14 @@ async fn cluster_empty_filers_need_restore_or_begin_empty() {
     cluster.start_all();
     eventually("the administrator is registered", START_TIMEOUT, || cluster.token_of("filer-1"));
     cluster.wait_ready().await;
-    cluster.api(0).get("kept").await.refused(404, "not_found");
+    cluster.api(0).get("file").await.refused(404, "not_found");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_empty_filer_waits_for_volume_server_reports() {
     let _permit = cluster_permit().await;
     let mut cluster = Cluster::start(SMALLEST).await;
-    store(&cluster).await;
+    store_file_in_volume(&cluster).await;
     cluster.kill_all();
     cluster.wipe("filer-1");
     cluster.start_one("master-1");
@@ -129,7 +135,7 @@ async fn assert_server_refuses_start(dir: &Path, args: &[&str], destroy_data: im
     let start = StartOptions { dir: Some(dir.to_owned()), ..StartOptions::default() };
     let mut server =
         Server::start_with(StartOptions { args: args.iter().map(ToString::to_string).collect(), ..start });
-    server.api().put("kept", Pattern::new(seed(), 100_000).bytes()).await.ok();
+    server.api().put("file", Pattern::new(seed(), 100_000).bytes()).await.ok();
     assert!(server.stop().success());
     destroy_data();
     let command = [&["server", "--dir", text(dir), "--http", "127.0.0.1:0"], args].concat();
@@ -140,7 +146,7 @@ async fn assert_server_refuses_start(dir: &Path, args: &[&str], destroy_data: im
 async fn assert_begins_empty(mut server: Server) {
     server.add_args(&["--begin-empty"]);
     server.restart();
-    server.api().get("kept").await.refused(404, "not_found");
+    server.api().get("file").await.refused(404, "not_found");
     server.api().put("new", "new").await.ok();
 }
 
@@ -166,10 +172,11 @@ async fn server_on_empty_database_needs_begin_empty() {
     let (dir, url) = (temp_dir.path().join("data"), temp_dir.path().join("postgres.url"));
     fs::write(&url, postgres.database()).unwrap();
     fs::set_permissions(&url, fs::Permissions::from_mode(0o600)).unwrap();
-    let empty = postgres.database();
+    let empty_database_url = postgres.database();
     let args = ["--path-index-mode", "postgres", "--postgres-url-file", text(&url)];
-    let server = assert_server_refuses_start(&dir, &args, || fs::write(&url, &empty).unwrap()).await;
-    let name = empty.rsplit('=').next().unwrap();
+    let server =
+        assert_server_refuses_start(&dir, &args, || fs::write(&url, &empty_database_url).unwrap()).await;
+    let name = empty_database_url.rsplit('=').next().unwrap();
     let tables = postgres.psql(name, "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'");
     assert_eq!(tables, "0", "existing tables would block restoring a dump");
     assert_begins_empty(server).await;
@@ -179,7 +186,7 @@ async fn server_on_empty_database_needs_begin_empty() {
 async fn cluster_filer_refuses_database_with_empty_tables() {
     let _permit = cluster_permit().await;
     let mut cluster = Cluster::start(Topology { on_postgres: true, ..SMALLEST }).await;
-    store(&cluster).await;
+    store_file_in_volume(&cluster).await;
     cluster.process("filer-1").kill();
     cluster.database.as_ref().unwrap().psql("postgres", "TRUNCATE tenants, metadata, files CASCADE");
     cluster.start_all();

@@ -34,8 +34,8 @@ async fn cluster_filers_are_restored_from_backup_in_volumes() {
     // One of the two replicas must be enough.
     cluster.process("volume-server-2").kill();
 
-    let (key, found) = (cluster.directory("cluster.key"), cluster.directory("found"));
-    let (key, found) = (key.to_str().unwrap().to_owned(), found.to_str().unwrap().to_owned());
+    let (key, backup_dir) = (cluster.directory("cluster.key"), cluster.directory("found"));
+    let (key, backup_dir) = (key.to_str().unwrap().to_owned(), backup_dir.to_str().unwrap().to_owned());
     let masters = cluster.masters().join(",");
     let dir = cluster.directory("filer-1");
     // The filer refuses to start empty, which would silently lose all files.
@@ -48,15 +48,15 @@ async fn cluster_filers_are_restored_from_backup_in_volumes() {
         "--begin-empty",
     ]);
     let find =
-        ["filer", "find-backup", "--masters", &masters, "--cluster-key", &key, "--to", &found, "--json"];
+        ["filer", "find-backup", "--masters", &masters, "--cluster-key", &key, "--to", &backup_dir, "--json"];
     let fetched = hay(&find, &[]).ok().json();
     assert_eq!((&fetched["id"], &fetched["sha256"]), (&created["id"], &created["sha256"]));
-    hay(&["filer", "restore", "--from", &found, "--dir", dir.to_str().unwrap()], &[]).ok();
+    hay(&["filer", "restore", "--from", &backup_dir, "--dir", dir.to_str().unwrap()], &[]).ok();
     cluster.start_one("volume-server-2");
     cluster.start_one("filer-1");
     cluster.wait_healthy().await;
     for (path, content) in &files {
-        assert!(content.is(&cluster.api(1).get(path).await.ok().body), "{path}");
+        assert!(content.matches(&cluster.api(1).get(path).await.ok().body), "{path}");
     }
     let id = created["id"].as_str().unwrap();
     eventually("the backup is released", START_TIMEOUT, || {

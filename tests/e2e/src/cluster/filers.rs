@@ -125,8 +125,8 @@ async fn cluster_filers_replace_wiped_member_from_snapshot() {
     }
     let clients = Clients::start(&cluster.apis(), "members", seed);
     assert_progress(&clients, 500, "the load starts").await;
-    let before = filers(&cluster);
-    assert!(before.iter().all(|member| member["voter"] == true), "{before:?}");
+    let initial_members = filers(&cluster);
+    assert!(initial_members.iter().all(|member| member["voter"] == true), "{initial_members:?}");
 
     // Pick a follower; the leader's removal is tested last.
     let leader_name = leader(&cluster);
@@ -138,26 +138,28 @@ async fn cluster_filers_replace_wiped_member_from_snapshot() {
     let log_offset = read_log(&mut cluster).len();
     assert_progress(&clients, 500, "writes continue").await;
     cluster.start_one(&victim);
-    let joined = eventually("the new filer catches up", START_TIMEOUT, || {
-        let now = filers(&cluster);
-        let new =
-            now.iter().find(|member| member["voter"] == false && member["lag"].as_u64() < Some(50)).cloned();
-        new.filter(|new| new["lag"].is_u64()).ok_or_else(|| format!("{now:?}"))
+    let new_member = eventually("the new filer catches up", START_TIMEOUT, || {
+        let current_members = filers(&cluster);
+        let learner = current_members
+            .iter()
+            .find(|member| member["voter"] == false && member["lag"].as_u64() < Some(50))
+            .cloned();
+        learner.filter(|learner| learner["lag"].is_u64()).ok_or_else(|| format!("{current_members:?}"))
     });
     let new_log = read_log(&mut cluster).split_off(log_offset);
     assert!(new_log.contains("installing snapshot"), "no snapshot was installed: {new_log}");
-    let address = joined["address"].as_str().unwrap().to_owned();
-    let old = before
+    let address = new_member["address"].as_str().unwrap().to_owned();
+    let old_member = initial_members
         .iter()
         .find(|member| member["address"] == address.as_str())
         .expect("an old member at the same address");
     admin(&cluster, &["cluster", "remove-filer", &address, "--dry-run"])
-        .assert_fails_with(&[&id(old), &id(&joined)]);
+        .assert_fails_with(&[&id(old_member), &id(&new_member)]);
     eventually("the new member becomes a voter", START_TIMEOUT, || {
         let added = admin(&cluster, &["cluster", "add-filer", &address]);
         if added.code == Some(0) { Ok(()) } else { Err(added.stderr) }
     });
-    admin(&cluster, &["cluster", "remove-filer", &id(old), "--yes"]).ok();
+    admin(&cluster, &["cluster", "remove-filer", &id(old_member), "--yes"]).ok();
     eventually("the new filer writes the token", START_TIMEOUT, || cluster.token_of(&victim));
 
     // Remove the leader, after which the quorum needs the new member.
@@ -169,8 +171,13 @@ async fn cluster_filers_replace_wiped_member_from_snapshot() {
         if is_removed_now { Ok(()) } else { Err(removed.stderr) }
     });
     assert_progress(&clients, 100, "writes continue with two filers").await;
-    let now = filers(&cluster);
-    assert_eq!(now.len(), 2, "{now:?}");
-    assert!(now.iter().all(|member| id(member) != id(&current_leader) && id(member) != id(old)), "{now:?}");
+    let current_members = filers(&cluster);
+    assert_eq!(current_members.len(), 2, "{current_members:?}");
+    assert!(
+        current_members
+            .iter()
+            .all(|member| id(member) != id(&current_leader) && id(member) != id(old_member)),
+        "{current_members:?}"
+    );
     println!("{} operations are linearizable", clients.stop(&format!("members, seed {seed}")).await);
 }

@@ -17,18 +17,22 @@ use crate::harness::{
 
 const SERVER: &str = "volume-server-1";
 /// Needles per call.
-const BATCH: u64 = 256;
+const BATCH_NEEDLES: u64 = 256;
 /// Maximum needle size, as in the benchmark. The sizes cover every amount of padding.
-const SIZE: u64 = 40;
+const NEEDLE_BYTES_MAX: u64 = 40;
 /// Allowance for memory that is independent of the number of needles, such as connection buffers and threads.
 /// It is typically about 4 MB.
 const FIXED_OVERHEAD_BYTES: f64 = 6e6;
 
 /// Appends these batches of needles as a gateway would. Returns their total data size, and adds their volumes
-/// to `used`.
-async fn fill(cluster: &Cluster, batches: std::ops::Range<u64>, used: &mut BTreeSet<String>) -> u64 {
+/// to `used_volumes`.
+async fn append_batches(
+    cluster: &Cluster,
+    batches: std::ops::Range<u64>,
+    used_volumes: &mut BTreeSet<String>,
+) -> u64 {
     let (masters, peers, data) =
-        (cluster.master_client(), cluster.peers(), Bytes::from(vec![7; SIZE as usize]));
+        (cluster.master_client(), cluster.peers(), Bytes::from(vec![7; NEEDLE_BYTES_MAX as usize]));
     let append = async |batch: u64| {
         let leased = masters.writable(SizeClass::Small).await.unwrap();
         let item = |n: u64| v1::AppendItem {
@@ -41,7 +45,7 @@ async fn fill(cluster: &Cluster, batches: std::ops::Range<u64>, used: &mut BTree
             codec: 0,
             data: data.slice((n % 8) as usize..),
         };
-        let items: Vec<_> = (batch * BATCH..(batch + 1) * BATCH).map(item).collect();
+        let items: Vec<_> = (batch * BATCH_NEEDLES..(batch + 1) * BATCH_NEEDLES).map(item).collect();
         let bytes: usize = items.iter().map(|item| item.data.len()).sum();
         let request = tonic::Request::new(v1::AppendBatchRequest { lease: leased.token.clone(), items });
         let reply = peers.volume(&leased.volume.replicas[0]).unwrap().append_batch(request).await;
@@ -49,7 +53,7 @@ async fn fill(cluster: &Cluster, batches: std::ops::Range<u64>, used: &mut BTree
         (leased.volume.volume.to_string(), bytes as u64)
     };
     let stored: Vec<_> = stream::iter(batches).map(append).buffer_unordered(3).collect().await;
-    used.extend(stored.iter().map(|(volume, _)| volume.clone()));
+    used_volumes.extend(stored.iter().map(|(volume, _)| volume.clone()));
     stored.iter().map(|(_, bytes)| bytes).sum()
 }
 
@@ -61,21 +65,21 @@ fn volume_file_bytes(dir: &Path, sealed: &BTreeSet<String>) -> u64 {
     volume_files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
 }
 
-/// Waits until `found` is within 10% plus `allowance` of `expected`. The server frees memory some time after it
-/// replies.
-async fn wait_until_close(description: &str, expected: f64, allowance: f64, found: impl AsyncFn() -> f64) {
+/// Waits until `measure` is within 10% plus `allowance` of `expected`. The server frees memory some time
+/// after it replies.
+async fn wait_until_close(description: &str, expected: f64, allowance: f64, measure: impl AsyncFn() -> f64) {
     let condition = format!("{description} is {expected:.2}");
-    let found = eventually_async(&condition, START_TIMEOUT, || async {
-        let found = found().await;
-        if (found - expected).abs() <= 0.1 * expected + allowance {
-            Ok(found)
+    let measured = eventually_async(&condition, START_TIMEOUT, || async {
+        let measured = measure().await;
+        if (measured - expected).abs() <= 0.1 * expected + allowance {
+            Ok(measured)
         } else {
-            Err(found.to_string())
+            Err(measured.to_string())
         }
     });
     println!(
         "{description}: {:.2} bytes per needle in the server, {expected:.2} in the benchmark",
-        found.await
+        measured.await
     );
 }
 
@@ -83,9 +87,10 @@ async fn wait_until_close(description: &str, expected: f64, allowance: f64, foun
 async fn cluster_volume_server_memory_and_disk_match_benchmark() {
     let _permit = exclusive_permit().await;
     // Few enough to fit in one volume of the default size, so that none is sealed early.
-    let batches = test_size("HAY_NEEDLES", 1_000_000, 8_000_000) / BATCH;
-    let (needles, temp_dir) = ((batches * BATCH) as f64, tempfile::tempdir().unwrap());
-    let (dir, count, size) = (temp_dir.path().join("bench"), needles.to_string(), SIZE.to_string());
+    let batches = test_size("HAY_NEEDLES", 1_000_000, 8_000_000) / BATCH_NEEDLES;
+    let (needles, temp_dir) = ((batches * BATCH_NEEDLES) as f64, tempfile::tempdir().unwrap());
+    let (dir, count, size) =
+        (temp_dir.path().join("bench"), needles.to_string(), NEEDLE_BYTES_MAX.to_string());
     let args = ["--dir", dir.to_str().unwrap(), "--needles", &count, "--size", &size, "--slice", "1ms"];
     let report =
         hay_with_timeout(Duration::from_secs(900), &[&["--json", "bench", "store"], &args[..]].concat())
@@ -97,17 +102,18 @@ async fn cluster_volume_server_memory_and_disk_match_benchmark() {
     cluster.wait_healthy().await;
     // Warm up first, since the first calls allocate memory that is unrelated to needles.
     const WARM_UP_BATCHES: u64 = 40;
-    let mut used = BTreeSet::new();
-    let mut data_bytes = fill(&cluster, 0..WARM_UP_BATCHES, &mut used).await;
-    let operations = Api::new(&format!("http://{}", cluster.process(SERVER).operations), None);
+    let mut used_volumes = BTreeSet::new();
+    let mut data_bytes = append_batches(&cluster, 0..WARM_UP_BATCHES, &mut used_volumes).await;
+    let operations_api = Api::new(&format!("http://{}", cluster.process(SERVER).operations_address), None);
     let memory = async || {
-        let text = operations.send(reqwest::Method::GET, "/metrics", &[], "").await.ok().text();
+        let text = operations_api.send(reqwest::Method::GET, "/metrics", &[], "").await.ok().text();
         Metrics::parse(&text).sum("process_anonymous_memory_bytes")
     };
     let before = memory().await;
     let memory_per_needle = async || (memory().await - before) / needles;
-    data_bytes += fill(&cluster, WARM_UP_BATCHES..batches, &mut used).await;
-    // The tolerance of 10% shrinks with the number of needles, but the variation of the fixed overhead does not.
+    data_bytes += append_batches(&cluster, WARM_UP_BATCHES..batches, &mut used_volumes).await;
+    // The tolerance of 10% shrinks with the number of needles, but the variation of the fixed overhead does
+    // not.
     let allowance = (FIXED_OVERHEAD_BYTES + if is_soak_run() { 0.0 } else { 2e6 }) / needles;
     wait_until_close(
         "memory, writable",
@@ -117,13 +123,13 @@ async fn cluster_volume_server_memory_and_disk_match_benchmark() {
     )
     .await;
 
-    let ids: Vec<&str> = used.iter().map(String::as_str).collect();
+    let ids: Vec<&str> = used_volumes.iter().map(String::as_str).collect();
     let dir = cluster.directory(SERVER).join("volume");
     for (command, context) in
         [(["volume", "seal", "--yes"], "sealed"), (["volume", "compact", "--wait"], "compacted")]
     {
         admin(&cluster, &[&command[..], &ids].concat()).ok();
-        let on_disk = async || (volume_file_bytes(&dir, &used) as f64 - data_bytes as f64) / needles;
+        let on_disk = async || (volume_file_bytes(&dir, &used_volumes) as f64 - data_bytes as f64) / needles;
         wait_until_close(
             &format!("disk, {context}"),
             expected("/disk_bytes_per_needle/with_index"),

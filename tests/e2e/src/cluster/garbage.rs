@@ -34,7 +34,8 @@ async fn cluster_garbage_collection_waits_for_dead_server() {
     let garbage = eventually("garbage collection waits for the dead server", START_TIMEOUT, || {
         let status = cluster.status();
         let garbage = &status["filer"]["garbage"];
-        let is_pending = garbage["condemned"].as_u64() > Some(0) && status["filer"]["delete_queue"] == 0;
+        let marked_for_deletion = garbage["condemned"].as_u64();
+        let is_pending = marked_for_deletion > Some(0) && status["filer"]["delete_queue"] == 0;
         if garbage["problem"].is_string() && is_pending {
             Ok(garbage.clone())
         } else {
@@ -51,23 +52,20 @@ async fn cluster_garbage_collection_waits_for_dead_server() {
     cluster.start_one(VICTIM);
     cluster.wait_ready().await;
     let filer = wait_for_gc(&cluster.api(0)).await;
-    assert_eq!(
-        (filer["copies"].as_u64(), filer["garbage"]["gone"].as_u64()),
-        (Some(10), Some(50)),
-        "{filer}"
-    );
+    let deleted_copies = filer["garbage"]["gone"].as_u64();
+    assert_eq!((filer["copies"].as_u64(), deleted_copies), (Some(10), Some(50)), "{filer}");
     // No replica kept a needle that the others deleted.
     eventually("all replicas hold only the remaining needles", START_TIMEOUT, || {
-        let listed = admin(&cluster, &["--json", "volume", "list"]).ok().json();
-        let volumes = listed["volumes"].as_array().unwrap();
+        let listing = admin(&cluster, &["--json", "volume", "list"]).ok().json();
+        let volumes = listing["volumes"].as_array().unwrap();
         let needles: u64 = volumes.iter().filter_map(|volume| volume["needles"].as_u64()).sum();
         let is_divergent =
             |volume: &Value| volume["members"].as_array().unwrap().iter().any(|m| m["differs"] == true);
         let is_in_range = (10..=10 + ORPHANS_MAX).contains(&needles);
-        if is_in_range && !volumes.iter().any(is_divergent) { Ok(()) } else { Err(listed.to_string()) }
+        if is_in_range && !volumes.iter().any(is_divergent) { Ok(()) } else { Err(listing.to_string()) }
     });
     for n in 50..60 {
         let (path, pattern) = file(n);
-        assert!(pattern.is(&cluster.api(0).get(&path).await.ok().body), "{path}");
+        assert!(pattern.matches(&cluster.api(0).get(&path).await.ok().body), "{path}");
     }
 }

@@ -19,8 +19,8 @@ async fn cluster_maintenance_commands_reach_every_replica() {
         let (path, pattern) = file(n);
         cluster.api(0).put(&path, pattern.bytes()).await.ok();
     }
-    let all = admin(&cluster, &["--json", "volume", "verify", "--all", "--wait"]).ok().json();
-    let volumes = all["volumes"].as_array().unwrap();
+    let verify_report = admin(&cluster, &["--json", "volume", "verify", "--all", "--wait"]).ok().json();
+    let volumes = verify_report["volumes"].as_array().unwrap();
     let is_done_and_clean = |server: &Value| server["state"] == "done" && server["damaged"] == 0;
     assert!(!volumes.is_empty());
     for volume in volumes {
@@ -37,25 +37,25 @@ async fn cluster_maintenance_commands_reach_every_replica() {
     admin(&cluster, &seal).ok();
     // The seal command waits only briefly for the result.
     let id = eventually("a non-empty volume is sealed", START_TIMEOUT, || {
-        let listed = admin(&cluster, &["--json", "volume", "list"]).ok().json();
-        let is_used = |volume: &&Value| volume["state"] == "sealed" && volume["needles"] != 0;
-        let sealed = listed["volumes"].as_array().unwrap().iter().find(is_used);
-        sealed.map(|volume| volume["id"].to_string()).ok_or_else(|| listed.to_string())
+        let listing = admin(&cluster, &["--json", "volume", "list"]).ok().json();
+        let is_sealed_and_non_empty = |volume: &&Value| volume["state"] == "sealed" && volume["needles"] != 0;
+        let sealed = listing["volumes"].as_array().unwrap().iter().find(is_sealed_and_non_empty);
+        sealed.map(|volume| volume["id"].to_string()).ok_or_else(|| listing.to_string())
     });
     // The volume counts as sealed as soon as one of its servers has sealed it.
     let compacted = eventually("both servers compact it", START_TIMEOUT, || {
         let output = admin(&cluster, &["--json", "volume", "compact", &id, "--wait"]).json();
-        let done = servers(&output["volumes"][0]);
-        if done.len() == 2 && done.iter().all(is_done_and_clean) {
+        let server_results = servers(&output["volumes"][0]);
+        if server_results.len() == 2 && server_results.iter().all(is_done_and_clean) {
             Ok(output)
         } else {
             Err(output.to_string())
         }
     });
-    let done = servers(&compacted["volumes"][0]);
+    let server_results = servers(&compacted["volumes"][0]);
 
     // An unreachable server does not hide the other server's result.
-    let server_address = done[0]["address"].clone();
+    let server_address = server_results[0]["address"].clone();
     let status = cluster.status();
     let node =
         status["nodes"].as_array().unwrap().iter().find(|node| node["address"] == server_address).unwrap();
@@ -69,6 +69,6 @@ async fn cluster_maintenance_commands_reach_every_replica() {
     }
     for n in 0..40 {
         let (path, pattern) = file(n);
-        assert!(pattern.is(&cluster.api(0).get(&path).await.ok().body), "{path}");
+        assert!(pattern.matches(&cluster.api(0).get(&path).await.ok().body), "{path}");
     }
 }

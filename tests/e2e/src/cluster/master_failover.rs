@@ -16,8 +16,8 @@ use crate::harness::{
 use crate::kill::history::History;
 use crate::kill::load::{Errors, Load};
 
-/// Rounds before a fresh cluster is started. Each round leaves volumes that are temporarily avoided, and
-/// their number is limited.
+/// Rounds before a fresh cluster is started. Each round makes the masters create extra writable volumes, and
+/// they cap how many a server may have.
 const ROUNDS_PER_CLUSTER: u64 = 3;
 
 /// Waits for a first lease, then returns the writable volumes.
@@ -30,13 +30,13 @@ pub(super) async fn writable_volumes(masters: &MasterClient) -> Vec<VolumeId> {
     page.volumes.iter().filter(|info| info.state == VolumeState::Writable).map(|info| info.id).collect()
 }
 
-/// Waits for a new volume of each size class, treating the `known` ones as unwritable.
-pub(super) async fn wait_for_new_volumes(masters: &MasterClient, known: &[VolumeId]) {
+/// Waits for a new volume of each size class, telling the client not to write to the `known_volumes` ones.
+pub(super) async fn wait_for_new_volumes(masters: &MasterClient, known_volumes: &[VolumeId]) {
     for class in [SizeClass::Small, SizeClass::Large] {
         loop {
             match masters.writable(class).await {
-                Ok(found) if !known.contains(&found.volume.volume) => break,
-                Ok(found) => masters.avoid(found.volume.volume),
+                Ok(leased) if !known_volumes.contains(&leased.volume.volume) => break,
+                Ok(leased) => masters.avoid(leased.volume.volume),
                 Err(_) => {}
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -59,13 +59,14 @@ async fn cluster_new_master_leader_grants_leases_and_creates_volumes() {
             cluster.wait_healthy().await;
             let load = Load::start_on(&cluster.apis(), Errors::Never, history, random.random());
             let masters = cluster.master_client();
-            let known = writable_volumes(&masters).await;
+            let known_volumes = writable_volumes(&masters).await;
             let victim = leader(&cluster);
             let watch = Stopwatch::start();
             cluster.process(&victim).kill();
-            known.iter().for_each(|volume| masters.avoid(*volume));
+            known_volumes.iter().for_each(|volume| masters.avoid(*volume));
             let created_volumes =
-                tokio::time::timeout(recovery_timeout(), wait_for_new_volumes(&masters, &known)).await;
+                tokio::time::timeout(recovery_timeout(), wait_for_new_volumes(&masters, &known_volumes))
+                    .await;
             assert!(
                 created_volumes.is_ok(),
                 "{context}: no new volumes {:?} after killing {victim}",

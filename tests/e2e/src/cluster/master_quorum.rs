@@ -45,9 +45,10 @@ async fn cluster_serves_reads_and_leased_writes_without_master_quorum() {
         for name in masters.iter().filter(|name| *name != survivor) {
             cluster.process(name).kill();
         }
-        let operations = Api::new(&format!("http://{}", cluster.process(survivor).operations), None);
+        let operations_api =
+            Api::new(&format!("http://{}", cluster.process(survivor).operations_address), None);
         wait_for_status(
-            &operations,
+            &operations_api,
             "/readyz",
             false,
             &format!("{context}: {survivor} reports that it is not ready"),
@@ -75,10 +76,10 @@ async fn cluster_serves_reads_and_leased_writes_without_master_quorum() {
     }
     // The masters grant leases and create volumes again.
     let masters = cluster.master_client();
-    let known = writable_volumes(&masters).await;
-    known.iter().for_each(|volume| masters.avoid(*volume));
+    let known_volumes = writable_volumes(&masters).await;
+    known_volumes.iter().for_each(|volume| masters.avoid(*volume));
     let created_volumes: Result<(), _> =
-        tokio::time::timeout(recovery_timeout(), wait_for_new_volumes(&masters, &known)).await;
+        tokio::time::timeout(recovery_timeout(), wait_for_new_volumes(&masters, &known_volumes)).await;
     assert!(created_volumes.is_ok(), "no new volumes within {:?}, seed {seed}", recovery_timeout());
     masters.shutdown().await;
 }

@@ -6,6 +6,7 @@ use crate::harness::{
     Cluster, CommandOutput, Pattern, START_TIMEOUT, Topology, cluster_permit, eventually, hay,
 };
 
+/// Runs `hay` against the cluster as its administrator.
 pub fn admin(cluster: &Cluster, args: &[&str]) -> CommandOutput {
     let environment = cluster.environment();
     let env: Vec<(&str, &str)> = environment.iter().map(|(name, value)| (*name, value.as_str())).collect();
@@ -20,18 +21,19 @@ fn members(cluster: &Cluster) -> Vec<Value> {
 /// Returns the process name of the master leader.
 pub fn leader(cluster: &Cluster) -> String {
     let address = eventually("a leader is elected", START_TIMEOUT, || {
-        let now = members(cluster);
-        let current_leader = now.iter().find(|member| member["leader"] == true);
+        let current_members = members(cluster);
+        let current_leader = current_members.iter().find(|member| member["leader"] == true);
         current_leader
             .map(|member| member["address"].as_str().unwrap().to_owned())
-            .ok_or_else(|| format!("{now:?}"))
+            .ok_or_else(|| format!("{current_members:?}"))
     });
     cluster.master_at(&address)
 }
 
-/// Whether `member` is absent from the current members. The reply to its removal may have been lost with it.
-pub fn is_removed(now: &[Value], member: &Value) -> bool {
-    !now.is_empty() && now.iter().all(|other| other["id"] != member["id"])
+/// Whether `member` is absent from `current_members`. Removing a leader can succeed although the command
+/// fails, because the leader may step down before it replies.
+pub fn is_removed(current_members: &[Value], member: &Value) -> bool {
+    !current_members.is_empty() && current_members.iter().all(|other| other["id"] != member["id"])
 }
 
 fn id(member: &Value) -> String {
@@ -42,32 +44,33 @@ fn id(member: &Value) -> String {
 async fn cluster_wiped_master_rejoins_as_new_member() {
     let _permit = cluster_permit().await;
     let mut cluster = Cluster::start(Topology::DEFAULT).await;
-    let before = members(&cluster);
-    assert_eq!(before.len(), 3);
-    assert!(before.iter().all(|member| member["voter"] == true), "{before:?}");
-    assert_eq!(before.iter().filter(|member| member["leader"] == true).count(), 1);
+    let initial_members = members(&cluster);
+    assert_eq!(initial_members.len(), 3);
+    assert!(initial_members.iter().all(|member| member["voter"] == true), "{initial_members:?}");
+    assert_eq!(initial_members.iter().filter(|member| member["leader"] == true).count(), 1);
 
     // This master is the leader in about one run of three.
     cluster.process("master-2").kill();
     cluster.wipe("master-2");
     cluster.start_one("master-2");
-    let joined = eventually("the new master catches up", START_TIMEOUT, || {
-        let now = members(&cluster);
-        let new = now.iter().find(|member| member["voter"] == false && member["lag"] == 0).cloned();
-        new.ok_or_else(|| format!("{now:?}"))
+    let new_member = eventually("the new master catches up", START_TIMEOUT, || {
+        let current_members = members(&cluster);
+        let learner =
+            current_members.iter().find(|member| member["voter"] == false && member["lag"] == 0).cloned();
+        learner.ok_or_else(|| format!("{current_members:?}"))
     });
-    let address = joined["address"].as_str().unwrap().to_owned();
-    let old = before
+    let address = new_member["address"].as_str().unwrap().to_owned();
+    let old_member = initial_members
         .iter()
         .find(|member| member["address"] == address.as_str())
         .expect("an old member at the same address");
-    assert_ne!(id(old), id(&joined));
+    assert_ne!(id(old_member), id(&new_member));
 
     admin(&cluster, &["cluster", "remove-master", &address, "--dry-run"])
-        .assert_fails_with(&[&id(old), &id(&joined)]);
+        .assert_fails_with(&[&id(old_member), &id(&new_member)]);
     admin(&cluster, &["cluster", "add-master", "10.1.2.3:4"])
         .assert_fails_with(&["10.1.2.3:4", "hay cluster members"]);
-    admin(&cluster, &["cluster", "remove-master", &id(old)]).assert_fails_with(&["--yes"]);
+    admin(&cluster, &["cluster", "remove-master", &id(old_member)]).assert_fails_with(&["--yes"]);
     admin(&cluster, &["cluster", "add-master", &address, "--dry-run"]).ok();
     assert_eq!(
         members(&cluster).iter().filter(|member| member["voter"] == true).count(),
@@ -78,18 +81,21 @@ async fn cluster_wiped_master_rejoins_as_new_member() {
         let added = admin(&cluster, &["cluster", "add-master", &address]);
         if added.code == Some(0) { Ok(()) } else { Err(added.stderr) }
     });
-    let removed = admin(&cluster, &["cluster", "remove-master", &id(old), "--yes"]).ok();
+    let removed = admin(&cluster, &["cluster", "remove-master", &id(old_member), "--yes"]).ok();
     assert!(removed.text().contains("voters: 4 before, 3 after"), "{}", removed.text());
-    let now = members(&cluster);
-    assert_eq!(now.len(), 3, "{now:?}");
-    assert!(now.iter().all(|member| member["voter"] == true && id(member) != id(old)), "{now:?}");
+    let current_members = members(&cluster);
+    assert_eq!(current_members.len(), 3, "{current_members:?}");
+    assert!(
+        current_members.iter().all(|member| member["voter"] == true && id(member) != id(old_member)),
+        "{current_members:?}"
+    );
 
     // The new master votes: with another one down, the quorum needs it.
     cluster.process("master-1").kill();
     let pattern = Pattern::new(5, 100_000);
     cluster.wait_ready().await;
     cluster.api(0).put("with/two/masters", pattern.bytes()).await.ok();
-    assert!(pattern.is(&cluster.api(1).get("with/two/masters").await.ok().body));
+    assert!(pattern.matches(&cluster.api(1).get("with/two/masters").await.ok().body));
     cluster.start_one("master-1");
 
     // The leader itself can be removed, and the others continue.
@@ -104,7 +110,7 @@ async fn cluster_wiped_master_rejoins_as_new_member() {
     });
     cluster.wait_ready().await;
     cluster.api(0).put("without/its/leader", pattern.bytes()).await.ok();
-    let now = members(&cluster);
-    assert_eq!(now.len(), 2, "{now:?}");
-    assert!(now.iter().all(|member| id(member) != id(&leader)), "{now:?}");
+    let current_members = members(&cluster);
+    assert_eq!(current_members.len(), 2, "{current_members:?}");
+    assert!(current_members.iter().all(|member| id(member) != id(&leader)), "{current_members:?}");
 }

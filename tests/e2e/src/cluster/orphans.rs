@@ -15,7 +15,7 @@ use crate::harness::{
 use crate::kill::history::History;
 use crate::kill::load::Load;
 
-/// A clock offset greater than the minimum age of an orphan needle.
+/// Moves the clocks into the past, so that the needles written then are later old enough to count as orphans.
 const PAST_SKEW_S: i64 = -3 * 24 * 3600;
 
 async fn restart_with_skew(cluster: &mut Cluster, clock_skew_s: i64) {
@@ -34,10 +34,10 @@ fn volumes(cluster: &Cluster) -> Vec<Value> {
 /// Seals every non-empty volume, runs the reconciler and returns its report.
 fn seal_and_reconcile(cluster: &Cluster, args: &[&str]) -> Value {
     eventually("all non-empty volumes are sealed", START_TIMEOUT, || {
-        let is_open = |volume: &Value| volume["state"] != "sealed" && volume["needles"] != 0;
-        let Some(open) = volumes(cluster).into_iter().find(is_open) else { return Ok(()) };
-        admin(cluster, &["volume", "seal", "--yes", &open["id"].to_string()]);
-        Err(open.to_string())
+        let needs_sealing = |volume: &Value| volume["state"] != "sealed" && volume["needles"] != 0;
+        let Some(unsealed) = volumes(cluster).into_iter().find(needs_sealing) else { return Ok(()) };
+        admin(cluster, &["volume", "seal", "--yes", &unsealed["id"].to_string()]);
+        Err(unsealed.to_string())
     });
     admin(cluster, &[&["--json", "fsck", "--cluster"], args].concat()).json()
 }
@@ -69,12 +69,17 @@ async fn cluster_reconciler_reclaims_orphans_after_filer_crashes() {
     }
 
     restart_with_skew(&mut cluster, 0).await;
-    let found = seal_and_reconcile(&cluster, &["--repair", "--yes"]);
-    println!("{found}");
-    assert!(found["orphans"].as_u64() > Some(0), "the kills left no orphans: {found}");
-    assert_eq!((&found["removed"], &found["unread_copies"]), (&found["orphans"], &0.into()), "{found}");
+    let repair_report = seal_and_reconcile(&cluster, &["--repair", "--yes"]);
+    println!("{repair_report}");
+    assert!(repair_report["orphans"].as_u64() > Some(0), "the kills left no orphans: {repair_report}");
+    let unreadable_copies = &repair_report["unread_copies"];
+    assert_eq!(
+        (&repair_report["removed"], unreadable_copies),
+        (&repair_report["orphans"], &0.into()),
+        "{repair_report}"
+    );
     let reconciler = cluster.status()["filer"]["reconciler"].clone();
-    assert_eq!(reconciler["removed"], found["removed"], "{reconciler}");
+    assert_eq!(reconciler["removed"], repair_report["removed"], "{reconciler}");
     println!("at the end: {}", history.verify(&cluster.api(0), "after the reconciler").await);
 
     // Deleting the files frees everything except the chunks of uploads that may still be completed.

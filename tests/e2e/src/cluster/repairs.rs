@@ -16,6 +16,7 @@ fn members(volume: &Value) -> &[Value] {
 
 /// Whether a replica is live and complete.
 fn is_intact(member: &Value) -> bool {
+    // A replica is `filling` while it is being copied, and `completing` while it fetches missing needles.
     member["alive"] == true
         && ["filling", "completing", "incomplete"].iter().all(|flag| member[flag] == false)
 }
@@ -53,7 +54,7 @@ fn dead_server(cluster: &Cluster) -> String {
 async fn assert_files_intact(cluster: &Cluster, files: &[(String, Pattern)], context: &str) {
     for (n, (path, pattern)) in files.iter().enumerate() {
         let downloaded = cluster.api(n).get(path).await.ok();
-        assert!(pattern.is(&downloaded.body), "{context}: {path} has wrong contents");
+        assert!(pattern.matches(&downloaded.body), "{context}: {path} has wrong contents");
     }
 }
 
@@ -71,25 +72,25 @@ async fn cluster_repair_restores_replicas_of_lost_server() {
     }
     cluster.process("volume-server-1").kill();
     cluster.wipe("volume-server-1");
-    let lost: Vec<String> =
+    let degraded_ids: Vec<String> =
         wait_dead_server_volumes_sealed(&cluster).iter().map(|volume| volume["id"].to_string()).collect();
-    println!("volumes {lost:?} have lost a replica");
-    let report = admin(&cluster, &["volume", "repair", &lost[0], "--dry-run"]).ok().text();
+    println!("volumes {degraded_ids:?} have lost a replica");
+    let report = admin(&cluster, &["volume", "repair", &degraded_ids[0], "--dry-run"]).ok().text();
     assert!(report.contains("would copy to server"), "{report}");
     let report = admin(&cluster, &["--json", "volume", "list", "--unhealthy"]).ok().json();
     let listed_ids: Vec<String> =
         report["volumes"].as_array().unwrap().iter().map(|volume| volume["id"].to_string()).collect();
-    assert_eq!(listed_ids, lost);
+    assert_eq!(listed_ids, degraded_ids);
     let dead_id = dead_server(&cluster);
     let refused = admin(&cluster, &["cluster", "forget-server", &dead_id, "--yes"]);
     assert!(refused.stderr.contains("still holds replicas of"), "{}", refused.stderr);
     eventually("every volume has two complete replicas", START_TIMEOUT * 2, || {
-        let now = volumes(&cluster);
+        let current_volumes = volumes(&cluster);
         let is_repaired =
             |volume: &&Value| members(volume).len() == 2 && members(volume).iter().all(is_intact);
-        let degraded: Vec<&Value> = now
+        let degraded: Vec<&Value> = current_volumes
             .iter()
-            .filter(|volume| lost.contains(&volume["id"].to_string()))
+            .filter(|volume| degraded_ids.contains(&volume["id"].to_string()))
             .filter(|volume| !is_repaired(volume))
             .collect();
         if degraded.is_empty() {

@@ -13,8 +13,8 @@ use crate::harness::{
 };
 
 const VICTIM: &str = "volume-server-1";
-/// Number of single-chunk files. They spread over at most four volumes (two per server), so the last ones lie
-/// past [`LATE_OFFSET`] in each, and a scrub saves its progress long before it ends.
+/// Number of single-chunk files. They spread over at most four volumes (two per server), so each volume grows
+/// past [`LATE_OFFSET`], and a scrub saves its progress long before it ends.
 const FILES: u64 = 64;
 const FILE_BYTES: u64 = 8 << 20;
 /// An offset past the first point at which a scrub saves its progress.
@@ -28,7 +28,7 @@ fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
 
 /// Finds the volume file and offset of a stored file's data, which is incompressible and thus stored
 /// verbatim.
-fn find(dir: &Path, pattern: &Pattern) -> Option<(PathBuf, u64)> {
+fn locate_data(dir: &Path, pattern: &Pattern) -> Option<(PathBuf, u64)> {
     let prefix = &pattern.bytes()[..64];
     files(dir, "vol").into_iter().find_map(|path| {
         // A compaction may be replacing the file right now.
@@ -49,10 +49,10 @@ fn flip_bit(path: &Path, at: u64, pattern: &Pattern) {
 
 /// Whether all of a stored file's data is intact on disk.
 fn is_intact(dir: &Path, pattern: &Pattern) -> bool {
-    find(dir, pattern).is_some_and(|(path, at)| {
+    locate_data(dir, pattern).is_some_and(|(path, at)| {
         let mut found = vec![0; pattern.len as usize];
         let read = File::open(path).and_then(|file| file.read_exact_at(&mut found, at));
-        read.is_ok() && pattern.is(&found)
+        read.is_ok() && pattern.matches(&found)
     })
 }
 
@@ -78,18 +78,18 @@ async fn cluster_scrub_resumes_after_crash_and_repairs_corruption() {
     let seed = seed();
     let topology = Topology { masters: 1, volume_servers: 2, gateways: 1, ..Topology::DEFAULT };
     let mut cluster = Cluster::start(topology).await;
-    let mut stored = Vec::new();
+    let mut stored_files = Vec::new();
     for n in 0..FILES {
         let (path, pattern) = (format!("rot/{n}"), Pattern::new(seed.wrapping_add(n), FILE_BYTES));
         cluster.api(0).put(&path, pattern.bytes()).await.ok();
-        stored.push((path, pattern));
+        stored_files.push((path, pattern));
     }
     let dir = cluster.directory(VICTIM).join("volume");
     // A graceful stop writes a full checkpoint, so the next start reads no needles.
     assert!(cluster.process(VICTIM).stop().success());
     let mut corrupted = Vec::new();
-    for (_, pattern) in &stored[FILES as usize - 6..] {
-        let (path, at) = find(&dir, pattern).expect("every server has every file");
+    for (_, pattern) in &stored_files[FILES as usize - 6..] {
+        let (path, at) = locate_data(&dir, pattern).expect("every server has every file");
         if at > LATE_OFFSET {
             flip_bit(&path, at, pattern);
             corrupted.push(*pattern);
@@ -98,13 +98,13 @@ async fn cluster_scrub_resumes_after_crash_and_repairs_corruption() {
     assert!(!corrupted.is_empty(), "the files are spread over more volumes than this test expects");
     cluster.process(VICTIM).add_args(&["--scrub-every", "1s", "--background-rate", "64MiB"]);
     cluster.start_one(VICTIM);
-    let reached = eventually("the server is killed during a scrub", START_TIMEOUT, || {
+    let saved_offset = eventually("the server is killed during a scrub", START_TIMEOUT, || {
         saved_scrub_offset(&dir)?;
         cluster.process(VICTIM).kill();
         // If the scrub finished just before the kill, restart and catch the next one.
         saved_scrub_offset(&dir).inspect_err(|_| cluster.start_one(VICTIM))
     });
-    let reached = reached.to_string();
+    let saved_offset = saved_offset.to_string();
     cluster.start_one(VICTIM);
 
     let log = cluster.process(VICTIM).log_file().to_owned();
@@ -113,7 +113,7 @@ async fn cluster_scrub_resumes_after_crash_and_repairs_corruption() {
         let is_logged = text.lines().any(|line| words.iter().all(|word| line.contains(word)));
         if is_logged { Ok(()) } else { Err(format!("no log line contains {words:?}")) }
     };
-    eventually("the scrub resumes", START_TIMEOUT, || log_contains(&["scrub resumed", &reached]));
+    eventually("the scrub resumes", START_TIMEOUT, || log_contains(&["scrub resumed", &saved_offset]));
     eventually("the corruption is detected", START_TIMEOUT, || log_contains(&["corrupt live needles found"]));
     eventually("the corrupt needles are repaired", START_TIMEOUT * 2, || {
         match corrupt_needle_count(&cluster) {
@@ -122,8 +122,8 @@ async fn cluster_scrub_resumes_after_crash_and_repairs_corruption() {
             count => Err(format!("{count} needles are corrupt")),
         }
     });
-    let operations = Api::new(&format!("http://{}", cluster.process(VICTIM).operations), None);
-    let metrics = operations.send(Method::GET, "/metrics", &[], "").await.ok().text();
+    let operations_api = Api::new(&format!("http://{}", cluster.process(VICTIM).operations_address), None);
+    let metrics = operations_api.send(Method::GET, "/metrics", &[], "").await.ok().text();
     for counter in ["scrubs", "scrubbed_bytes", "compactions", "compaction_bytes"] {
         assert!(
             Metrics::parse(&metrics).sum(&format!("hay_volume_{counter}_total")) > 0.0,
@@ -132,8 +132,8 @@ async fn cluster_scrub_resumes_after_crash_and_repairs_corruption() {
     }
     // The repaired server alone can serve every file.
     cluster.process("volume-server-2").kill();
-    for (path, pattern) in &stored {
+    for (path, pattern) in &stored_files {
         let downloaded = cluster.api(0).get(path).await.ok();
-        assert!(pattern.is(&downloaded.body), "{path} has wrong contents");
+        assert!(pattern.matches(&downloaded.body), "{path} has wrong contents");
     }
 }

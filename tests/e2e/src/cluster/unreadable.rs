@@ -1,10 +1,10 @@
-//! The status, the log and exit codes show what makes data in volumes unreadable.
+//! When data in volumes is unreadable, the status, the log and the exit codes report it and its cause.
 
 use std::fs;
 
 use serde_json::Value;
 
-use super::empty_start::{store, wait_for_log};
+use super::empty_start::{store_file_in_volume, wait_for_log};
 use super::members::admin;
 use crate::harness::{
     Cluster, Pattern, START_TIMEOUT, Server, StartOptions, Topology, cluster_permit, eventually, hay, seed,
@@ -14,7 +14,7 @@ use crate::harness::{
 async fn cluster_loss_of_only_replica_degrades_status() {
     let _permit = cluster_permit().await;
     let mut cluster = Cluster::start(Topology { filers: 1, gateways: 1, ..Topology::FILERS }).await;
-    store(&cluster).await;
+    store_file_in_volume(&cluster).await;
     admin(&cluster, &["cluster", "status"]).ok();
     cluster.process("volume-server-1").kill();
     cluster.wipe("volume-server-1");
@@ -31,8 +31,8 @@ async fn cluster_loss_of_only_replica_degrades_status() {
     admin(&cluster, &["volume", "repair", "--all", "--yes"]).assert_fails_with(&["restart one first"]);
     let key = cluster.directory("cluster.key");
     let source = ["--masters", &cluster.masters()[0], "--cluster-key", key.to_str().unwrap()];
-    let listed = hay(&[&["filer", "find-backup", "--list"], &source[..]].concat(), &[]);
-    assert_eq!(listed.code, Some(6), "a lost volume may hold a backup: {listed:?}");
+    let listing = hay(&[&["filer", "find-backup", "--list"], &source[..]].concat(), &[]);
+    assert_eq!(listing.code, Some(6), "a lost volume may hold a backup: {listing:?}");
     // Other data can be stored and read, so probes must keep passing.
     admin(&cluster, &["wait"]).ok();
     wait_for_log(&mut cluster, "master-1", "volumes are unreadable");
@@ -49,9 +49,9 @@ async fn verify_fails_for_a_corrupt_journal_or_state_file() {
     for n in 0..40 {
         server.api().put(&n.to_string(), Pattern::new(seed().wrapping_add(n), 1_000).bytes()).await.ok();
     }
-    let listed = run(&["volume", "list", "--json"]).ok().json();
+    let listing = run(&["volume", "list", "--json"]).ok().json();
     let id = |volume: &Value| volume["id"].to_string();
-    let ids: Vec<String> = listed["volumes"].as_array().unwrap().iter().map(id).collect();
+    let ids: Vec<String> = listing["volumes"].as_array().unwrap().iter().map(id).collect();
     let seal = ["volume", "seal", "--yes"].into_iter().chain(ids.iter().map(String::as_str));
     run(&seal.collect::<Vec<_>>()).ok();
     server.api().delete("0").await.ok();

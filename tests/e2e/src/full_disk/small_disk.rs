@@ -41,7 +41,7 @@ impl SmallDisk {
         self.reserve
     }
 
-    /// Allocates a ballast file that leaves `headroom` bytes free above the reserve.
+    /// Allocates a filler file that leaves `headroom` bytes free above the reserve.
     pub fn leave_free(&self, headroom: u64) {
         self.allocate_file("ballast", self.reserve + headroom);
     }
@@ -87,8 +87,9 @@ fn mount(temp_dir: &Path, bytes: u64) -> Option<PathBuf> {
         .any(|mkfs| run(Command::new(mkfs).args(["-q", "-F", "-m", "0"]).arg(&image)));
     let ext4 = mkfs && run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&mount_point));
     let size = format!("size={bytes}");
-    let any = ext4 || run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "none"]).arg(&mount_point));
-    any.then_some(mount_point)
+    let is_mounted =
+        ext4 || run(Command::new("mount").args(["-t", "tmpfs", "-o", &size, "none"]).arg(&mount_point));
+    is_mounted.then_some(mount_point)
 }
 
 fn run(command: &mut Command) -> bool {

@@ -171,8 +171,8 @@ impl Browser {
         );
         let center = self.run(&center_script).await;
         let data = json!({ "items": [], "files": [path], "dragOperationsMask": 1 });
-        for payload in ["dragEnter", "dragOver", "drop"] {
-            let event = json!({ "type": payload, "x": center[0], "y": center[1], "data": data });
+        for event_type in ["dragEnter", "dragOver", "drop"] {
+            let event = json!({ "type": event_type, "x": center[0], "y": center[1], "data": data });
             let command = json!({ "cmd": "Input.dispatchDragEvent", "params": event });
             self.send_command("/goog/cdp/execute", command).await;
         }

@@ -42,7 +42,7 @@ impl Pattern {
     }
 
     /// Whether `bytes` equals the entire content.
-    pub fn is(&self, bytes: &[u8]) -> bool {
+    pub fn matches(&self, bytes: &[u8]) -> bool {
         bytes.len() as u64 == self.len && self.matches_at(0, bytes)
     }
 }
@@ -102,7 +102,7 @@ mod tests {
             assert_eq!(pattern_bytes(7, offset as u64, len), full[offset..offset + len]);
         }
         assert_ne!(pattern_bytes(8, 0, 64), full[..64]);
-        assert!(!Pattern::new(7, 1000).is(&full[..999]));
-        assert!(Pattern::new(7, 1000).is(&full));
+        assert!(!Pattern::new(7, 1000).matches(&full[..999]));
+        assert!(Pattern::new(7, 1000).matches(&full));
     }
 }

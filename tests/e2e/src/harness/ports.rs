@@ -11,7 +11,7 @@ use std::sync::{Mutex, OnceLock};
 const FIRST_PORT: u16 = 5_000;
 const BLOCK_SIZE: u16 = 1_000;
 const BLOCKS: u16 = 60;
-/// The first choice is one of this many highest blocks, since other services tend to use low ports.
+/// A test process first tries one of this many highest blocks, since other services tend to use low ports.
 const PREFERRED_BLOCKS: usize = 12;
 
 struct Block {
@@ -36,13 +36,13 @@ fn ephemeral_range() -> RangeInclusive<u16> {
 }
 
 /// Returns the first port of each block, in the order in which the blocks are tried.
-fn blocks(ephemeral: &RangeInclusive<u16>, process: u32) -> Vec<u16> {
+fn blocks(ephemeral: &RangeInclusive<u16>, pid: u32) -> Vec<u16> {
     let all = (0..BLOCKS).rev().map(|n| FIRST_PORT + n * BLOCK_SIZE);
     let is_outside = |first: &u16| first + BLOCK_SIZE <= *ephemeral.start() || first > ephemeral.end();
     let (mut outside, inside): (Vec<u16>, Vec<u16>) = all.partition(is_outside);
     // Vary the first choice, because children of a killed test process may still use its block.
     let preferred = PREFERRED_BLOCKS.min(outside.len());
-    outside[..preferred].rotate_left(process as usize % preferred.max(1));
+    outside[..preferred].rotate_left(pid as usize % preferred.max(1));
     // Fall back to blocks inside the ephemeral range, in case it covers all ports.
     outside.extend(inside);
     outside
@@ -76,10 +76,10 @@ mod tests {
 
     #[test]
     fn port_blocks_avoid_the_ephemeral_range() {
-        for process in 0..100 {
-            assert!(!(32_000..61_000).contains(&blocks(&(32_768..=60_999), process)[0]));
-            assert!(blocks(&(10_000..=65_535), process)[0] < 10_000);
-            assert_eq!(blocks(&(1_024..=65_535), process).len(), usize::from(BLOCKS));
+        for pid in 0..100 {
+            assert!(!(32_000..61_000).contains(&blocks(&(32_768..=60_999), pid)[0]));
+            assert!(blocks(&(10_000..=65_535), pid)[0] < 10_000);
+            assert_eq!(blocks(&(1_024..=65_535), pid).len(), usize::from(BLOCKS));
         }
     }
 }

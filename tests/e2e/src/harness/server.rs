@@ -14,11 +14,12 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Api, Endpoint, Metrics, OFFLINE_ENV, RawResponse, eventually, failure, hay_binary};
 
-/// Generous, because startup may replay a log on a slow, shared disk.
+/// Time allowed for startup. It is generous, because the server may replay a log on a slow, shared disk.
 const START_TIMEOUT: Duration = Duration::from_secs(240);
-/// SHUTDOWN_GRACE plus an allowance for a slow disk.
+/// Time allowed for a graceful shutdown: the server's `SHUTDOWN_GRACE` plus an allowance for a slow disk.
 const STOP_TIMEOUT: Duration = Duration::from_secs(180);
 
+/// Counts the servers started, to give each its own log file.
 static STARTS: AtomicU32 = AtomicU32::new(0);
 
 /// Options for starting a server.
@@ -28,21 +29,22 @@ pub struct StartOptions {
     pub dir: Option<PathBuf>,
     /// Additional arguments of `hay server`.
     pub args: Vec<String>,
-    /// Wait only for the port and not for `/readyz`, since a server on a full disk may not be ready.
-    pub port_only: bool,
+    /// Whether to wait only until the server listens, and not for `/readyz`. A server on a full disk may
+    /// never become ready.
+    pub wait_for_port_only: bool,
 }
 
 impl StartOptions {
-    /// Disables staging, so that every acknowledged content is in a volume. For tests that inspect volumes.
+    /// Disables staging of small contents in the metadata, so that every acknowledged content is in a volume.
     pub fn unstaged() -> Self {
         Self { args: vec!["--stage-max=0".into()], ..Self::default() }
     }
 }
 
-/// What a server's process gets besides its arguments.
+/// The working directory and environment variables of a server's process.
 #[derive(Debug, Clone, Default)]
 pub struct Environment {
-    /// If `None`, the test's own.
+    /// If `None`, the test's working directory is inherited.
     pub working_dir: Option<PathBuf>,
     /// Additional environment variables.
     pub variables: Vec<(String, String)>,
@@ -108,7 +110,7 @@ impl Server {
             addresses.try_recv().map_err(|e| e.to_string())
         });
         self.token = read_credential(&self.dir, "token");
-        if !self.start.port_only {
+        if !self.start.wait_for_port_only {
             self.wait_ready();
         }
     }
@@ -278,7 +280,7 @@ impl Drop for Server {
     }
 }
 
-/// A server shared by tests that do not disturb others, each using its own directory. It runs while any of
+/// A server shared by tests that do not disturb others, each using its own path prefix. It runs while any of
 /// them holds it.
 pub fn shared_server() -> Arc<Server> {
     static SHARED: Mutex<Weak<Server>> = Mutex::new(Weak::new());
@@ -319,7 +321,7 @@ fn spawn(dir: &Path, args: &[String], environment: &Environment, log: &Path) -> 
 /// Drains stdout so that the server never blocks on it, and yields the listen addresses that it prints.
 fn watch_stdout(child: &mut Child) -> Receiver<SocketAddr> {
     let stdout = child.stdout.take().expect("stdout is a pipe");
-    let (found, addresses) = channel();
+    let (sender, addresses) = channel();
     std::thread::spawn(move || {
         for line in BufReader::new(stdout).lines().map_while(Result::ok) {
             let parsed = line.split_once("listening on http://").and_then(|(_, rest)| {
@@ -327,7 +329,7 @@ fn watch_stdout(child: &mut Child) -> Receiver<SocketAddr> {
                 rest[..end].parse().ok()
             });
             if let Some(address) = parsed {
-                let _ = found.send(address);
+                let _ = sender.send(address);
             }
         }
     });

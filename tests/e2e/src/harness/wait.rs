@@ -46,13 +46,13 @@ pub fn eventually<T>(
 /// Waits until `count` has grown by `increase`. The timeout applies to each increase, because the total time
 /// depends on the machine.
 pub async fn wait_for_progress(description: &str, timeout: Duration, increase: u64, count: impl Fn() -> u64) {
-    let from = count();
-    let mut last = from;
-    while last < from + increase {
+    let initial = count();
+    let mut last = initial;
+    while last < initial + increase {
         let before = last;
         last = eventually_async(description, timeout, || async {
-            let now = count();
-            if now > before { Ok(now) } else { Err(format!("{} of {increase}", now - from)) }
+            let current = count();
+            if current > before { Ok(current) } else { Err(format!("{} of {increase}", current - initial)) }
         })
         .await;
     }

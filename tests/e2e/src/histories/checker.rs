@@ -2,10 +2,12 @@
 //! placed at a point between its call and its reply, such that sequential execution gives the observed
 //! replies.
 //!
-//! The search is Wing and Gong's (1993), with Lowe's memoization (2017): a set of linearized operations and a
-//! state that failed once will fail again. They also fail with additional unanswered operations, since those
-//! are optional. By Herlihy and Wing's locality theorem, a history of many objects is linearizable if each
-//! object's history is, so objects are checked separately.
+//! The search is Wing and Gong's (1993), with Lowe's memoization (2017): if the search failed once from a set
+//! of linearized operations and a state, it will fail from there again. It also fails if the set has
+//! additional unanswered operations, since those are optional.
+//!
+//! By Herlihy and Wing's locality theorem, a history of many objects is linearizable if each object's history
+//! is, so objects are checked separately.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -25,7 +27,8 @@ pub trait Model {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observed<S> {
     pub invoked_at: u64,
-    /// `None` if no reply arrived. The operation then took effect at most once, at any time after `invoked_at`.
+    /// `None` if no reply arrived. The operation then took effect at most once, at any time after
+    /// `invoked_at`.
     pub returned_at: Option<u64>,
     pub step: S,
 }
@@ -37,34 +40,34 @@ const STEPS_MAX: u64 = 2_000_000;
 /// A backtracking point: the chosen operation, the remaining alternatives, and the state before it.
 struct Choice<T> {
     index: usize,
-    others: Vec<usize>,
+    alternatives: Vec<usize>,
     state: T,
 }
 
-/// The linearized operations: all answered ones before `first`, plus those in `later`.
+/// The linearized operations: all answered ones before `prefix_len`, plus those in `beyond_prefix`.
 #[derive(Clone, Default)]
 struct Linearized {
-    first: usize,
-    later: Vec<usize>,
+    prefix_len: usize,
+    beyond_prefix: Vec<usize>,
 }
 
 impl Linearized {
     fn has(&self, index: usize) -> bool {
-        index < self.first || self.later.binary_search(&index).is_ok()
+        index < self.prefix_len || self.beyond_prefix.binary_search(&index).is_ok()
     }
 
     fn add(&mut self, index: usize) {
-        if let Err(position) = self.later.binary_search(&index) {
-            self.later.insert(position, index);
+        if let Err(position) = self.beyond_prefix.binary_search(&index) {
+            self.beyond_prefix.insert(position, index);
         }
         let contiguous = self
-            .later
+            .beyond_prefix
             .iter()
-            .zip(self.first..)
+            .zip(self.prefix_len..)
             .take_while(|(linearized, next)| **linearized == *next)
             .count();
-        self.first += contiguous;
-        self.later.drain(..contiguous);
+        self.prefix_len += contiguous;
+        self.beyond_prefix.drain(..contiguous);
     }
 }
 
@@ -74,11 +77,13 @@ struct Visited<T>(HashMap<(usize, Vec<usize>, T), Vec<Vec<usize>>>);
 
 impl<T: Clone + Eq + Hash> Visited<T> {
     /// Records this configuration and returns true, unless it was already reached with a subset of its
-    /// unanswered operations. Those have indexes from `answered` on.
+    /// unanswered operations. Unanswered operations have the indexes from `answered` on.
     fn is_new(&mut self, linearized: &Linearized, answered: usize, state: &T) -> bool {
-        let (later, unanswered) =
-            linearized.later.split_at(linearized.later.partition_point(|index| *index < answered));
-        let subsets = self.0.entry((linearized.first, later.to_vec(), state.clone())).or_default();
+        let (beyond_prefix, unanswered) = linearized
+            .beyond_prefix
+            .split_at(linearized.beyond_prefix.partition_point(|index| *index < answered));
+        let subsets =
+            self.0.entry((linearized.prefix_len, beyond_prefix.to_vec(), state.clone())).or_default();
         let is_subset =
             |subset: &Vec<usize>| subset.iter().all(|index| unanswered.binary_search(index).is_ok());
         if subsets.iter().any(is_subset) {
@@ -99,46 +104,48 @@ pub fn check<M: Model>(state: M::State, history: Vec<Observed<M::Step>>) -> Resu
         history.into_iter().partition(|observed| observed.returned_at.is_some());
     answered.sort_by_key(|observed| observed.invoked_at);
     unanswered.sort_by_key(|observed| observed.invoked_at);
-    let count = answered.len();
+    let answered_count = answered.len();
     let all: Vec<_> = answered.into_iter().chain(unanswered).collect();
 
     let mut state = state;
     let mut linearized = Linearized::default();
     let mut path: Vec<(Choice<M::State>, Linearized)> = Vec::new();
     let mut visited = Visited(HashMap::new());
-    let mut furthest = (0, String::new());
-    let mut next = candidates(&all, count, &linearized);
+    let mut longest_prefix = (0, String::new());
+    let mut next = candidates(&all, answered_count, &linearized);
     for _ in 0..STEPS_MAX {
-        if linearized.first >= count {
+        if linearized.prefix_len >= answered_count {
             return Ok(());
         }
         let Some(index) = next.pop() else {
-            if furthest.1.is_empty() || linearized.first > furthest.0 {
-                let waiting: Vec<_> =
-                    candidates(&all, count, &linearized).into_iter().map(|index| &all[index]).collect();
+            if longest_prefix.1.is_empty() || linearized.prefix_len > longest_prefix.0 {
+                let waiting: Vec<_> = candidates(&all, answered_count, &linearized)
+                    .into_iter()
+                    .map(|index| &all[index])
+                    .collect();
                 let text = format!(
-                    "linearized {} of {count} operations up to state {state:?}; none of these can follow: {waiting:#?}",
-                    linearized.first
+                    "linearized {} of {answered_count} operations up to state {state:?}; none of these can follow: {waiting:#?}",
+                    linearized.prefix_len
                 );
-                furthest = (linearized.first, text);
+                longest_prefix = (linearized.prefix_len, text);
             }
-            let Some((before, linearized_before)) = path.pop() else { return Err(furthest.1) };
-            (state, next, linearized) = (before.state, before.others, linearized_before);
+            let Some((before, linearized_before)) = path.pop() else { return Err(longest_prefix.1) };
+            (state, next, linearized) = (before.state, before.alternatives, linearized_before);
             continue;
         };
         let Some(after) = M::apply(&state, &all[index].step) else { continue };
         // An unanswered operation without an effect is equivalent to omitting it.
-        if index >= count && after == state {
+        if index >= answered_count && after == state {
             continue;
         }
         let mut extended = linearized.clone();
         extended.add(index);
-        if !visited.is_new(&extended, count, &after) {
+        if !visited.is_new(&extended, answered_count, &after) {
             continue;
         }
-        let others = std::mem::replace(&mut next, candidates(&all, count, &extended));
+        let alternatives = std::mem::replace(&mut next, candidates(&all, answered_count, &extended));
         path.push((
-            Choice { index, others, state: std::mem::replace(&mut state, after) },
+            Choice { index, alternatives, state: std::mem::replace(&mut state, after) },
             std::mem::replace(&mut linearized, extended),
         ));
     }
@@ -151,7 +158,7 @@ pub fn check<M: Model>(state: M::State, history: Vec<Observed<M::Step>>) -> Resu
 fn candidates<S>(all: &[Observed<S>], answered: usize, linearized: &Linearized) -> Vec<usize> {
     let mut found = Vec::new();
     let mut earliest_return = u64::MAX;
-    for (index, observed) in all.iter().enumerate().take(answered).skip(linearized.first) {
+    for (index, observed) in all.iter().enumerate().take(answered).skip(linearized.prefix_len) {
         if linearized.has(index) {
             continue;
         }

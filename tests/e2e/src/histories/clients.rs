@@ -96,19 +96,19 @@ impl Client {
     async fn run(mut self) -> Observations {
         let mut history = Vec::new();
         // The last content seen under each name, so that conditional writes can succeed.
-        let mut known: BTreeMap<(u32, u8), Option<Tag>> = BTreeMap::new();
+        let mut last_seen: BTreeMap<(u32, u8), Option<Tag>> = BTreeMap::new();
         while !self.shared.stop.load(Ordering::SeqCst) {
             let file_key = (self.random.random_range(0..DIRECTORIES), self.random.random_range(0..NAMES));
             let invoked_at = self.tick();
-            let Some(step) = self.perform(file_key, known.get(&file_key).copied().flatten()).await else {
+            let Some(step) = self.perform(file_key, last_seen.get(&file_key).copied().flatten()).await else {
                 continue;
             };
             let returned_at = step.is_answered().then(|| self.tick());
             match &step {
-                Step::Put { tag, .. } | Step::PutIf { tag, done: Some(true), .. } => {
-                    known.insert(file_key, Some(*tag))
+                Step::Put { tag, .. } | Step::PutIf { tag, succeeded: Some(true), .. } => {
+                    last_seen.insert(file_key, Some(*tag))
                 }
-                Step::Stat { found, .. } => known.insert(file_key, *found),
+                Step::Stat { found, .. } => last_seen.insert(file_key, *found),
                 _ => None,
             };
             if returned_at.is_some() && step.is_change() {
@@ -124,7 +124,7 @@ impl Client {
     }
 
     /// Performs one random operation. Returns `None` for an unanswered read, which carries no information.
-    async fn perform(&mut self, (directory, name): (u32, u8), known: Option<Tag>) -> Option<Step> {
+    async fn perform(&mut self, (directory, name): (u32, u8), last_seen: Option<Tag>) -> Option<Step> {
         let path = format!("{}/d{directory}/f{name}", self.root);
         match self.random.random_range(0..11) {
             0..3 => {
@@ -139,18 +139,18 @@ impl Client {
             }
             3..5 => {
                 let (tag, body) = self.content();
-                let expected = known.map(|tag| (tag, etag_of(&content_for(tag))));
+                let expected = last_seen.map(|tag| (tag, etag_of(&content_for(tag))));
                 let condition = match &expected {
                     Some((_, etag)) => ("if-match", etag.as_str()),
                     None => ("if-none-match", "*"),
                 };
                 let status = self.change(Method::PUT, &path, &[condition], body).await;
-                let done = status.map(|status| match status {
+                let succeeded = status.map(|status| match status {
                     200 | 201 => true,
                     412 => false,
                     other => panic!("conditional PUT {path} returned {other}"),
                 });
-                Some(Step::PutIf { name, tag, expected: expected.map(|(tag, _)| tag), done })
+                Some(Step::PutIf { name, tag, expected: expected.map(|(tag, _)| tag), succeeded })
             }
             5 => {
                 let status = self.change(Method::DELETE, &path, &[], String::new()).await;

@@ -15,9 +15,9 @@ pub struct Directory;
 pub enum Step {
     /// An unconditional write. `created` is whether the file was new.
     Put { name: u8, tag: Tag, created: Option<bool> },
-    /// A write on condition that the file has the content `expected`, or is absent if that is `None`. `done`
-    /// is whether it succeeded.
-    PutIf { name: u8, tag: Tag, expected: Option<Tag>, done: Option<bool> },
+    /// A write on condition that the file has the content `expected`, or is absent if that is `None`.
+    /// `succeeded` is whether it succeeded.
+    PutIf { name: u8, tag: Tag, expected: Option<Tag>, succeeded: Option<bool> },
     /// A delete. `found` is whether the file existed.
     Delete { name: u8, found: Option<bool> },
     /// A rename that replaces any file at `to`. `found` is whether `from` existed.
@@ -33,7 +33,7 @@ impl Step {
     pub fn is_answered(&self) -> bool {
         match self {
             Self::Put { created: reply, .. }
-            | Self::PutIf { done: reply, .. }
+            | Self::PutIf { succeeded: reply, .. }
             | Self::Delete { found: reply, .. }
             | Self::Rename { found: reply, .. } => reply.is_some(),
             Self::Stat { .. } | Self::List(_) => true,
@@ -63,9 +63,9 @@ impl Model for Directory {
             Step::Put { name, tag, created } => {
                 agrees(*created, !state.contains_key(name)).then(|| with(*name, Some(*tag)))
             }
-            Step::PutIf { name, tag, expected, done } => {
+            Step::PutIf { name, tag, expected, succeeded } => {
                 let is_match = state.get(name) == expected.as_ref();
-                agrees(*done, is_match)
+                agrees(*succeeded, is_match)
                     .then(|| if is_match { with(*name, Some(*tag)) } else { state.clone() })
             }
             Step::Delete { name, found } => {

@@ -60,19 +60,19 @@ fn histories_with_planted_faults_are_caught() {
         observed(5, 6, stat(Some(1))),
     ];
     assert!(check_history(&twice).is_err(), "a write that was applied twice");
-    let exclusive_create = |tag| Step::PutIf { name: 0, tag, expected: None, done: Some(true) };
+    let exclusive_create = |tag| Step::PutIf { name: 0, tag, expected: None, succeeded: Some(true) };
     assert!(
         check_history(&[observed(0, 9, exclusive_create(1)), observed(1, 8, exclusive_create(2))]).is_err(),
         "two exclusive creates of one file"
     );
     let renamed = Step::Rename { from: 0, to: 1, found: Some(true) };
-    let at_both = [observed(0, 1, put(1)), observed(2, 3, renamed), observed(4, 5, stat(Some(1)))];
-    assert!(check_history(&at_both).is_err(), "a file that still has its old name");
-    let listed = Step::List(BTreeMap::from([(1, 2)]));
+    let old_name_remains = [observed(0, 1, put(1)), observed(2, 3, renamed), observed(4, 5, stat(Some(1)))];
+    assert!(check_history(&old_name_remains).is_err(), "a file that still has its old name");
+    let listing = Step::List(BTreeMap::from([(1, 2)]));
     let torn = [
         observed(0, 1, Step::Put { name: 0, tag: 1, created: Some(true) }),
         observed(2, 3, Step::Put { name: 1, tag: 2, created: Some(true) }),
-        observed(0, 9, listed),
+        observed(0, 9, listing),
     ];
     assert!(check_history(&torn).is_err(), "a listing that shows the later file without the earlier one");
 }
@@ -94,7 +94,7 @@ fn random_history(random: &mut StdRng, operations: u64, unanswered_percent: u32)
             0 | 1 => Step::Put { name, tag, created: Some(current.is_none()) },
             2 => {
                 let expected = if random.random_ratio(1, 2) { current } else { None };
-                Step::PutIf { name, tag, expected, done: Some(current == expected) }
+                Step::PutIf { name, tag, expected, succeeded: Some(current == expected) }
             }
             3 => Step::Delete { name, found: Some(current.is_some()) },
             4 => Step::Stat { name, found: current },
@@ -115,7 +115,7 @@ fn random_history(random: &mut StdRng, operations: u64, unanswered_percent: u32)
 fn without_answer(step: Step) -> Step {
     match step {
         Step::Put { name, tag, .. } => Step::Put { name, tag, created: None },
-        Step::PutIf { name, tag, expected, .. } => Step::PutIf { name, tag, expected, done: None },
+        Step::PutIf { name, tag, expected, .. } => Step::PutIf { name, tag, expected, succeeded: None },
         Step::Delete { name, .. } => Step::Delete { name, found: None },
         Step::Rename { from, to, .. } => Step::Rename { from, to, found: None },
         other => other,

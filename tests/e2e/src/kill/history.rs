@@ -14,7 +14,7 @@ pub type State = Option<Pattern>;
 #[derive(Debug, Clone, Default)]
 pub struct PathState {
     /// The state after the last acknowledged write.
-    pub known: State,
+    pub confirmed: State,
     /// The state requested by an unanswered write, which may or may not have taken effect.
     pub pending: Option<State>,
 }
@@ -22,7 +22,7 @@ pub struct PathState {
 /// The expected state of all paths.
 pub struct History {
     pub paths: BTreeMap<String, PathState>,
-    pub next_content: u64,
+    pub next_content_seed: u64,
 }
 
 /// Statistics of a verification.
@@ -44,7 +44,7 @@ impl fmt::Display for VerifyStats {
 
 impl History {
     pub fn new(seed: u64) -> Self {
-        Self { paths: BTreeMap::new(), next_content: seed }
+        Self { paths: BTreeMap::new(), next_content_seed: seed }
     }
 
     /// Checks every path byte for byte against its possible states, and the listing against the paths. This
@@ -52,7 +52,7 @@ impl History {
     pub async fn verify(&mut self, api: &Api, context: &str) -> VerifyStats {
         let mut stats =
             VerifyStats { files: 0, bytes: 0, absent: 0, pending_applied: 0, pending_not_applied: 0 };
-        let mut present = BTreeSet::new();
+        let mut readable_paths = BTreeSet::new();
         let paths = std::mem::take(&mut self.paths);
         let mut checked = stream::iter(paths)
             .map(|(path, path_state)| async move {
@@ -68,22 +68,22 @@ impl History {
                 Some(pattern) => {
                     stats.files += 1;
                     stats.bytes += pattern.len;
-                    present.insert(path.clone());
+                    readable_paths.insert(path.clone());
                 }
                 None => stats.absent += 1,
             }
-            self.paths.insert(path, PathState { known: found, pending: None });
+            self.paths.insert(path, PathState { confirmed: found, pending: None });
         }
-        let listed: BTreeSet<String> = match present.is_empty() {
+        let listed_paths: BTreeSet<String> = match readable_paths.is_empty() {
             true => BTreeSet::new(),
-            false => files_listed(api).await,
+            false => list_files(api).await,
         };
-        assert_eq!(listed, present, "{context}: the listing must match the readable files");
+        assert_eq!(listed_paths, readable_paths, "{context}: the listing must match the readable files");
         stats
     }
 }
 
-async fn files_listed(api: &Api) -> BTreeSet<String> {
+async fn list_files(api: &Api) -> BTreeSet<String> {
     api.list_all("kill", true, 500)
         .await
         .into_iter()
@@ -94,7 +94,7 @@ async fn files_listed(api: &Api) -> BTreeSet<String> {
 
 /// Reads the current state of `path`, and fails unless it is one of the possible states.
 async fn read_and_check(api: &Api, path: &str, path_state: &PathState, context: &str) -> State {
-    let possible = [Some(path_state.known), path_state.pending];
+    let possible = [Some(path_state.confirmed), path_state.pending];
     let response = api.get(path).await;
     match response.status {
         404 => {
@@ -105,7 +105,7 @@ async fn read_and_check(api: &Api, path: &str, path_state: &PathState, context: 
             None
         }
         200 => {
-            let is_match = |s: &State| s.is_some_and(|pattern| pattern.is(&response.body));
+            let is_match = |s: &State| s.is_some_and(|pattern| pattern.matches(&response.body));
             let found = possible.into_iter().flatten().find(is_match).unwrap_or_else(|| {
                 panic!("{context}: {path} has {} bytes that match none of {possible:?}", response.body.len())
             });

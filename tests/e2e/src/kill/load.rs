@@ -29,7 +29,7 @@ pub struct Load {
     writers: Vec<JoinHandle<BTreeMap<String, PathState>>>,
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
-    next_content: u64,
+    next_content_seed: u64,
 }
 
 impl Load {
@@ -43,11 +43,11 @@ impl Load {
         let stop = Arc::new(AtomicBool::new(false));
         let acknowledged = Arc::new(AtomicU64::new(0));
         // Each writer has its own range of content seeds, large enough for any round.
-        const CONTENTS: u64 = 1 << 20;
+        const SEEDS_PER_WRITER: u64 = 1 << 20;
         let writers = (0..WRITERS)
             .map(|number| {
                 let prefix = format!("kill/w{number:02}/");
-                let own: BTreeMap<String, PathState> =
+                let writer_paths: BTreeMap<String, PathState> =
                     history.paths.extract_if(.., |path, _| path.starts_with(&prefix)).collect();
                 let writer = Writer {
                     api: servers[number as usize % servers.len()].clone(),
@@ -55,9 +55,9 @@ impl Load {
                     stop: stop.clone(),
                     acknowledged: acknowledged.clone(),
                     random: StdRng::seed_from_u64(seed.wrapping_add(number)),
-                    next_content: history.next_content.wrapping_add(number * CONTENTS),
+                    next_content_seed: history.next_content_seed.wrapping_add(number * SEEDS_PER_WRITER),
                     prefix,
-                    paths: own,
+                    paths: writer_paths,
                 };
                 tokio::spawn(writer.run())
             })
@@ -66,7 +66,7 @@ impl Load {
             writers,
             stop,
             acknowledged,
-            next_content: history.next_content.wrapping_add(WRITERS * CONTENTS),
+            next_content_seed: history.next_content_seed.wrapping_add(WRITERS * SEEDS_PER_WRITER),
         }
     }
 
@@ -78,11 +78,11 @@ impl Load {
     /// Stops the writers and merges their histories.
     pub async fn stop(self) -> History {
         self.stop.store(true, Ordering::SeqCst);
-        let mut history = History::new(self.next_content);
+        let mut history = History::new(self.next_content_seed);
         let mut pending = 0;
         for writer in self.writers {
             let paths = writer.await.expect("a writer got an unexpected response");
-            pending += paths.values().filter(|t| t.pending.is_some()).count();
+            pending += paths.values().filter(|state| state.pending.is_some()).count();
             history.paths.extend(paths);
         }
         assert!(!history.paths.is_empty(), "nothing was written");
@@ -97,7 +97,7 @@ struct Writer {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
     random: StdRng,
-    next_content: u64,
+    next_content_seed: u64,
     prefix: String,
     paths: BTreeMap<String, PathState>,
 }
@@ -106,24 +106,24 @@ impl Writer {
     async fn run(mut self) -> BTreeMap<String, PathState> {
         while !self.stop.load(Ordering::SeqCst) {
             let path = format!("{}f{:02}", self.prefix, self.random.random_range(0..PATHS_PER_WRITER));
-            let known = self.paths.get(&path).and_then(|t| t.known);
-            let next = self.choose(known);
+            let confirmed = self.paths.get(&path).and_then(|state| state.confirmed);
+            let next = self.choose(confirmed);
             self.paths.entry(path.clone()).or_default().pending = Some(next);
-            if !self.write(&path, known, next).await {
+            if !self.write(&path, confirmed, next).await {
                 break;
             }
             self.acknowledged.fetch_add(1, Ordering::SeqCst);
-            self.paths.insert(path, PathState { known: next, pending: None });
+            self.paths.insert(path, PathState { confirmed: next, pending: None });
         }
         self.paths
     }
 
     /// Chooses the next state: occasionally a delete, otherwise new content.
-    fn choose(&mut self, known: State) -> State {
-        if known.is_some() && self.random.random_ratio(1, 6) {
+    fn choose(&mut self, confirmed: State) -> State {
+        if confirmed.is_some() && self.random.random_ratio(1, 6) {
             return None;
         }
-        self.next_content += 1;
+        self.next_content_seed += 1;
         let len = match self.random.random_range(0..100) {
             0..5 => 0,
             5..15 => self.random.random_range(1..100),
@@ -133,12 +133,12 @@ impl Writer {
             92..97 => 8 << 20,
             _ => (8 << 20) + self.random.random_range(1..10_000_000),
         };
-        Some(Pattern::new(self.next_content, len))
+        Some(Pattern::new(self.next_content_seed, len))
     }
 
     /// Returns whether the write was acknowledged. An unanswered write stops the writer, and verification
     /// later determines its outcome.
-    async fn write(&mut self, path: &str, known: State, next: State) -> bool {
+    async fn write(&mut self, path: &str, confirmed: State, next: State) -> bool {
         let sent = match next {
             Some(pattern) if self.random.random_ratio(1, 4) => {
                 self.api.try_put(path, Body::wrap_stream(pattern_stream(pattern))).await
@@ -149,19 +149,19 @@ impl Writer {
         match sent {
             Ok(response) if response.is_success() => true,
             other if self.errors == Errors::Never => {
-                panic!("{path}, from {known:?} to {next:?}: a client saw an error: {other:?}")
+                panic!("{path}, from {confirmed:?} to {next:?}: a client saw an error: {other:?}")
             }
             // A server that is shutting down may return 503 instead of not responding.
             Ok(response) if response.status == 503 => {
-                let deadline = crate::harness::Stopwatch::start();
+                let watch = crate::harness::Stopwatch::start();
                 while !self.stop.load(Ordering::SeqCst) {
-                    assert!(deadline.seconds() < 300.0, "{path}: still 503 after 300 s: {}", response.text());
+                    assert!(watch.seconds() < 300.0, "{path}: still 503 after 300 s: {}", response.text());
                     tokio::time::sleep(std::time::Duration::from_millis(10)).await;
                 }
                 false
             }
             Ok(response) => {
-                panic!("{path}, from {known:?} to {next:?}: {} {}", response.status, response.text())
+                panic!("{path}, from {confirmed:?} to {next:?}: {} {}", response.status, response.text())
             }
             Err(_) => false,
         }

@@ -11,56 +11,56 @@ use crate::harness::{Api, Endpoint, Pattern};
 
 /// Clients that write, read and verify files until they are stopped.
 pub struct Workers {
-    end: Arc<AtomicBool>,
+    should_stop: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<u64>>,
 }
 
 impl Workers {
     pub fn start(api: Api, count: usize, seed: u64) -> Self {
-        let end = Arc::new(AtomicBool::new(false));
+        let should_stop = Arc::new(AtomicBool::new(false));
         let tasks = (0..count as u64)
-            .map(|worker| tokio::spawn(work(api.clone(), worker, seed, end.clone())))
+            .map(|worker| tokio::spawn(work(api.clone(), worker, seed, should_stop.clone())))
             .collect();
-        Self { end, tasks }
+        Self { should_stop, tasks }
     }
 
     /// Stops the workers and returns each one's number of operations. Fails if any saw an error or wrong
     /// data.
     pub async fn stop(self) -> Vec<u64> {
-        self.end.store(true, Ordering::SeqCst);
-        let mut done = Vec::new();
+        self.should_stop.store(true, Ordering::SeqCst);
+        let mut completed_operations = Vec::new();
         for task in self.tasks {
-            done.push(task.await.expect("a worker failed"));
+            completed_operations.push(task.await.expect("a worker failed"));
         }
-        done
+        completed_operations
     }
 }
 
-async fn work(api: Api, worker: u64, seed: u64, end: Arc<AtomicBool>) -> u64 {
+async fn work(api: Api, worker: u64, seed: u64, should_stop: Arc<AtomicBool>) -> u64 {
     // Sizes on both sides of SMALL_BODY_BYTES_MAX. The larger ones compete with the stalled uploads for chunk
-    // slots.
+    // buffers.
     const SIZES: [u64; 5] = [100, 4_096, 60_000, 200_000, 1_000_000];
-    let mut done = 0;
-    while !end.load(Ordering::SeqCst) {
+    let mut completed_operations = 0;
+    while !should_stop.load(Ordering::SeqCst) {
         let pattern = Pattern::new(
-            seed.wrapping_add((worker << 32) + done),
-            SIZES[(worker + done) as usize % SIZES.len()],
+            seed.wrapping_add((worker << 32) + completed_operations),
+            SIZES[(worker + completed_operations) as usize % SIZES.len()],
         );
-        let path = format!("memory/w{worker}/f{}", done % 10);
+        let path = format!("memory/w{worker}/f{}", completed_operations % 10);
         let put = api.put(&path, pattern.bytes()).await;
         assert!(put.is_success(), "PUT {path}: {} {}", put.status, put.text());
-        let got = api.get(&path).await;
-        assert_eq!(got.status, 200, "GET {path}: {}", got.error_code());
-        assert!(pattern.is(&got.body), "{path} has wrong contents");
-        done += 1;
+        let get_response = api.get(&path).await;
+        assert_eq!(get_response.status, 200, "GET {path}: {}", get_response.error_code());
+        assert!(pattern.matches(&get_response.body), "{path} has wrong contents");
+        completed_operations += 1;
     }
-    done
+    completed_operations
 }
 
 /// Connections of stalled clients.
-pub struct Stalled(Vec<TcpStream>);
+pub struct StalledClients(Vec<TcpStream>);
 
-impl Stalled {
+impl StalledClients {
     /// Opens uploads that declare 8 MiB or 48 KiB and stall at various points: within a chunk, within a small
     /// body, right after the headers, or within the headers.
     pub fn connect(server: &Endpoint, count: usize) -> Self {
@@ -78,31 +78,31 @@ impl Stalled {
             if declared_length == 0 {
                 request.truncate(request.len() - 5);
             }
-            open(server, &request)
+            open_and_send(server, &request)
         });
         Self(stalled.collect())
     }
 
     /// Starts downloads and never reads them.
-    pub fn reading(server: &Endpoint, count: usize, path: &str) -> Self {
+    pub fn start_downloads(server: &Endpoint, count: usize, path: &str) -> Self {
         let request = server.request(&format!("GET /api/nfs/files/{path} HTTP/1.1"), b"");
-        Self((0..count).map(|_| open(server, &request)).collect())
+        Self((0..count).map(|_| open_and_send(server, &request)).collect())
     }
 
     /// The number of connections that the server has not closed.
     pub fn still_open(&self) -> usize {
-        let open = |stream: &&TcpStream| {
+        let is_open = |stream: &&TcpStream| {
             let mut stream: &TcpStream = stream;
             let mut byte = [0; 1];
             matches!(stream.read(&mut byte), Err(e) if e.kind() == std::io::ErrorKind::WouldBlock)
         };
-        self.0.iter().filter(open).count()
+        self.0.iter().filter(is_open).count()
     }
 }
 
 /// Connects and sends as much as the server accepts promptly, so that a server that stops reading does not
 /// block the test.
-fn open(server: &Endpoint, request: &[u8]) -> TcpStream {
+fn open_and_send(server: &Endpoint, request: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(server.http).unwrap();
     stream.set_nonblocking(true).unwrap();
     let mut rest = request;

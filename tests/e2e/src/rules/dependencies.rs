@@ -53,19 +53,21 @@ fn all_dependencies() -> BTreeMap<String, BTreeSet<(String, String)>> {
     let metadata = cargo(&["metadata", "--format-version=1", "--no-deps"]);
     let metadata: Value = serde_json::from_str(&metadata).unwrap();
     let text = |value: &Value| value.as_str().unwrap_or("normal").to_owned();
-    let all = |value: &Value| value.as_array().cloned().expect("a list");
-    let named = |package: Value| {
-        let direct = all(&package["dependencies"]).into_iter().map(|d| (text(&d["name"]), text(&d["kind"])));
+    let array = |value: &Value| value.as_array().cloned().expect("a list");
+    let name_and_dependencies = |package: Value| {
+        let direct =
+            array(&package["dependencies"]).into_iter().map(|d| (text(&d["name"]), text(&d["kind"])));
         (text(&package["name"]), direct.collect())
     };
-    all(&metadata["packages"]).into_iter().map(named).collect()
+    array(&metadata["packages"]).into_iter().map(name_and_dependencies).collect()
 }
 
 /// Dependencies within the workspace, with their kinds. One that is both `dev` and `normal` counts as
 /// `normal`.
 fn dependencies() -> BTreeMap<String, BTreeMap<String, String>> {
-    let own = |all: BTreeSet<(String, String)>| all.into_iter().filter(|(name, _)| name.starts_with("hay-"));
-    all_dependencies().into_iter().map(|(name, all)| (name, own(all).collect())).collect()
+    let in_workspace =
+        |all: BTreeSet<(String, String)>| all.into_iter().filter(|(name, _)| name.starts_with("hay-"));
+    all_dependencies().into_iter().map(|(name, all)| (name, in_workspace(all).collect())).collect()
 }
 
 #[test]
@@ -102,9 +104,9 @@ fn rules_namespace_crate_has_no_io_dependencies() {
 #[test]
 fn rules_features_crate_lists_every_third_party_dependency() {
     let all = all_dependencies();
-    let listed: BTreeSet<&String> = all["hay-features"].iter().map(|(name, _)| name).collect();
-    let used: BTreeSet<&String> = all.values().flatten().map(|(name, _)| name).collect();
-    let missing = used.difference(&listed).filter(|name| !name.starts_with("hay-"));
+    let listed_crates: BTreeSet<&String> = all["hay-features"].iter().map(|(name, _)| name).collect();
+    let used_crates: BTreeSet<&String> = all.values().flatten().map(|(name, _)| name).collect();
+    let missing = used_crates.difference(&listed_crates).filter(|name| !name.starts_with("hay-"));
     assert_none(missing.map(ToString::to_string).collect(), "crates to add to tests/features/Cargo.toml");
 }
 
@@ -137,10 +139,10 @@ fn rules_no_crate_depends_on_the_simulation() {
 #[test]
 fn rules_test_tools_are_only_dev_dependencies() {
     for &crate_name in TEST_TOOLS {
-        let named = dependencies().into_iter().filter_map(|(name, others)| {
+        let violations = dependencies().into_iter().filter_map(|(name, others)| {
             others.get(crate_name).filter(|kind| *kind != "dev").map(|kind| format!("{name} ({kind})"))
         });
-        assert_none(named.collect(), &format!("non-dev dependencies on {crate_name}"));
+        assert_none(violations.collect(), &format!("non-dev dependencies on {crate_name}"));
     }
 }
 

@@ -55,9 +55,9 @@ fn rules_documented_make_targets_exist() {
 #[test]
 fn rules_readme_commands_exist() {
     let text = read(Path::new("README.md"));
-    let named = words_after(&text, "hay");
-    assert!(named.len() > 5, "{named:?}");
-    for command in named {
+    let commands = words_after(&text, "hay");
+    assert!(commands.len() > 5, "{commands:?}");
+    for command in commands {
         // Skip words that are not command names, such as flags.
         if command.starts_with(|c: char| c.is_ascii_lowercase()) {
             hay(&["help", &command], &[]).ok();
@@ -89,12 +89,12 @@ fn rules_document_links_resolve() {
 
 /// Whether the page has a heading with the anchor `section`.
 fn has_section(text: &str, section: &str) -> bool {
-    let named = |heading: &str| {
-        let kept = heading.trim_start_matches('#').trim().to_lowercase();
-        let kept = kept.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
-        kept.collect::<String>().replace(' ', "-")
+    let anchor = |heading: &str| {
+        let title = heading.trim_start_matches('#').trim().to_lowercase();
+        let characters = title.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+        characters.collect::<String>().replace(' ', "-")
     };
-    text.lines().any(|line| line.starts_with('#') && named(line) == section)
+    text.lines().any(|line| line.starts_with('#') && anchor(line) == section)
 }
 
 #[test]
@@ -121,13 +121,13 @@ fn rules_documented_tests_exist() {
     let text = read(Path::new("docs/testing.md"));
     let sources: String = super::sources().into_iter().map(|source| source.text).collect();
     let mut missing = Vec::new();
-    let mut named = 0;
+    let mut documented_tests = 0;
     for word in text.split("-p hay-e2e").skip(1).filter_map(|rest| rest.split_whitespace().next()) {
         let name = word.trim_matches(['`', '|', ',', '.']);
         if name.is_empty() || name.starts_with('-') {
             continue;
         }
-        named += 1;
+        documented_tests += 1;
         if !sources.contains(&format!("fn {name}")) {
             missing.push(name.to_owned());
         }
@@ -136,12 +136,12 @@ fn rules_documented_tests_exist() {
     for name in text.split('`').skip(1).step_by(2) {
         let is_name = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
         if is_name && name.matches('_').count() > 3 {
-            named += 1;
+            documented_tests += 1;
             if !sources.contains(&format!("fn {name}(")) {
                 missing.push(name.to_owned());
             }
         }
     }
-    assert!(named > 5, "docs/testing.md names too few tests");
+    assert!(documented_tests > 5, "docs/testing.md names too few tests");
     assert_none(missing, "tests that docs/testing.md names but that do not exist");
 }

@@ -91,14 +91,14 @@ fn test_modules(path: &Path, text: &str) -> Vec<PathBuf> {
 
 /// Returns the text without its `#[cfg(test)] mod … { … }` blocks.
 fn without_tests(text: &str) -> String {
-    let mut kept = String::new();
+    let mut code = String::new();
     let mut lines = text.lines().peekable();
     while let Some(line) = lines.next() {
         let test_module = line.trim_start().starts_with("#[cfg(test)]")
             && lines.peek().is_some_and(|next| next.trim_start().starts_with("mod ") && next.ends_with('{'));
         if !test_module {
-            kept.push_str(line);
-            kept.push('\n');
+            code.push_str(line);
+            code.push('\n');
             continue;
         }
         // rustfmt puts the closing brace under the attribute.
@@ -109,7 +109,7 @@ fn without_tests(text: &str) -> String {
             }
         }
     }
-    kept
+    code
 }
 
 /// Asserts that `found` is empty, listing its items one per line otherwise.

@@ -20,9 +20,9 @@ fn rules_source_files_have_at_most_600_lines() {
 #[test]
 fn rules_every_crate_uses_workspace_lints() {
     let manifests = files().into_iter().filter(|p| p.iter().count() > 1 && p.ends_with("Cargo.toml"));
-    let without = manifests.filter(|p| !read(p).contains("[lints]\nworkspace = true"));
+    let violations = manifests.filter(|p| !read(p).contains("[lints]\nworkspace = true"));
     assert_none(
-        without.map(|p| p.display().to_string()).collect(),
+        violations.map(|p| p.display().to_string()).collect(),
         "crates without `[lints] workspace = true`",
     );
 }
@@ -141,17 +141,17 @@ fn rules_each_crate_documents_its_limits_in_one_file() {
     let is_limits = |path: &Path| path.ends_with("src/limits.rs");
     let text: String = files().iter().filter(|path| is_limits(path)).map(|path| read(path)).collect();
     assert!(text.contains("CHUNK_BYTES_MAX"), "no limits were found");
-    let mut before = "";
+    let mut previous_line = "";
     let mut undocumented = Vec::new();
     for line in text.lines() {
-        if line.starts_with("pub const ") && !before.starts_with("///") {
+        if line.starts_with("pub const ") && !previous_line.starts_with("///") {
             undocumented.push(line.to_owned());
         }
-        before = line;
+        previous_line = line;
     }
     assert_none(undocumented, "limits without a doc comment");
 
-    let mut elsewhere = Vec::new();
+    let mut misplaced_limits = Vec::new();
     for source in sources() {
         let path = &source.path;
         if is_limits(path) || source.is_below("tests/e2e") {
@@ -163,22 +163,22 @@ fn rules_each_crate_documents_its_limits_in_one_file() {
             let duration = rest.contains("Duration");
             let limit = duration && ["_TIMEOUT", "_TTL", "_GRACE"].iter().any(|end| name.ends_with(end));
             if limit && line.trim_start().starts_with("pub ") {
-                elsewhere.push(format!("{}: {}", path.display(), line.trim()));
+                misplaced_limits.push(format!("{}: {}", path.display(), line.trim()));
             }
         }
     }
-    assert_none(elsewhere, "limits outside of their crate's limits.rs");
+    assert_none(misplaced_limits, "limits outside of their crate's limits.rs");
 }
 
 #[test]
 fn rules_time_and_randomness_are_passed_in() {
     // Clippy denies these calls. This test finds code that suppresses the lint.
-    const ENTRIES: &[&str] = &["crates/common/src/clock.rs", "crates/common/src/random.rs"];
+    const ALLOWED: &[&str] = &["crates/common/src/clock.rs", "crates/common/src/random.rs"];
     let mut found = Vec::new();
     for source in sources() {
         let (path, code) = (&source.path, source.code());
         let ambient = ["Instant::now()", "SystemTime::now()", "rand::rng()", "rand::random("];
-        let allowed = ENTRIES.iter().any(|entry| path == Path::new(entry)) || source.is_below("tests/e2e");
+        let allowed = ALLOWED.iter().any(|entry| path == Path::new(entry)) || source.is_below("tests/e2e");
         if !allowed && ambient.iter().any(|word| code.contains(word)) {
             found.push(path.display().to_string());
         }

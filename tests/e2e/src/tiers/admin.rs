@@ -1,4 +1,4 @@
-//! An administrator's view of the tiers of a server or a cluster.
+//! Test helpers that inspect and control the tiers of a server or a cluster as its administrator.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::harness::{Api, CommandOutput, Endpoint, Stopwatch, hay_with_timeout};
 pub const TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs commands and polls the API. Its failures show the jobs, tiers and volumes.
+/// Runs commands and polls the API. Its assertion messages include the current jobs, tiers and volumes.
 pub struct Admin(pub Endpoint);
 
 impl Admin {
@@ -99,7 +99,7 @@ impl Admin {
         self.until_reply("all jobs have ended", "jobs", |jobs| list(&jobs["jobs"]).is_empty());
     }
 
-    /// Waits until `hay tier show` would name this tier.
+    /// Waits until the file is in this tier, as `hay tier show` reports it.
     #[track_caller]
     pub fn wait_tier(&self, path: &str, tier: &str) {
         self.until_reply(&format!("{path} is {tier}"), &file_route(path), |file| file["tier"] == tier);
@@ -172,11 +172,16 @@ impl Admin {
     }
 
     /// Compares the bytes in the bucket with the live bytes of the cold volumes, whose needles must all have
-    /// `needle_bytes`. It counts needles instead of files, because a hedged append stores a file twice.
+    /// `needle_bytes`. It counts needles instead of files, because a gateway that repeats a slow append on
+    /// another volume stores the file twice.
     pub fn compare_bucket(&self, bucket_bytes: u64, needle_bytes: u64) -> Result<(), String> {
         let cold = self.volumes().into_iter().filter(|volume| volume["tier"] == "cold");
         let live = cold.map(|volume| volume["needles"].as_u64().unwrap() * needle_bytes).sum::<u64>();
-        if bucket_bytes == live { Ok(()) } else { Err(format!("{bucket_bytes} bytes for {live} live ones")) }
+        if bucket_bytes == live {
+            Ok(())
+        } else {
+            Err(format!("the bucket has {bucket_bytes} bytes, but {live} are live"))
+        }
     }
 
     /// Creates a tenant that may read `directory` of the default tenant, and returns its client.

@@ -7,15 +7,15 @@ use serde_json::Value;
 
 use super::admin::{Admin, TIMEOUT, list};
 use super::files::{File, SMALL_BYTES};
-use super::store::Home;
+use super::store::TierDirs;
 use crate::harness::{Cluster, Topology, cluster_permit, seed};
 
 const SERVERS: [&str; 2] = ["volume-server-1", "volume-server-2"];
 
-/// Starts a cluster whose two volume servers keep their hot and warm tiers in `homes`, and share the `cold`
-/// one. `flags` holds additional arguments by role.
+/// Starts a cluster whose two volume servers keep their hot and warm tiers in `server_dirs`, and share the
+/// `cold` one. `flags` holds additional arguments by role.
 pub async fn start(
-    homes: &[Home; 2],
+    server_dirs: &[TierDirs; 2],
     cold: &str,
     variables: &[(String, String)],
     flags: &[(&str, &str)],
@@ -24,7 +24,7 @@ pub async fn start(
         Topology { masters: 3, volume_servers: 2, replicas: 2, filers: 1, gateways: 1, ..Topology::FILERS };
     let mut cluster = Cluster::start_with(topology, |process| {
         if let Some(n) = SERVERS.iter().position(|name| *name == process.name) {
-            process.add_args(&[&homes[n].configure(cold, None)]);
+            process.add_args(&[&server_dirs[n].configure(cold, None)]);
             process.variables = variables.to_vec();
         }
         for (role, flag) in flags {
@@ -41,6 +41,7 @@ pub async fn start(
 
 /// The servers with a live and complete replica.
 fn healthy_members(volume: &Value) -> BTreeSet<String> {
+    // A replica is `filling` while it is being copied, and `completing` while it fetches missing needles.
     let is_healthy = |member: &&Value| {
         member["alive"] == true
             && ["filling", "completing", "incomplete"].iter().all(|flag| member[flag] == false)
@@ -48,7 +49,8 @@ fn healthy_members(volume: &Value) -> BTreeSet<String> {
     list(&volume["members"]).iter().filter(is_healthy).map(|member| member["node"].to_string()).collect()
 }
 
-/// A master that does not answer may be of a release that would stop at the first move in its log.
+/// The first move needs all masters to be reachable: an unreachable one might run an older release, which
+/// would stop when it found a move in its Raft log.
 async fn assert_first_move_needs_all_masters(cluster: &mut Cluster, admin: &Admin, volume: u64) {
     let id = volume.to_string();
     let preview = || admin.try_run(TIMEOUT, &["volume", "move", &id, "--to", "cold", "--dry-run"]);
@@ -67,10 +69,10 @@ async fn assert_first_move_needs_all_masters(cluster: &mut Cluster, admin: &Admi
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tiers_cluster_replicas_share_one_cold_copy() {
     let _permit = cluster_permit().await;
-    let (homes, shared) = ([Home::new(), Home::new()], Home::new());
+    let (server_dirs, shared) = ([TierDirs::new(), TierDirs::new()], TierDirs::new());
     let cold = format!("{}, shared: true", shared.archive());
     let flags = [("master", "--promote-reads=0"), ("master", "--promote-above=1000000000")];
-    let (mut cluster, admin) = start(&homes, &cold, &[], &flags).await;
+    let (mut cluster, admin) = start(&server_dirs, &cold, &[], &flags).await;
     let all = File::many(&admin.api(), seed(), "files", 16, SMALL_BYTES).await;
     let (volume, files) = admin.fullest_volume(&all);
     let wait_bucket_matches = || {
@@ -91,14 +93,15 @@ async fn tiers_cluster_replicas_share_one_cold_copy() {
     cluster.process(SERVERS[1]).kill();
     admin.assert_intact(&files, "without the second server").await;
 
+    // The cold tier's local directory is only an index of the objects in the bucket.
     let index = cluster.directory(SERVERS[1]).join("cold");
     std::fs::remove_dir_all(&index).unwrap();
     std::fs::create_dir(&index).unwrap();
     cluster.start_one(SERVERS[1]);
     cluster.wait_process_ready(SERVERS[1]).await;
     admin.until("the lost index is repaired", || {
-        let now = healthy_members(&admin.volume(volume));
-        if now.len() == 2 && now != members {
+        let current_members = healthy_members(&admin.volume(volume));
+        if current_members.len() == 2 && current_members != members {
             return Ok(());
         }
         // The command finds nothing to repair until the masters have declared the old member dead.
@@ -114,6 +117,6 @@ async fn tiers_cluster_replicas_share_one_cold_copy() {
 
     admin.move_files(&files, "hot");
     assert_eq!(healthy_members(&admin.volume(volume)).len(), 2, "{}", admin.state());
-    admin.assert_intact(&all, "after the restore").await;
+    admin.assert_intact(&all, "after moving back to the hot tier").await;
     wait_bucket_matches();
 }

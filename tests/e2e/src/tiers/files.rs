@@ -5,9 +5,9 @@ use bytes::Bytes;
 use super::admin::Admin;
 use crate::harness::{Api, Pattern};
 
-/// Too large to be staged, and in the class of small contents.
+/// A size that is too large to be staged in the metadata, but belongs to the small size class.
 pub const SMALL_BYTES: u64 = 20_000;
-/// In the class of large contents, and therefore never in one volume with a small file.
+/// A size in the large size class, so that such a file never shares a volume with a small one.
 pub const LARGE_BYTES: u64 = 300_000;
 
 #[derive(Clone)]
@@ -39,7 +39,7 @@ impl File {
         files
     }
 
-    /// The same file, as another tenant names it.
+    /// The same file, under the path by which another tenant reaches it.
     pub fn for_other_tenant(&self) -> Self {
         Self { path: format!("tenant:default/{}", self.path), ..self.clone() }
     }

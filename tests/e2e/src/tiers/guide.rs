@@ -1,4 +1,4 @@
-//! The first example of `docs/tiering.md`, run from the page itself.
+//! Runs the first example of `docs/tiering.md` exactly as the page shows it.
 
 use std::process::{Command, Stdio};
 
@@ -16,23 +16,23 @@ fn tiers_guide_example_works_as_written() {
     let page = std::fs::read_to_string(root().join("docs/tiering.md")).unwrap();
     let (_, example) = page.split_once("## A first example").unwrap();
     assert!(example.contains("`hay server --config tiers.yaml`"), "the page starts the server differently");
-    let home = tempfile::tempdir().unwrap();
-    std::fs::write(home.path().join("tiers.yaml"), block(example, "yaml")).unwrap();
-    let bin = home.path().join("bin");
+    let working_dir = tempfile::tempdir().unwrap();
+    std::fs::write(working_dir.path().join("tiers.yaml"), block(example, "yaml")).unwrap();
+    let bin = working_dir.path().join("bin");
     std::fs::create_dir(&bin).unwrap();
     std::os::unix::fs::symlink(hay_binary(), bin.join("hay")).unwrap();
     let server = Server::start_in(
         StartOptions {
-            dir: Some(home.path().join("data")),
+            dir: Some(working_dir.path().join("data")),
             args: vec!["--config".into(), "tiers.yaml".into()],
             ..StartOptions::default()
         },
-        Environment { working_dir: Some(home.path().to_owned()), ..Environment::default() },
+        Environment { working_dir: Some(working_dir.path().to_owned()), ..Environment::default() },
     );
 
     let output = Command::new("timeout")
         .args([&TIMEOUT.as_secs().to_string(), "bash", "-evc", block(example, "sh")])
-        .current_dir(home.path())
+        .current_dir(working_dir.path())
         .env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()))
         .env_remove("HAY_SERVER")
         .env_remove("HAY_TOKEN")
@@ -44,7 +44,7 @@ fn tiers_guide_example_works_as_written() {
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     assert!(output.status.success(), "{}:\n{stdout}\n{stderr}{}", output.status, admin.state());
     for directory in ["ssd/volume", "hdd/volume", "archive"] {
-        assert!(home.path().join(directory).is_dir(), "{directory} is not in the working directory");
+        assert!(working_dir.path().join(directory).is_dir(), "{directory} is not in the working directory");
     }
     admin.until_reply("the status counts the moves", "tiers", |status| {
         status["moved_bytes"].as_u64() >= Some(1_000_000) && status["bucket_requests"].as_u64() > Some(0)

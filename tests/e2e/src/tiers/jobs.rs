@@ -15,7 +15,7 @@ fn wait_job(admin: &Admin, id: u64, state: &str) {
 }
 
 /// Starts a move that cannot finish until the mock's fault is cleared, and returns the job's id.
-fn start_held_move(admin: &Admin, mock: &GcsMock, volume: u64, tier: &str) -> u64 {
+fn start_blocked_move(admin: &Admin, mock: &GcsMock, volume: u64, tier: &str) -> u64 {
     admin.wait_healthy(1);
     mock.set_fault(Some(Fault::Hang));
     let job = admin.start_move(volume, tier);
@@ -45,7 +45,7 @@ async fn tiers_moves_can_be_previewed_paused_resumed_and_cancelled() {
     let admin = store.admin();
     let all = File::many(&admin.api(), seed(), "files", 16, SMALL_BYTES).await;
     let (volume, files) = admin.fullest_volume(&all);
-    let (deleted, kept) = files.split_at(1);
+    let (deleted, kept_files) = files.split_at(1);
 
     let identity = || ["state", "epoch", "tier"].map(|field| admin.volume(volume)[field].clone());
     let before = identity();
@@ -55,7 +55,7 @@ async fn tiers_moves_can_be_previewed_paused_resumed_and_cancelled() {
     assert!(list(&admin.json(&["tier", "plan"])["jobs"]).is_empty(), "{}", admin.state());
     assert_eq!((identity(), object_bytes(&mock)), (before, 0));
 
-    let job = start_held_move(&admin, &mock, volume, "cold");
+    let job = start_blocked_move(&admin, &mock, volume, "cold");
     let id = job.to_string();
     delete(&admin, deleted).await;
     admin.run(&["job", "pause", &id]);
@@ -67,25 +67,26 @@ async fn tiers_moves_can_be_previewed_paused_resumed_and_cancelled() {
         let jobs = admin.json(&["job", "list"]);
         assert!(list(&jobs["jobs"]).iter().any(|job| job["state"] == "paused"), "{action}: {jobs}");
     }
-    admin.assert_tier(kept, "hot");
-    admin.assert_intact(kept, "while the move is paused").await;
+    admin.assert_tier(kept_files, "hot");
+    admin.assert_intact(kept_files, "while the move is paused").await;
     admin.run(&["job", "resume", &id]);
     admin.wait_no_jobs();
-    admin.assert_tier(kept, "cold");
-    admin.assert_intact(kept, "after the resumed move").await;
+    admin.assert_tier(kept_files, "cold");
+    admin.assert_intact(kept_files, "after the resumed move").await;
     admin.api().get(&deleted[0].path).await.refused(404, "not_found");
     admin.until_reply("the deleted file is collected", "cluster/status", |status| {
-        status["filer"]["copies"] == all.len() - 1 && status["filer"]["garbage"]["condemned"] == 0
+        let marked_for_deletion = &status["filer"]["garbage"]["condemned"];
+        status["filer"]["copies"] == all.len() - 1 && *marked_for_deletion == 0
     });
 
     let bytes = object_bytes(&mock);
-    let job = start_held_move(&admin, &mock, volume, "hot");
+    let job = start_blocked_move(&admin, &mock, volume, "hot");
     admin.run(&["job", "cancel", &job.to_string()]);
     mock.set_fault(None);
     admin.wait_no_jobs();
     admin.wait_healthy(1);
-    admin.assert_tier(kept, "cold");
-    admin.assert_intact(kept, "after the cancelled move").await;
+    admin.assert_tier(kept_files, "cold");
+    admin.assert_intact(kept_files, "after the cancelled move").await;
     assert_eq!(object_bytes(&mock), bytes);
 }
 
@@ -96,12 +97,12 @@ async fn tiers_reclaim_bucket_space_of_deleted_files() {
     let admin = store.admin();
     let all = File::many(&admin.api(), seed(), "files", 24, SMALL_BYTES).await;
     let (_, files) = admin.fullest_volume(&all);
-    let (kept, deleted) = files.split_at(2);
+    let (kept_files, deleted) = files.split_at(2);
     admin.move_files(&files, "cold");
     wait_bucket_matches(&admin, &mock);
     let before = object_bytes(&mock);
 
-    // Compaction moves the volume up, which leaves the garbage behind.
+    // A cold volume is compacted by moving its live needles to a faster tier.
     delete(&admin, deleted).await;
     admin.until("the bucket has shrunk", || match object_bytes(&mock) {
         bytes if bytes < before / 2 => Ok(()),
@@ -111,12 +112,12 @@ async fn tiers_reclaim_bucket_space_of_deleted_files() {
         status["filer"]["copies"] == all.len() - deleted.len()
     });
     admin.wait_no_jobs();
-    admin.assert_intact(kept, "after compaction").await;
-    admin.move_files(kept, "cold");
+    admin.assert_intact(kept_files, "after compaction").await;
+    admin.move_files(kept_files, "cold");
     wait_bucket_matches(&admin, &mock);
-    admin.assert_intact(kept, "after the second demotion").await;
+    admin.assert_intact(kept_files, "after the second demotion").await;
 
-    delete(&admin, kept).await;
+    delete(&admin, kept_files).await;
     admin.until("the bucket is empty", || match object_bytes(&mock) {
         0 => Ok(()),
         bytes => Err(format!("{bytes} bytes")),

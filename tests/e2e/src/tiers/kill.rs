@@ -14,19 +14,19 @@ use crate::harness::{Stopwatch, is_soak_run, regular_files, seed, test_size};
 /// The directories that can hold volumes, with their tiers.
 const DIRECTORIES: [(&str, &str); 4] =
     [("ssd/volume", "hot"), ("hdd/volume", "warm"), ("data/cold", "cold"), ("data/volume", "none")];
-/// The files of a volume at rest.
+/// The file extensions of a volume that is not being moved or compacted.
 const EXTENSIONS: [&str; 5] = ["vol", "state", "checkpoint", "tombstones", "scrub"];
-/// Demotion, upload and restore, for a volume that starts hot.
+/// The target tiers of successive moves of a volume that starts hot.
 const CYCLE: [&str; 3] = ["warm", "cold", "hot"];
 
 /// A server with one volume that is moved again and again.
-struct Subject {
+struct MoveFixture {
     store: Store,
     volume: u64,
     files: Vec<File>,
 }
 
-impl Subject {
+impl MoveFixture {
     async fn start(seed: u64) -> Self {
         let store = Store::on_directory();
         let admin = store.admin();
@@ -43,14 +43,14 @@ impl Subject {
         let admin = self.store.admin();
         let mut log = std::fs::File::open(self.store.server.log_file()).unwrap();
         log.seek(SeekFrom::End(0)).unwrap();
-        // A command would take so long to exit that the first steps would be over.
+        // Use the API directly: by the time a `hay` command exited, the move's first steps would be over.
         let request = format!("POST /api/nfs/volumes/{}/move?to={tier} HTTP/1.1", self.volume);
         let response = admin.0.raw(&format!("{request}\r\nContent-Length: 0"), b"").unwrap();
         assert!(response.status < 300, "{request}: {}{}", response.text(), admin.state());
-        let (watch, mut new) = (Stopwatch::start(), Vec::new());
-        while !String::from_utf8_lossy(&new).contains(event) {
+        let (watch, mut new_log) = (Stopwatch::start(), Vec::new());
+        while !String::from_utf8_lossy(&new_log).contains(event) {
             assert!(watch.elapsed() < TIMEOUT, "the move to {tier} never logged {event:?}{}", admin.state());
-            if log.read_to_end(&mut new).unwrap() == 0 {
+            if log.read_to_end(&mut new_log).unwrap() == 0 {
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
@@ -66,67 +66,67 @@ impl Subject {
         assert_eq!(admin.volume(self.volume)["tier"], tier, "{context}{}", admin.state());
         admin.assert_intact(&self.files, context).await;
         admin.until(&format!("nothing is left behind ({context})"), || {
-            let left = self.leftovers(tier);
-            if !left.is_empty() {
-                return Err(left.join(", "));
+            let leftover_files = self.leftovers(tier);
+            if !leftover_files.is_empty() {
+                return Err(leftover_files.join(", "));
             }
-            admin.compare_bucket(self.store.home.archive_bytes(), LARGE_BYTES)
+            admin.compare_bucket(self.store.tier_dirs.archive_bytes(), LARGE_BYTES)
         });
     }
 
     /// The volume's files in other tiers, and its temporary files.
     fn leftovers(&self, tier: &str) -> Vec<String> {
         let prefix = format!("{:08}.", self.volume);
-        let mut left = Vec::new();
+        let mut leftover_files = Vec::new();
         for (directory, directory_tier) in DIRECTORIES {
-            for file in regular_files(&self.store.home.path(directory)) {
+            for file in regular_files(&self.store.tier_dirs.path(directory)) {
                 let name = file.relative.display().to_string();
                 let is_expected = |extension| directory_tier == tier && EXTENSIONS.contains(&extension);
                 if name.strip_prefix(&prefix).is_some_and(|extension| !is_expected(extension)) {
-                    left.push(format!("{directory}/{name}"));
+                    leftover_files.push(format!("{directory}/{name}"));
                 }
             }
         }
-        left
+        leftover_files
     }
 }
 
 #[tokio::test]
 async fn tiers_survive_a_kill_at_each_step_before_the_commit() {
-    let mut subject = Subject::start(seed()).await;
+    let mut fixture = MoveFixture::start(seed()).await;
     for event in ["move started", "copy started", "copy verified"] {
         for tier in CYCLE {
-            subject.kill_at(event, tier).await;
+            fixture.kill_at(event, tier).await;
         }
     }
-    subject.kill_at("object uploaded", "cold").await;
-    subject.kill_at("purge started", "hot").await;
+    fixture.kill_at("object uploaded", "cold").await;
+    fixture.kill_at("purge started", "hot").await;
 }
 
 #[tokio::test]
 async fn tiers_survive_a_kill_at_each_step_after_the_commit() {
-    let mut subject = Subject::start(seed()).await;
+    let mut fixture = MoveFixture::start(seed()).await;
     for event in ["move committed", "release started", "volume released"] {
         for tier in CYCLE {
-            subject.kill_at(event, tier).await;
+            fixture.kill_at(event, tier).await;
         }
     }
-    subject.store.admin().move_volumes([subject.volume], "cold");
-    subject.kill_at("objects purged", "hot").await;
+    fixture.store.admin().move_volumes([fixture.volume], "cold");
+    fixture.kill_at("objects purged", "hot").await;
 }
 
 #[tokio::test]
 async fn tiers_survive_kills_at_random_times() {
     let seed = seed();
-    let (mut subject, mut random) = (Subject::start(seed).await, StdRng::seed_from_u64(seed));
+    let (mut fixture, mut random) = (MoveFixture::start(seed).await, StdRng::seed_from_u64(seed));
     for (round, tier) in (0..test_size("HAY_ROUNDS", 2, 150)).zip(CYCLE.into_iter().cycle()) {
-        subject.store.admin().start_move(subject.volume, tier);
+        fixture.store.admin().start_move(fixture.volume, tier);
         // The second kill hits the recovery from the first.
         let delays = [0; 2].map(|_| Duration::from_millis(random.random_range(0..1_500)));
         std::thread::sleep(delays[0]);
-        subject.store.server.start_and_kill(delays[1]);
-        subject.store.server.restart();
-        subject
+        fixture.store.server.start_and_kill(delays[1]);
+        fixture.store.server.restart();
+        fixture
             .assert_move_completes(tier, &format!("round {round}, to {tier}, killed after {delays:?}"))
             .await;
     }

@@ -5,7 +5,7 @@ use hay_common::limits::CHUNK_BYTES_MAX;
 
 use super::admin::{Admin, list, numbers};
 use super::files::{File, LARGE_BYTES, SMALL_BYTES};
-use super::store::{Home, Store, is_probe, objects};
+use super::store::{Store, TierDirs, is_probe, objects};
 use crate::harness::{hay, pattern_bytes, seed};
 
 /// Checks ranges at the start, in the middle and at the end. In a file of several chunks, the last one
@@ -45,7 +45,7 @@ fn bucket_contains(mock: &GcsMock, file: &File) -> bool {
 
 #[tokio::test]
 async fn tiers_keep_the_bytes_and_etag_of_every_kind_of_file() {
-    let (mock, keys, seed) = (GcsMock::start("archive"), Home::new(), seed());
+    let (mock, keys, seed) = (GcsMock::start("archive"), TierDirs::new(), seed());
     let key_file = keys.path_text("master.key");
     hay(&["encryption", "new-master-key", &key_file], &[]).ok();
     // A periodic scrub would add requests to those that are counted.
@@ -85,7 +85,7 @@ async fn tiers_keep_the_bytes_and_etag_of_every_kind_of_file() {
     });
 }
 
-/// The weight of the reader's tenant decides whether a read promotes.
+/// Asserts that the weight of the reader's tenant decides whether a read promotes a content to the hot tier.
 async fn assert_weights(admin: &Admin, mock: &GcsMock, [ignored, promoted]: [&File; 2]) {
     for _ in 0..10 {
         assert_eq!(requests_of_read(admin, mock, ignored).await.len(), 1, "a read with weight 0");
@@ -121,20 +121,21 @@ async fn tiers_promote_by_weight_and_maintain_cold_volumes() {
         let is_read = requests.iter().any(|(method, object, _)| method == "GET" && *object == name);
         assert!(is_read, "hay volume verify did not read {name}: {requests:?}");
     }
-    let checked = admin.json(&["fsck", "--cluster"]);
-    assert!(list(&checked["problems"]).is_empty() && checked["unread_copies"] == 0, "{checked}");
-    assert!(checked["copies"].as_u64() >= Some(files.len() as u64), "{checked}");
+    let fsck_report = admin.json(&["fsck", "--cluster"]);
+    let unreadable_copies = &fsck_report["unread_copies"];
+    assert!(list(&fsck_report["problems"]).is_empty() && *unreadable_copies == 0, "{fsck_report}");
+    assert!(fsck_report["copies"].as_u64() >= Some(files.len() as u64), "{fsck_report}");
 
     assert!(store.server.stop().success());
-    let credentials = store.home.gcs_credentials(&mock);
+    let credentials = store.tier_dirs.gcs_credentials(&mock);
     let offline = |args: &[&str]| hay(args, &[(&credentials[0].0, &credentials[0].1)]).ok().text();
-    let (dir, found) = (store.home.path_text("data"), store.home.path_text("found"));
+    let (dir, backup_dir) = (store.tier_dirs.path_text("data"), store.tier_dirs.path_text("found"));
     let report = offline(&["fsck", &dir]);
     assert!(report.contains("no problems"), "{report}");
     assert!(cold.iter().all(|id| report.contains(&format!("volume {id}, sealed:"))), "{cold:?}: {report}");
-    std::fs::remove_dir_all(store.home.path("data/filer")).unwrap();
-    offline(&["filer", "find-backup", "--dir", &dir, "--to", &found]);
-    offline(&["filer", "restore", "--from", &found, "--dir", &dir]);
+    std::fs::remove_dir_all(store.tier_dirs.path("data/filer")).unwrap();
+    offline(&["filer", "find-backup", "--dir", &dir, "--to", &backup_dir]);
+    offline(&["filer", "restore", "--from", &backup_dir, "--dir", &dir]);
     store.server.restart();
     store.admin().wait_healthy(1);
     store.admin().assert_intact(&files, "after restoring the metadata from the bucket").await;

@@ -8,15 +8,15 @@ use tempfile::TempDir;
 use super::admin::{Admin, list};
 use crate::harness::{Environment, Server, StartOptions, regular_files};
 
-/// Settings with which only an operator's moves and garbage change a file's tier. The administrator's reads
-/// leave no heat, and one read by the tenant `premium` promotes a content.
-pub const MANUAL: &str = "check_every: 1s, promote_above: 1000000000, promote_reads: 4, default_weight: 0, \
+/// Tiering settings with which a volume moves only on request or to reclaim garbage. The administrator's
+/// reads are not counted, and one read by the tenant `premium` promotes a content to the hot tier.
+pub const MANUAL_TIERING: &str = "check_every: 1s, promote_above: 1000000000, promote_reads: 4, default_weight: 0, \
                           tenant_weights: {premium: 4}";
 
 /// The tier directories and configuration file of one process.
-pub struct Home(TempDir);
+pub struct TierDirs(TempDir);
 
-impl Home {
+impl TierDirs {
     pub fn new() -> Self {
         Self(tempfile::Builder::new().prefix("hay-tiers-").tempdir().unwrap())
     }
@@ -29,8 +29,8 @@ impl Home {
         self.path(name).display().to_string()
     }
 
-    /// Writes the configuration file, and returns the flag that names it. `cold` and `tiering` are the
-    /// insides of YAML maps.
+    /// Writes the configuration file, and returns the flag that names it. `cold` and `tiering` are YAML
+    /// maps without their braces.
     pub fn configure(&self, cold: &str, tiering: Option<&str>) -> String {
         let (hot, warm) = (self.path_text("ssd"), self.path_text("hdd"));
         let tiering = tiering.map(|settings| format!("tiering: {{{settings}}}\n")).unwrap_or_default();
@@ -61,7 +61,7 @@ impl Home {
     }
 }
 
-/// Whether an object is one with which a server tests the bucket.
+/// Whether an object is a probe, which a server writes to check that the bucket works.
 pub fn is_probe(name: impl AsRef<Path>) -> bool {
     name.as_ref().iter().any(|part| part == "probe")
 }
@@ -83,37 +83,37 @@ pub fn object_bytes(mock: &GcsMock) -> u64 {
 pub struct Store {
     // Declared first, so that the server ends before its directories are removed.
     pub server: Server,
-    pub home: Home,
+    pub tier_dirs: TierDirs,
 }
 
 impl Store {
-    /// Starts a server on the directory `data` of `home`.
-    pub fn start(home: Home, args: &[&str], variables: Vec<(String, String)>) -> Self {
+    /// Starts a server on the directory `data` of `tier_dirs`.
+    pub fn start(tier_dirs: TierDirs, args: &[&str], variables: Vec<(String, String)>) -> Self {
         let args = args.iter().map(|arg| (*arg).to_owned()).collect();
-        let start = StartOptions { dir: Some(home.path("data")), args, ..StartOptions::default() };
-        Self { server: Server::start_in(start, Environment { working_dir: None, variables }), home }
+        let start = StartOptions { dir: Some(tier_dirs.path("data")), args, ..StartOptions::default() };
+        Self { server: Server::start_in(start, Environment { working_dir: None, variables }), tier_dirs }
     }
 
-    /// Starts a server with the [`MANUAL`] settings and a `file://` bucket.
+    /// Starts a server with the [`MANUAL_TIERING`] settings and a `file://` bucket.
     pub fn on_directory() -> Self {
-        let home = Home::new();
-        let config = home.configure(&home.archive(), Some(MANUAL));
-        let store = Self::start(home, &[&config], Vec::new());
+        let tier_dirs = TierDirs::new();
+        let config = tier_dirs.configure(&tier_dirs.archive(), Some(MANUAL_TIERING));
+        let store = Self::start(tier_dirs, &[&config], Vec::new());
         store.admin().wait_healthy(1);
         store
     }
 
-    /// Starts a server with the [`MANUAL`] settings and the mock's bucket `archive`.
+    /// Starts a server with the [`MANUAL_TIERING`] settings and the mock's bucket `archive`.
     pub fn on_gcs(mock: &GcsMock, args: &[&str]) -> Self {
-        let home = Home::new();
-        let config = home.configure(&gcs("archive", &mock.endpoint()), Some(MANUAL));
-        let credentials = home.gcs_credentials(mock);
-        let store = Self::start(home, &[&[config.as_str()], args].concat(), credentials);
+        let tier_dirs = TierDirs::new();
+        let config = tier_dirs.configure(&gcs("archive", &mock.endpoint()), Some(MANUAL_TIERING));
+        let credentials = tier_dirs.gcs_credentials(mock);
+        let store = Self::start(tier_dirs, &[&[config.as_str()], args].concat(), credentials);
         store.admin().wait_healthy(1);
         store
     }
 
-    /// Valid until the server restarts.
+    /// Returns an administrator's client, which is valid until the server restarts.
     pub fn admin(&self) -> Admin {
         Admin(self.server.endpoint())
     }

@@ -31,8 +31,9 @@ pub use proxy::{Condition, Link, Network};
 /// volumes.
 pub const START_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// The file with the URL of the filers' database. The password below must never appear in any output.
-const DATABASE_URL: &str = "postgres.url";
+/// The name of the file that holds the URL of the filers' database.
+const DATABASE_URL_FILE: &str = "postgres.url";
+/// The password in that URL, which must never appear in any output.
 pub const DATABASE_PASSWORD: &str = "password-that-must-not-be-logged";
 
 /// The topology of a test cluster.
@@ -48,7 +49,7 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// The topology of most tests. Each of them pays its startup and running cost.
+    /// The topology of most tests. Keep it small, because every such test starts all of its processes.
     pub const DEFAULT: Self =
         Self { masters: 3, volume_servers: 3, filers: 1, gateways: 2, replicas: 2, on_postgres: false };
 
@@ -85,8 +86,8 @@ impl Cluster {
         Self::start_on(topology, None).await
     }
 
-    /// Like `start`. `first_disk` puts the first volume server on its own disk, given as a path and a free-space
-    /// reserve.
+    /// Like `start`. `first_disk` puts the first volume server on its own disk, given as a path and a
+    /// free-space reserve.
     pub async fn start_on(topology: Topology, first_disk: Option<(&Path, u64)>) -> Self {
         Self::launch(topology, first_disk, |_| ()).await
     }
@@ -111,7 +112,8 @@ impl Cluster {
             // The database trusts its socket and needs no password. This one exists so that tests can search
             // the logs for it.
             let url = format!("{} password={DATABASE_PASSWORD}\n", database.url("postgres"));
-            let file = File::options().create_new(true).write(true).mode(0o600).open(dir.join(DATABASE_URL));
+            let file =
+                File::options().create_new(true).write(true).mode(0o600).open(dir.join(DATABASE_URL_FILE));
             file.unwrap().write_all(url.as_bytes()).unwrap();
         }
         let network = Network::new();
@@ -159,7 +161,7 @@ impl Cluster {
             args.extend(["--gateway".into(), format!("http://{}", gateways[0])]);
             args.extend(["--masters".into(), master_list.clone()]);
             if database.is_some() {
-                let url = dir.join(DATABASE_URL).display().to_string();
+                let url = dir.join(DATABASE_URL_FILE).display().to_string();
                 args.extend([
                     "--path-index-mode".into(),
                     "postgres".into(),
@@ -182,10 +184,10 @@ impl Cluster {
         let processes = commands
             .into_iter()
             .map(|(name, mut args)| {
-                let operations = free_address();
+                let operations_address = free_address();
                 args.extend(["--cluster-key".into(), key.to_str().unwrap().to_owned()]);
-                args.extend(["--operations".into(), operations.to_string()]);
-                Process::new(&name, args, operations, dir.join(format!("{name}.log")))
+                args.extend(["--operations".into(), operations_address.to_string()]);
+                Process::new(&name, args, operations_address, dir.join(format!("{name}.log")))
             })
             .collect();
         let mut cluster = Self {
@@ -245,7 +247,7 @@ impl Cluster {
 
     /// Waits until a process reports that it is ready.
     pub async fn wait_process_ready(&mut self, name: &str) {
-        let api = Api::new(&format!("http://{}", self.process(name).operations), None);
+        let api = Api::new(&format!("http://{}", self.process(name).operations_address), None);
         eventually_async(&format!("{name} is ready"), START_TIMEOUT, || async {
             let result = api.try_send(reqwest::Method::GET, "/readyz", &[], "").await;
             let response = result.map_err(|e| e.to_string())?;
@@ -259,7 +261,7 @@ impl Cluster {
         for n in 0..self.gateways.len() {
             let api = self.api(n);
             for process in &mut self.processes {
-                process.check();
+                process.assert_not_exited();
             }
             eventually_async("a gateway is ready", START_TIMEOUT, || async {
                 let result = api.try_send(reqwest::Method::GET, "/readyz", &[], "").await;
@@ -350,14 +352,14 @@ impl Cluster {
     /// A filer client with a gateway's credentials.
     pub fn filer_client(&self) -> FilerClient {
         let (credentials, clock, random) = self.credentials();
-        let members = Members::at(&self.filers).unwrap();
+        let members = Members::from_addresses(&self.filers).unwrap();
         FilerClient::remote(filers(members, &credentials, clock.clone(), random.clone()), clock, random)
     }
 
     /// A master client with a gateway's credentials.
     pub fn master_client(&self) -> MasterClient {
         let (credentials, clock, random) = self.credentials();
-        let members = Members::at(&self.masters).unwrap();
+        let members = Members::from_addresses(&self.masters).unwrap();
         MasterClient::start(masters(members, &credentials, clock.clone(), random.clone()), clock, random)
     }
 

@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::harness::{eventually, hay_binary};
 
-/// SHUTDOWN_GRACE plus an allowance for a slow disk.
+/// Time allowed for a graceful shutdown: the server's `SHUTDOWN_GRACE` plus an allowance for a slow disk.
 const STOP_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A process that can be stopped and restarted with the same command line.
@@ -18,7 +18,7 @@ pub struct Process {
     pub name: String,
     args: Vec<String>,
     /// The address of its health and metrics endpoints.
-    pub operations: SocketAddr,
+    pub operations_address: SocketAddr,
     /// The skew of its wall clock in seconds, applied at the next start.
     pub clock_skew_s: i64,
     /// Its environment variables, applied at the next start.
@@ -28,11 +28,11 @@ pub struct Process {
 }
 
 impl Process {
-    pub fn new(name: &str, args: Vec<String>, operations: SocketAddr, log: PathBuf) -> Self {
+    pub fn new(name: &str, args: Vec<String>, operations_address: SocketAddr, log: PathBuf) -> Self {
         Self {
             name: name.to_owned(),
             args,
-            operations,
+            operations_address,
             clock_skew_s: 0,
             variables: Vec::new(),
             log,
@@ -112,7 +112,7 @@ impl Process {
     }
 
     /// Fails the test if the process has exited unexpectedly.
-    pub fn check(&mut self) {
+    pub fn assert_not_exited(&mut self) {
         let exited = self.child.as_mut().and_then(|child| child.try_wait().unwrap());
         if let Some(status) = exited {
             panic!("{} exited unexpectedly with {status}", self.name);

@@ -205,8 +205,8 @@ async fn wait_for_link(
     len: u64,
 ) -> io::Result<()> {
     loop {
-        let now = links.borrow_and_update().get(pair).map(&condition).unwrap_or_default();
-        match now {
+        let current_condition = links.borrow_and_update().get(pair).map(&condition).unwrap_or_default();
+        match current_condition {
             Condition::Open | Condition::Delayed(_) => return Ok(()),
             Condition::Slow(bytes_per_s) => {
                 tokio::time::sleep(Duration::from_secs_f64(len as f64 / bytes_per_s as f64)).await;

@@ -38,8 +38,9 @@ impl Sampler {
     }
 }
 
-/// A size that the directory really had. One walk is not atomic: it could count both a deleted file and the
-/// one that took its space, or a renamed file twice. What two walks both see existed between them.
+/// Returns a lower bound of the directory's size. One walk is not atomic: it could count both a deleted file
+/// and its replacement, or a renamed file twice. So this walks twice, and counts only the bytes that both
+/// walks see, which all existed at the same moment.
 fn size(directory: &Path) -> u64 {
     let first: BTreeMap<_, _> =
         regular_files(directory).into_iter().map(|file| (file.relative, file.bytes)).collect();
