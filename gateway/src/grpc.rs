@@ -48,21 +48,21 @@ pub(crate) async fn answer(app: &Arc<App>, request: http::Request<Incoming>) -> 
         Ok(caller) => app
             .acquire_share(&app.fair_limits.requests, &caller)
             .await
-            .map(|share_permit| (share_permit, caller)),
+            .map(|tenant_permit| (tenant_permit, caller)),
         Err(failure) => Err(failure),
     };
-    let (share_permit, caller) = match admitted {
+    let (tenant_permit, caller) = match admitted {
         Ok(admitted) => admitted,
         Err(failure) => return error_reply(failure),
     };
     let mut reply = run(app, caller, request).await;
-    reply.body_mut().hold_share_permit(share_permit);
+    reply.body_mut().hold_tenant_permit(tenant_permit);
     reply
 }
 
 async fn run(app: &Arc<App>, caller: Authenticated, request: http::Request<Incoming>) -> Reply {
-    if let Some(call) = transcode::call(request.uri().path()) {
-        return transcode::answer(app, caller, call, request).await;
+    if let Some(call) = transcode::find_call(request.uri().path()) {
+        return transcode::handle(app, caller, call, request).await;
     }
     let service = ChangesServer::new(ChangeFeed(app.clone()));
     let mut service = service.max_decoding_message_size(CHANGES_REQUEST_BYTES_MAX);
@@ -83,6 +83,7 @@ struct ChangeFeed(Arc<App>);
 struct Watcher {
     app: Arc<App>,
     caller: Authenticated,
+    /// Prepended to every path, such as `tenant:NAME/`. Empty for the caller's own tenant.
     tree_prefix: String,
     query: ChangesQuery,
     wait: std::time::Duration,
@@ -115,8 +116,8 @@ impl Service for ChangeFeed {
         let wait = std::time::Duration::ZERO;
         let mut watcher =
             Watcher { app: self.0.clone(), caller, tree_prefix: prefix.tree_prefix(), query, wait };
-        // Fetch the first page immediately. It rejects invalid requests, and gives a client that starts now
-        // its cursor.
+        // Fetch the first page immediately. That rejects an invalid request early, and gives the client
+        // a cursor even if no change has happened yet.
         let first = watcher.next().await?;
         watcher.wait = CHANGES_WAIT_MAX;
         let rest = stream::unfold(Some(watcher), |watcher| async {

@@ -55,8 +55,8 @@ fn document() -> Value {
             path_item.insert(method, operation_json(operation, &mut schemas));
         }
     }
-    let mut all = schemas.requests.take_definitions(true);
-    all.extend(schemas.responses.take_definitions(true));
+    let mut definitions = schemas.requests.take_definitions(true);
+    definitions.extend(schemas.responses.take_definitions(true));
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {
@@ -69,7 +69,7 @@ fn document() -> Value {
         "security": [{ "token": [] }],
         "paths": paths,
         "components": {
-            "schemas": all,
+            "schemas": definitions,
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
             "responses": {
                 "Error": {
@@ -88,9 +88,11 @@ fn document() -> Value {
 fn merge_enums(value: &mut Value) {
     match value {
         Value::Object(fields) => {
-            if let Some(choice) = fields.get("oneOf").and_then(Value::as_array).and_then(|of| choice(of)) {
+            if let Some(merged) =
+                fields.get("oneOf").and_then(Value::as_array).and_then(|one_of| string_enum(one_of))
+            {
                 fields.remove("oneOf");
-                fields.extend(choice);
+                fields.extend(merged);
             }
             fields.values_mut().for_each(merge_enums);
         }
@@ -100,19 +102,16 @@ fn merge_enums(value: &mut Value) {
 }
 
 /// Merges individually documented constants into one string `enum`.
-fn choice(of: &[Value]) -> Option<Map<String, Value>> {
-    let mut path_parameter_names = Vec::new();
-    for one in of {
-        match (one.get("const"), one.get("enum")) {
-            (Some(name), _) => path_parameter_names.push(name.clone()),
-            (None, Some(Value::Array(more))) => path_parameter_names.extend(more.iter().cloned()),
+fn string_enum(alternatives: &[Value]) -> Option<Map<String, Value>> {
+    let mut values = Vec::new();
+    for alternative in alternatives {
+        match (alternative.get("const"), alternative.get("enum")) {
+            (Some(value), _) => values.push(value.clone()),
+            (None, Some(Value::Array(more))) => values.extend(more.iter().cloned()),
             _ => return None,
         }
     }
-    Some(Map::from_iter([
-        ("type".to_owned(), "string".into()),
-        ("enum".to_owned(), path_parameter_names.into()),
-    ]))
+    Some(Map::from_iter([("type".to_owned(), "string".into()), ("enum".to_owned(), values.into())]))
 }
 
 fn operation_json(operation: &Operation, schemas: &mut Schemas) -> Value {
@@ -179,8 +178,8 @@ fn parameter_json(operation: &Operation, parameter: &Parameter, location: &str) 
     })
 }
 
-fn content(of: BodyType, generator: &mut SchemaGenerator) -> Option<Value> {
-    match of {
+fn content(body_type: BodyType, generator: &mut SchemaGenerator) -> Option<Value> {
+    match body_type {
         BodyType::Empty => None,
         BodyType::Json(generate) => Some(json!({ "application/json": { "schema": generate(generator) } })),
         // In OpenAPI 3.1, binary content has no schema.
@@ -190,11 +189,13 @@ fn content(of: BodyType, generator: &mut SchemaGenerator) -> Option<Value> {
 
 fn responses(operation: &Operation, schemas: &mut Schemas) -> Value {
     let mut responses = Map::new();
-    for (status, of) in &operation.responses {
+    for (status, body_type) in &operation.responses {
         let reason = StatusCode::from_u16(*status).ok().and_then(|status| status.canonical_reason());
         let response = json!({ "description": reason.unwrap_or("Done") });
         let response = responses.entry(status.to_string()).or_insert(response);
-        if let (Value::Object(fields), Some(content)) = (response, content(*of, &mut schemas.responses)) {
+        if let (Value::Object(fields), Some(content)) =
+            (response, content(*body_type, &mut schemas.responses))
+        {
             // One status may have several media types.
             merge(fields.entry("content").or_insert(json!({})), &content);
         }
@@ -242,13 +243,13 @@ mod tests {
     use super::*;
 
     /// Collects the string values of the field `name` at any depth.
-    fn all<'v>(value: &'v Value, name: &str, found: &mut Vec<&'v str>) {
+    fn collect_field<'v>(value: &'v Value, name: &str, found: &mut Vec<&'v str>) {
         match value {
             Value::Object(fields) => {
                 found.extend(fields.get(name).and_then(Value::as_str));
-                fields.values().for_each(|value| all(value, name, found));
+                fields.values().for_each(|value| collect_field(value, name, found));
             }
-            Value::Array(items) => items.iter().for_each(|value| all(value, name, found)),
+            Value::Array(items) => items.iter().for_each(|value| collect_field(value, name, found)),
             _ => {}
         }
     }
@@ -272,7 +273,7 @@ mod tests {
     fn document_is_valid_openapi() {
         let document = document();
         let (mut refs, mut ids) = (Vec::new(), Vec::new());
-        all(&document, "$ref", &mut refs);
+        collect_field(&document, "$ref", &mut refs);
         for target in refs {
             let resolved = document.pointer(target.strip_prefix('#').unwrap());
             assert!(resolved.is_some(), "{target} does not exist");

@@ -4,11 +4,12 @@ use hay_api as api;
 use hay_command::{CommandError, Context, Exit};
 use hay_common::units::{format_bytes, pluralize};
 
-use super::display::{joined, print, text};
+use super::display::{comma_separated, print, text};
 use crate::prompt::confirm;
 
-/// Adds volumes that exist on volume servers to the masters' map, or merges left-over volumes into those that
-/// reused their ids. Shows a dry run before asking for confirmation.
+/// Registers volumes that exist on volume servers but are unknown to the masters. With `merge`, handles those
+/// whose ID has since been reused, by merging each into the registered volume with that ID. Shows a dry run
+/// before asking for confirmation.
 pub async fn adopt_volumes(
     (dry_run, merge): (bool, bool),
     yes: bool,
@@ -41,9 +42,9 @@ pub async fn adopt_volumes(
     }
 }
 
-/// Returns `incomplete` if volumes were skipped, because they stay unreadable.
-fn exit_code(result: &api::AdoptionResult, incomplete: Exit) -> Exit {
-    if result.skipped > 0 { incomplete } else { Exit::Ok }
+/// Returns `if_skipped` if any volume was skipped, because its data then stays unreadable.
+fn exit_code(result: &api::AdoptionResult, if_skipped: Exit) -> Exit {
+    if result.skipped > 0 { if_skipped } else { Exit::Ok }
 }
 
 fn report(batches: &[api::AdoptionResult], dry_run: bool, context: &Context) -> Result<(), CommandError> {
@@ -71,7 +72,7 @@ fn lines(result: &api::AdoptionResult, dry_run: bool) -> Vec<String> {
             "{} {} on {servers}: {}{ellipsis}; {} needles, {}",
             if dry_run { "would adopt" } else { "adopted" },
             pluralize(result.volumes.into(), "volume", "volumes"),
-            joined(&result.sample),
+            comma_separated(&result.sample),
             result.needles,
             format_bytes(result.size_bytes),
         ));
@@ -90,7 +91,10 @@ fn lines(result: &api::AdoptionResult, dry_run: bool) -> Vec<String> {
         lines.push("only volume servers that have reported to the masters are included; start any missing ones first".to_owned());
     }
     if !result.unresponsive.is_empty() {
-        lines.push(format!("not responding, so their volumes are unknown: {}", joined(&result.unresponsive)));
+        lines.push(format!(
+            "not responding, so their volumes are unknown: {}",
+            comma_separated(&result.unresponsive)
+        ));
     }
     for skipped in &result.skipped_sample {
         lines.push(format!("skipped volume {}: {}", skipped.volume, text(&skipped.reason)));
@@ -142,6 +146,8 @@ mod tests {
 
     #[test]
     fn report_lists_missing_servers_and_skipped_volumes() {
+        // Released JSON names: `first` is a sample of volume IDs, `lacking` means under-replicated, `left`
+        // means skipped, and `silent` lists unresponsive servers.
         let result = parse(json!({
             "dry_run": true, "volumes": 3, "first": [1, 2], "needles": 40, "size_bytes": 2048, "lacking": 1,
             "left": 3, "more": false, "servers": 2, "left_first": [{ "volume": 9, "reason": "replicas differ" }],

@@ -64,7 +64,7 @@ pub async fn audit_verify(
 ) -> Result<Exit, CommandError> {
     let filter = AuditFilter { tenant, ..AuditFilter::default() };
     let mut verification =
-        Verification { noted: SavedHeads::new(heads), in_progress: None, chains: Vec::new() };
+        Verification { saved_heads: SavedHeads::new(heads), in_progress: None, chains: Vec::new() };
     let mut after = None;
     loop {
         let page = context.client.audit(&filter, true, after.as_deref()).await?;
@@ -74,7 +74,7 @@ pub async fn audit_verify(
             break;
         }
     }
-    let missing: Vec<Head> = verification.noted.missing().collect();
+    let missing: Vec<Head> = verification.saved_heads.missing().collect();
     if context.out.json() {
         let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
         let chains = verification.chains.iter().map(ChainResult::json).collect::<Vec<_>>();
@@ -83,7 +83,7 @@ pub async fn audit_verify(
         let mut rows = table(&["TENANT", "STREAM", "FROM", "TO", "STATE"]);
         for result in &verification.chains {
             let state = result.fault.map_or_else(|| "intact".to_owned(), |fault| fault.to_string());
-            let (from, to) = (result.dropped.number + 1, result.head.number);
+            let (from, to) = (result.last_expired.number + 1, result.head.number);
             rows.add_row([
                 result.tenant(),
                 result.chain.stream.name().to_owned(),
@@ -106,7 +106,8 @@ pub async fn audit_verify(
 /// The result of verifying one chain to its end.
 struct ChainResult {
     chain: Chain,
-    dropped: Head,
+    /// The last record that has expired from the log. Verification starts after it.
+    last_expired: Head,
     head: Head,
     fault: Option<Fault>,
 }
@@ -120,15 +121,17 @@ impl ChainResult {
         json!({
             "tenant": (self.chain.tenant != CLUSTER).then_some(self.chain.tenant),
             "stream": self.chain.stream,
-            "dropped": self.dropped.to_string(),
+            "dropped": self.last_expired.to_string(),
             "head": self.head.to_string(),
             "problem": self.fault.map(|fault| fault.to_string()),
         })
     }
 }
 
+/// The state of verifying the log across pages.
 struct Verification {
-    noted: SavedHeads,
+    /// Record numbers and hashes that the operator saved earlier. Each must still appear in its chain.
+    saved_heads: SavedHeads,
     /// The chain that continues on the next page.
     in_progress: Option<(Chain, Verifier)>,
     chains: Vec<ChainResult>,
@@ -139,24 +142,25 @@ impl Verification {
         let mut records = page.records.iter();
         for part in page.chains {
             let chain = Chain { tenant: part.tenant.unwrap_or(CLUSTER), stream: part.stream };
-            let (dropped, head): (Head, Head) = (parse_head(&part.last_expired)?, parse_head(&part.head)?);
+            let (last_expired, head): (Head, Head) =
+                (parse_head(&part.last_expired)?, parse_head(&part.head)?);
             let mut verifier = match self.in_progress.take() {
                 Some((current, mut verifier)) if current == chain => {
-                    verifier.pass(dropped);
+                    verifier.pass(last_expired);
                     verifier
                 }
-                _ => Verifier::after(chain, dropped),
+                _ => Verifier::after(chain, last_expired),
             };
-            self.noted.see(&dropped);
+            self.saved_heads.see(&last_expired);
             for record in records.by_ref().take(part.records) {
-                let chained = chained(record)?;
+                let chained = decode_proof(record)?;
                 if let Some(record) = verifier.take(&chained) {
-                    self.noted.see(&Head { number: record.number, hash: chained.hash });
+                    self.saved_heads.see(&Head { number: record.number, hash: chained.hash });
                 }
             }
             if part.end {
                 let fault = verifier.end(head).err();
-                self.chains.push(ChainResult { chain, dropped, head, fault });
+                self.chains.push(ChainResult { chain, last_expired, head, fault });
             } else {
                 self.in_progress = Some((chain, verifier));
             }
@@ -175,7 +179,7 @@ fn parse_head(head: &str) -> Result<Head, CommandError> {
     head.parse().map_err(|_| unknown_format())
 }
 
-fn chained(record: &api::AuditRecord) -> Result<ChainedRecord, CommandError> {
+fn decode_proof(record: &api::AuditRecord) -> Result<ChainedRecord, CommandError> {
     let proof = record.proof.as_ref().ok_or_else(unknown_format)?;
     let bytes = |hex: &str| hex::decode(hex).map_err(|_| unknown_format());
     let hash =
@@ -213,13 +217,15 @@ mod tests {
         }
     }
 
-    fn page(records: &[ChainedRecord], (dropped, head): (Head, Head), next: Option<&str>) -> Step {
+    /// Builds a page of the log. Released JSON names: `deeds` is the stream of administrative actions,
+    /// `before` the previous hash, and `dropped` the last expired record.
+    fn page(records: &[ChainedRecord], (last_expired, head): (Head, Head), next: Option<&str>) -> Step {
         let proof = |chained: &ChainedRecord| {
             let hex = |bytes: &[u8]| hex::encode(bytes);
             json!({ "stream": "deeds", "before": hex(&chained.before), "hash": hex(&chained.hash), "record": hex(&chained.record) })
         };
         let chain = json!({
-            "tenant": null, "stream": "deeds", "dropped": dropped.to_string(), "head": head.to_string(),
+            "tenant": null, "stream": "deeds", "dropped": last_expired.to_string(), "head": head.to_string(),
             "records": records.len(), "end": next.is_none(),
         });
         let records: Vec<Value> = records.iter().map(proof).collect();
@@ -227,33 +233,33 @@ mod tests {
         Step::Respond(response("200 OK", "", body.as_bytes()))
     }
 
-    async fn verify(script: Vec<Step>, noted: &[Head]) -> Exit {
+    async fn verify(script: Vec<Step>, saved_heads: &[Head]) -> Exit {
         let (client, _) = start_mock(script).await;
         let context = Context { client, out: Output::new(true), clock: SystemClock::shared() };
-        audit_verify(None, noted.to_vec(), context).await.unwrap()
+        audit_verify(None, saved_heads.to_vec(), context).await.unwrap()
     }
 
     #[tokio::test]
     async fn verify_checks_pages_and_saved_heads() {
-        let none = Head::empty_chain(CHAIN);
-        let mut heads = vec![none];
-        let mut head = none;
+        let empty = Head::empty_chain(CHAIN);
+        let mut heads = vec![empty];
+        let mut head = empty;
         let mut records = Vec::new();
         for n in 0..5 {
             records.push(head.append(CHAIN, n, event(&n.to_string())));
             heads.push(head);
         }
         let pages = |records: &[ChainedRecord], head| {
-            vec![page(&records[..2], (none, head), Some("00")), page(&records[2..], (none, head), None)]
+            vec![page(&records[..2], (empty, head), Some("00")), page(&records[2..], (empty, head), None)]
         };
         assert_eq!(verify(pages(&records, head), &[heads[1], heads[4]]).await, Exit::Ok);
         // Some records expired between the two pages.
-        let later =
-            vec![page(&records[..2], (none, head), Some("00")), page(&records[4..], (heads[4], head), None)];
-        assert_eq!(verify(later, &[]).await, Exit::Ok);
-        let mut without = records.clone();
-        without.remove(2);
-        assert_eq!(verify(pages(&without, head), &[]).await, Exit::Failed);
+        let after_expiry =
+            vec![page(&records[..2], (empty, head), Some("00")), page(&records[4..], (heads[4], head), None)];
+        assert_eq!(verify(after_expiry, &[]).await, Exit::Ok);
+        let mut with_gap = records.clone();
+        with_gap.remove(2);
+        assert_eq!(verify(pages(&with_gap, head), &[]).await, Exit::Failed);
         // Truncating the chain and rewinding its head can be detected only with a saved head.
         assert_eq!(verify(pages(&records[..4], heads[4]), &[]).await, Exit::Ok);
         assert_eq!(verify(pages(&records[..4], heads[4]), &[head]).await, Exit::Failed);

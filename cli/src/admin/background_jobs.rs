@@ -52,7 +52,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::admin::testing::words;
+    use crate::admin::testing::unpadded_lines;
 
     #[test]
     fn errors_follow_the_table_and_unknown_states_are_shown() {
@@ -70,6 +70,6 @@ mod tests {
             "filer, packing: full",
             "volume b:1: down",
         ];
-        assert_eq!(words(&describe(&serde_json::from_value::<Vec<_>>(servers).unwrap())), expected);
+        assert_eq!(unpadded_lines(&describe(&serde_json::from_value::<Vec<_>>(servers).unwrap())), expected);
     }
 }

@@ -14,7 +14,7 @@ use hay_common::ids::{BackupId, VolumeId};
 use hay_common::units::{format_bytes, format_duration, format_time};
 use serde_json::json;
 
-use super::display::{joined, optional, print, text};
+use super::display::{comma_separated, optional, print, text};
 use crate::flags::BackupArgs;
 use crate::offline::{BackupDirectory, MANIFEST, Manifest, ROWS, sha256_file};
 use crate::prompt::confirm;
@@ -42,22 +42,26 @@ async fn release(
     (dry_run, yes): (bool, bool),
     context: &Context,
 ) -> Result<Exit, CommandError> {
-    let found = find(id, context).await?;
-    if let Some(backup) = found.as_ref().filter(|_| !dry_run) {
+    let existing = find(id, context).await?;
+    if let Some(backup) = existing.as_ref().filter(|_| !dry_run) {
         let question =
-            format!("Release backup {id}, taken {}? This {}.", text(&backup.taken), consequence(backup));
+            format!("Release backup {id}, taken {}? This {}.", text(&backup.taken), release_effect(backup));
         let no_terminal = "releasing a backup permanently deletes the data that only it references, and there is no terminal to confirm on; add --yes";
         confirm(yes, &question, no_terminal, "the backup was not released")?;
         context.client.release_backup(id).await?;
     }
     let result = match dry_run {
-        true => json!({ "dry_run": true, "would_release": found }),
+        true => json!({ "dry_run": true, "would_release": existing }),
         false => json!({ "released": id }),
     };
-    print(context.out, &result, |_| match &found {
+    print(context.out, &result, |_| match &existing {
         None => format!("backup {id} does not exist or was already released"),
         Some(backup) if dry_run => {
-            format!("would release backup {id}, taken {}; this {}", text(&backup.taken), consequence(backup))
+            format!(
+                "would release backup {id}, taken {}; this {}",
+                text(&backup.taken),
+                release_effect(backup)
+            )
         }
         Some(_) => {
             format!("released backup {id}; garbage collection will delete the data that only it referenced")
@@ -66,10 +70,10 @@ async fn release(
 }
 
 /// Describes the data that releasing `backup` would permanently delete.
-fn consequence(backup: &api::Backup) -> String {
+fn release_effect(backup: &api::Backup) -> String {
     let more = match backup.remaining_s {
-        // Only a backup that the metadata was restored from has no expiry. It is all that protects contents
-        // stored after it.
+        // Only a backup that the metadata was restored from has no expiry. The restored metadata does not
+        // reference data stored after the backup, so only this backup's retention protects that data.
         None => ", and possibly unreferenced data that was stored after it",
         Some(_) if backup.in_volumes => ", and the backup itself",
         Some(_) => "",
@@ -103,7 +107,7 @@ fn io_error(path: &Path) -> impl Fn(std::io::Error) -> CommandError {
     move |error| CommandError::local(format!("{}: {error}", path.display()))
 }
 
-/// Starts a backup and runs `transfer`. If either fails, releases the backup, so that it pins no contents and
+/// Starts a backup and runs `transfer`. If either fails, releases the backup, so that it retains no data and
 /// any parts stored in volumes are deleted.
 async fn with_backup<T>(
     id: BackupId,
@@ -176,7 +180,7 @@ async fn back_up_to_volumes(keep: Duration, context: &Context) -> Result<Exit, C
          If all filers are lost, recover it with `hay filer find-backup`",
         format_bytes(bytes),
         text(&backup.taken),
-        joined(&location.volumes),
+        comma_separated(&location.volumes),
         format_duration(u64::try_from(keep.as_millis()).unwrap_or(u64::MAX))
     )];
     if let Some(key) = location.master_key {
@@ -252,13 +256,13 @@ async fn download(to: &Path, id: BackupId, context: &Context) -> Result<(u64, St
     let mut file = options.write(true).create_new(true).mode(0o600).open(&path).map_err(io_error(&path))?;
     let mut offset = 0;
     loop {
-        let piece = context.client.read_backup(id, offset).await?;
-        if piece.is_empty() {
+        let block = context.client.read_backup(id, offset).await?;
+        if block.is_empty() {
             break;
         }
-        file.write_all(&piece).map_err(io_error(&path))?;
-        offset += piece.len() as u64;
-        progress.advance(piece.len() as u64);
+        file.write_all(&block).map_err(io_error(&path))?;
+        offset += block.len() as u64;
+        progress.advance(block.len() as u64);
     }
     progress.finish();
     file.sync_all().map_err(io_error(&path))?;
@@ -280,6 +284,7 @@ mod tests {
 
     const ID: &str = "0b7c2f1e-5a7d-4c1b-9e0f-3a6d2c8b1f40";
 
+    /// Released JSON names: `coming` means in progress, and `left_s` is the remaining retention in seconds.
     fn sample_backup(overrides: Value) -> Value {
         let backup =
             json!({ "id": ID, "taken": TIME, "restored_from": false, "coming": false, "in_volumes": false });
@@ -306,7 +311,7 @@ mod tests {
     #[test]
     fn release_describes_what_is_deleted() {
         let describe = |remaining_s: Option<u64>, in_volumes: bool| {
-            consequence(&parse(sample_backup(json!({ "left_s": remaining_s, "in_volumes": in_volumes }))))
+            release_effect(&parse(sample_backup(json!({ "left_s": remaining_s, "in_volumes": in_volumes }))))
         };
         assert_eq!(describe(Some(60), false), "deletes the data that only this backup references");
         assert!(describe(Some(60), true).ends_with("and the backup itself"));
@@ -322,7 +327,7 @@ mod tests {
             let list = json!({ "backups": [sample_backup(json!({ "bytes": 10 }))] });
             let parts = keys.map(|key| json!({ "volume": 1, "bytes": 10, "master_key": key }));
             let gateway =
-                MockGateway::start([list].into_iter().chain(parts).chain([json!("the rows")])).await;
+                MockGateway::start([list].into_iter().chain(parts).chain([json!("export data")])).await;
             let stored = store_in_volumes(ID.parse().unwrap(), &gateway.context()).await;
             let key = stored.ok().map(|(_, location)| location.master_key);
             assert_eq!(key, succeeds.then(|| keys[0].map(str::to_owned)), "{keys:?}");

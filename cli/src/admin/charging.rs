@@ -66,7 +66,8 @@ pub async fn usage_charging(mode: Option<Charging>, context: Context) -> Result<
     Ok(Exit::Ok)
 }
 
-/// Shows which tenants reference a content, or each content of a file.
+/// Shows which tenants reference a content (the data of one chunk). Given a path, does so for each chunk of
+/// the file.
 pub async fn usage_content(hash_or_path: &str, context: Context) -> Result<Exit, CommandError> {
     let hashes = match hash_or_path.len() == 64 && hash_or_path.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         true => vec![hash_or_path.to_owned()],

@@ -22,8 +22,8 @@ pub async fn chunking(command: ChunkingCommand, context: Context) -> Result<Exit
         }
         ChunkingCommand::Show { .. } => {
             let policy = context.client.chunking(&path).await.map_err(with_path)?;
-            let row = |set: &api::DirectoryChunking| {
-                [text(&set.path), text(set.chunking.as_str()), text(&set.since)]
+            let row = |directory: &api::DirectoryChunking| {
+                [text(&directory.path), text(directory.chunking.as_str()), text(&directory.since)]
             };
             print(context.out, &policy, |policy| {
                 with_policy_table(line(policy), "CHUNKING", &policy.directories, row)

@@ -6,7 +6,7 @@ use hay_common::text::escape_controls;
 use hay_common::units::{format_bytes, format_duration, format_time, pluralize};
 use hay_http_client::ApiError;
 
-use super::display::{joined, optional, optional_size, print, table_of, text};
+use super::display::{comma_separated, optional, optional_size, print, table_of, text};
 use super::members::lag;
 
 /// Prints an overview of the masters, volume servers and metadata. Fails if the cluster is not ready or some
@@ -81,7 +81,7 @@ fn summary(status: &api::ClusterStatus) -> Vec<String> {
     }) = counts
     {
         let ellipsis = if *count as usize > sample.len() { ", …" } else { "" };
-        let ids = joined(sample);
+        let ids = comma_separated(sample);
         lines.push(format!(
             "            {count} under-replicated: {ids}{ellipsis} (run `hay volume repair --all`)"
         ));
@@ -103,7 +103,7 @@ fn readiness(status: &api::ClusterStatus) -> String {
         (true, false) => "ready".to_owned(),
         (true, true) => "degraded (some data is unreadable; see the warnings)".to_owned(),
         (false, _) => {
-            let reason = |part: &api::NotReady| format!("{}: {}", text(&part.role), text(&part.reason));
+            let reason = |role: &api::NotReady| format!("{}: {}", text(&role.role), text(&role.reason));
             format!("not ready ({})", status.not_ready.iter().map(reason).collect::<Vec<_>>().join("; "))
         }
     }
@@ -173,7 +173,7 @@ fn metadata_lines(filer: &api::FilerStatus) -> Vec<String> {
     )]
 }
 
-/// Status lines for small contents staged in the metadata.
+/// Status lines for staging, which holds small contents in the metadata until they are moved to volumes.
 fn staging_lines(filer: &api::FilerStatus) -> Vec<String> {
     let staging = &filer.staging;
     let policy = match staging.bytes_max {
@@ -253,6 +253,7 @@ mod tests {
 
     #[test]
     fn summary_reports_what_needs_attention() {
+        // `lacking_copies` is the released JSON name of the number of under-replicated volumes.
         let member = |address: &str, problem: Option<&str>| json!({ "id": "1", "address": address, "leader": false, "voter": true, "problem": problem });
         let server = |address: &str, alive: bool, reason: Option<&str>| {
             json!({
@@ -283,6 +284,7 @@ mod tests {
 
     #[test]
     fn gc_lines_show_progress_and_blocked_deletions() {
+        // Released JSON names: `condemned` means marked for deletion, `gone` deleted, and `hindered` blocked.
         let mut filer = filer(json!({ "delete_queue": 3, "garbage": {
             "grace_ms": 3_600_000, "oldest_ms": 60_000, "condemned": 2, "condemned_bytes": 2048, "gone": 7,
             "gone_bytes": 0, "hindered": 2, "problem": "b:1 is not responding",
@@ -295,6 +297,7 @@ mod tests {
 
     #[test]
     fn merger_and_reconciler_lines_show_progress() {
+        // Released JSON names: `looked` means scanned, `joined` merged, and `strays` orphans.
         let mut filer = filer(json!({
             "copies": 90,
             "merger": { "running": true, "looked": 40, "joined": 2, "joined_bytes": 2048, "problem": "no masters" },

@@ -5,7 +5,7 @@ use hay_command::{CommandError, Context, Exit};
 use hay_common::model::{SizeClass, VolumeState};
 use serde_json::json;
 
-use super::display::{joined, variant_name};
+use super::display::{comma_separated, variant_name};
 use crate::flags::SizeClassFlag;
 
 /// Creates `count` writable volumes of one size class, or of each class.
@@ -41,7 +41,7 @@ pub async fn volume_create(
 
 fn line(volume: &api::Volume) -> String {
     let verb = if volume.state == VolumeState::Creating { "creating" } else { "created" };
-    let servers = joined(volume.members.iter().map(|replica| &replica.address));
+    let servers = comma_separated(volume.members.iter().map(|replica| &replica.address));
     format!("{verb} volume {} for {} contents on {servers}", volume.id, variant_name(volume.class))
 }
 

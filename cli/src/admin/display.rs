@@ -27,7 +27,7 @@ pub fn optional_size(bytes: Option<u64>) -> String {
 }
 
 /// Joins values with commas.
-pub fn joined(values: impl IntoIterator<Item = impl Display>) -> String {
+pub fn comma_separated(values: impl IntoIterator<Item = impl Display>) -> String {
     values.into_iter().map(text).collect::<Vec<_>>().join(", ")
 }
 
@@ -52,7 +52,7 @@ pub fn table_of<T, const N: usize>(
     table(&header).add_rows(items.iter().map(row)).trim_fmt()
 }
 
-/// Prints `value` as JSON with sorted keys, or as the text that `describe` makes of it.
+/// Prints `value` as JSON with sorted keys, or as the text that `describe` returns.
 pub fn print<T: Serialize>(
     out: Output,
     value: &T,
@@ -60,6 +60,19 @@ pub fn print<T: Serialize>(
 ) -> Result<Exit, CommandError> {
     match out.json() {
         true => out.value(&json!(value))?,
+        false => out.line(describe(value))?,
+    }
+    Ok(Exit::Ok)
+}
+
+/// Like [`print()`], but JSON keys keep the order of the type's fields.
+pub fn print_unsorted<T: Serialize>(
+    out: Output,
+    value: &T,
+    describe: impl FnOnce(&T) -> String,
+) -> Result<Exit, CommandError> {
+    match out.json() {
+        true => out.value(value)?,
         false => out.line(describe(value))?,
     }
     Ok(Exit::Ok)

@@ -14,7 +14,7 @@ use crate::flags::FsckArgs;
 use crate::prompt::is_confirmed;
 
 /// Maximum number of unreadable contents to list.
-const LISTED_MAX: usize = 100;
+const UNREADABLE_SAMPLE_MAX: usize = 100;
 
 /// Totals of the scan for orphan needles, which no metadata references.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ struct VolumeProblem {
 struct ContentScan {
     checked: u64,
     unreadable: u64,
-    /// The first `LISTED_MAX` unreadable copies.
+    /// The first `UNREADABLE_SAMPLE_MAX` unreadable copies.
     sample: Vec<api::UnreadableCopy>,
 }
 
@@ -59,13 +59,15 @@ pub async fn fsck_cluster(args: FsckArgs, context: Context) -> Result<Exit, Comm
         "volumes": volumes.len(),
         "needles": scan.needles,
         "orphans": scan.orphans,
-        // The deprecated name of `orphans`.
+        // `strays` is the deprecated name of `orphans`.
         "strays": scan.orphans,
         "stray_bytes": scan.orphan_bytes,
+        // Unreferenced needles that are too recent to count as orphans.
         "young": scan.recent,
         "removed": scan.removed,
         "problems": scan.problems,
         "copies": contents.checked,
+        // The number of unreadable copies, and a sample of them.
         "unread_copies": contents.unreadable,
         "unread": contents.sample,
     });
@@ -146,7 +148,7 @@ async fn scan_contents(context: &Context) -> Result<ContentScan, CommandError> {
         scan.checked += page.copies;
         scan.unreadable += page.unreadable.len() as u64;
         scan.sample.extend(page.unreadable);
-        scan.sample.truncate(LISTED_MAX);
+        scan.sample.truncate(UNREADABLE_SAMPLE_MAX);
         after = page.next;
         if after.is_none() {
             return Ok(scan);
@@ -211,6 +213,6 @@ mod tests {
         let page = |next| json!({ "copies": 256, "unread": vec![copy.clone(); 80], "next": next });
         let gateway = MockGateway::start([page(Some("cd")), page(None)]).await;
         let scan = scan_contents(&gateway.context()).await.unwrap();
-        assert_eq!((scan.checked, scan.unreadable, scan.sample.len()), (512, 160, LISTED_MAX));
+        assert_eq!((scan.checked, scan.unreadable, scan.sample.len()), (512, 160, UNREADABLE_SAMPLE_MAX));
     }
 }

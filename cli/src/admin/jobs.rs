@@ -6,12 +6,12 @@ use hay_common::tiers::{Job, JobAction, JobList, JobState};
 use hay_common::units::format_bytes;
 
 use super::background_jobs;
-use super::display::{print, table};
+use super::display::{print_unsorted, table};
 use crate::flags::{JobArgs, JobCommand};
 
-/// Runs a `hay job` command.
+/// Runs a `hay job` command. Only the jobs that move volumes can be paused, resumed or cancelled.
 pub async fn job(command: JobCommand, context: Context) -> Result<Exit, CommandError> {
-    let (action, done, JobArgs { id, dry_run }) = match command {
+    let (action, past_tense, JobArgs { id, dry_run }) = match command {
         JobCommand::List => return list(&context).await,
         JobCommand::Pause(args) => (JobAction::Pause, "paused", args),
         JobCommand::Resume(args) => (JobAction::Resume, "resumed", args),
@@ -19,8 +19,8 @@ pub async fn job(command: JobCommand, context: Context) -> Result<Exit, CommandE
     };
     let job = context.client.change_job(id, action, dry_run).await?;
     let verb = if dry_run { "would be" } else { "is" };
-    print(context.out, &job, |job| {
-        format!("job {id} (volume {}, {} to {}) {verb} {done}", job.volume, job.from, job.to)
+    print_unsorted(context.out, &job, |job| {
+        format!("job {id} (volume {}, {} to {}) {verb} {past_tense}", job.volume, job.from, job.to)
     })
 }
 
@@ -35,12 +35,12 @@ struct AllJobs {
 async fn list(context: &Context) -> Result<Exit, CommandError> {
     let moves = context.client.jobs().await?;
     let all = AllJobs { moves, background: background_jobs::fetch(&context.client).await? };
-    print(context.out, &all, |all| {
-        format!("{}\n\n{}", background_jobs::describe(&all.background), list_text(&all.moves))
+    print_unsorted(context.out, &all, |all| {
+        format!("{}\n\n{}", background_jobs::describe(&all.background), moves_text(&all.moves))
     })
 }
 
-fn list_text(list: &JobList) -> String {
+fn moves_text(list: &JobList) -> String {
     if list.jobs.is_empty() {
         return "no moves in progress".to_owned();
     }
@@ -58,18 +58,18 @@ fn list_text(list: &JobList) -> String {
 }
 
 fn row(job: &Job) -> Vec<String> {
-    let none = || "-".to_owned();
+    let dash = || "-".to_owned();
     let progress = match job.state {
-        JobState::Releasing => none(),
+        JobState::Releasing => dash(),
         _ => format!("{} of {}", format_bytes(job.done_bytes), format_bytes(job.total_bytes)),
     };
     vec![
-        job.id.map_or_else(none, |id| id.to_string()),
+        job.id.map_or_else(dash, |id| id.to_string()),
         job.volume.to_string(),
         job.from.to_string(),
         job.to.to_string(),
-        job.server.as_deref().map_or_else(none, escape_controls),
-        job.reason.map_or_else(none, |reason| reason.name().to_owned()),
+        job.server.as_deref().map_or_else(dash, escape_controls),
+        job.reason.map_or_else(dash, |reason| reason.name().to_owned()),
         job.state.name().to_owned(),
         progress,
     ]
@@ -78,20 +78,23 @@ fn row(job: &Job) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::testing::{MockGateway, job_in, words};
+    use crate::admin::testing::{MockGateway, sample_job, unpadded_lines};
 
     #[test]
     fn list_shows_progress_and_problems() {
-        assert_eq!(list_text(&JobList { jobs: Vec::new(), more: false }), "no moves in progress");
-        let copying = Job { problem: Some("the target is full".to_owned()), ..job_in(JobState::Copying) };
-        let releasing = Job { reason: None, ..job_in(JobState::Releasing) };
+        assert_eq!(moves_text(&JobList { jobs: Vec::new(), more: false }), "no moves in progress");
+        let copying = Job { problem: Some("the target is full".to_owned()), ..sample_job(JobState::Copying) };
+        let releasing = Job { reason: None, ..sample_job(JobState::Releasing) };
         let expected = [
             "JOB VOLUME FROM TO SERVER REASON STATE PROGRESS",
             "12 3 hot warm b:1 idle copying 200 B of 800 B",
             "12 3 hot warm b:1 - releasing -",
             "volume 3: the target is full",
         ];
-        assert_eq!(words(&list_text(&JobList { jobs: vec![copying, releasing], more: false })), expected);
+        assert_eq!(
+            unpadded_lines(&moves_text(&JobList { jobs: vec![copying, releasing], more: false })),
+            expected
+        );
     }
 
     #[tokio::test]
@@ -102,7 +105,7 @@ mod tests {
             (JobCommand::Resume(args(false)), "resume?dry_run=false"),
             (JobCommand::Cancel(args(true)), "cancel?dry_run=true"),
         ] {
-            let gateway = MockGateway::start([serde_json::json!(job_in(JobState::Paused))]).await;
+            let gateway = MockGateway::start([serde_json::json!(sample_job(JobState::Paused))]).await;
             assert_eq!(job(command, gateway.context()).await, Ok(Exit::Ok));
             assert_eq!(gateway.requests(), [format!("POST /api/nfs/jobs/12/{route}")]);
         }

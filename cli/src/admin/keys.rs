@@ -44,10 +44,10 @@ pub async fn key_create(
     check_writable(save)?;
     let created = context.client.create_key(request).await?;
     let (tenant, name) = (request.tenant.as_deref().unwrap_or_default(), request.name.as_str());
-    let recovery = format!(
+    let recovery_hint = format!(
         "the key was created but its token was not saved; revoke it with `hay key revoke {tenant} {name}`"
     );
-    deliver_token(&created, &created.token, (tenant, name), (save, &recovery), &context)
+    deliver_token(&created, &created.token, (tenant, name), (save, &recovery_hint), &context)
 }
 
 /// Rotates a key and prints the new token or saves it to a file.
@@ -60,9 +60,10 @@ pub async fn key_rotate(
     check_writable(save)?;
     let overlap_s = overlap.map(|time| time.as_secs());
     let rotated = context.client.rotate_key(tenant, name, overlap_s).await?;
-    let old_token = if overlap_s == Some(0) { "is no longer valid" } else { "is still valid" };
-    let recovery = format!("the new token was not saved, and the old one {old_token}; rotate the key again");
-    deliver_token(&rotated, &rotated.token, (tenant, name), (save, &recovery), &context)
+    let old_token_state = if overlap_s == Some(0) { "is no longer valid" } else { "is still valid" };
+    let recovery_hint =
+        format!("the new token was not saved, and the old one {old_token_state}; rotate the key again");
+    deliver_token(&rotated, &rotated.token, (tenant, name), (save, &recovery_hint), &context)
 }
 
 /// Prints a temporary token for the caller's key.
@@ -92,12 +93,12 @@ fn check_writable(save: Option<&Path>) -> Result<(), CommandError> {
     })
 }
 
-/// Prints a key's new token or saves it to a file. `recovery` tells the user what to do if saving fails.
+/// Prints a key's new token or saves it to a file. `recovery_hint` tells the user what to do if saving fails.
 fn deliver_token(
     response: &impl Serialize,
     token: &str,
     (tenant, name): (&str, &str),
-    (save, recovery): (Option<&Path>, &str),
+    (save, recovery_hint): (Option<&Path>, &str),
     context: &Context,
 ) -> Result<Exit, CommandError> {
     let Some(file) = save else {
@@ -107,11 +108,11 @@ fn deliver_token(
         }
         return Ok(Exit::Ok);
     };
-    // Save all gateways, since the key works on each of them.
+    // Save every gateway's address, since the key works on each of them.
     let credentials =
         Credentials { server: context.client.target().servers.join(","), token: token.to_owned() };
     let stored = credentials.store(RealDisk::shared().as_ref(), file);
-    stored.map_err(|error| CommandError::local(format!("{error}: {recovery}")))?;
+    stored.map_err(|error| CommandError::local(format!("{error}: {recovery_hint}")))?;
     let mut result = json!(response);
     if let Some(fields) = result.as_object_mut() {
         fields.remove("token");

@@ -7,7 +7,7 @@ use hay_http_client::remote::RemotePath;
 use super::display::{print, text};
 use crate::flags::LinkArgs;
 
-/// Creates a link from one tenant's tree into another's.
+/// Creates a link from one tenant's directory tree into another's.
 pub async fn link(args: LinkArgs, context: Context) -> Result<Exit, CommandError> {
     let (source, target) = (RemotePath::parse(&args.source)?, RemotePath::parse(&args.target)?);
     let request = api::CreateLinkRequest {

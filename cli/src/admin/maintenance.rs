@@ -23,8 +23,8 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// Stop waiting for a server after this many consecutive failed polls.
 const FAILED_POLLS_MAX: u32 = 60;
 
-/// The job's name in running text.
-fn noun(job: Maintenance) -> &'static str {
+/// The job's name as used in messages.
+fn job_name(job: Maintenance) -> &'static str {
     match job {
         Maintenance::Verify => "verification",
         Maintenance::Compact => "compaction",
@@ -72,7 +72,7 @@ pub async fn volume_maintenance(
             volume.replicas.iter().try_for_each(|replica| context.out.line(replica.line(volume.id, job)))?;
         }
         match ids.last() {
-            None => context.out.line(format_args!("no volume needs {}", noun(job)))?,
+            None => context.out.line(format_args!("no volume needs {}", job_name(job)))?,
             Some(last) if has_more => {
                 context.out.line(format_args!("more volumes remain; continue with --after {last}"))?
             }
@@ -101,8 +101,9 @@ async fn wait_for_all(
         }
     }
     progress.finish();
-    result
-        .map_err(|error| error.about(&format!("the {} continues, but its status is unavailable", noun(job))))
+    result.map_err(|error| {
+        error.about(&format!("the {} continues, but its status is unavailable", job_name(job)))
+    })
 }
 
 /// Corruption always means failure. Otherwise the exit code reflects whether all, some or no servers
@@ -185,7 +186,7 @@ impl ReplicaTracker {
         matches!(self.status.state, Some(Done | Failed)) || self.failed_polls >= FAILED_POLLS_MAX
     }
 
-    /// Whether the job has succeeded or is still on track.
+    /// Whether the job has succeeded, or is queued or running on a server that responds.
     fn is_ok(&self) -> bool {
         matches!(self.status.state, Some(Waiting | Running | Done)) && self.failed_polls < FAILED_POLLS_MAX
     }
@@ -254,7 +255,7 @@ impl ReplicaTracker {
             Some(_) if self.is_ok() => "started in the background".to_owned(),
             _ => format!("did not complete: {}", optional(self.status.problem.as_ref())),
         };
-        format!("volume {volume} at {}: {} {outcome}", text(&self.status.address), noun(job))
+        format!("volume {volume} at {}: {} {outcome}", text(&self.status.address), job_name(job))
     }
 }
 
@@ -289,7 +290,7 @@ pub(super) fn status_lines(job: Maintenance, statuses: &[api::ReplicaMaintenance
             Failed => format!("failed {ended}: {result}"),
             Unknown => return None,
         };
-        Some(format!("{}: {} {state}", text(&status.address), noun(job)))
+        Some(format!("{}: {} {state}", text(&status.address), job_name(job)))
     };
     statuses.iter().filter_map(line).collect()
 }
@@ -301,9 +302,10 @@ mod tests {
     use super::*;
     use crate::admin::testing::{MockGateway, parse, sample_volume, uuid};
 
+    /// `of_bytes` is the released JSON name of the total number of bytes.
     fn replica(server: u8, state: &str, damaged: u64) -> Value {
         json!({
-            "node": uuid(server), "address": format!("s{server}:1"), "state": state, "result": "read",
+            "node": uuid(server), "address": format!("s{server}:1"), "state": state, "result": "no errors",
             "done_bytes": if state == "done" { 9 } else { 4 }, "of_bytes": 9, "damaged": damaged,
         })
     }
@@ -349,8 +351,12 @@ mod tests {
                 (1..=finished.len() as u8).map(|server| replica(server, "waiting", 0)).collect();
             assert_eq!(verify(&[&started, &finished], true).await.0, Ok(exit), "{finished:?}");
         }
-        let stale = [replica(1, "waiting", 3)];
-        assert_eq!(verify(&[&stale], false).await.0, Ok(Exit::Ok), "the count is from the previous run");
+        let stale_damage_count = [replica(1, "waiting", 3)];
+        assert_eq!(
+            verify(&[&stale_damage_count], false).await.0,
+            Ok(Exit::Ok),
+            "the count is from the previous run"
+        );
         let rejected = [replica(1, "waiting", 0), unresponsive(2)];
         assert_eq!(verify(&[&rejected], false).await.0, Ok(Exit::Partial));
         assert_eq!(verify(&[&[unresponsive(2)]], true).await.0, Ok(Exit::Failed), "no server is polled");
@@ -361,7 +367,7 @@ mod tests {
         let statuses =
             [replica(1, "running", 0), replica(2, "unknown", 0), unresponsive(3), replica(4, "done", 0)];
         let lines = status_lines(Maintenance::Compact, &statuses.map(parse));
-        assert_eq!(lines, ["s1:1: compaction running, 4 B of 9 B", "s4:1: compaction finished -: read"]);
+        assert_eq!(lines, ["s1:1: compaction running, 4 B of 9 B", "s4:1: compaction finished -: no errors"]);
     }
 
     #[test]

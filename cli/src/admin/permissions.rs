@@ -89,8 +89,8 @@ mod tests {
             permission(command, gateway.context()).await
         };
         let to = ["/a b", "--to", "tenant:x&y"];
-        let until = ["--permission", "editor", "--expires", "2026-12-31"];
-        assert_eq!(run(&[&["grant"][..], &to, &until].concat()).await, Ok(Exit::Ok));
+        let options = ["--permission", "editor", "--expires", "2026-12-31"];
+        assert_eq!(run(&[&["grant"][..], &to, &options].concat()).await, Ok(Exit::Ok));
         assert_eq!(run(&[&["revoke"][..], &to].concat()).await, Ok(Exit::Ok));
         assert_eq!(run(&["check", "/a b", "--permission", "editor"]).await, Ok(Exit::Failed));
         let expected = json!({

@@ -11,7 +11,7 @@ pub fn policy_line(path: &str, policy: &str, set_on: Option<&str>) -> String {
     format!("{}: {policy} ({origin})", text(path))
 }
 
-/// Appends a table of the policies in a tree to `line`, unless there are none.
+/// Appends a table of the directories that have a policy to `line`, unless there are none.
 pub fn with_policy_table<T>(
     line: String,
     column: &str,

@@ -13,11 +13,11 @@ use super::volume::problem_suffix;
 use crate::prompt::confirm;
 
 /// Error for `--lost-server` when confirmation is impossible.
-const LOST_SERVER_NO_TERMINAL: &str = "abandoning a server loses any data that only it holds, and there is no terminal to confirm on; \
+const LOST_SERVER_NO_TERMINAL_ERROR: &str = "abandoning a server loses any data that only it holds, and there is no terminal to confirm on; \
                                        check with --dry-run, then add --yes";
 
 /// Warning for a volume that has no replica known to be complete.
-const ALL_INCOMPLETE: &str = "No available replica is known to be complete. The replicas fetch missing needles from each other, \
+const ALL_INCOMPLETE_WARNING: &str = "No available replica is known to be complete. The replicas fetch missing needles from each other, \
                               one at a time, so run this command again when the current step ends. Needles that all of them \
                               lost cannot be detected, so they stay marked as incomplete. An offline server may still have \
                               those needles, so its replica is not replaced.";
@@ -37,7 +37,7 @@ pub async fn volume_repair(
             .await?;
         preview.cancelled.iter().for_each(|step| context.out.note(cancelled_line(id, true, step)));
         let question = format!("Is volume server {server} permanently lost?");
-        confirm(yes, &question, LOST_SERVER_NO_TERMINAL, "no repair was started")?;
+        confirm(yes, &question, LOST_SERVER_NO_TERMINAL_ERROR, "no repair was started")?;
     }
     let plan = context.client.repair_volume(id, RepairOptions { dry_run, cancel, lost_server }).await?;
     print(context.out, &plan, |plan| plan_text(id, dry_run, plan))?;
@@ -60,11 +60,12 @@ pub async fn repair_all(
     let (volumes, has_more) = select_volumes(VolumeId(after), true, |_| true, &context).await?;
     if !dry_run && !volumes.is_empty() {
         let count = pluralize(volumes.len() as u64, "under-replicated volume", "under-replicated volumes");
-        let lost = lost_server.map(|server| format!(", treating volume server {server} as permanently lost"));
+        let lost_clause =
+            lost_server.map(|server| format!(", treating volume server {server} as permanently lost"));
         let more = if has_more { " More remain after these." } else { "" };
-        let question = format!("Repair {count}{}?{more}", lost.unwrap_or_default());
+        let question = format!("Repair {count}{}?{more}", lost_clause.unwrap_or_default());
         let no_terminal = match lost_server {
-            Some(_) => LOST_SERVER_NO_TERMINAL,
+            Some(_) => LOST_SERVER_NO_TERMINAL_ERROR,
             None => {
                 "a repair copies entire volumes between servers, and there is no terminal to confirm on; add --yes"
             }
@@ -114,7 +115,7 @@ fn plan_text(id: VolumeId, dry_run: bool, plan: &api::RepairPlan) -> String {
         lines.push(format!("volume {id} has {intact} of {target} intact replicas; {conclusion}"));
     }
     if plan.all_incomplete {
-        lines.push(ALL_INCOMPLETE.to_owned());
+        lines.push(ALL_INCOMPLETE_WARNING.to_owned());
     }
     lines.join("\n")
 }
@@ -157,6 +158,8 @@ mod tests {
         json!({ "volumes": volumes, "next": next, "version": 1 })
     }
 
+    /// Released JSON names: `whole` and `wanted` are the intact and the target replica counts, and `unsure`
+    /// means that every replica may be incomplete.
     fn empty_plan(all_incomplete: bool) -> Value {
         json!({ "volume": 5, "dry_run": false, "whole": 1, "wanted": 2, "steps": [], "cancelled": [], "unsure": all_incomplete })
     }
@@ -175,8 +178,8 @@ mod tests {
         assert_eq!(step_line(id, false, &running), expected);
         let expected = format!("volume 3: would repair the replica on server {b} at b:1");
         assert_eq!(step_line(id, true, &step(json!({ "in_place": true }))), expected);
-        let cancelled = |stays: bool| {
-            parse(json!({ "target": b, "address": "b:1", "reason": "offline", "stays": stays }))
+        let cancelled = |keeps_replica: bool| {
+            parse(json!({ "target": b, "address": "b:1", "reason": "offline", "stays": keeps_replica }))
         };
         let expected = format!("volume 3: abandoned the replica on server {b} at b:1: offline");
         assert_eq!(cancelled_line(id, false, &cancelled(false)), expected);
@@ -200,6 +203,8 @@ mod tests {
             [page(&[3, 5], Some(5)), page(&[9], None), rejected, empty_plan(false), empty_plan(false)];
         let gateway = MockGateway::start(responses).await;
         assert_eq!(repair_all(0, (false, true), Some("a:1"), gateway.context()).await, Ok(Exit::Partial));
+        // Released parameter names: `lacking` selects volumes that need repair, `give_up` cancels, and
+        // `without` names a lost server.
         let list = |after| format!("GET /api/nfs/volumes?after={after}&limit=1000&lacking=true");
         let repair =
             |id| format!("POST /api/nfs/volumes/{id}/repair?dry_run=false&give_up=false&without=a%3A1");

@@ -7,7 +7,7 @@ use hay_common::model::VolumeState;
 use hay_common::units::format_bytes;
 use serde_json::json;
 
-use super::display::joined;
+use super::display::comma_separated;
 use crate::prompt::confirm;
 
 /// Seals volumes. Checks all of them before asking for confirmation, so a wrong id changes nothing.
@@ -24,7 +24,8 @@ pub async fn volume_seal(
     if dry_run {
         return report(&checked, true, None, &context);
     }
-    let question = format!("Permanently seal volume {}? New writes will go to other volumes.", joined(ids));
+    let question =
+        format!("Permanently seal volume {}? New writes will go to other volumes.", comma_separated(ids));
     confirm(
         yes,
         &question,

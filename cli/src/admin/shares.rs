@@ -14,13 +14,13 @@ use hay_http_client::ApiError;
 use hay_http_client::remote::RemotePath;
 use serde_json::json;
 
-use super::display::{joined, optional, print, table_of, text, variant_name};
+use super::display::{comma_separated, optional, print, table_of, text, variant_name};
 use super::paging::all_pages;
 use crate::flags::{ImportArgs, ShareArgs};
 use crate::lookup::stat_file_or_directory;
 use crate::prompt::confirm;
 
-/// Creates a share and prints its reference.
+/// Creates a share and prints its reference, the secret token with which other tenants import it.
 pub async fn share_create(args: ShareArgs, context: Context) -> Result<Exit, CommandError> {
     let path = RemotePath::parse(&args.path)?;
     let password = args.password_file.as_deref().map(read_password).transpose()?;
@@ -53,8 +53,8 @@ pub async fn share_create(args: ShareArgs, context: Context) -> Result<Exit, Com
 /// Returns the shell command that revokes the share `id` of `path`.
 fn revoke_command(id: &str, path: &RemotePath) -> String {
     let Some(name) = path.tenant() else { return format!("hay share revoke {id}") };
-    let is_plain = name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
-    let name = if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) };
+    let is_shell_safe = name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
+    let name = if is_shell_safe { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) };
     format!("hay share revoke {id} --tenant {name}")
 }
 
@@ -95,7 +95,7 @@ pub async fn share_list(tenant: &str, context: Context) -> Result<Exit, CommandE
 fn row(share: &api::Share) -> [String; 6] {
     let importers = match share.allowed_tenants.as_deref() {
         None | Some([]) => "any tenant".to_owned(),
-        Some(names) => joined(names.iter().map(|name| name.trim_start_matches("tenant:"))),
+        Some(names) => comma_separated(names.iter().map(|name| name.trim_start_matches("tenant:"))),
     };
     let imports = match share.max_imports {
         Some(max) => format!("{} of {max}", share.imports),

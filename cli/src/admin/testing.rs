@@ -24,8 +24,8 @@ pub struct MockGateway {
 }
 
 impl MockGateway {
-    /// Starts a server that sends `bodies` in order. An error body or a failed readiness check is sent with the
-    /// status that the real gateway uses.
+    /// Starts a server that sends `bodies` in order. An error body or a failed readiness check is sent with
+    /// the status that the real gateway uses.
     pub async fn start(bodies: impl IntoIterator<Item = Value>) -> Self {
         let step = |body: Value| {
             let status = match body["error"]["code"].as_str() {
@@ -98,6 +98,7 @@ pub fn sample_volume(overrides: Value) -> Value {
     merged(volume, overrides)
 }
 
+/// Released JSON names: `filling` means being copied, `completing` being repaired, and `differs` divergent.
 pub fn sample_replica(overrides: Value) -> Value {
     let replica = json!({
         "node": uuid(1), "address": "a:1", "filling": false, "completing": false, "alive": true,
@@ -116,7 +117,7 @@ pub fn sample_usage(overrides: Value) -> Value {
 }
 
 /// Job 12, which moves volume 3 from hot to warm.
-pub fn job_in(state: JobState) -> Job {
+pub fn sample_job(state: JobState) -> Job {
     Job {
         id: Some(12),
         volume: VolumeId(3),
@@ -132,6 +133,6 @@ pub fn job_in(state: JobState) -> Job {
 }
 
 /// The lines of `text`, without the padding of columns.
-pub fn words(text: &str) -> Vec<String> {
+pub fn unpadded_lines(text: &str) -> Vec<String> {
     text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
 }

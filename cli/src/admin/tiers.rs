@@ -7,7 +7,7 @@ use hay_common::tiers::{JobList, Tier, TierStatus, TierUsage};
 use hay_common::units::format_bytes;
 use hay_http_client::remote::RemotePath;
 
-use super::display::{joined, print, table, text};
+use super::display::{comma_separated, print, print_unsorted, table, text};
 use crate::flags::TierCommand;
 
 const TIERING_OFF: &str = "Tiering is off: nothing moves between tiers automatically.\n\
@@ -17,8 +17,8 @@ const TIERING_OFF: &str = "Tiering is off: nothing moves between tiers automatic
 pub async fn tier(command: TierCommand, context: Context) -> Result<Exit, CommandError> {
     let Context { client, out, .. } = context;
     match command {
-        TierCommand::Status => print(out, &client.tier_status().await?, status_text),
-        TierCommand::Plan => print(out, &client.tier_plan().await?, plan_text),
+        TierCommand::Status => print_unsorted(out, &client.tier_status().await?, status_text),
+        TierCommand::Plan => print_unsorted(out, &client.tier_plan().await?, plan_text),
         TierCommand::Show { path } => {
             let path = RemotePath::parse(&path)?;
             let file = client
@@ -85,8 +85,8 @@ fn file_text(file: &api::FileTier) -> String {
     let tiers = [(hot, Tier::Hot), (warm, Tier::Warm), (cold, Tier::Cold)]
         .into_iter()
         .filter(|(bytes, _)| *bytes > 0);
-    let bytes = text(joined(tiers.map(|(bytes, tier)| format!("{} {tier}", format_bytes(bytes)))));
-    let volumes = text(joined(&file.volumes));
+    let bytes = text(comma_separated(tiers.map(|(bytes, tier)| format!("{} {tier}", format_bytes(bytes)))));
+    let volumes = text(comma_separated(&file.volumes));
     format!("path     {}\ntier     {}\nbytes    {bytes}\nvolumes  {volumes}", text(&file.path), file.tier)
 }
 
@@ -96,7 +96,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::admin::testing::{job_in, parse, words};
+    use crate::admin::testing::{parse, sample_job, unpadded_lines};
 
     fn status(automatic: bool) -> TierStatus {
         let hot = TierUsage {
@@ -133,15 +133,15 @@ mod tests {
             "bucket requests 5",
             "problem: the bucket is unreachable",
         ];
-        assert_eq!(words(&status_text(&status(true))), expected);
+        assert_eq!(unpadded_lines(&status_text(&status(true))), expected);
         assert!(status_text(&status(false)).contains("Tiering is off"));
     }
 
     #[test]
     fn plan_gives_a_reason_for_each_move() {
         assert_eq!(plan_text(&JobList { jobs: Vec::new(), more: false }), "no volume would move now");
-        let jobs = vec![Job { id: None, ..job_in(JobState::Planned) }];
-        let lines = words(&plan_text(&JobList { jobs, more: true }));
+        let jobs = vec![Job { id: None, ..sample_job(JobState::Planned) }];
+        let lines = unpadded_lines(&plan_text(&JobList { jobs, more: true }));
         assert_eq!(lines[1], format!("3 hot warm 800 B {}", MoveReason::Idle.describe()));
         assert_eq!(lines[2], "more moves are planned than are listed");
     }

@@ -8,7 +8,7 @@ use hay_common::text::escape_controls;
 use hay_common::tiers::{Job, JobState, Tier};
 use hay_common::units::format_bytes;
 
-use super::display::print;
+use super::display::print_unsorted;
 use crate::flags::MoveArgs;
 use crate::limits::MOVE_POLL_INTERVAL;
 
@@ -25,7 +25,7 @@ pub async fn volume_move(args: MoveArgs, context: Context) -> Result<Exit, Comma
         }
         Some(id) => format!("{volume_label} is moving {route} as job {id}; see `hay job list`"),
     };
-    print(context.out, &job, |_| line)
+    print_unsorted(context.out, &job, |_| line)
 }
 
 async fn wait(id: u64, args: &MoveArgs, context: &Context) -> Result<(), CommandError> {
@@ -54,7 +54,7 @@ enum Outcome {
     Removed,
 }
 
-/// What has been shown of a move so far.
+/// The progress and the last problem that were displayed for a move.
 struct MoveTracker {
     progress: Progress,
     done_bytes: u64,
@@ -67,18 +67,19 @@ impl MoveTracker {
     async fn follow(&mut self, id: u64, args: &MoveArgs, context: &Context) -> Result<Outcome, CommandError> {
         let mut outcome = Outcome::Elsewhere;
         loop {
-            let listed = context.client.jobs().await?;
-            let entries = || listed.jobs.iter().filter(|job| job.id == Some(id));
-            let copy = entries().find(|job| job.state != JobState::Releasing);
+            let job_list = context.client.jobs().await?;
+            let entries = || job_list.jobs.iter().filter(|job| job.id == Some(id));
+            let copy_job = entries().find(|job| job.state != JobState::Releasing);
             self.show_problem(entries().find_map(problem_of), context);
-            match copy {
-                Some(copy) => self.show_progress(copy),
-                // Check before the release ends, because the masters may move the volume again right after.
+            match copy_job {
+                Some(job) => self.show_progress(job),
+                // Locate the volume while its old replicas are still being deleted. Once the job has ended,
+                // the masters may move the volume again.
                 None if outcome != Outcome::Arrived => outcome = locate(args, context).await?,
                 None => {}
             }
             // A truncated list may omit a job that is still running.
-            if entries().next().is_none() && (!listed.more || outcome != Outcome::Elsewhere) {
+            if entries().next().is_none() && (!job_list.more || outcome != Outcome::Elsewhere) {
                 return Ok(outcome);
             }
             tokio::time::sleep(MOVE_POLL_INTERVAL).await;
@@ -112,7 +113,7 @@ fn problem_of(job: &Job) -> Option<String> {
 
 async fn locate(args: &MoveArgs, context: &Context) -> Result<Outcome, CommandError> {
     match context.client.volume(VolumeId(args.id)).await {
-        Ok(volume) if is_at(&volume, &args.to) => Ok(Outcome::Arrived),
+        Ok(volume) if has_arrived(&volume, &args.to) => Ok(Outcome::Arrived),
         Ok(_) => Ok(Outcome::Elsewhere),
         Err(error) if error.code() == Some(ErrorCode::NotFound) => Ok(Outcome::Removed),
         Err(error) => Err(error.into()),
@@ -120,13 +121,13 @@ async fn locate(args: &MoveArgs, context: &Context) -> Result<Outcome, CommandEr
 }
 
 /// Whether the volume is in the tier `to`, or has a complete replica on the server `to`.
-fn is_at(volume: &api::Volume, to: &str) -> bool {
+fn has_arrived(volume: &api::Volume, to: &str) -> bool {
     if let Some(tier) = Tier::from_label(&to.to_ascii_lowercase()) {
         return Tier::from_label(&volume.tier) == Some(tier);
     }
     volume.members.iter().any(|replica| {
-        let is_named = replica.address == to || replica.node.to_string().eq_ignore_ascii_case(to);
-        is_named && !replica.copying
+        let is_destination = replica.address == to || replica.node.to_string().eq_ignore_ascii_case(to);
+        is_destination && !replica.copying
     })
 }
 
@@ -135,39 +136,39 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::admin::testing::{MockGateway, job_in, parse, sample_replica, sample_volume, uuid};
+    use crate::admin::testing::{MockGateway, parse, sample_job, sample_replica, sample_volume, uuid};
 
-    fn listed(jobs: &[Job]) -> Value {
+    fn job_list(jobs: &[Job]) -> Value {
         json!({ "jobs": jobs, "more": false })
     }
 
     /// Runs `hay volume move 3 --to warm --wait`, and checks that it consumes all of `polls`.
-    async fn wait_through(polls: &[Value]) -> Result<Exit, CommandError> {
-        let gateway = MockGateway::start([&[json!(job_in(JobState::Sealing))], polls].concat()).await;
+    async fn move_and_wait(polls: &[Value]) -> Result<Exit, CommandError> {
+        let gateway = MockGateway::start([&[json!(sample_job(JobState::Sealing))], polls].concat()).await;
         let args = MoveArgs { id: 3, to: "warm".to_owned(), wait: true, dry_run: false };
-        let ended = volume_move(args, gateway.context()).await;
+        let result = volume_move(args, gateway.context()).await;
         assert_eq!(gateway.requests()[0], "POST /api/nfs/volumes/3/move?to=warm&dry_run=false");
         assert_eq!(gateway.requests().len(), 1 + polls.len());
-        ended
+        result
     }
 
     #[tokio::test]
     async fn waiting_ends_when_the_job_is_no_longer_listed() {
-        let next_move = Job { id: Some(13), ..job_in(JobState::Copying) };
+        let next_move = Job { id: Some(13), ..sample_job(JobState::Copying) };
         let polls = [
-            listed(&[job_in(JobState::Copying)]),
-            listed(&[job_in(JobState::Releasing)]),
+            job_list(&[sample_job(JobState::Copying)]),
+            job_list(&[sample_job(JobState::Releasing)]),
             sample_volume(json!({ "tier": "warm" })),
-            listed(&[next_move]),
+            job_list(&[next_move]),
         ];
-        assert_eq!(wait_through(&polls).await, Ok(Exit::Ok));
+        assert_eq!(move_and_wait(&polls).await, Ok(Exit::Ok));
     }
 
     #[tokio::test]
     async fn move_that_ends_elsewhere_fails_with_its_last_problem() {
-        let blocked = Job { problem: Some("the target is full".to_owned()), ..job_in(JobState::Waiting) };
+        let blocked = Job { problem: Some("the target is full".to_owned()), ..sample_job(JobState::Waiting) };
         let failure =
-            wait_through(&[listed(&[blocked]), listed(&[]), sample_volume(json!({ "tier": "hot" }))])
+            move_and_wait(&[job_list(&[blocked]), job_list(&[]), sample_volume(json!({ "tier": "hot" }))])
                 .await
                 .unwrap_err();
         assert_eq!((failure.exit, failure.code.as_str()), (Exit::Failed, "move_failed"));
@@ -180,20 +181,20 @@ mod tests {
         let polls = [
             truncated,
             sample_volume(json!({ "tier": "hot" })),
-            listed(&[]),
+            job_list(&[]),
             sample_volume(json!({ "tier": "warm" })),
         ];
-        assert_eq!(wait_through(&polls).await, Ok(Exit::Ok));
+        assert_eq!(move_and_wait(&polls).await, Ok(Exit::Ok));
     }
 
     #[test]
     fn replica_has_arrived_once_it_is_complete() {
-        let volume = |filling: bool| {
+        let volume = |is_copying: bool| {
             parse(sample_volume(
-                json!({ "members": [sample_replica(json!({ "address": "b:1", "filling": filling }))] }),
+                json!({ "members": [sample_replica(json!({ "address": "b:1", "filling": is_copying }))] }),
             ))
         };
-        assert!(is_at(&volume(false), "b:1") && is_at(&volume(false), &uuid(1)));
-        assert!(!is_at(&volume(true), "b:1") && !is_at(&volume(false), "c:1"));
+        assert!(has_arrived(&volume(false), "b:1") && has_arrived(&volume(false), &uuid(1)));
+        assert!(!has_arrived(&volume(true), "b:1") && !has_arrived(&volume(false), "c:1"));
     }
 }

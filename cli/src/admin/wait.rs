@@ -61,9 +61,9 @@ async fn probe(sources: &Sources, random: &SharedRandom) -> Result<String, Probe
         Err(error) => return Err(ProbeError::Permanent(error.into())),
     };
     for server in &target.servers {
-        let single = Target { servers: vec![server.clone()], ..target.clone() };
-        let client =
-            Client::new(single, random.clone()).map_err(|error| ProbeError::Permanent(error.into()))?;
+        let single_server = Target { servers: vec![server.clone()], ..target.clone() };
+        let client = Client::new(single_server, random.clone())
+            .map_err(|error| ProbeError::Permanent(error.into()))?;
         match client.ready().await {
             Ok(()) => {}
             // Some other service is listening at this address.

@@ -1,4 +1,6 @@
 //! The audit log.
+//!
+//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::audit::{Action, Outcome, Stream};
 use hay_common::ids::{EntryId, PrincipalId, TenantId};
@@ -7,13 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::timestamp::Timestamp;
 
-/// The part of a hash chain that this response covers.
+/// The part of one hash chain that this response covers. Each tenant has one chain per stream of records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Chain")]
 pub struct AuditChain {
+    /// The tenant, or null for the cluster's own records.
     pub tenant: Option<TenantId>,
     pub stream: Stream,
-    /// Number and hash of the last record that is no longer retained.
+    /// Number and hash of the last record that has expired from the log.
     #[serde(rename = "dropped")]
     pub last_expired: String,
     /// Number and hash of the newest record.
@@ -27,22 +30,26 @@ pub struct AuditChain {
 /// An audited event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEvent {
+    /// The record's sequence number in its chain.
     pub number: u64,
     pub time: Timestamp,
+    /// The key or user that acted, if known.
     pub principal: Option<PrincipalId>,
     // Action and outcome are strings, so that a client can read values that a newer server adds.
     #[schemars(with = "Action")]
     pub action: String,
     /// The path or name of the affected object.
     pub object: String,
+    /// The ID of the affected file or directory, if any.
     pub entry: Option<EntryId>,
     pub detail: String,
     #[schemars(with = "Outcome")]
     pub outcome: String,
     /// Number of occurrences aggregated in this record.
     pub count: u64,
+    /// The ID of the request that caused the event, if known.
     pub request: Option<String>,
-    /// The actor's tenant if different, or the other party to an import.
+    /// The acting principal's tenant if it is not `tenant`, or the other tenant involved in an import.
     pub other_tenant: Option<TenantId>,
 }
 
@@ -52,7 +59,9 @@ pub struct AuditProof {
     /// The hash of the previous record in the chain.
     #[serde(rename = "before")]
     pub previous_hash: String,
+    /// The hash of this record.
     pub hash: String,
+    /// The record in its stored encoding.
     pub record: String,
 }
 
@@ -76,5 +85,6 @@ pub struct AuditRecord {
 pub struct AuditPage {
     pub records: Vec<AuditRecord>,
     pub chains: Vec<AuditChain>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }

@@ -1,4 +1,6 @@
 //! Metadata backups.
+//!
+//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::ids::{BackupId, VolumeId};
 use schemars::JsonSchema;
@@ -10,11 +12,12 @@ use crate::timestamp::Timestamp;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Backup {
     pub id: BackupId,
+    /// When the backup was taken.
     pub taken: Timestamp,
     /// Remaining retention in seconds, or null if the backup is kept until released.
     #[serde(rename = "left_s")]
     pub remaining_s: Option<u64>,
-    /// Whether the cluster was restored from it.
+    /// Whether the cluster's metadata was restored from this backup.
     pub restored_from: bool,
     /// Size in bytes, or null while the backup is not readable.
     pub bytes: Option<u64>,
@@ -22,7 +25,9 @@ pub struct Backup {
     /// Whether the backup is still being written.
     #[serde(rename = "coming")]
     pub in_progress: bool,
+    /// Whether the backup is stored in the cluster's own volumes.
     pub in_volumes: bool,
+    /// Why writing the backup failed, if it did.
     pub problem: Option<String>,
 }
 

@@ -13,9 +13,11 @@ pub struct RaftMember {
     pub address: String,
     pub leader: bool,
     pub voter: bool,
-    /// Number of log entries by which the member is behind.
+    /// Number of log entries by which the member is behind the leader.
     pub lag: Option<u64>,
+    /// Milliseconds since the last contact with the member, or null if unknown.
     pub last_heard_ms_ago: Option<u64>,
+    /// Why the member is unhealthy, or null if it is healthy.
     pub problem: Option<String>,
 }
 
@@ -34,7 +36,7 @@ pub struct MembershipChange {
     pub voters_after: u32,
 }
 
-/// A deregistered volume server.
+/// A volume server that was unregistered, or would be in a dry run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Forgotten")]
 pub struct ForgottenServer {

@@ -1,4 +1,6 @@
 //! Consistency checks between the volumes and the metadata.
+//!
+//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::ids::VolumeId;
 use schemars::JsonSchema;
@@ -16,19 +18,19 @@ struct OrphanFields {
     orphans: u64,
     /// Deprecated name of `orphans`.
     #[serde(rename = "strays")]
-    deprecated: u64,
+    deprecated_orphans: u64,
 }
 
 impl From<OrphanCount> for OrphanFields {
     fn from(OrphanCount(count): OrphanCount) -> Self {
-        Self { orphans: count, deprecated: count }
+        Self { orphans: count, deprecated_orphans: count }
     }
 }
 
 impl From<OrphanFields> for OrphanCount {
     fn from(fields: OrphanFields) -> Self {
         // Older servers send only the deprecated field.
-        Self(fields.deprecated)
+        Self(fields.deprecated_orphans)
     }
 }
 
@@ -37,24 +39,29 @@ impl From<OrphanFields> for OrphanCount {
 #[schemars(rename = "ComparedVolume")]
 pub struct VolumeCheck {
     pub volume: VolumeId,
+    /// Number of needles checked.
     pub needles: u64,
     #[serde(flatten)]
     pub orphans: OrphanCount,
     /// Total size of the orphans in bytes.
     #[serde(rename = "stray_bytes")]
     pub orphan_bytes: u64,
-    /// Number of newer unreferenced needles, which may still gain a reference.
+    /// Number of unreferenced needles that are too recent to count as orphans, because they may still gain a
+    /// reference.
     #[serde(rename = "young")]
     pub recent: u64,
+    /// Number of orphans deleted.
     pub removed: u64,
     pub problem: Option<String>,
+    /// Pass this as `from` to check the next page. Null on the last page.
     pub next: Option<String>,
 }
 
-/// An unreadable copy of a content.
+/// A stored copy of a content (the data of one chunk) that could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Unread")]
 pub struct UnreadableCopy {
+    /// The SHA-256 of the content.
     pub hash: String,
     pub volume: VolumeId,
     /// Whether every replica reports the copy as missing or corrupt.
@@ -62,11 +69,13 @@ pub struct UnreadableCopy {
     pub problem: String,
 }
 
-/// The result of checking a page of contents.
+/// The result of checking that a page of referenced contents is readable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "TriedContents")]
 pub struct ContentsCheck {
+    /// Number of stored copies checked.
     pub copies: u64,
+    /// The copies that could not be read.
     #[serde(rename = "unread")]
     pub unreadable: Vec<UnreadableCopy>,
     pub next: Option<String>,

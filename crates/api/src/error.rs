@@ -15,6 +15,6 @@ pub struct ErrorBody {
 pub struct ErrorFields {
     /// A stable identifier, such as `not_found`.
     pub code: String,
-    /// An explanation for people. Its wording may change between releases.
+    /// A human-readable explanation. Its wording may change between releases.
     pub message: String,
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::timestamp::Timestamp;
 
-/// A file, directory, link or mount.
+/// A file, a directory, a link, or the mount point of a shared namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Entry {
     /// The last segment of the path.
@@ -65,6 +65,7 @@ pub struct FileChunkPage {
 pub struct RenameRequest {
     pub from: String,
     pub to: String,
+    /// Whether to replace an existing entry at `to`.
     #[serde(default)]
     pub replace: bool,
 }
@@ -93,7 +94,7 @@ pub struct RemoveResult {
 pub struct ConcatRequest {
     /// Path of the new file.
     pub path: String,
-    /// The sources, in order.
+    /// The files to concatenate, in order.
     #[schemars(length(min = 1))]
     pub parts: Vec<ConcatPart>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -102,7 +103,7 @@ pub struct ConcatRequest {
     pub metadata: BTreeMap<String, String>,
 }
 
-/// A source of a concatenation.
+/// A source file of a concatenation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "JoinedPart")]
 #[serde(deny_unknown_fields)]
@@ -153,7 +154,7 @@ impl ArchiveFormat {
     }
 }
 
-/// A change to a tree.
+/// A change to a file, directory or link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Change")]
 pub struct ChangeEvent {
@@ -164,6 +165,7 @@ pub struct ChangeEvent {
     pub path: String,
     /// The previous path of a renamed entry.
     pub from: Option<String>,
+    /// The ID of the changed entry.
     pub id: String,
     pub size: Option<u64>,
     pub etag: Option<String>,
@@ -179,5 +181,6 @@ pub struct ChangePage {
     pub changes: Vec<ChangeEvent>,
     /// Pass this as `after` to continue.
     pub next: String,
+    /// Whether further changes are already available.
     pub more: bool,
 }

@@ -1,4 +1,6 @@
 //! API keys, temporary tokens and the caller's identity.
+//!
+//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::ids::{PrincipalId, TenantId};
 use schemars::JsonSchema;
@@ -14,13 +16,13 @@ pub struct Whoami {
     pub tenant_name: String,
     /// Whether the caller is a cluster administrator.
     pub administrator: bool,
-    /// The user who owns the key, or null for a tenant's own key.
+    /// The user who owns the key, or null if the key belongs to the tenant itself.
     pub user: Option<String>,
     /// Whether the user is a manager of the tenant.
     pub manager: bool,
 }
 
-/// A key's access level in its tenant's tree.
+/// Whether a key may only read its tenant's files, or also change them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Access {
@@ -38,7 +40,7 @@ pub struct CreateKeyRequest {
     pub tenant: Option<String>,
     pub name: String,
     pub access: Access,
-    /// The user who will own the key. Omit it for a tenant's own key.
+    /// The user who will own the key. Omit it for a key that belongs to the tenant itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// A date or an RFC 3339 timestamp. Default: the key never expires.
@@ -55,11 +57,12 @@ pub struct RotateKeyRequest {
     pub overlap_s: Option<u64>,
 }
 
-/// A key's previous secret, and the time until which it remains valid.
+/// A secret that a key had before it was rotated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Replaced")]
 pub struct ReplacedSecret {
     pub access_key_id: Option<String>,
+    /// When the old secret stops being accepted.
     #[serde(rename = "good_until")]
     pub valid_until: Timestamp,
 }
@@ -70,7 +73,7 @@ pub struct Key {
     /// The principal that the key authenticates as.
     pub id: PrincipalId,
     pub name: String,
-    /// The user who owns the key, or null for a tenant's own key.
+    /// The user who owns the key, or null if the key belongs to the tenant itself.
     pub user: Option<String>,
     pub access: Access,
     /// Whether the key has cluster administrator rights.
@@ -80,6 +83,7 @@ pub struct Key {
     pub access_key_id: Option<String>,
     /// When the key expires, or null if it never does.
     pub expires_at: Option<Timestamp>,
+    /// The key's earlier secrets, which remain valid for a while after a rotation.
     pub replaced: Vec<ReplacedSecret>,
 }
 
@@ -89,6 +93,7 @@ pub struct Key {
 pub struct KeyPage {
     pub tenant: TenantId,
     pub keys: Vec<Key>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
 

@@ -3,14 +3,20 @@
 //! The gateway and `hay-http-client` share these types. The OpenAPI document is generated from them, so their
 //! doc comments are its descriptions.
 //!
+//! # Terms
+//!
+//! - A *tree* is the directory tree of one tenant or shared namespace.
+//! - A *content* is the data of one chunk, identified by its SHA-256. A *copy* is one stored instance of a
+//!   content: a *needle* in a volume. A *replica* is one server's instance of a whole volume.
+//!
 //! # Compatibility
 //!
 //! - Released JSON field names and schema names never change. Where the Rust name differs, a `rename`
 //!   attribute gives the released one.
 //! - Requests reject unknown fields, so that the server never ignores a misspelt option.
 //! - Responses ignore unknown fields, so that an older client works with a newer server.
-//! - A field added to a response must be an `Option` or have `#[serde(default)]`, so that a newer client works
-//!   with an older server.
+//! - A field added to a response must be an `Option` or have `#[serde(default)]`, so that a newer client
+//!   works with an older server.
 
 mod audit;
 mod backups;

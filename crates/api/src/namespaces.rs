@@ -13,6 +13,7 @@ use crate::timestamp::Timestamp;
 #[serde(deny_unknown_fields)]
 pub struct AddNamespaceMemberRequest {
     pub tenant: String,
+    /// `viewer`, `editor` or `owner`. Default: the namespace's `default_permission`.
     pub permission: Option<String>,
 }
 
@@ -33,10 +34,13 @@ pub enum InitialMember {
 #[schemars(rename = "NewNamespace")]
 #[serde(deny_unknown_fields)]
 pub struct CreateNamespaceRequest {
+    /// The mount path, in the form `/shared/NAME`.
     pub path: String,
     #[serde(default)]
     pub members: Vec<InitialMember>,
+    /// The permission of members that are added without one. Default: `viewer`.
     pub default_permission: Option<String>,
+    /// The owning tenant's name or ID. Default: the caller's tenant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
 }
@@ -49,17 +53,19 @@ pub struct NamespaceMember {
     pub permission: String,
     /// Whether the tenant has accepted the invitation.
     pub joined: bool,
+    /// When the membership or invitation was recorded.
     pub since: Timestamp,
 }
 
-/// A shared namespace.
+/// A shared namespace: a directory tree that several tenants mount.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Namespace {
     pub id: TenantId,
-    /// The mount path in each member's tree.
+    /// The path at which member tenants see the namespace.
     pub path: String,
     #[serde(flatten)]
     pub usage: TreeUsage,
+    /// The permission of members that are added without one.
     pub default_permission: String,
     pub created: Timestamp,
     /// The permission of the caller's tenant, or null if it is not a member.
@@ -76,6 +82,7 @@ pub struct Namespace {
 #[schemars(rename = "NamespacesPage")]
 pub struct NamespacePage {
     pub namespaces: Vec<Namespace>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
 

@@ -1,4 +1,6 @@
 //! Per-directory policies for chunking and encryption, and master keys.
+//!
+//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::chunking::Chunking;
 use hay_common::encryption::Encryption;
@@ -14,6 +16,7 @@ use crate::timestamp::Timestamp;
 pub struct DirectoryChunking {
     pub path: String,
     pub chunking: Chunking,
+    /// When the policy was set.
     pub since: Timestamp,
 }
 
@@ -23,10 +26,10 @@ pub struct DirectoryChunking {
 pub struct EffectiveChunking {
     pub path: String,
     pub chunking: Chunking,
-    /// The directory that sets the policy, or null if none does.
+    /// The directory on which the effective policy is set, or null if the default applies.
     #[serde(rename = "said_of")]
     pub set_on: Option<String>,
-    /// Every chunking policy set in the tree.
+    /// Every chunking policy of the tenant or shared namespace that contains `path`.
     pub directories: Vec<DirectoryChunking>,
 }
 
@@ -46,6 +49,7 @@ pub struct SetChunkingRequest {
 pub struct DirectoryEncryption {
     pub path: String,
     pub encryption: Encryption,
+    /// When the policy was set.
     pub since: Timestamp,
 }
 
@@ -55,10 +59,10 @@ pub struct DirectoryEncryption {
 pub struct EffectiveEncryption {
     pub path: String,
     pub encryption: Encryption,
-    /// The directory that sets the policy, or null if none does.
+    /// The directory on which the effective policy is set, or null if the default applies.
     #[serde(rename = "said_of")]
     pub set_on: Option<String>,
-    /// Every encryption policy set in the tree.
+    /// Every encryption policy of the tenant or shared namespace that contains `path`.
     pub directories: Vec<DirectoryEncryption>,
 }
 
@@ -72,7 +76,7 @@ pub struct SetEncryptionRequest {
     pub encryption: Option<Encryption>,
 }
 
-/// A tree that has encryption policies.
+/// The encryption policies of one tenant or shared namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "EncryptedTree")]
 pub struct TreeEncryption {
@@ -81,34 +85,36 @@ pub struct TreeEncryption {
     pub directories: Vec<DirectoryEncryption>,
 }
 
-/// A master key that wraps at least one secret.
+/// An encryption master key that is in use. It wraps the secrets from which the keys of stored data are
+/// derived.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MasterKey {
     pub name: String,
-    /// Number of secrets wrapped with this key. The key must be kept while any remain.
+    /// Number of encryption secrets wrapped with this key. The key must be kept while any remain.
     pub secrets: u64,
     /// Why the responding gateway cannot use the key. Null if it can, or if the key is declared lost.
     pub problem: Option<String>,
-    /// Whether the gateway's `--lost-master-keys` names the key.
+    /// Whether the key is declared lost, by the gateway's `--lost-master-keys`.
     // `None` from older gateways, which do not check their keys.
     #[serde(default)]
     #[schemars(with = "bool", !default)]
     pub lost: Option<bool>,
 }
 
-/// The encryption policies of all trees, and the master keys in use.
+/// The encryption policies of all tenants and shared namespaces, and the master keys in use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EncryptionStatus {
+    /// The tenants and shared namespaces that have encryption policies.
     pub trees: Vec<TreeEncryption>,
-    /// Whether the list of trees is truncated.
+    /// Whether `trees` is truncated.
     pub more: bool,
     pub master_keys: Vec<MasterKey>,
-    /// Number of deleted tenants' secrets that other tenants still need for imported files. They are removed
-    /// in the background.
+    /// Number of deleted tenants' encryption secrets that are kept because other tenants imported files from
+    /// those tenants. A background job removes these dependencies and then the secrets.
     pub retired_secrets: u64,
 }
 
-/// The result of rewrapping all secrets with the newest master key.
+/// The result of rewrapping all encryption secrets with the newest master key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Rotated")]
 pub struct MasterKeyRotation {

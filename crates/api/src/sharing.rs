@@ -1,4 +1,6 @@
 //! Permissions, shares, imports and links.
+//!
+//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::ids::{PrincipalId, ShareId};
 use hay_common::model::EntryKind;
@@ -14,21 +16,21 @@ use crate::timestamp::Timestamp;
 pub struct GrantRequest {
     pub path: String,
     pub permission: String,
-    /// The grantee: `everybody`, `user:NAME` or `group:NAME` in the tree's own tenant, or another tenant's
-    /// name or ID with an optional `tenant:` prefix.
+    /// The grantee: `everybody`; `user:NAME` or `group:NAME` of the tenant that owns the path; or another
+    /// tenant's name or ID, with an optional `tenant:` prefix.
     pub to: String,
-    /// The ID of one key, user or group of the tenant in `to`.
+    /// Restricts the grant to the key, user or group with this ID, of the tenant in `to`.
     pub principal: Option<String>,
     pub expires_at: Option<String>,
 }
 
-/// A grant.
+/// A permission that has been granted on a path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Grant {
     pub path: String,
     /// `viewer`, `editor` or `owner`.
     pub permission: String,
-    /// `everybody`, `tenant:NAME`, `user:NAME` or `group:NAME`.
+    /// The grantee: `everybody`, `tenant:NAME`, `user:NAME` or `group:NAME`.
     pub to: String,
     /// One key, user or group of the tenant in `to`, or null if the grant is not restricted to one.
     pub principal: Option<PrincipalId>,
@@ -42,6 +44,7 @@ pub struct Grant {
 #[schemars(rename = "GrantsPage")]
 pub struct GrantPage {
     pub permissions: Vec<Grant>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
 
@@ -82,7 +85,9 @@ pub enum OnRevoke {
 pub struct CreateShareRequest {
     pub path: String,
     pub expires_at: Option<String>,
+    /// The tenants that may import. Default: any tenant that has the share's secret reference.
     pub allowed_tenants: Option<Vec<String>>,
+    /// Must be `["viewer"]` if present.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub permissions: Option<Vec<String>>,
     pub max_imports: Option<u64>,
@@ -96,12 +101,13 @@ pub struct CreateShareRequest {
 #[schemars(rename = "NewImport")]
 #[serde(deny_unknown_fields)]
 pub struct ImportRequest {
+    /// The share's secret reference, which was returned when the share was created.
     pub share_ref: String,
     pub target_path: String,
     pub password: Option<String>,
 }
 
-/// A share, which other tenants import by its secret reference.
+/// A shared file or directory. Other tenants import it by presenting its reference, a secret token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Share {
     pub id: ShareId,
@@ -127,6 +133,7 @@ pub struct Share {
 #[schemars(rename = "SharesPage")]
 pub struct SharePage {
     pub shares: Vec<Share>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<ShareId>,
 }
 
@@ -134,6 +141,7 @@ pub struct SharePage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "MadeShare")]
 pub struct CreatedShare {
+    /// The secret reference with which other tenants import the share.
     pub share_ref: String,
     #[serde(flatten)]
     pub share: Share,
@@ -149,8 +157,8 @@ pub struct ImportResult {
     pub files: u64,
     pub directories: u64,
     pub bytes: u64,
-    /// Number of skipped files: those the owner may not share, and those whose destination was written during
-    /// the import.
+    /// Number of skipped files: those that the sharing tenant may not share, and those whose destination was
+    /// written during the import.
     #[serde(rename = "left_out")]
     pub skipped: u64,
 }

@@ -1,4 +1,6 @@
 //! The status of the cluster. Values that are currently unknown are null.
+//!
+//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::ids::{ClusterId, NodeId, VolumeId};
 use schemars::JsonSchema;
@@ -8,7 +10,7 @@ use crate::cluster::RaftMember;
 use crate::consistency::OrphanCount;
 use crate::tenants::TenantUsage;
 
-/// Whether every role is ready.
+/// Whether every server role (master, filer, volume server) is ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Readiness {
     pub ready: bool,
@@ -16,7 +18,7 @@ pub struct Readiness {
     pub not_ready: Vec<(String, String)>,
 }
 
-/// A role that is not ready, with the reason.
+/// A server role that is not ready, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NotReady {
     pub role: String,
@@ -35,10 +37,11 @@ pub struct ClusterStatus {
     pub degraded: bool,
     pub warnings: Option<Vec<String>>,
     pub durability: Option<String>,
-    /// The configured number of replicas.
+    /// The configured number of replicas of each volume.
     pub replicas: Option<u32>,
     pub masters: Option<Vec<RaftMember>>,
     pub filers: Option<Vec<RaftMember>>,
+    /// The volume servers.
     pub nodes: Option<Vec<VolumeServer>>,
     pub volumes: Option<VolumeCounts>,
     pub master: Option<MasterStatus>,
@@ -50,7 +53,9 @@ pub struct ClusterStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GatewayStatus {
     pub version: String,
+    /// Memory that the gateway's transfer buffers use now, in bytes.
     pub buffer_bytes: u64,
+    /// The highest value of `buffer_bytes` since the gateway started.
     pub buffer_peak_bytes: u64,
 }
 
@@ -58,6 +63,7 @@ pub struct GatewayStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MasterStatus {
     pub raft_term: u64,
+    /// Index of the last Raft log entry applied.
     pub raft_applied: u64,
     pub durability: String,
     pub problem: Option<String>,
@@ -92,6 +98,7 @@ pub struct VolumeServer {
     /// Milliseconds since the last heartbeat, or null if unknown or there was none.
     pub last_heard_ms_ago: Option<u64>,
     pub free_bytes: Option<u64>,
+    /// Disk space that the server keeps free, in bytes.
     pub free_space_reserve_bytes: Option<u64>,
     pub total_bytes: Option<u64>,
     pub volumes: Option<u32>,
@@ -103,19 +110,31 @@ pub struct VolumeServer {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FilerStatus {
     pub raft_term: u64,
+    /// Index of the last Raft log entry applied.
     pub raft_applied: u64,
+    /// The filers' replicated clock, in milliseconds.
     pub log_time_ms: u64,
     pub durability: String,
+    /// The engine that stores the metadata, as selected by `--path-index-mode`.
     pub path_index_mode: String,
     pub tenants: Vec<TenantUsage>,
+    /// Number of contents (deduplicated chunks), counted once for each tenant that has them.
     pub contents_owned: u64,
+    /// Total number of references to contents.
     pub references: u64,
+    /// Number of stored copies of contents, not counting the replicas of volumes.
     pub copies: u64,
+    /// Total size of the stored copies in bytes.
     pub copy_bytes: u64,
+    /// Number of unreferenced contents that await garbage collection.
     pub delete_queue: u64,
+    /// Number of manifests (chunk lists of large files) that are still being written.
     pub manifests_unpublished: u64,
+    /// Number of deleted manifests whose references to chunks are still being released.
     pub manifests_draining: u64,
+    /// Number of client sessions, with which the filer applies each retried command only once.
     pub sessions: u64,
+    /// The status of garbage collection.
     pub garbage: GcStatus,
     pub staging: StagingStatus,
     pub merger: MergerStatus,
@@ -123,12 +142,13 @@ pub struct FilerStatus {
     pub problem: Option<String>,
 }
 
-/// Small contents that are staged in the filer and not yet in a volume.
+/// Small contents that are staged: held in the filer's metadata until they are moved to a volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Staging")]
 pub struct StagingStatus {
     /// Size threshold in bytes up to which new contents are staged.
     pub bytes_max: u32,
+    /// Number of staged contents.
     pub contents: u64,
     pub bytes: u64,
     pub problem: Option<String>,
@@ -146,11 +166,13 @@ pub struct GcStatus {
     /// Number of copies marked for deletion.
     #[serde(rename = "condemned")]
     pub marked: u64,
+    /// Total size of the copies marked for deletion, in bytes.
     #[serde(rename = "condemned_bytes")]
     pub marked_bytes: u64,
     /// Number of copies deleted from all servers.
     #[serde(rename = "gone")]
     pub deleted: u64,
+    /// Total size of the deleted copies, in bytes.
     #[serde(rename = "gone_bytes")]
     pub deleted_bytes: u64,
     /// Number of blocked deletions. `problem` gives the cause.
@@ -159,8 +181,8 @@ pub struct GcStatus {
     pub problem: Option<String>,
 }
 
-/// Background deduplication, which scans all copies and merges those that several tenants have of
-/// one content. The figures reset when the leading filer restarts.
+/// Background deduplication across tenants. It scans all stored copies and merges those with identical
+/// content. The figures reset when the leading filer restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Merger")]
 pub struct MergerStatus {
@@ -171,6 +193,7 @@ pub struct MergerStatus {
     /// Number of duplicate copies merged.
     #[serde(rename = "joined")]
     pub merged: u64,
+    /// Total size of the merged duplicates, in bytes.
     #[serde(rename = "joined_bytes")]
     pub merged_bytes: u64,
     /// When the last pass ended, in Unix milliseconds.
@@ -183,13 +206,16 @@ pub struct MergerStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Reconciler")]
 pub struct ReconcilerStatus {
+    /// Number of needles checked.
     pub needles: u64,
     #[serde(flatten)]
     pub orphans: OrphanCount,
+    /// Number of orphans deleted.
     pub removed: u64,
+    /// Number of stored copies checked for readability.
     pub copies: u64,
-    /// Copies that no volume server holds.
+    /// Number of copies that no volume server holds.
     pub lost: u64,
-    /// When the last page was checked, in Unix milliseconds.
+    /// When a check last ran, in Unix milliseconds.
     pub last_ms: Option<u64>,
 }

@@ -9,13 +9,17 @@ use crate::timestamp::Timestamp;
 /// A quota. Null fields mean unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Quota {
+    /// Maximum total size of the files and of the uploads in progress.
     pub hard_bytes: Option<u64>,
+    /// Size above which a warning is reported.
     pub soft_bytes: Option<u64>,
+    /// Maximum number of files and directories.
     pub hard_objects: Option<u64>,
+    /// Number of files and directories above which a warning is reported.
     pub soft_objects: Option<u64>,
 }
 
-/// The usage and quota of a tree.
+/// The usage and quota of a tenant or shared namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TreeUsage {
     /// The name of the tenant or shared namespace.
@@ -59,6 +63,7 @@ pub struct Tenant {
 #[schemars(rename = "TenantsPage")]
 pub struct TenantPage {
     pub tenants: Vec<Tenant>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
 

@@ -1,4 +1,6 @@
 //! Resumable uploads in numbered chunks.
+//!
+//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +54,7 @@ pub struct Upload {
     /// The received chunks, as inclusive ranges of chunk numbers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub received: Option<Vec<(u64, u64)>>,
-    /// Present if there may be more ranges. Pass it as `after`.
+    /// Present if `received` may be incomplete. Pass it as `after` to get further ranges.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<u32>,
     /// When the upload was started.
@@ -69,6 +71,7 @@ pub struct Upload {
 #[schemars(rename = "UploadsPage")]
 pub struct UploadPage {
     pub uploads: Vec<Upload>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
 
@@ -86,5 +89,6 @@ pub struct UploadChunk {
 #[schemars(rename = "ChunksPage")]
 pub struct UploadChunkPage {
     pub chunks: Vec<UploadChunk>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<u32>,
 }

@@ -1,4 +1,6 @@
 //! Usage reports, charges and references to contents.
+//!
+//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +15,9 @@ use crate::timestamp::Timestamp;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Used")]
 pub struct PeriodUsage {
+    /// Bytes stored, multiplied by the hours for which they were stored.
     pub stored_byte_hours: u128,
+    /// The byte-hours that the tenant is charged for under the charging policy.
     pub charged_byte_hours: u128,
     /// Size of the tenant's files at the end of the period.
     pub bytes: u64,
@@ -73,17 +77,18 @@ pub struct UsageReport {
     pub total: PeriodUsage,
 }
 
-/// The charging policy and the state of its calculation.
+/// The charging policy, and the state of the job that calculates each tenant's charges under it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "HowCharged")]
 pub struct ChargingStatus {
+    /// The configured policy.
     pub charging: Charging,
-    /// The policy applied until the next calculation finishes.
+    /// The policy that applies now. After a change, the old one applies until the charges are recalculated.
     pub in_force: Charging,
-    /// Time of the last calculation.
+    /// When the charges were last calculated.
     #[serde(rename = "reckoned")]
     pub calculated_at: Option<Timestamp>,
-    /// Whether a calculation is running.
+    /// Whether the charges are being recalculated.
     #[serde(rename = "reckoning")]
     pub calculating: bool,
 }
@@ -101,10 +106,12 @@ pub struct SetChargingRequest {
 #[schemars(rename = "FileContents")]
 pub struct ContentHashPage {
     pub contents: Vec<String>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
 
-/// A content and the tenants that reference it. The first three fields are the columns of `content_refs`.
+/// A content (the data of one chunk) and the tenants that reference it. `content_hash`, `ref_count` and
+/// `tenant_refs` match the columns of the PostgreSQL view `content_refs`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Content {
     pub content_hash: String,
@@ -118,12 +125,12 @@ pub struct Content {
     pub copies: Vec<ContentCopy>,
 }
 
-/// A stored copy of a content.
+/// A separately stored instance of a content. The replicas of its volume count as one copy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Copy")]
 pub struct ContentCopy {
     pub id: CopyId,
-    /// The volume that holds the copy, or null while it is staged in the filer.
+    /// The volume that holds the copy, or null while it is held in the filer's metadata.
     pub volume: Option<VolumeId>,
     pub stored_bytes: u32,
     /// `live`, `condemned` (marked for deletion) or `damaged`.
@@ -139,8 +146,8 @@ pub struct SharedContent {
     pub size: u32,
     /// The ID of the other tenant, or of the shared namespace.
     pub tenant: TenantId,
-    /// `explicit` if the share names tenants, `public` if it does not, or `consortium` for a shared
-    /// namespace.
+    /// `explicit` if the share is restricted to certain tenants, `public` if it is not, or `consortium` for a
+    /// shared namespace.
     pub share_type: String,
     pub since: Timestamp,
 }
@@ -150,6 +157,7 @@ pub struct SharedContent {
 #[schemars(rename = "SharedContents")]
 pub struct SharedContentPage {
     pub contents: Vec<SharedContent>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
 

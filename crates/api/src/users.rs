@@ -86,6 +86,7 @@ pub struct GroupMember {
 #[schemars(rename = "UsersPage")]
 pub struct UserPage {
     pub users: Vec<User>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
 
@@ -94,6 +95,7 @@ pub struct UserPage {
 #[schemars(rename = "GroupsPage")]
 pub struct GroupPage {
     pub groups: Vec<Group>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
 
@@ -102,6 +104,7 @@ pub struct GroupPage {
 #[schemars(rename = "GroupMembersPage")]
 pub struct GroupMemberPage {
     pub members: Vec<GroupMember>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<String>,
 }
 

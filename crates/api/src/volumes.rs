@@ -1,4 +1,6 @@
 //! Volumes, and the operations that repair, adopt, scrub and compact them.
+//!
+//! Names in `rename` attributes are released JSON and OpenAPI names, kept for compatibility.
 
 use hay_common::ids::{Epoch, NodeId, VolumeId};
 use hay_common::model::{SizeClass, VolumeState};
@@ -12,22 +14,23 @@ use serde::{Deserialize, Serialize};
 pub struct Replica {
     pub node: NodeId,
     pub address: String,
-    /// Whether the initial copy is still running. Until it ends, this is not a replica.
+    /// Whether the volume is still being copied to this server. Until then, it does not count as a replica.
     #[serde(rename = "filling")]
     pub copying: bool,
-    /// Whether the replica is fetching missing needles.
+    /// Whether the replica is being repaired in place, by fetching the needles that it is missing.
     #[serde(rename = "completing")]
     pub catching_up: bool,
     /// Whether the masters receive the server's heartbeats.
     pub alive: bool,
     /// Whether the replica may be missing needles.
     pub incomplete: bool,
+    /// What is wrong with the replica. Empty if it is healthy.
     pub problem: String,
     /// Number of unreadable needles in this replica.
     pub damaged: u32,
     /// Time of the last full scrub in Unix milliseconds, or 0 if there was none.
     pub scrubbed_ms: u64,
-    /// Whether the replica diverges from the largest one.
+    /// Whether the replica holds different needles than the volume's largest replica.
     #[serde(rename = "differs")]
     pub divergent: bool,
 }
@@ -39,10 +42,13 @@ pub struct Volume {
     pub epoch: Epoch,
     pub class: SizeClass,
     pub state: VolumeState,
+    /// The volume's replicas.
     pub members: Vec<Replica>,
     pub size_bytes: u64,
     pub needles: u64,
+    /// Bytes of deleted needles, which compaction would reclaim.
     pub garbage_bytes: u64,
+    /// The named set of volumes that this one belongs to. Empty by default.
     pub collection: String,
     pub tier: String,
     pub read_only_reason: Option<String>,
@@ -53,20 +59,23 @@ pub struct Volume {
 #[schemars(rename = "VolumesPage")]
 pub struct VolumePage {
     pub volumes: Vec<Volume>,
+    /// Pass this as `after` to get the next page. Null on the last page.
     pub next: Option<VolumeId>,
     /// Version of the masters' volume map.
     pub version: u64,
 }
 
-/// A replica that is being created, completed or rewritten.
+/// One step of a repair: a replica that is created, or an existing one that is repaired.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RepairStep {
+    /// The volume server that holds or receives the replica.
     pub target: NodeId,
     pub address: String,
     /// The server whose replica this one replaces.
     pub replaces: Option<NodeId>,
     /// Whether the target's existing replica is repaired in place. It stays readable meanwhile.
     pub in_place: bool,
+    /// Whether the step was already running before this request.
     pub running: bool,
     pub problem: String,
 }
@@ -75,10 +84,11 @@ pub struct RepairStep {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "RepairCancelled")]
 pub struct CancelledRepairStep {
+    /// The volume server that the step was writing to.
     pub target: NodeId,
     pub address: String,
     pub reason: String,
-    /// Whether the target remains a replica.
+    /// Whether the target server keeps its replica of the volume. If false, the replica is abandoned.
     #[serde(rename = "stays")]
     pub keeps_replica: bool,
 }
@@ -89,13 +99,13 @@ pub struct CancelledRepairStep {
 pub struct RepairPlan {
     pub volume: VolumeId,
     pub dry_run: bool,
-    /// Number of intact replicas.
+    /// Number of replicas that are known to be intact and complete.
     #[serde(rename = "whole")]
     pub intact_replicas: u32,
     /// Number of replicas that the volume should have.
     #[serde(rename = "wanted")]
     pub target_replicas: u32,
-    /// Whether all existing replicas may be missing needles.
+    /// True if no replica is known to be complete: every one may be missing needles.
     #[serde(rename = "unsure")]
     pub all_incomplete: bool,
     pub cancelled: Vec<CancelledRepairStep>,
@@ -109,7 +119,7 @@ pub struct CreatedVolumes {
     pub volumes: Vec<Volume>,
 }
 
-/// A skipped volume, with the reason.
+/// A volume that was skipped during adoption, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "LeftVolume")]
 pub struct SkippedVolume {
@@ -117,7 +127,7 @@ pub struct SkippedVolume {
     pub reason: String,
 }
 
-/// The result of registering volumes with the masters.
+/// The result of adopting volumes: registering with the masters those that only the volume servers know.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Adopted")]
 pub struct AdoptionResult {
@@ -129,13 +139,13 @@ pub struct AdoptionResult {
     pub sample: Vec<VolumeId>,
     pub needles: u64,
     pub size_bytes: u64,
-    /// Number of under-replicated volumes among them.
+    /// Number of registered volumes that are under-replicated.
     #[serde(rename = "lacking")]
     pub under_replicated: u32,
-    /// Number of volumes skipped.
+    /// Number of volumes that were skipped and remain unregistered.
     #[serde(rename = "left")]
     pub skipped: u32,
-    /// The first few skipped volumes.
+    /// The first few skipped volumes, each with its reason.
     #[serde(rename = "left_first")]
     pub skipped_sample: Vec<SkippedVolume>,
     /// Whether more unregistered volumes remain.
@@ -162,16 +172,20 @@ pub enum MaintenanceState {
 /// Progress of a scrub or compaction on one replica.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MaintenanceProgress {
+    /// Bytes processed so far.
     pub done_bytes: u64,
+    /// Total bytes to process.
     #[serde(rename = "of_bytes")]
     pub total_bytes: u64,
+    /// When the job ended, in Unix milliseconds.
     pub ended_ms: Option<u64>,
+    /// A human-readable summary of the outcome.
     pub result: String,
     /// Number of damaged needles found, including repaired ones.
     pub damaged: u64,
 }
 
-/// The status of a background job on one volume server.
+/// The status of a scrub or compaction on one volume server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ServerChore")]
 pub struct ReplicaMaintenance {
@@ -187,7 +201,7 @@ pub struct ReplicaMaintenance {
     pub problem: Option<String>,
 }
 
-/// The status of a background job (scrub or compaction) on a volume.
+/// The status of a scrub or compaction on every replica of a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Chore")]
 pub struct VolumeMaintenance {
@@ -195,7 +209,8 @@ pub struct VolumeMaintenance {
     pub servers: Vec<ReplicaMaintenance>,
 }
 
-/// The bytes of a file that a read would get from each tier. Promoted copies and staged contents are hot.
+/// The bytes of a file that a read would get from each tier. Data that is cached in the hot tier, or still
+/// held in the filer's metadata, counts as hot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TierBytes {
     pub hot: u64,
@@ -207,7 +222,7 @@ pub struct TierBytes {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FileTier {
     pub path: String,
-    /// The coldest of them. An empty file is hot.
+    /// The coldest tier that a read would touch. An empty file is hot.
     pub tier: Tier,
     pub bytes: TierBytes,
     /// The volumes that hold the file's chunks, up to the first 256.

@@ -14,7 +14,7 @@ use super::fetch::STALL_MAX;
 use super::routes;
 use crate::remote::RemotePath;
 
-/// HTTP trailer with the number of files missing from the archive.
+/// HTTP trailer with the number of files that the server left out of the archive.
 const SKIPPED_TRAILER: &str = "x-haystore-left-out";
 
 /// An archive download in progress.
@@ -82,7 +82,7 @@ impl Archive {
         Err(self.client.connection_error(&self.url, cause))
     }
 
-    /// Number of files missing from the archive, once the server's trailer has arrived.
+    /// Number of files that the server left out of the archive, once the server's trailer has arrived.
     pub fn left_out(&self) -> Option<u64> {
         self.left_out
     }

@@ -1,7 +1,8 @@
 //! Decides from an archive's own structure whether it is complete.
 //!
-//! HTTP cannot: a proxy that uses HTTP/1.0 upstream takes the gateway's death for the end of the response.
-//! Matching the last bytes is not enough either, because a stored file may be zeros or an archive itself.
+//! HTTP framing is not enough: a proxy that uses HTTP/1.0 to the gateway cannot tell a crash of the gateway
+//! from the end of the response.
+//! Neither is matching the last bytes, because an archived file may end in zeros or be an archive itself.
 
 use hay_api::ArchiveFormat;
 
@@ -11,7 +12,7 @@ const ZIP_END_BYTES: usize = 22;
 /// Size of the zip64 end record (4.3.14), its locator (4.3.15) and the end record.
 const ZIP64_END_BYTES: usize = 56 + 20 + ZIP_END_BYTES;
 
-/// Follows an archive as it streams past.
+/// Parses a streamed archive just enough to detect its end.
 pub(super) enum ArchiveEnd {
     Tar(Tar),
     /// Holds the last [`ZIP64_END_BYTES`] bytes.
@@ -37,7 +38,7 @@ impl ArchiveEnd {
         }
     }
 
-    /// Takes the next bytes of the archive.
+    /// Processes the next bytes of the archive.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         match self {
             Self::Tar(tar) => tar.push(bytes),

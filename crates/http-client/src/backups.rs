@@ -37,7 +37,7 @@ impl Client {
         self.json(Method::POST, &format!("{}/{id}/volumes{part}", routes::BACKUPS)).await
     }
 
-    /// Downloads a piece of a backup, starting at byte `offset`. The result is empty at the end.
+    /// Downloads the next bytes of a backup, starting at byte `offset`. The result is empty at the end.
     pub async fn read_backup(&self, id: BackupId, offset: u64) -> Result<Vec<u8>, ApiError> {
         self.bytes(&format!("{}/{id}/rows?from={offset}", routes::BACKUPS)).await
     }

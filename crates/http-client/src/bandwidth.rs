@@ -21,27 +21,27 @@ pub struct Bandwidth {
     bytes_per_s: u64,
     clock: SharedClock,
     /// Monotonic time at which all bytes reserved so far will have been transferred.
-    free_at: Mutex<Duration>,
+    reserved_until: Mutex<Duration>,
 }
 
 impl Bandwidth {
     /// Creates a limit of `bytes_per_s` bytes per second.
     pub fn new(bytes_per_s: u64, clock: SharedClock) -> Arc<Self> {
-        let free_at = Mutex::new(clock.monotonic());
-        Arc::new(Self { bytes_per_s: bytes_per_s.max(1), clock, free_at })
+        let reserved_until = Mutex::new(clock.monotonic());
+        Arc::new(Self { bytes_per_s: bytes_per_s.max(1), clock, reserved_until })
     }
 
     /// Reserves `bytes` and returns how long to wait before transferring them.
     fn delay(&self, bytes: usize) -> Duration {
         let now = self.clock.monotonic();
-        let mut free_at = self.free_at.lock();
-        let start = now.saturating_sub(BURST_MAX).max(*free_at);
-        *free_at = start + Duration::from_secs_f64(bytes as f64 / self.bytes_per_s as f64);
+        let mut reserved_until = self.reserved_until.lock();
+        let start = now.saturating_sub(BURST_MAX).max(*reserved_until);
+        *reserved_until = start + Duration::from_secs_f64(bytes as f64 / self.bytes_per_s as f64);
         start.saturating_sub(now)
     }
 
     /// Accounts for `bytes` received, sleeping if necessary to stay within the limit.
-    pub(super) async fn take(&self, bytes: usize) {
+    pub(super) async fn throttle(&self, bytes: usize) {
         let delay = self.delay(bytes);
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
@@ -100,7 +100,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ThrottledBody<B> {
 
     fn size_hint(&self) -> SizeHint {
         match self.inner.size_hint().exact() {
-            Some(left) => SizeHint::with_exact(left + self.buffered.len() as u64),
+            Some(remaining) => SizeHint::with_exact(remaining + self.buffered.len() as u64),
             None => SizeHint::default(),
         }
     }

@@ -1,4 +1,5 @@
-//! A streaming request body fed by another task, of known or unknown length.
+//! A streaming request body fed by another task, of known or unknown length. A *piece* is one buffer
+//! read from the local input; it is unrelated to the chunks in which the server stores a file.
 
 use std::io;
 use std::pin::Pin;
@@ -28,7 +29,7 @@ pub enum Piece {
 #[derive(Debug, Default)]
 pub(super) struct StallDetector {
     /// Number of pieces consumed, including the end marker.
-    steps: AtomicU64,
+    pieces_consumed: AtomicU64,
     /// The connection is waiting for the local reader, so any delay is not the server's fault.
     awaiting_input: AtomicBool,
 }
@@ -38,9 +39,11 @@ impl StallDetector {
     /// includes waiting for the response after the end. Detection can take up to twice `limit`.
     pub(super) async fn stalled(&self, limit: Duration) {
         loop {
-            let before = self.steps.load(Ordering::Relaxed);
+            let before = self.pieces_consumed.load(Ordering::Relaxed);
             tokio::time::sleep(limit).await;
-            if !self.awaiting_input.load(Ordering::Relaxed) && self.steps.load(Ordering::Relaxed) == before {
+            if !self.awaiting_input.load(Ordering::Relaxed)
+                && self.pieces_consumed.load(Ordering::Relaxed) == before
+            {
                 return;
             }
         }
@@ -71,7 +74,7 @@ impl PieceBody {
         self.stall_detector.clone()
     }
 
-    fn take(&mut self, data: Bytes) -> io::Result<Frame<Bytes>> {
+    fn data_frame(&mut self, data: Bytes) -> io::Result<Frame<Bytes>> {
         if let Some(remaining) = &mut self.remaining {
             *remaining = remaining
                 .checked_sub(data.len() as u64)
@@ -92,9 +95,9 @@ impl Body for PieceBody {
         let next = self.pieces.poll_recv(cx);
         self.stall_detector.awaiting_input.store(next.is_pending(), Ordering::Relaxed);
         let next = ready!(next);
-        self.stall_detector.steps.fetch_add(1, Ordering::Relaxed);
+        self.stall_detector.pieces_consumed.fetch_add(1, Ordering::Relaxed);
         match next {
-            Some(Ok(Piece::Data(data))) => Poll::Ready(Some(self.take(data))),
+            Some(Ok(Piece::Data(data))) => Poll::Ready(Some(self.data_frame(data))),
             Some(Ok(Piece::End)) if self.remaining.unwrap_or(0) == 0 => {
                 self.ended = true;
                 Poll::Ready(None)
@@ -156,7 +159,7 @@ mod tests {
     async fn body_requires_end_marker_and_exact_length() {
         assert_eq!(collect(vec![data("ab"), data("c"), Ok(Piece::End)], Some(3)).await.unwrap(), "abc");
         assert_eq!(collect(vec![data("ab"), Ok(Piece::End)], None).await.unwrap(), "ab");
-        assert!(collect(vec![data("ab")], None).await.is_err(), "a reader that died");
+        assert!(collect(vec![data("ab")], None).await.is_err(), "no end marker");
         assert!(collect(vec![data("ab"), Ok(Piece::End)], Some(3)).await.is_err(), "too short");
         assert!(collect(vec![data("ab"), data("cd"), Ok(Piece::End)], Some(3)).await.is_err(), "too long");
         assert!(collect(vec![data("ab"), Err(io::Error::other("x"))], None).await.is_err());

@@ -31,7 +31,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for non-streaming responses. Allows for one batch of a recursive delete.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The timeout for sending an in-memory body assumes this rate. The server itself rejects slower uploads.
-const SENT_BYTES_PER_SECOND_MIN: u64 = 4 << 10;
+const SEND_BYTES_PER_SECOND_MIN: u64 = 4 << 10;
 /// How long sent data may stay unacknowledged before the connection is considered lost.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRIES: RetryPolicy = RetryPolicy {
@@ -166,7 +166,7 @@ impl Client {
         self.send_within(self.inner.stall_timeout, request).await
     }
 
-    /// Sends a request, extending the timeout by the expected processing time `processing_time`.
+    /// Sends a request, extending the timeout by `processing_time`, the time the server is expected to need.
     pub(super) async fn send_slow(
         &self,
         request: RequestBuilder,
@@ -181,7 +181,7 @@ impl Client {
         request: RequestBuilder,
         bytes: Bytes,
     ) -> Result<Response, ApiError> {
-        let send_time = Duration::from_secs(bytes.len() as u64 / SENT_BYTES_PER_SECOND_MIN);
+        let send_time = Duration::from_secs(bytes.len() as u64 / SEND_BYTES_PER_SECOND_MIN);
         let body = match &self.inner.bandwidth {
             Some(bandwidth) if !bytes.is_empty() => {
                 reqwest::Body::wrap(ThrottledBody::new(Full::new(bytes), bandwidth.clone()))
@@ -194,7 +194,7 @@ impl Client {
     /// Accounts for downloaded bytes, sleeping as the rate limit requires.
     pub(super) async fn throttle_download(&self, bytes: usize) {
         if let Some(bandwidth) = &self.inner.bandwidth {
-            bandwidth.take(bytes).await;
+            bandwidth.throttle(bytes).await;
         }
     }
 
@@ -335,7 +335,8 @@ impl Client {
     }
 
     /// Sends a write request with an idempotency key, so that it applies once despite retries. The timeout is
-    /// extended by the expected processing time `processing_time`. An empty response is parsed as `null`.
+    /// extended by `processing_time`, the time the server is expected to need. An empty response is parsed as
+    /// `null`.
     pub(super) async fn send_mutation<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -361,7 +362,8 @@ impl Client {
         self.send(self.request(Method::GET, routes::READY).timeout(CONNECT_TIMEOUT)).await.map(drop)
     }
 
-    /// Fetches another cluster process's metrics from its operations port, without retrying.
+    /// Fetches another cluster process's metrics from its operations port (health and metrics), without
+    /// retrying.
     pub async fn metrics_at(&self, operations: SocketAddr) -> Result<String, ApiError> {
         // The operations port needs no token, so do not send it.
         let request = self.inner.http.get(format!("http://{operations}{}", routes::METRICS));

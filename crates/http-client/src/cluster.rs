@@ -69,6 +69,7 @@ impl Client {
     /// Returns the page of volumes after the ID `after`. With `needing_repair`, only the sealed volumes that
     /// are under-replicated or have divergent replicas.
     pub async fn volumes(&self, after: VolumeId, needing_repair: bool) -> Result<api::VolumePage, ApiError> {
+        // `lacking` is the released name of this filter.
         let filter = if needing_repair { "&lacking=true" } else { "" };
         let route = format!("{}?after={after}&limit={LIST_PAGE_DEFAULT}{filter}", routes::VOLUMES);
         self.json(Method::GET, &route).await
@@ -141,12 +142,12 @@ impl Client {
         from: Option<&str>,
         remove: bool,
     ) -> Result<api::VolumeCheck, ApiError> {
-        self.json(if remove { Method::POST } else { Method::GET }, &routes::records(id, from)).await
+        self.json(if remove { Method::POST } else { Method::GET }, &routes::check_volume(id, from)).await
     }
 
     /// Checks that one page of referenced contents is readable.
     pub async fn check_contents(&self, after: Option<&str>) -> Result<api::ContentsCheck, ApiError> {
-        self.json(Method::GET, &routes::contents(after)).await
+        self.json(Method::GET, &routes::check_contents(after)).await
     }
 
     /// Unregisters a volume server, or with `dry_run` only identifies it.
@@ -154,7 +155,8 @@ impl Client {
         self.json(Method::POST, &routes::forget_server(name, dry_run)).await
     }
 
-    /// Adds volumes that exist on volume servers to the masters' map, or with `dry_run` only lists them.
+    /// Registers volumes that exist on volume servers but are unknown to the masters, or with `dry_run` only
+    /// lists them.
     pub async fn adopt_volumes(&self, dry_run: bool, merge: bool) -> Result<api::AdoptionResult, ApiError> {
         self.json(Method::POST, &routes::adopt_volumes(dry_run, merge)).await
     }

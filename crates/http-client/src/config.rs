@@ -159,15 +159,16 @@ fn addresses(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(|address| address.trim().trim_end_matches('/'))
 }
 
-fn are_all_in(requested: &str, explicit: &str) -> bool {
-    addresses(requested).all(|a| addresses(explicit).any(|b| a.eq_ignore_ascii_case(b)))
+/// Whether every address in the list `requested` is also in the list `configured`.
+fn are_all_in(requested: &str, configured: &str) -> bool {
+    addresses(requested).all(|a| addresses(configured).any(|b| a.eq_ignore_ascii_case(b)))
 }
 
 fn parse_address(address: &str) -> Result<String, ConfigError> {
-    let bad = || ConfigError::BadServer(address.to_owned());
-    let url = reqwest::Url::parse(address).map_err(|_| bad())?;
+    let invalid = || ConfigError::BadServer(address.to_owned());
+    let url = reqwest::Url::parse(address).map_err(|_| invalid())?;
     if !matches!(url.scheme(), "http" | "https") || url.host_str().is_none() || url.path() != "/" {
-        return Err(bad());
+        return Err(invalid());
     }
     Ok(address.to_owned())
 }
@@ -224,7 +225,7 @@ mod tests {
         path
     }
 
-    const GOOD: &str = "server = \"http://127.0.0.1:8080\"\ntoken = \"hay_secret\"\n";
+    const VALID_FILE: &str = "server = \"http://127.0.0.1:8080\"\ntoken = \"hay_secret\"\n";
 
     #[test]
     fn flags_take_precedence_over_the_file() {
@@ -246,7 +247,7 @@ mod tests {
     #[test]
     fn default_credentials_file_is_found() {
         let dir = tempfile::tempdir().unwrap();
-        let path = write(dir.path(), DEFAULT_CREDENTIALS, GOOD, 0o600);
+        let path = write(dir.path(), DEFAULT_CREDENTIALS, VALID_FILE, 0o600);
         let target = resolve(&Sources::default(), dir.path()).unwrap();
         assert_eq!(target.token.reveal(), "hay_secret");
         assert_eq!(target.credentials, Some(path));
@@ -256,7 +257,7 @@ mod tests {
     fn file_readable_by_others_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         for mode in [0o644, 0o640, 0o606, 0o660] {
-            let path = write(dir.path(), "c.toml", GOOD, mode);
+            let path = write(dir.path(), "c.toml", VALID_FILE, mode);
             let sources = Sources { credentials: Some(path), ..Sources::default() };
             let error = resolve(&sources, dir.path()).unwrap_err();
             assert!(matches!(error, ConfigError::Exposed { mode: m, .. } if m == mode), "{error}");
@@ -267,13 +268,14 @@ mod tests {
     #[test]
     fn default_token_is_not_sent_to_other_servers() {
         let dir = tempfile::tempdir().unwrap();
-        let path = write(dir.path(), DEFAULT_CREDENTIALS, GOOD, 0o600);
+        let path = write(dir.path(), DEFAULT_CREDENTIALS, VALID_FILE, 0o600);
         let other = Sources { server: Some("http://elsewhere:8080".into()), ..Sources::default() };
         assert!(matches!(resolve(&other, dir.path()), Err(ConfigError::OtherServer { .. })));
         let same = Sources { server: Some("HTTP://127.0.0.1:8080/".into()), ..Sources::default() };
         assert!(resolve(&same, dir.path()).is_ok());
-        let path_of_two = write(dir.path(), "two.toml", &GOOD.replace(":8080", ":8080, http://b:1"), 0o600);
-        let file = read_credentials(&path_of_two).unwrap();
+        let two_servers_file =
+            write(dir.path(), "two.toml", &VALID_FILE.replace(":8080", ":8080, http://b:1"), 0o600);
+        let file = read_credentials(&two_servers_file).unwrap();
         assert!(
             are_all_in("http://b:1/", &file.server) && !are_all_in("http://b:1,http://c:1", &file.server)
         );

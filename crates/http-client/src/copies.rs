@@ -14,7 +14,7 @@ use super::files::{PutBody, Stored};
 use super::routes;
 use crate::remote::RemotePath;
 
-const SOURCE: &str = "x-haystore-copy-source";
+const COPY_SOURCE_HEADER: &str = "x-haystore-copy-source";
 /// Timeouts assume that the server reads source data at least this fast.
 pub(super) const READ_BYTES_PER_SECOND_MIN: u64 = 8 << 20;
 
@@ -25,7 +25,7 @@ impl Client {
         let (route, read_time) = (routes::file(to), Duration::from_secs(bytes / READ_BYTES_PER_SECOND_MIN));
         self.with_retries(|| async {
             let request = self.request(Method::PUT, &route).header("idempotency-key", &key);
-            let request = request.header(SOURCE, &source).header(CONTENT_LENGTH, "0");
+            let request = request.header(COPY_SOURCE_HEADER, &source).header(CONTENT_LENGTH, "0");
             Ok(Stored::from_headers(self.send_slow(request, read_time).await?.headers()))
         })
         .await

@@ -52,7 +52,7 @@ pub enum ApiError {
 }
 
 /// Formats a response of `/readyz`.
-fn not_ready(body: &[u8]) -> Option<String> {
+fn readiness_message(body: &[u8]) -> Option<String> {
     let readiness: Readiness = serde_json::from_slice(body).ok()?;
     let reasons: Vec<String> =
         readiness.not_ready.iter().map(|(role, reason)| format!("{role}: {reason}")).collect();
@@ -78,7 +78,7 @@ impl ApiError {
                     507 => Some(ErrorCode::StorageFull),
                     _ => None,
                 };
-                let message = not_ready(body).unwrap_or_else(|| match status {
+                let message = readiness_message(body).unwrap_or_else(|| match status {
                     401 => "the token is invalid".to_owned(),
                     404 => "not found".to_owned(),
                     _ => format!("the server returned HTTP status {status}"),
@@ -133,14 +133,14 @@ mod tests {
 
     #[test]
     fn transient_and_permanent_errors_are_distinguished() {
-        let refused = |code: &str| {
+        let error_with_code = |code: &str| {
             let body = format!(r#"{{"error":{{"code":"{code}","message":"m"}}}}"#);
             ApiError::from_body(503, body.as_bytes())
         };
-        assert!(refused("overloaded").is_transient());
-        assert!(refused("session_expired").is_transient());
-        assert!(!refused("storage_full").is_transient());
-        assert!(!refused("precondition_failed").is_transient());
+        assert!(error_with_code("overloaded").is_transient());
+        assert!(error_with_code("session_expired").is_transient());
+        assert!(!error_with_code("storage_full").is_transient());
+        assert!(!error_with_code("precondition_failed").is_transient());
         assert!(ApiError::from_body(502, b"<html>").is_transient());
         assert!(!ApiError::from_body(500, b"").is_transient());
         assert_eq!(ApiError::from_body(404, b"").code(), Some(ErrorCode::NotFound));

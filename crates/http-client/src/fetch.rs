@@ -24,7 +24,7 @@ pub const DOWNLOAD_QUEUE_PIECES: usize = 16;
 /// A stream that delivers nothing for this long is considered broken.
 pub(super) const STALL_MAX: Duration = Duration::from_secs(60);
 /// Response header with the number of chunks, present if there are several.
-const CHUNKS: &str = "x-haystore-chunks";
+const CHUNK_COUNT_HEADER: &str = "x-haystore-chunks";
 
 /// A download that delivered the full length. The consumer must verify the bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl Progress {
 }
 
 impl Client {
-    /// Downloads a file into `pieces`.
+    /// Downloads a file, sending its data to the channel `pieces`.
     ///
     /// # Errors
     /// Returns `Changed` if the file was replaced between attempts, and `Cancelled` if the receiver was
@@ -140,7 +140,7 @@ impl Client {
     ) -> Result<Fetched, ApiError> {
         let mut attempt = 0;
         loop {
-            let before = progress.offset;
+            let start_offset = progress.offset;
             let error = match self.fetch_rest(path, pieces, &mut progress).await {
                 Ok(fetched) => return Ok(fetched),
                 // Nothing from the old version has been delivered yet, so start over with the new one.
@@ -151,7 +151,7 @@ impl Client {
                 Err(error) => error,
             };
             // An attempt that made progress resets the retry count.
-            attempt = if progress.offset > before { 1 } else { attempt + 1 };
+            attempt = if progress.offset > start_offset { 1 } else { attempt + 1 };
             if !self.back_off(&error, attempt).await {
                 return Err(error);
             }
@@ -178,8 +178,8 @@ impl Client {
             other => other?,
         };
         let url = response.url().clone();
-        let (etag, end) = check_head(path, &response, progress)?;
-        if progress.etag.is_none() && response.headers().contains_key(CHUNKS) {
+        let (etag, end) = check_headers(path, &response, progress)?;
+        if progress.etag.is_none() && response.headers().contains_key(CHUNK_COUNT_HEADER) {
             let mut sizes = Vec::new();
             self.chunks(path, &etag.to_string(), |chunk| sizes.push(chunk.size)).await?;
             pieces.send(DownloadEvent::ChunkSizes(sizes)).await.map_err(|_| ApiError::Cancelled)?;
@@ -214,7 +214,7 @@ fn invalid_response(path: &RemotePath, cause: &str) -> ApiError {
 }
 
 /// Validates the response headers. Returns the file's content hash and the offset at which the body ends.
-fn check_head(
+fn check_headers(
     path: &RemotePath,
     response: &Response,
     progress: &Progress,
@@ -222,7 +222,7 @@ fn check_head(
     let headers = response.headers();
     let etag = etag_of(headers)
         .ok_or_else(|| invalid_response(path, "the ETag is missing or is not a content hash"))?;
-    if progress.etag.is_some_and(|before| before != etag) {
+    if progress.etag.is_some_and(|expected| expected != etag) {
         return Err(ApiError::Changed { path: path.display() });
     }
     let length: Option<u64> =
@@ -240,7 +240,7 @@ fn check_head(
         }
     }
     let end = progress.offset.saturating_add(length);
-    if progress.end.is_some_and(|before| before != end) {
+    if progress.end.is_some_and(|expected| expected != end) {
         return Err(invalid_response(path, "the length changed although the ETag did not"));
     }
     Ok((etag, end))

@@ -21,9 +21,10 @@ use super::stat::Stat;
 use crate::remote::RemotePath;
 
 const META_PREFIX: &str = "x-haystore-meta-";
-const TYPE: &str = "x-haystore-type";
-const LINK: &str = "x-haystore-link";
-/// Request header that asks for the body's ETag in 8 MiB chunks, in case the server chunks it differently.
+const TYPE_HEADER: &str = "x-haystore-type";
+const LINK_HEADER: &str = "x-haystore-link";
+/// Request header that asks for the ETag the body would have if stored in fixed 8 MiB chunks. The client can
+/// compute that ETag itself, and so verify an upload that the server chunks differently.
 const WANT_SENT_ETAG: &str = "x-haystore-want-sent-etag";
 /// Response header with that ETag.
 const SENT_ETAG: &str = "x-haystore-sent-etag";
@@ -39,14 +40,14 @@ pub enum PutBody {
 /// The result of storing a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
-    /// The server's content hash of the bytes, in the chunks that the client used. The stored file may be
-    /// chunked differently and have another ETag.
+    /// The content hash that the server computed with the client's chunk boundaries, for verifying the
+    /// upload. The stored file may be chunked differently and have another ETag.
     pub etag: Option<ContentHash>,
 }
 
 impl Stored {
     pub(super) fn from_headers(headers: &HeaderMap) -> Self {
-        Self { etag: tag(headers, SENT_ETAG).or_else(|| etag_of(headers)) }
+        Self { etag: parse_etag_header(headers, SENT_ETAG).or_else(|| etag_of(headers)) }
     }
 }
 
@@ -128,12 +129,12 @@ impl Client {
         self.put_directory(path, true).await
     }
 
-    async fn put_directory(&self, path: &RemotePath, only_new: bool) -> Result<(), ApiError> {
+    async fn put_directory(&self, path: &RemotePath, must_be_new: bool) -> Result<(), ApiError> {
         let key = self.idempotency_key();
         let route = routes::file(&path.as_directory());
         self.with_retries(|| async {
             let mut request = self.request(Method::PUT, &route).header(IDEMPOTENCY_KEY, &key);
-            if only_new {
+            if must_be_new {
                 request = request.header(IF_NONE_MATCH, "*");
             }
             self.send(request.header(CONTENT_LENGTH, "0").timeout(RESPONSE_TIMEOUT)).await.map(drop)
@@ -175,7 +176,7 @@ impl Client {
                     let cause = self.ready().await.err();
                     Err(cause.filter(|cause| cause.code() == error.code()).unwrap_or(error))
                 }
-                sent => Ok(stat_of(path, sent?.headers())),
+                sent => Ok(stat_from_headers(path, sent?.headers())),
             }
         })
         .await
@@ -188,16 +189,16 @@ fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
 
 /// Parses the content hash from the `ETag` header.
 pub(super) fn etag_of(headers: &HeaderMap) -> Option<ContentHash> {
-    tag(headers, ETAG.as_str())
+    parse_etag_header(headers, ETAG.as_str())
 }
 
-fn tag(headers: &HeaderMap, name: &str) -> Option<ContentHash> {
+fn parse_etag_header(headers: &HeaderMap, name: &str) -> Option<ContentHash> {
     let quoted = text(headers, name)?;
     quoted.trim().strip_prefix('"')?.strip_suffix('"')?.parse().ok()
 }
 
-fn stat_of(path: &RemotePath, headers: &HeaderMap) -> Stat {
-    let directory = text(headers, TYPE) == Some("directory");
+fn stat_from_headers(path: &RemotePath, headers: &HeaderMap) -> Stat {
+    let is_directory = text(headers, TYPE_HEADER) == Some("directory");
     let metadata: BTreeMap<String, String> = headers
         .iter()
         .filter_map(|(name, value)| {
@@ -207,13 +208,14 @@ fn stat_of(path: &RemotePath, headers: &HeaderMap) -> Stat {
         .collect();
     Stat {
         path: path.absolute(),
-        kind: if directory { EntryKind::Directory } else { EntryKind::File },
-        size: text(headers, CONTENT_LENGTH.as_str()).and_then(|v| v.parse().ok()).filter(|_| !directory),
+        kind: if is_directory { EntryKind::Directory } else { EntryKind::File },
+        size: text(headers, CONTENT_LENGTH.as_str()).and_then(|v| v.parse().ok()).filter(|_| !is_directory),
         etag: etag_of(headers).map(|hash| hash.to_string()),
         modified: text(headers, LAST_MODIFIED.as_str()).map(str::to_owned),
-        content_type: text(headers, CONTENT_TYPE.as_str()).map(str::to_owned).filter(|_| !directory),
+        content_type: text(headers, CONTENT_TYPE.as_str()).map(str::to_owned).filter(|_| !is_directory),
         metadata,
-        link: text(headers, LINK).map(|link| percent_decode_str(link).decode_utf8_lossy().into_owned()),
+        link: text(headers, LINK_HEADER)
+            .map(|link| percent_decode_str(link).decode_utf8_lossy().into_owned()),
         chunks: None,
     }
 }

@@ -28,10 +28,10 @@
 //!   write carries the same `Idempotency-Key` on every attempt, so it takes effect once.
 //! - **Failover.** If the target lists several gateways, the client moves to the next when one fails.
 //! - **Errors.** [`ApiError::code`] returns the server's stable error code.
-//! - **Pagination.** A method that takes `after` returns one page. Pass the page's `next` to get the following
-//!   one, until `next` is `None`.
-//! - **Versions.** The client ignores response fields that it does not know, and uses defaults for fields that
-//!   an older server does not send.
+//! - **Pagination.** A method that takes `after` returns one page. Pass the page's `next` to get the
+//!   following one, until `next` is `None`.
+//! - **Versions.** The client ignores response fields that it does not know, and uses defaults for fields
+//!   that an older server does not send.
 
 #![warn(missing_docs)]
 

@@ -63,8 +63,8 @@ impl RemotePath {
 
     /// The tenant named by a leading `tenant:NAME` segment, if any.
     pub fn tenant(&self) -> Option<&str> {
-        let named = self.text.strip_prefix("tenant:")?;
-        Some(named.split_once('/').map_or(named, |(name, _)| name))
+        let rest = self.text.strip_prefix("tenant:")?;
+        Some(rest.split_once('/').map_or(rest, |(name, _)| name))
     }
 
     /// Whether this is the root directory.

@@ -52,10 +52,12 @@ pub const AUDIT: &str = "/api/nfs/audit";
 pub const CLUSTER: &str = "/api/nfs/cluster";
 /// All volumes, paginated by `after`.
 pub const VOLUMES: &str = "/api/nfs/volumes";
-/// Starts or cancels a volume's repair.
-pub fn repair(volume: VolumeId, dry_run: bool, cancel: bool, lost: Option<&str>) -> String {
-    let without = lost.map(|lost| format!("&without={}", encode_query(lost))).unwrap_or_default();
-    format!("{VOLUMES}/{volume}/repair?dry_run={dry_run}&give_up={cancel}{without}")
+/// Starts or cancels a volume's repair. `give_up` and `without` are the released parameter names for `cancel`
+/// and `lost_server`.
+pub fn repair(volume: VolumeId, dry_run: bool, cancel: bool, lost_server: Option<&str>) -> String {
+    let lost_server =
+        lost_server.map(|server| format!("&without={}", encode_query(server))).unwrap_or_default();
+    format!("{VOLUMES}/{volume}/repair?dry_run={dry_run}&give_up={cancel}{lost_server}")
 }
 
 /// Creates volumes of a size class.
@@ -75,7 +77,7 @@ pub fn maintenance(volume: VolumeId, job: &str) -> String {
 
 /// The status of the storage tiers.
 pub const TIERS: &str = "/api/nfs/tiers";
-/// The moves that would start now.
+/// The volume moves that would start now.
 pub const TIER_PLAN: &str = "/api/nfs/tiers/plan";
 /// The tiers that hold a file.
 pub fn file_tier(path: &RemotePath) -> String {
@@ -87,8 +89,9 @@ pub fn move_volume(volume: u32, to: &str, dry_run: bool) -> String {
     format!("{VOLUMES}/{volume}/move?to={}&dry_run={dry_run}", encode_query(to))
 }
 
-/// The moves in progress.
+/// The volume moves in progress.
 pub const JOBS: &str = "/api/nfs/jobs";
+/// The servers' background jobs.
 pub const BACKGROUND_JOBS: &str = "/api/nfs/jobs/background";
 /// An action on a move: `pause`, `resume` or `cancel`.
 pub fn job_action(job: u64, action: &str, dry_run: bool) -> String {
@@ -101,7 +104,7 @@ pub fn members(kind: &str, change: &str, name: &str, dry_run: bool) -> String {
 }
 
 /// Compares a volume's needles with the metadata, starting at a cursor.
-pub fn records(volume: VolumeId, from: Option<&str>) -> String {
+pub fn check_volume(volume: VolumeId, from: Option<&str>) -> String {
     let from = from.map(|from| format!("?from={}", encode_query(from))).unwrap_or_default();
     format!("{VOLUMES}/{volume}/records{from}")
 }
@@ -109,7 +112,7 @@ pub fn records(volume: VolumeId, from: Option<&str>) -> String {
 /// Contents, addressed by hash.
 pub const CONTENTS: &str = "/api/nfs/contents";
 /// Checks that the contents after a cursor are readable.
-pub fn contents(after: Option<&str>) -> String {
+pub fn check_contents(after: Option<&str>) -> String {
     let after = after.map(|after| format!("?after={}", encode_query(after))).unwrap_or_default();
     format!("{CONTENTS}{after}")
 }
@@ -122,7 +125,7 @@ pub fn forget_server(name: &str, dry_run: bool) -> String {
     format!("/api/nfs/servers/forget?server={}&dry_run={dry_run}", encode_query(name))
 }
 
-/// Adds volumes found on volume servers to the masters' map.
+/// Registers volumes that exist on volume servers but are unknown to the masters.
 pub fn adopt_volumes(dry_run: bool, merge: bool) -> String {
     let merge = if merge { "&merge=true" } else { "" };
     format!("{VOLUMES}/adopt?dry_run={dry_run}{merge}")
@@ -140,7 +143,7 @@ pub fn upload_chunk(id: &str, number: usize) -> String {
     format!("{}/chunk/{number}", upload(id))
 }
 
-/// The unfinished uploads in the tree that contains `path`: the caller's, or `all`.
+/// The caller's unfinished uploads to the tenant or namespace that contains `path`, or with `all` everyone's.
 pub fn uploads(path: &str, all: bool, after: &str) -> String {
     format!("/api/nfs/uploads?path={}&all={all}&after={}", encode_query(path), encode_query(after))
 }

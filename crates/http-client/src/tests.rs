@@ -38,16 +38,20 @@ async fn fetch(client: &Client) -> (Result<Fetched, ApiError>, Vec<u8>) {
     (fetched, bytes)
 }
 
-/// A response that declares the length of `contents` but contains only its first `cut` bytes.
-fn truncated_response(contents: &[u8], cut: usize) -> Vec<u8> {
+/// A response that declares the length of `contents` but contains only its first `sent_bytes` bytes.
+fn truncated_response(contents: &[u8], sent_bytes: usize) -> Vec<u8> {
     let mut bytes = response("200 OK", &etag(contents), contents);
-    bytes.truncate(bytes.len() - contents.len() + cut);
+    bytes.truncate(bytes.len() - contents.len() + sent_bytes);
     bytes
 }
 
-fn range_response(contents: &[u8], from: usize, tag: &[u8]) -> Vec<u8> {
-    let range =
-        format!("{}content-range: bytes {from}-{}/{}\r\n", etag(tag), contents.len() - 1, contents.len());
+fn range_response(contents: &[u8], from: usize, etag_contents: &[u8]) -> Vec<u8> {
+    let range = format!(
+        "{}content-range: bytes {from}-{}/{}\r\n",
+        etag(etag_contents),
+        contents.len() - 1,
+        contents.len()
+    );
     response("206 Partial Content", &range, &contents[from..])
 }
 
@@ -90,16 +94,21 @@ async fn download_fails_if_the_file_is_replaced() {
 #[tokio::test]
 async fn download_restarts_if_replaced_before_the_first_byte() {
     let (old, new) = (b"hello, tidy world".as_slice(), b"hello, wide world".as_slice());
-    let of = |contents| {
+    let file = |contents| {
         Step::Respond(response("200 OK", &format!("{}x-haystore-chunks: 2\r\n", etag(contents)), contents))
     };
     let chunk = |size: u32| json!({ "hash": "", "offset": 0, "size": size });
-    let list = |chunk: Value, next: Option<u64>| {
+    let chunk_page = |chunk: Value, next: Option<u64>| {
         let page = json!({ "etag": format!("\"{}\"", content_hash(new)), "size": 17, "chunks": [chunk], "next": next });
         Step::Respond(response("200 OK", "", page.to_string().as_bytes()))
     };
-    let script =
-        vec![of(old), list(chunk(5), Some(5)), of(new), list(chunk(5), Some(5)), list(chunk(12), None)];
+    let script = vec![
+        file(old),
+        chunk_page(chunk(5), Some(5)),
+        file(new),
+        chunk_page(chunk(5), Some(5)),
+        chunk_page(chunk(12), None),
+    ];
     let (client, log) = start_mock(script).await;
     let (fetched, bytes) = fetch(&client).await;
     assert_eq!((fetched.unwrap().etag, bytes.as_slice()), (content_hash(new), new));
@@ -169,19 +178,20 @@ async fn unresponsive_server_times_out() {
     let silent = || async {
         start_mock((0..6).map(|_| Step::NeverRespond).collect()).await.0.with_stall_timeout(TIMEOUT)
     };
-    let unreachable = |error: ApiError| assert!(matches!(error, ApiError::Connection { .. }), "{error:?}");
+    let assert_connection_error =
+        |error: ApiError| assert!(matches!(error, ApiError::Connection { .. }), "{error:?}");
     let client = silent().await;
-    unreachable(fetch(&client).await.0.unwrap_err());
+    assert_connection_error(fetch(&client).await.0.unwrap_err());
     let client = silent().await;
-    unreachable(client.remove(&path(), false).await.unwrap_err());
+    assert_connection_error(client.remove(&path(), false).await.unwrap_err());
     let client = silent().await;
     let body = PutBody::Buffered(Bytes::from_static(b"abc"));
-    unreachable(client.put_once(&path(), "key", None, body).await.unwrap_err());
+    assert_connection_error(client.put_once(&path(), "key", None, body).await.unwrap_err());
     let (tx, rx) = mpsc::channel(2);
     tx.send(Ok(Piece::Data(Bytes::from_static(b"abc")))).await.unwrap();
     tx.send(Ok(Piece::End)).await.unwrap();
     let body = PutBody::Streamed(PieceBody::new(rx, Some(3)));
-    unreachable(client.put_once(&path(), "key", None, body).await.unwrap_err());
+    assert_connection_error(client.put_once(&path(), "key", None, body).await.unwrap_err());
 }
 
 /// A client that fails over between two servers.
@@ -241,13 +251,19 @@ async fn listing_and_stat_are_parsed() {
 }
 
 #[tokio::test]
-async fn the_first_retry_reports_the_cause() {
+async fn first_retry_reports_the_cause() {
     let unavailable = |body: &str| Step::Respond(response("503 Service Unavailable", "", body.as_bytes()));
-    let cold = r#"{"error":{"code":"unavailable","message":"the bucket does not respond"}}"#;
+    let bucket_error = r#"{"error":{"code":"unavailable","message":"the bucket does not respond"}}"#;
     let found = || Step::Respond(response("200 OK", &etag(b""), b""));
     let not_ready = r#"{"ready":false,"not_ready":[["filer","no leader"]]}"#;
-    let script =
-        vec![unavailable(""), unavailable(not_ready), found(), unavailable(cold), unavailable(cold), found()];
+    let script = vec![
+        unavailable(""),
+        unavailable(not_ready),
+        found(),
+        unavailable(bucket_error),
+        unavailable(bucket_error),
+        found(),
+    ];
     let (causes, reported) = std::sync::mpsc::channel();
     let client =
         start_mock(script).await.0.with_retry_reporter(move |cause| causes.send(cause.to_owned()).unwrap());
@@ -259,13 +275,13 @@ async fn the_first_retry_reports_the_cause() {
 
 #[tokio::test]
 async fn pages_and_reports_without_a_length_must_be_complete() {
-    let cut = |body: &str| Step::Respond(format!("HTTP/1.0 200 OK\r\n\r\n{body}").into_bytes());
+    let without_length = |body: &str| Step::Respond(format!("HTTP/1.0 200 OK\r\n\r\n{body}").into_bytes());
     let csv = "tenant,day,bytes\na,first,10\na,total,10\n";
     for end in 0..=csv.len() {
-        let (client, _) = start_mock(vec![cut(&csv[..end])]).await;
+        let (client, _) = start_mock(vec![without_length(&csv[..end])]).await;
         assert_eq!(client.usage_report_csv(None, None, None).await.is_ok(), end == csv.len(), "{end}");
     }
-    let script = [r#"{"days":[]"#, r#"{"entries":[]"#, r#"{"changes":[],"next":"01""#].map(cut);
+    let script = [r#"{"days":[]"#, r#"{"entries":[]"#, r#"{"changes":[],"next":"01""#].map(without_length);
     let (client, _) = start_mock(script.into()).await;
     assert!(matches!(client.usage_report(None, None, None).await, Err(ApiError::InvalidResponse { .. })));
     assert!(matches!(client.list(&path(), false, None).await, Err(ApiError::InvalidResponse { .. })));

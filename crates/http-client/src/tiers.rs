@@ -29,7 +29,7 @@ impl Client {
         self.json(Method::POST, &routes::move_volume(id, to, dry_run)).await
     }
 
-    /// Lists the moves in progress.
+    /// Lists the volume moves in progress.
     pub async fn jobs(&self) -> Result<JobList, ApiError> {
         self.json(Method::GET, routes::JOBS).await
     }

@@ -17,17 +17,17 @@ use super::routes;
 use crate::remote::RemotePath;
 
 impl Client {
-    /// Starts an upload of `size` bytes in chunks of `chunk` bytes, and returns its id.
+    /// Starts an upload of `size` bytes in chunks of `chunk_size` bytes, and returns its id.
     pub async fn begin_upload(
         &self,
         path: &RemotePath,
-        (size, chunk): (u64, u64),
+        (size, chunk_size): (u64, u64),
         content_type: Option<&str>,
     ) -> Result<String, ApiError> {
         let request = api::StartUploadRequest {
             path: path.as_str().to_owned(),
             total_size: Some(size),
-            chunk_size: Some(chunk),
+            chunk_size: Some(chunk_size),
             content_type: content_type.map(str::to_owned),
             ..Default::default()
         };
@@ -57,7 +57,8 @@ impl Client {
         Ok(started.upload_id)
     }
 
-    /// Returns a page of the unfinished uploads in the tree that contains `path`: the caller's, or `all`.
+    /// Returns a page of the caller's unfinished uploads to the tenant or namespace that contains `path`.
+    /// With `all`, includes those of other callers.
     pub async fn uploads(&self, path: &str, all: bool, after: &str) -> Result<api::UploadPage, ApiError> {
         self.json(Method::GET, &routes::uploads(path, all, after)).await
     }

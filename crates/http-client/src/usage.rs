@@ -16,7 +16,8 @@ fn report_route(tenant: Option<&str>, from: Option<&str>, to: Option<&str>, form
     format!("{}/report?format={format}{query}", routes::USAGE)
 }
 
-/// Whether a CSV report ends with its row of totals. A proxy may have dropped the length.
+/// Whether a CSV report ends with its row of totals. A proxy may drop `Content-Length`, so HTTP alone
+/// does not reveal a truncated report.
 fn is_complete(csv: &str) -> bool {
     csv.ends_with('\n') && csv.lines().next_back().and_then(|row| row.split(',').nth(1)) == Some("total")
 }

@@ -32,7 +32,8 @@ use crate::request::unread::RequestBody;
 use crate::routes::table::{BodyType, HttpRequest, Operation};
 use crate::routes::{TABLE, dispatch_authenticated};
 
-/// `None` means a broken build, which a test detects. Only the `Changes` service would then be available.
+/// The protobuf descriptors of the public API. `None` if they do not decode, which a test rules out; only the
+/// `Changes` service would then be available.
 static POOL: LazyLock<Option<DescriptorPool>> = LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).ok());
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -45,17 +46,17 @@ pub(super) struct Call {
 }
 
 /// Looks up a method by its path, such as `/haystore.api.v1.Accounts/ListUsers`.
-pub(super) fn call(path: &str) -> Option<Call> {
+pub(super) fn find_call(path: &str) -> Option<Call> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
     let service = POOL.as_ref()?.get_service_by_name(service)?;
     let method = service.methods().find(|found| found.name() == method)?;
-    let named = |operation: &&Operation| operation.id.eq_ignore_ascii_case(method.name());
-    let operation = TABLE.routes.iter().flat_map(|route| &route.operations).find(named)?;
+    let has_method_name = |operation: &&Operation| operation.id.eq_ignore_ascii_case(method.name());
+    let operation = TABLE.routes.iter().flat_map(|route| &route.operations).find(has_method_name)?;
     Some(Call { method, operation })
 }
 
 /// Handles a call from an authenticated caller.
-pub(super) async fn answer(
+pub(super) async fn handle(
     app: &Arc<App>,
     caller: Authenticated,
     call: Call,
@@ -99,7 +100,7 @@ impl UnaryService<Bytes> for Transcoder {
                     app.reserve_response_memory(&caller, (&call.operation.method, message.len())).await?;
                 let mut response = Response::new(message);
                 if let Some(reservation) = reservation {
-                    // Pass on the memory reservation, which `answer` attaches to the encoded bytes.
+                    // Pass on the memory reservation, which `handle` attaches to the encoded bytes.
                     response.extensions_mut().insert(Arc::new(reservation));
                 }
                 Ok::<_, HttpError>(response)
@@ -209,8 +210,9 @@ mod tests {
     /// Returns the object schema among a field's alternatives.
     fn object<'d>(document: &'d Value, schema: &'d Value) -> &'d Value {
         let schema = resolved(document, schema);
-        let choice = schema["anyOf"].as_array().into_iter().flatten().map(|one| object(document, one));
-        choice.into_iter().find(|one| one["properties"].is_object()).unwrap_or(schema)
+        let alternatives =
+            schema["anyOf"].as_array().into_iter().flatten().map(|schema| object(document, schema));
+        alternatives.into_iter().find(|schema| schema["properties"].is_object()).unwrap_or(schema)
     }
 
     /// Returns the fields in which a message differs from its JSON schemas.
@@ -221,13 +223,14 @@ mod tests {
         extra_fields: &[&str],
     ) -> Vec<String> {
         let schemas: Vec<&Value> = schemas.iter().map(|schema| object(document, schema)).collect();
-        let named = schemas.iter().filter_map(|schema| schema["properties"].as_object());
-        let expected: BTreeSet<&str> = named.flat_map(|fields| fields.keys()).map(String::as_str).collect();
+        let properties = schemas.iter().filter_map(|schema| schema["properties"].as_object());
+        let expected: BTreeSet<&str> =
+            properties.flat_map(|fields| fields.keys()).map(String::as_str).collect();
         let expected = expected.into_iter().chain(extra_fields.iter().copied()).collect::<BTreeSet<&str>>();
         let fields: Vec<FieldDescriptor> = message.fields().collect();
         let actual: BTreeSet<&str> = fields.iter().map(FieldDescriptor::name).collect();
-        let of = |name: &&str| format!("{}.{name}", message.name());
-        let mut found: Vec<String> = expected.symmetric_difference(&actual).map(of).collect();
+        let qualified = |name: &&str| format!("{}.{name}", message.name());
+        let mut found: Vec<String> = expected.symmetric_difference(&actual).map(qualified).collect();
         for field in &fields {
             let Kind::Message(inner) = field.kind() else { continue };
             if field.is_map() {
@@ -236,8 +239,8 @@ mod tests {
             let schema = schemas.iter().map(|schema| &schema["properties"][field.name()]);
             let Some(schema) = schema.into_iter().find(|schema| !schema.is_null()) else { continue };
             let schema = resolved(document, schema);
-            let inside = if field.is_list() { &schema["items"] } else { schema };
-            found.extend(differences(document, &inner, &[inside], &[]));
+            let item_schema = if field.is_list() { &schema["items"] } else { schema };
+            found.extend(differences(document, &inner, &[item_schema], &[]));
         }
         found
     }
@@ -248,7 +251,7 @@ mod tests {
         let mut mismatches = Vec::new();
         for service in pool.services().filter(|service| service.name() != "Changes") {
             for method in service.methods() {
-                let Some(call) = call(&format!("/{}/{}", service.full_name(), method.name())) else {
+                let Some(call) = find_call(&format!("/{}/{}", service.full_name(), method.name())) else {
                     mismatches.push(format!("{} has no route", method.full_name()));
                     continue;
                 };
@@ -261,8 +264,9 @@ mod tests {
                 mismatches.extend(differences(&document, &method.input(), &[body], &extra_fields));
                 let responses = spec["responses"].as_object().unwrap().iter();
                 let responses = responses.filter(|(status, _)| status.starts_with('2'));
-                let responses: Vec<&Value> =
-                    responses.map(|(_, answer)| &answer["content"]["application/json"]["schema"]).collect();
+                let responses: Vec<&Value> = responses
+                    .map(|(_, response)| &response["content"]["application/json"]["schema"])
+                    .collect();
                 mismatches.extend(differences(&document, &method.output(), &responses, &[]));
             }
         }

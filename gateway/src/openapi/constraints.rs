@@ -10,7 +10,7 @@ use hay_common::limits::{
 };
 use serde_json::{Value, json};
 
-// The filer enforces these two limits. An end-to-end test compares the document with it.
+// The filer enforces these two limits. An end-to-end test checks that the document matches the filer.
 const SHARE_TENANTS_MAX: usize = 64;
 const NAMESPACE_MEMBERS_MAX: usize = 100;
 
@@ -25,9 +25,9 @@ fn pattern(pattern: &str) -> Value {
 /// A path with an optional tenant prefix. Its segments are not empty, `.` or `..`, and contain no NUL.
 fn path() -> Value {
     let (any, no_dot, max) = (r"[^/\x00]", r"[^/\x00.]", SEGMENT_BYTES_MAX);
-    let (after_one, after_two) = (max - 1, max - 2);
+    let (max_after_one_char, max_after_two_chars) = (max - 1, max - 2);
     let segment = format!(
-        r"({no_dot}{any}{{0,{after_one}}}|\.{no_dot}{any}{{0,{after_two}}}|\.\.{any}{{1,{after_two}}})"
+        r"({no_dot}{any}{{0,{max_after_one_char}}}|\.{no_dot}{any}{{0,{max_after_two_chars}}}|\.\.{any}{{1,{max_after_two_chars}}})"
     );
     json!({
         "maxLength": "/tenant:/".len() + max + PATH_BYTES_MAX,
@@ -41,7 +41,8 @@ fn name() -> Value {
     json!({ "minLength": 1, "maxLength": SEGMENT_BYTES_MAX, "pattern": pattern })
 }
 
-/// Returns each constraint with the fields that it applies to, as `Schema.field`.
+/// Returns each constraint with the fields that it applies to, as `Schema.field`. The schema names are the
+/// released ones: `Joining` is `ConcatRequest`, `JoinedPart` is `ConcatPart`, and `NewName` renames a tenant.
 fn fields() -> Vec<(&'static str, Value)> {
     let paths = "Archiving.path Joining.path JoinedPart.path NewChunking.path NewEncryption.path NewGrant.path \
                  NewImport.target_path NewLink.source NewLink.target NewShare.path NewUpload.path \

@@ -18,7 +18,7 @@ pub(crate) struct ReplyBody {
     inner: Inner,
     /// The request counts as in flight until the body is dropped.
     _permit: Option<Arc<OwnedSemaphorePermit>>,
-    _share_permit: Option<Arc<SharePermit>>,
+    _tenant_permit: Option<Arc<SharePermit>>,
     _in_flight: Option<InFlight>,
 }
 
@@ -47,17 +47,17 @@ impl Default for ReplyBody {
 
 impl ReplyBody {
     fn new(inner: Inner) -> Self {
-        Self { inner, _permit: None, _share_permit: None, _in_flight: None }
+        Self { inner, _permit: None, _tenant_permit: None, _in_flight: None }
     }
 
-    /// Holds the permit until the body is dropped.
+    /// Holds the gateway-wide request permit until the body is dropped.
     pub(crate) fn keep(&mut self, permit: Option<Arc<OwnedSemaphorePermit>>) {
         self._permit = permit;
     }
 
-    /// Holds the caller's share of the limit until the body is dropped.
-    pub(crate) fn hold_share_permit(&mut self, share_permit: impl Into<Arc<SharePermit>>) {
-        self._share_permit = Some(share_permit.into());
+    /// Holds the caller's per-tenant concurrency permit until the body is dropped.
+    pub(crate) fn hold_tenant_permit(&mut self, tenant_permit: impl Into<Arc<SharePermit>>) {
+        self._tenant_permit = Some(tenant_permit.into());
     }
 
     /// Marks the connection as busy until the body is dropped.
@@ -146,7 +146,7 @@ impl Body for ReplyBody {
                 Poll::Ready(Some(Ok(_))) => {
                     Poll::Ready(Some(Err(StreamError("the stream is longer than the file".into()))))
                 }
-                Poll::Ready(Some(Err(broken))) => Poll::Ready(Some(Err(broken))),
+                Poll::Ready(Some(Err(error))) => Poll::Ready(Some(Err(error))),
                 Poll::Ready(None) => {
                     Poll::Ready(Some(Err(StreamError(format!("{remaining} bytes are missing")))))
                 }

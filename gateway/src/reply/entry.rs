@@ -23,8 +23,8 @@ const LINK_HEADER: HeaderName = HeaderName::from_static("x-haystore-link");
 /// The chunk count of a multi-chunk file, whose ETag is not the SHA-256 of its data.
 const CHUNKS_HEADER: HeaderName = HeaderName::from_static("x-haystore-chunks");
 
-/// The ETag of the data in the chunks as sent, if it is stored in different chunks. The client cannot predict
-/// the stored file's ETag.
+/// The ETag computed with the client's chunk boundaries. If the server stored different chunks, the client
+/// cannot predict the file's real ETag, and verifies its upload against this one instead.
 const SENT_ETAG_HEADER: HeaderName = HeaderName::from_static("x-haystore-sent-etag");
 
 /// Characters to escape in a path header: all but RFC 3986's unreserved characters, slashes and the colon of
@@ -39,7 +39,8 @@ fn link_path(link: &LinkTarget) -> String {
     format!("{tree_prefix}{}/{}", link.tenant_name, link.path)
 }
 
-/// Converts an entry, prepending `tree_prefix`, the tree prefix of the caller's path.
+/// Converts an entry. `tree_prefix` is how the request addressed another tenant or a shared namespace, such
+/// as `tenant:NAME/`, and is prepended to the path.
 pub(crate) fn entry_json(entry: EntryInfo, tree_prefix: &str) -> api::Entry {
     let trimmed = entry.path.strip_suffix('/').unwrap_or(&entry.path);
     api::Entry {
@@ -58,7 +59,8 @@ pub(crate) fn entry_json(entry: EntryInfo, tree_prefix: &str) -> api::Entry {
 pub(crate) fn file_headers(entry: &EntryInfo, headers: &mut HeaderMap) {
     validators(entry.content_hash, entry.modified_ms, headers);
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-    // A browser may keep the bytes, but must ask before each use, so that access is checked every time.
+    // A browser may keep the bytes, but must revalidate before each use, so that access is checked every
+    // time.
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
     headers.insert(VARY, HeaderValue::from_static("Authorization"));
     sandbox(headers);
@@ -93,7 +95,7 @@ pub(crate) fn validators(hash: Option<ContentHash>, modified_ms: u64, headers: &
     }
 }
 
-/// Adds the ETag of the chunks as sent, if there is one.
+/// Adds [`SENT_ETAG_HEADER`], if there is such a hash.
 pub(crate) fn sent_etag_header(hash: Option<ContentHash>, headers: &mut HeaderMap) {
     if let Some(value) = hash.and_then(etag_value) {
         headers.insert(SENT_ETAG_HEADER, value);

@@ -14,7 +14,7 @@ pub(crate) struct HttpError {
     status: Option<StatusCode>,
     headers: Vec<(HeaderName, HeaderValue)>,
     /// Whether to close the connection, because part of the request body may still be in transit.
-    closes: bool,
+    closes_connection: bool,
 }
 
 impl HttpError {
@@ -64,7 +64,7 @@ impl HttpError {
 
     /// Closes the connection after this response.
     pub(crate) fn closing(mut self) -> Self {
-        self.closes = true;
+        self.closes_connection = true;
         self
     }
 
@@ -87,7 +87,7 @@ impl HttpError {
 
     /// Replaces this error with another, keeping only the decision to close the connection.
     pub(crate) fn replaced_by(self, failure: Failure) -> Self {
-        Self { closes: self.closes, ..failure.into() }
+        Self { closes_connection: self.closes_connection, ..failure.into() }
     }
 
     /// Maps internal retry codes to `unavailable`. They mean nothing to a client once the gateway's own
@@ -123,7 +123,7 @@ impl HttpError {
         if code == ErrorCode::Unauthenticated {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"haystore\""));
         }
-        if self.closes || code == ErrorCode::TooSlow {
+        if self.closes_connection || code == ErrorCode::TooSlow {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         reply
@@ -132,7 +132,7 @@ impl HttpError {
 
 impl From<Failure> for HttpError {
     fn from(failure: Failure) -> Self {
-        Self { failure, status: None, headers: Vec::new(), closes: false }
+        Self { failure, status: None, headers: Vec::new(), closes_connection: false }
     }
 }
 

@@ -27,20 +27,20 @@ pub(crate) fn volume_counts_json(status: &ClusterStatus) -> api::VolumeCounts {
 
 pub(crate) fn volume_server_json(node: &NodeStatus, cluster: &ClusterStatus) -> api::VolumeServer {
     // Only a leading master receives heartbeats.
-    let known = !cluster.servers_unknown;
+    let is_known = !cluster.servers_unknown;
     api::VolumeServer {
         node: node.node,
         address: node.address.clone(),
         rack: node.rack.clone(),
         zone: node.zone.clone(),
         tier: node.tier.clone(),
-        alive: known.then_some(node.alive),
+        alive: is_known.then_some(node.alive),
         // `u64::MAX` means never.
-        last_heard_ms_ago: Some(node.last_heard_ms_ago).filter(|ms| known && *ms != u64::MAX),
-        free_bytes: known.then_some(node.free_bytes),
-        free_space_reserve_bytes: known.then_some(node.reserve_bytes),
-        total_bytes: known.then_some(node.total_bytes),
-        volumes: known.then_some(node.volumes),
+        last_heard_ms_ago: Some(node.last_heard_ms_ago).filter(|ms| is_known && *ms != u64::MAX),
+        free_bytes: is_known.then_some(node.free_bytes),
+        free_space_reserve_bytes: is_known.then_some(node.reserve_bytes),
+        total_bytes: is_known.then_some(node.total_bytes),
+        volumes: is_known.then_some(node.volumes),
         no_new_volumes: node.no_new_volumes.clone(),
     }
 }
@@ -91,14 +91,14 @@ fn gc_status_json(garbage: &GarbageStatus) -> api::GcStatus {
     }
 }
 
-fn merger_status_json(merging: &MergerStatus) -> api::MergerStatus {
+fn merger_status_json(merger: &MergerStatus) -> api::MergerStatus {
     api::MergerStatus {
-        running: merging.running,
-        scanned: merging.scanned,
-        merged: merging.merged,
-        merged_bytes: merging.merged_bytes,
-        ended_ms: merging.ended_ms,
-        problem: non_empty(&merging.problem),
+        running: merger.running,
+        scanned: merger.scanned,
+        merged: merger.merged,
+        merged_bytes: merger.merged_bytes,
+        ended_ms: merger.ended_ms,
+        problem: non_empty(&merger.problem),
     }
 }
 

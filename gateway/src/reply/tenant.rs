@@ -42,10 +42,11 @@ pub(crate) fn soft_limit_warnings(usage: &Usage) -> Vec<String> {
         ("bytes", bytes, usage.quota.soft_bytes),
         ("files and directories", objects, usage.quota.soft_objects),
     ];
-    let over =
+    let exceeded =
         limits.into_iter().filter_map(|(unit, used, soft)| Some((unit, used, soft.filter(|s| used > *s)?)));
-    over.map(|(unit, used, soft)| {
-        format!("tenant {:?} has {used} {unit}, more than its soft limit of {soft}", usage.name)
-    })
-    .collect()
+    exceeded
+        .map(|(unit, used, soft)| {
+            format!("tenant {:?} has {used} {unit}, more than its soft limit of {soft}", usage.name)
+        })
+        .collect()
 }

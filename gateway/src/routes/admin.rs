@@ -43,7 +43,7 @@ pub(super) fn caller_operations() -> Vec<Operation> {
 pub(super) fn operations() -> Vec<Operation> {
     let master = Parameter::text("master", "The master's ID or address.").required();
     let filer = Parameter::text("filer", "The filer's ID or address.").required();
-    let members = |path, id, member, run| {
+    let membership_operation = |path, id, member, run| {
         Operation::post(path, id, AccessLevel::Administrator)
             .handler(run)
             .json_response::<api::MembershipChange>(200)
@@ -70,17 +70,17 @@ pub(super) fn operations() -> Vec<Operation> {
                     is abandoned, even if it may have held unique data."),
             ])
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
-        members("/api/nfs/masters/add", "addMaster", master, handler!(call => change_members(call.app, &call.caller, (Group::Masters, MembersChange::Add), call.query())))
+        membership_operation("/api/nfs/masters/add", "addMaster", master, handler!(call => change_members(call.app, &call.caller, (Group::Masters, MembersChange::Add), call.query())))
             .summary("Promotes a non-voting master to a voter."),
-        members("/api/nfs/masters/remove", "removeMaster", master, handler!(call => change_members(call.app, &call.caller, (Group::Masters, MembersChange::Remove), call.query())))
+        membership_operation("/api/nfs/masters/remove", "removeMaster", master, handler!(call => change_members(call.app, &call.caller, (Group::Masters, MembersChange::Remove), call.query())))
             .summary("Permanently removes a master from its Raft group."),
-        members("/api/nfs/filers/add", "addFiler", filer, handler!(call => change_members(call.app, &call.caller, (Group::Filers, MembersChange::Add), call.query())))
+        membership_operation("/api/nfs/filers/add", "addFiler", filer, handler!(call => change_members(call.app, &call.caller, (Group::Filers, MembersChange::Add), call.query())))
             .summary("Promotes a non-voting filer to a voter."),
-        members("/api/nfs/filers/remove", "removeFiler", filer, handler!(call => change_members(call.app, &call.caller, (Group::Filers, MembersChange::Remove), call.query())))
+        membership_operation("/api/nfs/filers/remove", "removeFiler", filer, handler!(call => change_members(call.app, &call.caller, (Group::Filers, MembersChange::Remove), call.query())))
             .summary("Permanently removes a filer from its Raft group."),
         Operation::post("/api/nfs/servers/forget", "forgetServer", AccessLevel::Administrator).handler(handler!(call => forget_server(call.app, &call.caller, call.query())))
             .json_response::<api::ForgottenServer>(200)
-            .summary("Deregisters a permanently lost volume server.")
+            .summary("Unregisters a permanently lost volume server.")
             .query([Parameter::text("server", "The volume server's ID or address.").required(), DRY_RUN])
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
     ]
@@ -141,24 +141,25 @@ pub(super) async fn find_volume(app: &Arc<App>, id: VolumeId) -> Result<VolumeIn
     })
 }
 
-/// Starts repairing a sealed volume, or cancels the repair with `give_up=true`. `dry_run=true` only returns
-/// the plan.
+/// Starts repairing a sealed volume, or cancels the repair with `give_up=true`. `without=` names a
+/// permanently lost server. `dry_run=true` only returns the plan.
 pub(super) async fn volume_repair(
     app: &Arc<App>,
     caller: &Authenticated,
     id: &str,
     query: Option<&str>,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let id = volume_id(id)?;
     let query = Query::parse(query)?;
-    let (dry_run, give_up, without) = (query.flag("dry_run")?, query.flag("give_up")?, query.text("without"));
+    let (dry_run, cancel, lost_server) =
+        (query.flag("dry_run")?, query.flag("give_up")?, query.text("without"));
     if !dry_run {
-        tracing::info!(%by, volume = %id, cancel = give_up, without, "volume repair requested");
+        tracing::info!(by = %admin_id, volume = %id, cancel, lost_server, "volume repair requested");
     }
-    let plan = match without {
-        _ if give_up => app.deps.master.cancel_repair(id, dry_run).await?,
-        Some(lost) => app.deps.master.repair_without(id, lost, dry_run).await?,
+    let plan = match lost_server {
+        _ if cancel => app.deps.master.cancel_repair(id, dry_run).await?,
+        Some(server) => app.deps.master.repair_without(id, server, dry_run).await?,
         None => app.deps.master.repair_volume(id, dry_run).await?,
     };
     let step = |step: RepairStep| api::RepairStep {
@@ -194,7 +195,7 @@ pub(super) async fn change_members(
     (group, change): (Group, MembersChange),
     query: Option<&str>,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let query = Query::parse(query)?;
     let (kind, hint) = match group {
         Group::Masters => ("master", "specify the master by ID or address, as in master=10.0.0.1:7001"),
@@ -204,7 +205,7 @@ pub(super) async fn change_members(
     let dry_run = query.flag("dry_run")?;
     if !dry_run {
         let action = if matches!(change, MembersChange::Add) { "add" } else { "remove" };
-        tracing::info!(%by, group = kind, member = name, action, "membership change requested");
+        tracing::info!(by = %admin_id, group = kind, member = name, action, "membership change requested");
     }
     let changed = match group {
         Group::Masters => app.deps.master.change_masters(name, change, dry_run).await?,
@@ -220,19 +221,19 @@ pub(super) async fn change_members(
     Ok(reply::json(StatusCode::OK, &changed))
 }
 
-/// Deregisters the volume server named by `server=`. `dry_run=true` only checks that this is possible.
+/// Unregisters the volume server named by `server=`. `dry_run=true` only checks that this is possible.
 pub(super) async fn forget_server(
     app: &Arc<App>,
     caller: &Authenticated,
     query: Option<&str>,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let query = Query::parse(query)?;
     let hint = "specify the volume server by ID or address, as in server=10.0.0.1:7002";
     let name = query.required("server", hint)?;
     let dry_run = query.flag("dry_run")?;
     if !dry_run {
-        tracing::info!(%by, server = name, "volume server removal requested");
+        tracing::info!(by = %admin_id, server = name, "volume server removal requested");
     }
     let (node, address) = app.deps.master.forget_server(name, dry_run).await?;
     Ok(reply::json(StatusCode::OK, &api::ForgottenServer { dry_run, node, address }))

@@ -22,7 +22,7 @@ use crate::reply::{self, HttpError, Reply};
 use crate::request::query::Query;
 
 pub(super) fn operations() -> Vec<Operation> {
-    let ms = |name, about| Parameter::number(name, (0, usize::MAX), about);
+    let time_parameter = |name, description| Parameter::number(name, (0, usize::MAX), description);
     vec![
         Operation::get("/api/nfs/audit", "listAudit", AccessLevel::Tenant)
             .handler(handler!(call => list(call.app, &call.caller, call.query())))
@@ -37,8 +37,8 @@ pub(super) fn operations() -> Vec<Operation> {
                     "A tenant's name or ID (even a deleted tenant's), or `cluster` for cluster records.",
                 ),
                 Parameter::text("principal", "Selects records by the actor's ID."),
-                ms("since_ms", "Start of the time range, in Unix milliseconds."),
-                ms("until_ms", "End of the time range, in Unix milliseconds."),
+                time_parameter("since_ms", "Start of the time range, in Unix milliseconds."),
+                time_parameter("until_ms", "End of the time range, in Unix milliseconds."),
                 Parameter::text("path", "Selects records by a prefix of the object's path or name."),
                 LIMIT,
                 AFTER,
@@ -64,9 +64,9 @@ pub(super) async fn list(
         tenant: tenant(app, caller, query.text("tenant").unwrap_or_default()).await?,
         after: decode_audit_cursor(&after)?,
         limit,
-        principal: parsed::<PrincipalId>(&query, "principal", "a principal ID")?,
-        since_ms: parsed(&query, "since_ms", "a time in Unix milliseconds")?.unwrap_or_default(),
-        until_ms: parsed(&query, "until_ms", "a time in Unix milliseconds")?,
+        principal: parse_parameter::<PrincipalId>(&query, "principal", "a principal ID")?,
+        since_ms: parse_parameter(&query, "since_ms", "a time in Unix milliseconds")?.unwrap_or_default(),
+        until_ms: parse_parameter(&query, "until_ms", "a time in Unix milliseconds")?,
         prefix: query.text("path").unwrap_or_default().to_owned(),
     };
     let page = app.deps.filer.audit(token(caller), filter).await?;
@@ -107,7 +107,7 @@ async fn tenant(app: &App, caller: &Authenticated, name: &str) -> Result<Option<
     }
 }
 
-fn parsed<T: FromStr>(query: &Query, name: &str, expected: &str) -> Result<Option<T>, Failure> {
+fn parse_parameter<T: FromStr>(query: &Query, name: &str, expected: &str) -> Result<Option<T>, Failure> {
     let invalid_argument =
         |_| Failure::new(ErrorCode::InvalidArgument, format!("`{name}` must be {expected}"));
     query
@@ -197,10 +197,10 @@ mod tests {
             serde_json::to_value(audit_record_json(chain, chained, with_proof)).unwrap()
         };
         assert_eq!(to_json(&chained, false), expected);
-        let with_hashes = to_json(&chained, true);
-        assert_eq!(with_hashes["hash"], hex::encode(head.hash));
-        assert_eq!(with_hashes["record"], hex::encode(&chained.record));
+        let with_proof_json = to_json(&chained, true);
+        assert_eq!(with_proof_json["hash"], hex::encode(head.hash));
+        assert_eq!(with_proof_json["record"], hex::encode(&chained.record));
         let damaged = to_json(&ChainedRecord { record: vec![1], ..chained }, false);
-        assert_eq!(damaged["problem"], "the audit record is damaged");
+        assert_eq!(damaged["problem"], "the audit record is corrupt");
     }
 }

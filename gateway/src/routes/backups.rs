@@ -38,7 +38,7 @@ pub(super) fn operations() -> Vec<Operation> {
                  `listBackups`.",
             )
             .query([
-                Parameter::number("keep", (1, KEEP_S_MAX), "Retention in seconds. Default: one week."),
+                Parameter::number("keep", (1, RETENTION_S_MAX), "Retention in seconds. Default: one week."),
                 Parameter::text("id", "A client-chosen UUID. Repeating it renews that backup's retention."),
             ])
             .errors([ErrorCode::PreconditionFailed]),
@@ -64,7 +64,7 @@ pub(super) fn operations() -> Vec<Operation> {
 }
 
 /// Maximum retention of a backup in seconds: ten years.
-const KEEP_S_MAX: usize = 10 * 366 * 24 * 3600;
+const RETENTION_S_MAX: usize = 10 * 366 * 24 * 3600;
 
 fn backup_json(backup: &Backup) -> api::Backup {
     api::Backup {
@@ -90,15 +90,16 @@ pub(super) async fn backups(
     caller: &Authenticated,
     (method, query): (&Method, Option<&str>),
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let mut change = None;
     if *method == Method::POST {
         let query = Query::parse(query)?;
-        let keep = query.count("keep", BACKUP_RETENTION_DEFAULT.as_secs() as usize, KEEP_S_MAX)?;
+        let retention_s =
+            query.count("keep", BACKUP_RETENTION_DEFAULT.as_secs() as usize, RETENTION_S_MAX)?;
         let id = query.text("id").map(parse_backup_id).transpose()?;
         let id = id.unwrap_or_else(|| BackupId::from_random(app.deps.random.u128()));
-        tracing::info!(%by, %id, "metadata backup requested");
-        change = Some(BackupsChange::Begin(id, Duration::from_secs(keep as u64)));
+        tracing::info!(by = %admin_id, %id, "metadata backup requested");
+        change = Some(BackupsChange::Begin(id, Duration::from_secs(retention_s as u64)));
     }
     let retained = app.deps.filer.backups(token(caller), change).await?;
     let backups = retained.iter().map(backup_json).collect();
@@ -107,14 +108,14 @@ pub(super) async fn backups(
 
 /// Releases the data retained for a backup.
 pub(super) async fn release(app: &Arc<App>, caller: &Authenticated, id: &str) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let id = parse_backup_id(id)?;
-    tracing::info!(%by, %id, "metadata backup release requested");
+    tracing::info!(by = %admin_id, %id, "metadata backup release requested");
     app.deps.filer.backups(token(caller), Some(BackupsChange::Release(id))).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// Returns a piece of a backup starting at byte `from=`, or an empty body past its end.
+/// Returns the next bytes of a backup, starting at byte `from=`, or an empty body past its end.
 pub(super) async fn export(
     app: &Arc<App>,
     caller: &Authenticated,
@@ -124,8 +125,8 @@ pub(super) async fn export(
     let query = Query::parse(query)?;
     let from = query.text("from").unwrap_or("0").parse::<u64>();
     let from = from.map_err(|_| Failure::new(ErrorCode::InvalidArgument, "`from` must be a byte offset"))?;
-    let piece = app.deps.filer.read_backup(parse_backup_id(id)?, from).await?;
-    let mut reply = Response::new(ReplyBody::full(piece));
+    let data = app.deps.filer.read_backup(parse_backup_id(id)?, from).await?;
+    let mut reply = Response::new(ReplyBody::full(data));
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     Ok(reply)
 }
@@ -180,13 +181,15 @@ pub(super) async fn store(
     Ok(reply::json(StatusCode::OK, &api::StoredBackupPart { volume: stored.volume, bytes, master_key }))
 }
 
-/// Returns the backup's encryption key, or `None` if the cluster has no secrets.
+/// Returns the backup's encryption key, or `None` if the cluster has no encryption secrets and so does not
+/// use encryption.
 async fn backup_key(app: &App, id: BackupId) -> Result<Option<WrappedKey>, Failure> {
     if let Some(cached) = app.secrets.cached_backup_secret(id) {
         return Ok(Some(cached));
     }
-    let first = app.deps.filer.keep_keys(KeyMaintenance::default(), KeysQuery::All(Vec::new())).await?;
-    match first.keys.is_empty() {
+    let first_page =
+        app.deps.filer.maintain_keys(KeyMaintenance::default(), KeysQuery::All(Vec::new())).await?;
+    match first_page.keys.is_empty() {
         true => Ok(None),
         false => app.secrets.generate_backup_secret(id, app.deps.random.as_ref()).await.map(Some),
     }
@@ -200,7 +203,9 @@ async fn descriptor(
     master_key: Option<&str>,
 ) -> Result<Bytes, Failure> {
     let cluster = app.deps.master.cluster_status().await?.cluster;
-    let kept_until = backup.remaining_ms.map(|left| rfc3339(app.deps.clock.wall_ms().saturating_add(left)));
+    let kept_until = backup
+        .remaining_ms
+        .map(|remaining_ms| rfc3339(app.deps.clock.wall_ms().saturating_add(remaining_ms)));
     let descriptor = json!({
         "format": 1,
         "id": backup.id.to_string(),

@@ -26,7 +26,7 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::get("/api/nfs/changes", "listChanges", AccessLevel::Tenant)
             .handler(handler!(call => changes(call.app, call.caller, &call.request.head)))
             .json_response::<api::ChangePage>(200)
-            .summary("Returns a tree's change feed in commit order.")
+            .summary("Returns the changes to a tenant's or shared namespace's files, in commit order.")
             .query([
                 Parameter::text(
                     "after",

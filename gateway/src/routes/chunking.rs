@@ -43,7 +43,7 @@ async fn show(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Res
 async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) -> Result<Reply, HttpError> {
     let found = app.deps.filer.chunking(token(caller), path.as_str().to_owned()).await?;
     let tree_prefix = path.tree_prefix();
-    // Report paths with the caller's tree prefix.
+    // Report paths with the prefix that the request used, such as `tenant:NAME/`.
     let directory = |policy: DirectoryPolicy<Chunking>| api::DirectoryChunking {
         path: format!("/{tree_prefix}{}", policy.path),
         chunking: policy.value,
@@ -52,22 +52,23 @@ async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) ->
     let body = api::EffectiveChunking {
         path: format!("/{tree_prefix}{}", path.as_str()),
         chunking: found.chunking,
-        set_on: found.set_on.map(|said_of| format!("/{tree_prefix}{said_of}")),
+        set_on: found.set_on.map(|directory| format!("/{tree_prefix}{directory}")),
         directories: found.directories.into_iter().map(directory).collect(),
     };
     Ok(reply::json(StatusCode::OK, &body))
 }
 
 async fn set(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
-    let by = app.administrator(&caller).await?.principal;
+    let administrator = app.administrator(&caller).await?.principal;
     let api::SetChunkingRequest { path, chunking } = json::read(request.body).await?;
     let (path, target_caller) = open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let path = path.into_directory();
-    let tenant = target_caller.tree().unwrap_or(by.tenant);
+    let tenant = target_caller.tree().unwrap_or(administrator.tenant);
     let policy = chunking.map_or("inherit", |chunking| chunking.as_str());
-    tracing::info!(by = %by.id, %tenant, path = path.as_str(), policy, "chunking policy change requested");
+    tracing::info!(by = %administrator.id, %tenant, path = path.as_str(), policy, "chunking policy change requested");
     let change = Change::Chunking(SetChunking { tenant, path: path.as_str().to_owned(), chunking });
-    // The change is idempotent. The administrator makes it from its own tree, as for the encryption policy.
+    // The change is idempotent. It is submitted as `caller`, not `target_caller`, so that the target tenant's
+    // audit log shows the administrator's own tenant.
     app.deps.filer.administer(token(&caller), change, None).await?;
     effective_policy(app, &target_caller, &path).await
 }

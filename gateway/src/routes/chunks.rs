@@ -50,8 +50,8 @@ async fn chunks(
     let query = Query::parse(query)?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let offset = query.number("after", usize::try_from(FILE_BYTES_MAX).unwrap_or(usize::MAX))? as u64;
-    let count = |chunks: usize| u32::try_from(chunks).unwrap_or(u32::MAX);
-    let page = ChunkPage::at(offset).limit(count(limit));
+    let to_u32 = |chunks: usize| u32::try_from(chunks).unwrap_or(u32::MAX);
+    let page = ChunkPage::at(offset).limit(to_u32(limit));
     let found = look_up(app, location, page).await?.filter(|found| found.entry.kind == EntryKind::File);
     let Some(FoundEntry { entry, chunks: mut batch, caller, .. }) = found else {
         return Err(HttpError::new(
@@ -62,14 +62,17 @@ async fn chunks(
     let (mut chunks, mut end) = (Vec::new(), offset);
     // The filer returns a limited number of chunks per call.
     while let Some(last) = batch.last() {
-        let number = last.number.saturating_add(1);
+        let next_number = last.number.saturating_add(1);
         end = end_of(last);
         chunks.extend(batch.iter().map(file_chunk_json));
         let remaining = limit.saturating_sub(chunks.len());
         batch = match entry.manifest {
             Some(manifest) if remaining > 0 && end < entry.size => {
-                let more =
-                    app.deps.filer.read_manifest(token(&caller), manifest, number, count(remaining)).await;
+                let more = app
+                    .deps
+                    .filer
+                    .read_manifest(token(&caller), manifest, next_number, to_u32(remaining))
+                    .await;
                 more.map_err(
                     |failure| if failure.code == ErrorCode::NotFound { file_replaced() } else { failure },
                 )?

@@ -46,12 +46,12 @@ pub(super) async fn volume(
     (id, query): (&str, Option<&str>),
     remove: bool,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let id = volume_id(id)?;
     let query = Query::parse(query)?;
     find_volume(app, id).await?;
     if remove {
-        tracing::info!(%by, volume = %id, "orphan needle removal requested");
+        tracing::info!(by = %admin_id, volume = %id, "orphan needle removal requested");
     }
     let checked = app.deps.filer.check_volume(id, query.text("from"), remove).await?;
     let result = api::VolumeCheck {
@@ -79,7 +79,7 @@ pub(super) async fn contents(
     let after = query.text("after").map(hash).transpose();
     let after = after.map_err(|error| Failure::new(ErrorCode::InvalidArgument, error.to_string()))?;
     let checked = app.deps.filer.check_contents(after).await?;
-    let unread = |copy: UnreadableCopy| api::UnreadableCopy {
+    let to_json = |copy: UnreadableCopy| api::UnreadableCopy {
         hash: copy.hash.to_string(),
         volume: copy.volume,
         lost: copy.lost,
@@ -87,7 +87,7 @@ pub(super) async fn contents(
     };
     let result = api::ContentsCheck {
         copies: checked.copies,
-        unreadable: checked.unreadable.into_iter().map(unread).collect(),
+        unreadable: checked.unreadable.into_iter().map(to_json).collect(),
         next: checked.next.map(|hash| hash.to_string()),
     };
     Ok(reply::json(StatusCode::OK, &result))

@@ -34,16 +34,16 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::get("/api/nfs/encryption/status", "getEncryptionStatus", AccessLevel::Administrator)
             .handler(handler!(call => status(call.app, &call.caller)))
             .json_response::<api::EncryptionStatus>(200)
-            .summary("Returns the encryption policies of all trees, and the master keys in use."),
+            .summary("Returns the encryption policies of all tenants and shared namespaces, and the master keys in use."),
         Operation::post("/api/nfs/encryption/rotate", "rotateMasterKey", AccessLevel::Administrator)
             .handler(handler!(call => rewrap(call.app, &call.caller)))
             .json_response::<api::MasterKeyRotation>(200)
-            .summary("Rewraps all secrets with the newest master key. No file is rewritten.")
+            .summary("Rewraps all encryption secrets with the newest master key. No file is rewritten.")
             .errors([ErrorCode::KeyUnavailable]),
     ]
 }
 
-/// Converts policies to JSON, prefixing each path with the caller's tree prefix.
+/// Converts policies to JSON, prefixing each path with `tree_prefix`, such as `tenant:NAME/`.
 fn directories(
     tree_prefix: &str,
     policies: Vec<DirectoryPolicy<Encryption>>,
@@ -69,20 +69,20 @@ async fn effective_policy(app: &App, caller: &Authenticated, path: &TreePath) ->
     let body = api::EffectiveEncryption {
         path: format!("/{tree_prefix}{}", path.as_str()),
         encryption: found.encryption,
-        set_on: found.set_on.map(|said_of| format!("/{tree_prefix}{said_of}")),
+        set_on: found.set_on.map(|directory| format!("/{tree_prefix}{directory}")),
         directories: directories(&tree_prefix, found.tree.directories),
     };
     Ok(reply::json(StatusCode::OK, &body))
 }
 
 async fn set(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
-    let by = app.administrator(&caller).await?.principal;
+    let administrator = app.administrator(&caller).await?.principal;
     let api::SetEncryptionRequest { path, encryption } = json::read(request.body).await?;
     let (path, target_caller) = open_for_policy(app, caller, TreePath::parse_unencoded(&path)?).await?;
     let path = path.into_directory();
-    let tenant = target_caller.tree().unwrap_or(by.tenant);
-    // The filer ignores this secret if one already exists. Generating it fails without a master key, so an
-    // unenforceable policy is never set.
+    let tenant = target_caller.tree().unwrap_or(administrator.tenant);
+    // Generate an encryption secret for the tenant; the filer ignores it if one already exists. This fails
+    // without a master key, so a policy that cannot be enforced is never set.
     let key = match encryption {
         Some(Encryption::Content | Encryption::Tenant) => {
             Some(app.secrets.generate(app.deps.random.as_ref()).await?)
@@ -90,11 +90,11 @@ async fn set(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Res
         Some(Encryption::None) | None => None,
     };
     let policy = encryption.map_or("inherit", |encryption| encryption.as_str());
-    tracing::info!(by = %by.id, %tenant, path = path.as_str(), policy, "encryption policy change requested");
+    tracing::info!(by = %administrator.id, %tenant, path = path.as_str(), policy, "encryption policy change requested");
     let change =
         Change::Encryption(SetEncryption { tenant, path: path.as_str().to_owned(), encryption, key });
-    // The change is idempotent. The administrator makes it from its own tree, so that the target's audit log
-    // shows the actor's tenant.
+    // The change is idempotent. It is submitted as `caller`, not `target_caller`, so that the target tenant's
+    // audit log shows the administrator's own tenant.
     app.deps.filer.administer(token(&caller), change, None).await?;
     effective_policy(app, &target_caller, &path).await
 }
@@ -111,7 +111,7 @@ async fn status(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
         trees: found.trees.into_iter().map(tree).collect(),
         more: found.more,
         master_keys: found
-            .masters
+            .secrets_by_master_key
             .into_iter()
             .map(|(name, secrets)| api::MasterKey {
                 problem: unusable.remove(&name),
@@ -120,17 +120,17 @@ async fn status(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
                 secrets,
             })
             .collect(),
-        retired_secrets: found.retired,
+        retired_secrets: found.retired_secrets,
     };
     Ok(reply::json(StatusCode::OK, &body))
 }
 
 async fn rewrap(app: &App, caller: &Authenticated) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let rotated = rotate(app).await?;
-    tracing::info!(%by, master_key = rotated.master, rewrapped = rotated.rewrapped, "master key rotated");
+    tracing::info!(by = %admin_id, master_key = rotated.master_key, rewrapped = rotated.rewrapped, "master key rotated");
     let body = api::MasterKeyRotation {
-        master_key: rotated.master,
+        master_key: rotated.master_key,
         rewrapped: rotated.rewrapped,
         unchanged: rotated.unchanged,
     };

@@ -43,7 +43,8 @@ pub(super) fn operations() -> Vec<Operation> {
     ]
 }
 
-/// A role that does not respond within this time is reported as not ready.
+/// A server role (master, filer or volume server) that does not respond within this time is reported as not
+/// ready.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a readiness result is cached.
@@ -70,24 +71,24 @@ pub(super) async fn ready(app: &Arc<App>) -> Reply {
     reply::json(status, &api::Readiness { ready: not_ready.is_empty(), not_ready })
 }
 
-/// Caches the reasons for [`READINESS_CACHE_TTL`]. The route is unauthenticated, so it must put little load on the
-/// roles.
+/// Caches [`not_ready_reasons`] for [`READINESS_CACHE_TTL`]. The route is unauthenticated, so it must put
+/// little load on the other servers.
 async fn cached_reasons(app: &App) -> Vec<(String, String)> {
     let mut cached = app.readiness.lock().await;
     let now = app.deps.clock.monotonic();
-    if let Some((at, not_ready_reasons)) = cached.as_ref()
-        && now.saturating_sub(*at) < READINESS_CACHE_TTL
+    if let Some((cached_at, reasons)) = cached.as_ref()
+        && now.saturating_sub(*cached_at) < READINESS_CACHE_TTL
     {
-        return not_ready_reasons.clone();
+        return reasons.clone();
     }
-    let not_ready_reasons = not_ready_reasons(app).await;
-    *cached = Some((app.deps.clock.monotonic(), not_ready_reasons.clone()));
-    not_ready_reasons
+    let reasons = not_ready_reasons(app).await;
+    *cached = Some((app.deps.clock.monotonic(), reasons.clone()));
+    reasons
 }
 
 /// Returns each role that is not ready, with the reason.
 pub(crate) async fn not_ready_reasons(app: &App) -> Vec<(String, String)> {
-    let mut found = Vec::new();
+    let mut reasons = Vec::new();
     let filer = async {
         match app.deps.filer.status().await {
             Ok(status) => status.not_ready.map_or(Ok(()), Err),
@@ -103,15 +104,17 @@ pub(crate) async fn not_ready_reasons(app: &App) -> Vec<(String, String)> {
     };
     let mut record = |role: &str, result: Result<Result<(), String>, _>| match result {
         Ok(Ok(())) => {}
-        Ok(Err(reason)) => found.push((role.to_owned(), reason)),
-        Err(tokio::time::error::Elapsed { .. }) => found.push((role.to_owned(), "not responding".to_owned())),
+        Ok(Err(reason)) => reasons.push((role.to_owned(), reason)),
+        Err(tokio::time::error::Elapsed { .. }) => {
+            reasons.push((role.to_owned(), "not responding".to_owned()))
+        }
     };
     record("filer", tokio::time::timeout(READINESS_TIMEOUT, filer).await);
     record("master", tokio::time::timeout(READINESS_TIMEOUT, master).await);
     for (role, check) in &app.deps.ready {
         record(role, tokio::time::timeout(READINESS_TIMEOUT, check()).await);
     }
-    found
+    reasons
 }
 
 /// Renders the metrics in the Prometheus text format.

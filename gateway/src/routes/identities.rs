@@ -21,7 +21,7 @@ use crate::request::{json, path};
 const PATH: &str = "/api/nfs/users/{name}/identities";
 
 pub(super) fn operations() -> Vec<Operation> {
-    let required = [
+    let identity_parameters = [
         TENANT,
         Parameter::text("issuer", "The issuer's URL, matched exactly.").required(),
         Parameter::text("subject", "The user's subject at that issuer.").required(),
@@ -49,7 +49,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .handler(handler!(call => remove(call.app, &call.caller, call.params.0, &call.request.head)))
             .empty_response(204)
             .summary("Removes an identity from a user and invalidates its tokens.")
-            .query(required)
+            .query(identity_parameters)
             .idempotent()
             .errors([ErrorCode::NotFound]),
     ]
@@ -58,15 +58,15 @@ pub(super) fn operations() -> Vec<Operation> {
 async fn list(
     app: &Arc<App>,
     caller: &Authenticated,
-    (raw, query): (&str, Option<&str>),
+    (encoded_name, query): (&str, Option<&str>),
 ) -> Result<Reply, HttpError> {
-    let user = path::decode(raw)?.into_owned();
+    let user = path::decode(encoded_name)?.into_owned();
     let tenant = tenant_from_query(app, caller, &Query::parse(query)?).await?;
-    let which = PrincipalSelector::User(user);
+    let selector = PrincipalSelector::User(user);
     let (found, _) = app
         .deps
         .filer
-        .principals(token(caller), PrincipalsQuery { tenant, selector: which, after: Vec::new(), limit: 0 })
+        .principals(token(caller), PrincipalsQuery { tenant, selector, after: Vec::new(), limit: 0 })
         .await?;
     let to_json = |(Identity { issuer, subject }, created_ms)| api::Identity {
         issuer,
@@ -84,10 +84,10 @@ fn fingerprint(action: &str, user: &str, Identity { issuer, subject }: &Identity
 async fn add(
     app: &Arc<App>,
     caller: &Authenticated,
-    raw: &str,
+    encoded_name: &str,
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
-    let user = path::decode(raw)?.into_owned();
+    let user = path::decode(encoded_name)?.into_owned();
     let tenant = tenant_from_query(app, caller, &Query::parse(request.head.uri.query())?).await?;
     // An identity grants lasting access, so adding one is restricted like creating a key.
     caller.require_api_key()?;
@@ -102,8 +102,13 @@ async fn add(
 }
 
 /// Removes the identity given by `issuer=` and `subject=` from a user.
-async fn remove(app: &Arc<App>, caller: &Authenticated, raw: &str, head: &Parts) -> Result<Reply, HttpError> {
-    let user = path::decode(raw)?.into_owned();
+async fn remove(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    encoded_name: &str,
+    head: &Parts,
+) -> Result<Reply, HttpError> {
+    let user = path::decode(encoded_name)?.into_owned();
     let query = Query::parse(head.uri.query())?;
     let tenant = tenant_from_query(app, caller, &query).await?;
     let required =

@@ -27,14 +27,17 @@ async fn list(Call { app, caller, .. }: Call<'_>) -> Result<Reply, HttpError> {
     let nodes = cluster.iter().flat_map(|status| &status.nodes);
     let calls: Vec<_> = nodes.map(|node| volume_server(app, node.address.clone(), node.alive)).collect();
     let mut servers = vec![
-        group("master", cluster.map(|status| (status.masters, status.background_jobs))),
-        group("filer", filer.map(|status| (status.filers, status.background_jobs))),
+        raft_group_jobs("master", cluster.map(|status| (status.masters, status.background_jobs))),
+        raft_group_jobs("filer", filer.map(|status| (status.filers, status.background_jobs))),
     ];
     servers.extend(futures::stream::iter(calls).buffered(JOB_STATUS_CALLS_MAX).collect::<Vec<_>>().await);
     Ok(reply::json(StatusCode::OK, &BackgroundJobs { servers }))
 }
 
-fn group(role: &str, status: Result<(Vec<GroupMember>, Vec<BackgroundJob>), Failure>) -> ServerJobs {
+fn raft_group_jobs(
+    role: &str,
+    status: Result<(Vec<GroupMember>, Vec<BackgroundJob>), Failure>,
+) -> ServerJobs {
     let leader = status.iter().flat_map(|(members, _)| members).find(|member| member.leader);
     let address = leader.map(|member| member.address.clone()).filter(|address| !address.is_empty());
     server_jobs(role, address, status.map(|(_, jobs)| jobs).map_err(|failure| failure.message))

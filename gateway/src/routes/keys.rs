@@ -123,9 +123,9 @@ fn generate_secret(app: &App) -> (String, NewSecret) {
     let mut secret = [0; 32];
     random.fill(&mut secret);
     let (secret, id) = (format!("hay_{}", hex::encode(secret)), KeyId::from_random(random.u128()));
-    let sealed = app.seals.encrypt(id.as_bytes(), secret.as_bytes(), random);
+    let encrypted = app.key_secret_cipher.encrypt(id.as_bytes(), secret.as_bytes(), random);
     let token = TokenHash(Sha256::digest(secret.as_bytes()).into());
-    (secret, NewSecret { id, token, sealed: EncryptedSecret(sealed) })
+    (secret, NewSecret { id, token, encrypted: EncryptedSecret(encrypted) })
 }
 
 /// Rejects an idempotent retry, because only the first response contained the secret.
@@ -194,12 +194,12 @@ pub(super) async fn create(
 pub(super) async fn rotate(
     app: &Arc<App>,
     caller: &Authenticated,
-    raw: &str,
+    encoded_name: &str,
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
     let identity = app.manager(caller).await?;
     caller.require_api_key()?;
-    let name = path::decode(raw)?.into_owned();
+    let name = path::decode(encoded_name)?.into_owned();
     let query = Query::parse(request.head.uri.query())?;
     let tenant = managed_tenant(app, caller, &identity, query.text("tenant")).await?;
     let api::RotateKeyRequest { overlap_s } = json::read(request.body).await?;
@@ -240,11 +240,11 @@ pub(super) async fn issue(
 pub(super) async fn revoke(
     app: &Arc<App>,
     caller: &Authenticated,
-    raw: &str,
+    encoded_name: &str,
     head: &Parts,
 ) -> Result<Reply, HttpError> {
     let identity = app.manager(caller).await?;
-    let name = path::decode(raw)?.into_owned();
+    let name = path::decode(encoded_name)?.into_owned();
     let query = Query::parse(head.uri.query())?;
     let tenant = managed_tenant(app, caller, &identity, query.text("tenant")).await?;
     tracing::info!(by = %identity.principal.id, %tenant, name, "key revocation requested");

@@ -82,7 +82,7 @@ pub(super) async fn create(
 mod tests {
     use super::*;
 
-    /// Uses the example request from the requirements.
+    /// Uses the example request from the project's requirements.
     #[test]
     fn requirements_example_parses() {
         let params = r#"{"source":"/tenant:B/shared/report.pdf","target":"/tenant:A/external/partner-report.pdf","permissions":["viewer"]}"#;

@@ -65,9 +65,9 @@ use hay_common::error::{ErrorCode, Failure};
 /// Every operation of the HTTP API. Routing, `Allow` headers, documented access levels and the OpenAPI
 /// document derive from this table.
 ///
-/// To add an operation, add a row to `operations()` in its handler's module: method, path, operation ID, allowed
-/// callers and handler, followed by its description, request type and response types. `users.rs` has an
-/// example of each kind. A new module also needs a line here.
+/// To add an operation, add a row to `operations()` in its handler's module: method, path, operation ID,
+/// allowed callers and handler, followed by its description, request type and response types. `users.rs` has
+/// an example of each kind. A new module also needs a line here.
 pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
     Table::new([
         ("Files", read::operations()),
@@ -126,25 +126,25 @@ pub(crate) async fn answer(
         return grpc::answer(app, request).await;
     }
     let (head, body) = request.into_parts();
-    let (body, unread) = RequestBody::new(body, &head);
+    let (body, unread_body) = RequestBody::new(body, &head);
     // These clones are cheap, because the URI shares its bytes.
     let (method, uri) = (head.method.clone(), head.uri.clone());
     let mut request = HttpRequest { head, body };
     let result = match TABLE.find(uri.path()) {
         Some(found) if found.route.is_public(app.config.metrics_open) => {
             let HttpRequest { head, body } = request;
-            // Drop the body so that `unread` gets it back before checking how much is left.
+            // Dropping the body returns it to `unread_body`, which then drains what the client still sends.
             drop(body);
             dispatch_public(app, found.route, &head).await
         }
         found => match admit(app, &request).await {
-            Ok((caller, share_permit)) => {
-                let share_permit = Arc::new(share_permit);
-                request.body.keep((permit, Arc::clone(&share_permit)));
+            Ok((caller, tenant_permit)) => {
+                let tenant_permit = Arc::new(tenant_permit);
+                request.body.hold_permits((permit, Arc::clone(&tenant_permit)));
                 let handled = async {
                     let mut reply = dispatch_authenticated(app, caller, found, request).await?;
                     app.charge_response(&caller, &method, &mut reply).await?;
-                    reply.body_mut().hold_share_permit(share_permit);
+                    reply.body_mut().hold_tenant_permit(tenant_permit);
                     Ok::<_, HttpError>(reply)
                 };
                 handled.await.map_err(|error| error.map_failure(|failure| caller.explain_failure(failure)))
@@ -156,7 +156,7 @@ pub(crate) async fn answer(
         },
     };
     let mut reply = result.unwrap_or_else(HttpError::into_reply);
-    unread.settle(&mut reply, &app.tasks, in_flight).await;
+    unread_body.drain_or_close(&mut reply, &app.tasks, in_flight).await;
     reply
 }
 

@@ -21,7 +21,7 @@ use crate::fingerprint::Fingerprint;
 use crate::reply::tenant::tree_usage_json;
 use crate::reply::{self, HttpError, Reply};
 use crate::request::idempotency;
-use crate::request::json as body;
+use crate::request::json;
 use crate::request::path::{self, MOUNT_DIRECTORY};
 use crate::request::query::Query;
 
@@ -183,14 +183,14 @@ async fn list(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> Re
     Ok(reply::json(StatusCode::OK, &api::NamespacePage { namespaces, next }))
 }
 
-async fn show(app: &Arc<App>, caller: &Authenticated, raw: &str) -> Result<Reply, HttpError> {
-    let found = find(app, caller, &path::decode(raw)?).await?;
+async fn show(app: &Arc<App>, caller: &Authenticated, encoded_name: &str) -> Result<Reply, HttpError> {
+    let found = find(app, caller, &path::decode(encoded_name)?).await?;
     Ok(reply::json(StatusCode::OK, &with_members(&found)))
 }
 
 async fn create(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) -> Result<Reply, HttpError> {
     app.whoami(caller).await?;
-    let params: api::CreateNamespaceRequest = body::read(request.body).await?;
+    let params: api::CreateNamespaceRequest = json::read(request.body).await?;
     let name = namespace_name(&params.path)?;
     let members: Vec<NewMember> = params.members.iter().map(initial_member).collect::<Result<_, _>>()?;
     let default_permission = params.default_permission.clone().unwrap_or_else(|| "viewer".to_owned());
@@ -203,8 +203,8 @@ async fn create(app: &Arc<App>, caller: &Authenticated, request: HttpRequest) ->
     let random = app.deps.random.as_ref();
     let (id, root) = (TenantId::from_random(random.u128()), EntryId::from_random(random.u128()));
     let (default, seed) = (parse_relation(&default_permission)?, random.u128());
-    // Most namespaces need no secret. The filer returns an error if one is needed and none could be
-    // generated.
+    // Only an encrypted namespace needs an encryption secret. The filer returns an error if it needs one and
+    // none could be generated.
     let key = app.secrets.generate(random).await.ok();
     let op = NamespaceOp::Create(NewNamespace { id, root, owner, members, default, seed, key });
     change(app, caller, (name, op, fingerprint), &request.head).await?;
@@ -225,8 +225,13 @@ async fn change(
     Ok(affected.and_then(|id| TenantId::from_slice(&id)))
 }
 
-async fn delete(app: &Arc<App>, caller: &Authenticated, raw: &str, head: &Parts) -> Result<Reply, HttpError> {
-    let name = path::decode(raw)?;
+async fn delete(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    encoded_name: &str,
+    head: &Parts,
+) -> Result<Reply, HttpError> {
+    let name = path::decode(encoded_name)?;
     let fingerprint = Fingerprint::new("delete namespace");
     let id = change(app, caller, (&name, NamespaceOp::Delete, fingerprint), head).await?;
     Ok(reply::json(StatusCode::ACCEPTED, &api::DeletedNamespace { id }))
@@ -235,12 +240,12 @@ async fn delete(app: &Arc<App>, caller: &Authenticated, raw: &str, head: &Parts)
 async fn add_member(
     app: &Arc<App>,
     caller: &Authenticated,
-    raw: &str,
+    encoded_name: &str,
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
     app.whoami(caller).await?;
-    let name = path::decode(raw)?;
-    let member = new_member(&body::read(request.body).await?)?;
+    let name = path::decode(encoded_name)?;
+    let member = new_member(&json::read(request.body).await?)?;
     let fingerprint = Fingerprint::new("add namespace member").with(member.tenant.as_bytes());
     let fingerprint = fingerprint.with(permission_name(&member).as_bytes());
     let op = NamespaceOp::AddMember { member, seed: app.deps.random.u128() };
@@ -251,7 +256,7 @@ async fn add_member(
 async fn remove_member(
     app: &Arc<App>,
     caller: &Authenticated,
-    raw: &str,
+    encoded_name: &str,
     head: &Parts,
 ) -> Result<Reply, HttpError> {
     let query = Query::parse(head.uri.query())?;
@@ -259,31 +264,41 @@ async fn remove_member(
         tenant_name(query.required("member", "the parameter `member` is required: the tenant to remove")?);
     let fingerprint = Fingerprint::new("remove namespace member").with(member.as_bytes());
     let op = NamespaceOp::RemoveMember { member };
-    change(app, caller, (&path::decode(raw)?, op, fingerprint), head).await?;
+    change(app, caller, (&path::decode(encoded_name)?, op, fingerprint), head).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-async fn join(app: &Arc<App>, caller: &Authenticated, raw: &str, head: &Parts) -> Result<Reply, HttpError> {
-    let name = path::decode(raw)?;
+async fn join(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    encoded_name: &str,
+    head: &Parts,
+) -> Result<Reply, HttpError> {
+    let name = path::decode(encoded_name)?;
     let op = NamespaceOp::Join { seed: app.deps.random.u128() };
     change(app, caller, (&name, op, Fingerprint::new("join namespace")), head).await?;
     Ok(reply::json(StatusCode::OK, &with_members(&find(app, caller, &name).await?)))
 }
 
-async fn leave(app: &Arc<App>, caller: &Authenticated, raw: &str, head: &Parts) -> Result<Reply, HttpError> {
+async fn leave(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    encoded_name: &str,
+    head: &Parts,
+) -> Result<Reply, HttpError> {
     let fingerprint = Fingerprint::new("leave namespace");
-    change(app, caller, (&path::decode(raw)?, NamespaceOp::Leave, fingerprint), head).await?;
+    change(app, caller, (&path::decode(encoded_name)?, NamespaceOp::Leave, fingerprint), head).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
 async fn set_quota(
     app: &Arc<App>,
     caller: &Authenticated,
-    raw: &str,
+    encoded_name: &str,
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
     app.administrator(caller).await?;
-    let name = path::decode(raw)?;
+    let name = path::decode(encoded_name)?;
     let quota = read_quota(request).await?;
     let tenant = find(app, caller, &name).await?.usage.tenant;
     // Setting a quota is idempotent, so no key is needed.
@@ -301,15 +316,15 @@ fn namespace_member_json(member: &Member) -> api::NamespaceMember {
 }
 
 fn namespace_json(namespace: &Namespace) -> api::Namespace {
-    let own = namespace.own.as_ref();
+    let own_membership = namespace.own.as_ref();
     api::Namespace {
         id: namespace.usage.tenant,
         path: format!("/{MOUNT_DIRECTORY}{}", namespace.usage.name),
         usage: tree_usage_json(&namespace.usage),
         default_permission: namespace.default_permission.clone(),
         created: api::Timestamp::from_unix_ms(namespace.created_ms),
-        permission: own.map(|own| own.permission.clone()),
-        joined: own.map(|own| own.has_joined),
+        permission: own_membership.map(|member| member.permission.clone()),
+        joined: own_membership.map(|member| member.has_joined),
         members: None,
     }
 }
@@ -389,12 +404,12 @@ mod tests {
             members: vec![member("A", "owner", true), member("B", "viewer", false)],
         };
         let since = "1970-01-01T00:00:00.000Z";
-        let none =
+        let no_quota =
             json!({ "hard_bytes": null, "soft_bytes": null, "hard_objects": null, "soft_objects": null });
         let expected = json!({
             "path": "/shared/consortium", "name": "consortium", "id": id, "default_permission": "viewer",
             "created": since, "permission": "owner", "joined": true,
-            "logical_bytes": 9, "uploading_bytes": 0, "files": 1, "directories": 2, "quota": none, "warnings": [],
+            "logical_bytes": 9, "uploading_bytes": 0, "files": 1, "directories": 2, "quota": no_quota, "warnings": [],
             "members": [
                 { "tenant": "tenant:A", "permission": "owner", "joined": true, "since": since },
                 { "tenant": "tenant:B", "permission": "viewer", "joined": false, "since": since },

@@ -69,8 +69,8 @@ fn invalid(text: impl Into<String>) -> Failure {
 /// prefix.
 fn grantee(to: &str, principal: Option<&str>) -> Result<Grantee, Failure> {
     let principal = principal.filter(|id| !id.is_empty());
-    if let (Some(named), None) = (users::parse_principal(to), principal) {
-        return Ok(Grantee::Named(named));
+    if let (Some(user_or_group), None) = (users::parse_principal(to), principal) {
+        return Ok(Grantee::Named(user_or_group));
     }
     let name = to.strip_prefix(TENANT).unwrap_or(to);
     let tenant = Some(name).filter(|name| !name.is_empty() && to != EVERYBODY);
@@ -106,21 +106,21 @@ pub(super) async fn grant(
     let fingerprint =
         fingerprint("grant", &caller, &path, &[&permission, &to, principal.as_deref().unwrap_or("")]);
     let fingerprint = fingerprint.with(&expires_ms.unwrap_or_default().to_be_bytes()).finish();
-    let format_principal = api::CreatedGrant {
+    let created = api::CreatedGrant {
         path: format!("{}{}", path.tree_prefix(), path.as_str()),
         permission: permission.clone(),
         to,
         principal,
         expires_at: expires_ms.map(api::Timestamp::from_unix_ms),
     };
-    let permit = SetPermission {
+    let change = SetPermission {
         path: path.as_str().to_owned(),
         to: grantee,
         change: PermissionChange::Grant { relation: parse_relation(&permission)?, expires_ms },
         idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
     };
-    app.deps.filer.set_permission(token(&caller), permit).await?;
-    Ok(reply::json(StatusCode::CREATED, &format_principal))
+    app.deps.filer.set_permission(token(&caller), change).await?;
+    Ok(reply::json(StatusCode::CREATED, &created))
 }
 
 /// Revokes the grant given by the query. Without `permission`, revokes all the grantee's permissions on the
@@ -137,13 +137,13 @@ pub(super) async fn revoke(app: &Arc<App>, caller: Authenticated, head: &Parts) 
     let (path, caller) = tree::open_for_grant(app, caller, required_path(&query)?).await?;
     let parts = [permission.unwrap_or(""), to, principal.unwrap_or("")];
     let fingerprint = fingerprint("revoke", &caller, &path, &parts).finish();
-    let permit = SetPermission {
+    let change = SetPermission {
         path: path.as_str().to_owned(),
         to: grantee,
         change: PermissionChange::Revoke { relation: permission.map(parse_relation).transpose()? },
         idempotency: idempotency_key.map(|key| Idempotency { key, fingerprint }),
     };
-    app.deps.filer.set_permission(token(&caller), permit).await?;
+    app.deps.filer.set_permission(token(&caller), change).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -182,7 +182,7 @@ pub(super) async fn list(
     Ok(reply::json(StatusCode::OK, &api::GrantPage { permissions, next: next.map(hex::encode) }))
 }
 
-/// `tree_prefix` is the tree prefix of the caller's path, if it had one.
+/// `tree_prefix` is how the request addressed another tenant or a shared namespace, such as `tenant:NAME/`.
 fn grant_json(grant: &GrantInfo, tree_prefix: &str) -> api::Grant {
     let (to, principal) = match &grant.to {
         Grantee::Everybody => (EVERYBODY.to_owned(), None),
@@ -211,12 +211,12 @@ pub(super) async fn check(
     let query = Query::parse(query)?;
     let permission =
         query.required("permission", "the parameter `permission` is required: owner, editor or viewer")?;
-    let other = query.text("to").map(|to| grantee(to, query.text("principal"))).transpose()?;
+    let subject = query.text("to").map(|to| grantee(to, query.text("principal"))).transpose()?;
     let (path, caller) = tree::open(app, caller, required_path(&query)?).await?;
     let allowed = app
         .deps
         .filer
-        .check_permission(token(&caller), path.as_str(), parse_relation(permission)?, other)
+        .check_permission(token(&caller), path.as_str(), parse_relation(permission)?, subject)
         .await?;
     Ok(reply::json(StatusCode::OK, &api::PermissionCheck { allowed }))
 }

@@ -151,7 +151,7 @@ pub(super) async fn create(
         keep,
         locked: false,
     };
-    let new = CreateShare {
+    let command = CreateShare {
         share: share.id,
         path: share.path.clone(),
         reference: SecretHash(Sha256::digest(reference.as_bytes()).into()),
@@ -162,8 +162,11 @@ pub(super) async fn create(
         keep,
     };
     let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
-    let created =
-        app.deps.filer.change_sharing(token(&caller), SharingChange::Create(new), idempotency_key).await?;
+    let created = app
+        .deps
+        .filer
+        .change_sharing(token(&caller), SharingChange::Create(command), idempotency_key)
+        .await?;
     if created != Some(share.id) {
         // An idempotent retry: only the first response contained the reference.
         let id = created.map(|id| id.to_string()).unwrap_or_default();
@@ -176,7 +179,7 @@ pub(super) async fn create(
     Ok(reply::json(StatusCode::CREATED, &api::CreatedShare { share_ref: reference, share }))
 }
 
-/// `tree_prefix` is the tree prefix of the caller's path, if it had one.
+/// `tree_prefix` is how the request addressed another tenant or a shared namespace, such as `tenant:NAME/`.
 fn share_json(share: &Share, tree_prefix: &str, now_ms: u64) -> api::Share {
     let allowed = share.allowed_tenants.iter().map(|name| format!("{TENANT}{name}"));
     api::Share {
@@ -195,8 +198,9 @@ fn share_json(share: &Share, tree_prefix: &str, now_ms: u64) -> api::Share {
     }
 }
 
-/// Switches the caller to the tree named by `tenant=`, if any. Also returns that tree's path prefix.
-async fn in_tree(
+/// Makes the caller act on the tenant named by `tenant=`, if any. Also returns the prefix of that tenant's
+/// paths.
+async fn select_tenant(
     app: &App,
     caller: Authenticated,
     query: &Query,
@@ -221,24 +225,25 @@ pub(super) async fn list(
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let after = query.text("after").filter(|after| !after.is_empty()).map(str::parse::<ShareId>).transpose();
     let after = after.map_err(|_| invalid_argument("`after` must be the `next` of the previous page"))?;
-    let (tree_prefix, caller) = in_tree(app, caller, &query).await?;
-    let (shares, extra) = app.deps.filer.shares(token(&caller), ShareQuery { after, limit }).await?;
-    let (next, now_ms) = (shares.last().filter(|_| extra).map(|last| last.id), app.deps.clock.wall_ms());
+    let (tree_prefix, caller) = select_tenant(app, caller, &query).await?;
+    let (shares, has_more) = app.deps.filer.shares(token(&caller), ShareQuery { after, limit }).await?;
+    let (next, now_ms) = (shares.last().filter(|_| has_more).map(|last| last.id), app.deps.clock.wall_ms());
     let shares = shares.iter().map(|share| share_json(share, &tree_prefix, now_ms)).collect();
     Ok(reply::json(StatusCode::OK, &api::SharePage { shares, next }))
 }
 
-/// Revokes a share and withdraws its imported files, unless the share lets importers keep them.
+/// Revokes a share. Its imported files become unreadable, unless the share lets importers keep them.
 pub(super) async fn revoke(
     app: &Arc<App>,
     caller: Authenticated,
-    raw: &str,
+    encoded_id: &str,
     head: &Parts,
 ) -> Result<Reply, HttpError> {
-    // Authenticate first: this command delays all others, and on some engines it runs exclusively.
+    // Authenticate first: a revocation delays all other filer commands, and some metadata engines run it
+    // alone, so an invalid token must not be able to submit one.
     app.whoami(&caller).await?;
-    let id = path::decode(raw)?;
-    let (_, caller) = in_tree(app, caller, &Query::parse(head.uri.query())?).await?;
+    let id = path::decode(encoded_id)?;
+    let (_, caller) = select_tenant(app, caller, &Query::parse(head.uri.query())?).await?;
     let Ok(share) = id.parse::<ShareId>() else {
         return Err(HttpError::new(
             ErrorCode::NotFound,
@@ -251,7 +256,7 @@ pub(super) async fn revoke(
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
-/// Imports a share. A large import takes several commands, and a retry with the same `Idempotency-Key`
+/// Imports a share. A large import takes several filer commands, and a retry with the same `Idempotency-Key`
 /// resumes it.
 pub(super) async fn import(
     app: &Arc<App>,
@@ -270,7 +275,7 @@ pub(super) async fn import(
     let reference_hash: [u8; 32] = Sha256::digest(share_ref.as_bytes()).into();
     let fingerprint = Fingerprint::new("import").in_tree(caller.tree()).with(target.as_str().as_bytes());
     let fingerprint = fingerprint.with(&reference_hash).with(&password_hash.unwrap_or_default()).finish();
-    let new = ImportShared {
+    let command = ImportShared {
         import: ImportId::from_random(app.deps.random.u128()),
         reference: SecretHash(reference_hash),
         password: password_hash.map(SecretHash),
@@ -278,7 +283,7 @@ pub(super) async fn import(
         target: target.as_str().to_owned(),
     };
     let idempotency_key = idempotency_key.map(|key| Idempotency { key, fingerprint });
-    let mut imported = app.deps.filer.import_shared(token(&caller), new, idempotency_key).await?;
+    let mut imported = app.deps.filer.import_shared(token(&caller), command, idempotency_key).await?;
     while imported.more {
         imported = app.deps.filer.continue_import(token(&caller), imported.id).await?;
     }
@@ -341,7 +346,7 @@ mod tests {
         ] {
             assert_eq!(params(good), Ok(()), "{good}");
         }
-        for invalid_argument in [
+        for invalid in [
             r#","permissions":["editor"]"#,
             r#","permissions":[]"#,
             r#","permissions":["viewer","editor"]"#,
@@ -352,7 +357,7 @@ mod tests {
             r#","expires_at":"1969-01-01""#,
             r#","expires_at":"""#,
         ] {
-            assert_eq!(params(invalid_argument), Err(ErrorCode::InvalidArgument), "{invalid_argument}");
+            assert_eq!(params(invalid), Err(ErrorCode::InvalidArgument), "{invalid}");
         }
     }
 }

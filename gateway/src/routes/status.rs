@@ -35,7 +35,7 @@ const CROSS_TENANT_DEDUP_WARNING: &str = "the filer runs with --dedup-across-ten
 
 pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Result<Reply, HttpError> {
     app.administrator(caller).await?;
-    let (cluster, filer, unusable) =
+    let (cluster, filer, unusable_master_keys) =
         tokio::join!(app.deps.master.cluster_status(), app.deps.filer.status(), unusable_keys(app));
     let mut not_ready = not_ready_reasons(app).await;
     add_failed_role(&mut not_ready, "master", cluster.as_ref().err());
@@ -52,7 +52,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
     let mut warnings = cluster.as_ref().map(|status| {
         status.warnings.iter().cloned().chain(quota_warnings).chain(dedup_warning).collect::<Vec<_>>()
     });
-    for (name, cause) in &unusable {
+    for (name, cause) in &unusable_master_keys {
         let warning = format!("files encrypted under master key {name} cannot be read: {cause}");
         warnings.get_or_insert_default().push(warning);
     }
@@ -61,7 +61,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
         cluster: cluster.map(|status| status.cluster).or(filer.map(|status| status.cluster)),
         ready: not_ready.is_empty(),
         not_ready,
-        degraded: !unusable.is_empty() || cluster.is_some_and(|status| status.degraded),
+        degraded: !unusable_master_keys.is_empty() || cluster.is_some_and(|status| status.degraded),
         warnings,
         durability: filer.map(|status| status.durability.clone()),
         replicas: cluster.map(|status| status.replicas),
@@ -84,7 +84,7 @@ pub(crate) async fn cluster_status(app: &Arc<App>, caller: &Authenticated) -> Re
 /// Adds a role whose status call failed, unless the readiness check already reported it.
 fn add_failed_role(not_ready: &mut Vec<(String, String)>, role: &str, failure: Option<&Failure>) {
     if let Some(failure) = failure
-        && not_ready.iter().all(|(listed, _)| listed != role)
+        && not_ready.iter().all(|(reported, _)| reported != role)
     {
         not_ready.push((role.to_owned(), failure.message.clone()));
     }

@@ -16,8 +16,8 @@ use crate::meters::RouteLabel;
 use crate::reply::{HttpError, Reply};
 use crate::request::unread::RequestBody;
 
-/// Who may call an operation, leaving aside grants on individual entries. docs/users.md defines the roles,
-/// and the test `matrix_every_call_answers_everybody_as_its_row_says` checks each one's responses.
+/// Who may call an operation, apart from grants on individual entries. docs/users.md defines the roles,
+/// and the test `matrix_every_operation_follows_its_access_rule` checks every operation with each role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AccessLevel {
     /// Any client, without a token.
@@ -30,7 +30,7 @@ pub(crate) enum AccessLevel {
     Editor,
     /// Callers who may grant access to the path.
     Owner,
-    /// The tenant's own keys, its managers and administrators.
+    /// Keys that belong to the tenant rather than to a user, the tenant's managers, and administrators.
     Tenant,
     /// Like `Tenant`, but the key must have write access.
     TenantWriter,
@@ -159,8 +159,8 @@ pub(crate) type PublicHandler = for<'a> fn(&'a Arc<App>, &'a HeaderMap) -> Handl
 /// An operation's handler.
 #[derive(Clone, Copy)]
 pub(crate) enum Handler {
-    /// Needs no token. With [`AccessLevel::Administrator`], that applies only if the gateway is configured to allow
-    /// it.
+    /// Needs no token. If the operation's level is [`AccessLevel::Administrator`], as for `/metrics`, a token
+    /// is still required unless the gateway is configured to serve it publicly.
     Public(PublicHandler),
     Authenticated(for<'a> fn(Call<'a>) -> HandlerFuture<'a>),
 }
@@ -335,10 +335,10 @@ impl Route {
     }
 
     /// Whether the route is served without a token.
-    pub(crate) fn is_public(&self, metrics_open: bool) -> bool {
+    pub(crate) fn is_public(&self, metrics_are_public: bool) -> bool {
         let is_public = |operation: &Operation| {
             matches!(operation.handler, Some(Handler::Public(_)))
-                && (operation.access == AccessLevel::Public || metrics_open)
+                && (operation.access == AccessLevel::Public || metrics_are_public)
         };
         self.operations.iter().any(is_public)
     }
@@ -357,7 +357,7 @@ impl Route {
         allowed.map(Method::as_str).collect::<Vec<_>>().join(", ")
     }
 
-    /// Returns all path patterns of this route. A `{*path}` route also matches the tree's root, with or
+    /// Returns all path patterns of this route. A `{*path}` route also matches an empty path, with or
     /// without a trailing slash.
     fn paths(&self) -> Vec<String> {
         let mut paths = Vec::new();

@@ -22,7 +22,7 @@ use crate::request::query::Query;
 use crate::request::{json, path};
 
 pub(super) fn operations() -> Vec<Operation> {
-    let changed = |path, id, run| {
+    let change_operation = |path, id, run| {
         Operation::post(path, id, AccessLevel::Administrator)
             .handler(run)
             .json_response::<api::Tenant>(200)
@@ -65,19 +65,19 @@ pub(super) fn operations() -> Vec<Operation> {
             .json_response::<api::Tenant>(200)
             .summary("Replaces a tenant's quota. Omitted or null fields mean unlimited.")
             .errors([ErrorCode::NotFound]),
-        changed(
+        change_operation(
             "/api/nfs/tenants/{tenant}/suspend",
             "suspendTenant",
             handler!(call => change(call.app, &call.caller, (call.params.0, TenantChange::Suspend), call.request)),
         )
         .summary("Suspends a tenant. Its keys are rejected, and the files it shares are hidden."),
-        changed(
+        change_operation(
             "/api/nfs/tenants/{tenant}/resume",
             "resumeTenant",
             handler!(call => change(call.app, &call.caller, (call.params.0, TenantChange::Resume), call.request)),
         )
         .summary("Resumes a suspended tenant."),
-        changed(
+        change_operation(
             "/api/nfs/tenants/{tenant}/rename",
             "renameTenant",
             handler!(call => change(call.app, &call.caller, (call.params.0, TenantChange::Rename), call.request)),
@@ -109,8 +109,12 @@ pub(super) async fn list(
     Ok(reply::json(StatusCode::OK, &api::TenantPage { tenants, next }))
 }
 
-pub(super) async fn show(app: &Arc<App>, caller: &Authenticated, raw: &str) -> Result<Reply, HttpError> {
-    let tenant = find_tenant(app, caller, &path::decode(raw)?).await?;
+pub(super) async fn show(
+    app: &Arc<App>,
+    caller: &Authenticated,
+    encoded_name: &str,
+) -> Result<Reply, HttpError> {
+    let tenant = find_tenant(app, caller, &path::decode(encoded_name)?).await?;
     Ok(reply::json(StatusCode::OK, &tenant_json(&tenant)))
 }
 
@@ -119,7 +123,7 @@ pub(super) async fn create(
     caller: &Authenticated,
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let key = idempotency::key(&request.head.headers)?;
     let api::CreateTenantRequest { name } = json::read(request.body).await?;
     let random = app.deps.random.as_ref();
@@ -127,7 +131,7 @@ pub(super) async fn create(
     let fingerprint = Fingerprint::new("create tenant").with(name.as_bytes()).finish();
     let change =
         Change::CreateTenant { name: name.clone(), tenant, root: EntryId::from_random(random.u128()) };
-    tracing::info!(%by, name, "tenant creation requested");
+    tracing::info!(by = %admin_id, name, "tenant creation requested");
     let idempotency_key = key.map(|key| Idempotency { key, fingerprint });
     app.deps.filer.administer(token(caller), change, idempotency_key).await?;
     let created = find_tenant(app, caller, &name).await?;
@@ -139,11 +143,11 @@ pub(super) async fn create(
 pub(super) async fn delete(
     app: &Arc<App>,
     caller: &Authenticated,
-    raw: &str,
+    encoded_name: &str,
     head: &Parts,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
-    let name = path::decode(raw)?;
+    let admin_id = app.administrator(caller).await?.principal.id;
+    let name = path::decode(encoded_name)?;
     let dry_run = Query::parse(head.uri.query())?.flag("dry_run")?;
     if dry_run {
         let tenant = find_tenant(app, caller, &name).await?;
@@ -163,9 +167,9 @@ pub(super) async fn delete(
     }
     let fingerprint = Fingerprint::new("delete tenant").with(name.as_bytes());
     let tenant =
-        change_named(app, caller, (&name, fingerprint), head, |tenant| Change::DeleteTenant { tenant })
+        change_by_name(app, caller, (&name, fingerprint), head, |tenant| Change::DeleteTenant { tenant })
             .await?;
-    tracing::info!(%by, name = %name, %tenant, "tenant deleted");
+    tracing::info!(by = %admin_id, name = %name, %tenant, "tenant deleted");
     Ok(reply::json(StatusCode::ACCEPTED, &api::DeletedTenant { id: tenant }))
 }
 
@@ -181,33 +185,33 @@ pub(crate) enum TenantChange {
 pub(super) async fn change(
     app: &Arc<App>,
     caller: &Authenticated,
-    (raw, change): (&str, TenantChange),
+    (encoded_name, change): (&str, TenantChange),
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
-    let name = path::decode(raw)?;
-    let (action, new) = match change {
+    let admin_id = app.administrator(caller).await?.principal.id;
+    let name = path::decode(encoded_name)?;
+    let (action, new_name) = match change {
         TenantChange::Suspend => ("suspend tenant", String::new()),
         TenantChange::Resume => ("resume tenant", String::new()),
         TenantChange::Rename => {
             ("rename tenant", json::read::<api::RenameTenantRequest>(request.body).await?.name)
         }
     };
-    let fingerprint = Fingerprint::new(action).with(name.as_bytes()).with(new.as_bytes());
+    let fingerprint = Fingerprint::new(action).with(name.as_bytes()).with(new_name.as_bytes());
     let build_change = |tenant| match change {
         TenantChange::Suspend => Change::SuspendTenant { tenant },
         TenantChange::Resume => Change::ResumeTenant { tenant },
-        TenantChange::Rename => Change::RenameTenant { tenant, name: new },
+        TenantChange::Rename => Change::RenameTenant { tenant, name: new_name },
     };
-    let tenant = change_named(app, caller, (&name, fingerprint), &request.head, build_change).await?;
-    tracing::info!(%by, name = %name, %tenant, action, "tenant changed");
+    let tenant = change_by_name(app, caller, (&name, fingerprint), &request.head, build_change).await?;
+    tracing::info!(by = %admin_id, name = %name, %tenant, action, "tenant changed");
     let tenant = find_tenant(app, caller, &tenant.to_string()).await?;
     Ok(reply::json(StatusCode::OK, &tenant_json(&tenant)))
 }
 
 /// Applies a change to the named tenant and returns its ID. An idempotent retry gets the same ID, even if the
 /// name has since been freed or reused.
-async fn change_named(
+async fn change_by_name(
     app: &App,
     caller: &Authenticated,
     (name, fingerprint): (&str, Fingerprint),
@@ -223,8 +227,8 @@ async fn change_named(
     };
     let tenant = match &resolved {
         Ok(tenant) => *tenant,
-        // This may be a retry of the request that freed the name. The filer recognises it by its key, and the
-        // random ID matches no tenant.
+        // This may be a retry of the request that freed the name. The filer recognises a retry by its
+        // idempotency key. Otherwise the random ID matches no tenant, and the change fails.
         Err(missing) if missing.code == ErrorCode::NotFound && idempotency_key.is_some() => {
             TenantId::from_random(app.deps.random.u128())
         }
@@ -248,14 +252,14 @@ pub(super) async fn read_quota(request: HttpRequest) -> Result<Quota, HttpError>
 pub(super) async fn set_quota(
     app: &Arc<App>,
     caller: &Authenticated,
-    raw: &str,
+    encoded_name: &str,
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let quota = read_quota(request).await?;
-    let tenant = find_tenant(app, caller, &path::decode(raw)?).await?.usage.tenant;
+    let tenant = find_tenant(app, caller, &path::decode(encoded_name)?).await?.usage.tenant;
     let Quota { hard_bytes, soft_bytes, hard_objects, soft_objects } = quota;
-    tracing::info!(%by, %tenant, hard_bytes, soft_bytes, hard_objects, soft_objects, "quota change requested");
+    tracing::info!(by = %admin_id, %tenant, hard_bytes, soft_bytes, hard_objects, soft_objects, "quota change requested");
     // Setting a quota is idempotent, so no key is needed.
     app.deps.filer.administer(token(caller), Change::SetQuota { tenant, quota }, None).await?;
     let tenant = find_tenant(app, caller, &tenant.to_string()).await?;
@@ -270,9 +274,11 @@ pub(super) async fn managed_tenant(
     identity: &Whoami,
     name: Option<&str>,
 ) -> Result<TenantId, Failure> {
-    let own = identity.principal.tenant;
-    match name.filter(|name| !name.is_empty() && *name != identity.tenant_name && name.parse() != Ok(own)) {
-        None => Ok(own),
+    let own_tenant = identity.principal.tenant;
+    match name
+        .filter(|name| !name.is_empty() && *name != identity.tenant_name && name.parse() != Ok(own_tenant))
+    {
+        None => Ok(own_tenant),
         Some(name) => Ok(find_tenant(app, caller, name).await?.usage.tenant),
     }
 }

@@ -59,7 +59,7 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::get("/api/nfs/jobs", "listJobs", AccessLevel::Administrator)
             .handler(handler!(call => jobs(call, false)))
             .json_response::<JobList>(200)
-            .summary("Lists the moves in progress. A move is listed until its old replicas are released."),
+            .summary("Lists the moves in progress. A move is listed until its old replicas are deleted."),
         job_action(
             "/api/nfs/jobs/{job}/pause",
             "pauseJob",
@@ -92,24 +92,24 @@ async fn jobs(Call { app, caller, .. }: Call<'_>, planned: bool) -> Result<Reply
 }
 
 async fn move_volume(call: Call<'_>) -> Result<Reply, HttpError> {
-    let by = call.app.administrator(&call.caller).await?.principal.id;
+    let admin_id = call.app.administrator(&call.caller).await?.principal.id;
     let id = volume_id(call.params.0)?;
     let query = Query::parse(call.query())?;
     let to = query.required("to", "name a tier or a volume server, as in to=warm or to=10.0.0.1:7002")?;
     let dry_run = query.flag("dry_run")?;
     if !dry_run {
-        tracing::info!(%by, volume = %id, to, "volume move requested");
+        tracing::info!(by = %admin_id, volume = %id, to, "volume move requested");
     }
     Ok(reply::json(StatusCode::OK, &call.app.deps.master.move_volume(id, to, dry_run).await?))
 }
 
 async fn change_job(call: Call<'_>, action: JobAction) -> Result<Reply, HttpError> {
-    let by = call.app.administrator(&call.caller).await?.principal.id;
+    let admin_id = call.app.administrator(&call.caller).await?.principal.id;
     let invalid = |_| Failure::new(ErrorCode::InvalidArgument, "a job's ID is a number; see `hay job list`");
     let job: u64 = call.params.0.parse().map_err(invalid)?;
     let dry_run = Query::parse(call.query())?.flag("dry_run")?;
     if !dry_run {
-        tracing::info!(%by, job, action = action.name(), "job change requested");
+        tracing::info!(by = %admin_id, job, action = action.name(), "job change requested");
     }
     Ok(reply::json(StatusCode::OK, &call.app.deps.master.change_job(job, action, dry_run).await?))
 }
@@ -118,8 +118,8 @@ async fn file(call: Call<'_>) -> Result<Reply, HttpError> {
     let app = call.app;
     app.administrator(&call.caller).await?;
     let query = Query::parse(call.query())?;
-    let named = query.required("path", "name a file, as in path=/photos/cat.jpg")?;
-    let (path, caller) = tree::open(app, call.caller, TreePath::parse_unencoded(named)?).await?;
+    let requested_path = query.required("path", "name a file, as in path=/photos/cat.jpg")?;
+    let (path, caller) = tree::open(app, call.caller, TreePath::parse_unencoded(requested_path)?).await?;
     let found = look_up(app, Lookup::new(path.into_string(), caller), ChunkPage::at(0)).await?;
     let Some(FoundEntry { entry, chunks, caller, .. }) =
         found.filter(|found| found.entry.kind == EntryKind::File)
@@ -129,7 +129,7 @@ async fn file(call: Call<'_>) -> Result<Reply, HttpError> {
     let tiers = FileTiers::find(app, &caller, (entry.size, entry.manifest), chunks).await?;
     let [hot, warm, cold] = [Tier::Hot, Tier::Warm, Tier::Cold].map(|tier| tiers.bytes_in(tier));
     let file = api::FileTier {
-        path: format!("/{}", named.trim_start_matches('/')),
+        path: format!("/{}", requested_path.trim_start_matches('/')),
         tier: tiers.coldest(),
         bytes: api::TierBytes { hot, warm, cold },
         volumes: tiers.volumes().take(FILE_TIER_VOLUMES_MAX).collect(),

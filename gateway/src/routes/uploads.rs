@@ -1,4 +1,7 @@
 //! Resumable uploads in numbered chunks, which may arrive in any order and in parallel.
+//!
+//! The code calls such a client-sized chunk a *piece*, because the server stores it as one or more storage
+//! chunks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -126,10 +129,10 @@ pub(super) fn operations() -> Vec<Operation> {
         Operation::get("/api/nfs/uploads", "listUploads", AccessLevel::Authenticated)
             .handler(handler!(call => list(call.app, call.caller, call.query())))
             .json_response::<api::UploadPage>(200)
-            .summary("Lists uploads in progress: the caller's own, or all uploads into a tree.")
+            .summary("Lists uploads in progress: the caller's own, or all of a tenant's.")
             .query([
-                Parameter::flag("all", "Lists all callers' uploads into the tree (managers only)."),
-                Parameter::text("path", "Selects the tree that contains this path, such as `/tenant:NAME/`."),
+                Parameter::flag("all", "Lists all callers' uploads (managers only)."),
+                Parameter::text("path", "Selects the tenant or shared namespace that contains this path, such as `/tenant:NAME/`."),
                 AFTER,
                 LIMIT,
             ])
@@ -176,7 +179,7 @@ async fn init(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
     }
     let params: api::StartUploadRequest = json::read(request.body).await?;
     let (piece_bytes, digest) = (chunk_size(&params)?, expected_digest(&params)?);
-    let (life, user_metadata) = (time_to_live(&params)?, metadata_pairs(&params.metadata)?);
+    let (ttl, user_metadata) = (time_to_live(&params)?, metadata_pairs(&params.metadata)?);
     if params.total_size.is_some_and(|size| size > FILE_BYTES_MAX) {
         return Err(HttpError::new(
             ErrorCode::TooLarge,
@@ -198,7 +201,7 @@ async fn init(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
     );
     let fingerprint = fingerprint.with(options.as_bytes()).with_condition(&condition).finish();
     let random = app.deps.random.as_ref();
-    let new = BeginUpload {
+    let command = BeginUpload {
         upload: UploadId::from_random(random.u128()),
         file: PutFile {
             condition,
@@ -214,9 +217,9 @@ async fn init(app: &Arc<App>, caller: Authenticated, request: HttpRequest) -> Re
         digest,
         client_metadata: UploadNote { path: path.tree_prefix() + path.as_str(), ..UploadNote::default() }
             .to_text(),
-        ttl_ms: u64::try_from(life.as_millis()).unwrap_or(u64::MAX),
+        ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
     };
-    let started = begin(app, caller, new).await?;
+    let started = begin(app, caller, command).await?;
     let chunk_count = params.total_size.map(|size| size.div_ceil(u64::from(piece_bytes)));
     Ok(reply::json(StatusCode::CREATED, &api::StartedUpload { upload_id: started.name(), chunk_count }))
 }
@@ -228,7 +231,7 @@ async fn chunk(
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
     let HttpRequest { head, body } = request;
-    let handle = UploadHandle::named(app, caller, name).await?;
+    let handle = UploadHandle::authenticate_and_parse(app, caller, name).await?;
     let number: u64 =
         number.parse().map_err(|_| invalid_argument(format!("{number:?} is not a valid chunk number")))?;
     let digest = digest::declared(&head.headers)?;
@@ -272,7 +275,7 @@ async fn show(
     caller: Authenticated,
     (name, query): (&str, Option<&str>),
 ) -> Result<Reply, HttpError> {
-    let handle = UploadHandle::named(app, caller, name).await?;
+    let handle = UploadHandle::authenticate_and_parse(app, caller, name).await?;
     let from = Query::parse(query)?.number("after", u32::MAX as usize)?;
     let body = match handle.find(app).await? {
         UploadStatus::Open(upload) => {
@@ -284,7 +287,7 @@ async fn show(
             let received = upload.piece_bytes.map(|_| ranges);
             api::Upload { received, next, ..upload_json(&handle, &upload) }
         }
-        UploadStatus::Done { result, client_metadata: note, .. } => {
+        UploadStatus::Done { result, client_metadata, .. } => {
             let put = match result {
                 UploadResult::Put(put) => Some(put.entry),
                 UploadResult::Joined(_) => None,
@@ -292,7 +295,7 @@ async fn show(
             let size = put.as_ref().map(|entry| entry.size);
             api::Upload {
                 upload_id: handle.name(),
-                path: UploadNote::parse(&note).path,
+                path: UploadNote::parse(&client_metadata).path,
                 complete: true,
                 etag: put.and_then(|entry| entry.content_hash).map(entity_tag),
                 total_size: size,
@@ -315,7 +318,8 @@ async fn chunks(
     caller: Authenticated,
     (name, query): (&str, Option<&str>),
 ) -> Result<Reply, HttpError> {
-    let (handle, query) = (UploadHandle::named(app, caller, name).await?, Query::parse(query)?);
+    let (handle, query) =
+        (UploadHandle::authenticate_and_parse(app, caller, name).await?, Query::parse(query)?);
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let from = u32::try_from(query.number("after", u32::MAX as usize)?).unwrap_or(u32::MAX);
     let upload = handle.open(app).await?;
@@ -357,19 +361,19 @@ async fn finish(
     caller: Authenticated,
     (name, query): (&str, Option<&str>),
 ) -> Result<Reply, HttpError> {
-    let handle = UploadHandle::named(app, caller, name).await?;
+    let handle = UploadHandle::authenticate_and_parse(app, caller, name).await?;
     let query = Query::parse(query)?;
     let expected = query.text("etag").map(|etag| etag.trim_matches('"').parse::<ContentHash>()).transpose();
     let expected = expected.map_err(|_| invalid_argument("`etag` must be 64 hexadecimal digits"))?;
-    let note = match handle.find(app).await? {
+    let client_metadata = match handle.find(app).await? {
         UploadStatus::Open(upload) => upload.client_metadata,
-        UploadStatus::Done { client_metadata: note, .. } => note,
+        UploadStatus::Done { client_metadata, .. } => client_metadata,
     };
-    Ok(done(sequential::finish(app, handle, expected).await?, UploadNote::parse(&note).path))
+    Ok(done(sequential::finish(app, handle, expected).await?, UploadNote::parse(&client_metadata).path))
 }
 
 async fn abort(app: &Arc<App>, caller: Authenticated, name: &str) -> Result<Reply, HttpError> {
-    let handle = UploadHandle::named(app, caller, name).await?;
+    let handle = UploadHandle::authenticate_and_parse(app, caller, name).await?;
     handle.abort(app).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
@@ -421,9 +425,9 @@ mod tests {
 
     #[test]
     fn invalid_upload_options_are_rejected() {
-        let params = |has_more: &str| {
+        let params = |extra_fields: &str| {
             let params: api::StartUploadRequest =
-                serde_json::from_str(&format!(r#"{{"path":"a"{has_more}}}"#)).unwrap();
+                serde_json::from_str(&format!(r#"{{"path":"a"{extra_fields}}}"#)).unwrap();
             let all = chunk_size(&params)
                 .and(expected_digest(&params))
                 .and(time_to_live(&params))
@@ -438,7 +442,7 @@ mod tests {
         ] {
             assert_eq!(params(good), Ok(()), "{good}");
         }
-        for invalid_argument in [
+        for invalid in [
             r#","chunk_size":0"#,
             r#","chunk_size":262143"#,
             r#","chunk_size":67108865"#,
@@ -448,18 +452,15 @@ mod tests {
             r#","ttl":18446744073709551615"#,
             r#","metadata":{"A":"1","a":"2"}"#,
         ] {
-            assert_eq!(params(invalid_argument), Err(ErrorCode::InvalidArgument), "{invalid_argument}");
+            assert_eq!(params(invalid), Err(ErrorCode::InvalidArgument), "{invalid}");
         }
-        for invalid_argument in [
+        for invalid in [
             r#"{"path":"a","total_size":-1}"#,
             r#"{"path":"a","total_size":1e30}"#,
             r#"{"path":"a","x":1}"#,
             "{}",
         ] {
-            assert!(
-                serde_json::from_str::<api::StartUploadRequest>(invalid_argument).is_err(),
-                "{invalid_argument}"
-            );
+            assert!(serde_json::from_str::<api::StartUploadRequest>(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -26,7 +26,6 @@ use crate::request::query::Query;
 use crate::request::{json, path};
 
 pub(super) fn operations() -> Vec<Operation> {
-    let day = |name, about| Parameter::text(name, about);
     vec![
         Operation::get("/api/nfs/usage/report", "getUsageReport", AccessLevel::Tenant)
             .handler(handler!(call => report(call.app, &call.caller, call.query())))
@@ -35,12 +34,12 @@ pub(super) fn operations() -> Vec<Operation> {
             .summary("Returns a tenant's daily and total usage, as JSON or CSV.")
             .query([
                 TENANT,
-                day(
+                Parameter::text(
                     "from",
                     "The first day in UTC, such as 2026-12-01. Default: the first day of the \
                     month of `to`.",
                 ),
-                day("to", "The last day in UTC. Default: today."),
+                Parameter::text("to", "The last day in UTC. Default: today."),
                 Parameter::text("format", "`json` (default) or `csv`."),
             ])
             .errors([ErrorCode::NotFound]),
@@ -65,7 +64,7 @@ pub(super) fn operations() -> Vec<Operation> {
             .summary("Returns a content's copies, and each tenant's references and charges for it.")
             .errors([ErrorCode::NotFound, ErrorCode::TooLarge]),
         Operation::get("/api/nfs/shares/contents", "listSharedContents", AccessLevel::TenantWriter)
-            .handler(handler!(call => shared(call.app, call.caller, call.query())))
+            .handler(handler!(call => shared_contents(call.app, call.caller, call.query())))
             .json_response::<api::SharedContentPage>(200)
             .summary("Lists the contents that a tenant has received or given through shares.")
             .query([
@@ -102,9 +101,9 @@ fn date(ms: u64) -> String {
 }
 
 /// Parses a date and returns its last millisecond.
-fn day(text: &str) -> Result<u64, Failure> {
+fn parse_day(text: &str) -> Result<u64, Failure> {
     match text.len() {
-        // `moment` maps a date to the midnight that ends it.
+        // `parse_expiry` maps a date to the midnight that ends it.
         10 => Ok(parse_expiry(text)?.saturating_sub(1)),
         _ => Err(invalid_argument(format!("{text:?} is not a date such as 2026-12-31"))),
     }
@@ -124,8 +123,8 @@ fn total(days: &[(u64, DailyUsage)]) -> DailyUsage {
 }
 
 fn usage_report_json(report: &UsageReport, (from_ms, to_ms): (u64, u64)) -> api::UsageReport {
-    let day = |(begin_ms, day): &(u64, DailyUsage)| api::DailyUsage {
-        day: date(*begin_ms),
+    let day = |(start_ms, day): &(u64, DailyUsage)| api::DailyUsage {
+        day: date(*start_ms),
         usage: period_usage_json(day),
     };
     api::UsageReport {
@@ -145,7 +144,7 @@ fn report_csv(report: &UsageReport) -> String {
     let head =
         "tenant,day,stored_byte_hours,charged_byte_hours,bytes,files,shared_in_bytes,shared_out_bytes\n";
     let mut table = head.to_owned();
-    let days = report.days.iter().map(|(begin_ms, day)| (date(*begin_ms), period_usage_json(day)));
+    let days = report.days.iter().map(|(start_ms, day)| (date(*start_ms), period_usage_json(day)));
     for (day, usage) in days.chain([("total".to_owned(), period_usage_json(&total(&report.days)))]) {
         let api::PeriodUsage { stored_byte_hours, charged_byte_hours, bytes, files, .. } = usage;
         let (shared_in, shared_out) = (usage.shared_in_bytes, usage.shared_out_bytes);
@@ -160,10 +159,10 @@ fn report_csv(report: &UsageReport) -> String {
 async fn report(app: &Arc<App>, caller: &Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
     let query = Query::parse(query)?;
     let given = |name| query.text(name).filter(|text| !text.is_empty());
-    let to_ms = given("to").map_or_else(|| Ok(app.deps.clock.wall_ms()), day)?;
+    let to_ms = given("to").map_or_else(|| Ok(app.deps.clock.wall_ms()), parse_day)?;
     let from_ms = match given("from") {
-        Some(text) => day(text)?,
-        None => day(&format!("{}01", date(to_ms).get(..8).unwrap_or_default()))?,
+        Some(text) => parse_day(text)?,
+        None => parse_day(&format!("{}01", date(to_ms).get(..8).unwrap_or_default()))?,
     };
     let as_csv = match given("format") {
         None | Some("json") => false,
@@ -214,9 +213,9 @@ async fn set_charging(
     caller: &Authenticated,
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let api::SetChargingRequest { charging: mode } = json::read(request.body).await?;
-    tracing::info!(%by, %mode, "charging policy change requested");
+    tracing::info!(by = %admin_id, %mode, "charging policy change requested");
     app.deps.filer.administer(token(caller), Change::SetCharging { mode }, None).await?;
     charging(app, caller).await
 }
@@ -267,6 +266,7 @@ fn content_json(hash: &ContentHash, report: &ContentReport) -> api::Content {
         stored_bytes: copy.stored_bytes,
         state: match copy.state {
             CopyState::Live => "live",
+            // The released JSON name of this state.
             CopyState::PendingDeletion => "condemned",
             CopyState::Damaged => "damaged",
         }
@@ -283,7 +283,7 @@ fn content_json(hash: &ContentHash, report: &ContentReport) -> api::Content {
         tenant_refs: labelled.iter().map(|(name, tenant)| (name.clone(), tenant.references)).collect(),
         size: report.size,
         charging: report.charging,
-        charged_bytes: labelled.iter().map(|(name, tenant)| (name.clone(), tenant.pays)).collect(),
+        charged_bytes: labelled.iter().map(|(name, tenant)| (name.clone(), tenant.charged_bytes)).collect(),
         copies: report.copies.iter().map(copy).collect(),
     }
 }
@@ -292,8 +292,8 @@ fn parse_hash(text: &str) -> Result<ContentHash, Failure> {
     text.parse().map_err(|error| invalid_argument(format!("{error}")))
 }
 
-async fn content(app: &Arc<App>, caller: &Authenticated, raw: &str) -> Result<Reply, HttpError> {
-    let hash = parse_hash(&path::decode(raw)?)?;
+async fn content(app: &Arc<App>, caller: &Authenticated, encoded_hash: &str) -> Result<Reply, HttpError> {
+    let hash = parse_hash(&path::decode(encoded_hash)?)?;
     let report = app.deps.filer.content(token(caller), hash).await?;
     Ok(reply::json(StatusCode::OK, &content_json(&hash, &report)))
 }
@@ -308,7 +308,11 @@ fn shared_content_json(content: SharedContent) -> api::SharedContent {
     }
 }
 
-async fn shared(app: &Arc<App>, caller: Authenticated, query: Option<&str>) -> Result<Reply, HttpError> {
+async fn shared_contents(
+    app: &Arc<App>,
+    caller: Authenticated,
+    query: Option<&str>,
+) -> Result<Reply, HttpError> {
     let query = Query::parse(query)?;
     let limit = query.count("limit", LIST_PAGE_DEFAULT, LIST_PAGE_MAX)?;
     let after = hex::decode(query.text("after").unwrap_or_default())
@@ -360,12 +364,12 @@ mod tests {
             stored_bytes: 11,
             state,
         };
-        let tenant = |n: u128, name: Option<&str>, references, pays| ReferencingTenant {
+        let tenant = |n: u128, name: Option<&str>, references, charged_bytes| ReferencingTenant {
             tenant: id(n),
             name: name.map(str::to_owned),
             references,
             copy: CopyId::from_random(1 << 64),
-            pays,
+            charged_bytes,
         };
         let report = ContentReport {
             size: 11,
@@ -427,9 +431,9 @@ mod tests {
 
     #[test]
     fn day_accepts_only_plain_dates() {
-        assert_eq!(day("2024-10-04").map(date), Ok("2024-10-04".to_owned()));
+        assert_eq!(parse_day("2024-10-04").map(date), Ok("2024-10-04".to_owned()));
         for invalid in ["2024-10-04T00:00:00Z", "", "2024-13-04", "yesterday!"] {
-            assert_eq!(day(invalid).unwrap_err().code, ErrorCode::InvalidArgument, "{invalid}");
+            assert_eq!(parse_day(invalid).unwrap_err().code, ErrorCode::InvalidArgument, "{invalid}");
         }
     }
 }

@@ -188,9 +188,9 @@ pub(super) async fn groups(
 pub(super) async fn members(
     app: &Arc<App>,
     caller: &Authenticated,
-    (raw, query): (&str, Option<&str>),
+    (encoded_name, query): (&str, Option<&str>),
 ) -> Result<Reply, HttpError> {
-    let group = path::decode(raw)?.into_owned();
+    let group = path::decode(encoded_name)?.into_owned();
     let (members, next) = page(app, caller, query, PrincipalSelector::MembersOf(group)).await?;
     let member = |principal: &PrincipalSummary| api::GroupMember {
         member: format_principal(&principal.name),
@@ -275,10 +275,10 @@ pub(super) async fn tenant_from_query(
 pub(super) async fn delete(
     app: &Arc<App>,
     caller: &Authenticated,
-    (raw, is_group): (&str, bool),
+    (encoded_name, is_group): (&str, bool),
     head: &Parts,
 ) -> Result<Reply, HttpError> {
-    let name = path::decode(raw)?.into_owned();
+    let name = path::decode(encoded_name)?.into_owned();
     let tenant = tenant_from_query(app, caller, &Query::parse(head.uri.query())?).await?;
     let fingerprint = Fingerprint::new("delete principal").with(&[is_group.into()]).with(name.as_bytes());
     let removed = if is_group { PrincipalRef::Group(name) } else { PrincipalRef::User(name) };
@@ -289,10 +289,10 @@ pub(super) async fn delete(
 pub(super) async fn set_role(
     app: &Arc<App>,
     caller: &Authenticated,
-    raw: &str,
+    encoded_name: &str,
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
-    let user = path::decode(raw)?.into_owned();
+    let user = path::decode(encoded_name)?.into_owned();
     let tenant = tenant_from_query(app, caller, &Query::parse(request.head.uri.query())?).await?;
     let api::SetRoleRequest { role } = json::read(request.body).await?;
     let is_manager = role == api::Role::Manager;
@@ -305,14 +305,14 @@ pub(super) async fn set_role(
 pub(super) async fn add_member(
     app: &Arc<App>,
     caller: &Authenticated,
-    raw: &str,
+    encoded_name: &str,
     request: HttpRequest,
 ) -> Result<Reply, HttpError> {
-    let group = path::decode(raw)?.into_owned();
+    let group = path::decode(encoded_name)?.into_owned();
     let tenant = tenant_from_query(app, caller, &Query::parse(request.head.uri.query())?).await?;
-    let update: api::AddGroupMemberRequest = json::read(request.body).await?;
-    let fingerprint = Fingerprint::new("add member").with(group.as_bytes()).with(update.member.as_bytes());
-    let update = PrincipalChange::AddMember { group, member: member(&update.member)? };
+    let params: api::AddGroupMemberRequest = json::read(request.body).await?;
+    let fingerprint = Fingerprint::new("add member").with(group.as_bytes()).with(params.member.as_bytes());
+    let update = PrincipalChange::AddMember { group, member: member(&params.member)? };
     change(app, caller, &request.head, (tenant, update), fingerprint).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
@@ -321,10 +321,10 @@ pub(super) async fn add_member(
 pub(super) async fn remove_member(
     app: &Arc<App>,
     caller: &Authenticated,
-    raw: &str,
+    encoded_name: &str,
     head: &Parts,
 ) -> Result<Reply, HttpError> {
-    let group = path::decode(raw)?.into_owned();
+    let group = path::decode(encoded_name)?.into_owned();
     let query = Query::parse(head.uri.query())?;
     let tenant = tenant_from_query(app, caller, &query).await?;
     let removed = query.required("member", "the parameter `member` is required: user:NAME or group:NAME")?;

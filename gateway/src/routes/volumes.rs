@@ -41,7 +41,7 @@ pub(super) fn operations() -> Vec<Operation> {
                 DRY_RUN,
                 Parameter::flag(
                     "merge",
-                    "Instead merges volumes with conflicting IDs into the registered volumes.",
+                    "Instead merges each volume whose ID was reused into the registered volume with that ID.",
                 ),
             ]),
         Operation::post("/api/nfs/volumes/{volume}/seal", "sealVolume", AccessLevel::Administrator)
@@ -52,28 +52,28 @@ pub(super) fn operations() -> Vec<Operation> {
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         Operation::get("/api/nfs/volumes/{volume}/verify", "getVerification", AccessLevel::Administrator)
             .handler(
-                handler!(call => chore(call.app, &call.caller, (call.params.0, VolumeJob::Verify), true)),
+                handler!(call => maintenance(call.app, &call.caller, (call.params.0, VolumeJob::Verify), true)),
             )
             .json_response::<api::VolumeMaintenance>(200)
             .summary("Returns the progress of a volume's scrub on each of its servers.")
             .errors([ErrorCode::NotFound]),
         Operation::post("/api/nfs/volumes/{volume}/verify", "verifyVolume", AccessLevel::Administrator)
             .handler(
-                handler!(call => chore(call.app, &call.caller, (call.params.0, VolumeJob::Verify), false)),
+                handler!(call => maintenance(call.app, &call.caller, (call.params.0, VolumeJob::Verify), false)),
             )
             .json_response::<api::VolumeMaintenance>(200)
             .summary("Starts scrubbing every replica of a volume in the background.")
             .errors([ErrorCode::NotFound, ErrorCode::PreconditionFailed]),
         Operation::get("/api/nfs/volumes/{volume}/compact", "getCompaction", AccessLevel::Administrator)
             .handler(
-                handler!(call => chore(call.app, &call.caller, (call.params.0, VolumeJob::Compact), true)),
+                handler!(call => maintenance(call.app, &call.caller, (call.params.0, VolumeJob::Compact), true)),
             )
             .json_response::<api::VolumeMaintenance>(200)
             .summary("Returns the progress of a volume's compaction on each of its servers.")
             .errors([ErrorCode::NotFound]),
         Operation::post("/api/nfs/volumes/{volume}/compact", "compactVolume", AccessLevel::Administrator)
             .handler(
-                handler!(call => chore(call.app, &call.caller, (call.params.0, VolumeJob::Compact), false)),
+                handler!(call => maintenance(call.app, &call.caller, (call.params.0, VolumeJob::Compact), false)),
             )
             .json_response::<api::VolumeMaintenance>(200)
             .summary(
@@ -90,7 +90,7 @@ pub(super) async fn create(
     caller: &Authenticated,
     query: Option<&str>,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let query = Query::parse(query)?;
     let class = match query.text("class") {
         Some("small") => SizeClass::Small,
@@ -101,7 +101,7 @@ pub(super) async fn create(
         }
     };
     let count = query.count("count", 1, VOLUMES_PER_CREATE_MAX)?;
-    tracing::info!(%by, class = query.text("class"), count, "volume creation requested");
+    tracing::info!(by = %admin_id, class = query.text("class"), count, "volume creation requested");
     let created = app.deps.master.create_volumes(class, u32::try_from(count).unwrap_or(u32::MAX)).await?;
     let volumes = created.iter().map(volume_json).collect();
     Ok(reply::json(StatusCode::OK, &api::CreatedVolumes { volumes }))
@@ -114,11 +114,11 @@ pub(super) async fn seal(
     id: &str,
     query: Option<&str>,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let id = volume_id(id)?;
     let dry_run = Query::parse(query)?.flag("dry_run")?;
     if !dry_run {
-        tracing::info!(%by, volume = %id, "volume seal requested");
+        tracing::info!(by = %admin_id, volume = %id, "volume seal requested");
     }
     let volume = app.deps.master.seal_volume(id, dry_run).await?;
     Ok(reply::json(StatusCode::OK, &volume_json(&volume)))
@@ -130,14 +130,14 @@ pub(super) async fn adopt(
     caller: &Authenticated,
     query: Option<&str>,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let query = Query::parse(query)?;
     let (dry_run, merge) = (query.flag("dry_run")?, query.flag("merge")?);
     if !dry_run {
-        tracing::info!(%by, merge, "volume adoption requested");
+        tracing::info!(by = %admin_id, merge, "volume adoption requested");
     }
     let adopted = app.deps.master.adopt_volumes(dry_run, merge).await?;
-    let left = |(volume, reason)| api::SkippedVolume { volume, reason };
+    let skipped_volume = |(volume, reason)| api::SkippedVolume { volume, reason };
     let adopted = api::AdoptionResult {
         dry_run,
         volumes: adopted.volumes,
@@ -146,7 +146,7 @@ pub(super) async fn adopt(
         size_bytes: adopted.size_bytes,
         under_replicated: adopted.under_replicated,
         skipped: adopted.skipped,
-        skipped_sample: adopted.first_skipped.into_iter().map(left).collect(),
+        skipped_sample: adopted.first_skipped.into_iter().map(skipped_volume).collect(),
         more: adopted.more,
         servers: adopted.servers,
         unresponsive: adopted.unresponsive_servers,
@@ -156,34 +156,34 @@ pub(super) async fn adopt(
 
 /// Starts a scrub or compaction on every replica, or with `status_only` just reports its progress. Does not
 /// wait for the job, which may take hours.
-pub(super) async fn chore(
+pub(super) async fn maintenance(
     app: &Arc<App>,
     caller: &Authenticated,
-    (id, chore): (&str, VolumeJob),
+    (id, job): (&str, VolumeJob),
     status_only: bool,
 ) -> Result<Reply, HttpError> {
-    let by = app.administrator(caller).await?.principal.id;
+    let admin_id = app.administrator(caller).await?.principal.id;
     let id = volume_id(id)?;
     let mut volume = find_volume(app, id).await?;
     if !status_only {
-        if chore == VolumeJob::Compact && volume.state == VolumeState::Writable && volume.garbage_bytes > 0 {
-            tracing::info!(%by, volume = %id, "sealing volume for compaction");
+        if job == VolumeJob::Compact && volume.state == VolumeState::Writable && volume.garbage_bytes > 0 {
+            tracing::info!(by = %admin_id, volume = %id, "sealing volume for compaction");
             volume = app.deps.master.seal_volume(id, false).await?;
         }
-        check_can_start(&volume, chore)?;
-        let action = if chore == VolumeJob::Compact { "compact" } else { "verify" };
-        tracing::info!(%by, volume = %id, action, "volume maintenance requested");
+        check_can_start(&volume, job)?;
+        let action = if job == VolumeJob::Compact { "compact" } else { "verify" };
+        tracing::info!(by = %admin_id, volume = %id, action, "volume maintenance requested");
     }
     // A member that is still receiving its initial copy is not a replica yet, and verifies the data as it
     // arrives.
-    let copies = volume.members.iter().filter(|member| !member.filling);
-    let servers = join_all(copies.map(|member| query_replica(app, member, id, chore, status_only))).await;
+    let replicas = volume.members.iter().filter(|member| !member.filling);
+    let servers = join_all(replicas.map(|member| query_replica(app, member, id, job, status_only))).await;
     Ok(reply::json(StatusCode::OK, &api::VolumeMaintenance { volume: id, servers }))
 }
 
-fn check_can_start(volume: &VolumeInfo, chore: VolumeJob) -> Result<(), Failure> {
+fn check_can_start(volume: &VolumeInfo, job: VolumeJob) -> Result<(), Failure> {
     let id = volume.id;
-    match (chore, volume.state) {
+    match (job, volume.state) {
         (_, VolumeState::Creating) => {
             Err(Failure::new(ErrorCode::PreconditionFailed, format!("volume {id} is still being created")))
         }
@@ -209,11 +209,11 @@ async fn query_replica(
     app: &Arc<App>,
     member: &VolumeMember,
     id: VolumeId,
-    chore: VolumeJob,
+    job: VolumeJob,
     status_only: bool,
 ) -> api::ReplicaMaintenance {
     let reply = match member.alive {
-        true => app.deps.volumes.job(&member.address, id, chore, status_only).await,
+        true => app.deps.volumes.job(&member.address, id, job, status_only).await,
         false => Err(Failure::new(
             ErrorCode::Unavailable,
             "the masters receive no heartbeats from this volume server",
